@@ -1,13 +1,13 @@
 #!/bin/sh
-# boto3 1.44.8 in its default retry mode, `legacy`, gives a DynamoDB request up at the first RequestTimeoutException (status 408),
-# though it was asked for three attempts; so it does with LimitExceededException. In the modes `standard` and `adaptive` it makes
-# all three. An InternalServerError (500) is tried again in every mode. Seen on 2026-12-21, attempts made of three:
+# In its default retry mode, `legacy`, boto3 1.44.8 does not retry a DynamoDB request after RequestTimeoutException
+# (status 408) or LimitExceededException, even when configured for three attempts. In the `standard` and `adaptive`
+# modes it makes all three. InternalServerError (500) is retried in every mode. Attempts made, as seen on 2026-12-21:
 #
 #     408 RequestTimeoutException: legacy 1, standard 3, adaptive 3
 #     400 LimitExceededException: legacy 1, standard 3, adaptive 3
 #     500 InternalServerError: legacy 3, standard 3, adaptive 3
 #
-# For whoever answers DynamoDB's clients: what they should try again needs a status of 500 or above, or a throttling error.
+# When implementing a DynamoDB server: return a status of 500 or above, or a throttling error, if clients should retry.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

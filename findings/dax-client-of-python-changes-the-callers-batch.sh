@@ -1,12 +1,12 @@
 #!/bin/sh
-# AWS's DAX client for Python (PyPI amazon-dax-client 2.1.0) writes into the request that it is given: after batch_write_item, each PutRequest
-# of the caller has two further members, attr_names and attr_list_id. Whoever sends the same request again without DAX, as a program does that
-# falls back to DynamoDB when its accelerator is away, is refused by boto3 before anything is sent. Seen on 2026-12-22:
+# AWS's DAX client for Python (PyPI amazon-dax-client 2.1.0) modifies the caller's request: after batch_write_item, each
+# PutRequest has two extra members, attr_names and attr_list_id. If the application then sends the same request without
+# DAX, for example as a fallback while the accelerator is down, boto3 rejects it before sending. Seen on 2026-12-22:
 #
 #     PutRequest has: Item, attr_list_id, attr_names
 #     boto3: ParamValidationError
 #
-# Give it a copy (copy.deepcopy) of what you need afterwards.
+# Pass a copy (copy.deepcopy) of any request that you need afterwards.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -31,8 +31,8 @@ def replies():
     return {
         b"\x1a\x1b\x2b\xcf\x02": b"\x80\x81" + node,  # endpoints
         b"\x3a\x2c\x43\xe2\x7e": b"\x80\xa1\x62id\x61S",  # the table's key: id, a string
-        b"\x3a\x49\x59\x27\xbb": b"\x80\x05",  # the number of a list of attributes
-        b"\x1a\x06\xed\x58\x5f": b"\x80\xa0\x80\xa0",  # a batch of writes, all done
+        b"\x3a\x49\x59\x27\xbb": b"\x80\x05",  # an attribute list ID
+        b"\x1a\x06\xed\x58\x5f": b"\x80\xa0\x80\xa0",  # a batch write with no unprocessed items
     }
 
 
@@ -61,4 +61,4 @@ expected='PutRequest has: Item, attr_list_id, attr_names
 boto3: ParamValidationError'
 seen=$("$folder/venv/bin/python" "$folder/batch.py")
 echo "$seen"
-[ "$seen" = "$expected" ] || { echo "It is otherwise now" >&2; exit 1; }
+[ "$seen" = "$expected" ] || { echo "The behaviour has changed" >&2; exit 1; }

@@ -1,7 +1,8 @@
 #!/bin/sh
-# amazon.ion 0.15.0 has two readers. The one in C, which is used where it is there, takes a field name in double quotes that is `$` and digits
-# for the id of a symbol: the name becomes another one, or none, or the text is refused. By Ion's specification only a name without quotes
-# is an id. The reader in Python keeps all three names, and both keep them in single quotes. Seen on 2026-12-25:
+# amazon.ion 0.15.0 has two readers. The C reader, used when available, treats a double-quoted field name of `$` and
+# digits as a symbol ID: the name is changed or lost, or the input is rejected. According to the Ion specification, only
+# an unquoted name is a symbol ID. The Python reader keeps all three names, and both readers keep single-quoted names.
+# Seen on 2026-12-25:
 #
 #     {"$4":1}   C: ['name']      Python: ['$4']
 #     {"$0":1}   C: [None]        Python: ['$0']
@@ -9,7 +10,7 @@
 #     {'$4':1}   C: ['$4']        Python: ['$4']
 #     {'$10':1}  C: ['$10']       Python: ['$10']
 #
-# For whoever exports items, whose attributes may have any name: write names in single quotes.
+# When exporting items, whose attributes may have any name: write names in single quotes.
 set -eu
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT

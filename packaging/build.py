@@ -1,6 +1,7 @@
-"""Packs a ready `stator` for people who do not want to build it: what `make package` and `make image` run.
+"""Packages an already built `stator` binary. `make package` and `make image` run this script.
 
-It needs Python 3.11, binutils, cargo and Debian's own tools; no root and no container engine. All is for this machine's processor.
+Requires Python 3.11, binutils, cargo and Debian's packaging tools, but neither root nor a container engine. The
+packages target this machine's CPU architecture.
 """
 
 import argparse
@@ -20,7 +21,7 @@ def arguments():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("what", choices=["packages", "image"])
     parser.add_argument("--binary", type=Path, required=True)
-    parser.add_argument("--features", default="", help="those with which it was built: they decide which crates are listed")
+    parser.add_argument("--features", default="", help="the binary's cargo features, which determine the listed crates")
     parser.add_argument("--out", type=Path, default=ROOT / "dist")
     parser.add_argument("--compression", type=int, choices=range(1, 10), default=9)
     return parser.parse_args()
@@ -35,7 +36,10 @@ def write_checksums(folder):
 
 
 def move(path, folder):
-    """In place of what an earlier build has left of its kind: `pip install dist/stator-*.whl` has to find one file."""
+    """Moves a file into `folder` and deletes older files of the same type.
+
+    `pip install dist/stator-*.whl` must match exactly one file.
+    """
     for kind in (".deb", ".whl", ".tgz", ".tar.gz", ".oci.tar", "-program.cdx.json", "-image.cdx.json"):
         if path.name.endswith(kind):
             for earlier in folder.glob(f"stator[-_]*{kind}"):
@@ -45,23 +49,26 @@ def move(path, folder):
 
 
 def main():
-    asked = arguments()
-    out = asked.out.resolve()
+    args = arguments()
+    out = args.out.resolve()
     out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="stator-packaging-") as folder:
         work = Path(folder)
-        program = Program.stripped(asked.binary, work)
-        crates = contents.crates(program, asked.features)
-        papers = {"LICENSE": (ROOT / "LICENSE").read_bytes(), "THIRD-PARTY-LICENSES": contents.licences(crates).encode()}
+        program = Program.stripped(args.binary, work)
+        crates = contents.crates(program, args.features)
+        license_files = {
+            "LICENSE": (ROOT / "LICENSE").read_bytes(),
+            "THIRD-PARTY-LICENSES": contents.licences(crates).encode(),
+        }
         components = [contents.of_crate(crate) for crate in crates]
-        if asked.what == "packages":
+        if args.what == "packages":
             for pack in (packages.deb, packages.wheel, packages.npm, packages.tarball):
-                move(pack(program, papers, work, asked.compression), out)
+                move(pack(program, license_files, work, args.compression), out)
         else:
-            archive, debs = image.build(program, papers, work, asked.compression)
+            archive, debs = image.build(program, license_files, work, args.compression)
             move(archive, out)
             components += [contents.of_deb(deb) for deb in debs]
-        bill = work / f"{program.stem}-{'program' if asked.what == 'packages' else 'image'}.cdx.json"
+        bill = work / f"{program.stem}-{'program' if args.what == 'packages' else 'image'}.cdx.json"
         bill.write_text(json.dumps(contents.bill_of_materials(program, components), indent=1) + "\n")
         move(bill, out)
     write_checksums(out)

@@ -1,4 +1,4 @@
-"""What is inside: other people's crates with their licences, and the list of all as CycloneDX."""
+"""Lists the third-party crates in the binary with their licences, and builds a CycloneDX bill of materials."""
 
 import json
 import re
@@ -9,14 +9,23 @@ from urllib.parse import quote
 from program import ROOT, WORKSPACE, output
 
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)([-._].*)?", re.IGNORECASE)
-# Parts of bundled C and C++ projects that are not compiled in; and the GPLs of RocksDB, which offers Apache's licence beside them.
-NOT_INSIDE = re.compile(r"(^|/)(tests?|examples|programs|contrib|snappy)/|^rocksdb/(.*/)?COPYING(\.A?GPLv\d)?$")
+# Skips the parts of bundled C and C++ projects that are not compiled in, and RocksDB's GPL texts, because RocksDB is
+# also available under the Apache licence.
+NOT_LINKED = re.compile(r"(^|/)(tests?|examples|programs|contrib|snappy)/|^rocksdb/(.*/)?COPYING(\.A?GPLv\d)?$")
 
 
 def crates(program, features):
-    """Those that `stator` depends on, without what only builds or tests it. Cargo tells the features that the whole workspace asks for,
-    so a few may be named that the linker never saw."""
-    command = ["cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={program.machine}-unknown-linux-gnu"]
+    """Returns the third-party crates that `stator` depends on, without build and test dependencies.
+
+    Cargo reports the features of the whole workspace, so the list may include a few crates that are not linked.
+    """
+    command = [
+        "cargo",
+        "metadata",
+        "--locked",
+        "--format-version=1",
+        f"--filter-platform={program.machine}-unknown-linux-gnu",
+    ]
     command += [f"--features=stator/{feature}" for feature in features.split(",") if feature]
     metadata = json.loads(output(*command, cwd=ROOT))
     known = {package["id"]: package for package in metadata["packages"]}
@@ -26,11 +35,13 @@ def crates(program, features):
         id = waiting.pop()
         if id not in found and not any("proc-macro" in target["kind"] for target in known[id]["targets"]):
             found.add(id)
-            waiting += [used["pkg"] for used in uses[id] if any(way["kind"] is None for way in used["dep_kinds"])]
+            waiting += [
+                used["pkg"] for used in uses[id] if any(dep_kind["kind"] is None for dep_kind in used["dep_kinds"])
+            ]
     locked = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
     checksums = {(crate["name"], crate["version"]): crate.get("checksum") for crate in locked}
-    foreign = sorted((known[id] for id in found if known[id]["source"]), key=title)
-    return [crate | {"checksum": checksums[crate["name"], crate["version"]]} for crate in foreign]
+    third_party = sorted((known[id] for id in found if known[id]["source"]), key=title)
+    return [crate | {"checksum": checksums[crate["name"], crate["version"]]} for crate in third_party]
 
 
 def title(crate):
@@ -38,20 +49,25 @@ def title(crate):
 
 
 def expression(crate):
-    """Old crates write `MIT/Apache-2.0`, which is no SPDX."""
+    """Returns the crate's licence as an SPDX expression. Old crates use the invalid form `MIT/Apache-2.0`."""
     if not crate["license"]:
-        raise SystemExit(f"{title(crate)} names no licence")
+        raise SystemExit(f"{title(crate)} declares no licence")
     return re.sub(r"\s*/\s*", " OR ", crate["license"])
 
 
 def licences(crates):
-    """The list of crates, then each text once, with the crates that bring it."""
+    """Returns the list of crates, followed by each distinct licence text with the crates that include it."""
     texts = {}
     for crate in crates:
         folder = Path(crate["manifest_path"]).parent
         for path in sorted(folder.rglob("*")):
             name = str(path.relative_to(folder))
-            if LICENCE_FILE.fullmatch(path.name) and path.suffix != ".rs" and path.is_file() and not NOT_INSIDE.search(name):
+            if (
+                LICENCE_FILE.fullmatch(path.name)
+                and path.suffix != ".rs"
+                and path.is_file()
+                and not NOT_LINKED.search(name)
+            ):
                 texts.setdefault(path.read_text(errors="replace").strip(), []).append(f"{title(crate)}: {name}")
     parts = ["Stator contains Rust's standard library (MIT OR Apache-2.0) and these crates.\n"]
     parts += [f"{title(crate)}: {expression(crate)}  {crate['repository'] or ''}".rstrip() for crate in crates]
@@ -72,12 +88,23 @@ def of_crate(crate):
 
 
 def of_deb(fields):
-    """Its licence is in the image, in /usr/share/doc."""
+    """Returns the CycloneDX component for a Debian package. Its licence is in the image's /usr/share/doc."""
     name, version = fields["Package"], fields["Version"]
     purl = f"pkg:deb/debian/{quote(name)}@{quote(version)}?arch={fields['Architecture']}"
     return {"type": "library", "name": name, "version": version, "purl": purl}
 
 
 def bill_of_materials(program, components):
-    stator = {"type": "application", "name": "stator", "version": program.version, "licenses": [{"expression": WORKSPACE["license"]}]}
-    return {"bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1, "metadata": {"component": stator}, "components": components}
+    stator = {
+        "type": "application",
+        "name": "stator",
+        "version": program.version,
+        "licenses": [{"expression": WORKSPACE["license"]}],
+    }
+    return {
+        "bomFormat": "CycloneDX",
+        "specVersion": "1.5",
+        "version": 1,
+        "metadata": {"component": stator},
+        "components": components,
+    }

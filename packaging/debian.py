@@ -1,4 +1,4 @@
-"""Debian's packages, unpacked into a folder. None of their scripts is run, so it takes no root."""
+"""Downloads and unpacks Debian packages. Their maintainer scripts are not run, so root is not required."""
 
 import email
 import os
@@ -13,18 +13,24 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 
 
 def sources(suite):
-    """The mirrors that this machine uses, for another release."""
+    """Returns a sources.list for the release `suite` that uses this machine's mirrors."""
     own = platform.freedesktop_os_release()
-    lines = output("apt-get", "indextargets", "--no-release-info", "--format", "$(RELEASE) $(COMPONENT) $(REPO_URI)").splitlines()
-    mirrors = {release: uri for release, component, uri in (line.split(" ", 2) for line in reversed(lines)) if component == "main"}
+    lines = output(
+        "apt-get", "indextargets", "--no-release-info", "--format", "$(RELEASE) $(COMPONENT) $(REPO_URI)"
+    ).splitlines()
+    mirrors = {
+        release: uri
+        for release, component, uri in (line.split(" ", 2) for line in reversed(lines))
+        if component == "main"
+    }
     wanted = {f"{suite}{part}": mirrors.get(f"{own.get('VERSION_CODENAME')}{part}") for part in ("", "-security")}
     if own["ID"] != "debian" or None in wanted.values():
-        raise SystemExit("This takes a Debian whose apt knows the main and the security archive: see docs/guides/install.md")
+        raise SystemExit("Debian with the main and security apt sources is required: see docs/guides/install.md")
     return "".join(f"deb [signed-by={KEYRING}] {uri} {release} main\n" for release, uri in wanted.items())
 
 
 def download(suite, names):
-    """The files of these packages and of all that they depend on, by an apt that takes nothing for installed."""
+    """Downloads the packages and all their dependencies, even those installed here. Returns the .deb paths."""
     state = CACHE / f"stator-debian-{suite}"
     for folder in ("lists/partial", "archives/partial", "empty"):
         (state / folder).mkdir(parents=True, exist_ok=True)
@@ -42,18 +48,23 @@ def download(suite, names):
         "APT::Sandbox::User": "root",
         "Acquire::Languages": "none",
     }
-    # The machine's hooks are about the machine's packages.
-    (state / "apt.conf").write_text("#clear APT::Update;\n" + "".join(f'{name} "{value}";\n' for name, value in settings.items()))
+    # Disable the host's apt hooks, which apply only to the host's packages.
+    (state / "apt.conf").write_text(
+        "#clear APT::Update;\n" + "".join(f'{name} "{value}";\n' for name, value in settings.items())
+    )
     apt = ["apt-get", "-qq", "--config-file", state / "apt.conf"]
     subprocess.run([*apt, "update", "--error-on=any"], check=True)
     subprocess.run([*apt, "install", "--download-only", *names], check=True)
-    # With an empty cache apt names every file that it needs.
+    # With an empty cache, apt lists every file that it needs.
     needed = output(*apt, "install", "--print-uris", "-o", f"Dir::Cache::Archives={state / 'lists'}", *names)
     return sorted(state / "archives" / line.split()[1] for line in needed.splitlines())
 
 
 def unpack(suite, names, root):
-    """Returns the control fields of each package. They are in dpkg's list, too, where scanners for vulnerabilities look."""
+    """Unpacks the packages into `root` and returns the control fields of each.
+
+    The fields are also written to dpkg's status file, which vulnerability scanners read.
+    """
     for name in ("bin", "sbin", "lib", "lib64"):
         (root / "usr" / name).mkdir(parents=True)
         (root / name).symlink_to(f"usr/{name}")
@@ -63,5 +74,7 @@ def unpack(suite, names, root):
         subprocess.run(["tar", "-xp", "--keep-directory-symlink", "-C", root], input=files, check=True)
         controls.append(output("dpkg-deb", "--field", path))
     (root / "var/lib/dpkg").mkdir(parents=True, exist_ok=True)
-    (root / "var/lib/dpkg/status").write_text("".join(f"{control}Status: install ok installed\n\n" for control in controls))
+    (root / "var/lib/dpkg/status").write_text(
+        "".join(f"{control}Status: install ok installed\n\n" for control in controls)
+    )
     return [email.message_from_string(control) for control in controls]

@@ -1,4 +1,4 @@
-"""The container image: Stator on as little of Debian as functions need, as an OCI archive."""
+"""Builds the container image as an OCI archive: Stator, and the minimal Debian that functions need."""
 
 import gzip
 import hashlib
@@ -12,19 +12,19 @@ from pathlib import Path
 
 import debian
 from packages import within, write_files, write_tar
-from program import SUMMARY, TIME, WORKSPACE
+from program import REPOSITORY_URL, SUMMARY, TIME
 
-# Debian 13. The boto3 of Debian 12 does not know AWS_ENDPOINT_URL, so a function would call AWS.
+# Debian 13. The boto3 in Debian 12 does not support AWS_ENDPOINT_URL, so a function would call AWS.
 SUITE = "trixie"
 PACKAGES = [
     *("base-files", "libstdc++6", "ca-certificates", "netbase"),
-    # For `docker exec`, the start of a pod, and functions whose `bootstrap` is a script.
+    # For `docker exec`, the pod's start command, and functions whose `bootstrap` is a script.
     *("dash", "bash", "coreutils"),
     *("python3", "python3-boto3", "nodejs"),
 ]
 USER = 8000
-# Where an engine keeps whole names (containerd), the image has this one.
-WHOLE_NAME = "localhost/stator"
+# The image's name in engines that use fully qualified names, such as containerd.
+QUALIFIED_NAME = "localhost/stator"
 CONFIG = {
     "User": f"{USER}:{USER}",
     "Entrypoint": ["stator"],
@@ -35,22 +35,27 @@ CONFIG = {
         "STATOR_LISTEN=0.0.0.0:8000",
         "STATOR_PEER_LISTEN=0.0.0.0:8100",
         "STATOR_LOG=json",
-        # A container is reached only where its port is published. With STATOR_TLS_CERT and STATOR_TLS_KEY it serves HTTPS alone.
+        # A container is reachable only where its port is published. With STATOR_TLS_CERT and STATOR_TLS_KEY, it serves
+        # only HTTPS.
         "STATOR_INSECURE_HTTP=true",
     ],
     "ExposedPorts": {"8000/tcp": {}, "8100/tcp": {}},
     "Volumes": {"/data": {}},
     "WorkingDir": "/",
-    # Leaderships are handed over before the container goes.
+    # On SIGTERM, the node transfers leadership before it exits.
     "StopSignal": "SIGTERM",
 }
 OCI = "application/vnd.oci.image"
 
 
-def furnish(root):
-    """Does what the packages' scripts would have done, as far as it matters here."""
+def configure(root):
+    """Does the work of the packages' maintainer scripts that the image needs."""
     authorities = sorted((root / "usr/share/ca-certificates").rglob("*.crt"))
-    users = ["root:x:0:0::/root:/bin/sh", f"stator:x:{USER}:{USER}::/data:/bin/sh", "nobody:x:65534:65534::/nonexistent:/bin/false"]
+    users = [
+        "root:x:0:0::/root:/bin/sh",
+        f"stator:x:{USER}:{USER}::/data:/bin/sh",
+        "nobody:x:65534:65534::/nonexistent:/bin/false",
+    ]
     files = {
         "etc/ssl/certs/ca-certificates.crt": b"".join(path.read_bytes().rstrip() + b"\n" for path in authorities),
         "etc/passwd": "".join(f"{user}\n" for user in users).encode(),
@@ -62,9 +67,11 @@ def furnish(root):
     compile_python(root)
 
 
-def thin_out(root):
-    """Manuals, translations, and what Python and Node.js have no use for: glibc's character sets, former versions of AWS's APIs."""
-    folders = [root / "usr/share" / name for name in ("info", "lintian", "locale", "man")] + list(root.glob("usr/lib/*/gconv"))
+def prune(root):
+    """Deletes files that the image does not need: manuals, translations, glibc's charsets, old AWS API versions."""
+    folders = [root / "usr/share" / name for name in ("info", "lintian", "locale", "man")] + list(
+        root.glob("usr/lib/*/gconv")
+    )
     for service in (root / "usr/lib/python3/dist-packages/botocore/data").glob("*/"):
         folders += sorted(service.glob("*/"))[:-1]
     for folder in filter(Path.is_dir, folders):
@@ -75,7 +82,10 @@ def thin_out(root):
 
 
 def compile_python(root):
-    """Else each cold start of a function compiles boto3. The image's own Python does it, with the image's own libraries."""
+    """Precompiles the Python modules, so that a function's cold start does not have to compile boto3.
+
+    Uses the image's own Python and libraries.
+    """
     (loader,) = root.glob("usr/lib/*-linux-gnu/ld-linux-*.so.*")
     python = [loader, "--library-path", loader.parent, root / "usr/bin/python3", "-B", "-m", "compileall", "-q"]
     python += ["--invalidation-mode", "unchecked-hash", "-s", root, "-p", "/", *root.glob("usr/lib/python3*")]
@@ -105,17 +115,19 @@ def archive_files(program, layers, compression):
     files = {}
 
     def blob(kind, content):
-        files[place(digest(content))] = content
+        files[blob_path(digest(content))] = content
         return {"mediaType": f"{OCI}.{kind}", "digest": digest(content), "size": len(content)}
 
-    def place(digest):
+    def blob_path(digest):
         return f"blobs/{digest.replace(':', '/')}"
 
     def text(value):
         return json.dumps(value).encode()
 
     platform = {"architecture": program.architecture, "os": "linux"}
-    about = {"description": SUMMARY, "version": program.version, "source": WORKSPACE["repository"]}
+    about = {"description": SUMMARY, "version": program.version}
+    if REPOSITORY_URL:
+        about["source"] = REPOSITORY_URL
     config = {
         **platform,
         "created": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(TIME)),
@@ -125,11 +137,13 @@ def archive_files(program, layers, compression):
     config = blob("config.v1+json", text(config))
     packed = [blob("layer.v1.tar+gzip", gzip.compress(layer, compression, mtime=0)) for layer in layers]
     manifest = {"schemaVersion": 2, "mediaType": f"{OCI}.manifest.v1+json", "config": config, "layers": packed}
-    names = dict.fromkeys(["io.containerd.image.name", "org.opencontainers.image.ref.name"], f"{WHOLE_NAME}:{program.version}")
+    names = dict.fromkeys(
+        ["io.containerd.image.name", "org.opencontainers.image.ref.name"], f"{QUALIFIED_NAME}:{program.version}"
+    )
     manifest = blob("manifest.v1+json", text(manifest)) | {"platform": platform, "annotations": names}
-    # Docker without containerd reads only a list of its own.
-    paths = [place(layer["digest"]) for layer in packed]
-    docker = {"Config": place(config["digest"]), "RepoTags": [f"stator:{program.version}"], "Layers": paths}
+    # Docker without containerd reads only its own manifest format.
+    paths = [blob_path(layer["digest"]) for layer in packed]
+    docker = {"Config": blob_path(config["digest"]), "RepoTags": [f"stator:{program.version}"], "Layers": paths}
     return {
         "oci-layout": text({"imageLayoutVersion": "1.0.0"}),
         "index.json": text({"schemaVersion": 2, "mediaType": f"{OCI}.index.v1+json", "manifests": [manifest]}),
@@ -138,13 +152,15 @@ def archive_files(program, layers, compression):
     }
 
 
-def build(program, papers, work, compression):
-    """Returns the archive, and the control fields of Debian's packages in it."""
+def build(program, license_files, work, compression):
+    """Returns the archive's path and the control fields of the Debian packages in it."""
     system, stator = work / "system", work / "program"
     debs = debian.unpack(SUITE, PACKAGES, system)
-    thin_out(system)
-    furnish(system)
-    write_files(stator, {"usr/local/bin/stator": program.path.read_bytes(), **within("usr/share/doc/stator", papers)})
+    prune(system)
+    configure(system)
+    write_files(
+        stator, {"usr/local/bin/stator": program.path.read_bytes(), **within("usr/share/doc/stator", license_files)}
+    )
     path = work / f"{program.stem}.oci.tar"
     with path.open("wb") as file:
         write_tar(file, archive_files(program, [layer(system), layer(stator)], compression))

@@ -1,4 +1,4 @@
-"""The binary that is packed: its version, and what it needs of a machine."""
+"""The binary to package: its version and its system requirements."""
 
 import os
 import platform
@@ -11,15 +11,17 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 WORKSPACE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
+# The project's URL in package metadata. It is omitted unless the builder sets one.
+REPOSITORY_URL = os.environ.get("STATOR_REPOSITORY_URL", "").rstrip("/")
 SUMMARY = "A self-hosted, replicated DynamoDB"
-# Of every file in an archive: that of the last commit, so that the same input gives the same bytes.
+# Every file in an archive gets the time of the last commit, which makes the build reproducible.
 COMMITTED = subprocess.run("git log -1 --format=%ct", shell=True, cwd=ROOT, capture_output=True, text=True).stdout
 TIME = int(os.environ.get("SOURCE_DATE_EPOCH") or COMMITTED or time.time())
 
-# What Debian and OCI call a processor, and what npm does.
+# Architecture names: (Debian and OCI, npm).
 PROCESSORS = {"x86_64": ("amd64", "x64"), "aarch64": ("arm64", "arm64")}
 LIBRARIES = re.compile(r"(libc|libm|libdl|librt|libpthread|libgcc_s|libstdc\+\+|ld-linux-[\w-]+)\.so\.\d")
-# GLIBCXX_3.4.x: the GCC that has brought it, and the first manylinux_2_y that promises it.
+# Maps x of GLIBCXX_3.4.x to the GCC version that introduced it and the first manylinux_2_y that guarantees it.
 LIBSTDCXX = {28: (10, 31), 29: (11, 34), 30: (12, 35), 31: (13, 39), 32: (13, 39), 33: (14, 39)}
 
 
@@ -32,7 +34,7 @@ class Program:
     path: Path
     version: str
     machine: str
-    # The oldest that it runs with: glibc 2.x, and GCC's libstdc++.
+    # Minimum versions: x of glibc 2.x, and the GCC version of libstdc++.
     glibc: int
     gcc: int
     manylinux: int
@@ -44,11 +46,11 @@ class Program:
         path.chmod(0o755)
         version = output(path, "--version").split()[1]
         if version != WORKSPACE["version"]:
-            raise SystemExit(f"{binary} is version {version}, these sources are {WORKSPACE['version']}")
+            raise SystemExit(f"{binary} is version {version}, but the sources are version {WORKSPACE['version']}")
         linking = output("readelf", "--dynamic", "--version-info", "--wide", path, env=os.environ | {"LC_ALL": "C"})
         for library in re.findall(r"Shared library: \[(.*)\]", linking):
             if not LIBRARIES.fullmatch(library):
-                raise SystemExit(f"{binary} needs {library}, which the packages neither bring nor ask for")
+                raise SystemExit(f"{binary} needs {library}, which the packages neither include nor depend on")
         glibc = max(map(int, re.findall(r"GLIBC_2\.(\d+)", linking)))
         libstdcxx = max([min(LIBSTDCXX), *map(int, re.findall(r"GLIBCXX_3\.4\.(\d+)", linking))])
         if libstdcxx not in LIBSTDCXX:

@@ -1,4 +1,5 @@
-# A tag v0.1.0 makes a draft of that release; a person publishes it. Started by hand, it only builds and tests.
+# Pushing a tag such as v0.1.0 creates a draft release, which a maintainer publishes. A manual run only builds and
+# tests.
 name: release
 
 on:
@@ -18,24 +19,26 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     container:
-      # Debian 12 decides which glibc and libstdc++ the program asks for; docs/guides/install.md names them.
+      # Debian 12 determines the glibc and libstdc++ versions that the binary requires. See docs/guides/install.md.
       image: rust:1.95-bookworm
-      # The tests make namespaces.
+      # The tests create namespaces.
       options: --privileged
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: The tag is the version
+      - name: Check that the tag matches the version
         if: github.ref_type == 'tag'
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - name: Prepare
         run: |
-          # The clone is another user's, and `stator --version` tells its commit.
+          # The clone is owned by another user, and the build reads its commit for `stator --version`.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends nodejs npm
-      - name: Build, pack, install and try
+      - name: Build, package, install and test
+        env:
+          STATOR_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
         run: make test-packages
       - uses: actions/upload-artifact@v6
         with:
@@ -43,7 +46,7 @@ jobs:
           path: dist/stator*
           if-no-files-found: error
 
-  # The tests above have only Podman.
+  # The tests above use only Podman.
   docker:
     needs: build
     strategy:
@@ -55,7 +58,7 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           name: ${{ matrix.runner }}
-      - name: Docker loads the image, and it serves
+      - name: Load the image in Docker and check that it becomes ready
         run: |
           image=$(docker load -i stator-*.oci.tar | sed -n 's/^Loaded image: //p')
           docker run -d -p 127.0.0.1:8000:8000 "$image"
@@ -71,7 +74,7 @@ jobs:
       - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
-      - name: Checksums, and the draft
+      - name: Compute checksums and create the draft release
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
@@ -79,4 +82,5 @@ jobs:
           sha256sum stator* > SHA256SUMS
           docs="$GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME"
           gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Stator ${GITHUB_REF_NAME#v}" \
-            --notes "[How to install]($docs/docs/guides/install.md), [what has changed]($docs/CHANGELOG.md)." stator* SHA256SUMS
+            --notes "[How to install]($docs/docs/guides/install.md), [what has changed]($docs/CHANGELOG.md)." \
+            stator* SHA256SUMS

@@ -1,4 +1,4 @@
-//! Where a node listens for DynamoDB requests.
+//! The address at which a node listens for DynamoDB requests.
 
 use crate::Error;
 use std::{fmt, sync::Arc};
@@ -8,22 +8,23 @@ use std::{fmt, sync::Arc};
 pub struct Address(Arc<str>);
 
 impl Address {
-    /// Takes `host:port` or `http://host:port`, with or without a slash at the end.
+    /// Parses `host:port` or `http://host:port`, with an optional trailing slash.
     pub fn parse(text: &str) -> Result<Address, Error> {
         let refused = |reason| Error::Address { text: text.to_owned(), reason };
         let rest = match text.trim().split_once("://") {
             None => text.trim(),
             Some(("http", rest)) => rest,
-            Some(_) => return Err(refused("only http:// is spoken here")),
+            Some(_) => return Err(refused("only http:// is supported")),
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = rest.rsplit_once(':').ok_or_else(|| refused("the port is missing, as in 127.0.0.1:8000"))?;
+        let (host, port) =
+            rest.rsplit_once(':').ok_or_else(|| refused("the port is missing (example: 127.0.0.1:8000)"))?;
         if host.is_empty() || !host.bytes().all(|byte| byte.is_ascii_graphic() && !b"/@?#".contains(&byte)) {
-            return Err(refused("no host stands before the port"));
+            return Err(refused("the host is missing or invalid"));
         }
         match port.parse::<u16>() {
             Ok(port) if port != 0 => Ok(Address(rest.into())),
-            _ => Err(refused("the port is no number from 1 to 65535")),
+            _ => Err(refused("the port must be a number from 1 to 65535")),
         }
     }
 
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read() {
+    fn parse_accepts_host_and_port_and_rejects_other_forms() {
         for (text, address) in [
             ("127.0.0.1:8000", Some("127.0.0.1:8000")),
             (" http://localhost:8000/ ", Some("localhost:8000")),

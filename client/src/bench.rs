@@ -1,11 +1,12 @@
-//! `stator bench`: how many operations a second, how late, at which cost, compared with whom.
+//! `stator bench`: measures throughput, latency and CPU cost, optionally in comparison with other databases (peers).
 //!
-//! Promises: requests are signed as an SDK signs them; latency in an open loop counts from the time at which the operation was
-//! due, not from when it could be sent; an operation counts only if its reply came with status 200 and a body of plausible
-//! length. Peers take turns within one run, so that a slow minute of the machine meets all of them.
+//! Requests are signed the way an SDK signs them. In an open loop, latency is measured from the time at which the
+//! operation was due, not from the time at which it could be sent. An operation only counts if its reply has status 200
+//! and a body of plausible length. Peers take turns within one run, so that a temporary slowdown of the machine affects
+//! all of them.
 
 mod args;
-mod cell;
+mod calibration;
 mod connection;
 mod cpu;
 mod etcd;
@@ -15,7 +16,6 @@ mod peer;
 mod replica;
 mod report;
 mod request;
-mod ruler;
 mod run;
 mod signed;
 mod streams;
@@ -24,8 +24,9 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod worker;
+mod workload;
 mod zipf;
 
 pub use args::BenchArgs;
-pub use cell::Cell;
 pub use run::run;
+pub use workload::Workload;

@@ -1,4 +1,4 @@
-//! Asks one node who else there is.
+//! Fetches the list of cluster nodes from one node.
 
 use crate::{Address, Error};
 use bytes::Bytes;
@@ -9,12 +9,12 @@ use serde::Deserialize;
 use std::time::Duration;
 use tokio::{net::TcpStream, time::timeout};
 
-/// The path that tells all nodes, on any node's DynamoDB port.
+/// HTTP path that lists all nodes. Every node serves it on its DynamoDB port.
 const PATH: &str = "/nodes";
-/// A node that does not answer so small a question in this time counts as dead.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A node that does not answer the discovery request within this time is considered dead.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const BODY_BYTES_MAX: usize = 64 * 1024;
-/// Most nodes that are looked at.
+/// Maximum number of nodes that the client tracks.
 pub const NODES_MAX: usize = 256;
 
 #[derive(Deserialize)]
@@ -22,16 +22,16 @@ struct Nodes {
     nodes: Vec<String>,
 }
 
-/// All nodes that the node at `address` names; `None`: it lives and names none (a server that does not know the question).
-/// An error: it does not answer.
-pub async fn ask(address: &Address) -> Result<Option<Vec<Address>>, Error> {
-    match timeout(ANSWER_MAX, ask_at_leisure(address)).await {
+/// Fetches the node list from the node at `address`. Returns `None` if the server responds without a list (for example
+/// because it does not support discovery), and an error if it does not respond.
+pub async fn fetch_nodes(address: &Address) -> Result<Option<Vec<Address>>, Error> {
+    match timeout(REQUEST_TIMEOUT, fetch_nodes_without_timeout(address)).await {
         Ok(answer) => answer,
-        Err(_) => Err(Error::unreachable(address, format!("no answer within {} s", ANSWER_MAX.as_secs()))),
+        Err(_) => Err(Error::unreachable(address, format!("no response within {} s", REQUEST_TIMEOUT.as_secs()))),
     }
 }
 
-async fn ask_at_leisure(address: &Address) -> Result<Option<Vec<Address>>, Error> {
+async fn fetch_nodes_without_timeout(address: &Address) -> Result<Option<Vec<Address>>, Error> {
     let stream = TcpStream::connect(address.as_str()).await.map_err(|error| Error::unreachable(address, error))?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
@@ -45,19 +45,19 @@ async fn ask_at_leisure(address: &Address) -> Result<Option<Vec<Address>>, Error
         if response.status() != StatusCode::OK {
             return Ok(None);
         }
-        // A body that is too long or breaks off is an answer as well: somebody lives there.
+        // A body that is too long or truncated still shows that the server is alive.
         let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
-        Ok(body.ok().and_then(|body| read(&body.to_bytes())))
+        Ok(body.ok().and_then(|body| parse_nodes(&body.to_bytes())))
     };
     tokio::select! {
         biased;
         answer = exchange => answer,
-        end = connection => Err(Error::unreachable(address, end.err().map_or("it hung up".into(), |e| e.to_string()))),
+        end = connection => Err(Error::unreachable(address, end.err().map_or("connection closed".into(), |e| e.to_string()))),
     }
 }
 
-/// The addresses in `{"nodes":["host:port",...]}`; `None` if it is something else or names nobody.
-fn read(body: &[u8]) -> Option<Vec<Address>> {
+/// Parses `{"nodes":["host:port",...]}`. Returns `None` if the body has another format or contains no valid address.
+fn parse_nodes(body: &[u8]) -> Option<Vec<Address>> {
     let nodes: Nodes = serde_json::from_slice(body).ok()?;
     let addresses: Vec<Address> =
         nodes.nodes.iter().take(NODES_MAX).filter_map(|text| Address::parse(text).ok()).collect();
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read() {
+    fn node_list_is_parsed_and_invalid_entries_are_skipped() {
         for (body, count) in [
             (r#"{"nodes":["127.0.0.1:8000","[::1]:8001"]}"#, Some(2)),
             (r#"{"nodes":["127.0.0.1:8000","no address"],"more":1}"#, Some(1)),
@@ -77,7 +77,7 @@ mod tests {
             (r#"{"nodes":"127.0.0.1:8000"}"#, None),
             ("<html>", None),
         ] {
-            assert_eq!(read(body.as_bytes()).map(|addresses| addresses.len()), count, "{body}");
+            assert_eq!(parse_nodes(body.as_bytes()).map(|addresses| addresses.len()), count, "{body}");
         }
     }
 }

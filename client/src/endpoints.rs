@@ -1,12 +1,13 @@
-//! All nodes of a cluster, found from any one of them, handed out in turn.
+//! Discovers all nodes of a cluster from any one of them, and selects among them round-robin.
 //!
-//! Guarantees: [`Endpoints::next`] never waits and always names a node; a node reported as failed is not named again before
-//! it has answered a question, unless all have failed. Nodes that join are found within one interval, nodes that leave are
-//! forgotten. A server that does not tell its nodes is used at the given addresses. Bounded: 256 nodes.
+//! [`Endpoints::next`] never blocks and always returns a node. A node that was reported as failed is skipped until it
+//! answers a discovery request, unless all nodes have failed. Nodes that join are found within one refresh interval,
+//! and nodes that leave are removed. If the server does not support discovery, the given addresses are used. At most
+//! 256 nodes are tracked.
 
 use crate::{
     Address, Error,
-    discovery::{NODES_MAX, ask},
+    discovery::{NODES_MAX, fetch_nodes},
 };
 use parking_lot::Mutex;
 use std::{
@@ -19,18 +20,18 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-/// What a client that has no wish of its own should ask for.
+/// Recommended default interval for refreshing the node list.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// Cheap to clone; when the last clone goes, the search ends.
+/// The nodes of a cluster. Cheap to clone. Background discovery stops when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Endpoints(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
     seeds: Vec<Address>,
-    /// Never empty, and at least one is taken to live.
+    /// Never empty. At least one node is always marked as alive.
     nodes: Mutex<Vec<Node>>,
     turn: AtomicUsize,
 }
@@ -38,64 +39,66 @@ struct Shared {
 #[derive(Clone, Debug)]
 struct Node {
     address: Address,
-    living: bool,
+    is_alive: bool,
 }
 
 impl Endpoints {
-    /// Asks the given nodes who else there is, now and then at every interval, on the runtime of the caller.
+    /// Fetches the node list from the seed nodes, then refreshes it every `refresh_interval` in a task on the caller's
+    /// runtime.
     pub async fn discover(seeds: Vec<Address>, refresh_interval: Duration) -> Result<Endpoints, Error> {
         let endpoints = Endpoints::fixed(seeds)?;
         endpoints.0.refresh().await?;
         let (weak, interval) = (Arc::downgrade(&endpoints.0), refresh_interval.max(REFRESH_INTERVAL_MIN));
-        tokio::spawn(keep_fresh(weak, interval));
+        tokio::spawn(refresh_periodically(weak, interval));
         Ok(endpoints)
     }
 
-    /// Exactly these nodes, all taken to be alive until they are reported.
+    /// Uses exactly the given nodes, without discovery. Each is considered alive until it is reported as failed.
     pub fn fixed(seeds: Vec<Address>) -> Result<Endpoints, Error> {
         if seeds.is_empty() || seeds.len() > NODES_MAX {
-            return Err(Error::Arguments(format!("from 1 to {NODES_MAX} addresses are needed, not {}", seeds.len())));
+            return Err(Error::Arguments(format!("expected 1 to {NODES_MAX} addresses, got {}", seeds.len())));
         }
-        let nodes = seeds.iter().cloned().map(|address| Node { address, living: true }).collect();
+        let nodes = seeds.iter().cloned().map(|address| Node { address, is_alive: true }).collect();
         Ok(Endpoints(Arc::new(Shared { seeds, nodes: Mutex::new(nodes), turn: AtomicUsize::new(0) })))
     }
 
-    /// The next living node in turn.
-    #[allow(clippy::should_implement_trait)] // an endless, shared turn is no iterator
+    /// Returns the next live node in round-robin order.
+    #[allow(clippy::should_implement_trait)] // an endless, shared round-robin is not an iterator
     pub fn next(&self) -> Address {
-        let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
+        let ctx = self.0.turn.fetch_add(1, Ordering::Relaxed);
         let nodes = self.0.nodes.lock();
-        let living = nodes.iter().filter(|node| node.living).count();
-        let mut candidates = nodes.iter().filter(|node| node.living);
-        candidates.nth(turn % living.max(1)).expect("at least one node is always taken to live").address.clone()
+        let live_count = nodes.iter().filter(|node| node.is_alive).count();
+        let mut candidates = nodes.iter().filter(|node| node.is_alive);
+        candidates.nth(ctx % live_count.max(1)).expect("at least one node is always marked as alive").address.clone()
     }
 
-    /// The node did not answer: others are named until it answers a question at the next refresh. When the last one fails,
-    /// each gets its chance again, for nobody knows better.
+    /// Marks a node as failed, so that it is skipped until it responds to a refresh. If all nodes have failed, all are
+    /// marked as alive again, because there is no better choice.
     pub fn report_failure(&self, address: &Address) {
         let mut nodes = self.0.nodes.lock();
-        nodes.iter_mut().filter(|node| node.address == *address).for_each(|node| node.living = false);
+        nodes.iter_mut().filter(|node| node.address == *address).for_each(|node| node.is_alive = false);
         revive_if_all_failed(&mut nodes);
     }
 
-    /// The nodes that are named now.
-    pub fn living(&self) -> Vec<Address> {
-        self.0.nodes.lock().iter().filter(|node| node.living).map(|node| node.address.clone()).collect()
+    /// Returns the nodes that are currently considered alive.
+    pub fn live_nodes(&self) -> Vec<Address> {
+        self.0.nodes.lock().iter().filter(|node| node.is_alive).map(|node| node.address.clone()).collect()
     }
 }
 
-async fn keep_fresh(shared: Weak<Shared>, interval: Duration) {
+async fn refresh_periodically(shared: Weak<Shared>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         let Some(shared) = shared.upgrade() else { return };
         if let Err(error) = shared.refresh().await {
-            tracing::debug!(%error, "no node answers; the old list stays");
+            tracing::debug!(%error, "no node responded to discovery; keeping the previous node list");
         }
     }
 }
 
 impl Shared {
-    /// Asks every known node, all at once. An error if none answers; then nothing changes.
+    /// Fetches the node list from all known nodes in parallel. If none responds, returns an error and keeps the current
+    /// list.
     async fn refresh(&self) -> Result<(), Error> {
         let mut known: Vec<Address> = self.nodes.lock().iter().map(|node| node.address.clone()).collect();
         for seed in &self.seeds {
@@ -103,12 +106,12 @@ impl Shared {
                 known.push(seed.clone());
             }
         }
-        let mut questions = JoinSet::new();
+        let mut requests = JoinSet::new();
         for address in known.iter().take(2 * NODES_MAX).cloned() {
-            questions.spawn(async move { (ask(&address).await, address) });
+            requests.spawn(async move { (fetch_nodes(&address).await, address) });
         }
         let (mut answers, mut last_error) = (BTreeMap::new(), None);
-        while let Some(finished) = questions.join_next().await {
+        while let Some(finished) = requests.join_next().await {
             match finished {
                 Ok((Ok(answer), address)) => drop(answers.insert(address, answer)),
                 Ok((Err(error), _)) => last_error = Some(error),
@@ -116,17 +119,18 @@ impl Shared {
             }
         }
         if answers.is_empty() {
-            let asked = known.iter().map(Address::as_str).collect::<Vec<_>>().join(", ");
-            let reason = last_error.map_or_else(|| "the search was given up".to_owned(), |error| error.to_string());
-            return Err(Error::NoNode { asked, reason });
+            let addresses = known.iter().map(Address::as_str).collect::<Vec<_>>().join(", ");
+            let reason = last_error.map_or_else(|| "discovery was aborted".to_owned(), |error| error.to_string());
+            return Err(Error::NoNode { addresses, reason });
         }
         *self.nodes.lock() = merged(&known, &answers);
         Ok(())
     }
 }
 
-/// The new list: what at least half of those name that name any, else all that were known. Whoever did not answer is there
-/// and not living; a node heard of for the first time gets its chance.
+/// Merges the node lists. A node is included if at least half of the received lists contain it. If no node qualifies,
+/// all known nodes are kept. Known nodes that did not respond are marked as failed, and newly discovered nodes as
+/// alive.
 fn merged(known: &[Address], answers: &BTreeMap<Address, Option<Vec<Address>>>) -> Vec<Node> {
     let lists: Vec<&Vec<Address>> = answers.values().flatten().collect();
     let mut votes: BTreeMap<&Address, usize> = BTreeMap::new();
@@ -144,14 +148,14 @@ fn merged(known: &[Address], answers: &BTreeMap<Address, Option<Vec<Address>>>) 
     named.truncate(NODES_MAX);
     let living = |address: &Address| answers.contains_key(address) || !known.contains(address);
     let mut nodes: Vec<Node> =
-        named.into_iter().map(|address| Node { address: address.clone(), living: living(address) }).collect();
+        named.into_iter().map(|address| Node { address: address.clone(), is_alive: living(address) }).collect();
     revive_if_all_failed(&mut nodes);
     nodes
 }
 
 fn revive_if_all_failed(nodes: &mut [Node]) {
-    if nodes.iter().all(|node| !node.living) {
-        nodes.iter_mut().for_each(|node| node.living = true);
+    if nodes.iter().all(|node| !node.is_alive) {
+        nodes.iter_mut().for_each(|node| node.is_alive = true);
     }
 }
 

@@ -1,28 +1,28 @@
-//! What can go wrong at a client.
+//! Errors of the client library.
 
 use crate::Address;
 use std::io;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Correct the address.
-    #[error("{text:?} is no address of a node: {reason}")]
+    /// A node address could not be parsed.
+    #[error("invalid node address {text:?}: {reason}")]
     Address { text: String, reason: &'static str },
-    /// Correct the command line.
+    /// The command-line arguments are invalid, or the benchmark failed for the reason given.
     #[error("{0}")]
     Arguments(String),
-    /// Nobody is there: start a node, or name another address.
-    #[error("no node answers at {asked}: {reason}")]
-    NoNode { asked: String, reason: String },
-    /// The connection broke, or the reply did not come in time: another node may answer.
-    #[error("{address} does not answer: {reason}")]
+    /// None of the nodes responded. Start a node, or give another address.
+    #[error("no node is reachable at {addresses}: {reason}")]
+    NoNode { addresses: String, reason: String },
+    /// The connection broke or the request timed out. Another node may still respond.
+    #[error("{address} is unreachable: {reason}")]
     Unreachable { address: Address, reason: String },
-    /// The node refused the request, and would again.
-    #[error("{request} was refused by {address} with status {status}: {body}")]
+    /// The node rejected the request. Retrying will not help.
+    #[error("{request} was rejected by {address} with status {status}: {body}")]
     Refused { address: Address, request: &'static str, status: u16, body: String },
-    /// This machine lacks something: a file, a process, a thread.
-    #[error("{doing}: {source}")]
-    Machine { doing: String, source: io::Error },
+    /// A local operation failed, such as reading a file or starting a thread.
+    #[error("{action}: {source}")]
+    Io { action: String, source: io::Error },
 }
 
 impl Error {
@@ -30,9 +30,9 @@ impl Error {
         Error::Unreachable { address: address.clone(), reason: reason.to_string() }
     }
 
-    /// For `map_err`, told as a verb phrase: "read FILE".
-    pub(crate) fn machine(doing: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
-        let doing = doing.into();
-        move |source| Error::Machine { doing, source }
+    /// Returns a closure for `map_err` that wraps an I/O error. `action` is a verb phrase, such as "read FILE".
+    pub(crate) fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+        let action = action.into();
+        move |source| Error::Io { action, source }
     }
 }

@@ -1,5 +1,6 @@
-//! The client side of Stator: finds all nodes from any one, and is the load generator behind `stator bench`. The crate in
-//! `aws-sdk/` spreads the requests of the AWS SDK for Rust over them; it is apart, as the server does not need the SDK.
+//! Stator's client library: node discovery, and the load generator behind `stator bench`. The crate in `aws-sdk/`
+//! balances the requests of the AWS SDK for Rust across the discovered nodes. It is a separate crate because the server
+//! does not need the SDK.
 
 mod address;
 pub mod bench;

@@ -1,4 +1,4 @@
-//! A server within the test: answers what the test says, counts, and can die.
+//! An in-process HTTP server for tests. It replies through a given handler, counts requests, and can be stopped.
 
 use crate::Address;
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use std::sync::{
 };
 use tokio::{net::TcpListener, task::JoinSet};
 
-/// What the server says to a request.
-pub type Answer = Arc<dyn Fn(&Request<Bytes>) -> Response<Bytes> + Send + Sync>;
+/// Computes the server's response to a request.
+pub type Handler = Arc<dyn Fn(&Request<Bytes>) -> Response<Bytes> + Send + Sync>;
 
-/// Dies when it is dropped, with all its connections.
+/// A test HTTP server. Dropping it stops the server and closes all its connections.
 pub struct TestServer {
     pub address: Address,
     requests: Arc<AtomicU64>,
@@ -23,17 +23,18 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    /// On a free port.
-    pub async fn start(answer: Answer) -> TestServer {
-        TestServer::start_at("127.0.0.1:0", answer).await
+    /// Starts a server on a free port.
+    pub async fn start(handler: Handler) -> TestServer {
+        TestServer::start_at("127.0.0.1:0", handler).await
     }
 
-    pub async fn start_at(address: &str, answer: Answer) -> TestServer {
+    pub async fn start_at(address: &str, handler: Handler) -> TestServer {
         let listener = TcpListener::bind(address).await.expect("the port is free");
-        let address = Address::parse(&listener.local_addr().expect("it is bound").to_string()).expect("an address");
+        let address =
+            Address::parse(&listener.local_addr().expect("the listener is bound").to_string()).expect("valid address");
         let requests = Arc::new(AtomicU64::new(0));
         let mut tasks = JoinSet::new();
-        tasks.spawn(serve(listener, requests.clone(), answer));
+        tasks.spawn(serve(listener, requests.clone(), handler));
         TestServer { address, requests, _tasks: tasks }
     }
 
@@ -42,19 +43,19 @@ impl TestServer {
     }
 }
 
-/// HTTP/1.1 and, as gRPC needs it, HTTP/2.
-async fn serve(listener: TcpListener, requests: Arc<AtomicU64>, answer: Answer) {
+/// Serves HTTP/1.1 and, for gRPC, HTTP/2.
+async fn serve(listener: TcpListener, requests: Arc<AtomicU64>, handler: Handler) {
     let mut connections = JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        let (requests, answer) = (requests.clone(), answer.clone());
+        let (requests, handler) = (requests.clone(), handler.clone());
         connections.spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
-                let (requests, answer) = (requests.clone(), answer.clone());
+                let (requests, handler) = (requests.clone(), handler.clone());
                 async move {
                     requests.fetch_add(1, Ordering::SeqCst);
                     let (head, body) = request.into_parts();
                     let body = body.collect().await?.to_bytes();
-                    Ok::<_, hyper::Error>(answer(&Request::from_parts(head, body)).map(Full::new))
+                    Ok::<_, hyper::Error>(handler(&Request::from_parts(head, body)).map(Full::new))
                 }
             });
             let server = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());

@@ -1,4 +1,4 @@
-# Three nodes on one machine, each in its own container with its own volume. Load the image first: docs/guides/install.md.
+# Three nodes on one machine, each with its own container and volume. Load the image first (docs/guides/install.md).
 #
 #   openssl rand -hex 32 > root-secret-key
 #   docker compose up -d one
@@ -6,8 +6,9 @@
 #   docker compose up -d
 #   docker compose exec one stator status
 #
-# Clients reach the nodes on ports 8001, 8002 and 8003 with the access key STTRCOMPOSEROOT00001, whose secret is in root-secret-key.
-# Both files are read by the containers' user, number 8000: keep others out by the rights of this folder.
+# Clients connect to ports 8001, 8002 and 8003 with the access key STTRCOMPOSEROOT00001 and the secret in
+# root-secret-key. Both secret files must be readable by the containers' user (UID 8000), so protect them with the
+# permissions of this directory.
 
 x-node: &node
   image: stator:0.1.0
@@ -23,9 +24,10 @@ x-node: &node
   secrets: [root-secret-key]
   environment: &environment
     STATOR_MEMORY: 1GiB
-    # A container may not make namespaces, so functions run only with best-effort. docs/guides/install.md says what that gives up.
+    # Containers cannot create namespaces, so functions run only if this is set to best-effort. docs/guides/install.md
+    # describes the isolation that is lost.
     STATOR_FUNCTIONS_SANDBOX: required
-    # Ports are published on this machine's loopback only, and the containers' network is their own.
+    # Plain HTTP is safe here: ports are published only on loopback, and the container network is private.
     STATOR_INSECURE_HTTP: "true"
     STATOR_ROOT_ACCESS_KEY: STTRCOMPOSEROOT00001
     STATOR_ROOT_SECRET_KEY_FILE: /run/secrets/root-secret-key

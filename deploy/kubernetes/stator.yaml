@@ -1,19 +1,20 @@
-# Three nodes. docs/guides/install.md has the commands, and makes the Secrets:
+# A three-node cluster. docs/guides/install.md has the commands, including those that create these Secrets:
 #   stator-root  the root access key
-#   stator-join  lets pods join. Keep it, also when it has expired: while it is there, no pod makes a new cluster
-#   stator-tls   optional: with it clients are served HTTPS, without it plain HTTP
+#   stator-join  lets pods join. Keep it even after it expires: while it exists, no pod creates a new cluster
+#   stator-tls   optional: enables HTTPS for clients; without it, nodes serve plain HTTP
 
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: stator
 spec:
-  # Before you lower it: `stator nodes remove`.
+  # Run `stator nodes remove` before you lower this.
   replicas: 3
   serviceName: stator-peers
-  # One pod alone has no majority and never gets ready, so the others must not wait for it.
+  # A single pod has no majority and never becomes ready, so the others must not wait for it.
   podManagementPolicy: Parallel
-  # A pod is ready before it has caught up. So you replace them: delete one, wait until `stator status` says WELL, delete the next.
+  # A pod becomes ready before it has caught up, so update pods manually: delete one, wait until `stator status` reports
+  # HEALTHY, then delete the next.
   updateStrategy:
     type: OnDelete
   selector:
@@ -24,7 +25,7 @@ spec:
       labels:
         app.kubernetes.io/name: stator
     spec:
-      # They would be variables named STATOR_..., like settings.
+      # Service links would set STATOR_... variables, which look like settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 70
@@ -33,11 +34,11 @@ spec:
         runAsUser: 8000
         runAsGroup: 8000
         fsGroup: 8000
-        # Else each start opens the node's files to the group.
+        # Otherwise every start makes the node's files accessible to the group.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Three machines. To try it on one, take this out.
+      # Requires three machines. Remove this to try it on one.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -47,7 +48,7 @@ spec:
                   app.kubernetes.io/name: stator
       containers:
         - name: stator
-          # Push the image to a registry of yours, and name it here.
+          # Push the image to your own registry and put its name here.
           image: stator:0.1.0
           command:
             - /bin/sh
@@ -65,7 +66,9 @@ spec:
               # A node that has joined ignores these. Without them, an empty volume becomes a new cluster.
               if [ -s $secret ]; then export STATOR_JOIN_SECRET_FILE=$secret; fi
               if [ -e $secret ] || [ "$POD" != stator-0 ]; then export STATOR_JOIN="$other.$DOMAIN:8100"; fi
-              if [ -s /secrets/tls/tls.crt ]; then export STATOR_TLS_CERT=/secrets/tls/tls.crt STATOR_TLS_KEY=/secrets/tls/tls.key; fi
+              if [ -s /secrets/tls/tls.crt ]; then
+                export STATOR_TLS_CERT=/secrets/tls/tls.crt STATOR_TLS_KEY=/secrets/tls/tls.key
+              fi
               exec stator start
           env:
             - name: POD
@@ -82,17 +85,18 @@ spec:
               value: $(POD).$(DOMAIN):8100
             - name: STATOR_ADVERTISE
               value: $(POD).$(DOMAIN):8000
-            # Probes ask here, too: it is plain HTTP whether or not clients have TLS.
+            # Probes also use this port, because it serves plain HTTP even if clients use TLS.
             - name: STATOR_METRICS_LISTEN
               value: 0.0.0.0:9100
-            # The volume itself belongs to root.
+            # Use a subdirectory, because the volume's top directory is owned by root.
             - name: STATOR_DATA
               value: /data/node
             - name: STATOR_MEMORY
               value: 2GiB
             - name: STATOR_FUNCTIONS_MEMORY
               value: 1GiB
-            # A pod may not make namespaces, so functions run only with best-effort. docs/guides/install.md says what that gives up.
+            # Pods cannot create namespaces, so functions run only if this is set to best-effort. docs/guides/install.md
+            # describes the isolation that is lost.
             - name: STATOR_FUNCTIONS_SANDBOX
               value: required
             - name: STATOR_ROOT_ACCESS_KEY
@@ -106,13 +110,13 @@ spec:
             - {name: clients, containerPort: 8000}
             - {name: peers, containerPort: 8100}
             - {name: metrics, containerPort: 9100}
-          # An hour: a pod may wait for its Secret, or read a long log.
+          # Allow one hour, because a pod may wait for its Secret or replay a long log.
           startupProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1800
-          # Never /readyz: a restart brings no majority back.
+          # Do not use /readyz here, because a restart cannot restore a lost majority.
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 10
@@ -123,7 +127,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
-          # Until the Service sends it no new clients.
+          # Wait until the Service stops routing new connections to this pod.
           lifecycle:
             preStop:
               exec:
@@ -160,7 +164,7 @@ spec:
           requests:
             storage: 20Gi
 ---
-# What clients call: the nodes that are ready.
+# The client endpoint, which routes to ready nodes.
 apiVersion: v1
 kind: Service
 metadata:
@@ -171,7 +175,7 @@ spec:
   ports:
     - {name: clients, port: 8000, targetPort: clients}
 ---
-# A name for each pod, also before it is ready: it needs the others to become so.
+# Gives each pod a DNS name even before it is ready, because pods must reach each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -185,7 +189,7 @@ spec:
     - {name: peers, port: 8100, targetPort: peers}
     - {name: metrics, port: 9100, targetPort: metrics}
 ---
-# Draining machines leaves a majority.
+# Keeps a majority running while machines are drained.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -196,7 +200,7 @@ spec:
     matchLabels:
       app.kubernetes.io/name: stator
 ---
-# The port between nodes is for nodes only. Add linked regions and accelerators, if you have some.
+# Only Stator nodes may connect to the peer port. Add any linked regions and accelerators.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

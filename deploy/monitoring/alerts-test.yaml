@@ -1,9 +1,9 @@
-# Each test names all alerts that fire at a time, so it also shows which do not.
+# Each test lists all alerts that fire at a given time, so it also verifies that no others do.
 rule_files:
   - alerts.yaml
 
 tests:
-  - name: a restart is nothing, a node that stays down a ticket
+  - name: a restart fires no alert, and a node that stays down opens a ticket
     interval: 1m
     input_series:
       - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
@@ -22,7 +22,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
 
-  - name: a node that is cut off wakes nobody
+  - name: an isolated node does not page
     interval: 1m
     input_series:
       - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
@@ -37,7 +37,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
 
-  - name: a node that only the others miss
+  - name: a node is reported down only by its peers
     interval: 1m
     input_series:
       - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
@@ -54,7 +54,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorNodeDown", severity="ticket"}', value: 1}
 
-  - name: some partitions lose their majority, and find it again
+  - name: some partitions lose their majority and regain it
     interval: 1m
     input_series:
       - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
@@ -72,7 +72,7 @@ tests:
         eval_time: 5m
         exp_samples: []
 
-  - name: all nodes are down or wait at their start
+  - name: all nodes are down or still starting
     interval: 1m
     input_series:
       - {series: 'up{job="stator", cluster="c", instance="1"}', values: 1x30}
@@ -85,12 +85,13 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorUnavailable", severity="page"}', value: 1}
 
-  - name: of impairments only a full disk wakes somebody
+  - name: a full disk is the only impairment that pages
     interval: 1m
     input_series:
       - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="disk_full"}', values: 1x9}
       - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="clock_wrong"}', values: 1x9}
-      - {series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="disk_stalled"}', values: 0 0 1 0x9}
+      - series: 'stator_cluster_impaired{job="stator", cluster="c", instance="1", reason="disk_stalled"}'
+        values: 0 0 1 0x9
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 1m
@@ -99,14 +100,18 @@ tests:
         eval_time: 3m
         exp_samples:
           - {labels: '{alertname="StatorNodeImpaired", severity="page", instance="1", reason="disk_full"}', value: 1}
-          - {labels: '{alertname="StatorNodeImpaired", severity="ticket", instance="1", reason="clock_wrong"}', value: 1}
+          - labels: '{alertname="StatorNodeImpaired", severity="ticket", instance="1", reason="clock_wrong"}'
+            value: 1
 
-  - name: neither clients' mistakes nor one burst count, lasting failures do
+  - name: sustained failures page, but client errors and a single burst do not
     interval: 1m
     input_series:
-      - {series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}', values: 0+1000x30}
-      - {series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="ValidationException"}', values: 0+500x30}
-      - {series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="InternalServerError"}', values: 0 400x9 400+20x20}
+      - series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}'
+        values: 0+1000x30
+      - series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="ValidationException"}'
+        values: 0+500x30
+      - series: 'stator_gateway_errors_total{job="stator", cluster="c", instance="1", error="InternalServerError"}'
+        values: 0 400x9 400+20x20
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 6m
@@ -119,7 +124,8 @@ tests:
   - name: requests are shed
     interval: 1m
     input_series:
-      - {series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}', values: 0+1000x30}
+      - series: 'stator_gateway_requests_total{job="stator", cluster="c", instance="1", operation="PutItem"}'
+        values: 0+1000x30
       - {series: 'stator_gateway_shed_requests_total{job="stator", cluster="c", instance="1"}', values: 0+20x30}
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
@@ -127,11 +133,13 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorRequestsFail", severity="page"}', value: 1}
 
-  - name: an index falls behind and a function fails, while another gathers records
+  - name: an index lags and a function fails, while another function batches records
     interval: 1m
     input_series:
-      - {series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="indexes"}', values: 0+60x30}
-      - {series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="triggers"}', values: 300x30}
+      - series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="indexes"}'
+        values: 0+60x30
+      - series: 'stator_consumers_lag_seconds{job="stator", cluster="c", instance="1", consumer="triggers"}'
+        values: 300x30
       - {series: 'stator_triggers_failing{job="stator", cluster="c", instance="1", function="bad"}', values: 1x30}
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
@@ -143,11 +151,13 @@ tests:
           - {labels: '{alertname="StatorConsumerBehind", severity="ticket", consumer="indexes"}', value: 1}
           - {labels: '{alertname="StatorConsumerBehind", severity="ticket", function="bad"}', value: 1}
 
-  - name: one backup takes half an hour and another never ends, while the archive fails once and later for good
+  - name: one backup is slow and another never completes, while the archive fails once and later permanently
     interval: 1m
     input_series:
-      - {series: 'stator_archive_backup_late_seconds{job="stator", cluster="c", instance="1", table="large"}', values: 0+60x30 0x60}
-      - {series: 'stator_archive_backup_late_seconds{job="stator", cluster="c", instance="1", table="orders"}', values: 0+60x90}
+      - series: 'stator_archive_backup_overdue_seconds{job="stator", cluster="c", instance="1", table="large"}'
+        values: 0+60x30 0x60
+      - series: 'stator_archive_backup_overdue_seconds{job="stator", cluster="c", instance="1", table="orders"}'
+        values: 0+60x90
       - {series: 'stator_archive_failures_total{job="stator", cluster="c", instance="1"}', values: 0x20 3x40 4+1x30}
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
@@ -162,7 +172,7 @@ tests:
   - name: a stream grows towards its quota
     interval: 1m
     input_series:
-      - {series: 'stator_streams_fullest_bytes{job="stator", cluster="c", instance="1"}', values: 70+1x30}
+      - {series: 'stator_streams_retained_bytes_max{job="stator", cluster="c", instance="1"}', values: 70+1x30}
       - {series: 'stator_streams_quota_bytes{job="stator", cluster="c", instance="1"}', values: 100x30}
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
@@ -187,13 +197,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="StatorRegionUnreachable", severity="ticket", region="eu"}', value: 1}
 
-  - name: a backfill is slow, a transaction stalls briefly, and an anti-entropy pass stalls for good
+  - name: a backfill is slow, a transaction stalls briefly, and an anti-entropy pass stalls permanently
     interval: 1m
     input_series:
-      - {series: 'stator_work_oldest_age_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}', values: 86400+60x20}
-      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}', values: 0x20}
-      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="transaction", work="transaction in table t"}', values: 130 190 stale}
-      - {series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="2", kind="anti_entropy", work="anti-entropy pass over table t"}', values: 3610+60x20}
+      - series: 'stator_work_oldest_age_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}'
+        values: 86400+60x20
+      - series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="index_backfill"}'
+        values: 0x20
+      - series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="1", kind="transaction", work="transaction in table t"}'
+        values: 130 190 stale
+      - series: 'stator_work_stalled_seconds{job="stator", cluster="c", instance="2", kind="anti_entropy", work="anti-entropy pass over table t"}'
+        values: 3610+60x20
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 4m
@@ -201,15 +215,19 @@ tests:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 6m
         exp_samples:
-          - {labels: '{alertname="StatorWorkStalled", severity="ticket", kind="anti_entropy", work="anti-entropy pass over table t"}', value: 1}
+          - labels: '{alertname="StatorWorkStalled", severity="ticket", kind="anti_entropy", work="anti-entropy pass over table t"}'
+            value: 1
 
   - name: anti-entropy repairs one table, and cannot decide items of another until the operator resolves them
     interval: 1m
     input_series:
       - {series: 'stator_anti_entropy_repaired_items{job="stator", cluster="c", instance="1", table="a"}', values: 7x15}
-      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="a"}', values: 0x15}
-      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="b"}', values: 0 3x9 0x4}
-      - {series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="2", table="b"}', values: 0 3x9 0x4}
+      - series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="a"}'
+        values: 0x15
+      - series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="1", table="b"}'
+        values: 0 3x9 0x4
+      - series: 'stator_anti_entropy_undecided_items{job="stator", cluster="c", instance="2", table="b"}'
+        values: 0 3x9 0x4
     promql_expr_test:
       - expr: sum without (alertstate, job, cluster) (ALERTS{alertstate="firing"})
         eval_time: 4m

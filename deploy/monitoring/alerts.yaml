@@ -1,8 +1,8 @@
-# What to do about each: docs/operations.md. Tried by `promtool test rules alerts-test.yaml`.
+# Runbooks: docs/operations.md. Test with `promtool test rules alerts-test.yaml`.
 groups:
   - name: stator
     rules:
-      # One node that is cut off wakes nobody: it takes all of them.
+      # Fires only if no node is healthy, so a single isolated node does not page.
       - alert: StatorUnavailable
         expr: |
           count by (cluster) (up{job="stator"})
@@ -11,10 +11,10 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has no majority, or no node answers"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorunavailable
+          summary: "Cluster {{ $labels.cluster }} has no majority, or no node responds"
+          runbook: docs/operations.md#statorunavailable
 
-      # The last line finds a node that is no target any more, and still belongs to its cluster.
+      # The second condition finds a cluster member that is no longer a scrape target.
       - alert: StatorNodeDown
         expr: |
           count by (cluster) (up{job="stator"} == 0 or stator_node_ready == 0)
@@ -23,10 +23,10 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "A node of cluster {{ $labels.cluster }} is down or cut off; stator status names it"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statornodedown
+          summary: "A node of cluster {{ $labels.cluster }} is down or isolated; run stator status to identify it"
+          runbook: docs/operations.md#statornodedown
 
-      # The others stand in for a stalled disk or a wrong clock. With a full disk writes are refused.
+      # Other nodes take over from a node with a stalled disk or a wrong clock. A full disk rejects writes, so it pages.
       - alert: StatorNodeImpaired
         expr: |
           stator_cluster_impaired == 1
@@ -35,23 +35,25 @@ groups:
           severity: '{{ if eq $labels.reason "disk_full" }}page{{ else }}ticket{{ end }}'
         annotations:
           summary: "Node {{ $labels.instance }} is impaired ({{ $labels.reason }})"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statornodeimpaired
+          runbook: docs/operations.md#statornodeimpaired
 
-      # Clients' own mistakes, and throttling by capacity, do not count. The window is shorter than `for`, so one burst wakes nobody.
+      # Client errors and capacity throttling are excluded. The window is shorter than `for`, so a burst does not page.
       - alert: StatorRequestsFail
         expr: |
           sum by (cluster) (
-            rate(stator_gateway_errors_total{error=~"InternalServerError|ServiceUnavailableException|ServiceException"}[2m])
+            rate(stator_gateway_errors_total{
+              error=~"InternalServerError|ServiceUnavailableException|ServiceException"
+            }[2m])
             or rate(stator_gateway_shed_requests_total[2m])
           ) / sum by (cluster) (rate(stator_gateway_requests_total[2m])) > 0.01
         for: 5m
         labels:
           severity: page
         annotations:
-          summary: "Cluster {{ $labels.cluster }} fails {{ $value | humanizePercentage }} of its requests"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorrequestsfail
+          summary: "Cluster {{ $labels.cluster }} is failing {{ $value | humanizePercentage }} of its requests"
+          runbook: docs/operations.md#statorrequestsfail
 
-      # A mapping may gather records for five minutes.
+      # An event source mapping may batch records for up to five minutes.
       - alert: StatorConsumerBehind
         expr: |
           max by (cluster, consumer) (stator_consumers_lag_seconds) > 600
@@ -60,31 +62,33 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Changes in cluster {{ $labels.cluster }} wait for {{ $labels.consumer }}{{ $labels.function }}"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorconsumerbehind
+          summary: "Consumer {{ $labels.consumer }}{{ $labels.function }} in cluster {{ $labels.cluster }}
+            is lagging or failing"
+          runbook: docs/operations.md#statorconsumerbehind
 
-      # Making a backup counts as part of its lateness. Failed attempts are repeated at least once a minute; one alone wakes nobody.
+      # A backup is overdue until it completes. Failures are retried at least once a minute; a single one does not fire.
       - alert: StatorBackupsLate
         expr: |
-          max by (cluster, table) (stator_archive_backup_late_seconds) > 3600
+          max by (cluster, table) (stator_archive_backup_overdue_seconds) > 3600
           or sum by (cluster) (rate(stator_archive_failures_total[5m])) > 0
         for: 10m
         labels:
           severity: ticket
         annotations:
-          summary: "Cluster {{ $labels.cluster }} is late with backups{{ with $labels.table }} of {{ . }}{{ end }}; stator status says why"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorbackupslate
+          summary: "Cluster {{ $labels.cluster }} has overdue or failing
+            backups{{ with $labels.table }} of {{ . }}{{ end }}; run stator status for the cause"
+          runbook: docs/operations.md#statorbackupslate
 
-      # Records stay for a day, so a partition at its quota takes no writes for hours.
+      # Records are retained for a day, so a partition at its quota rejects writes for hours.
       - alert: StatorStreamNearQuota
         expr: |
-          max by (cluster) (stator_streams_fullest_bytes / stator_streams_quota_bytes) >= 0.8
+          max by (cluster) (stator_streams_retained_bytes_max / stator_streams_quota_bytes) >= 0.8
         for: 5m
         labels:
           severity: page
         annotations:
           summary: "A stream in cluster {{ $labels.cluster }} is at {{ $value | humanizePercentage }} of its quota"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorstreamnearquota
+          runbook: docs/operations.md#statorstreamnearquota
 
       # One node is enough, because each node sends the changes of the partitions that it leads.
       - alert: StatorRegionUnreachable
@@ -95,9 +99,9 @@ groups:
           severity: ticket
         annotations:
           summary: "Cluster {{ $labels.cluster }} cannot reach region {{ $labels.region }}"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorregionunreachable
+          runbook: docs/operations.md#statorregionunreachable
 
-      # The node applies the limit of each kind of work. Slow work that advances and disabled mappings stay at 0.
+      # The node applies a threshold per kind of work. Slow but progressing work and disabled mappings report 0.
       - alert: StatorWorkStalled
         expr: |
           max by (cluster, kind, work) (stator_work_stalled_seconds) > 0
@@ -105,8 +109,8 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "In cluster {{ $labels.cluster }}, {{ $labels.work }} does not advance; stator status says what to do"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorworkstalled
+          summary: "In cluster {{ $labels.cluster }}, {{ $labels.work }} is stalled; run stator status for next steps"
+          runbook: docs/operations.md#statorworkstalled
 
       # Every node of the region that ran the pass reports the same count. Other regions may report none.
       - alert: StatorRegionsDiffer
@@ -116,5 +120,6 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "Cluster {{ $labels.cluster }} found {{ $value }} items of {{ $labels.table }} that differ between regions"
-          runbook_url: https://github.com/stator-db/stator/blob/main/docs/operations.md#statorregionsdiffer
+          summary: "Cluster {{ $labels.cluster }} found {{ $value }} items of {{ $labels.table }}
+            that differ between regions"
+          runbook: docs/operations.md#statorregionsdiffer

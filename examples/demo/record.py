@@ -1,4 +1,4 @@
-"""Runs `stator demo` in a terminal, kills a node, and draws what the terminal got as a moving picture: `make picture`."""
+"""Runs `stator demo` in a terminal, kills a node, and saves the output as an animated SVG (`make picture`)."""
 
 import os
 import pty
@@ -11,29 +11,39 @@ import time
 from html import escape
 from pathlib import Path
 
-# Seconds after the cluster is well, and the key that is pressed then.
+# When to press which key, in seconds after the cluster becomes healthy.
 KEYS = [(5, "k"), (13, "r"), (19, "q")]
 FRAME_SECONDS = 0.5
 COLUMNS, ROWS = 80, 24
 CELL_WIDTH, CELL_HEIGHT, MARGIN = 9, 19, 14
-INK = {"0": "#d8dbe0", "0;1": "#ffffff", "0;2": "#8b93a1", "0;31": "#ff7b72", "0;32": "#56d364", "0;33": "#e3b341", "0;36": "#58c4dc"}
+COLORS = {
+    "0": "#d8dbe0",
+    "0;1": "#ffffff",
+    "0;2": "#8b93a1",
+    "0;31": "#ff7b72",
+    "0;32": "#56d364",
+    "0;33": "#e3b341",
+    "0;36": "#58c4dc",
+}
 BARS = "▁▂▃▄▅▆▇█"
 FRAME = re.compile(r"\x1b\[H(.*?)\x1b\[J", re.S)
 
 
 class Screen:
-    """A program in a terminal of its own."""
+    """A program that runs in a pseudo-terminal."""
 
     def __init__(self, command, **more):
         self.terminal, inner = pty.openpty()
         termios.tcsetwinsize(inner, (ROWS, COLUMNS))
-        environment = {name: value for name, value in os.environ.items() if name != "NO_COLOR"} | {"TERM": "xterm"} | more
+        environment = (
+            {name: value for name, value in os.environ.items() if name != "NO_COLOR"} | {"TERM": "xterm"} | more
+        )
         self.process = subprocess.Popen(command, stdin=inner, stdout=inner, stderr=inner, env=environment)
         os.close(inner)
         self.output = b""
 
     def read(self, seconds):
-        """Takes what comes for so long, or until the program ends."""
+        """Collects output for `seconds`, or until the program exits."""
         until = time.monotonic() + seconds
         while select.select([self.terminal], [], [], max(0, until - time.monotonic()))[0]:
             try:
@@ -45,9 +55,11 @@ class Screen:
         os.write(self.terminal, key.encode())
 
     def rows(self):
-        """The latest whole frame: of each row the pieces, each a style and a text."""
+        """Returns the latest complete frame: for each row, a tuple of (style, text) spans."""
         frames = FRAME.findall(self.output[-(1 << 16) :].decode(errors="replace"))
-        return [tuple(re.findall(r"\x1b\[([0-9;]+)m([^\x1b]+)", row)) for row in frames[-1].split("\n")] if frames else []
+        return (
+            [tuple(re.findall(r"\x1b\[([0-9;]+)m([^\x1b]+)", row)) for row in frames[-1].split("\n")] if frames else []
+        )
 
     def text(self):
         return "\n".join("".join(text for _, text in row) for row in self.rows())
@@ -55,7 +67,7 @@ class Screen:
 
 def record(binary):
     screen, frames = Screen([binary, "demo"]), []
-    while "WELL" not in screen.text():
+    while "HEALTHY" not in screen.text():
         screen.read(0.1)
         if screen.process.poll() is not None:
             sys.exit(screen.output.decode())
@@ -66,47 +78,59 @@ def record(binary):
         screen.press(key)
     screen.read(90)
     if screen.process.wait(1) != 0:
-        sys.exit("the demo has found something wrong")
+        sys.exit("the demo's final check failed")
     return frames
 
 
-def drawn(number, row):
-    """Bars are rectangles and words have their places, as fonts differ in their widths."""
+def draw_row(number, row):
+    """Returns a row's SVG shapes. Font widths vary, so bars are rectangles and text has explicit positions."""
     shapes, column, bottom = [], 0, MARGIN + (number + 1) * CELL_HEIGHT - 4
     for style, text in row:
         for found in re.finditer(rf"[{BARS}■]|[^\s{BARS}■]+(?: [^\s{BARS}■]+)*", text):
-            x, word, ink = MARGIN + (column + found.start()) * CELL_WIDTH, found.group(), f'fill="{INK[style]}"'
+            x, word, fill = MARGIN + (column + found.start()) * CELL_WIDTH, found.group(), f'fill="{COLORS[style]}"'
             if word in BARS or word == "■":
                 height = 9 if word == "■" else 2 * BARS.index(word) + 1
-                shapes.append(f'<path d="M{x} {bottom}h8v-{height}h-8z" {ink}/>')
+                shapes.append(f'<path d="M{x} {bottom}h8v-{height}h-8z" {fill}/>')
             else:
                 bold = ' font-weight="bold"' if style == "0;1" else ""
-                shapes.append(f'<text x="{x}" y="{bottom}" textLength="{len(word) * CELL_WIDTH}" {ink}{bold}>{escape(word)}</text>')
+                length = len(word) * CELL_WIDTH
+                shapes.append(f'<text x="{x}" y="{bottom}" textLength="{length}" {fill}{bold}>{escape(word)}</text>')
         column += len(text)
     return shapes
 
 
 def picture(frames):
-    """Each shape is there once, and is visible in the frames that have it. Without animation the frame in the middle shows."""
+    """Returns the SVG. Each shape is defined once and is visible only in the frames that contain it.
+
+    Viewers that do not support animation show a frame near the middle.
+    """
     shown = {}
     for at, rows in enumerate(frames):
-        for shape in (shape for number, row in enumerate(rows) for shape in drawn(number, row)):
+        for shape in (shape for number, row in enumerate(rows) for shape in draw_row(number, row)):
             shown.setdefault(shape, set()).add(at)
     groups = {}
     for shape, times in shown.items():
         groups.setdefault(frozenset(times), []).append(shape)
     body = []
     for times, shapes in groups.items():
-        turns = [at for at in range(len(frames)) if at == 0 or (at in times) != (at - 1 in times)]
-        values = ";".join("visible" if at in times else "hidden" for at in turns)
-        moments = ";".join(f"{at / len(frames):.3f}" for at in turns)
-        timing = f'keyTimes="{moments}" dur="{len(frames) * FRAME_SECONDS}s" calcMode="discrete" repeatCount="indefinite"'
-        animation = f'<animate attributeName="visibility" values="{values}" {timing}/>' if len(turns) > 1 else ""
-        body.append(f'<g visibility="{"visible" if len(frames) * 3 // 5 in times else "hidden"}">{animation}{"".join(shapes)}</g>')
+        transitions = [at for at in range(len(frames)) if at == 0 or (at in times) != (at - 1 in times)]
+        values = ";".join("visible" if at in times else "hidden" for at in transitions)
+        key_times = ";".join(f"{at / len(frames):.3f}" for at in transitions)
+        timing = (
+            f'keyTimes="{key_times}" dur="{len(frames) * FRAME_SECONDS}s" calcMode="discrete" repeatCount="indefinite"'
+        )
+        animation = f'<animate attributeName="visibility" values="{values}" {timing}/>' if len(transitions) > 1 else ""
+        visibility = "visible" if len(frames) * 3 // 5 in times else "hidden"
+        body.append(f'<g visibility="{visibility}">{animation}{"".join(shapes)}</g>')
     width, height = COLUMNS * CELL_WIDTH + 2 * MARGIN, ROWS * CELL_HEIGHT + 2 * MARGIN
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" font-family="monospace" font-size="15">'
+    head = (
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" '
+        'font-family="monospace" font-size="15">'
+    )
     title = "<title>stator demo: a node is killed while a shop takes orders</title>"
-    return "\n".join([head, title, f'<rect width="{width}" height="{height}" rx="8" fill="#161b22"/>', *body, "</svg>\n"])
+    return "\n".join(
+        [head, title, f'<rect width="{width}" height="{height}" rx="8" fill="#161b22"/>', *body, "</svg>\n"]
+    )
 
 
 if __name__ == "__main__":

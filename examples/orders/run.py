@@ -1,10 +1,10 @@
-"""A table of orders, a function that runs when one comes in, and a table of totals, on a node of Stator.
+"""Example for a Stator node: each new item in an orders table triggers a function that updates a totals table.
 
     make run                               # in another terminal
     python examples/orders/run.py          # the function is totals.py
     python examples/orders/run.py --rust   # the function is rust/src/main.rs, which cargo builds first
 
-Needs boto3. Everything that it makes is removed in the end.
+Requires boto3. The example deletes the resources that it creates.
 """
 
 import argparse
@@ -22,46 +22,51 @@ import zipfile
 import boto3
 
 HERE = pathlib.Path(__file__).parent
-OPTIONS = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-OPTIONS.add_argument("endpoint", nargs="?", default="http://127.0.0.1:8000")
-OPTIONS.add_argument("--rust", action="store_true", help="with the function in Rust")
-GIVEN = OPTIONS.parse_args()
+PARSER = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+PARSER.add_argument("endpoint", nargs="?", default="http://127.0.0.1:8000")
+PARSER.add_argument("--rust", action="store_true", help="use the Rust function instead of the Python one")
+ARGS = PARSER.parse_args()
 ROLE = "arn:aws:iam::000000000000:role/any"
 RUN = uuid.uuid4().hex[:8]
 ORDERS, TOTALS, FUNCTION = f"orders-{RUN}", f"totals-{RUN}", f"totals-{RUN}"
 
 
-# A node for development takes any credentials.
+# A development node accepts any credentials.
 os.environ.setdefault("AWS_ACCESS_KEY_ID", "any")
 os.environ.setdefault("AWS_SECRET_ACCESS_KEY", "any")
 
 
 def client(service):
-    return boto3.client(service, endpoint_url=GIVEN.endpoint, region_name="us-east-1")
+    return boto3.client(service, endpoint_url=ARGS.endpoint, region_name="us-east-1")
 
 
-def make_tables(database):
+def create_tables(database):
     for name, key, stream in ((ORDERS, "id", True), (TOTALS, "customer", False)):
         specification = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"} if stream else {"StreamEnabled": False}
         database.create_table(
-            TableName=name, BillingMode="PAY_PER_REQUEST", StreamSpecification=specification,
+            TableName=name,
+            BillingMode="PAY_PER_REQUEST",
+            StreamSpecification=specification,
             AttributeDefinitions=[{"AttributeName": key, "AttributeType": "S"}],
-            KeySchema=[{"AttributeName": key, "KeyType": "HASH"}])
+            KeySchema=[{"AttributeName": key, "KeyType": "HASH"}],
+        )
         database.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1})
 
 
-def built():
-    """The program of the function in Rust."""
+def build_rust_function():
+    """Builds the Rust function and returns the path of its executable."""
     command = ["cargo", "build", "--locked", "--message-format", "json-render-diagnostics"]
-    messages = subprocess.run(command, cwd=HERE / "rust", stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+    messages = subprocess.run(
+        command, cwd=HERE / "rust", stdout=subprocess.PIPE, text=True, check=True
+    ).stdout.splitlines()
     return next(program for message in messages if (program := json.loads(message).get("executable")))
 
 
-def packaged():
-    """The function's runtime and its code as a zip."""
-    if GIVEN.rust:
-        # What Lambda runs is called `bootstrap`.
-        runtime, file, name = "provided.al2023", built(), "bootstrap"
+def package_function():
+    """Returns the function's runtime and its zipped code."""
+    if ARGS.rust:
+        # Lambda runs the executable named `bootstrap`.
+        runtime, file, name = "provided.al2023", build_rust_function(), "bootstrap"
     else:
         runtime, file, name = f"python3.{sys.version_info.minor}", HERE / "totals.py", "totals.py"
     package = io.BytesIO()
@@ -70,22 +75,35 @@ def packaged():
     return runtime, package.getvalue()
 
 
-def make_function(functions, stream, runtime, code):
+def create_function(functions, stream, runtime, code):
     functions.create_function(
-        FunctionName=FUNCTION, Runtime=runtime, Handler="totals.handler", Role=ROLE, Code={"ZipFile": code}, Timeout=30,
-        MemorySize=256, Environment={"Variables": {"TOTALS": TOTALS}})
+        FunctionName=FUNCTION,
+        Runtime=runtime,
+        Handler="totals.handler",
+        Role=ROLE,
+        Code={"ZipFile": code},
+        Timeout=30,
+        MemorySize=256,
+        Environment={"Variables": {"TOTALS": TOTALS}},
+    )
     functions.get_waiter("function_active_v2").wait(FunctionName=FUNCTION, WaiterConfig={"Delay": 1})
     return functions.create_event_source_mapping(
-        FunctionName=FUNCTION, EventSourceArn=stream, StartingPosition="TRIM_HORIZON", BatchSize=10,
-        FunctionResponseTypes=["ReportBatchItemFailures"])["UUID"]
+        FunctionName=FUNCTION,
+        EventSourceArn=stream,
+        StartingPosition="TRIM_HORIZON",
+        BatchSize=10,
+        FunctionResponseTypes=["ReportBatchItemFailures"],
+    )["UUID"]
 
 
 def order(database, count):
     expected = {}
     for number in range(count):
         customer, amount = random.choice(("Ada", "Grace", "Alan")), random.randint(1, 100)
-        database.put_item(TableName=ORDERS, Item={
-            "id": {"S": f"order-{number}"}, "customer": {"S": customer}, "amount": {"N": str(amount)}})
+        database.put_item(
+            TableName=ORDERS,
+            Item={"id": {"S": f"order-{number}"}, "customer": {"S": customer}, "amount": {"N": str(amount)}},
+        )
         expected[customer] = expected.get(customer, 0) + amount
     return expected
 
@@ -95,26 +113,27 @@ def totals(database):
     return {item["customer"]["S"]: int(item["spent"]["N"]) for item in items}
 
 
-def said(logs):
-    """What the function has printed, which tells why it fails, if it does."""
+def function_log(logs):
+    """Returns the function's log messages, which show why it failed."""
     page = logs.filter_log_events(logGroupName=f"/aws/lambda/{FUNCTION}", limit=20)
     return [event["message"].rstrip() for event in page["events"]]
 
 
 def main():
-    runtime, code = packaged()
+    runtime, code = package_function()
     database, functions = client("dynamodb"), client("lambda")
     mapping = None
     try:
-        make_tables(database)
+        create_tables(database)
         stream = database.describe_table(TableName=ORDERS)["Table"]["LatestStreamArn"]
-        mapping = make_function(functions, stream, runtime, code)
+        mapping = create_function(functions, stream, runtime, code)
         expected = order(database, 30)
         end = time.monotonic() + 60
         while (found := totals(database)) != expected:
             if time.monotonic() > end:
-                print(f"after a minute the totals are {found} and not {expected}; the function said:", file=sys.stderr)
-                sys.exit("\n".join(said(client("logs"))))
+                problem = f"after a minute the totals are {found}, expected {expected}"
+                print(f"{problem}; the function's log:", file=sys.stderr)
+                sys.exit("\n".join(function_log(client("logs"))))
             time.sleep(0.1)
         for customer, total in sorted(found.items()):
             print(f"{customer}: {total}")

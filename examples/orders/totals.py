@@ -1,6 +1,6 @@
-"""The function: adds what each new order is worth to its customer's total.
+"""The Lambda function: adds the amount of each new order to the customer's total.
 
-A batch may come twice, so each order is counted under its own id, in one transaction with the total.
+A batch may be delivered twice, so each order's id is recorded in the same transaction that updates the total.
 """
 
 import os
@@ -18,7 +18,7 @@ def handler(event, context):
             if record["eventName"] == "INSERT":
                 count(record["dynamodb"]["NewImage"])
         except Exception as error:
-            # From here on the batch is tried again.
+            # The batch is retried from this record.
             print(f"order not counted: {error}")
             failures.append({"itemIdentifier": record["dynamodb"]["SequenceNumber"]})
             break
@@ -28,13 +28,25 @@ def handler(event, context):
 def count(order):
     counted = {"customer": {"S": "counted " + order["id"]["S"]}}
     try:
-        database.transact_write_items(TransactItems=[
-            {"Put": {"TableName": TOTALS, "Item": counted, "ConditionExpression": "attribute_not_exists(customer)"}},
-            {"Update": {
-                "TableName": TOTALS, "Key": {"customer": order["customer"]},
-                "UpdateExpression": "ADD spent :amount", "ExpressionAttributeValues": {":amount": order["amount"]},
-            }},
-        ])
+        database.transact_write_items(
+            TransactItems=[
+                {
+                    "Put": {
+                        "TableName": TOTALS,
+                        "Item": counted,
+                        "ConditionExpression": "attribute_not_exists(customer)",
+                    }
+                },
+                {
+                    "Update": {
+                        "TableName": TOTALS,
+                        "Key": {"customer": order["customer"]},
+                        "UpdateExpression": "ADD spent :amount",
+                        "ExpressionAttributeValues": {":amount": order["amount"]},
+                    }
+                },
+            ]
+        )
     except database.exceptions.TransactionCanceledException as cancelled:
         reasons = [reason["Code"] for reason in cancelled.response["CancellationReasons"]]
         if reasons[0] != "ConditionalCheckFailed":

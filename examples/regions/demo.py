@@ -1,4 +1,4 @@
-"""`stator demo --regions 2` as a program sees it: keys go in, and what the screen would show comes out as JSON."""
+"""Drives `stator demo --regions 2 --json`: sends key presses and reads the demo's state as JSON lines."""
 
 import json
 import os
@@ -8,31 +8,31 @@ from dataclasses import dataclass, field
 
 @dataclass
 class Traffic:
-    """Of one region. Times are seconds since the experiment began."""
+    """The measurements of one region. Times are seconds since the experiment started."""
 
     name: str
-    # Of some of the orders: when each was acknowledged here, and when it was read in the other region.
-    ways: list = field(default_factory=list)
-    # Of each sample: when, the changes that wait for the other region, the conflicts so far, the orders so far.
+    # For sampled orders: (time acknowledged in this region, time read in the other region).
+    deliveries: list = field(default_factory=list)
+    # (time, changes waiting for the other region, total conflicts, total orders)
     samples: list = field(default_factory=list)
 
 
 class Demo:
-    """Runs for the time of a `with`, which begins when both clusters have formed."""
+    """A context manager that runs the demo. Entering it waits until both clusters are healthy."""
 
     def __init__(self, delay_ms):
         self._command = [os.environ["STATOR_BINARY"], "demo", "--regions", "2", "--delay", str(delay_ms), "--json"]
 
     def __enter__(self):
         self._process = subprocess.Popen(self._command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        moment = self._next()
-        while any(region["verdict"] != "well" for region in moment["regions"]):
-            moment = self._next()
-            if moment["at"] > 60:
+        state = self._next()
+        while any(region["health"] != "healthy" for region in state["regions"]):
+            state = self._next()
+            if state["at"] > 60:
                 self.__exit__()
-                raise RuntimeError("the clusters do not become well: `stator demo --regions 2` shows why")
-        self._begun, self._now = moment["at"], 0
-        self.traffic = [Traffic(region["name"]) for region in moment["regions"]]
+                raise RuntimeError("the clusters did not become healthy: run `stator demo --regions 2` to see why")
+        self._started_at, self._now = state["at"], 0
+        self.traffic = [Traffic(region["name"]) for region in state["regions"]]
         return self
 
     def __exit__(self, *_):
@@ -45,23 +45,27 @@ class Demo:
 
     def until(self, second):
         while self._now < second:
-            self._note(self._next())
+            self._record(self._next())
 
     def end(self):
-        """What the demo finds when it compares both regions."""
+        """Stops the demo and returns the result of its comparison of the two regions."""
         self.press("q")
-        while "findings" not in (told := self._next()):
-            self._note(told)
-        return told["findings"]
+        while "findings" not in (message := self._next()):
+            self._record(message)
+        return message["findings"]
 
     def _next(self):
         line = self._process.stdout.readline()
         if not line:
-            raise RuntimeError("the demo has ended")
+            raise RuntimeError("the demo exited unexpectedly")
         return json.loads(line)
 
-    def _note(self, moment):
-        self._now = moment["at"] - self._begun
-        for traffic, region in zip(self.traffic, moment["regions"], strict=True):
-            traffic.ways += [(written - self._begun, read - self._begun) for written, read in region["ways"] if written >= self._begun]
+    def _record(self, state):
+        self._now = state["at"] - self._started_at
+        for traffic, region in zip(self.traffic, state["regions"], strict=True):
+            traffic.deliveries += [
+                (written - self._started_at, read - self._started_at)
+                for written, read in region["deliveries"]
+                if written >= self._started_at
+            ]
             traffic.samples.append((self._now, region["waiting"], region["conflicts"], region["orders"]))

@@ -1,8 +1,8 @@
-//! What clients send.
+//! Fuzz targets for input from clients.
 
 use bytes::Bytes;
 use stator_api::{
-    Wire, accelerator,
+    ErrorResponse, accelerator,
     arn::Owner,
     sigv4::{Credential, Keyring, Now, SKEW_MS, SignedRequest, verify},
 };
@@ -24,16 +24,22 @@ use stator_partition::codec::{decode_command, encode_command};
 use stator_policy::{Caller, Policy};
 use std::{collections::BTreeMap, hint::black_box};
 
-/// An operation's name on the first line, then the body. What it asks of partitions must arrive there unchanged.
+/// Fuzzes DynamoDB requests. The input is an operation name on the first line, then the body. The resulting partition
+/// commands must survive an encoding round trip.
 pub fn request(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("DynamoDB_20120810.{}", String::from_utf8_lossy(operation));
     for command in stator_api::fuzz::parse_any(&target, body).unwrap_or_default() {
-        assert_eq!(decode_command(&encode_command(&command)), Ok(command), "a command changes on its way");
+        assert_eq!(
+            decode_command(&encode_command(&command)),
+            Ok(command),
+            "the command changed in an encoding round trip"
+        );
     }
 }
 
-/// `METHOD path?query` on the first line, then headers as `name: value` until an empty line, then the body.
+/// Fuzzes Lambda API requests. The input is `METHOD path?query` on the first line, then `name: value` headers up to an
+/// empty line, then the body.
 pub fn lambda(input: &[u8]) {
     let (head, mut body) = split_line(input);
     let head = String::from_utf8_lossy(head);
@@ -48,20 +54,20 @@ pub fn lambda(input: &[u8]) {
             None => break,
         }
     }
-    // Whatever is refused has words for it.
+    // Every rejected request must produce an error status and a valid JSON body.
     if let Err(error) = stator_lambda::fuzz::parse_any((method, path, query), &headers, body) {
         let owner = stator_api::arn::Owner { region: "us-east-1".to_owned(), account_id: "000000000000".to_owned() };
-        let wire = stator_lambda::Wire::of(error, &owner);
+        let wire = stator_lambda::LambdaErrorResponse::from_error(error, &owner);
         assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
     }
 }
 
-/// A zip.
+/// Fuzzes the validation of a function's zip package.
 pub fn package(input: &[u8]) {
     let _ = black_box(stator_lambda::package::check(input));
 }
 
-/// A text read as each of the six expressions; those that are accepted are evaluated.
+/// Parses the input as each of the six kinds of expression, and evaluates those that parse.
 pub fn expression(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     let names = BTreeMap::from([("#a", "a"), ("#dot", "a.b")].map(|(name, of)| (name.to_owned(), of.to_owned())));
@@ -87,7 +93,7 @@ pub fn expression(input: &[u8]) {
         for item in &items {
             assert!(
                 projection.project(item).keys().all(|name| item.contains_key(name)),
-                "a projection only takes away"
+                "a projection must not add attributes"
             );
         }
     }
@@ -111,41 +117,41 @@ pub fn expression(input: &[u8]) {
 }
 
 fn item_of(json: &str) -> Item {
-    let json = Json::parse(json.as_bytes()).expect("it stands above");
+    let json = Json::parse(json.as_bytes()).expect("the hard-coded item is valid JSON");
     item_from_json(json.as_object().expect("it stands above")).expect("it stands above")
 }
 
-/// A PartiQL statement, with two parameters. Reading it again gives the same.
+/// Parses the input as a PartiQL statement with two parameters. Parsing it twice must give the same result.
 pub fn statement(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     let parameters = [Value::String("a".into()), Value::Null];
     let read = || stator_partiql::fuzz::parse_any(text, &parameters).map_err(|error| error.to_string());
-    assert_eq!(read(), read(), "one statement has two meanings");
+    assert_eq!(read(), read(), "parsing the same statement twice gave different results");
 }
 
-/// A filter pattern on the first line, then a record that it is held against. What a filter lets through, the same filter beside
-/// another lets through as well.
+/// Fuzzes trigger filters. The input is a filter pattern on the first line, then a record. If the pattern matches the
+/// record, it must also match when combined with another pattern.
 pub fn filter(input: &[u8]) {
     let (pattern, record) = split_line(input);
     let Ok(pattern) = std::str::from_utf8(pattern) else { return };
     let Ok(alone) = stator_trigger::Filter::parse([pattern]) else { return };
     let record = serde_json::from_slice(record).unwrap_or_default();
-    let beside = stator_trigger::Filter::parse([r#"{"no such": ["x"]}"#, pattern]).expect("both are patterns");
-    assert!(!alone.matches(&record) || beside.matches(&record), "one of several patterns is not enough");
+    let combined = stator_trigger::Filter::parse([r#"{"no such": ["x"]}"#, pattern]).expect("both patterns are valid");
+    assert!(!alone.matches(&record) || combined.matches(&record), "a filter must match if one of its patterns matches");
 }
 
-/// An operation of the Logs API on the first line, then the body.
+/// Fuzzes Logs API requests. The input is an operation name on the first line, then the body.
 pub fn logs(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("Logs_20140328.{}", String::from_utf8_lossy(operation));
-    // Whatever is refused has words for it.
+    // Every rejected request must produce an error status and a valid JSON body.
     if let Err(error) = stator_logs::fuzz::parse_any(&target, body) {
-        let wire = stator_logs::Wire::from(error);
+        let wire = stator_logs::LogsWireError::from(error);
         assert!(wire.status >= 400 && Json::parse(&wire.body()).is_some(), "{wire:?}");
     }
 }
 
-/// An operation of DAX's API for clusters on the first line, then the body.
+/// Fuzzes DAX's cluster management API. The input is an operation name on the first line, then the body.
 pub fn accelerator(input: &[u8]) {
     let (operation, body) = split_line(input);
     let target = format!("AmazonDAXV3.{}", String::from_utf8_lossy(operation));
@@ -155,24 +161,26 @@ pub fn accelerator(input: &[u8]) {
     let (catalog, now_ms) = (&Catalog::default(), 1_700_000_000_000);
     let view = accelerator::View { catalog, owner: &owner, serving: &serving, is_secure: false, now_ms };
     if let Err(fault) = operation.plan(body, &view) {
-        assert!(Wire::from(fault).status >= 400);
+        assert!(ErrorResponse::from(fault).status >= 400);
     }
 }
 
-/// A pattern of logs on the first line, then a message. A pattern of fields means the same within parentheses.
+/// Fuzzes log filter patterns. The input is a pattern on the first line, then a message. A JSON pattern `{ P }` must be
+/// equivalent to `{ (P) && (P) }`.
 pub fn pattern(input: &[u8]) {
     let (text, message) = split_line(input);
     let (Ok(text), Ok(message)) = (std::str::from_utf8(text), std::str::from_utf8(message)) else { return };
     let Ok(pattern) = stator_logs::FilterPattern::parse(text) else { return };
     let matches = pattern.matches(message);
     let Some(inner) = text.trim().strip_prefix('{').and_then(|text| text.strip_suffix('}')) else { return };
-    // It may be as deep as patterns go already.
+    // Parsing can fail here if the pattern was already at the maximum nesting depth.
     if let Ok(twice) = stator_logs::FilterPattern::parse(&format!("{{ ({inner}) && ({inner}) }}")) {
-        assert_eq!(twice.matches(message), matches, "a pattern and itself is another one");
+        assert_eq!(twice.matches(message), matches, "`(P) && (P)` gave a different result than the pattern `P`");
     }
 }
 
-/// A resource-based policy, against one request. Its white space changes nothing.
+/// Parses the input as a resource-based policy and evaluates it for one request. Surrounding whitespace must not change
+/// the policy.
 pub fn policy(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     let Ok(policy) = Policy::parse(text) else { return };
@@ -185,20 +193,21 @@ pub fn policy(input: &[u8]) {
         is_secure: true,
         source: Some([10, 0, 0, 1].into()),
     }));
-    assert_eq!(Policy::parse(text.trim()), Ok(policy), "white space changes a policy");
+    assert_eq!(Policy::parse(text.trim()), Ok(policy), "trimming whitespace changed the parsed policy");
 }
 
-/// A key that no input was signed with: nobody may be let in.
-struct Nobody;
+/// A keyring with a secret that no fuzz input was signed with, so every signature must be rejected.
+struct UnknownSecretKeyring;
 
-impl Keyring for Nobody {
+impl Keyring for UnknownSecretKeyring {
     fn credential(&self, access_key: &str) -> Option<Credential> {
         let secret = "3f2c41d09a".into();
         (!access_key.is_empty()).then_some(Credential { secret, session_token: None, disabled: false })
     }
 }
 
-/// A request as text: method, path, query and headers, one a line, then an empty line and the body.
+/// Fuzzes signature verification. The input is the method, path, query and headers, one per line, then an empty line
+/// and the body.
 pub fn signature(input: &[u8]) {
     let (method, rest) = split_line(input);
     let (path, rest) = split_line(rest);
@@ -214,28 +223,30 @@ pub fn signature(input: &[u8]) {
     }
     let [Ok(method), Ok(path), Ok(query)] = [method, path, query].map(std::str::from_utf8) else { return };
     let request = SignedRequest { method, path, query, headers: &headers, body: rest };
-    // The time at which the inputs of the corpus were signed.
+    // The time at which the corpus inputs were signed.
     let now = Now { ms: 1_700_000_000_000, skew_ms: SKEW_MS };
-    assert!(verify(&request, &Nobody, now).is_err(), "a forged signature was believed");
+    assert!(verify(&request, &UnknownSecretKeyring, now).is_err(), "a forged signature was accepted");
 }
 
-/// DynamoDB JSON of an item: what is accepted is stored, measured and written out again without a change.
+/// Parses the input as an item in DynamoDB JSON. An accepted item must survive round trips through JSON and the row
+/// encoding, with the same size.
 pub fn item(input: &[u8]) {
     let Some(json) = Json::parse(input) else { return };
     let Some(Ok(item)) = json.as_object().map(item_from_json) else { return };
     check_item(&item);
 }
 
-/// What clients of the accelerator send: items end where they end in whatever pieces they come, and values are written as they are read.
+/// Fuzzes the DAX wire protocol. Framing must not depend on how the input is split into chunks, and values must survive
+/// an encoding round trip.
 pub fn dax(input: &[u8]) {
     let whole = Framer::new(1 << 16).end(input);
-    let mut pieces = Framer::new(1 << 16);
-    let found = (0..=input.len()).map(|cut| pieces.end(&input[..cut])).find(|found| *found != Ok(None));
-    assert_eq!(found.unwrap_or(Ok(None)), whole, "an item ends elsewhere when it comes in pieces");
+    let mut chunked = Framer::new(1 << 16);
+    let found = (0..=input.len()).map(|end| chunked.end(&input[..end])).find(|found| *found != Ok(None));
+    assert_eq!(found.unwrap_or(Ok(None)), whole, "an item ends at a different offset when the input arrives in chunks");
     if let Ok((value, _)) = read_value(input) {
         let mut out = Vec::new();
         write_value(&value, &mut out);
-        assert_eq!(read_value(&out), Ok((value, &[][..])), "a value changes in a reply");
+        assert_eq!(read_value(&out), Ok((value, &[][..])), "the value changed in an encoding round trip");
     }
     for hash in [KeyType::String, KeyType::Number, KeyType::Binary] {
         for range in [None, Some(KeyType::String), Some(KeyType::Number), Some(KeyType::Binary)] {
@@ -243,21 +254,29 @@ pub fn dax(input: &[u8]) {
             if let Ok(key) = read_key(input, types) {
                 let mut out = Vec::new();
                 write_key(&key, &mut out);
-                assert_eq!(read_key(&out, types), Ok(key), "a key changes in a reply");
+                assert_eq!(read_key(&out, types), Ok(key), "the key changed in an encoding round trip");
             }
         }
     }
-    let (mut framer, mut pieces) = (MessageFramer::new(1 << 16), MessageFramer::new(1 << 16));
+    let (mut framer, mut chunked) = (MessageFramer::new(1 << 16), MessageFramer::new(1 << 16));
     let whole = framer.request(input);
-    let found = (0..=input.len()).map(|cut| pieces.request(&input[..cut])).find(|found| *found != Ok(None));
-    assert_eq!(found.unwrap_or(Ok(None)), whole, "a request ends elsewhere when it comes in pieces");
+    let found = (0..=input.len()).map(|end| chunked.request(&input[..end])).find(|found| *found != Ok(None));
+    assert_eq!(
+        found.unwrap_or(Ok(None)),
+        whole,
+        "a request ends at a different offset when the input arrives in chunks"
+    );
     if let Ok(Some((length, method))) = whole {
         let arguments = framer.arguments(&Bytes::copy_from_slice(&input[..length]));
         for command in stator_api::fuzz::read_dax(method, &arguments).unwrap_or_default() {
-            assert_eq!(decode_command(&encode_command(&command)), Ok(command), "a command changes on its way");
+            assert_eq!(
+                decode_command(&encode_command(&command)),
+                Ok(command),
+                "the command changed in an encoding round trip"
+            );
         }
     }
-    let _ = (MessageFramer::new(1 << 16).greeting(input), read_attributes(input));
+    let _ = (MessageFramer::new(1 << 16).handshake(input), read_attributes(input));
     let _ =
         (read_condition(input, Kind::Filter), read_key_condition(input), read_update(input), read_projection(input));
 }
@@ -265,20 +284,25 @@ pub fn dax(input: &[u8]) {
 fn check_item(item: &Item) {
     let mut text = Vec::new();
     write_item_json(item, &mut text);
-    let again = Json::parse(&text).expect("what is written is JSON");
-    let again = item_from_json(again.as_object().expect("an item is an object")).expect("what is written is an item");
-    assert!(*item == again, "an item changes in its reply");
+    let again = Json::parse(&text).expect("a serialized item is valid JSON");
+    let again =
+        item_from_json(again.as_object().expect("an item is an object")).expect("a serialized item parses as an item");
+    assert!(*item == again, "the item changed in a JSON round trip");
 
     let row = encode_row(&RowHeader::default(), item);
-    assert!(decode_row(&row).is_ok_and(|(_, stored)| stored == *item), "an item changes in its row");
-    let encoded = split_row(&row).expect("it was written just now").encoded_item;
-    assert_eq!(item_size_encoded(encoded), Ok(item_size(item)), "an item's row has another size");
+    assert!(decode_row(&row).is_ok_and(|(_, stored)| stored == *item), "the item changed in a row encoding round trip");
+    let encoded = split_row(&row).expect("a freshly encoded row is valid").encoded_item;
+    assert_eq!(
+        item_size_encoded(encoded),
+        Ok(item_size(item)),
+        "the size computed from the row differs from the item's size"
+    );
     let mut from_row = Vec::new();
-    write_row_item_json(encoded, &mut from_row).expect("it was written just now");
-    assert!(from_row == text, "a row is written differently from its item");
+    write_row_item_json(encoded, &mut from_row).expect("a freshly encoded row is valid");
+    assert!(from_row == text, "the JSON written from the row differs from the item's JSON");
 }
 
-/// Up to the first line feed, and what stands behind it.
+/// Splits the input at the first line feed into the first line and the rest.
 fn split_line(input: &[u8]) -> (&[u8], &[u8]) {
     let end = input.iter().position(|byte| *byte == b'\n').unwrap_or(input.len());
     let (line, rest) = input.split_at(end);

@@ -1,4 +1,4 @@
-//! What stands on disk, and what is stored of it in logs.
+//! Fuzz targets for on-disk formats: rows, keys, log entries and archive files.
 
 use stator_catalog::{Catalog, decode_change, encode_change};
 use stator_changelog::{SequenceNumber, ShardId, decode_record, encode_record};
@@ -14,26 +14,34 @@ use stator_partition::codec::{
 };
 use std::str::FromStr;
 
-/// A row: all its readers agree, and only what is written so is read.
+/// Fuzzes the row encoding. All row decoders must agree, and only the canonical encoding may be accepted.
 pub fn row(input: &[u8]) {
     let stored = decode_row(input);
     if let Ok((header, item)) = &stored {
-        assert_eq!(encode_row(header, item), input, "two rows hold the same");
+        assert_eq!(encode_row(header, item), input, "a non-canonical row encoding was accepted");
     }
     drop(get_attribute(input, "a"));
     let decoded = decode_item(input);
     if let Ok(item) = &decoded {
-        assert_eq!(item_encoding(item), input, "two encodings of one item");
-        assert_eq!(item_size_encoded(input), Ok(item_size(item)), "a row has another size than its item");
+        assert_eq!(item_encoding(item), input, "a non-canonical item encoding was accepted");
+        assert_eq!(
+            item_size_encoded(input),
+            Ok(item_size(item)),
+            "the size computed from the encoding differs from the item's size"
+        );
     }
-    // Tags of strings are believed here.
+    // The JSON writer trusts string tags without validating them, so skip inputs with a wrong tag.
     if decoded != Err(RowError::Damaged(Damage::WrongTag)) {
         let written = write_row_item_json(input, &mut Vec::new());
-        assert_eq!(written.is_ok(), decoded.is_ok(), "a row is written that cannot be read");
+        assert_eq!(
+            written.is_ok(),
+            decoded.is_ok(),
+            "the JSON writer and the decoder disagree on whether the row is valid"
+        );
     }
 }
 
-/// A row key, and the numbers in it: only what is written so is read.
+/// Fuzzes the encodings of row keys and numbers. Only canonical encodings may be accepted.
 pub fn key(input: &[u8]) {
     const TYPES: [KeyType; 3] = [KeyType::String, KeyType::Number, KeyType::Binary];
     for first in TYPES {
@@ -46,7 +54,10 @@ pub fn key(input: &[u8]) {
         if let Ok(part) = KeyPart::decode(first, &mut rest) {
             let mut encoded = Vec::new();
             part.encode_into(&mut encoded);
-            assert!(input.strip_suffix(rest) == Some(&encoded[..]), "two encodings of one part of a key");
+            assert!(
+                input.strip_suffix(rest) == Some(&encoded[..]),
+                "a non-canonical encoding of a key part was accepted"
+            );
         }
     }
     check_number(input);
@@ -58,9 +69,9 @@ fn check_row_key(input: &[u8], types: &[KeyType]) {
         [hash] => row_key(table, index, &Key { hash: hash.clone(), range: None }),
         [hash, range] => row_key(table, index, &Key { hash: hash.clone(), range: Some(range.clone()) }),
         [hash, index_range, range] => index_row_key(table, index, hash, index_range, range),
-        _ => panic!("as many parts as types"),
+        _ => panic!("the decoded key should have one part per key type"),
     };
-    assert_eq!(encoded, input, "two row keys of one key");
+    assert_eq!(encoded, input, "a non-canonical row key was accepted");
 }
 
 fn check_number(input: &[u8]) {
@@ -69,14 +80,20 @@ fn check_number(input: &[u8]) {
     if let Some(number) = Number::decode_ordered(&mut rest) {
         let mut encoded = Vec::new();
         number.encode_ordered(&mut encoded);
-        assert!(input.strip_suffix(rest) == Some(&encoded[..]), "two ordered encodings of {number:?}");
+        assert!(
+            input.strip_suffix(rest) == Some(&encoded[..]),
+            "a non-canonical ordered encoding of {number:?} was accepted"
+        );
         numbers.push(number);
     }
     let mut rest = input;
     if let Some(number) = Number::decode_compact(&mut rest) {
         let mut encoded = Vec::new();
         number.encode_compact(&mut encoded);
-        assert!(input.strip_suffix(rest) == Some(&encoded[..]), "two compact encodings of {number:?}");
+        assert!(
+            input.strip_suffix(rest) == Some(&encoded[..]),
+            "a non-canonical compact encoding of {number:?} was accepted"
+        );
         numbers.push(number);
     }
     numbers.extend(std::str::from_utf8(input).ok().and_then(|text| Number::parse(text).ok()));
@@ -84,39 +101,39 @@ fn check_number(input: &[u8]) {
         let mut text = Vec::new();
         number.write_text(&mut text);
         let text = String::from_utf8(text).expect("digits");
-        assert_eq!(Number::parse(&text), Ok(number), "a number changes in its text");
-        assert!(number.checked_sub(number).is_ok_and(|zero| zero.is_zero()), "{text} is not itself");
+        assert_eq!(Number::parse(&text), Ok(number), "the number changed in a text round trip");
+        assert!(number.checked_sub(number).is_ok_and(|zero| zero.is_zero()), "{text} minus itself is not zero");
     }
 }
 
-/// What a partition's log, a request between nodes, and the catalog's log hold. (There are several encodings of some values;
-/// nothing is keyed by them.)
+/// Fuzzes the decoding of partition log entries, commands and outcomes sent between nodes, catalog changes and the
+/// catalog. Non-canonical encodings are allowed, because these bytes are never used as keys.
 pub fn entry(input: &[u8]) {
     if let Ok(entry) = decode_entry(input) {
-        check_again(&entry, decode_entry(&encode_entry(&entry)));
+        check_round_trip(&entry, decode_entry(&encode_entry(&entry)));
     }
     if let Ok(command) = decode_command(input) {
-        check_again(&command, decode_command(&encode_command(&command)));
+        check_round_trip(&command, decode_command(&encode_command(&command)));
     }
     if let Ok(outcome) = decode_outcome(input) {
-        check_again(&outcome, decode_outcome(&encode_outcome(&outcome)));
+        check_round_trip(&outcome, decode_outcome(&encode_outcome(&outcome)));
     }
     if let Ok((change, at)) = decode_change(input) {
-        check_again(
+        check_round_trip(
             &(&change, at),
             decode_change(&encode_change(&change, &at)).as_ref().map(|(change, at)| (change, *at)),
         );
     }
     if let Ok(catalog) = Catalog::decode(input) {
-        check_again(&catalog, Catalog::decode(&catalog.encode()));
+        check_round_trip(&catalog, Catalog::decode(&catalog.encode()));
     }
 }
 
-/// A change record, and the texts that stand for places in a change log.
+/// Fuzzes the decoding of change records, and the parsing of sequence numbers and shard IDs.
 pub fn record(input: &[u8]) {
     let sequence = SequenceNumber(7);
     if let Ok(record) = decode_record(sequence, input) {
-        check_again(&record, decode_record(sequence, &encode_record(&record)));
+        check_round_trip(&record, decode_record(sequence, &encode_record(&record)));
     }
     let Ok(text) = std::str::from_utf8(input) else { return };
     if let Ok(sequence) = SequenceNumber::from_str(text) {
@@ -127,25 +144,26 @@ pub fn record(input: &[u8]) {
     }
 }
 
-/// A segment of the Raft log, and the records in it.
+/// Fuzzes the reading of a Raft log segment and its records.
 pub fn segment(input: &[u8]) {
     stator_storage::fuzz::read_segment(input);
 }
 
-fn check_again<T: std::fmt::Debug, E>(value: &T, again: Result<T, E>) {
-    let Ok(again) = again else { panic!("what was read is written so that it cannot be read: {value:?}") };
-    // As text, since a NaN would differ from itself.
-    assert_eq!(format!("{value:?}"), format!("{again:?}"), "a value changes when it is written");
+fn check_round_trip<T: std::fmt::Debug, E>(value: &T, decoded_again: Result<T, E>) {
+    let Ok(decoded_again) = decoded_again else { panic!("the re-encoded value cannot be decoded: {value:?}") };
+    // Compare the debug output, because a NaN is not equal to itself.
+    assert_eq!(format!("{value:?}"), format!("{decoded_again:?}"), "the value changed in an encoding round trip");
 }
 
-/// Events of a log. What is read is written again as it was.
+/// Fuzzes the decoding of a batch of log events. Re-encoding an accepted batch must reproduce the input.
 pub fn batch(input: &[u8]) {
     let Ok(events) = stator_logs::decode_batch(input) else { return };
-    let again = stator_logs::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
-    assert!(again == input, "events change on their way");
+    let decoded_again = stator_logs::encode_batch(events.iter().map(|(at_ms, message)| (*at_ms, message.as_str())));
+    assert!(decoded_again == input, "re-encoding the log events did not reproduce the input");
 }
 
-/// A manifest, the name of a segment, or the records in a file of the archive: what is accepted is written again as it was.
+/// Fuzzes archive formats: manifests, segment names and the records of data files. Accepted manifests and records must
+/// survive a round trip.
 pub fn archive(bytes: &[u8]) {
     use stator_archive::{Manifest, Segment, decode_changes, decode_rows, encode_changes, encode_rows};
     if let Ok(manifest) = Manifest::decode(bytes) {

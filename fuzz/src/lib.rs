@@ -1,15 +1,16 @@
-//! Everything that reads foreign bytes, from clients, from other nodes or from disk, as functions of those bytes alone.
+//! Fuzz targets for all code that parses untrusted bytes from clients, other nodes or disk. Each target is a pure
+//! function of its input.
 //!
-//! A function returns when its reader keeps its promises for these bytes, accepted or not, and panics when it does not. The
-//! inputs in `corpus/` run as an ordinary test; `make fuzz` looks for new ones.
+//! A target returns if the parser upholds its invariants, whether or not it accepts the input, and panics otherwise.
+//! The inputs in `corpus/` run as an ordinary test, and `make fuzz` searches for new ones.
 
 mod client;
 mod disk;
 mod peer;
 
-/// A reader under test.
+/// A fuzz target.
 pub struct Target {
-    /// Also the name of its folder under `corpus/`.
+    /// The target's name, which is also the name of its directory under `corpus/`.
     pub name: &'static str,
     pub run: fn(&[u8]),
 }
@@ -39,7 +40,7 @@ pub const TARGETS: [Target; 22] = [
     Target { name: "frame", run: peer::frame },
 ];
 
-/// The target of that name.
+/// Looks up a fuzz target by name.
 pub fn target(name: &str) -> Option<&'static Target> {
     TARGETS.iter().find(|target| target.name == name)
 }

@@ -1,7 +1,7 @@
-//! Every input that was worth keeping still does no harm.
+//! Runs the saved fuzz corpus as a regression test.
 
 use stator_api::{
-    fuzz::{parse_any, searched_table},
+    fuzz::{parse_any, vector_table},
     operation::CreateTable,
 };
 use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, encode_change};
@@ -10,8 +10,8 @@ use stator_item::{Timestamp, row::decode_row};
 use stator_partition::{
     CommandId, Effects, Entry, EntryNumber, Refusal, Reply, RowWrite,
     codec::{encode_command, encode_entry, encode_outcome},
-    effects::{CountChange, ItemEffects, Remembered, StateChange},
-    items::Written,
+    effects::{CountChange, DedupRecord, ItemEffects, StateChange},
+    items::WriteReply,
 };
 use std::{
     fs,
@@ -23,14 +23,14 @@ fn corpus() -> PathBuf {
 }
 
 #[test]
-fn the_corpus_does_no_harm() {
+fn all_corpus_inputs_pass_their_fuzz_target() {
     for target in stator_fuzz::TARGETS {
         let folder = corpus().join(target.name);
         let mut inputs = 0;
         for file in fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
-            let path = file.expect("a file").path();
-            println!("{}", path.display()); // shown if the test fails: then this is the input
-            (target.run)(&fs::read(&path).expect("a readable file"));
+            let path = file.expect("readable directory entry").path();
+            println!("{}", path.display()); // if the test fails, the last printed path is the failing input
+            (target.run)(&fs::read(&path).expect("the corpus file is readable"));
             inputs += 1;
         }
         assert!(inputs > 0, "{} is empty", folder.display());
@@ -40,29 +40,30 @@ fn the_corpus_does_no_harm() {
     }
 }
 
-/// Inputs of an earlier version are refused at their first byte, and test nothing: a new version needs new ones.
+/// Inputs in an older format version are rejected at their first byte and test nothing, so each new version needs new
+/// inputs.
 #[test]
-fn inputs_with_a_version_have_todays() {
-    let input = |name: &str| fs::read(corpus().join(name)).expect("a readable file");
+fn corpus_has_inputs_in_the_current_version_of_each_versioned_format() {
+    let input = |name: &str| fs::read(corpus().join(name)).expect("the corpus file is readable");
     assert!(decode_row(&input("row/all-types")).is_ok(), "row");
     assert!(decode_record(SequenceNumber(7), &input("record/modify")).is_ok(), "record");
     for (name, bytes) in versioned() {
         let path = corpus().join("entry").join(name);
         if std::env::var_os(RENEW).is_some() {
-            fs::write(&path, &bytes).expect("a writable file");
+            fs::write(&path, &bytes).expect("the corpus file is writable");
         }
-        let today = fs::read(&path).is_ok_and(|kept| kept == bytes);
-        assert!(today, "{} is not what is written today: run this test with {RENEW}=1", path.display());
+        let is_current = fs::read(&path).is_ok_and(|kept| kept == bytes);
+        assert!(is_current, "{} differs from the current encoding: run this test with {RENEW}=1", path.display());
     }
 }
 
 const RENEW: &str = "STATOR_RENEW_CORPUS";
 
-/// What is written today of entries and all that goes into them, by the names of their files.
+/// Returns the current encodings of a log entry and related values, with the names of their corpus files.
 fn versioned() -> Vec<(&'static str, Vec<u8>)> {
     let command = |operation: &str, body: &str| {
         let commands = parse_any(&format!("DynamoDB_20120810.{operation}"), body.as_bytes());
-        encode_command(commands.expect("a good request").first().expect("it asks a partition"))
+        encode_command(commands.expect("valid request").first().expect("the request produces a partition command"))
     };
     let key = r#""TableName":"music","Key":{"artist":{"S":"a"},"track":{"N":"1"}}"#;
     let item = r#"{"TableName":"music","Item":{"artist":{"S":"a"},"track":{"N":"1"},"parts":{"L":[{"NULL":true}]}}}"#;
@@ -72,13 +73,13 @@ fn versioned() -> Vec<(&'static str, Vec<u8>)> {
         r#"{"TableName":"music","IndexName":"near","SearchVector":[{"N":"1"},{"N":"0"},{"N":"0.5"}],"TopK":3}"#;
     let create = r#"{"TableName":"music","AttributeDefinitions":[{"AttributeName":"a","AttributeType":"S"}],
         "KeySchema":[{"AttributeName":"a","KeyType":"HASH"}],"BillingMode":"PAY_PER_REQUEST"}"#;
-    let change = CreateTable::parse(create.as_bytes()).expect("a good table").change(None, Vec::new());
+    let change = CreateTable::parse(create.as_bytes()).expect("valid CreateTable request").change(None, Vec::new());
     let at = Stamp { now_ms: 1_000 };
     let mut catalog = Catalog::default();
     for change in [first_node(), change.clone()] {
-        catalog.step(change, &at).expect("the change is made");
+        catalog.step(change, &at).expect("the catalog accepts the change");
     }
-    let written = Ok(Reply::Written(Written { old_bytes: 9, new_bytes: 300, ..Written::default() }));
+    let written = Ok(Reply::Written(WriteReply { old_bytes: 9, new_bytes: 300, ..WriteReply::default() }));
     vec![
         ("command-put", command("PutItem", item)),
         ("command-get", command("GetItem", &format!("{{{key}}}"))),
@@ -119,8 +120,8 @@ fn entry(outcome: Vec<u8>) -> Entry {
     let effects = Effects {
         rows: vec![row(Some(b"value")), row(None)],
         counts: vec![CountChange { items: -1, bytes: 5, ..CountChange::default() }],
-        remembered: Some(Remembered { id: CommandId(9), birth: timestamp, outcome: outcome.into() }),
-        state: Some(StateChange::Describe(Box::new(searched_table()))),
+        dedup_record: Some(DedupRecord { id: CommandId(9), start_ts: timestamp, outcome: outcome.into() }),
+        state: Some(StateChange::Describe(Box::new(vector_table()))),
         items: vec![ItemEffects { rows: vec![row(Some(b"other"))], ..ItemEffects::default() }],
         ..Effects::default()
     };

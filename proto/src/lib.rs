@@ -1,18 +1,18 @@
-//! The messages and services that nodes, and tools, speak to each other over gRPC, generated from `stator/*.proto`.
+//! The gRPC messages and services used by nodes and tools, generated from `stator/*.proto`.
 //!
-//! One file a service, package `stator.<service>.v1`. A field is never renumbered and a number never used again.
+//! Each service has its own file and the package `stator.<service>.v1`. Never renumber a field or reuse a field number.
 
 /// Messages between two nodes of a cluster.
 pub mod link {
     tonic::include_proto!("stator.link.v1");
 }
 
-/// How a new node becomes a member of a cluster.
+/// The protocol by which a new node joins a cluster.
 pub mod join {
     tonic::include_proto!("stator.join.v1");
 }
 
-/// Messages between clusters, each a region.
+/// Messages between linked clusters. Each cluster is one region.
 pub mod region {
     tonic::include_proto!("stator.region.v1");
 }
@@ -22,7 +22,7 @@ pub mod admin {
     tonic::include_proto!("stator.admin.v1");
 }
 
-/// Backups and restores, as an operator asks for them.
+/// The operator API for backups and restores.
 pub mod backups {
     tonic::include_proto!("stator.backups.v1");
 }

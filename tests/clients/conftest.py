@@ -1,4 +1,4 @@
-"""Fixtures: where Stator is, told to the clients as AWS's SDKs want to be told."""
+"""Fixtures that point clients at Stator through the AWS SDKs' standard environment variables."""
 
 import itertools
 import os
@@ -12,16 +12,16 @@ from cluster import REGION
 from node_fixtures import cluster, one_node, three_nodes  # noqa: F401
 
 NUMBERS = itertools.count(1)
-# The nodes run functions in this environment's Python, and so by AWS's own runtime client.
+# Nodes run functions with this environment's Python, which has AWS's own runtime client installed.
 PROGRAMS = Path(sys.executable).parent
 os.environ["PATH"] = f"{PROGRAMS}{os.pathsep}{os.environ['PATH']}"
 
 
 @pytest.fixture
 def environment(cluster):
-    """Variables that make a client call Stator which knows only of AWS."""
+    """Environment variables that make an unmodified AWS client connect to Stator."""
     return {
-        # Of three nodes the last: what it does not lead is forwarded.
+        # Use the last node, which forwards requests for partitions that it does not lead.
         "AWS_ENDPOINT_URL_DYNAMODB": cluster.nodes[-1].endpoint,
         "AWS_ENDPOINT_URL_DYNAMODB_STREAMS": cluster.nodes[-1].endpoint,
         "AWS_ENDPOINT_URL_LAMBDA": cluster.nodes[-1].endpoint,
@@ -38,22 +38,22 @@ def environment(cluster):
 
 @pytest.fixture
 def aws(environment, monkeypatch):
-    """The same for a client in this process."""
+    """Sets the variables of the `environment` fixture in this process."""
     for name in [name for name in os.environ if name.startswith("AWS_")]:
         monkeypatch.delenv(name)
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
-    # boto3 remembers the credentials that it found first.
+    # boto3 caches the first credentials that it finds.
     boto3.setup_default_session()
 
 
 @pytest.fixture
 def table_name():
-    """A table that no other test uses."""
+    """A table name that no other test uses."""
     return f"clients-{next(NUMBERS)}"
 
 
 @pytest.fixture
 def is_one_node(cluster):
-    """Whether an eventually consistent read sees what was acknowledged: with one node it always does."""
+    """Whether there is only one node, in which case eventually consistent reads see all acknowledged writes."""
     return len(cluster.nodes) == 1

@@ -1,4 +1,4 @@
-"""The table of clients in docs/compatibility.md against the versions that are installed."""
+"""Checks the table of clients in docs/compatibility.md against the installed versions."""
 
 import json
 import re
@@ -9,14 +9,14 @@ import pytest
 
 ROOT = Path(__file__).parents[2]
 PAGE = ROOT / "docs" / "compatibility.md"
-# The SDK is in both: the tests have the workspace's.
+# Both lock files contain the SDK. The tests use the workspace's version.
 LOCKS = [ROOT / "examples" / "orders" / "rust" / "Cargo.lock", ROOT / "Cargo.lock"]
 FROM_CRATES = {"aws-sdk-dynamodb", "aws_lambda_events", "lambda_runtime"}
 SHARED_BY_SCRIPTS = {"express", "express-session", "keyv", "@nova-odm/expressions", "@aws-sdk/util-dynamodb"}
 
 
 def pins():
-    """Each package that a test installs by name, with its version. The same name may come from PyPI and from npm."""
+    """Returns the name and version of each pinned package. A name may occur in both PyPI and npm."""
     found = set()
     for listed in (ROOT / "setup").glob("python-*requirements.txt"):
         found |= set(re.findall(r"^([\w.-]+)==(\S+)", listed.read_text(), flags=re.MULTILINE))
@@ -35,15 +35,15 @@ def rows():
 
 
 @pytest.mark.parametrize(("client", "versions"), rows())
-def test_a_client_of_the_page_is_installed_in_that_version(client, versions):
+def test_documented_client_version_matches_the_pinned_version(client, versions):
     packages = re.findall(r"`([^`]+)`", client)
     assert packages and set(zip(packages, versions.split(", "), strict=True)) <= pins()
 
 
-def test_the_page_has_twelve_clients_and_more():
+def test_at_least_twelve_clients_are_documented():
     assert len(rows()) >= 12
 
 
-def test_every_client_from_npm_is_on_the_page():
-    told = {package for client, _ in rows() for package in re.findall(r"`([^`]+)`", client)}
-    assert npm().keys() - SHARED_BY_SCRIPTS - told == set()
+def test_every_npm_client_is_documented():
+    documented = {package for client, _ in rows() for package in re.findall(r"`([^`]+)`", client)}
+    assert npm().keys() - SHARED_BY_SCRIPTS - documented == set()

@@ -1,11 +1,13 @@
-"""Makes data directories as the program of today writes them, and notes what clients find in them. By hand, before a format changes:
+"""Creates test data directories with the current binary and records the responses that clients get from them.
+
+Run it by hand before a format changes:
 
     export STATOR_BINARY=target/debug/stator PYTHON=$(setup/python)/bin/python
     unshare --map-root-user --uts sh -c 'hostname localhost && $PYTHON tests/data/make.py'
 
-It writes `format-N.tar.xz` (one node) and `regions-N.tar.xz` (two linked ones) beside itself, N being the cluster's format;
-tests/python/test_formats.py starts nodes on each. RocksDB notes the machine's name in its files, hence `unshare`. The keys and
-certificates in there are made for this test alone and good for nothing else.
+It writes `format-N.tar.xz` (one node) and `regions-N.tar.xz` (two linked regions) to this folder, where N is the
+cluster's format version. tests/python/test_formats.py starts nodes on each. `unshare` is needed because RocksDB records
+the host name in its files. The keys and certificates in the archives are used only by this test.
 """
 
 import datetime
@@ -21,18 +23,19 @@ from pathlib import Path
 HERE = Path(__file__).parent
 sys.path.insert(0, str(HERE.parent / "python"))
 
-import cluster as clusters 
-from conftest import create_table 
-from test_formats import FOUND, answer, plain, regions, values, write 
-from test_functions import ECHO, ROLE, lambda_client, zipped 
-from test_streams import everything, streams_client, summary 
+import cluster as clusters
+from conftest import create_table
+from test_formats import FOUND, answer, plain, regions, values, write
+from test_functions import ECHO, ROLE, lambda_client, zipped
+from test_streams import everything, streams_client, summary
 
-# Made anew by each start, or of no use to it.
-LEFT_OUT = re.compile(
-    r"(.*/)?node-0\.log|(.*/)?node-0/(lock|admin\..*|functions/(root|runtime|scratch)|raft-log/prepared|rows/(LO[GC].*|OPTIONS.*))"
+# Files that a node recreates at startup or does not need.
+EXCLUDED = re.compile(
+    r"(.*/)?node-0\.log|"
+    r"(.*/)?node-0/(lock|admin\..*|functions/(root|runtime|scratch)|raft-log/prepared|rows/(LO[GC].*|OPTIONS.*))"
 )
-# They change by themselves, or from release to release.
-UNSTEADY = {"ResponseMetadata", "ItemCount", "TableSizeBytes", "IndexSizeBytes", "NumberOfDecreasesToday"}
+# Response fields that change over time or between releases.
+VOLATILE = {"ResponseMetadata", "ItemCount", "TableSizeBytes", "IndexSizeBytes", "NumberOfDecreasesToday"}
 GLOBAL_INDEX = {
     "IndexName": "by-g",
     "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}],
@@ -58,9 +61,9 @@ def key(name):
 
 
 def fill(client, lambdas):
-    """Has the node store something of everything; returns the requests whose answers tell of it."""
+    """Stores every kind of data and resource. Returns the requests that read them back."""
     kinds = {"h": "S", "r": "N", "l": "S", "g": "S"}
-    made = create_table(
+    created = create_table(
         client,
         "everything",
         AttributeDefinitions=[{"AttributeName": name, "AttributeType": kind} for name, kind in kinds.items()],
@@ -72,7 +75,7 @@ def fill(client, lambdas):
     create_table(client, "provisioned", BillingMode="PROVISIONED", ProvisionedThroughput=units)
     time_to_live = {"Enabled": True, "AttributeName": "expires"}
     client.update_time_to_live(TableName="everything", TimeToLiveSpecification=time_to_live)
-    arn = made["TableArn"]
+    arn = created["TableArn"]
     allowed = {"Effect": "Allow", "Principal": "*", "Action": "dynamodb:GetItem", "Resource": arn}
     client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allowed]}))
 
@@ -97,7 +100,7 @@ def fill(client, lambdas):
     lambdas.create_function(
         FunctionName="echo", Role=ROLE, Runtime="python3.12", Handler="app.handle", Code={"ZipFile": zipped(app=ECHO)}
     )
-    source = {"EventSourceArn": made["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+    source = {"EventSourceArn": created["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
     lambdas.create_event_source_mapping(FunctionName="echo", Enabled=False, **source)
     return requests(arn)
 
@@ -122,27 +125,27 @@ def requests(arn):
     ]
 
 
-def steady(value):
-    """Without what changes by itself: times, counts."""
+def without_volatile(value):
+    """Removes the values that change over time, such as timestamps and counts."""
     match value:
         case dict():
-            kept = {name: steady(part) for name, part in value.items() if name not in UNSTEADY}
+            kept = {name: without_volatile(part) for name, part in value.items() if name not in VOLATILE}
             return {name: part for name, part in kept.items() if not isinstance(part, datetime.datetime)}
         case list():
-            return [steady(part) for part in value]
+            return [without_volatile(part) for part in value]
     return value
 
 
 def new_key(node):
     command = [clusters.binary(), "keys", "create", "--data", str(node.data)]
-    told = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True).stdout
-    access_key, secret_key = re.findall(r"AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=(\S+)", told)
+    output = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True).stdout
+    access_key, secret_key = re.findall(r"AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=(\S+)", output)
     return {"access_key": access_key, "secret_key": secret_key}
 
 
 def pack(folder, archive):
     def kept(member):
-        if LEFT_OUT.fullmatch(member.name):
+        if EXCLUDED.fullmatch(member.name):
             return None
         member.uid = member.gid = member.mtime = 0
         member.uname = member.gname = ""
@@ -154,15 +157,15 @@ def pack(folder, archive):
 
 
 def one_node():
-    """Returns the cluster's format."""
+    """Creates `format-N.tar.xz` and returns the cluster's format version N."""
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         cluster = clusters.start(clusters.started_nodes(folder, 1))
         try:
             (node,) = cluster.nodes
             found = {"credentials": new_key(node)}
-            asked = fill(cluster.client(), lambda_client(cluster))
-            found["answers"] = [[*request, steady(answer(cluster, *request))] for request in asked]
+            read_requests = fill(cluster.client(), lambda_client(cluster))
+            found["answers"] = [[*request, without_volatile(answer(cluster, *request))] for request in read_requests]
             streams = streams_client(cluster)
             (stream,) = streams.list_streams()["Streams"]
             found["records"] = [summary(record) for record in everything(streams, stream["StreamArn"])]
@@ -176,7 +179,7 @@ def one_node():
 
 
 def two_regions(number):
-    """A global table with items that both regions have, and with writes and deletes that wait for the other region."""
+    """Creates `regions-N.tar.xz`: a global table with replicated items, and writes and deletes not yet replicated."""
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         with regions.linked(folder) as (home, away):
@@ -185,7 +188,7 @@ def two_regions(number):
             write(home, shared)
             clusters.wait_until(lambda: values(away) == shared, what="the items in the other region")
             for region in (home, away):
-                region.line.cut()
+                region.proxy.cut()
             write(away, {"deleted at home": 2, "written away": 2})
             write(home, {"deleted at home": None, "written at home": 3, "written in both": 3})
             write(away, {"written in both": 4})
@@ -198,5 +201,7 @@ def two_regions(number):
 
 
 if __name__ == "__main__":
-    assert socket.gethostname() == "localhost", "the machine's name would stand in the data: see above"
+    assert socket.gethostname() == "localhost", (
+        "the host name would be stored in the data: use `unshare` (see the docstring)"
+    )
     two_regions(one_node())

@@ -1,8 +1,11 @@
-"""Makes archives as the program of today writes them. By hand, with a new number, whenever files or manifests get a new version:
+"""Creates test backup archives with the current binary.
+
+Run it by hand, with a new number, whenever the format of archive files or manifests gets a new version:
 
     STATOR_BINARY=target/debug/stator $(setup/python)/bin/python tests/data/make_archive.py 2
 
-It writes `archive-N.tar.xz` beside itself, which is never replaced: tests/python/test_backup_commands.py restores from each.
+It writes `archive-N.tar.xz` to this folder. Never replace these files: tests/python/test_backup_commands.py restores
+from each of them.
 """
 
 import json
@@ -30,7 +33,7 @@ ALL_TYPES = {
 
 
 def archive(folder, name, keys):
-    """A backup, a moment behind it and the latest one, with what clients found at each."""
+    """Creates an archive. Returns the expected items for a backup, a later point in time, and the latest state."""
     cluster = started(folder / "cluster", "--archive", folder / name, "--partitions", 2, keys=keys)
     (node,), client = cluster.nodes, cluster.client()
 
@@ -47,7 +50,9 @@ def archive(folder, name, keys):
         client.put_item(TableName="orders", Item=item(1, **ALL_TYPES))
         client.delete_item(TableName="orders", Key={name: item(2)[name] for name in "hr"})
         moments.append(found("--time", a_moment().isoformat()))
-        client.transact_write_items(TransactItems=[{"Put": {"TableName": "orders", "Item": item(n)}} for n in range(1, 12)])
+        client.transact_write_items(
+            TransactItems=[{"Put": {"TableName": "orders", "Item": item(n)}} for n in range(1, 12)]
+        )
         wait_archived(node, "orders", folder / name)
         return [*moments, found()]
     finally:
@@ -57,7 +62,7 @@ def archive(folder, name, keys):
 
 if __name__ == "__main__":
     packed = HERE / f"archive-{int(sys.argv[1])}.tar.xz"
-    assert not packed.exists(), "what a release has written stays"
+    assert not packed.exists(), "never replace an archive from a release: use a new number"
     with tempfile.TemporaryDirectory() as folder:
         folder = Path(folder)
         (folder / FOUND).write_text(json.dumps(archive(folder, "plain", None) + archive(folder, "encrypted", KEY)))

@@ -1,4 +1,7 @@
-"""Tests of the files in dist/, or in STATOR_DIST. They need root, and each has a network of its own, so that port 8000 is free."""
+"""Fixtures for testing the packages in dist/, or in STATOR_DIST.
+
+The tests need root. Each has its own network namespace, so that port 8000 is free.
+"""
 
 import ctypes
 import json
@@ -14,7 +17,7 @@ import pytest
 from containers import Network
 from machine import Machine, install_debian
 from pods import Kubernetes
-from using import DIST, ROOT, packaged
+from user import DIST, ROOT, packaged
 
 CLONE_NEWNET = 0x4000_0000
 
@@ -41,7 +44,7 @@ class Image:
         return dict(variable.split("=", 1) for variable in self.config["Env"])
 
     def volume(self, path):
-        """A new volume has the owner and the rights of the image's folder."""
+        """Creates a volume with the owner and permissions of the image's /data."""
         subprocess.run(["cp", "-a", self.root / "data", path], check=True)
         return path
 
@@ -52,7 +55,7 @@ class Image:
 
 @pytest.fixture(scope="session")
 def image(tmp_path_factory):
-    """Unpacked by the way that the OCI's specification describes: index, manifest, layers."""
+    """The image, unpacked as the OCI specification describes: index, manifest, layers."""
     root = tmp_path_factory.mktemp("image")
     root.chmod(0o755)
     with tarfile.open(packaged("*.oci.tar")) as archive:
@@ -74,7 +77,7 @@ def kubernetes(image, network, tmp_path):
 
 @contextmanager
 def in_memory(folder):
-    """On a busy disk, making and deleting a Debian takes minutes."""
+    """Mounts a tmpfs, because creating and deleting a Debian root takes minutes on a busy disk."""
     folder.mkdir(exist_ok=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "debian", folder], check=True)
     try:
@@ -85,7 +88,7 @@ def in_memory(folder):
 
 @pytest.fixture(scope="session")
 def debian_12(tmp_path_factory):
-    """The oldest that the page names."""
+    """The root of Debian 12, the oldest release that the installation guide names."""
     with in_memory(tmp_path_factory.mktemp("debian")) as root:
         install_debian(root)
         yield root
@@ -93,7 +96,7 @@ def debian_12(tmp_path_factory):
 
 @pytest.fixture
 def machine(debian_12, network, tmp_path):
-    """Freshly installed and booted, with dist/ and deploy/ in root's home."""
+    """A freshly installed and booted machine, with dist/ and deploy/ in root's home directory."""
     with in_memory(tmp_path / "machine") as root:
         subprocess.run(["cp", "-aT", debian_12, root], check=True)
         shutil.copytree(DIST, root / "root/dist")
@@ -103,10 +106,10 @@ def machine(debian_12, network, tmp_path):
             machine.boot()
             yield machine
         finally:
-            machine.pull_the_plug()
+            machine.power_off()
 
 
 @pytest.fixture(scope="session", autouse=True)
 def readable_files():
-    """Containers' users read what tests write."""
+    """Lets the users in containers read the files that tests write."""
     os.umask(0o022)

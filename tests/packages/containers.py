@@ -1,5 +1,8 @@
-"""What a container engine does for a container, with a chroot and namespaces. As in a container, the program is process 1, is no root,
-has an address of its own, and may make no namespaces: the kernel refuses that in a chroot."""
+"""Emulates a container engine with a chroot and namespaces.
+
+As in a container, the program is process 1, is not root, and has its own IP address. It cannot create namespaces,
+because the kernel forbids that in a chroot.
+"""
 
 import ipaddress
 import itertools
@@ -11,7 +14,7 @@ from pathlib import Path
 from cluster import wait_until
 
 BRIDGE = ipaddress.ip_interface("10.77.0.1/24")
-# Names for a certificate.
+# Subject alternative names that make a certificate valid for every container.
 ANY_CONTAINER = [f"IP:{address}" for address in BRIDGE.network.hosts()]
 NUMBERS = itertools.count(2)
 SET_UP = """
@@ -40,7 +43,7 @@ exec setpriv --no-new-privs chroot --userspec="$user" "$root" "$@"
 
 
 class Network:
-    """The containers of one test, and the names by which they find each other."""
+    """The containers of one test, and the hosts file through which they resolve each other's names."""
 
     def __init__(self, folder):
         self.folder, self.containers, self.addresses = folder, [], {}
@@ -50,11 +53,13 @@ class Network:
         subprocess.run(["ip", "-batch", "-"], input=commands, text=True, check=True)
 
     def run(self, root, command, name, variables, mounts, user, domain_name=None, access="ro"):
-        """`mounts`: by their places inside. A name that was there before gets a new address."""
+        """Starts a container. `mounts` maps container paths to host paths. A reused name gets a new address."""
         number = next(NUMBERS)
         address = self.addresses[domain_name or name] = str(BRIDGE.network[number])
         self.hosts.write_text("".join(f"{at} {known}\n" for known, at in self.addresses.items()))
-        mounted = [word for inside, outside in (mounts | {"/etc/hosts": self.hosts}).items() for word in (outside, inside)]
+        mounted = [
+            word for inside, outside in (mounts | {"/etc/hosts": self.hosts}).items() for word in (outside, inside)
+        ]
         environment = ["env", "-i", *(f"{variable}={value}" for variable, value in variables.items())]
         settings = [root, f"/proc/{os.getpid()}/ns/net", f"veth{number}", address, name, user, access]
         unshare = ["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--kill-child"]
@@ -74,14 +79,22 @@ class Container:
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
         return int(wait_until(children.read_text, what="the container's process"))
 
-    def entering(self):
-        """In front of a command, it does what `docker exec` does."""
+    def exec_prefix(self):
+        """Returns a command prefix that runs a command in the container, like `docker exec`."""
         user, group = self.user.split(":")
-        enter = ["nsenter", f"--target={self.first_process()}", "--all", "--root", "--wd", f"--setuid={user}", f"--setgid={group}"]
+        enter = [
+            "nsenter",
+            f"--target={self.first_process()}",
+            "--all",
+            "--root",
+            "--wd",
+            f"--setuid={user}",
+            f"--setgid={group}",
+        ]
         return [*enter, *self.environment]
 
     def execute(self, *command):
-        return subprocess.run([*self.entering(), *command], capture_output=True, text=True, timeout=120)
+        return subprocess.run([*self.exec_prefix(), *command], capture_output=True, text=True, timeout=120)
 
     def stop(self):
         os.kill(self.first_process(), signal.SIGTERM)

@@ -1,5 +1,8 @@
-"""The `kubectl` commands of docs/guides/install.md, against a real API server and the real controller of StatefulSets.
-There is no scheduler and no kubelet: the test runs the pods that the API server holds, and serves `kubectl exec`."""
+"""Runs the `kubectl` commands of docs/guides/install.md against a real API server and StatefulSet controller.
+
+There is no scheduler and no kubelet: the test itself runs the pods that the API server lists, and emulates `kubectl
+exec`.
+"""
 
 import base64
 import json
@@ -14,15 +17,18 @@ import urllib3
 from cluster import wait_until
 from containers import ANY_CONTAINER, BRIDGE
 from pods import NAMESPACE
-from using import ROOT, User, answers, from_page, line_from_page, make_certificate
+from user import ROOT, User, responds_ok, from_guide, line_from_guide, make_certificate
 
 SERVER, TOKEN = "https://127.0.0.1:6443", "token-of-the-test"
 SERVERS = [
     "etcd --data-dir etcd",
-    f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {BRIDGE.ip} --service-cluster-ip-range 10.96.0.0/24
+    f"""kube-apiserver --etcd-servers http://127.0.0.1:2379 --advertise-address {BRIDGE.ip}
+        --service-cluster-ip-range 10.96.0.0/24
         --tls-cert-file tls.crt --tls-private-key-file tls.key --token-auth-file tokens --authorization-mode RBAC
-        --service-account-issuer {SERVER} --service-account-key-file tls.crt --service-account-signing-key-file tls.key""",
-    "kube-controller-manager --kubeconfig config --controllers statefulset,serviceaccount --leader-elect=false --secure-port 0",
+        --service-account-issuer {SERVER} --service-account-key-file tls.crt
+        --service-account-signing-key-file tls.key""",
+    """kube-controller-manager --kubeconfig config --controllers statefulset,serviceaccount --leader-elect=false
+        --secure-port 0""",
 ]
 CONFIGURE = f"""
 kubectl config set-cluster test --server {SERVER} --certificate-authority tls.crt
@@ -31,7 +37,7 @@ kubectl config set-context test --cluster test --user test --namespace {NAMESPAC
 kubectl config use-context test
 echo {TOKEN},test,test,system:masters > tokens
 """
-# be_the_kubelet leaves a script for each pod.
+# `sync_pods` writes an exec script for each pod.
 EXEC = 'kubectl() { if [ "$1 ${3-}" = "exec --" ]; then sh "./$2.exec" "${@:4}"; else command kubectl "$@"; fi; }\n'
 
 
@@ -42,7 +48,9 @@ class Api:
     def call(self, method, path, body=None):
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": kind}
-        reply = self.pool.request(method, f"{SERVER}/api/v1/namespaces{path}", body=body and json.dumps(body), headers=headers)
+        reply = self.pool.request(
+            method, f"{SERVER}/api/v1/namespaces{path}", body=body and json.dumps(body), headers=headers
+        )
         assert reply.status < 300, reply.data
         return json.loads(reply.data)
 
@@ -51,7 +59,10 @@ class Api:
 
     def secrets(self):
         found = self.all("secrets")
-        return {name: {key: base64.b64decode(value).decode() for key, value in found[name]["data"].items()} for name in found}
+        return {
+            name: {key: base64.b64decode(value).decode() for key, value in found[name]["data"].items()}
+            for name in found
+        }
 
 
 @pytest.fixture(scope="session")
@@ -74,7 +85,7 @@ def api(programs, network, tmp_path):
 
     def is_ready():
         assert all(process.poll() is None for process in processes), f"see the logs in {folder}"
-        return answers(f"{SERVER}/readyz", certificate)
+        return responds_ok(f"{SERVER}/readyz", certificate)
 
     try:
         start(SERVERS[0])
@@ -83,7 +94,11 @@ def api(programs, network, tmp_path):
         start(SERVERS[2])
         api = Api(certificate, variables)
         # The strictest of the Pod Security Standards.
-        api.call("POST", "", {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}})
+        api.call(
+            "POST",
+            "",
+            {"metadata": {"name": NAMESPACE, "labels": {"pod-security.kubernetes.io/enforce": "restricted"}}},
+        )
         wait_until(lambda: api.all("serviceaccounts"), 120, "the controllers")
         yield api
     finally:
@@ -92,39 +107,44 @@ def api(programs, network, tmp_path):
             process.wait()
 
 
-def be_the_kubelet(api, kubernetes):
-    """One round: Secrets into their folders, new pods started, readiness reported."""
+def sync_pods(api, kubernetes):
+    """Does one iteration of the kubelet's work: writes Secrets to files, starts new pods, and reports readiness."""
     pods = api.all("pods")
     for name, values in api.secrets().items():
         kubernetes.secret(name, **values)
     for name, pod in pods.items():
         number = int(name.removeprefix("stator-"))
         if number not in kubernetes.pods:
-            entering = kubernetes.start(number, pod["spec"]).entering()
-            (kubernetes.folder / f"{name}.exec").write_text(f'exec {shlex.join(entering)} "$@"')
+            exec_prefix = kubernetes.start(number, pod["spec"]).exec_prefix()
+            (kubernetes.folder / f"{name}.exec").write_text(f'exec {shlex.join(exec_prefix)} "$@"')
         assert kubernetes.pods[number].process.poll() is None, kubernetes.pods[number].log.read_text()
         ready = {"type": "Ready", "status": str(kubernetes.passes(number, "readinessProbe"))}
         api.call("PATCH", f"/{NAMESPACE}/pods/{name}/status", {"status": {"phase": "Running", "conditions": [ready]}})
 
 
-def test_the_commands_of_the_page(api, kubernetes, tmp_path):
+def test_guide_kubectl_commands_create_a_healthy_cluster(api, kubernetes, tmp_path):
     certificate, output = make_certificate(tmp_path, *ANY_CONTAINER), tmp_path / "output"
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
-    # The page has to make it.
+    # The guide's commands must create this Secret.
     shutil.rmtree(tmp_path / "stator-root")
-    bash, place = ["bash", "-euo", "pipefail", "-c"], {"cwd": tmp_path, "env": api.variables, "stdin": subprocess.DEVNULL}
+    bash, options = (
+        ["bash", "-euo", "pipefail", "-c"],
+        {"cwd": tmp_path, "env": api.variables, "stdin": subprocess.DEVNULL},
+    )
     with output.open("wb") as file:
-        shell = subprocess.Popen([*bash, EXEC + from_page("kubectl apply -f deploy")], stdout=file, stderr=file, process_group=0, **place)
+        shell = subprocess.Popen(
+            [*bash, EXEC + from_guide("kubectl apply -f deploy")], stdout=file, stderr=file, process_group=0, **options
+        )
 
-    def is_well():
+    def is_healthy():
         assert shell.poll() is None, output.read_text()
-        be_the_kubelet(api, kubernetes)
-        return "WELL: all 3 nodes" in output.read_text()
+        sync_pods(api, kubernetes)
+        return "HEALTHY: all 3 nodes" in output.read_text()
 
     try:
-        wait_until(is_well, 180, f"WELL in {output}")
+        wait_until(is_healthy, 180, f"HEALTHY in {output}")
     finally:
-        # The last command watches until it is ended.
+        # The guide's last command is a watch, which runs until it is killed.
         if shell.poll() is None:
             os.killpg(shell.pid, signal.SIGKILL)
         shell.wait()
@@ -132,5 +152,5 @@ def test_the_commands_of_the_page(api, kubernetes, tmp_path):
     secrets, pod = api.secrets(), kubernetes.pods[2]
     User(pod, pod.address, certificate, (secrets["stator-root"]["id"], secrets["stator-root"]["secret"])).write()
 
-    subprocess.run([*bash, f"{EXEC}{line_from_page('join-secret')} {from_page('--dry-run')}"], check=True, **place)
+    subprocess.run([*bash, f"{EXEC}{line_from_guide('join-secret')} {from_guide('--dry-run')}"], check=True, **options)
     assert api.secrets()["stator-join"]["secret"] not in ("", secrets["stator-join"]["secret"])

@@ -1,4 +1,4 @@
-"""Each package, installed where nothing of Stator is: `stator dev`, functions, HTTPS."""
+"""Installs each package in a clean environment and tests `stator dev`, functions and HTTPS."""
 
 import os
 import subprocess
@@ -9,18 +9,19 @@ from types import SimpleNamespace
 
 import pytest
 from cluster import wait_until
-from using import DIST, ROOT_VARIABLES, User, from_page, line_from_page, make_certificate, packaged
+from user import DIST, ROOT_VARIABLES, User, from_guide, line_from_guide, make_certificate, packaged
 
-DEV = from_page("make package").splitlines()[-1]
+DEV = from_guide("make package").splitlines()[-1]
 
 
 def by_pip(folder):
     subprocess.run([sys.executable, "-m", "venv", folder], check=True)
-    return f". {folder}/bin/activate\n{line_from_page('pip install')}"
+    return f". {folder}/bin/activate\n{line_from_guide('pip install')}"
 
 
 def by_npm(folder):
-    return f"export npm_config_prefix={folder} npm_config_cache={folder}/cache npm_config_offline=true\n{line_from_page('npm install')}"
+    variables = f"npm_config_prefix={folder} npm_config_cache={folder}/cache npm_config_offline=true"
+    return f"export {variables}\n{line_from_guide('npm install')}"
 
 
 def by_tar(folder):
@@ -42,7 +43,7 @@ def started(command, folder, variables):
 
 
 @pytest.mark.parametrize("install", [by_pip, by_npm, by_tar])
-def test_a_package_serves_tables_functions_and_https(install, network, tmp_path):
+def test_installed_package_serves_tables_functions_and_https(install, network, tmp_path):
     (tmp_path / "dist").symlink_to(DIST)
     commands, stator = install(tmp_path / "installed"), tmp_path / "installed/bin/stator"
     begin = time.monotonic()
@@ -50,28 +51,30 @@ def test_a_package_serves_tables_functions_and_https(install, network, tmp_path)
     with started([stator, *DEV.split()[1:]], tmp_path, {}) as node:
         user = User(node, "127.0.0.1")
         print(f"installed and serving after {time.monotonic() - begin:.1f} s")
-        user.try_everything()
+        user.check_tables_and_functions()
     certificate = make_certificate(tmp_path, "IP:127.0.0.1")
     tls = ["--tls-cert", certificate, "--tls-key", certificate.with_suffix(".key")]
     with started([stator, "start", "--data", tmp_path / "data", *tls], tmp_path, ROOT_VARIABLES) as node:
-        User(node, "127.0.0.1", certificate).try_everything()
+        User(node, "127.0.0.1", certificate).check_tables_and_functions()
 
 
 def install_deb(machine):
-    machine.run(line_from_page("apt install").replace("amd64", machine.run("dpkg --print-architecture").strip()))
+    machine.run(line_from_guide("apt install").replace("amd64", machine.run("dpkg --print-architecture").strip()))
 
 
-def test_the_deb_starts_nothing_and_stator_dev_serves(machine):
+def test_deb_leaves_service_disabled_and_stator_dev_works(machine):
     begin = time.monotonic()
     install_deb(machine)
-    assert machine.run("systemctl is-active stator || systemctl is-enabled stator", check=False) == "inactive\ndisabled\n"
+    assert (
+        machine.run("systemctl is-active stator || systemctl is-enabled stator", check=False) == "inactive\ndisabled\n"
+    )
     machine.run(f"{DEV} > dev.log 2>&1 &")
     user = User(machine, "127.0.0.1")
     print(f"installed and serving after {time.monotonic() - begin:.1f} s")
     user.write()
 
 
-def test_the_service_serves_comes_back_and_leaves_the_data_when_it_goes(machine):
+def test_service_restarts_after_crash_and_reboot_and_purge_keeps_data(machine):
     install_deb(machine)
     machine.run("apt-get install python3 nodejs")
     data, settings = machine.root / "var/lib/stator", machine.root / "etc/stator/stator.toml"
@@ -83,20 +86,20 @@ def test_the_service_serves_comes_back_and_leaves_the_data_when_it_goes(machine)
     def service(name):
         return machine.run(f"systemctl show --value --property {name} stator").strip()
 
-    told = machine.run(from_page("systemctl enable"))
-    key = machine.run(f"{told}echo $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY").split()
-    # Functions, too: the unit leaves them the full sandbox.
-    User(machine, "127.0.0.1", certificate, key).try_everything()
+    output = machine.run(from_guide("systemctl enable"))
+    key = machine.run(f"{output}echo $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY").split()
+    # This includes functions: the systemd unit allows the full sandbox.
+    User(machine, "127.0.0.1", certificate, key).check_tables_and_functions()
     assert machine.run(f"stat --format %U /proc/{service('MainPID')}") == "stator\n"
-    assert "Started stator.service" in machine.run(from_page("journalctl"))
+    assert "Started stator.service" in machine.run(from_guide("journalctl"))
 
     machine.run(f"kill -9 {service('MainPID')}")
     wait_until(lambda: service("NRestarts") == "1", what="a restart")
-    assert User(machine, "127.0.0.1", certificate, key).finds_what_was_written()
+    assert User(machine, "127.0.0.1", certificate, key).can_read_item()
     machine.reboot()
-    assert User(machine, "127.0.0.1", certificate, key).finds_what_was_written()
+    assert User(machine, "127.0.0.1", certificate, key).can_read_item()
 
-    # An upgrade restarts nothing.
+    # An upgrade does not restart the service.
     before = service("MainPID")
     machine.run("dpkg --install dist/*.deb")
     assert settings.read_text() == changed and service("MainPID") == before
@@ -105,7 +108,10 @@ def test_the_service_serves_comes_back_and_leaves_the_data_when_it_goes(machine)
     assert (data / "identity").exists() and not (machine.root / "usr/bin/stator").exists()
 
 
-# The goal for a package is 20 MB. Those in gzip miss it (docs/performance.md), and shall at least not grow.
-@pytest.mark.parametrize(("pattern", "megabytes"), [("*.deb", 20), ("*.whl", 25), ("*.tgz", 25), ("*.tar.gz", 25), ("*.oci.tar", 100)])
-def test_size(pattern, megabytes):
+# The size target for a package is 20 MB. The gzip-compressed packages miss it (docs/performance.md), so this only
+# checks that they do not grow.
+@pytest.mark.parametrize(
+    ("pattern", "megabytes"), [("*.deb", 20), ("*.whl", 25), ("*.tgz", 25), ("*.tar.gz", 25), ("*.oci.tar", 100)]
+)
+def test_package_size_is_within_limit(pattern, megabytes):
     assert packaged(pattern).stat().st_size <= megabytes * 1_000_000

@@ -1,9 +1,9 @@
-"""What hits, misses and writes cost with the accelerator, beside Redis and beside HTTP. Not a test: a program that measures.
+"""Benchmark of the accelerator's hits, misses and writes, compared with Redis and with HTTP.
 
     STATOR_BINARY=~/.cache/stator-target/release/stator python tests/python/accelerated_hits.py [--redis PROGRAM]
 
-Server and clients have a core each. The same few lines of epoll drive all of them: 64 connections, each with one request at a time. They take
-turns, and medians of the processor time for a request are compared. Values have 1 KB.
+The server and the client each have one core. The same epoll loop drives every target, with 64 connections and one
+request at a time on each. The targets take turns, and their median CPU times per request are compared. Values are 1 KB.
 """
 
 import argparse
@@ -26,17 +26,17 @@ import cluster as clusters
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from measuring import cpu_seconds, resident_mib, say, write_batch
+from measuring import cpu_seconds, resident_mib, log, write_batch
 
 ITEMS = 10_000
 VALUE_BYTES = 1_024
 TABLE = "hits"
-# Nobody reads it from memory, so its writes are told to nobody.
+# This table is never read through the cache, so its writes send no invalidations.
 PLAIN = "plain"
 
 
 def head(major, number):
-    """Of a CBOR item."""
+    """Encodes the head of a CBOR item."""
     for extra, size in ((24, 1), (25, 2), (26, 4)):
         if number < 24:
             return bytes([major << 5 | number])
@@ -53,13 +53,13 @@ def method(number):
     return b"\x01" + (head(0, number) if number >= 0 else head(1, -1 - number))
 
 
-def greeting(access_key, secret):
-    """What a DAX client sends first: its greeting, and who it is."""
+def handshake(access_key, secret):
+    """Returns the first bytes that a DAX client sends: the handshake and the authentication request."""
     now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y%m%dT%H%M%SZ")
     scope = f"{now[:8]}/{clusters.REGION}/dax/aws4_request"
     empty = hashlib.sha256(b"").hexdigest()
-    asked = f"POST\n/\n\nhost:dax.amazonaws.com\nx-amz-date:{now}\n\nhost;x-amz-date\n{empty}"
-    signed = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(asked.encode()).hexdigest()}".encode()
+    canonical_request = f"POST\n/\n\nhost:dax.amazonaws.com\nx-amz-date:{now}\n\nhost;x-amz-date\n{empty}"
+    signed = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{hashlib.sha256(canonical_request.encode()).hexdigest()}".encode()
     key = b"AWS4" + secret.encode()
     for part in scope.split("/"):
         key = hmac.new(key, part.encode(), hashlib.sha256).digest()
@@ -80,7 +80,7 @@ def dax_put(key, list_id):
 
 
 def http(cluster, operation, body):
-    """A signed request as it goes over the wire."""
+    """Returns the bytes of a signed HTTP request."""
     url = cluster.nodes[0].endpoint
     headers = {"X-Amz-Target": f"DynamoDB_20120810.{operation}", "Content-Type": "application/x-amz-json-1.0"}
     request = AWSRequest("POST", f"{url}/", data=body, headers=headers)
@@ -91,7 +91,7 @@ def http(cluster, operation, body):
 
 
 def exchange(port, first, request):
-    """The reply to one request, read until nothing more comes."""
+    """Sends one request and returns the reply, reading until the connection is idle."""
     with socket.create_connection(("127.0.0.1", port)) as connection:
         connection.sendall(first + request)
         reply = connection.recv(1 << 16)
@@ -105,39 +105,42 @@ def exchange(port, first, request):
 
 
 def drive(port, first, requests, reply, seconds, connections=64):
-    """Operations a second, and the median latency in microseconds."""
-    poll, open_ones = select.epoll(), {}
+    """Generates load. Returns the operations per second and the median latency in microseconds."""
+    poll, states = select.epoll(), {}
     for _ in range(connections):
         connection = socket.create_connection(("127.0.0.1", port))
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection.sendall(first + random.choice(requests))
         poll.register(connection.fileno(), select.EPOLLIN)
-        open_ones[connection.fileno()] = [connection, 0, time.perf_counter()]
-    latencies, begun = [], time.perf_counter()
-    until = begun + seconds
+        states[connection.fileno()] = [connection, 0, time.perf_counter()]
+    latencies, started_at = [], time.perf_counter()
+    until = started_at + seconds
     while (now := time.perf_counter()) < until:
         for descriptor, _ in poll.poll(1):
-            state = open_ones[descriptor]
+            state = states[descriptor]
             part = state[0].recv(1 << 16)
             state[1] += len(part)
-            # A checksum in the head may have a digit less.
+            # The length of replies varies, because the checksum in the header may have fewer digits.
             if state[1] >= len(reply) - 4 and part.endswith(reply[-2:]):
                 now = time.perf_counter()
                 latencies.append(now - state[2])
                 state[1], state[2] = 0, now
                 state[0].sendall(random.choice(requests))
-    for connection, *_ in open_ones.values():
+    for connection, *_ in states.values():
         connection.close()
-    return len(latencies) / (time.perf_counter() - begun), statistics.median(latencies) * 1e6
+    return len(latencies) / (time.perf_counter() - started_at), statistics.median(latencies) * 1e6
 
 
-class Way:
-    """One way to read or write an item: where, with what, and whose processor time it takes."""
+class Target:
+    """One way to read or write an item: the port, the requests, and the process whose CPU time is measured."""
 
     def __init__(self, name, pid, port, first, requests):
         self.name, self.pid, self.port, self.first, self.requests = name, pid, port, first, requests
         reply = exchange(port, first(), requests[0])
-        assert VALUE_BYTES < len(reply) + len(requests[0]) and reply.startswith((b"\x80", b"HTTP/1.1 200", b"$")), (name, reply[:300])
+        assert VALUE_BYTES < len(reply) + len(requests[0]) and reply.startswith((b"\x80", b"HTTP/1.1 200", b"$")), (
+            name,
+            reply[:300],
+        )
         self.reply, self.costs, self.medians = reply, [], []
 
     def measure(self, seconds):
@@ -145,7 +148,7 @@ class Way:
         rate, median = drive(self.port, self.first(), self.requests, self.reply, seconds)
         self.costs.append((cpu_seconds(self.pid) - before) / (rate * seconds) * 1e6)
         self.medians.append(median)
-        say(f"{self.name}: {rate:.0f} a second, {self.costs[-1]:.1f} us of processor time each, median {median:.0f} us")
+        log(f"{self.name}: {rate:.0f} per second, {self.costs[-1]:.1f} us of CPU time each, median {median:.0f} us")
 
     def cost(self):
         return statistics.median(self.costs)
@@ -168,7 +171,7 @@ def load(client, table, items):
 
 
 def redis(program, folder):
-    """Redis with the same values, and the way to it."""
+    """Starts Redis and loads the same values. Returns its process and port."""
     (port,) = clusters.free_ports(1)
     command = [program, "--port", str(port), "--save", "", "--appendonly", "no", "--dir", str(folder)]
     process = subprocess.Popen(["taskset", "-c", "0", *command], stdout=subprocess.DEVNULL)
@@ -185,12 +188,12 @@ def resp(*words):
 
 
 def signed():
-    return greeting(clusters.ROOT_KEY, clusters.ROOT_SECRET)
+    return handshake(clusters.ROOT_KEY, clusters.ROOT_SECRET)
 
 
 @contextlib.contextmanager
 def loaded_node(memory, items=ITEMS):
-    """A cluster of one node, its process id and its port for DAX."""
+    """Starts one node with a loaded table. Yields the cluster, the node's process id and its DAX port."""
     with tempfile.TemporaryDirectory() as folder:
         (port,) = clusters.free_ports(1)
         flags = ["--accelerator", f"127.0.0.1:{port}", "--accelerator-memory", memory]
@@ -204,42 +207,46 @@ def loaded_node(memory, items=ITEMS):
 
 def over_http(name, cluster, operation, bodies):
     node = cluster.nodes[0]
-    return Way(name, node.process.pid, node.port, bytes, [http(cluster, operation, json.dumps(body)) for body in bodies])
+    return Target(
+        name, node.process.pid, node.port, bytes, [http(cluster, operation, json.dumps(body)) for body in bodies]
+    )
 
 
 def gets(cluster, pid, port, name, is_strong):
-    """Of all items: by DAX, and over HTTP."""
+    """Returns two targets that read all items: one through DAX and one over HTTP."""
     keys = [item(number)["k"] for number in range(ITEMS)]
     bodies = [{"TableName": TABLE, "Key": {"k": key}, "ConsistentRead": is_strong} for key in keys]
-    by_dax = Way(name, pid, port, signed, [dax_get(key["S"]) for key in keys])
+    by_dax = Target(name, pid, port, signed, [dax_get(key["S"]) for key in keys])
     return [by_dax, over_http("strong GetItem" if is_strong else "GetItem", cluster, "GetItem", bodies)]
 
 
-def compare(ways, options, before_round=lambda: None):
-    """Each beside the last one, round by round."""
+def compare(targets, options, before_round=lambda: None):
+    """Measures the targets in turns, and prints each one's cost relative to the last target."""
     os.sched_setaffinity(0, {1})
-    drive(ways[0].port, ways[0].first(), ways[0].requests, ways[0].reply, 5)
+    drive(targets[0].port, targets[0].first(), targets[0].requests, targets[0].reply, 5)
     for _ in range(options.rounds):
         before_round()
-        for way in ways:
-            way.measure(options.seconds)
-    for way in ways:
-        ratio = statistics.median(cost / other for cost, other in zip(way.costs, ways[-1].costs))
-        say(f"median of {way.name}: {way.cost():.1f} us, {ratio:.2f} x {ways[-1].name}")
+        for target in targets:
+            target.measure(options.seconds)
+    for target in targets:
+        ratio = statistics.median(cost / other for cost, other in zip(target.costs, targets[-1].costs))
+        log(f"median of {target.name}: {target.cost():.1f} us, {ratio:.2f} x {targets[-1].name}")
 
 
 def hits(options):
     with loaded_node("256MiB") as node, contextlib.ExitStack() as ending:
-        ways = gets(*node, "hit", is_strong=True)
+        targets = gets(*node, "hit", is_strong=True)
         if options.redis:
             process, port = redis(options.redis, ending.enter_context(tempfile.TemporaryDirectory()))
             ending.callback(ending.enter_context(process).kill)
-            ways.append(Way("Redis", process.pid, port, bytes, [resp("GET", f"key-{n:08}") for n in range(ITEMS)]))
-        compare(ways, options)
+            targets.append(
+                Target("Redis", process.pid, port, bytes, [resp("GET", f"key-{n:08}") for n in range(ITEMS)])
+            )
+        compare(targets, options)
 
 
 def misses(options):
-    # Room for one item in a hundred.
+    # The cache holds 1 % of the items.
     with loaded_node("140KB") as node:
         compare(gets(*node, "miss", is_strong=False), options)
 
@@ -249,18 +256,18 @@ def writes(options):
         load(cluster.client(), PLAIN, ITEMS)
         list_id = exchange(port, signed(), method(-1230579644) + head(4, 1) + text("v"))[1:]
         items = [item(number) for number in range(2_000)]
-        ways = [Way("put by DAX, fresh", pid, port, signed, [dax_put(one["k"]["S"], list_id) for one in items])]
+        targets = [Target("put by DAX, fresh", pid, port, signed, [dax_put(one["k"]["S"], list_id) for one in items])]
         for name, table in (("PutItem, fresh", TABLE), ("PutItem", PLAIN)):
-            ways.append(over_http(name, cluster, "PutItem", [{"TableName": table, "Item": one} for one in items]))
-        # Only a table that is read from memory has its writes told.
-        reads = Way("reads", pid, port, signed, [dax_get(one["k"]["S"]) for one in items])
-        compare(ways, options, lambda: drive(port, signed(), reads.requests, reads.reply, 1))
+            targets.append(over_http(name, cluster, "PutItem", [{"TableName": table, "Item": one} for one in items]))
+        # Writes send invalidations only for a table that is being read through the cache.
+        reads = Target("reads", pid, port, signed, [dax_get(one["k"]["S"]) for one in items])
+        compare(targets, options, lambda: drive(port, signed(), reads.requests, reads.reply, 1))
 
 
 def memory(_options):
     items, step = 100_000, 20_000
     with loaded_node("256MiB", items) as (cluster, pid, port):
-        # Without its write buffers, and with all that storage keeps of the items, only the cache grows.
+        # Only the cache should grow: the restart empties the write buffers, and the first pass warms up the storage.
         cluster.nodes[0].stop()
         pid = clusters.start(cluster).nodes[0].process.pid
         length = len(exchange(port, signed(), dax_get("key-00000000")))
@@ -274,14 +281,14 @@ def memory(_options):
                     if (number + 1) % step == 0:
                         sizes.append(resident_mib(pid))
         each = [round((after - before) * 2**20 / step) for before, after in zip(sizes, sizes[1:])]
-        say(f"bytes for each item more: {each}, {statistics.mean(each) / (12 + VALUE_BYTES):.2f} x key and value")
+        log(f"bytes per additional item: {each}, {statistics.mean(each) / (12 + VALUE_BYTES):.2f} x key and value")
 
 
 def main():
     parts = {part.__name__: part for part in (hits, misses, writes, memory)}
     options = argparse.ArgumentParser()
     options.add_argument("--only", choices=parts, nargs="+", default=parts)
-    options.add_argument("--redis", help="its program")
+    options.add_argument("--redis", help="path of the Redis server binary")
     options.add_argument("--rounds", type=int, default=5)
     options.add_argument("--seconds", type=float, default=4)
     options = options.parse_args()

@@ -1,4 +1,4 @@
-"""Real `stator` processes for tests: started, watched, killed by their own process id."""
+"""Starts, monitors and kills real `stator` processes for tests. Processes are killed only by their id."""
 
 import json
 import os
@@ -27,26 +27,28 @@ _claims = []
 def binary():
     path = os.environ.get("STATOR_BINARY")
     if not path:
-        raise RuntimeError("STATOR_BINARY is not set: `make test-python` sets it to the program it has built")
+        raise RuntimeError("STATOR_BINARY is not set: `make test-python` sets it to the binary that it builds")
     return path
 
 
-def wait_until(is_so, seconds_max=READY_SECONDS_MAX, what="the condition"):
-    """Asks again and again; returns the first truthy answer."""
+def wait_until(predicate, seconds_max=READY_SECONDS_MAX, what="the condition"):
+    """Polls `predicate` and returns its first truthy result. `what` names the awaited event in the timeout error."""
     end = time.monotonic() + seconds_max
     while True:
-        answer = is_so()
+        answer = predicate()
         if answer:
             return answer
         if time.monotonic() > end:
-            raise AssertionError(f"{what} did not come within {seconds_max} s")
+            raise AssertionError(f"timed out after {seconds_max} s waiting for {what}")
         time.sleep(0.05)
 
 
 def free_ports(count):
-    """TCP ports that no other test gets while this process lives, not even while the node that listens there is down:
-    the process holds the UDP ports of the same numbers. They lie below those that the system gives to outgoing
-    connections, as one of those could take a dead node's place."""
+    """Reserves TCP ports for the lifetime of this process, including times when the node that uses them is down.
+
+    The process holds the UDP ports with the same numbers, so other tests skip them. The ports are below the ephemeral
+    range, because an outgoing connection could otherwise take a stopped node's port.
+    """
     ports = []
     while len(ports) < count:
         address = ("127.0.0.1", random.randrange(11_000, 32_000))
@@ -87,7 +89,7 @@ class Node:
 
     def wait_ready(self, seconds_max=READY_SECONDS_MAX):
         def is_ready():
-            assert self.process.poll() is None, f"the node has ended:\n{self.log.read_text()}"
+            assert self.process.poll() is None, f"the node exited:\n{self.log.read_text()}"
             try:
                 with urllib.request.urlopen(f"{self.endpoint}/readyz", timeout=2) as reply:
                     return reply.status == 200
@@ -98,35 +100,35 @@ class Node:
         return self
 
     def metrics(self):
-        """Their text, as Prometheus gets it."""
+        """Returns the node's metrics in the Prometheus text format."""
         with urllib.request.urlopen(f"{self.endpoint}/metrics", timeout=10) as reply:
             return reply.read().decode()
 
     def kill(self):
-        """As `kill -9`: the process has no chance to do anything more."""
+        """Kills the process with SIGKILL, so that it cannot clean up."""
         if self.process is not None and self.process.poll() is None:
             os.kill(self.process.pid, signal.SIGKILL)
             self.process.wait(10)
 
     def stop(self):
-        """As an operator stops it. It must end by itself and without an error."""
+        """Stops the process with SIGTERM and asserts that it exits successfully."""
         self.process.terminate()
         assert self.process.wait(30) == 0, self.log.read_text()
 
     def status(self):
-        """`stator status --json`, as an operator on this machine sees it; None while the node does not serve."""
+        """Returns the output of `stator status --json`, or None while the node is not serving."""
         status = self.ask("status", "--partitions")
         return status if status and "nodes" in status else None
 
     def ask(self, *command):
-        """What the program tells of this node, or of its cluster, as JSON; None if it cannot."""
+        """Runs a `stator` command against this node with `--json`. Returns the parsed output, or None if it fails."""
         command = [binary(), *command, "--json", "--data", str(self.data)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=20)
         return json.loads(done.stdout) if done.returncode in (0, DEGRADED, UNAVAILABLE) else None
 
 
 class Cluster:
-    """One node or several, and the credentials with which they are called."""
+    """One or more nodes, and the credentials for calling them."""
 
     def __init__(self, nodes, access_key, secret_key, region=REGION):
         self.nodes, self.access_key, self.secret_key, self.region = nodes, access_key, secret_key, region
@@ -135,7 +137,7 @@ class Cluster:
         return boto3.client("dynamodb", **self._settings(node, attempts_max, seconds_max, credentials))
 
     def auto_scaling(self, node=0):
-        """Application Auto Scaling's client, of the same endpoint."""
+        """Returns an Application Auto Scaling client for the same endpoint."""
         return boto3.client("application-autoscaling", **self._settings(node, 1, 20, {}))
 
     def resource(self, node=0):
@@ -155,7 +157,7 @@ class Cluster:
         }
 
     def metric(self, name):
-        """Of all nodes together. `name` bears its labels, if it has some; a node that does not tell it has 0."""
+        """Returns a metric summed over all nodes. `name` includes any labels. A missing metric counts as 0."""
         found = [re.search(rf"^{re.escape(name)} (\S+)", node.metrics(), re.MULTILINE) for node in self.nodes]
         return sum(float(match.group(1)) for match in found if match)
 
@@ -165,14 +167,14 @@ class Cluster:
 
 
 def one_node(folder, *more):
-    """`stator dev`: any credentials."""
+    """Returns an unstarted `stator dev` cluster, which accepts any credentials."""
     (port,) = free_ports(1)
     node = Node(["dev", "--ephemeral", "--listen", f"127.0.0.1:{port}", *more], port, folder / "node.log")
     return Cluster([node], "anything", "goes")
 
 
 def accelerated(cluster):
-    """The same, before it is started: each node will also serve clients of DAX, at its `accelerator`."""
+    """Configures each node of an unstarted cluster to also serve DAX clients, at `node.accelerator`."""
     for node, port in zip(cluster.nodes, free_ports(len(cluster.nodes)), strict=True):
         node.accelerator = f"127.0.0.1:{port}"
         node.arguments += ["--accelerator", node.accelerator]
@@ -184,14 +186,17 @@ def three_nodes(folder, *more):
 
 
 def started_nodes(folder, count, *more):
-    """`stator start` so many times, from the second on with `--join`: credentials required."""
+    """Returns an unstarted cluster of `count` `stator start` nodes, which require credentials.
+
+    All nodes but the first use `--join`.
+    """
     ports = free_ports(2 * count)
     nodes = []
     for number, (port, peer_port) in enumerate(zip(ports[:count], ports[count:])):
         data = folder / f"node-{number}"
         listening = ["--listen", f"127.0.0.1:{port}", "--peer-listen", f"127.0.0.1:{peer_port}"]
         joining = ["--join", f"127.0.0.1:{ports[count]}"] if number else []
-        # In containers, too, functions have to run.
+        # Functions must also work when the tests run in a container.
         sandbox = ["--functions-sandbox", "best-effort"]
         arguments = ["start", "--data", str(data), "--memory", "512MiB", *sandbox, *listening, *joining, *more]
         nodes.append(Node(arguments, port, folder / f"node-{number}.log", data))
@@ -200,7 +205,7 @@ def started_nodes(folder, count, *more):
 
 
 def start(cluster, seconds_max=READY_SECONDS_MAX):
-    """Starts all nodes; the others join the first."""
+    """Starts all nodes and waits until the others have joined the first."""
     try:
         for node in cluster.nodes:
             node.start()

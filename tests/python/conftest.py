@@ -17,7 +17,7 @@ def pytest_configure(config):
 
 @pytest.fixture(scope="session")
 def client(cluster):
-    # Of three nodes the last: what it does not lead is forwarded.
+    # Use the last node, which forwards requests for the partitions that it does not lead.
     return cluster.client(node=-1)
 
 
@@ -33,7 +33,7 @@ def s3(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def s3_proxy(s3):
-    """What the nodes of one file of tests take for S3."""
+    """The S3 endpoint for the nodes of one test file."""
     proxy = Proxy(s3)
     yield proxy
     proxy.close()
@@ -46,7 +46,7 @@ def table_name():
 
 @pytest.fixture(scope="module")
 def shared_table(cluster, client):
-    """A table with a local index that the tests of one file share, each under partition keys of its own."""
+    """A table with a local index, shared by the tests of one file. Each test uses its own partition keys."""
     name = f"shared-{next(NUMBERS)}"
     create_table(client, name)
     yield name
@@ -55,7 +55,7 @@ def shared_table(cluster, client):
 
 @pytest.fixture
 def table(client, table_name):
-    """A table of one test's own."""
+    """A table for a single test."""
     create_table(client, table_name)
     yield table_name
     client.delete_table(TableName=table_name)
@@ -69,13 +69,13 @@ def hash_value(request):
 
 @pytest.fixture
 def key(hash_value):
-    """The key of one test's own item in the shared table."""
+    """The key of this test's item in the shared table."""
     return {"h": hash_value, "r": {"N": "1"}}
 
 
 @pytest.fixture
 def stored(client, shared_table, key):
-    """Asks for what is stored under `key`, the key left out."""
+    """A function that reads the item under `key` and returns it without its key attributes."""
 
     def stored():
         item = client.get_item(TableName=shared_table, Key=key, ConsistentRead=True).get("Item")
@@ -85,19 +85,19 @@ def stored(client, shared_table, key):
 
 
 def drop_table(client, name):
-    """Also while it is being updated, by a test or by auto scaling: it waits for that."""
+    """Deletes a table. If a test or auto scaling is updating it, waits for the update to finish."""
 
-    def is_taken():
+    def try_delete():
         try:
             return client.delete_table(TableName=name)
         except client.exceptions.ResourceInUseException:
             return None
 
-    wait_until(is_taken, what=f"the deletion of {name}")
+    wait_until(try_delete, what=f"the deletion of {name}")
 
 
 def create_table(client, name, **more):
-    """`h` (string), `r` (number), and a local index by `l` (string) that holds all attributes."""
+    """Creates a table with the keys `h` (string) and `r` (number), and a local index on `l` (string) projecting ALL."""
     arguments = {
         "TableName": name,
         "KeySchema": [{"AttributeName": "h", "KeyType": "HASH"}, {"AttributeName": "r", "KeyType": "RANGE"}],

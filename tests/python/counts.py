@@ -1,6 +1,6 @@
-"""Counts of the node's code. `make counts` prints the largest of each kind; test_house.py holds them to their budgets.
+"""Size statistics of the node's code. `make counts` prints the largest items; test_architecture.py enforces limits.
 
-It relies on rustfmt: what begins in the first column ends there.
+The parsing relies on rustfmt: an item's closing brace has the same indentation as its first line.
 """
 
 import re
@@ -8,14 +8,22 @@ from collections import Counter
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-# Comments, texts and characters: braces and words in them are no code.
+# Comments, string literals and character literals. Braces and keywords in them are not code.
 NO_CODE = re.compile(
     r"""//[^\n]*|b?r(#*)".*?"\1|b?"(?:\\.|[^"\\])*"|'(?:\\[^']+|[^\\'])'""",
     re.DOTALL,
 )
-IMPL = re.compile(r"^(?:unsafe )?impl(?:<[^{]*?>)? (?:[^{]* for )?(?:dyn )?&?(?:\w+::)*(\w+)[^{]*\{\n(.*?)^\}", re.MULTILINE | re.DOTALL)
+IMPL = re.compile(
+    r"^(?:unsafe )?impl(?:<[^{]*?>)? (?:[^{]* for )?(?:dyn )?&?(?:\w+::)*(\w+)[^{]*\{\n(.*?)^\}",
+    re.MULTILINE | re.DOTALL,
+)
 TESTS = re.compile(r"^#\[cfg\(test\)\]\nmod \w+ \{\n.*?^\}", re.MULTILINE | re.DOTALL)
-FUNCTION = re.compile(r"^( *)(?:pub(?:\([^)]*\))? )?(?:const )?(?:async )?(?:unsafe )?fn (\w+)[^\n]*\n(?:.*?\n)??\1\}", re.MULTILINE | re.DOTALL)
+# A function with a body of several lines. If a line ends in `;` or `}` before the body opens, there is no such body.
+FUNCTION = re.compile(
+    r"^( *)(?:pub(?:\([^)]*\))? )?(?:const )?(?:async )?(?:unsafe )?fn (\w+)\b"
+    r"(?:(?![;{}] *\n).)*\{ *\n(?:.*?\n)??\1\}",
+    re.MULTILINE | re.DOTALL,
+)
 
 
 def is_test(path):
@@ -24,50 +32,54 @@ def is_test(path):
 
 
 def sources():
-    """Each production file of the node, relative to the root, with its code."""
+    """Yields the path, relative to the repository root, and the code of each non-test source file."""
     for path in sorted((ROOT / "node").glob("**/*.rs")):
-        place = path.relative_to(ROOT)
-        if not is_test(place):
-            yield place, TESTS.sub("", NO_CODE.sub(lambda found: "\n" * found[0].count("\n"), path.read_text()))
+        relative = path.relative_to(ROOT)
+        if not is_test(relative):
+            yield relative, TESTS.sub("", NO_CODE.sub(lambda found: "\n" * found[0].count("\n"), path.read_text()))
 
 
-def room(place):
-    """The crate's folder."""
-    return str(place).partition("/src/")[0]
+def crate_of(relative):
+    """Returns the folder of the crate that contains the file."""
+    return str(relative).partition("/src/")[0]
 
 
 def lines_of_files():
-    return Counter({str(place): code.count("\n") for place, code in sources()})
+    return Counter({str(relative): code.count("\n") for relative, code in sources()})
 
 
 def lines_of_functions():
-    return Counter({
-        f"{place}: {found[2]}": found[0].count("\n") + 1 for place, code in sources() for found in FUNCTION.finditer(code)
-    })
+    return Counter(
+        {
+            f"{relative}: {found[2]}": found[0].count("\n") + 1
+            for relative, code in sources()
+            for found in FUNCTION.finditer(code)
+        }
+    )
 
 
 def functions_of_types():
-    """How many functions each type has, over all files of its crate."""
+    """Counts the functions of each type, across all files of its crate."""
     count = Counter()
-    for place, code in sources():
+    for relative, code in sources():
         for found in IMPL.finditer(code):
-            count[f"{room(place)}: {found[1]}"] += len(re.findall(r"\bfn \w+", found[2]))
+            count[f"{crate_of(relative)}: {found[1]}"] += len(re.findall(r"\bfn \w+", found[2]))
     return count
 
 
-def lines_of_rooms():
+def lines_of_crates():
     count = Counter()
-    for place, lines in lines_of_files().items():
-        count[room(place)] += lines
+    for relative, lines in lines_of_files().items():
+        count[crate_of(relative)] += lines
     return count
 
 
 def main():
     for title, count in [
-        ("lines of a crate", lines_of_rooms()),
-        ("lines of a file", lines_of_files()),
-        ("lines of a function", lines_of_functions()),
-        ("functions of a type", functions_of_types()),
+        ("lines per crate", lines_of_crates()),
+        ("lines per file", lines_of_files()),
+        ("lines per function", lines_of_functions()),
+        ("functions per type", functions_of_types()),
     ]:
         print(f"{title}: {count.total():,} in {len(count):,}")
         for name, number in count.most_common(10):

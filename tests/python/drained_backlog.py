@@ -1,8 +1,9 @@
-"""How fast a region catches up after a cut, and what clients notice of it. Not a test: a program that measures.
+"""Benchmark of how fast a region catches up after a network partition, and of the effect on client latency.
 
     STATOR_BINARY=PROGRAM python tests/python/drained_backlog.py
 
-Two regions of one node each. `stator bench` puts items at a steady rate: before the line is cut, while it is, and while the backlog drains.
+Uses two regions of one node each. `stator bench` puts items at a steady rate before the partition, during it, and while
+the backlog drains.
 """
 
 import math
@@ -16,18 +17,20 @@ from pathlib import Path
 
 import two_regions as regions
 from cluster import binary, wait_until
-from measuring import read_arguments, say, say_medians
+from measuring import read_arguments, log, log_medians
 
-CALM_SECONDS = 15
+BASELINE_SECONDS = 15
 
 
 def puts(region):
-    found = re.findall(r'^stator_gateway_requests_total{operation="PutItem".* (\d+)$', region.node.metrics(), re.MULTILINE)
+    found = re.findall(
+        r'^stator_gateway_requests_total{operation="PutItem".* (\d+)$', region.node.metrics(), re.MULTILINE
+    )
     return sum(map(int, found))
 
 
 def waiting(region):
-    return region.cluster.metric('stator_consumers_changes_waiting{consumer="regions"}')
+    return region.cluster.metric('stator_consumers_changes_pending{consumer="regions"}')
 
 
 def p99_ms(latencies, since, until):
@@ -35,46 +38,58 @@ def p99_ms(latencies, since, until):
     return statistics.quantiles([int(us) / 1e3 for end, us, *_ in rows if since <= int(end) / 1e6 < until], n=100)[-1]
 
 
-def cut_and_drain(home, away, asked):
-    """When the line was cut, when it was mended and when the backlog was gone; and the puts in the cut."""
+def cut_and_drain(home, away, args):
+    """Returns when the link was cut, when it was healed, when the backlog was empty, and the puts during the outage."""
     wait_until(lambda: puts(home), 600, "the first put")
-    time.sleep(2 * CALM_SECONDS)
+    time.sleep(2 * BASELINE_SECONDS)
     cut, before = time.time(), puts(home)
-    away.line.cut()
-    time.sleep(asked.cut)
-    mended, written = time.time(), puts(home) - before
-    away.line.mend()
-    wait_until(lambda: waiting(home) < asked.rate, asked.cut, "the end of the backlog")
-    return cut, mended, time.time(), written
+    away.proxy.cut()
+    time.sleep(args.cut)
+    healed, written = time.time(), puts(home) - before
+    away.proxy.heal()
+    wait_until(lambda: waiting(home) < args.rate, args.cut, "the end of the backlog")
+    return cut, healed, time.time(), written
 
 
-def one_round(asked):
+def one_round(args):
     with tempfile.TemporaryDirectory() as folder, regions.linked(Path(folder)) as (home, away):
-        latencies, seconds = Path(folder) / "latencies", 3 * CALM_SECONDS + asked.cut * 6 // 5
-        command = [binary(), "bench", "--endpoints", home.node.endpoint, "--replica", f"{away.name}={away.node.endpoint}"]
-        command += ["--cells", "put", "--items", str(asked.items), "--item-bytes", str(asked.item_bytes)]
-        command += ["--rate", str(asked.rate), "--keep"]
+        latencies, seconds = Path(folder) / "latencies", 3 * BASELINE_SECONDS + args.cut * 6 // 5
+        command = [
+            binary(),
+            "bench",
+            "--endpoints",
+            home.node.endpoint,
+            "--replica",
+            f"{away.name}={away.node.endpoint}",
+        ]
+        command += ["--workloads", "put", "--items", str(args.items), "--item-bytes", str(args.item_bytes)]
+        command += ["--rate", str(args.rate), "--keep"]
         command += ["--duration", f"{seconds}s", "--latencies", str(latencies), "--access-key", home.cluster.access_key]
         with subprocess.Popen(command, env=os.environ | {"AWS_SECRET_ACCESS_KEY": home.cluster.secret_key}) as bench:
             try:
-                cut, mended, drained, written = cut_and_drain(home, away, asked)
-                assert bench.poll() is None, "the load has ended before the backlog"
+                cut, healed, drained, written = cut_and_drain(home, away, args)
+                assert bench.poll() is None, "the load ended before the backlog drained"
                 assert bench.wait(seconds) == 0
             finally:
                 bench.kill()
-        calm, draining = p99_ms(latencies, cut - CALM_SECONDS, cut), p99_ms(latencies, mended, drained)
-    # Each put is of any item.
-    distinct = asked.items * -math.expm1(-written / asked.items)
-    say(f"{written} puts of about {distinct:.0f} items drained in {drained - mended:.1f} s; p99 {calm:.1f} ms, then {draining:.1f}")
-    return (mended - cut) / (drained - mended), draining / calm
+        baseline, draining = p99_ms(latencies, cut - BASELINE_SECONDS, cut), p99_ms(latencies, healed, drained)
+    # Each put writes a random item, so estimate the number of distinct items.
+    distinct = args.items * -math.expm1(-written / args.items)
+    log(
+        f"{written} puts of about {distinct:.0f} items drained in {drained - healed:.1f} s; "
+        f"p99 {baseline:.1f} ms before, {draining:.1f} ms while draining"
+    )
+    return (healed - cut) / (drained - healed), draining / baseline
 
 
 if __name__ == "__main__":
-    asked = read_arguments(
+    args = read_arguments(
         __doc__,
-        cut=(180, "seconds"),
-        rate=(300, "puts a second"),
-        items=(100_000, "in the table"),
-        item_bytes=(1024, "of each; beyond 256 MB of old and new images in the cut, a scan takes the place of the change log"),
+        cut=(180, "duration of the network partition, in seconds"),
+        rate=(300, "puts per second"),
+        items=(100_000, "items in the table"),
+        item_bytes=(1024, "item size; above 256 MB of pending old and new images, a scan replaces the change log"),
     )
-    say_medians(("drain / growth", "p99 while it drains / before the cut"), [one_round(asked) for _ in range(asked.rounds)])
+    log_medians(
+        ("drain / growth", "p99 while it drains / before the partition"), [one_round(args) for _ in range(args.rounds)]
+    )

@@ -16,17 +16,17 @@ from pathlib import Path
 
 import cluster as clusters
 from botocore.exceptions import ClientError
-from measuring import read_arguments, say, write_batch
+from measuring import read_arguments, log, write_batch
 
 THROTTLED = {"ProvisionedThroughputExceededException", "ThrottlingException", "TransactionCanceledException"}
-# Seconds after throttling begins in which the rest of the saved capacity is used up.
+# Time after throttling starts in which the remaining burst capacity is used up.
 WARM_UP_SECONDS = 3
 KEYS = [{"pk": {"S": str(number)}} for number in range(24)]
 ITEMS = [key | {"g": key["pk"], "body": {"S": "x" * 3_900}} for key in KEYS]
 
 
 def requests(table):
-    """The client's method and its arguments, by the name of the case."""
+    """Maps the name of each case to the client method and its arguments."""
     puts = [{"Put": {"TableName": table, "Item": item}} for item in ITEMS[:10]]
     gets = [{"Get": {"TableName": table, "Key": key}} for key in KEYS]
     selects = [{"Statement": f'SELECT * FROM "{table}" WHERE pk = ?', "Parameters": [key["pk"]]} for key in KEYS]
@@ -48,7 +48,7 @@ def requests(table):
 
 
 def create_table(client, name, units):
-    """An on-demand table that is filled first, and then limited to `units` reads and writes a second."""
+    """Creates and fills an on-demand table, then limits it to `units` read and write units per second."""
     index = {"IndexName": "by-g", "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}]}
     index |= {"Projection": {"ProjectionType": "ALL"}, "OnDemandThroughput": {"MaxReadRequestUnits": units}}
     client.create_table(
@@ -70,7 +70,7 @@ def create_table(client, name, units):
 
 
 def consumed_units(client, method, arguments):
-    """Sends the request without end, and yields the units of each reply: 0 if it was throttled."""
+    """Repeats the request forever and yields the units that each consumed, or 0 if it was throttled."""
     start = {}
     while True:
         try:
@@ -92,20 +92,22 @@ def sum_for(seconds, units):
     return sum(itertools.takewhile(lambda _: time.monotonic() < end, units))
 
 
-def measure(client, table, case, asked):
+def measure(client, table, case, args):
     """The throughput of each round, as a fraction of the capacity."""
-    create_table(client, table, asked.units)
+    create_table(client, table, args.units)
     units = consumed_units(client, *requests(table)[case])
-    if all(sum_for(1, units) > 1.5 * asked.units for _ in range(60)):
-        sys.exit(f"{case} is not held to its capacity after a minute")
+    if all(sum_for(1, units) > 1.5 * args.units for _ in range(60)):
+        sys.exit(f"{case} is still not throttled to its capacity after a minute")
     sum_for(WARM_UP_SECONDS, units)
-    rounds = [sum_for(asked.seconds, units) / (asked.units * asked.seconds) for _ in range(asked.rounds)]
+    rounds = [sum_for(args.seconds, units) / (args.units * args.seconds) for _ in range(args.rounds)]
     client.delete_table(TableName=table)
     return rounds
 
 
 def main():
-    asked = read_arguments(__doc__, units=(200, "read and write units a second"), seconds=(5, "of each round"))
+    args = read_arguments(
+        __doc__, units=(200, "read and write units per second"), seconds=(5, "duration of each round")
+    )
     is_met = True
     for label, count in (("one node", 1), ("three nodes", 3)):
         with tempfile.TemporaryDirectory() as folder:
@@ -113,8 +115,8 @@ def main():
             cluster = clusters.start(clusters.started_nodes(Path(folder), count, *options))
             try:
                 for number, case in enumerate(requests("")):
-                    median = statistics.median(measure(cluster.client(attempts_max=1), f"case-{number}", case, asked))
-                    say(f"{label}, {case}: {median:.2f} of the capacity")
+                    median = statistics.median(measure(cluster.client(attempts_max=1), f"case-{number}", case, args))
+                    log(f"{label}, {case}: {median:.2f} of the capacity")
                     is_met &= 0.8 <= median <= 1.2
             finally:
                 cluster.kill()

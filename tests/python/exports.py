@@ -1,4 +1,4 @@
-"""Reads exports as strictly as the strictest of their readers."""
+"""Reads and validates exports as strictly as the strictest known consumer does."""
 
 import base64
 import gzip
@@ -11,7 +11,9 @@ from cluster import wait_until
 
 def recoverable(client, name):
     """Turns point-in-time recovery on. Returns the table's ARN."""
-    client.update_continuous_backups(TableName=name, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True})
+    client.update_continuous_backups(
+        TableName=name, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": True}
+    )
 
     def is_on():
         described = client.describe_continuous_backups(TableName=name)["ContinuousBackupsDescription"]
@@ -26,7 +28,7 @@ def ended(client, started):
         export = client.describe_export(ExportArn=started["ExportArn"])["ExportDescription"]
         return export if export["ExportStatus"] != "IN_PROGRESS" else None
 
-    return wait_until(described, 120, "the export's end")
+    return wait_until(described, 120, "the export to finish")
 
 
 def checksum(content):
@@ -56,8 +58,11 @@ def with_wrong_crc(text):
 
 
 class Files:
-    """An export, checked for what awslabs' loader (`load-export` of the bulk executor) needs: whole keys, both `.md5` files, checksums
-    and counts that agree. `read` gives the bytes of a key."""
+    """An export, checked against the requirements of awslabs' loader (`load-export` of the bulk executor).
+
+    The loader needs full object keys, both `.md5` files, and matching checksums and counts. `read` returns the bytes of
+    an object, given its key.
+    """
 
     def __init__(self, read, summary_key):
         def manifest(key):

@@ -1,4 +1,4 @@
-"""What many idle tables cost three nodes, and what becomes of them when nodes start again. docs/performance.md has the figures.
+"""Benchmark of the idle cost and restart time of three nodes with many tables. Results are in docs/performance.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/idle_tables.py --tables 1000
@@ -15,14 +15,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import cluster as clusters
-from measuring import cpu_seconds, resident_mib, say
+from measuring import cpu_seconds, resident_mib, log
+
 
 def pids(cluster):
     return [node.process.pid for node in cluster.nodes]
 
 
 METRICS = {
-    "groups": "replicas", "groups_led": "leading", "groups_asleep": "asleep", "groups_dormant": "dormant",
+    "groups": "replicas", "groups_led": "leading", "groups_quiescent": "quiescent", "groups_unloaded": "unloaded",
     "leader_changes_total": "leader changes", "message_errors_total": "message errors",
 }  # fmt: skip
 
@@ -36,16 +37,16 @@ def metrics(node):
     return found
 
 
-def tell(cluster):
+def log_state(cluster):
     for number, node in enumerate(cluster.nodes, 1):
-        told = ", ".join(f"{METRICS[name]} {value}" for name, value in metrics(node).items())
-        say(f"  node {number}: {resident_mib(node.process.pid):.0f} MiB, {told}")
-    say(f"  all: {sum(map(resident_mib, pids(cluster))):.0f} MiB")
+        summary = ", ".join(f"{METRICS[name]} {value}" for name, value in metrics(node).items())
+        log(f"  node {number}: {resident_mib(node.process.pid):.0f} MiB, {summary}")
+    log(f"  all: {sum(map(resident_mib, pids(cluster))):.0f} MiB")
 
 
-def awake(cluster):
+def active_replicas(cluster):
     counts = [metrics(node) for node in cluster.nodes]
-    return sum(count["groups"] - count["groups_asleep"] for count in counts)
+    return sum(count["groups"] - count["groups_quiescent"] for count in counts)
 
 
 def led(cluster):
@@ -66,29 +67,29 @@ def create(cluster, tables, at_once):
                 TableName=name, KeySchema=key[0], AttributeDefinitions=key[1], BillingMode="PAY_PER_REQUEST"
             )
         except client.exceptions.ResourceInUseException:
-            pass  # The first attempt went through.
+            pass  # The first attempt succeeded.
         while client.describe_table(TableName=name)["Table"]["TableStatus"] != "ACTIVE":
             time.sleep(0.5)
         client.put_item(TableName=name, Item={"id": {"S": "one"}, "number": {"N": str(number)}})
         done.append(number)
         if len(done) % 100 == 0:
-            say(f"{len(done)} tables are ACTIVE and were written to")
-            tell(cluster)
+            log(f"{len(done)} tables are ACTIVE and were written to")
+            log_state(cluster)
 
     with ThreadPoolExecutor(at_once) as pool:
         list(pool.map(one, range(tables)))
 
 
-def rest(cluster, seconds_max=1_800):
-    """Waits until all groups sleep, and most followers are dormant."""
+def wait_quiescent(cluster, seconds_max=1_800):
+    """Waits until all Raft groups are quiescent and most followers are unloaded."""
 
-    def is_so():
+    def is_quiescent():
         counts = [metrics(node) for node in cluster.nodes]
         replicas = sum(count["groups"] for count in counts)
-        dormant = sum(count["groups_dormant"] for count in counts)
-        return awake(cluster) == 0 and dormant > 0.6 * replicas
+        unloaded = sum(count["groups_unloaded"] for count in counts)
+        return active_replicas(cluster) == 0 and unloaded > 0.6 * replicas
 
-    clusters.wait_until(is_so, seconds_max, "rest")
+    clusters.wait_until(is_quiescent, seconds_max, "all groups to quiesce")
 
 
 def measure(cluster, seconds):
@@ -96,28 +97,28 @@ def measure(cluster, seconds):
     began = time.monotonic()
     time.sleep(seconds)
     used = sum(map(cpu_seconds, pids(cluster))) - before
-    say(f"idle for {seconds} s: {100 * used / (time.monotonic() - began):.1f} % of one core")
-    tell(cluster)
+    log(f"idle for {seconds} s: {100 * used / (time.monotonic() - began):.1f} % of one core")
+    log_state(cluster)
 
 
-def watch_return(cluster, groups, what):
-    """From the start of nodes to the time when every group is led, and the most replicas that were awake meanwhile."""
+def watch_recovery(cluster, groups, what):
+    """Prints the time from a restart until every group has a leader, and the peak number of active replicas."""
     began, most, used = time.monotonic(), 0, sum(map(cpu_seconds, pids(cluster)))
     for node in cluster.nodes:
         node.wait_ready(300)
-    say(f"{what}: ready after {time.monotonic() - began:.1f} s")
+    log(f"{what}: ready after {time.monotonic() - began:.1f} s")
     client = cluster.client(1, attempts_max=1, seconds_max=30)
-    asked = time.monotonic()
+    requested_at = time.monotonic()
     item = client.get_item(TableName="idle-00000", Key={"id": {"S": "one"}}, ConsistentRead=True)["Item"]
     assert item["number"]["N"] == "0"
-    say(f"{what}: a table was read after {time.monotonic() - asked:.2f} s")
+    log(f"{what}: a table was read after {time.monotonic() - requested_at:.2f} s")
     while led(cluster) < groups and time.monotonic() < began + 1_800:
-        most = max(most, awake(cluster))
+        most = max(most, active_replicas(cluster))
         time.sleep(1)
     spent = sum(map(cpu_seconds, pids(cluster))) - used
-    say(
-        f"{what}: {led(cluster)} of {groups} groups led after {time.monotonic() - began:.0f} s, "
-        f"at most {most} replicas awake, {spent:.0f} s of CPU"
+    log(
+        f"{what}: {led(cluster)} of {groups} groups have a leader after {time.monotonic() - began:.0f} s, "
+        f"at most {most} replicas active, {spent:.0f} s of CPU"
     )
 
 
@@ -140,25 +141,25 @@ def main():
 
 def run(cluster, arguments):
     create(cluster, arguments.tables, arguments.at_once)
-    # With the catalog's own group.
+    # The extra group is the catalog.
     groups = 4 * arguments.tables + 1
-    rest(cluster)
-    say("at rest")
+    wait_quiescent(cluster)
+    log("all groups are quiescent")
     measure(cluster, arguments.seconds)
 
     cluster.nodes[0].kill()
     time.sleep(5)
     cluster.nodes[0].start()
-    watch_return(cluster, groups, "kill and start of one node")
-    rest(cluster)
+    watch_recovery(cluster, groups, "kill and restart of one node")
+    wait_quiescent(cluster)
     measure(cluster, arguments.seconds)
 
     for node in cluster.nodes:
         node.kill()
     for node in cluster.nodes:
         node.start()
-    watch_return(cluster, groups, "kill and start of all nodes")
-    rest(cluster)
+    watch_recovery(cluster, groups, "kill and restart of all nodes")
+    wait_quiescent(cluster)
     measure(cluster, arguments.seconds)
 
 

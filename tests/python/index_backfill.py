@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from botocore.exceptions import ClientError
 
 from cluster import wait_until
-from measuring import own_node, read_arguments, say, say_medians, write_batch
+from measuring import temporary_node, read_arguments, log, log_medians, write_batch
 
 TABLE, INDEX = "items", "by-g"
 BATCH = 25
@@ -58,14 +58,14 @@ def backfill(client, projection):
         "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}],
         "Projection": {"ProjectionType": projection},
     }
-    begun = time.monotonic()
+    started_at = time.monotonic()
     client.update_table(
         TableName=TABLE,
         AttributeDefinitions=[{"AttributeName": "g", "AttributeType": "S"}],
         GlobalSecondaryIndexUpdates=[{"Create": index}],
     )
     wait_until(lambda: index_statuses(client) == ["ACTIVE"], BACKFILL_SECONDS_MAX, "the backfill")
-    return time.monotonic() - begun
+    return time.monotonic() - started_at
 
 
 def drop_index(client):
@@ -92,9 +92,9 @@ def update(client, writer, stop):
 
 
 def backfill_under_writes(cluster, client, arguments):
-    """Returns the seconds of the backfill, and the updates a second."""
+    """Returns the seconds of the backfill, and the updates per second."""
     clients = [cluster.client(attempts_max=1) for _ in range(arguments.writers)]
-    stop, begun = threading.Event(), time.monotonic()
+    stop, started_at = threading.Event(), time.monotonic()
     with ThreadPoolExecutor(arguments.writers) as pool:
         writers = [pool.submit(update, own, writer, stop) for writer, own in enumerate(clients)]
         try:
@@ -102,31 +102,31 @@ def backfill_under_writes(cluster, client, arguments):
             seconds = backfill(client, arguments.projection)
         finally:
             stop.set()
-    return seconds, sum(writer.result() for writer in writers) / (time.monotonic() - begun)
+    return seconds, sum(writer.result() for writer in writers) / (time.monotonic() - started_at)
 
 
 def main():
     arguments = read_arguments(
         __doc__,
         items=(200_000, "items that the backfill copies"),
-        item_bytes=(1_000, "the size of each"),
+        item_bytes=(1_000, "item size in bytes"),
         writers=(24, "clients that update one item each"),
         hot_bytes=(200_000, "the size of the updated items"),
         projection=("ALL", "ALL or KEYS_ONLY"),
     )
     rounds = []
-    with own_node() as (cluster, _):
+    with temporary_node() as (cluster, _):
         client = cluster.client(attempts_max=10)
         load(client, arguments)
-        say(f"{arguments.items} items are loaded")
+        log(f"{arguments.items} items are loaded")
         for _ in range(arguments.rounds):
             idle = backfill(client, arguments.projection)
             drop_index(client)
             loaded, rate = backfill_under_writes(cluster, client, arguments)
             drop_index(client)
-            say(f"{idle:.2f} s without writes, {loaded:.2f} s under {rate:.0f} updates a second")
+            log(f"{idle:.2f} s without writes, {loaded:.2f} s under {rate:.0f} updates per second")
             rounds.append((idle, loaded, loaded / idle))
-    say_medians(["seconds without writes", "seconds under writes", "their ratio (goal: at most 5)"], rounds)
+    log_medians(["seconds without writes", "seconds under writes", "their ratio (goal: at most 5)"], rounds)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the measuring programs of this folder share."""
+"""Helpers shared by the benchmarks in this folder."""
 
 import argparse
 import os
@@ -11,11 +11,11 @@ from pathlib import Path
 import cluster as clusters
 
 TICKS = os.sysconf("SC_CLK_TCK")
-BEGUN = time.monotonic()
+STARTED_AT = time.monotonic()
 
 
-def say(text):
-    print(f"{time.monotonic() - BEGUN:7.1f} s  {text}", flush=True)
+def log(text):
+    print(f"{time.monotonic() - STARTED_AT:7.1f} s  {text}", flush=True)
 
 
 def resident_mib(pid):
@@ -34,7 +34,7 @@ def cpu_seconds(pid):
 
 
 def read_arguments(description, **numbers):
-    """Each number with its default and what it is; how many rounds there are is asked everywhere."""
+    """Parses the command line. Each keyword defines an option as (default, help). `--rounds` is always added."""
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name, (default, text) in numbers.items():
         parser.add_argument(f"--{name.replace('_', '-')}", type=type(default), default=default, help=text)
@@ -43,14 +43,14 @@ def read_arguments(description, **numbers):
 
 
 def write_batch(client, table, requests):
-    """Again and again, until all of them were taken."""
+    """Calls BatchWriteItem until no unprocessed items remain."""
     while requests:
         requests = client.batch_write_item(RequestItems={table: requests})["UnprocessedItems"].get(table, [])
 
 
 @contextmanager
-def own_node():
-    """One node and a folder for what is measured; both are gone afterwards."""
+def temporary_node():
+    """Yields a one-node cluster and a folder for measurements, and removes both afterwards."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = clusters.start(clusters.one_node(Path(folder)))
         try:
@@ -59,7 +59,7 @@ def own_node():
             cluster.kill()
 
 
-def say_medians(names, rounds):
-    """`rounds`: of each its figures, in the order of their names."""
+def log_medians(names, rounds):
+    """Prints the median of each statistic. Each element of `rounds` has its values in the order of `names`."""
     for name, values in zip(names, zip(*rounds)):
-        say(f"median of {name}: {statistics.median(values):.2f}")
+        log(f"median of {name}: {statistics.median(values):.2f}")

@@ -1,8 +1,9 @@
-"""`make mutate`: small mistakes, made by a machine, in the core crates. Each must fail a test, or be listed as harmless.
+"""`make mutate`: mutation testing of the core crates. Each mutant must fail a test or be listed as harmless.
 
-cargo-mutants says which mistakes can be made. Building each by itself would take most of the time, so all are written into one copy of
-the working tree, each behind a switch (mutant schemata). A run with no switch on tells which tests come to which; only those judge it,
-the shortest first: its crate's unit tests, and if it survives these the simulation.
+cargo-mutants lists the possible mutants. Building each one separately would take most of the time, so all are written
+into one copy of the working tree, each behind a runtime switch (mutant schemata). A baseline run with no mutant enabled
+shows which tests reach which mutant. Only those tests run against it, fastest first: its crate's unit tests, and then
+the simulation if it survives them.
 """
 
 import argparse
@@ -19,12 +20,12 @@ from collections import Counter
 from contextlib import contextmanager
 from pathlib import Path
 
-from reach import MUTANT
+from coverage_report import MUTANT
 
 ROOT = Path(__file__).parents[2]
 CRATES = ["partition", "catalog", "changelog", "item", "expression", "trigger"]
 HARMLESS = "node/core/mutants/harmless.toml"
-# A target directory of its own, so that no other build can take what was built with a mistake.
+# A separate target directory, so that no other build can pick up mutated artifacts.
 FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "mutate"
 COPY = FOLDER / "tree"
 ENVIRONMENT = os.environ | {
@@ -33,9 +34,9 @@ ENVIRONMENT = os.environ | {
     "PROPTEST_MAX_SHRINK_ITERS": "0",
     "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1",
 }
-# A mistake may make a loop that has no end, and takes memory on its way.
+# A mutant may cause an infinite loop that allocates memory.
 MEMORY_MAX = 8 << 30
-# Added to each crate. With no mutant named, it tells of each that is passed.
+# Appended to each crate. If no mutant is selected, it prints the number of each mutant that execution reaches.
 SWITCH = """
 #[allow(dead_code)]
 fn is_mutant(number: usize) -> bool {
@@ -58,37 +59,41 @@ def git(*arguments):
 
 
 def copy_tree():
-    """Writes only what differs, so that cargo builds only that."""
-    wanted = {Path(name) for name in git("ls-files", "-z", "-co", "--exclude-standard").split("\0") if (ROOT / name).is_file()}
+    """Copies the working tree. Writes only the files that differ, so that cargo rebuilds only those."""
+    wanted = {
+        Path(name) for name in git("ls-files", "-z", "-co", "--exclude-standard").split("\0") if (ROOT / name).is_file()
+    }
     for path in list(COPY.glob("**/*")):
         if path.is_file() and path.relative_to(COPY) not in wanted:
             path.unlink()
-    for place in wanted:
-        path, content = COPY / place, (ROOT / place).read_bytes()
+    for location in wanted:
+        path, content = COPY / location, (ROOT / location).read_bytes()
         if not path.exists() or path.read_bytes() != content:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(content)
-            path.chmod((ROOT / place).stat().st_mode)
+            path.chmod((ROOT / location).stat().st_mode)
 
 
-def possible(tool, crates, *more):
-    """Each mutant with its name without line and column (`kind`), and the text of its first line."""
+def list_mutants(tool, crates, *more):
+    """Lists the mutants, adding `kind` (the name without line and column) and `line` (the first line's text)."""
     packages = [f"--package=stator-{crate}" for crate in crates]
     command = [tool, "mutants", "--list", "--json", "--exclude=arbitrary.rs", *packages, *more]
     mutants = json.loads(subprocess.run(command, cwd=COPY, check=True, stdout=subprocess.PIPE).stdout or "[]")
     for mutant in mutants:
         mutant["kind"] = re.sub(r"^node/core/(\S+?):\d+:\d+", r"\1", mutant["name"])
         mutant["line"] = (COPY / mutant["file"]).read_text().split("\n")[mutant["span"]["start"]["line"] - 1]
-    return [mutant for mutant in mutants if not is_in_a_mistake(mutant)]
+    return [mutant for mutant in mutants if not is_in_handwritten_mutant(mutant)]
 
 
-def is_in_a_mistake(mutant):
-    """Whether it changes code that runs only when `make test-mutants` has the product make a mistake."""
+def is_in_handwritten_mutant(mutant):
+    """Whether the mutant changes code that runs only when `make test-mutants` enables a handwritten mutant."""
     text = (COPY / mutant["file"]).read_text()
-    return any(found.start(2) <= offset(text, mutant["span"]["start"]) < found.end(2) for found in MUTANT.finditer(text))
+    return any(
+        found.start(2) <= offset(text, mutant["span"]["start"]) < found.end(2) for found in MUTANT.finditer(text)
+    )
 
 
-def is_meant(entry, mutant):
+def matches(entry, mutant):
     if mutant["kind"] != entry["mutant"]:
         return False
     pieces = re.finditer(re.escape(entry.get("at", mutant["line"])), mutant["line"])
@@ -99,47 +104,63 @@ def offset(text, at):
     return sum(len(line) + 1 for line in text.split("\n")[: at["line"] - 1]) + at["column"] - 1
 
 
-def mistaken(mutant, text, start=0, end=None):
-    """That part of a file's text, with the mistake."""
+def mutated(mutant, text, start=0, end=None):
+    """Returns `text[start:end]` with the mutation applied."""
     before, after = offset(text, mutant["span"]["start"]), offset(text, mutant["span"]["end"])
     return f"{text[start:before]}{mutant['replacement']} {text[after:end]}"
 
 
 def body(mutant):
-    """Where its function's body begins and ends; `None` if no switch can stand there: in a constant, or where two types would be returned."""
+    """Returns the start and end offsets of the body of the mutated function.
+
+    Returns `None` if a switch cannot be inserted: in a constant, or where the function would return two different
+    types.
+    """
     if not mutant["function"]:
         return None
     text = (COPY / mutant["file"]).read_text()
     start, end = (offset(text, mutant["function"]["span"][side]) for side in ("start", "end"))
-    head = re.compile(r"^ *(?:pub\S* )?(const )?(?:async )?fn ([^{]*)\{", re.MULTILINE).search(text, text.rfind("\n", 0, start) + 1, end)
-    if not head or head[1] or "impl " in head[2].partition("->")[2] or offset(text, mutant["span"]["start"]) < head.end():
+    head = re.compile(r"^ *(?:pub\S* )?(const )?(?:async )?fn ([^{]*)\{", re.MULTILINE).search(
+        text, text.rfind("\n", 0, start) + 1, end
+    )
+    if (
+        not head
+        or head[1]
+        or "impl " in head[2].partition("->")[2]
+        or offset(text, mutant["span"]["start"]) < head.end()
+    ):
         return None
     return head.end(), end - 1
 
 
 @contextmanager
 def written(texts):
-    sound = {file: (COPY / file).read_text() for file in texts}
+    original = {file: (COPY / file).read_text() for file in texts}
     try:
         for file, text in texts.items():
             (COPY / file).write_text(text)
         yield
     finally:
-        for file, text in sound.items():
+        for file, text in original.items():
             (COPY / file).write_text(text)
 
 
 def with_switches(mutants):
-    """The files' texts, where each function begins with its mistaken copies; and the lines of each copy."""
+    """Inserts mutated copies of each function body at the start of the function.
+
+    Returns the new text of each file, and a map from (file, line) to the number of the mutant on that line.
+    """
     texts, lines = {}, {}
     for file in {mutant["file"] for mutant in mutants}:
-        sound, text, done = (COPY / file).read_text(), "", 0
-        for (start, end), number, mutant in sorted((body(mutant), mutant["number"], mutant) for mutant in mutants if mutant["file"] == file):
-            text += sound[done:start] + "\n"
+        original, text, done = (COPY / file).read_text(), "", 0
+        for (start, end), number, mutant in sorted(
+            (body(mutant), mutant["number"], mutant) for mutant in mutants if mutant["file"] == file
+        ):
+            text += original[done:start] + "\n"
             first, done = text.count("\n") + 1, start
-            text += f"if crate::is_mutant({number}) {{ return {{{mistaken(mutant, sound, start, end)}}}; }}\n"
+            text += f"if crate::is_mutant({number}) {{ return {{{mutated(mutant, original, start, end)}}}; }}\n"
             lines |= {(file, line): number for line in range(first, text.count("\n") + 1)}
-        texts[file] = text + sound[done:]
+        texts[file] = text + original[done:]
     for root in {f"{folder_of(mutant)}/src/lib.rs" for mutant in mutants}:
         count = str(1 + max(mutant["number"] for mutant in mutants))
         texts[root] = texts.get(root, (COPY / root).read_text()) + SWITCH.replace("COUNT", count)
@@ -150,20 +171,25 @@ def folder_of(mutant):
     return mutant["file"].partition("/src/")[0]
 
 
-def places(span):
-    """File and line of what an error is about, and of the calls of macros that made it."""
-    return [(span["file_name"], span["line_start"]), *(places(span["expansion"]["span"]) if span["expansion"] else [])]
+def locations(span):
+    """Returns the (file, line) of a compiler error's span and of the macro calls that it was expanded from."""
+    return [
+        (span["file_name"], span["line_start"]),
+        *(locations(span["expansion"]["span"]) if span["expansion"] else []),
+    ]
 
 
 def build(*arguments):
-    """The program that cargo has made, or else the places of errors."""
+    """Runs cargo. Returns (executable, []) on success, or (None, error locations)."""
     command = ["cargo", *arguments, "--locked", "--message-format=json"]
     built = subprocess.run(command, cwd=COPY, env=ENVIRONMENT, capture_output=True, text=True, check=False)
-    told = [json.loads(line) for line in built.stdout.splitlines()]
+    messages = [json.loads(line) for line in built.stdout.splitlines()]
     if built.returncode == 0:
-        return next(message["executable"] for message in told if message.get("executable")), []
-    errors = [message["message"] for message in told if message.get("message", {}).get("level") == "error"]
-    return None, [place for error in errors for span in error["spans"] for place in places(span)] or sys.exit(built.stderr)
+        return next(message["executable"] for message in messages if message.get("executable")), []
+    errors = [message["message"] for message in messages if message.get("message", {}).get("level") == "error"]
+    return None, [location for error in errors for span in error["spans"] for location in locations(span)] or sys.exit(
+        built.stderr
+    )
 
 
 class UnitTests:
@@ -173,7 +199,13 @@ class UnitTests:
         self.package, self.folder = f"stator-{crate}", COPY / "node/core" / crate
 
     def build(self):
-        return build("test", "--no-run", "--lib", f"--package={self.package}", f"--config=profile.dev.package.{self.package}.opt-level=0")
+        return build(
+            "test",
+            "--no-run",
+            "--lib",
+            f"--package={self.package}",
+            f"--config=profile.dev.package.{self.package}.opt-level=0",
+        )
 
     def runs(self, program):
         listed = subprocess.check_output([program, "--list", "--format=terse"], text=True)
@@ -193,8 +225,8 @@ class Simulation:
         return self.arguments
 
 
-def run(judge, command, seconds=3_600, number=""):
-    """Runs a program for so much processor time at most."""
+def run(checker, command, seconds=3_600, number=""):
+    """Runs a command with a CPU time limit of `seconds`."""
 
     def limit():
         resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_MAX, MEMORY_MAX))
@@ -203,33 +235,52 @@ def run(judge, command, seconds=3_600, number=""):
 
     environment = ENVIRONMENT | {"STATOR_MUTANT": str(number)}
     try:
-        # The timeout is for what waits without end, and so takes no processor time.
-        return subprocess.run(command, cwd=judge.folder, env=environment, preexec_fn=limit, capture_output=True, timeout=30 * seconds, check=False)
+        # The timeout catches a process that blocks forever, and so uses no CPU time.
+        return subprocess.run(
+            command,
+            cwd=checker.folder,
+            env=environment,
+            preexec_fn=limit,
+            capture_output=True,
+            timeout=30 * seconds,
+            check=False,
+        )
     except subprocess.TimeoutExpired:
         return subprocess.CompletedProcess(command, 1, b"", b"")
 
 
-def sound_runs(judge, program):
-    """Each run that passes with no switch on, the shortest first: the seconds that it may take with one, and the mutants that it passes."""
+def baseline_runs(checker, program):
+    """Returns the runs that pass with no mutant enabled, fastest first.
+
+    Each is (time limit in seconds for a run with a mutant, arguments, numbers of the mutants that it reaches).
+    """
     runs = []
-    for arguments in judge.runs(program):
+    for arguments in checker.runs(program):
         before = sum(os.times()[2:4])
-        ran = run(judge, [program, *arguments])
+        ran = run(checker, [program, *arguments])
         if ran.returncode:
-            # As a test of the stack's depth may: the copies make frames larger.
-            print(f"Fails with no mutant on, and so judges none: {shlex.join(arguments)}", flush=True)
+            # A stack depth test may fail, because the mutated copies make stack frames larger.
+            print(f"Skipped, because it fails with no mutant enabled: {shlex.join(arguments)}", flush=True)
             continue
         passed = {int(number) for number in re.findall(rb"passed mutant (\d+)", ran.stderr)}
         runs.append((3 + 3 * (sum(os.times()[2:4]) - before), arguments, passed))
     return sorted(runs, key=lambda run: run[0])
 
 
-def judged(judge, mutants):
-    """Each mutant with what came of it."""
+def check_mutants(checker, mutants):
+    """Yields each mutant with its outcome."""
 
     def verdict(program, runs, number=""):
-        is_caught = any(run(judge, [program, *arguments], round(seconds), number).returncode for seconds, arguments, _ in runs)
-        return f"caught by {judge.name}" if is_caught else f"survives {judge.name}" if runs else f"survives {judge.name}, never run"
+        is_caught = any(
+            run(checker, [program, *arguments], round(seconds), number).returncode for seconds, arguments, _ in runs
+        )
+        return (
+            f"caught by {checker.name}"
+            if is_caught
+            else f"survives {checker.name}"
+            if runs
+            else f"survives {checker.name}, never run"
+        )
 
     alone = [mutant for mutant in mutants if not body(mutant)]
     together = {mutant["number"]: mutant for mutant in mutants if body(mutant)}
@@ -237,23 +288,23 @@ def judged(judge, mutants):
     while not program:
         texts, lines = with_switches(together.values())
         with written(texts):
-            program, errors = judge.build()
-        unviable = {lines[place] for place in errors if place in lines}
+            program, errors = checker.build()
+        unviable = {lines[location] for location in errors if location in lines}
         if errors and not unviable:
-            sys.exit(f"Does not compile, and no mutant is the cause: {errors}")
+            sys.exit(f"The build fails for a reason other than a mutant: {errors}")
         yield from ((together.pop(number), "does not compile") for number in sorted(unviable))
-    runs = sound_runs(judge, program)
+    runs = baseline_runs(checker, program)
     for number, mutant in together.items():
         yield mutant, verdict(program, [run for run in runs if number in run[2]], number)
     for mutant in alone:
-        with written({mutant["file"]: mistaken(mutant, (COPY / mutant["file"]).read_text())}):
-            program, _ = judge.build()
+        with written({mutant["file"]: mutated(mutant, (COPY / mutant["file"]).read_text())}):
+            program, _ = checker.build()
         yield mutant, verdict(program, runs) if program else "does not compile"
 
 
-def survivors(judge, mutants, counts):
+def survivors(checker, mutants, counts):
     left = []
-    for mutant, verdict in judged(judge, mutants) if mutants else []:
+    for mutant, verdict in check_mutants(checker, mutants) if mutants else []:
         print(f"{verdict}: {mutant['name']}", flush=True)
         if verdict.startswith("survives"):
             left.append(mutant)
@@ -265,16 +316,27 @@ def survivors(judge, mutants, counts):
 def chosen(arguments, mutants):
     if arguments.sample:
         print(f"{arguments.sample} of {len(mutants)} mutants, SEED={arguments.seed}")
-        places = random.Random(arguments.seed).sample(range(len(mutants)), min(arguments.sample, len(mutants)))
-        return [mutants[at] for at in sorted(places)]
+        locations = random.Random(arguments.seed).sample(range(len(mutants)), min(arguments.sample, len(mutants)))
+        return [mutants[at] for at in sorted(locations)]
     if arguments.only:
         names = Path(arguments.only).read_text().splitlines()
         return [mutant for mutant in mutants if mutant["name"] in names]
-    # Files that git does not know yet are changed in all their lines.
+    # Every line of an untracked file counts as changed.
     new = git("ls-files", "--others", "--exclude-standard").splitlines()
     diff = FOLDER / "change.diff"
-    diff.write_text(git("diff", "--no-ext-diff", "--src-prefix=a/", "--dst-prefix=b/", "--merge-base", arguments.base, "--", "node/core"))
-    touched = {mutant["name"] for mutant in possible(arguments.tool, arguments.crates, f"--in-diff={diff}")}
+    diff.write_text(
+        git(
+            "diff",
+            "--no-ext-diff",
+            "--src-prefix=a/",
+            "--dst-prefix=b/",
+            "--merge-base",
+            arguments.base,
+            "--",
+            "node/core",
+        )
+    )
+    touched = {mutant["name"] for mutant in list_mutants(arguments.tool, arguments.crates, f"--in-diff={diff}")}
     return [mutant for mutant in mutants if mutant["name"] in touched or mutant["file"] in new]
 
 
@@ -282,34 +344,47 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tool", required=True, help="the path of cargo-mutants")
     parser.add_argument("--crates", nargs="+", default=CRATES, help="folders of node/core")
-    parser.add_argument("--base", default="main", help="takes the mutants in what has changed since the merge base with this commit")
-    parser.add_argument("--sample", type=int, help="takes so many at random instead")
-    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="of the sample")
-    parser.add_argument("--only", help="takes those that this file names instead, one a line")
-    parser.add_argument("--simulation", action="append", help="arguments of a run of stator-sim that judges survivors")
+    parser.add_argument("--base", default="main", help="test the code changed since the merge base with this commit")
+    parser.add_argument("--sample", type=int, help="test this many random mutants instead")
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="random seed for --sample")
+    parser.add_argument("--only", help="test the mutants listed in this file instead, one per line")
+    parser.add_argument("--simulation", action="append", help="arguments of a stator-sim run for the surviving mutants")
     arguments = parser.parse_args()
 
     copy_tree()
-    mutants = possible(arguments.tool, arguments.crates)
-    harmless = [entry for entry in tomllib.loads((ROOT / HARMLESS).read_text())["harmless"] if entry["mutant"].split("/")[0] in arguments.crates]
-    if gone := [entry["mutant"] for entry in harmless if not any(is_meant(entry, mutant) for mutant in mutants)]:
-        sys.exit(f"{HARMLESS} lists what cannot be made any more:\n" + "\n".join(gone))
+    mutants = list_mutants(arguments.tool, arguments.crates)
+    harmless = [
+        entry
+        for entry in tomllib.loads((ROOT / HARMLESS).read_text())["harmless"]
+        if entry["mutant"].split("/")[0] in arguments.crates
+    ]
+    if gone := [entry["mutant"] for entry in harmless if not any(matches(entry, mutant) for mutant in mutants)]:
+        sys.exit(f"{HARMLESS} lists mutants that no longer exist:\n" + "\n".join(gone))
 
     taken = chosen(arguments, mutants)
-    left = [mutant for mutant in taken if not any(is_meant(entry, mutant) for entry in harmless)]
+    left = [mutant for mutant in taken if not any(matches(entry, mutant) for entry in harmless)]
     counts = Counter({"listed as harmless": len(taken) - len(left)})
     left = [{"number": number, **mutant} for number, mutant in enumerate(left)]
-    of_crates = {crate: [mutant for mutant in left if mutant["package"] == f"stator-{crate}"] for crate in arguments.crates}
+    of_crates = {
+        crate: [mutant for mutant in left if mutant["package"] == f"stator-{crate}"] for crate in arguments.crates
+    }
     left = [mutant for crate, of_crate in of_crates.items() for mutant in survivors(UnitTests(crate), of_crate, counts)]
     if arguments.simulation:
         left = survivors(Simulation(arguments.simulation), left, counts)
-    print(f"{len(taken)} mutants: " + "".join(f"{count} {verdict}, " for verdict, count in counts.items()) + f"{len(left)} left")
+    print(
+        f"{len(taken)} mutants: "
+        + "".join(f"{count} {verdict}, " for verdict, count in counts.items())
+        + f"{len(left)} left"
+    )
     again = FOLDER / "survivors.txt"
     again.write_text("".join(f"{mutant['name']}\n" for mutant in left))
     for mutant in left:
         print(f"{mutant['name']}\n    {mutant['line'].strip()}")
     if left:
-        sys.exit(f"Write tests that fail on these (`make mutate ONLY={again}` tries them again), or say in {HARMLESS} why none can.")
+        sys.exit(
+            f"Write tests that catch these mutants (`make mutate ONLY={again}` retries them), "
+            f"or explain in {HARMLESS} why no test can."
+        )
 
 
 if __name__ == "__main__":

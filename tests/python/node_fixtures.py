@@ -1,4 +1,4 @@
-"""Fixtures of running nodes, for the tests of the API and of other people's clients."""
+"""Fixtures that start nodes, for the API tests and the tests of third-party clients."""
 
 import pytest
 
@@ -23,5 +23,5 @@ def three_nodes(tmp_path_factory):
 
 @pytest.fixture(scope="session", params=["one_node", "three_nodes"])
 def cluster(request):
-    """Every test that takes this runs against both."""
+    """Runs each test that uses this fixture against one node and against three nodes."""
     return request.getfixturevalue(request.param)

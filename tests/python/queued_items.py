@@ -1,4 +1,6 @@
-"""A table used as a queue: whoever takes the first items finds them as fast after many as after few. docs/performance.md has the figures.
+"""Benchmark of a table used as a queue: reading the first items must not slow down as more items are deleted.
+
+Results are in docs/performance.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/queued_items.py
@@ -7,12 +9,12 @@
 import statistics
 import time
 
-from measuring import own_node, read_arguments, say, say_medians, write_batch
+from measuring import temporary_node, read_arguments, log, log_medians, write_batch
 
 TABLE = "queue"
 QUEUE = {"queue": {"S": "jobs"}}
 BATCH = 25
-# Items in the queue, all the time.
+# The constant length of the queue.
 WAITING = 1_000
 
 
@@ -22,7 +24,7 @@ def put(client, numbers):
 
 
 def take(client, expected):
-    """The first items, and how long it took to find them, in ms."""
+    """Reads and deletes the first items. Returns the latency of the Query in ms."""
     began = time.monotonic()
     found = client.query(
         TableName=TABLE,
@@ -32,19 +34,26 @@ def take(client, expected):
     )["Items"]
     took = time.monotonic() - began
     assert [int(item["number"]["N"]) for item in found] == expected
-    write_batch(client, TABLE, [{"DeleteRequest": {"Key": {name: item[name] for name in ("queue", "number")}}} for item in found])
+    write_batch(
+        client,
+        TABLE,
+        [{"DeleteRequest": {"Key": {name: item[name] for name in ("queue", "number")}}} for item in found],
+    )
     return took * 1e3
 
 
 def main():
-    arguments = read_arguments(__doc__, items=(50_000, "taken in each round"))
+    arguments = read_arguments(__doc__, items=(50_000, "items dequeued in each round"))
     rounds = []
-    with own_node() as (cluster, _):
+    with temporary_node() as (cluster, _):
         client = cluster.client()
         client.create_table(
             TableName=TABLE,
             KeySchema=[{"AttributeName": "queue", "KeyType": "HASH"}, {"AttributeName": "number", "KeyType": "RANGE"}],
-            AttributeDefinitions=[{"AttributeName": "queue", "AttributeType": "S"}, {"AttributeName": "number", "AttributeType": "N"}],
+            AttributeDefinitions=[
+                {"AttributeName": "queue", "AttributeType": "S"},
+                {"AttributeName": "number", "AttributeType": "N"},
+            ],
             BillingMode="PAY_PER_REQUEST",
         )
         client.get_waiter("table_exists").wait(TableName=TABLE)
@@ -56,8 +65,8 @@ def main():
                 put(client, range(first + WAITING, first + WAITING + BATCH))
                 took.append(take(client, list(range(first, first + BATCH))))
             rounds.append((statistics.median(took), max(took)))
-            say(f"{(number + 1) * arguments.items} taken: the first were found in {rounds[-1][0]:.2f} ms, at most {rounds[-1][1]:.2f}")
-    say_medians(("ms to find the first", "the longest"), rounds)
+            log(f"{(number + 1) * arguments.items} dequeued: Query p50 {rounds[-1][0]:.2f} ms, max {rounds[-1][1]:.2f}")
+    log_medians(("Query p50 in ms", "Query maximum in ms"), rounds)
 
 
 if __name__ == "__main__":

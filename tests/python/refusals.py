@@ -1,4 +1,4 @@
-"""What a refused call is told."""
+"""Asserts that a call fails with a given error."""
 
 import contextlib
 
@@ -12,7 +12,7 @@ class Refusal:
 
 @contextlib.contextmanager
 def refused(code, text=None):
-    """The block must be refused with that code, and a message that contains the text."""
+    """Asserts that the block raises a ClientError with `code`, and with a message that contains `text`."""
     refusal = Refusal()
     with pytest.raises(ClientError) as caught:
         yield refusal

@@ -10,7 +10,7 @@ from cluster import binary, wait_until
 
 
 class Region:
-    """A cluster, of one node unless told otherwise, and its command line."""
+    """A cluster (one node by default) and helpers for its `stator regions` and `stator keys` commands."""
 
     def __init__(self, folder, name, *more, nodes=1):
         self.name = name
@@ -19,11 +19,11 @@ class Region:
 
     @property
     def address(self):
-        """For nodes of other clusters."""
+        """The peer address that nodes of other clusters connect to."""
         return self.node.arguments[self.node.arguments.index("--peer-listen") + 1]
 
     def run(self, *command, secret=""):
-        """What the command prints, or its error."""
+        """Runs `stator regions COMMAND`. Returns its standard output, or its standard error if it fails."""
         done = subprocess.run(
             [binary(), "regions", *command, "--data", str(self.node.data)],
             capture_output=True,
@@ -39,7 +39,7 @@ class Region:
         return secret
 
     def link(self, other, *more):
-        """Run here, with a secret of the other."""
+        """Runs `stator regions add` in this region, with a secret from `other`."""
         return self.run("add", other.address, *more, secret=other.secret(*more))
 
     def keys(self, *command):
@@ -47,11 +47,11 @@ class Region:
         return subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout
 
     def new_key(self):
-        """The id and the secret of another access key."""
+        """Creates an access key and returns its id and secret."""
         return re.findall(r"(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=['\"]?([^\s'\"]+)", self.keys("create"))
 
-    def knows(self, key, secret):
-        """Whether a client with that access key is served."""
+    def accepts_key(self, key, secret):
+        """Whether the region accepts a request signed with this access key."""
         try:
             self.cluster.client(access_key=key, secret_key=secret).list_tables()
         except ClientError as error:
@@ -60,10 +60,10 @@ class Region:
         return True
 
     def linked(self):
-        """The linked regions by name: whether each answers."""
-        return {region["name"]: region["answers"] for region in self.node.ask("regions", "list")["regions"]}
+        """Maps the name of each linked region to whether it is reachable."""
+        return {region["name"]: region["reachable"] for region in self.node.ask("regions", "list")["regions"]}
 
-    def becomes(self, **regions):
-        """Waits until exactly these are linked, and answer or not."""
-        wanted = {name.replace("_", "-"): answers for name, answers in regions.items()}
+    def wait_for_links(self, **regions):
+        """Waits until exactly these regions are linked, each with the given reachability."""
+        wanted = {name.replace("_", "-"): reachable for name, reachable in regions.items()}
         wait_until(lambda: self.linked() == wanted, what=f"{wanted} at {self.name}")

@@ -1,4 +1,4 @@
-"""How soon a node with many items serves again after it was killed. docs/performance.md has the figures.
+"""Benchmark of how soon a killed node with many items serves again. Results are in docs/performance.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/restart_items.py --items 5000000 --nodes 3
@@ -13,20 +13,28 @@ import time
 from pathlib import Path
 
 import cluster as clusters
-from measuring import resident_mib, say
+from measuring import resident_mib, log
 
 TABLE = "restart-items"
 LOADERS = 32
 
 
 def load(cluster, items, item_bytes):
-    """Leaves the table there: the bench that loads it takes it for its own."""
-    command = [clusters.binary(), "bench", "--endpoints", cluster.nodes[0].endpoint, "--table-prefix", "restart", "--keep"]
+    """Loads the table with `stator bench`. `--keep` stops it from deleting the table afterwards."""
+    command = [
+        clusters.binary(),
+        "bench",
+        "--endpoints",
+        cluster.nodes[0].endpoint,
+        "--table-prefix",
+        "restart",
+        "--keep",
+    ]
     command += ["--access-key", cluster.access_key, "--secret-key", cluster.secret_key, "--connections", str(LOADERS)]
-    command += ["--items", str(items), "--item-bytes", str(item_bytes), "--cells", "strong-get", "--duration", "1s"]
+    command += ["--items", str(items), "--item-bytes", str(item_bytes), "--workloads", "strong-get", "--duration", "1s"]
     began = time.monotonic()
     subprocess.run(command, check=True)
-    say(f"{items} items of {item_bytes} bytes were loaded in {time.monotonic() - began:.0f} s")
+    log(f"{items} items of {item_bytes} bytes were loaded in {time.monotonic() - began:.0f} s")
 
 
 def some_key(cluster):
@@ -47,7 +55,10 @@ def start_again(cluster, number, key):
     client.put_item(TableName=TABLE, Item=key | {"again": {"S": "yes"}})
     wrote = time.monotonic() - began
     memory = resident_mib(node.process.pid)
-    say(f"node {number + 1}, killed and started: ready after {ready:.2f} s, read {read:.2f} s, wrote {wrote:.2f} s, {memory:.0f} MiB")
+    log(
+        f"node {number + 1}, killed and restarted: ready after {ready:.2f} s, "
+        f"read {read:.2f} s, wrote {wrote:.2f} s, {memory:.0f} MiB"
+    )
 
 
 def main():

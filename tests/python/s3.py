@@ -1,4 +1,4 @@
-"""An S3 server for tests (moto), and a proxy before it that fails on demand."""
+"""An S3 server for tests (moto), and a fault-injecting proxy in front of it."""
 
 import http.client
 import http.server
@@ -26,7 +26,7 @@ NUMBERS = itertools.count(1)
 
 
 class S3:
-    """moto's server, which keeps all in memory and believes any credentials. `client` goes to it past every proxy."""
+    """A moto server, which stores everything in memory and accepts any credentials. `client` bypasses the proxies."""
 
     def __init__(self, folder):
         (self.port,) = free_ports(1)
@@ -45,7 +45,7 @@ class S3:
 
     def wait_ready(self):
         def listens():
-            assert self.process.poll() is None, "moto has ended"
+            assert self.process.poll() is None, "moto exited"
             with socket.socket() as connection:
                 return connection.connect_ex(("127.0.0.1", self.port)) == 0
 
@@ -53,7 +53,7 @@ class S3:
         self.client.list_buckets()
 
     def bucket(self):
-        """The name of a new one."""
+        """Creates a bucket and returns its name."""
         name = f"bucket-{next(NUMBERS)}"
         self.client.create_bucket(Bucket=name)
         return name
@@ -72,7 +72,7 @@ class S3:
 
 @dataclass
 class Fault:
-    """What happens to some requests until `end`, or the end of a `with`. `hits`: to how many so far."""
+    """A fault that affects matching requests until `end` is called or its `with` block exits. `hits` counts them."""
 
     kind: str
     method: str
@@ -84,12 +84,12 @@ class Fault:
     hits: int = 0
     ended: threading.Event = field(default_factory=threading.Event)
 
-    def takes(self, method, path, asked_range):
+    def applies_to(self, method, path, requested_range):
         if self.ended.is_set() or self.hits >= self.times:
             return False
         if not re.fullmatch(self.method, method) or not re.search(self.path, path):
             return False
-        if self.offset is not None and not asked_range.startswith(f"bytes={self.offset}-"):
+        if self.offset is not None and not requested_range.startswith(f"bytes={self.offset}-"):
             return False
         self.after -= 1
         self.hits += self.after < 0
@@ -109,7 +109,7 @@ class Fault:
 
 
 class Proxy(http.server.ThreadingHTTPServer):
-    """Passes requests on to S3. `requests` has (method, path, headers) of each."""
+    """Forwards requests to S3. `requests` records the (method, path, headers) of each."""
 
     request_queue_size = 128
 
@@ -120,18 +120,24 @@ class Proxy(http.server.ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def serve(self, cluster):
-        """Has the nodes of a cluster, which is not started yet, take this for S3."""
+        """Configures the nodes of an unstarted cluster to use this proxy as their S3 endpoint."""
         for node in cluster.nodes:
             node.arguments += ["--s3-endpoint", self.endpoint, "--buckets", "s3://"]
             node.variables |= CREDENTIALS
         return cluster
 
     def fault(self, kind, method=".*", path="", after=0, times=float("inf"), seconds=None, offset=None):
-        """Of the requests whose method and path (`/bucket/key?query`) match these expressions, `after` pass and `times` meet:
+        """Injects a fault into requests whose method and path (`/bucket/key?query`) match these regular expressions.
 
-        error, refuse, vanish, full: a reply of REFUSALS. cut: the connection ends, and S3 sees nothing. lose: S3 does it, and the
-        connection ends without a reply. halve: it ends in the middle of the reply. slow: it waits for `seconds`, or until the
-        fault ends, and then passes. With `offset`, only requests for a range from that byte on count."""
+        The first `after` matching requests pass, and the next `times` are affected. With `offset`, only requests for a
+        range that starts at that byte match. The kinds are:
+
+        error, refuse, vanish, full: returns the corresponding error from REFUSALS.
+        cut: closes the connection without forwarding the request.
+        lose: forwards the request, then closes the connection without a reply.
+        halve: closes the connection in the middle of the reply.
+        slow: waits for `seconds`, or until the fault ends, and then forwards the request.
+        """
         assert kind in (*REFUSALS, "cut", "lose", "halve", "slow")
         self.faults.append(Fault(kind, method, path, after, times, seconds, offset))
         return self.faults[-1]
@@ -161,7 +167,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         with self.server.lock:
             self.server.requests.append((self.command, self.path, self.headers))
             request = (self.command, self.path, self.headers.get("Range", ""))
-            fault = next((fault for fault in self.server.faults if fault.takes(*request)), None)
+            fault = next((fault for fault in self.server.faults if fault.applies_to(*request)), None)
         kind = fault and fault.kind
         if kind in REFUSALS:
             status, code, message = REFUSALS[kind]

@@ -1,4 +1,4 @@
-"""Reads over HTTP that are answered from memory: as new as was promised, on every node, also on one that stores nothing."""
+"""Cached reads over HTTP meet their consistency level on every node, including an accelerator-only node."""
 
 import subprocess
 import threading
@@ -12,8 +12,8 @@ from conftest import NUMBERS, create_table
 
 
 @pytest.fixture(scope="module")
-def beside(tmp_path_factory):
-    """Three nodes, of which the last one only answers reads from memory."""
+def cached_cluster(tmp_path_factory):
+    """Three nodes. The last one is an accelerator-only node: it caches reads and stores no data."""
     cluster = clusters.started_nodes(tmp_path_factory.mktemp("accelerator"), 3)
     cluster.nodes[-1].arguments[0] = "accelerator"
     yield clusters.start(cluster)
@@ -26,13 +26,15 @@ def accelerate(cluster, table, *options):
 
 
 @pytest.fixture
-def table(beside):
-    """An accelerated table, which all nodes know as such."""
+def table(cached_cluster):
+    """Creates an accelerated table and waits until every node lists it as accelerated."""
     name = f"accelerated-{next(NUMBERS)}"
-    create_table(beside.client(), name)
-    assert accelerate(beside, name).returncode == 0
-    listed = {"name": name, "promise": "fresh", "for_http": True}
-    wait_until(lambda: all(listed in node.ask("tables", "list") for node in beside.nodes), what="an accelerated table")
+    create_table(cached_cluster.client(), name)
+    assert accelerate(cached_cluster, name).returncode == 0
+    listed = {"name": name, "consistency": "fresh", "for_http": True}
+    wait_until(
+        lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="an accelerated table"
+    )
     return name
 
 
@@ -46,8 +48,8 @@ def get(client, table, number, **more):
 
 
 def query(client, table):
-    asked = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": {"S": "a"}}}
-    return [int(item["v"]["N"]) for item in client.query(TableName=table, **asked)["Items"]]
+    request = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": {"S": "a"}}}
+    return [int(item["v"]["N"]) for item in client.query(TableName=table, **request)["Items"]]
 
 
 def hits(cluster, kind):
@@ -55,38 +57,38 @@ def hits(cluster, kind):
 
 
 def warm(cluster, table, clients):
-    """Reads until every node answers from memory."""
+    """Repeats a read on each node until that node answers it from its cache."""
     for client, node in zip(clients, cluster.nodes):
-        alone = clusters.Cluster([node], None, None)
+        single_node = clusters.Cluster([node], None, None)
 
         def is_hit():
-            before = hits(alone, "item")
+            before = hits(single_node, "item")
             get(client, table, 1)
-            return hits(alone, "item") > before
+            return hits(single_node, "item") > before
 
-        wait_until(is_hit, what="a read from memory")
+        wait_until(is_hit, what="a cache hit")
 
 
-def test_whoever_reads_after_a_write_sees_it_on_every_node(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
+def test_cached_read_after_a_write_returns_the_new_value_on_every_node(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 0)
-    warm(beside, table, clients)
-    queried = hits(beside, "query")
+    warm(cached_cluster, table, clients)
+    queried = hits(cached_cluster, "query")
     for value in range(1, 41):
         put(clients[value % 3], table, 1, value)
         assert [get(client, table, 1) for client in clients] == [value] * 3
         assert [query(client, table) for client in clients] == [[value]] * 3
         assert [query(client, table) for client in clients] == [[value]] * 3
-    assert hits(beside, "query") > queried
+    assert hits(cached_cluster, "query") > queried
     clients[1].delete_item(TableName=table, Key={"h": {"S": "a"}, "r": {"N": "1"}})
     assert [get(client, table, 1) for client in clients] == [None] * 3
     assert [query(client, table) for client in clients] == [[]] * 3
 
 
-def test_items_of_a_transaction_are_seen_once_it_is_acknowledged(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
+def test_cached_read_after_a_transaction_returns_all_its_writes(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 0)
-    warm(beside, table, clients)
+    warm(cached_cluster, table, clients)
     for value in range(1, 11):
         items = [{"h": {"S": "a"}, "r": {"N": str(number)}, "v": {"N": str(value)}} for number in (1, 2)]
         clients[value % 3].transact_write_items(
@@ -95,71 +97,73 @@ def test_items_of_a_transaction_are_seen_once_it_is_acknowledged(beside, table):
         assert [(get(client, table, 1), get(client, table, 2)) for client in clients] == [(value, value)] * 3
 
 
-def test_a_node_that_stores_nothing_gets_no_replicas_and_may_die(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
+def test_accelerator_only_node_has_no_replicas_and_its_crash_does_not_block_requests(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 0)
-    warm(beside, table, clients)
-    status, last = beside.nodes[0].status(), beside.nodes[-1].status()["node_id"]
+    warm(cached_cluster, table, clients)
+    status, last = cached_cluster.nodes[0].status(), cached_cluster.nodes[-1].status()["node_id"]
     members = {member["node"] for partition in status["partitions"] for member in partition["replicas"]}
     assert len(members) == 2 and last not in members, status
     assert [node["id"] for node in status["nodes"] if node["accelerator"]] == [last]
-    beside.nodes[-1].kill()
+    cached_cluster.nodes[-1].kill()
     try:
         for value in range(1, 6):
             put(clients[0], table, 1, value)
             assert [get(client, table, 1) for client in clients[:2]] == [value] * 2
     finally:
-        beside.nodes[-1].start().wait_ready()
+        cached_cluster.nodes[-1].start().wait_ready()
 
 
-def test_what_cannot_be_accelerated_is_refused(beside):
-    refused = accelerate(beside, "no-such-table")
+def test_accelerate_fails_for_a_missing_table(cached_cluster):
+    refused = accelerate(cached_cluster, "no-such-table")
     assert refused.returncode != 0 and "no-such-table" in refused.stderr, refused
 
 
-def test_what_was_kept_under_a_looser_promise_is_not_used(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
-    for promise, before in (("dax", 1), ("bounded", 2), ("fresh", 3)):
+def test_raising_the_consistency_level_discards_entries_cached_under_a_weaker_one(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
+    for consistency, before in (("dax", 1), ("bounded", 2), ("fresh", 3)):
         put(clients[0], table, 1, before)
         wait_until(lambda: [get(client, table, 1) for client in clients] == [before] * 3, what="the item everywhere")
-        assert accelerate(beside, table, "--promise", promise).returncode == 0
-        listed = {"name": table, "promise": promise, "for_http": True}
-        wait_until(lambda: all(listed in node.ask("tables", "list") for node in beside.nodes), what="the promise")
-        if promise == "dax":
-            # Written past the nodes that have it.
-            warm(beside, table, clients)
+        assert accelerate(cached_cluster, table, "--consistency", consistency).returncode == 0
+        listed = {"name": table, "consistency": consistency, "for_http": True}
+        wait_until(
+            lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="the new level"
+        )
+        if consistency == "dax":
+            # Fill every cache. The next write makes the entries of the other nodes stale.
+            warm(cached_cluster, table, clients)
     put(clients[0], table, 1, 4)
     assert [get(client, table, 1) for client in clients] == [4] * 3
 
 
-def test_a_consistent_read_asks_the_partition_where_memory_may_be_old(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
+def test_consistent_read_bypasses_a_stale_cache_at_dax_level(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, 1)
-    assert accelerate(beside, table, "--promise", "dax").returncode == 0
-    listed = {"name": table, "promise": "dax", "for_http": True}
-    wait_until(lambda: all(listed in node.ask("tables", "list") for node in beside.nodes), what="the promise")
-    warm(beside, table, clients)
+    assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
+    listed = {"name": table, "consistency": "dax", "for_http": True}
+    wait_until(lambda: all(listed in node.ask("tables", "list") for node in cached_cluster.nodes), what="the new level")
+    warm(cached_cluster, table, clients)
     put(clients[0], table, 1, 2)
     assert [get(client, table, 1) for client in clients] == [2, 1, 1]
     assert [get(client, table, 1, ConsistentRead=True) for client in clients] == [2] * 3
 
 
-def test_under_dax_a_node_sees_its_own_transactions_despite_concurrent_reads(beside, table):
-    client, other, done = beside.client(), f"{table}-other", threading.Event()
+def test_read_at_dax_level_sees_own_transactions_despite_concurrent_reads(cached_cluster, table):
+    client, other, done = cached_cluster.client(), f"{table}-other", threading.Event()
     # With two tables the transaction has two phases, and a read can come between them.
     create_table(client, other)
-    assert accelerate(beside, table, "--promise", "dax").returncode == 0
-    listed = {"name": table, "promise": "dax", "for_http": True}
-    wait_until(lambda: listed in beside.nodes[0].ask("tables", "list"), what="the promise")
+    assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
+    listed = {"name": table, "consistency": "dax", "for_http": True}
+    wait_until(lambda: listed in cached_cluster.nodes[0].ask("tables", "list"), what="the new level")
     put(client, table, 1, 0)
-    warm(beside, table, [client])
+    warm(cached_cluster, table, [client])
 
     def keep_reading(reader):
         while not done.is_set():
             get(reader, table, 1)
 
     with ThreadPoolExecutor() as pool:
-        reading = pool.submit(keep_reading, beside.client())
+        reading = pool.submit(keep_reading, cached_cluster.client())
         try:
             for value in range(1, 31):
                 item = {"h": {"S": "a"}, "r": {"N": "1"}, "v": {"N": str(value)}}
@@ -172,11 +176,11 @@ def test_under_dax_a_node_sees_its_own_transactions_despite_concurrent_reads(bes
         reading.result()
 
 
-def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(beside, table):
-    client = beside.client()
-    assert accelerate(beside, table, "--promise", "dax").returncode == 0
+def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(cached_cluster, table):
+    client = cached_cluster.client()
+    assert accelerate(cached_cluster, table, "--consistency", "dax").returncode == 0
     put(client, table, 1, 1)
-    warm(beside, table, [client])
+    warm(cached_cluster, table, [client])
     where = "WHERE h = 'a' AND r = 1"
     select = {"Statement": f'SELECT v FROM "{table}" {where}'}
 
@@ -191,27 +195,27 @@ def test_partiql_reads_bypass_the_cache_and_its_writes_invalidate_items(beside, 
     wait_until(lambda: selected() == [2, 2], what="the updated item")
 
 
-def test_a_table_that_is_made_again_has_none_of_the_old_items(beside, table):
-    client = beside.client()
+def test_recreated_table_serves_no_cached_items_of_the_deleted_table(cached_cluster, table):
+    client = cached_cluster.client()
     put(client, table, 1, 1)
-    warm(beside, table, [client])
+    warm(cached_cluster, table, [client])
     client.delete_table(TableName=table)
-    wait_until(lambda: table not in client.list_tables()["TableNames"], what="the end of the table")
+    wait_until(lambda: table not in client.list_tables()["TableNames"], what="the deletion of the table")
     create_table(client, table)
-    assert accelerate(beside, table).returncode == 0
+    assert accelerate(cached_cluster, table).returncode == 0
     assert get(client, table, 1) is None
 
 
-def test_an_item_that_expires_leaves_memory(beside, table):
-    clients = [beside.client(node=node) for node in range(3)]
+def test_ttl_expiry_removes_the_item_from_every_cache(cached_cluster, table):
+    clients = [cached_cluster.client(node=node) for node in range(3)]
     put(clients[0], table, 1, int(time.time()) - 10)
-    warm(beside, table, clients)
+    warm(cached_cluster, table, clients)
     clients[0].update_time_to_live(TableName=table, TimeToLiveSpecification={"Enabled": True, "AttributeName": "v"})
-    wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, what="its end on all nodes")
+    wait_until(lambda: [get(client, table, 1) for client in clients] == [None] * 3, what="expiry on all nodes")
 
 
 @pytest.mark.parametrize("memory", ["0", "650"], ids=["no item", "one item"])
-def test_answers_are_right_however_little_fits(tmp_path, memory):
+def test_reads_are_correct_when_the_cache_holds_at_most_one_item(tmp_path, memory):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--accelerator-memory", memory))
     try:
         client = cluster.client()
@@ -226,10 +230,10 @@ def test_answers_are_right_however_little_fits(tmp_path, memory):
         cluster.kill()
 
 
-def test_a_node_that_stores_nothing_says_why_it_ends_when_it_is_removed(beside):
-    """The last test, as the node does not come back."""
-    node = beside.nodes[-1]
-    command = [binary(), "nodes", "remove", str(node.status()["node_id"]), "--data", str(beside.nodes[0].data)]
+def test_removed_accelerator_only_node_exits_and_logs_the_reason(cached_cluster):
+    """Must be the last test in this file, because it removes the node from the shared cluster."""
+    node = cached_cluster.nodes[-1]
+    command = [binary(), "nodes", "remove", str(node.status()["node_id"]), "--data", str(cached_cluster.nodes[0].data)]
     node.kill()
     subprocess.run(command, check=True, capture_output=True, timeout=20)
     assert node.start().process.wait(30) != 0

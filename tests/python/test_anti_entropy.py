@@ -48,7 +48,7 @@ def items(region):
 def await_delivery(region):
     def is_delivered():
         (other,) = region.node.ask("regions", "list")["regions"]
-        return other["answers"] and other["waiting_changes"] == other["unknown_partitions"] == 0
+        return other["reachable"] and other["waiting_changes"] == other["unknown_partitions"] == 0
 
     wait_until(is_delivered, what=f"the delivery of the writes of {region.name}")
 
@@ -74,7 +74,7 @@ def start(tmp_path):
         region.cluster.kill()
 
 
-def test_pass_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_operator(start, tmp_path):
+def test_anti_entropy_after_a_rollback_repairs_by_version_and_reports_undecided_items(start, tmp_path):
     home, away = start()
     for name in ("same", "updated", "deleted"):
         put(home, name, "old")
@@ -82,7 +82,7 @@ def test_pass_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_ope
     status, report = verify(away)
     assert (status, report["result"], report["compared"]) == (0, "equal", 3)
 
-    # The second region goes back to a copy of its disk, and so loses writes that it has acknowledged.
+    # Roll the second region back to a copy of its disk, so that it loses acknowledged writes.
     away.node.stop()
     shutil.copytree(away.node.data, tmp_path / "copy")
     away.node.start().wait_ready()
@@ -124,9 +124,9 @@ def test_pass_after_a_rollback_repairs_by_version_and_leaves_the_rest_to_the_ope
 
 def test_verify_with_a_region_on_the_old_format_fails_and_names_it(start):
     home, away = start("--format", "4")
-    problem = "region eu-west-1 cannot answer: some of its nodes run an older release"
+    problem = "region eu-west-1 cannot answer: some of the region's nodes run an older release"
     wait_until(lambda: problem in stator(home, "status").stdout, what="the problem in the status")
     done = stator(home, "regions", "verify", TABLE, "--timeout", "1s")
-    assert done.returncode == 1 and "the pass makes no progress" in done.stderr
+    assert done.returncode == 1 and "the pass is making no progress" in done.stderr
     assert "upgrade them first" in away.run("verify", TABLE)
-    assert "there is no table missing" in home.run("verify", "missing")
+    assert "table missing does not exist" in home.run("verify", "missing")

@@ -1,17 +1,17 @@
-"""docs/architecture.md is a map: every directory that holds a crate of the node is on it."""
+"""Checks that docs/architecture.md lists the directory of every crate under node/."""
 
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
-ROOMS = sorted(manifest.parent.relative_to(ROOT) for manifest in (ROOT / "node").glob("**/Cargo.toml"))
+CRATES = sorted(manifest.parent.relative_to(ROOT) for manifest in (ROOT / "node").glob("**/Cargo.toml"))
 
 
-def test_rooms_are_found():
-    assert Path("node/core/partition") in ROOMS
+def test_crate_search_finds_a_known_crate():
+    assert Path("node/core/partition") in CRATES
 
 
-@pytest.mark.parametrize("room", ROOMS, ids=str)
-def test_the_room_is_on_the_map(room):
-    assert f"`{room}/`" in (ROOT / "docs" / "architecture.md").read_text()
+@pytest.mark.parametrize("crate", CRATES, ids=str)
+def test_architecture_page_lists_the_crate(crate):
+    assert f"`{crate}/`" in (ROOT / "docs" / "architecture.md").read_text()

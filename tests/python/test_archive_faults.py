@@ -1,4 +1,7 @@
-"""An archive in S3 that fails, on one node and three: work goes on when it can, and nothing is AVAILABLE that would not restore."""
+"""Faults of an S3 archive, on one node and on three.
+
+Backups and restores resume when the fault ends, and a backup is AVAILABLE only if it can be restored.
+"""
 
 import re
 import subprocess
@@ -15,7 +18,7 @@ from s3 import CREDENTIALS, Proxy
 from test_backup_commands import back_up, backups, numbered, stator, wait_archived, warnings
 from test_backups import BY_G, TYPES, fill, items, recover
 
-# What does not depend on which node does the work.
+# Marks tests whose result does not depend on which node does the work.
 ON_ONE_NODE = pytest.mark.parametrize("cluster", [1], ids=["one_node"], indirect=True, scope="module")
 
 
@@ -23,7 +26,9 @@ ON_ONE_NODE = pytest.mark.parametrize("cluster", [1], ids=["one_node"], indirect
 def cluster(request, s3, tmp_path_factory):
     proxy, bucket = Proxy(s3), s3.bucket()
     settings = ["--archive", f"s3://{bucket}/an archive", "--archive-interval", "1s", "--partitions", "3"]
-    cluster = clusters.start(proxy.serve(clusters.started_nodes(tmp_path_factory.mktemp("nodes"), request.param, *settings)))
+    cluster = clusters.start(
+        proxy.serve(clusters.started_nodes(tmp_path_factory.mktemp("nodes"), request.param, *settings))
+    )
     cluster.proxy, cluster.bucket, cluster.archive = proxy, bucket, settings[1]
     yield cluster
     cluster.kill()
@@ -64,7 +69,7 @@ def check_restores(client, node, table, count=60):
 
 
 def crash(cluster):
-    """Of three nodes the one that leads the catalog, and so backups and restores."""
+    """Kills and returns the catalog leader, which is the node that coordinates backups and restores."""
     leader = cluster.nodes[0].status()["catalog_leader"]
     (node,) = [node for node in cluster.nodes if node.status()["node_id"] == leader]
     node.kill()
@@ -72,7 +77,7 @@ def crash(cluster):
 
 
 def is_signed(method, path, headers):
-    """As botocore would have it; moto believes any signature."""
+    """Whether the signature matches the one botocore computes. Needed because moto accepts any signature."""
     names, signature = re.search(r"SignedHeaders=(\S+), Signature=(\w+)", headers["Authorization"]).groups()
     request = AWSRequest(method, f"http://{headers['Host']}{path}", {name: headers[name] for name in names.split(";")})
     request.context["timestamp"] = headers["X-Amz-Date"]
@@ -81,8 +86,8 @@ def is_signed(method, path, headers):
     return signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request) == signature
 
 
-def test_passing_faults_go_unnoticed(cluster, client, node, proxy, orders):
-    # The first of them meets the file by which the cluster claims its archive.
+def test_backup_and_restore_succeed_despite_transient_s3_faults(cluster, client, node, proxy, orders):
+    # The first fault hits the file with which the cluster claims its archive.
     faults = [proxy.fault(kind, "PUT", after=after, times=1) for after, kind in enumerate(["lose", "error", "cut"])]
     faults += [proxy.fault(kind, "GET", "/data/", times=2) for kind in ("halve", "error")]
     back_up(node, orders)
@@ -97,58 +102,60 @@ def test_passing_faults_go_unnoticed(cluster, client, node, proxy, orders):
 
 @ON_ONE_NODE
 @pytest.mark.parametrize(("kind", "path"), [("full", "/copy-"), ("refuse", "/chain.json"), ("vanish", "/backup-")])
-def test_a_backup_is_not_available_before_all_of_it_is_stored(client, node, proxy, orders, kind, path):
+def test_backup_is_not_available_until_all_its_files_are_stored(client, node, proxy, orders, kind, path):
     with proxy.fault(kind, "PUT", path) as fault:
         back_up(node, orders, "--no-wait")
         fill(client, orders, range(60, 70))
         fault.wait_hit(4)
         assert status(node, orders) == "CREATING"
-        assert "is being made" in stator(node, "restore", orders, "--to", "new", exits=1)
+        assert "is still being created" in stator(node, "restore", orders, "--to", "new", exits=1)
     wait_until(lambda: status(node, orders) == "AVAILABLE")
     check_restores(client, node, orders)
 
 
-@pytest.mark.parametrize(("kind", "words"), [("vanish", "does not exist"), ("slow", "does not answer within")])
-def test_tables_are_served_while_the_archive_is_away_and_nothing_is_lost(cluster, client, node, proxy, orders, kind, words):
+@pytest.mark.parametrize(("kind", "words"), [("vanish", "does not exist"), ("slow", "no response within")])
+def test_archive_outage_does_not_block_writes_or_lose_changes(cluster, client, node, proxy, orders, kind, words):
     recover(client, orders)
     files = [cluster.archive, "--s3-endpoint", proxy.endpoint]
     wait_archived(node, orders, *files, **CREDENTIALS)
     with proxy.fault(kind) as fault:
         fill(client, orders, range(60, 70))
         fault.wait_hit(3)
-        verdict = stator(node, "status", exits=clusters.DEGRADED)
-        assert "the archive fails on node" in verdict and words in verdict
+        output = stator(node, "status", exits=clusters.DEGRADED)
+        assert "the archive fails on node" in output and words in output
     wait_archived(node, orders, *files, **CREDENTIALS)
     stator(node, "archive", "restore", cluster.archive, "--table", orders, "--to", f"{orders}-back")
     assert items(client, f"{orders}-back") == numbered(70)
 
 
 @ON_ONE_NODE
-def test_a_table_whose_last_backup_cannot_be_made_says_how_it_is_deleted(client, node, proxy, orders):
+def test_delete_table_blocked_by_its_last_backup_warns_and_finishes_when_the_backup_is_deleted(
+    client, node, proxy, orders
+):
     recover(client, orders)
     with proxy.fault("refuse"):
         fill(client, orders, [60])
         client.delete_table(TableName=orders)
-        assert f"the deletion of table {orders} waits for its last backup" in warnings(node)
+        assert f"the deletion of table {orders} is waiting for its last backup" in warnings(node)
         stator(node, "backup", "delete", backups(node, orders)[0]["id"])
         wait_until(lambda: orders not in client.list_tables()["TableNames"], what="the deletion")
 
 
 @ON_ONE_NODE
-def test_a_backup_fails_if_a_file_goes_before_it_is_whole(s3, cluster, client, node, proxy, orders):
+def test_backup_fails_if_a_file_is_deleted_before_it_completes(s3, cluster, client, node, proxy, orders):
     with proxy.fault("slow", "PUT", "/chain.json") as fault:
         backup = back_up(node, orders, "--no-wait")
         fault.wait_hit()
         copy = next(key for key in s3.keys(cluster.bucket, f"an archive/data/{orders}/") if "/copy-" in key)
         s3.client.delete_object(Bucket=cluster.bucket, Key=copy)
     wait_until(lambda: status(node, orders) == "FAILED")
-    assert f"the last backup of table {orders} has failed" in warnings(node)
+    assert f"the last backup of table {orders} failed" in warnings(node)
     stator(node, "backup", "delete", backup)
-    assert f"table {orders} has failed" not in warnings(node)
+    assert f"table {orders} failed" not in warnings(node)
 
 
 @pytest.mark.parametrize(("path", "after"), [("/copy-", 1), ("/backup-", 0)])
-def test_a_backup_goes_on_after_a_crash(cluster, client, node, proxy, orders, path, after):
+def test_backup_resumes_after_a_crash(cluster, client, node, proxy, orders, path, after):
     with proxy.fault("slow", "PUT", path, after=after) as fault:
         back_up(node, orders, "--no-wait")
         fill(client, orders, range(60, 70))
@@ -160,12 +167,12 @@ def test_a_backup_goes_on_after_a_crash(cluster, client, node, proxy, orders, pa
 
 
 @ON_ONE_NODE
-def test_a_restore_that_hangs_is_cancelled(client, node, proxy, orders):
+def test_stalled_restore_can_be_cancelled(client, node, proxy, orders):
     back_up(node, orders)
     with proxy.fault("slow", "GET", "/copy-", after=1) as fault:
         stator(node, "restore", orders, "--to", f"{orders}-back", "--no-wait")
         fault.wait_hit()
-        assert "is being restored" in stator(node, "restore", orders, "--cancel", exits=1)
+        assert f"no restore into table {orders} is in progress" in stator(node, "restore", orders, "--cancel", exits=1)
         # The backup is no longer the latest state, so a restore of that must not report the running one as its own.
         recovery = {"PointInTimeRecoveryEnabled": True}
         client.update_continuous_backups(TableName=orders, PointInTimeRecoverySpecification=recovery)
@@ -176,7 +183,7 @@ def test_a_restore_that_hangs_is_cancelled(client, node, proxy, orders):
     check_restores(client, node, orders)
 
 
-def test_a_restore_goes_on_after_a_crash_and_is_followed_again(cluster, client, node, proxy, orders):
+def test_restore_resumes_after_a_crash_and_the_command_reattaches(cluster, client, node, proxy, orders):
     back_up(node, orders)
     restore = ["restore", orders, "--to", f"{orders}-back"]
     with proxy.fault("slow", "GET", "/copy-", after=2) as fault:

@@ -1,4 +1,4 @@
-"""What operators do to an archive by mistake: old data that comes back, a cloned cluster, a forgotten key, files that rot."""
+"""Operator errors and damage to an archive: rolled-back data, a cloned cluster, a missing key, corrupt files."""
 
 import contextlib
 import shutil
@@ -30,7 +30,7 @@ LEASED = "another cluster with the same identity holds the lease"
 
 @pytest.fixture
 def start(tmp_path):
-    """Starts a cluster of one node; all have one archive."""
+    """Returns a function that starts a one-node cluster. All these clusters share one archive."""
     with contextlib.ExitStack() as stack:
 
         def start(name="home", **more):
@@ -41,15 +41,15 @@ def start(tmp_path):
         yield start
 
 
-def archived(node, client, folder, numbers):
+def write_and_archive(node, client, folder, numbers):
     fill(client, "orders", numbers)
     wait_archived(node, "orders", folder / "archive")
 
 
-def protected(node, client, folder):
+def create_archived_table(node, client, folder):
     create_table(client, "orders")
     recover(client, "orders")
-    archived(node, client, folder, range(5))
+    write_and_archive(node, client, folder, range(5))
 
 
 def is_backed_up(node):
@@ -59,19 +59,19 @@ def is_backed_up(node):
 
 def check_restores(node, client, expected):
     back_up(node, "orders")
-    for number, wanted in enumerate((["--backup", backups(node, "orders")[-1]["id"]], [])):
+    for number, options in enumerate((["--backup", backups(node, "orders")[-1]["id"]], [])):
         wait_until(lambda: node.ask("backup", "list", "orders")["windows"], what="a window")
-        stator(node, "restore", "orders", "--to", f"back-{number}", *wanted)
+        stator(node, "restore", "orders", "--to", f"back-{number}", *options)
         assert items(client, f"back-{number}") == expected
 
 
 @pytest.mark.parametrize("written", [0, 1, 8], ids=["no_writes", "fewer_writes", "more_writes"])
-def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up(start, tmp_path, written):
+def test_restore_after_a_cluster_rollback_excludes_the_discarded_writes(start, tmp_path, written):
     node, client = start(keys=KEY)
-    protected(node, client, tmp_path)
+    create_archived_table(node, client, tmp_path)
     node.stop()
     shutil.copytree(node.data, tmp_path / "copy")
-    archived(node.start().wait_ready(), client, tmp_path, range(100, 104))
+    write_and_archive(node.start().wait_ready(), client, tmp_path, range(100, 104))
     node.stop()
     shutil.rmtree(node.data)
     (tmp_path / "copy").rename(node.data)
@@ -81,22 +81,22 @@ def test_a_cluster_that_goes_back_to_older_data_restores_none_of_what_it_gave_up
     check_restores(node, client, numbered(5 + written))
     restore = ["archive", "restore", tmp_path / "archive", "--table", "orders", "--to", "chosen"]
     original, *_, own = sorted(path.name for path in tmp_path.glob("archive/manifests/orders/*"))
-    for said in (stator(node, *restore, exits=1), stator(node, "archive", "list", tmp_path / "archive")):
-        assert "more than one history" in said and f"--chain {original}" in said and f"--chain {own}" in said
+    for output in (stator(node, *restore, exits=1), stator(node, "archive", "list", tmp_path / "archive")):
+        assert "more than one history" in output and f"--chain {original}" in output and f"--chain {own}" in output
     stator(node, *restore, "--chain", original)
     assert items(client, "chosen") == numbered(5) + numbered(100, 104)
     assert not list(tmp_path.glob("archive/data/orders/*/forked-*"))
 
 
-def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops(start, tmp_path):
+def test_cloned_cluster_does_not_modify_the_archive_until_the_original_stops(start, tmp_path):
     node, client = start()
-    protected(node, client, tmp_path)
+    create_archived_table(node, client, tmp_path)
     backup = back_up(node, "orders")
     node.stop()
     shutil.copytree(node.data, tmp_path / "clone" / node.data.name)
     back_up(node.start().wait_ready(), "orders")
-    clone, of_clone = start("clone")
-    fill(of_clone, "orders", range(100, 103))
+    clone, clone_client = start("clone")
+    fill(clone_client, "orders", range(100, 103))
     stator(clone, "backup", "delete", backup)
     wait_until(lambda: LEASED in warnings(clone), what="the warning")
     assert LEASED in stator(clone, "backup", "create", "orders", exits=1) and LEASED in clone.log.read_text()
@@ -107,7 +107,7 @@ def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops
     stator(node, "restore", "orders", "--backup", backup, "--to", "first")
     assert warnings(node) == ""
 
-    # To the archive, the copy now is a cluster that has gone back to older data.
+    # From the archive's point of view, the clone is now a cluster that was rolled back to older data.
     node.kill()
     wait_until(lambda: FORKED in warnings(clone), 400, "the takeover")
 
@@ -115,11 +115,11 @@ def test_a_copy_of_a_cluster_writes_and_deletes_nothing_until_the_original_stops
 def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()
-    protected(node, client, tmp_path)
+    create_archived_table(node, client, tmp_path)
     node.stop()
     shutil.copytree(node.data, tmp_path / "older" / node.data.name)
     # One item, so only one of the three partitions diverges. The others store only empty segments.
-    archived(node.start().wait_ready(), client, tmp_path, range(5, 6))
+    write_and_archive(node.start().wait_ready(), client, tmp_path, range(5, 6))
     moment = a_moment().isoformat()
     backup = back_up(node, "orders")
     node.stop()
@@ -129,17 +129,17 @@ def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_p
         return {path: path.read_bytes() for path in archive.glob(f"*/orders/{chain.name}/**/*") if path.is_file()}
 
     before = files()
-    older, of_older = start("older")
-    fill(of_older, "orders", range(100, 120))
+    older, older_client = start("older")
+    fill(older_client, "orders", range(100, 120))
     wait_until(lambda: FORKED in warnings(older), what="the warning")
-    check_restores(older, of_older, numbered(5) + numbered(100, 120))
-    for name, wanted in {"by-time": ["--time", moment], "by-backup": ["--backup", backup]}.items():
-        stator(older, "archive", "restore", archive, "--table", "orders", "--to", name, *wanted)
-        assert items(of_older, name) == numbered(6)
+    check_restores(older, older_client, numbered(5) + numbered(100, 120))
+    for name, options in {"by-time": ["--time", moment], "by-backup": ["--backup", backup]}.items():
+        stator(older, "archive", "restore", archive, "--table", "orders", "--to", name, *options)
+        assert items(older_client, name) == numbered(6)
     older.stop()
     assert files() == before
 
-    archived(node.start().wait_ready(), client, tmp_path, range(6, 9))
+    write_and_archive(node.start().wait_ready(), client, tmp_path, range(6, 9))
     stator(node, "restore", "orders", "--time", moment, "--to", "then")
     assert items(client, "then") == numbered(6)
     check_restores(node, client, numbered(9))
@@ -148,7 +148,7 @@ def test_starting_an_older_copy_leaves_the_later_history_restorable(start, tmp_p
 
 def test_a_cluster_whose_chain_was_deleted_while_it_was_down_restarts_recovery(start, tmp_path):
     node, client = start()
-    protected(node, client, tmp_path)
+    create_archived_table(node, client, tmp_path)
     node.stop()
     for folder in ("data", "manifests"):
         shutil.rmtree(tmp_path / "archive" / folder / "orders")
@@ -160,28 +160,30 @@ def test_a_cluster_whose_chain_was_deleted_while_it_was_down_restarts_recovery(s
 def test_a_rollback_of_the_archive_restarts_recovery_and_reports_the_lost_backup(start, tmp_path):
     archive = tmp_path / "archive"
     node, client = start()
-    protected(node, client, tmp_path)
+    create_archived_table(node, client, tmp_path)
     lease, before = (archive / "stator-lease.json").read_bytes(), set(archive.rglob("*"))
     fill(client, "orders", range(5, 9))
     backup = back_up(node, "orders")
     for path in {*archive.rglob("log-*"), *archive.rglob("backup-*")} - before:
         path.unlink(missing_ok=True)
 
-    def is_noticed():
+    def is_detected():
         # Repeated, because a renewal that has already begun overwrites the file.
         (tmp_path / "lease").write_bytes(lease)
         (tmp_path / "lease").replace(archive / "stator-lease.json")
-        return f"has lost the backup {backup}" in warnings(node)
+        return f"has lost backup {backup}" in warnings(node)
 
-    wait_until(is_noticed, what="the warning about the backup")
-    wait_until(lambda: "began anew" in warnings(node), what="the warning about recovery")
+    wait_until(is_detected, what="the warning about the backup")
+    wait_until(lambda: "restarted at" in warnings(node), what="the warning about recovery")
     stator(node, "backup", "delete", backup)
-    assert "has lost the backup" not in warnings(node)
+    assert "has lost backup" not in warnings(node)
     check_restores(node, client, numbered(9))
 
 
-@pytest.mark.parametrize(("pattern", "harm"), [("log-*", cut), ("copy-*", change)])
-def test_no_backup_rests_on_a_damaged_file_and_a_deleted_table_is_copied_anew(start, tmp_path, pattern, harm):
+@pytest.mark.parametrize(("pattern", "damage"), [("log-*", cut), ("copy-*", change)])
+def test_damaged_archive_file_fails_a_backup_and_a_deleted_table_gets_a_new_base_snapshot(
+    start, tmp_path, pattern, damage
+):
     node, client = start()
     for table in ("orders", "deleted"):
         create_table(client, table)
@@ -190,14 +192,14 @@ def test_no_backup_rests_on_a_damaged_file_and_a_deleted_table_is_copied_anew(st
         back_up(node, table)
         fill(client, table, range(3, 9))
         wait_archived(node, table, tmp_path / "archive")
-        harm(max((tmp_path / "archive" / "data" / table).rglob(pattern), key=lambda path: path.stat().st_size))
-    assert "the backup has failed" in stator(node, "backup", "create", "orders", exits=1)
+        damage(max((tmp_path / "archive" / "data" / table).rglob(pattern), key=lambda path: path.stat().st_size))
+    assert "the backup failed" in stator(node, "backup", "create", "orders", exits=1)
     drop_table(client, "deleted")
     stator(node, "restore", "deleted")
     assert items(client, "deleted") == numbered(9)
 
 
-def test_a_node_without_the_cluster_s_key_stores_nothing_in_the_clear(start, tmp_path):
+def test_node_without_the_archive_key_refuses_to_write_unencrypted_backups(start, tmp_path):
     node, client = start(keys=KEY)
     create_table(client, "orders")
     fill(client, "orders", range(5))
@@ -208,23 +210,27 @@ def test_a_node_without_the_cluster_s_key_stores_nothing_in_the_clear(start, tmp
     assert "which was not given" in stator(node, "backup", "create", "orders", exits=1)
     with pytest.raises(client.exceptions.ClientError, match="which was not given"):
         recover(client, "orders")
-    # That is the way out when the key is lost.
+    # If the key is lost, deleting the encrypted backups allows new backups again.
     stator(node, "backup", "delete", backup)
     wait_until(lambda: is_backed_up(node), what="a backup")
 
 
-def test_status_tries_an_archive_before_the_first_backup(s3_proxy, tmp_path):
-    cluster = clusters.start(s3_proxy.serve(clusters.started_nodes(tmp_path, 1, "--archive", "s3://no-such-bucket/stator")))
+def test_status_reports_an_unusable_archive_before_the_first_backup(s3_proxy, tmp_path):
+    cluster = clusters.start(
+        s3_proxy.serve(clusters.started_nodes(tmp_path, 1, "--archive", "s3://no-such-bucket/stator"))
+    )
     try:
         assert "the archive fails on node 1" in warnings(cluster.nodes[0])
     finally:
         cluster.kill()
 
 
-def test_a_command_does_not_ask_another_node_than_aws_s_variables_name(start, tmp_path):
+def test_command_refuses_the_default_node_if_aws_endpoint_url_names_another(start, tmp_path):
     node, _ = start()
     (tmp_path / "stator").symlink_to(node.data)
     for endpoint, exits in {node.endpoint: 0, "https://db.example:8000": 2}.items():
         variables = {"XDG_DATA_HOME": tmp_path, "AWS_ENDPOINT_URL": endpoint}
-        done = subprocess.run([clusters.binary(), "backup", "list"], capture_output=True, text=True, timeout=60, env=variables)
+        done = subprocess.run(
+            [clusters.binary(), "backup", "list"], capture_output=True, text=True, timeout=60, env=variables
+        )
         assert (done.returncode, "--data" in done.stderr) == (exits, exits != 0), done.stderr

@@ -1,4 +1,4 @@
-"""The audit log: what it always has, what by setting, and what never."""
+"""The audit log: events that are always recorded, events that are optional, and data that is never recorded."""
 
 import json
 import shutil
@@ -14,7 +14,7 @@ from test_functions import lambda_client
 from test_status import create_function, deny, new_key, remote, says, stator
 from test_triggers import STREAM, create_table
 
-# In whatever must not get into the log.
+# Marker placed in every value that must not appear in the audit log.
 HIDDEN = "hush-hush"
 
 
@@ -44,8 +44,8 @@ def audited(tmp_path_factory):
     cluster.kill()
 
 
-def ask_accelerator(node):
-    """For the item `a` of table `music`, without a signature."""
+def send_dax_request(node):
+    """Sends an unsigned DAX GetItem request for item `a` of table `music`."""
     host, port = node.accelerator.split(":")
     with socket.create_connection((host, int(port)), timeout=20) as connection:
         greeting = b"\x67J7yne5G\x00\x50................\xa1\x69UserAgent\x75DaxPythonClient-2.1.0\x00"
@@ -53,7 +53,7 @@ def ask_accelerator(node):
         assert connection.recv(1)
 
 
-def test_management_and_keys_are_recorded_without_secrets(audited):
+def test_management_and_key_operations_are_audited_without_secrets(audited):
     (node,) = audited.nodes
     user = new_key(node)
     secrets = [stator(*words, "--data", node.data).stdout.strip() for words in (["join-secret"], ["regions", "secret"])]
@@ -72,24 +72,37 @@ def test_management_and_keys_are_recorded_without_secrets(audited):
     assert (created["userIdentity"]["type"], created["requestParameters"]["billingMode"]) == ("Root", "PAY_PER_REQUEST")
     assert created["resources"][0]["ARN"].endswith(":table/music")
     assert last(node, "CreateKey", responseElements={"accessKeyId": ROOT_KEY})
-    assert last(node, "CreateKey", responseElements={"accessKeyId": user["AWS_ACCESS_KEY_ID"]}, userIdentity={"type": "Operator"})
+    assert last(
+        node,
+        "CreateKey",
+        responseElements={"accessKeyId": user["AWS_ACCESS_KEY_ID"]},
+        userIdentity={"type": "Operator"},
+    )
     assert last(node, "FindLogs")["userIdentity"]["type"] == "AssumedRole"
     for name in ("CreateFunction", "DeleteFunction"):
         assert last(node, name, eventSource="lambda.amazonaws.com")["requestParameters"]["functionName"] == "careless"
     assert last(node, "RevokeJoinSecret")["requestParameters"]["id"]
     assert all(events(node, name) for name in ("JoinSecret", "RegionSecret", "AddRegion", "DeleteKey"))
-    secrets += [HIDDEN, ROOT_SECRET, user["AWS_SECRET_ACCESS_KEY"], session["AWS_SECRET_ACCESS_KEY"], session["AWS_SESSION_TOKEN"]]
+    secrets += [
+        HIDDEN,
+        ROOT_SECRET,
+        user["AWS_SECRET_ACCESS_KEY"],
+        session["AWS_SECRET_ACCESS_KEY"],
+        session["AWS_SESSION_TOKEN"],
+    ]
     assert not [secret for secret in secrets if secret[:20] in text(node)]
 
 
-def test_items_are_recorded_as_chosen_without_values(audited):
+def test_item_operations_are_audited_for_selected_tables_without_values(audited):
     (node,), client = audited.nodes, audited.client()
     key, value = {"pk": {"S": "a"}}, {"S": HIDDEN}
     item, one = key | {"card": value}, {"TableName": "orders", "Key": key}
     for table in ("music", "carts", "orders"):
         client.put_item(TableName=table, Item=item)
         client.get_item(TableName=table, Key=key)
-    client.update_item(**one, UpdateExpression="SET card = :v", ExpressionAttributeValues={":v": value}, ReturnValues="ALL_NEW")
+    client.update_item(
+        **one, UpdateExpression="SET card = :v", ExpressionAttributeValues={":v": value}, ReturnValues="ALL_NEW"
+    )
     client.scan(TableName="orders", ScanFilter={"card": {"ComparisonOperator": "EQ", "AttributeValueList": [value]}})
     client.execute_statement(Statement=f"UPDATE orders SET card = '{HIDDEN}' WHERE pk = 'a'")
     client.batch_write_item(RequestItems={table: [{"PutRequest": {"Item": item}}] for table in ("music", "carts")})
@@ -102,14 +115,16 @@ def test_items_are_recorded_as_chosen_without_values(audited):
     assert last(node, "TransactWriteItems", readOnly=False)["requestParameters"]["requestItems"][1] == put
     assert last(node, "BatchWriteItem", eventCategory="Data")["requestParameters"] == put
     for name, tables in [("PutItem", ["carts", "orders"]), ("GetItem", ["orders"]), ("Scan", ["orders"])]:
-        assert [event["requestParameters"]["tableName"] for event in events(node, name) if "errorCode" not in event] == tables
+        assert [
+            event["requestParameters"]["tableName"] for event in events(node, name) if "errorCode" not in event
+        ] == tables
     assert last(node, "UpdateItem")["requestParameters"]["updateExpression"] == "SET card = :v"
     assert last(node, "ExecuteStatement", readOnly=False)["requestParameters"]["key"] == {"pk": "a"}
     assert last(node, "DeleteItem", errorCode="ConditionalCheckFailedException")
     assert HIDDEN not in text(node)
 
 
-def test_refusals_are_recorded_at_every_door(audited):
+def test_refused_requests_are_audited_over_http_and_dax(audited):
     (node,), key = audited.nodes, {"pk": {"S": "a"}}
     user = new_key(node)
     deny(audited.client(), "arn:aws:dynamodb:us-east-1:000000000000:table/music", user, "dynamodb:*")
@@ -123,16 +138,16 @@ def test_refusals_are_recorded_at_every_door(audited):
 
     refused(denied)
     refused(audited.client(access_key=HIDDEN * 3))
-    ask_accelerator(node)
+    send_dax_request(node)
     for name in ("GetItem", "BatchExecuteStatement"):
         assert "explicit deny" in last(node, name, errorCode="AccessDeniedException")["errorMessage"]
     assert last(node, "GetItem", errorCode="UnrecognizedClientException", userIdentity={"type": "Unknown"})
     assert last(node, "GetItem", errorCode="MissingAuthenticationTokenException", eventSource="dax.amazonaws.com")
-    wait_until(lambda: refused(forger) or "leftOut" in text(node), what="refusals that were only counted")
+    wait_until(lambda: refused(forger) or "suppressedCount" in text(node), what="refusals that were only counted")
     assert last(node, "GetItem", errorCode="InvalidSignatureException")["userIdentity"]["accessKeyId"] == ROOT_KEY
 
 
-def test_joins_are_recorded_and_a_changed_copy_is_found(tmp_path):
+def test_joins_are_audited_and_verify_detects_a_modified_log(tmp_path):
     cluster = clusters.started_nodes(tmp_path, 2)
     first, second = cluster.nodes
     try:
@@ -143,24 +158,34 @@ def test_joins_are_recorded_and_a_changed_copy_is_found(tmp_path):
         first.kill()
         first.start().wait_ready()
         second.start().wait_ready()
-        assert last(first, "JoinNode", responseElements={"node": 2}, userIdentity={"type": "Invited"})
+        assert last(first, "JoinNode", responseElements={"node": 2}, userIdentity={"type": "SecretHolder"})
         first.stop()
     finally:
         cluster.kill()
     verified = stator("audit", "verify", "--data", first.data).stdout
-    assert "events 1 to" in verified and "all are sealed" in verified
+    assert "events 1 to" in verified and "all events are sealed" in verified
     assert last(first, "Seal")["previousHash"] in first.log.read_text()
     (path,) = shutil.copytree(first.data / "audit", tmp_path / "copy").iterdir()
     verify = ["audit", "verify", "--folder", path.parent, "--public-key", verified.split()[-1]]
     assert stator(*verify).returncode == 0
     path.write_text(path.read_text().replace("WrongSecret", "Unavailable"))
     done = stator(*verify)
-    assert done.returncode == 1 and "was changed" in done.stderr
+    assert done.returncode == 1 and "the previous line was modified" in done.stderr
 
 
-def test_nothing_is_done_while_a_required_log_cannot_be_written(tmp_path):
+def test_requests_fail_while_a_required_audit_log_is_unwritable(tmp_path):
     (port,), data = clusters.free_ports(1), tmp_path / "data"
-    arguments = ["dev", "--data", str(data), "--listen", f"127.0.0.1:{port}", "--audit", "required", "--audit-reads", "*"]
+    arguments = [
+        "dev",
+        "--data",
+        str(data),
+        "--listen",
+        f"127.0.0.1:{port}",
+        "--audit",
+        "required",
+        "--audit-reads",
+        "*",
+    ]
     node = clusters.Node(arguments, port, tmp_path / "log", data)
     cluster = clusters.start(clusters.accelerated(clusters.Cluster([node], "anything", "goes")))
     try:
@@ -168,28 +193,43 @@ def test_nothing_is_done_while_a_required_log_cannot_be_written(tmp_path):
         shutil.rmtree(data / "audit")
         (data / "audit").write_text("in the way")
         node.start().wait_ready()
-        says(node, DEGRADED, "the audit log of node 1 is not written")
+        says(node, DEGRADED, "the audit log of node 1 is not being written")
         with pytest.raises(ClientError, match="audit log"):
             create_table(cluster.client(attempts_max=1), "music")
         (data / "audit").unlink()
         create_table(cluster.client(), "music")
-        ask_accelerator(node)
+        send_dax_request(node)
         assert last(node, "GetItem", eventSource="dax.amazonaws.com")["requestParameters"]["key"] == {"pk": "a"}
         assert len(events(node, "CreateTable")) == 1
     finally:
         cluster.kill()
 
 
-def test_who_hangs_up_is_recorded_all_the_same(audited):
+def test_request_is_audited_when_the_client_disconnects(audited):
     (node,) = audited.nodes
     create_table(audited.client(), "tailed", StreamSpecification=STREAM)
-    # A tail waits for records. Over HTTP/2 a request ends with its connection.
-    call = ["curl", "--http2-prior-knowledge", "--aws-sigv4", "aws:amz:us-east-1:dynamodb", "--user", f"{ROOT_KEY}:{ROOT_SECRET}"]
-    call += ["--max-time", "0.5", "--header", "X-Amz-Target: StatorAdmin.Tail", "--data-binary", "@-", f"{node.endpoint}/"]
+    # Tail blocks until records arrive. Over HTTP/2, closing the connection cancels the request.
+    call = [
+        "curl",
+        "--http2-prior-knowledge",
+        "--aws-sigv4",
+        "aws:amz:us-east-1:dynamodb",
+        "--user",
+        f"{ROOT_KEY}:{ROOT_SECRET}",
+    ]
+    call += [
+        "--max-time",
+        "0.5",
+        "--header",
+        "X-Amz-Target: StatorAdmin.Tail",
+        "--data-binary",
+        "@-",
+        f"{node.endpoint}/",
+    ]
 
     def is_recorded():
         subprocess.run(call, input=b"\0\0\0\0\x08\x0a\x06tailed", capture_output=True)
         return "OutcomeUnknown" in text(node)
 
-    wait_until(is_recorded, what="a call without an end")
+    wait_until(is_recorded, what="the event of the cancelled request")
     assert last(node, "Tail", errorCode="OutcomeUnknown", requestParameters={"tableName": "tailed"})

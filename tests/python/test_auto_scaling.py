@@ -1,4 +1,4 @@
-"""Application Auto Scaling: its API on the same port, and what it does to tables."""
+"""Application Auto Scaling: its API, served on the DynamoDB port, and its effect on table capacity."""
 
 import cluster as clusters
 import pytest
@@ -21,7 +21,7 @@ def table(client):
     drop_table(client, name)
 
 
-def of(table, dimension=TABLE_WRITES):
+def target_of(table, dimension=TABLE_WRITES):
     resource = f"table/{table}" + ("/index/by-g" if ":index:" in dimension else "")
     return {"ServiceNamespace": "dynamodb", "ResourceId": resource, "ScalableDimension": dimension}
 
@@ -35,11 +35,11 @@ def policy(metric="DynamoDBWriteCapacityUtilization", **more):
     }
 
 
-def test_a_target_lives_from_registration_to_deregistration(scaling, table):
-    arn = scaling.register_scalable_target(**of(table), MinCapacity=1, MaxCapacity=10, Tags={"team": "blue"})[
+def test_scalable_target_and_policy_can_be_created_updated_and_deleted(scaling, table):
+    arn = scaling.register_scalable_target(**target_of(table), MinCapacity=1, MaxCapacity=10, Tags={"team": "blue"})[
         "ScalableTargetARN"
     ]
-    scaling.register_scalable_target(**of(table), MaxCapacity=20)
+    scaling.register_scalable_target(**target_of(table), MaxCapacity=20)
     (target,) = scaling.describe_scalable_targets(ServiceNamespace="dynamodb", ResourceIds=[f"table/{table}"])[
         "ScalableTargets"
     ]
@@ -50,73 +50,77 @@ def test_a_target_lives_from_registration_to_deregistration(scaling, table):
     scaling.untag_resource(ResourceARN=arn, TagKeys=["team"])
     assert scaling.list_tags_for_resource(ResourceARN=arn)["Tags"] == {"stage": "test"}
 
-    put = scaling.put_scaling_policy(**of(table), **policy(ScaleInCooldown=60))
-    again = scaling.put_scaling_policy(**of(table), **policy(ScaleInCooldown=30, DisableScaleIn=True))
+    put = scaling.put_scaling_policy(**target_of(table), **policy(ScaleInCooldown=60))
+    again = scaling.put_scaling_policy(**target_of(table), **policy(ScaleInCooldown=30, DisableScaleIn=True))
     assert put["PolicyARN"] == again["PolicyARN"]
-    (kept,) = scaling.describe_scaling_policies(**of(table))["ScalingPolicies"]
-    assert kept["PolicyARN"] == put["PolicyARN"]
-    assert kept["TargetTrackingScalingPolicyConfiguration"] == {
+    (stored_policy,) = scaling.describe_scaling_policies(**target_of(table))["ScalingPolicies"]
+    assert stored_policy["PolicyARN"] == put["PolicyARN"]
+    assert stored_policy["TargetTrackingScalingPolicyConfiguration"] == {
         "TargetValue": 70.0,
         "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"},
         "ScaleInCooldown": 30,
         "DisableScaleIn": True,
     }
-    scaling.delete_scaling_policy(**of(table), PolicyName="keep-at-70")
+    scaling.delete_scaling_policy(**target_of(table), PolicyName="keep-at-70")
     with refused("ObjectNotFoundException", "No scaling policy found"):
-        scaling.delete_scaling_policy(**of(table), PolicyName="keep-at-70")
-    scaling.deregister_scalable_target(**of(table))
+        scaling.delete_scaling_policy(**target_of(table), PolicyName="keep-at-70")
+    scaling.deregister_scalable_target(**target_of(table))
     with refused("ObjectNotFoundException", "No scalable target registered"):
-        scaling.deregister_scalable_target(**of(table))
-    assert scaling.describe_scalable_targets(ServiceNamespace="dynamodb", ResourceIds=[f"table/{table}"])[
-        "ScalableTargets"
-    ] == []
+        scaling.deregister_scalable_target(**target_of(table))
+    assert (
+        scaling.describe_scalable_targets(ServiceNamespace="dynamodb", ResourceIds=[f"table/{table}"])[
+            "ScalableTargets"
+        ]
+        == []
+    )
 
 
-def test_capacity_is_brought_into_its_bounds(scaling, client, table):
-    """At once: what follows consumption takes minutes, and the simulation tests it."""
+def test_registering_a_target_moves_capacity_within_its_bounds(scaling, client, table):
+    """Bounds apply immediately. Scaling by consumed capacity takes minutes, so the simulation tests that."""
     for dimension, metric in [
         (TABLE_WRITES, "DynamoDBWriteCapacityUtilization"),
         ("dynamodb:index:ReadCapacityUnits", "DynamoDBReadCapacityUtilization"),
     ]:
-        scaling.register_scalable_target(**of(table, dimension), MinCapacity=5, MaxCapacity=20)
-        scaling.put_scaling_policy(**of(table, dimension), **policy(metric))
+        scaling.register_scalable_target(**target_of(table, dimension), MinCapacity=5, MaxCapacity=20)
+        scaling.put_scaling_policy(**target_of(table, dimension), **policy(metric))
 
-    def shown():
+    def observed():
         described = client.describe_table(TableName=table)["Table"]
         (index,) = described["GlobalSecondaryIndexes"]
         table_units, index_units = described["ProvisionedThroughput"], index["ProvisionedThroughput"]
-        return [
-            (units["ReadCapacityUnits"], units["WriteCapacityUnits"]) for units in (table_units, index_units)
-        ] == [(1, 5), (5, 2)]
+        return [(units["ReadCapacityUnits"], units["WriteCapacityUnits"]) for units in (table_units, index_units)] == [
+            (1, 5),
+            (5, 2),
+        ]
 
-    clusters.wait_until(shown, what="the minimum of both")
+    clusters.wait_until(observed, what="the minimum capacity on the table and the index")
     (activity,) = scaling.describe_scaling_activities(ServiceNamespace="dynamodb", ResourceId=f"table/{table}")[
         "ScalingActivities"
     ]
     assert (activity["StatusCode"], activity["Cause"]) == ("Successful", "minimum capacity was set to 5")
-    scaling.register_scalable_target(**of(table), MinCapacity=2, MaxCapacity=3)
+    scaling.register_scalable_target(**target_of(table), MinCapacity=2, MaxCapacity=3)
 
-    def is_down():
+    def is_at_maximum():
         return client.describe_table(TableName=table)["Table"]["ProvisionedThroughput"]["WriteCapacityUnits"] == 3
 
-    clusters.wait_until(is_down, what="the maximum")
+    clusters.wait_until(is_at_maximum, what="the maximum capacity")
 
 
-def test_what_does_not_fit_is_refused(scaling, table):
+def test_invalid_auto_scaling_requests_are_refused(scaling, table):
     with refused("ValidationException", "DynamoDB table does not exist"):
-        scaling.register_scalable_target(**of(f"missing-{next(NUMBERS)}"), MinCapacity=1, MaxCapacity=2)
+        scaling.register_scalable_target(**target_of(f"missing-{next(NUMBERS)}"), MinCapacity=1, MaxCapacity=2)
     with refused("ValidationException", "must both be specified"):
-        scaling.register_scalable_target(**of(table), MinCapacity=1)
+        scaling.register_scalable_target(**target_of(table), MinCapacity=1)
     with refused("ValidationException", "Maximum capacity cannot be less"):
-        scaling.register_scalable_target(**of(table), MinCapacity=2, MaxCapacity=1)
+        scaling.register_scalable_target(**target_of(table), MinCapacity=2, MaxCapacity=1)
     with refused("ObjectNotFoundException"):
-        scaling.put_scaling_policy(**of(table), **policy())
+        scaling.put_scaling_policy(**target_of(table), **policy())
     with refused("ResourceNotFoundException"):
         arn = "arn:aws:application-autoscaling:us-east-1:000000000000:scalable-target/ffffffffffffffff"
         scaling.list_tags_for_resource(ResourceARN=arn)
 
 
-def test_a_table_of_one_region_has_the_shapes_of_global_tables(client, table):
+def test_replica_auto_scaling_operations_work_on_a_single_region_table(client, table):
     def replica(described):
         (only,) = described["TableAutoScalingDescription"]["Replicas"]
         return only
@@ -139,14 +143,14 @@ def test_a_table_of_one_region_has_the_shapes_of_global_tables(client, table):
         ],
     )
     for described in (updated, client.describe_table_replica_auto_scaling(TableName=table)):
-        shown = replica(described)
-        (index,) = shown["GlobalSecondaryIndexes"]
+        observed = replica(described)
+        (index,) = observed["GlobalSecondaryIndexes"]
         for auto_scaled in (
-            shown["ReplicaProvisionedWriteCapacityAutoScalingSettings"],
+            observed["ReplicaProvisionedWriteCapacityAutoScalingSettings"],
             index["ProvisionedReadCapacityAutoScalingSettings"],
         ):
             assert (auto_scaled["MinimumUnits"], auto_scaled["MaximumUnits"]) == (1, 9)
-            (kept,) = auto_scaled["ScalingPolicies"]
-            assert kept["TargetTrackingScalingPolicyConfiguration"] == {"TargetValue": 50.0}
+            (stored_policy,) = auto_scaled["ScalingPolicies"]
+            assert stored_policy["TargetTrackingScalingPolicyConfiguration"] == {"TargetValue": 50.0}
     with refused("ValidationException", "no replica in the region"):
         client.update_table_replica_auto_scaling(TableName=table, ReplicaUpdates=[{"RegionName": "mars-1"}])

@@ -21,7 +21,7 @@ KEY, OTHER_KEY = "5a" * 32, "c3" * 32
 
 
 def stator(node, *words, exits=0, **variables):
-    """What the command prints on both outputs, the standard one first."""
+    """Runs `stator`, checks its exit code, and returns its stdout followed by its stderr."""
     command = [clusters.binary(), *map(str, words), "--data", str(node.data)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, env=os.environ | variables)
     assert done.returncode == exits, done.stdout + done.stderr
@@ -29,7 +29,7 @@ def stator(node, *words, exits=0, **variables):
 
 
 def back_up(node, table, *more):
-    """The backup's id."""
+    """Creates a backup and returns its ID."""
     return stator(node, "backup", "create", table, *more).split()[0]
 
 
@@ -42,7 +42,7 @@ def warnings(node):
 
 
 def a_moment():
-    """One that is later than all writes before, and earlier than all after."""
+    """Returns a time that is after all earlier writes and before all later ones."""
     time.sleep(0.01)
     moment = datetime.datetime.now(datetime.UTC)
     time.sleep(0.01)
@@ -50,16 +50,16 @@ def a_moment():
 
 
 def wait_archived(node, table, *more, **variables):
-    """Until the files alone have all that was written."""
+    """Waits until the archive's files contain every write made so far."""
 
-    def stretches():
+    def archived_until_ms():
         listed = json.loads(stator(node, "archive", "list", *more, "--table", table, "--json", **variables))
         return [one["until_ms"] for one in listed if one["kind"] == "continuous"]
 
     written_ms = a_moment().timestamp() * 1000
-    # A backup cuts the table, which then is archived at once.
+    # A backup puts a barrier into the table's log, which makes the node archive the changes immediately.
     stator(node, "backup", "delete", back_up(node, table))
-    wait_until(lambda: max(stretches(), default=0) >= written_ms, what="the changes in the archive")
+    wait_until(lambda: max(archived_until_ms(), default=0) >= written_ms, what="the changes in the archive")
 
 
 def started(folder, *more, keys=None):
@@ -71,7 +71,7 @@ def started(folder, *more, keys=None):
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    """One node with a key, and its archive where it is by default."""
+    """One node with an archive key and the default archive location."""
     cluster = started(tmp_path_factory.mktemp("home"), "--partitions", 3, keys=KEY)
     yield cluster
     cluster.kill()
@@ -79,7 +79,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def other(tmp_path_factory):
-    """Another cluster, which has that key as an older one."""
+    """A second cluster, which has the first cluster's archive key as an older key."""
     cluster = started(tmp_path_factory.mktemp("other"), keys=f"{OTHER_KEY},{KEY}")
     yield cluster
     cluster.kill()
@@ -106,36 +106,38 @@ def numbered(*numbers):
     return [item(number) for number in range(*numbers)]
 
 
-def test_a_backup_is_made_listed_restored_and_deleted(client, node, orders):
-    backup, said = stator(node, "backup", "create", orders, "--name", "before").split("\n", 1)
-    assert "available: 30 items" in said
+def test_backup_can_be_created_listed_restored_and_deleted(client, node, orders):
+    backup, output = stator(node, "backup", "create", orders, "--name", "before").split("\n", 1)
+    assert "available: 30 items" in output
     fill(client, orders, range(30, 40))
     (listed,) = backups(node, orders)
     assert (listed["id"], listed["name"], listed["status"], listed["items"]) == (backup, "before", "AVAILABLE", 30)
     assert backup in stator(node, "backup", "list") and backup in stator(node, "archive", "list")
-    assert f"lost with it; encrypted with the key {listed['key_id']}" in stator(node, "status")
+    assert f"loses the backups); encrypted with the key {listed['key_id']}" in stator(node, "status")
 
-    assert "name a new one with --to" in stator(node, "restore", orders, exits=1)
+    assert "choose a new name with --to" in stator(node, "restore", orders, exits=1)
     assert "is not a valid name" in stator(node, "restore", orders, "--to", "a/b", exits=1)
     assert "with point-in-time recovery" in stator(node, "restore", orders, "--to", "new", "--time", "1s", exits=1)
     (arn,) = [one["BackupArn"] for one in client.list_backups(TableName=orders)["BackupSummaries"]]
-    assert f"a backup of the table {orders}" in stator(node, "restore", "wrong", "--backup", arn, exits=1)
+    assert f"a backup of a different table, {orders}" in stator(node, "restore", "wrong", "--backup", arn, exits=1)
     stator(node, "restore", orders, "--backup", arn, "--to", f"{orders}-back")
     assert items(client, f"{orders}-back") == items(client, f"{orders}-back", IndexName="by-g") == numbered(30)
     assert any(f'"targetTableName":"{orders}-back"' in log.read_text() for log in (node.data / "audit").glob("*.jsonl"))
 
     stator(node, "backup", "delete", backup)
-    assert backups(node, orders) == [] and "there is no backup" in stator(node, "backup", "delete", backup, exits=1)
+    assert backups(node, orders) == [] and f"backup {backup} does not exist" in stator(
+        node, "backup", "delete", backup, exits=1
+    )
     assert "neither" in stator(node, "restore", orders, "--to", "new", exits=1)
 
 
-def test_a_table_is_restored_to_a_time_and_after_its_deletion(client, node, orders):
+def test_restore_works_to_a_point_in_time_and_after_table_deletion(client, node, orders):
     recover(client, orders)
     moment = a_moment()
     fill(client, orders, range(30, 40))
     stator(node, "restore", orders, "--time", moment.isoformat(), "--to", f"{orders}-then")
     assert items(client, f"{orders}-then") == numbered(30)
-    assert f"{orders} can be restored to any time from" in stator(node, "backup", "list")
+    assert f"{orders} can be restored to any time since" in stator(node, "backup", "list")
     for outside in ("1h", (moment + datetime.timedelta(hours=1)).isoformat()):
         assert "until now" in stator(node, "restore", orders, "--time", outside, "--to", "new", exits=1)
     drop_table(client, orders)
@@ -144,17 +146,19 @@ def test_a_table_is_restored_to_a_time_and_after_its_deletion(client, node, orde
     assert items(client, orders) == numbered(40)
 
 
-def test_a_schedule_makes_and_deletes_backups_and_says_when_it_is_late(cluster, client, node, orders):
+def test_backup_schedule_creates_and_expires_backups_and_warns_when_overdue(cluster, client, node, orders):
     refused = stator(node, "backup", "schedule", orders, "--every", "1m", "--keep", "1d", exits=1)
-    assert "every 1m, each kept for 1d, makes 1,440 backups, and a schedule may keep at most 1,000" in refused
+    assert "every 1m, each kept for 1d, adds up to 1,440 backups, but a schedule may keep at most 1,000" in refused
     stator(node, "backup", "schedule", orders, "--every", "1s", "--keep", "3s")
     assert "every 1s, and each backup is kept for 2s" in stator(node, "backup", "schedule", orders, "--keep", "2s")
     first = wait_until(lambda: backups(node, orders))[0]
     assert first["kind"] == "scheduled"
     wait_until(lambda: first["id"] not in [one["id"] for one in backups(node, orders)], what="the expiry")
     drop_table(client, orders)
-    wait_until(lambda: f"backup of table {orders} is late: the table is gone" in warnings(node), what="the warning")
-    assert cluster.metric(f'stator_archive_backup_late_seconds{{table="{orders}"}}') >= 1
+    wait_until(
+        lambda: f"backup of table {orders} is late: the table no longer exists" in warnings(node), what="the warning"
+    )
+    assert cluster.metric(f'stator_archive_backup_overdue_seconds{{table="{orders}"}}') >= 1
     wait_until(lambda: len(backups(node, orders)) == 1, what="the expiry of all but the last")
     stator(node, "restore", orders, "--to", f"{orders}-last")
     stator(node, "backup", "schedule", orders, "--off")
@@ -169,7 +173,7 @@ def drop_copy(path, part):
     path.write_text(f"{line}\n{json.dumps({'sha256': hashlib.sha256(line.encode()).hexdigest()})}\n")
 
 
-def test_a_restore_of_a_table_that_was_created_again_names_the_backup_of_the_deleted_one(client, node, orders):
+def test_restore_of_a_recreated_table_suggests_the_backup_of_the_deleted_table(client, node, orders):
     recover(client, orders)
     drop_table(client, orders)
     wait_until(lambda: orders not in client.list_tables()["TableNames"])
@@ -177,10 +181,10 @@ def test_a_restore_of_a_table_that_was_created_again_names_the_backup_of_the_del
     (last,) = backups(node, orders)
     assert f"--backup {last['id']}" in stator(node, "restore", orders, "--to", f"{orders}-new", exits=1)
     recover(client, orders)
-    said = stator(node, "restore", orders, "--to", f"{orders}-new")
-    assert "is restored with 0 items" in said and f"--backup {last['id']}" in said
-    said = stator(node, "restore", orders, "--to", f"{orders}-old", "--backup", last["id"])
-    assert "is restored with 30 items" in said and "--backup" not in said
+    output = stator(node, "restore", orders, "--to", f"{orders}-new")
+    assert "is restored with 0 items" in output and f"--backup {last['id']}" in output
+    output = stator(node, "restore", orders, "--to", f"{orders}-old", "--backup", last["id"])
+    assert "is restored with 30 items" in output and "--backup" not in output
 
     drop_table(client, orders)
     wait_until(lambda: orders not in client.list_tables()["TableNames"])
@@ -189,24 +193,28 @@ def test_a_restore_of_a_table_that_was_created_again_names_the_backup_of_the_del
     assert f"--backup {second}" in stator(node, "restore", orders, "--to", f"{orders}-third", exits=1)
 
 
-def test_a_drill_tells_later_writes_from_items_that_a_backup_lacks(client, node, orders):
+def test_archive_test_restore_distinguishes_later_writes_from_items_missing_in_the_backup(client, node, orders):
     # Pages of the two tables end at different keys.
     for number in range(100, 112):
         client.put_item(TableName=orders, Item=item(number, large={"B": bytes(150_000)}))
     back_up(node, orders)
     fill(client, orders, [30, 31, 100])
     client.delete_item(TableName=orders, Key={name: item(0)[name] for name in "hr"})
-    assert "40 items equal; 3 written and 1 deleted since" in stator(node, "archive", "drill", orders)
+    assert "40 items equal; 3 written and 1 deleted since" in stator(node, "archive", "test-restore", orders)
 
     (path,) = (node.data / "archive" / "manifests" / orders).glob("*/backup-*.json")
     drop_copy(path, 1)
-    assert "that nobody has written since" in stator(node, "archive", "drill", orders, exits=1)
+    assert "not written since the restore point" in stator(node, "archive", "test-restore", orders, exits=1)
     assert f"{orders}.stator-drill" not in client.list_tables()["TableNames"]
 
 
 @pytest.fixture(scope="module")
-def left(cluster, client, tmp_path_factory):
-    """All that is left of a cluster: a copy of its archive, in which `kept` has 30 items in a backup, then 40, then 50."""
+def surviving_archive(cluster, client, tmp_path_factory):
+    """A copy of a cluster's archive, as if the cluster were lost.
+
+    Returns the folder, a backup ID and a time. Table `kept` has 30 items in the backup, 40 at that time, and 50 at the
+    end.
+    """
     (node,), folder = cluster.nodes, tmp_path_factory.mktemp("left")
     create_table(client, "kept", AttributeDefinitions=TYPES, GlobalSecondaryIndexes=[BY_G])
     fill(client, "kept", range(30))
@@ -225,36 +233,46 @@ def left(cluster, client, tmp_path_factory):
     return folder, backup, moment
 
 
-def test_another_cluster_restores_from_the_files_alone(left, other):
-    (folder, backup, moment), (node,) = left, other.nodes
+def test_another_cluster_restores_from_the_archive_files_alone(surviving_archive, other):
+    (folder, backup, moment), (node,) = surviving_archive, other.nodes
     before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     for secret in (b"key-7", clusters.ROOT_SECRET.encode(), KEY.encode(), bytes.fromhex(KEY)):
         assert not any(secret in content for content in before.values())
     listed = json.loads(stator(node, "archive", "list", folder, "--json"))
     assert [(one["kind"], one["id"]) for one in listed] == [("user", backup), ("continuous", None)]
-    assert "no key was tried" in stator(node, "archive", "verify", folder)
-    assert "no key was tried" not in stator(node, "archive", "verify", folder, STATOR_ARCHIVE_KEY=KEY)
+    assert "could not be decrypted without a key" in stator(node, "archive", "verify", folder)
+    assert "could not be decrypted without a key" not in stator(
+        node, "archive", "verify", folder, STATOR_ARCHIVE_KEY=KEY
+    )
     assert "which was not given" in stator(node, "archive", "verify", folder, exits=1, STATOR_ARCHIVE_KEY=OTHER_KEY)
-    assert "nothing was ever archived" in stator(node, "archive", "verify", folder / "data", exits=1)
+    assert "nothing has been archived" in stator(node, "archive", "verify", folder / "data", exits=1)
 
-    for count, wanted in {30: ["--backup", backup], 40: ["--time", moment.isoformat()], 50: []}.items():
-        stator(node, "archive", "restore", folder, "--table", "kept", "--to", f"kept-{count}", *wanted)
+    for count, options in {30: ["--backup", backup], 40: ["--time", moment.isoformat()], 50: []}.items():
+        stator(node, "archive", "restore", folder, "--table", "kept", "--to", f"kept-{count}", *options)
         assert items(other.client(), f"kept-{count}", IndexName="by-g") == numbered(count)
     # This cluster would give a new table one partition.
     assert {table["partitions"] for table in node.status()["tables"] if table["name"].startswith("kept-")} == {3}
-    for told, wanted in {"nothing of a table unknown": ["unknown"], "but not that one": ["kept", "--time", "1h"]}.items():
-        assert told in stator(node, "archive", "restore", folder, "--table", *wanted, exits=1)
-    assert "nothing of a table unknown" in stator(node, "archive", "verify", folder, "--table", "unknown", exits=1)
+    for message, options in {
+        "no data for table unknown": ["unknown"],
+        "no restore point at that time": ["kept", "--time", "1h"],
+    }.items():
+        assert message in stator(node, "archive", "restore", folder, "--table", *options, exits=1)
+    assert "no data for table unknown" in stator(node, "archive", "verify", folder, "--table", "unknown", exits=1)
     assert before == {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-def test_a_cluster_without_the_key_restores_nothing_and_writes_into_no_other_s_archive(left, tmp_path):
-    cluster = started(tmp_path, "--archive", left[0])
+def test_cluster_cannot_restore_without_the_key_or_write_to_a_foreign_archive(surviving_archive, tmp_path):
+    cluster = started(tmp_path, "--archive", surviving_archive[0])
     try:
         (node,), client = cluster.nodes, cluster.client()
         status = stator(node, "status", exits=3)
-        assert f"archive: {left[0]}; not encrypted" in status and "is the archive of another cluster" in status
-        assert "which was not given" in stator(node, "archive", "restore", left[0], "--table", "kept", exits=1)
+        assert (
+            f"archive: {surviving_archive[0]}; not encrypted" in status
+            and "is the archive of another cluster" in status
+        )
+        assert "which was not given" in stator(
+            node, "archive", "restore", surviving_archive[0], "--table", "kept", exits=1
+        )
         create_table(client, "kept")
         assert "is the archive of another cluster" in stator(node, "backup", "create", "kept", exits=1)
         assert "is the archive of another cluster" in stator(node, "backup", "schedule", "kept", exits=1)
@@ -264,7 +282,7 @@ def test_a_cluster_without_the_key_restores_nothing_and_writes_into_no_other_s_a
         cluster.kill()
 
 
-def test_a_cluster_begins_anew_in_the_place_of_a_lost_archive(tmp_path):
+def test_backups_work_again_in_an_empty_folder_after_the_archive_is_lost(tmp_path):
     cluster = started(tmp_path, "--archive", tmp_path / "archive")
     try:
         (node,), client = cluster.nodes, cluster.client()
@@ -280,15 +298,15 @@ def test_a_cluster_begins_anew_in_the_place_of_a_lost_archive(tmp_path):
         assert "is not the archive that this cluster has written to" in warnings(node)
         recover(client, "stays", False)
         stator(node, "backup", "delete", backups(node, "deleted")[0]["id"])
-        # A failure that some work in the background has met meanwhile is still told for a while.
+        # A failure of a background task is still reported for some time after its cause is gone.
         wait_until(lambda: "archive" not in warnings(node), 180, "the end of the warning")
         back_up(node, "stays")
-        stator(node, "archive", "drill", "stays")
+        stator(node, "archive", "test-restore", "stays")
     finally:
         cluster.kill()
 
 
-def test_a_new_key_encrypts_what_follows_and_the_old_one_reads_what_was_before(tmp_path):
+def test_key_rotation_encrypts_new_backups_with_the_new_key_and_keeps_old_ones_readable(tmp_path):
     cluster = started(tmp_path, keys=KEY)
     try:
         (node,), client = cluster.nodes, cluster.client()
@@ -304,8 +322,8 @@ def test_a_new_key_encrypts_what_follows_and_the_old_one_reads_what_was_before(t
         wait_until(lambda: key_id in stator(node, "archive", "list"), what="a copy under the new key")
         back_up(node, "orders")
         assert [one["key_id"] == key_id for one in backups(node, "orders")] == [False, True]
-        assert "5 items equal; 5 written" in stator(node, "archive", "drill", "orders", "--backup", before)
-        assert "10 items equal" in stator(node, "archive", "drill", "orders")
+        assert "5 items equal; 5 written" in stator(node, "archive", "test-restore", "orders", "--backup", before)
+        assert "10 items equal" in stator(node, "archive", "test-restore", "orders")
     finally:
         cluster.kill()
 
@@ -321,41 +339,49 @@ def change(path):
 
 
 @pytest.mark.parametrize(
-    ("pattern", "harm"),
-    [(pattern, harm) for pattern in ("copy-*", "log-*") for harm in (cut, change, Path.unlink)]
+    ("pattern", "damage"),
+    [(pattern, damage) for pattern in ("copy-*", "log-*") for damage in (cut, change, Path.unlink)]
     + [("chain.json", cut), ("chain.json", change)],
 )
-def test_damaged_files_are_found_and_never_restored(left, other, tmp_path, table_name, pattern, harm):
-    (node,), folder = other.nodes, shutil.copytree(left[0], tmp_path / "archive")
-    # Not a segment without changes, and not the last of its partition: nothing tells that there was such a one.
+def test_damaged_archive_file_fails_verify_and_restore(surviving_archive, other, tmp_path, table_name, pattern, damage):
+    (node,), folder = other.nodes, shutil.copytree(surviving_archive[0], tmp_path / "archive")
+    # Skip empty segments and the last segment of each partition, because their loss cannot be detected.
     files = [path for path in sorted(folder.rglob(pattern)) if path.stat().st_size > 100]
-    harm(next(path for path, behind in zip(files, files[1:]) if path.parent == behind.parent) if pattern == "log-*" else files[0])
-    assert "not all of the archive can be restored" in stator(node, "archive", "verify", folder, exits=1)
-    assert "cannot be read" in stator(node, "archive", "restore", folder, "--table", "kept", "--to", table_name, exits=1)
+    damage(
+        next(path for path, following in zip(files, files[1:]) if path.parent == following.parent)
+        if pattern == "log-*"
+        else files[0]
+    )
+    assert "parts of the archive cannot be restored" in stator(node, "archive", "verify", folder, exits=1)
+    assert "cannot be read" in stator(
+        node, "archive", "restore", folder, "--table", "kept", "--to", table_name, exits=1
+    )
     wait_until(lambda: table_name not in other.client().list_tables()["TableNames"], what="the deletion of the table")
     if pattern == "copy-*":
-        assert f"the restore into table {table_name} has failed" in warnings(node)
+        assert f"the restore into table {table_name} failed" in warnings(node)
 
 
-def test_recovery_begins_anew_when_its_files_prove_damaged(client, node, orders):
+def test_point_in_time_recovery_restarts_when_a_restore_finds_damaged_files(client, node, orders):
     recover(client, orders)
     wait_archived(node, orders)
     change(next((node.data / "archive" / "data" / orders).rglob("copy-*")))
     assert "SHA-256" in stator(node, "restore", orders, "--to", f"{orders}-back", exits=1)
-    assert f"point-in-time recovery of table {orders} began anew" in warnings(node)
+    assert f"point-in-time recovery of table {orders} restarted at" in warnings(node)
     wait_until(lambda: node.ask("backup", "list", orders)["windows"], what="a new window")
     stator(node, "restore", orders, "--to", f"{orders}-again")
     assert items(client, f"{orders}-again") == numbered(30)
 
 
 @pytest.mark.parametrize("archive", archives("archive"))
-def test_the_archives_of_all_former_releases_are_restored(other, tmp_path, archive):
-    """None of these files is ever made anew or taken out: tests/data/make_archive.py."""
+def test_archives_of_all_earlier_releases_can_be_restored(other, tmp_path, archive):
+    """These archives are never regenerated or removed. See tests/data/make_archive.py."""
     (node,), client = other.nodes, other.client()
     for number, found in enumerate(unpack(archive, tmp_path)):
         stator(node, "archive", "verify", tmp_path / found["archive"], STATOR_ARCHIVE_KEY=KEY)
         name = f"{archive}-{number}"
-        stator(node, "archive", "restore", tmp_path / found["archive"], "--table", "orders", "--to", name, *found["wanted"])
+        stator(
+            node, "archive", "restore", tmp_path / found["archive"], "--table", "orders", "--to", name, *found["wanted"]
+        )
         assert plain(items(client, name)) == found["items"]
         for index, count in found["indexes"].items():
             assert len(items(client, name, IndexName=index)) == count

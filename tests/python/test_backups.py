@@ -12,13 +12,22 @@ from cluster import wait_until
 from conftest import create_table, drop_table
 from refusals import refused
 
-BY_G = {"IndexName": "by-g", "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"}}
+BY_G = {
+    "IndexName": "by-g",
+    "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}],
+    "Projection": {"ProjectionType": "ALL"},
+}
 TYPES = [{"AttributeName": name, "AttributeType": kind} for name, kind in ("hS", "rN", "lS", "gS")]
 UNITS = {"ReadCapacityUnits": 7, "WriteCapacityUnits": 9}
 
 
 def item(number, **more):
-    return {"h": {"S": f"key-{number}"}, "r": {"N": str(number)}, "l": {"S": "local"}, "g": {"S": f"g{number % 3}"}} | more
+    return {
+        "h": {"S": f"key-{number}"},
+        "r": {"N": str(number)},
+        "l": {"S": "local"},
+        "g": {"S": f"g{number % 3}"},
+    } | more
 
 
 def fill(client, table, numbers):
@@ -39,18 +48,24 @@ def backup_of(client, table, name="daily"):
 
 
 def available(client, arn):
-    wait_until(lambda: client.describe_backup(BackupArn=arn)["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE")
+    wait_until(
+        lambda: (
+            client.describe_backup(BackupArn=arn)["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE"
+        )
+    )
     return arn
 
 
 def recover(client, table, enabled=True, **more):
-    wanted = {"PointInTimeRecoveryEnabled": enabled} | more
-    reply = client.update_continuous_backups(TableName=table, PointInTimeRecoverySpecification=wanted)
+    specification = {"PointInTimeRecoveryEnabled": enabled} | more
+    reply = client.update_continuous_backups(TableName=table, PointInTimeRecoverySpecification=specification)
     return reply["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]
 
 
 def window(client, table):
-    return client.describe_continuous_backups(TableName=table)["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]
+    return client.describe_continuous_backups(TableName=table)["ContinuousBackupsDescription"][
+        "PointInTimeRecoveryDescription"
+    ]
 
 
 @pytest.fixture
@@ -65,30 +80,35 @@ def source(client, table_name):
 
 @pytest.fixture
 def restore(client, table_name):
-    """Restores a backup, or else a table to a time, and waits for the new table."""
-    made = []
+    """Returns a function that restores a backup or a point in time, and waits for the new table."""
+    restored_tables = []
 
     def restore(**arguments):
-        name = f"{table_name}-restored-{len(made)}"
+        name = f"{table_name}-restored-{len(restored_tables)}"
         call = client.restore_table_from_backup if "BackupArn" in arguments else client.restore_table_to_point_in_time
-        begun = call(TargetTableName=name, **arguments)["TableDescription"]
-        made.append(name)
-        assert (begun["TableStatus"], begun["RestoreSummary"]["RestoreInProgress"]) == ("CREATING", True)
-        assert begun["RestoreSummary"].get("SourceBackupArn") == arguments.get("BackupArn")
+        description = call(TargetTableName=name, **arguments)["TableDescription"]
+        restored_tables.append(name)
+        assert (description["TableStatus"], description["RestoreSummary"]["RestoreInProgress"]) == ("CREATING", True)
+        assert description["RestoreSummary"].get("SourceBackupArn") == arguments.get("BackupArn")
         wait_until(lambda: client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE", what=name)
         return name
 
     yield restore
-    for name in made:
+    for name in restored_tables:
         drop_table(client, name)
 
 
-def test_a_backup_has_what_was_there_and_a_restore_leaves_out_what_aws_does(client, source, restore):
+def test_restore_has_the_items_at_backup_time_and_omits_the_settings_aws_omits(client, source, restore):
     client.update_table(TableName=source, StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
     client.update_time_to_live(TableName=source, TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
     table = client.describe_table(TableName=source)["Table"]
     client.tag_resource(ResourceArn=table["TableArn"], Tags=[{"Key": "team", "Value": "blue"}])
-    odd = {"n": {"N": "1234567890123456789012345678901234567.8"}, "é": {"S": ""}, "a.b": {"BS": [b"\0"]}, "big": {"S": "x" * 390_000}}
+    odd = {
+        "n": {"N": "1234567890123456789012345678901234567.8"},
+        "é": {"S": ""},
+        "a.b": {"BS": [b"\0"]},
+        "big": {"S": "x" * 390_000},
+    }
     client.put_item(TableName=source, Item=item(30, **odd) | {"l": {"S": "other"}})
     before = items(client, source)
 
@@ -99,28 +119,42 @@ def test_a_backup_has_what_was_there_and_a_restore_leaves_out_what_aws_does(clie
     assert re.fullmatch(rf"{table['TableArn']}/backup/\d{{14}}-[0-9a-f]{{8}}", created["BackupArn"])
     described = client.describe_backup(BackupArn=available(client, created["BackupArn"]))["BackupDescription"]
     details, features = described["SourceTableDetails"], described["SourceTableFeatureDetails"]
-    assert (details["TableId"], details["ItemCount"], details["BillingMode"]) == (table["TableId"], 31, "PAY_PER_REQUEST")
-    assert set(features) == {"GlobalSecondaryIndexes", "LocalSecondaryIndexes", "StreamDescription", "TimeToLiveDescription"}
+    assert (details["TableId"], details["ItemCount"], details["BillingMode"]) == (
+        table["TableId"],
+        31,
+        "PAY_PER_REQUEST",
+    )
+    assert set(features) == {
+        "GlobalSecondaryIndexes",
+        "LocalSecondaryIndexes",
+        "StreamDescription",
+        "TimeToLiveDescription",
+    }
 
     name = restore(BackupArn=created["BackupArn"])
     assert items(client, name) == before
-    assert items(client, name, IndexName="by-l") == items(client, name, IndexName="by-g", ConsistentRead=False) == before
+    assert (
+        items(client, name, IndexName="by-l") == items(client, name, IndexName="by-g", ConsistentRead=False) == before
+    )
     new = client.describe_table(TableName=name)["Table"]
     assert not {"RestoreSummary", "StreamSpecification"} & set(new)
     assert client.describe_time_to_live(TableName=name)["TimeToLiveDescription"] == {"TimeToLiveStatus": "DISABLED"}
     assert client.list_tags_of_resource(ResourceArn=new["TableArn"])["Tags"] == []
 
-    # A table like any other: its own backup has what was restored, and what is written then.
+    # A restored table is an ordinary table: its backup has both the restored items and later writes.
     fill(client, name, [99])
     assert items(client, restore(BackupArn=backup_of(client, name))) == [*before, item(99)]
 
 
-def test_overrides_choose_indexes_and_billing(client, source, restore):
+def test_restore_overrides_set_indexes_and_billing_mode(client, source, restore):
     arn = backup_of(client, source)
     describe = lambda name: client.describe_table(TableName=name)["Table"]  # noqa: E731
     bare = describe(restore(BackupArn=arn, GlobalSecondaryIndexOverride=[], LocalSecondaryIndexOverride=[]))
     assert not {"GlobalSecondaryIndexes", "LocalSecondaryIndexes"} & set(bare)
-    assert ([defined["AttributeName"] for defined in bare["AttributeDefinitions"]], bare["ItemCount"]) == (["h", "r"], 30)
+    assert ([defined["AttributeName"] for defined in bare["AttributeDefinitions"]], bare["ItemCount"]) == (
+        ["h", "r"],
+        30,
+    )
 
     renamed = BY_G | {"IndexName": "renamed", "ProvisionedThroughput": UNITS}
     provisioned = {"BillingModeOverride": "PROVISIONED", "ProvisionedThroughputOverride": UNITS}
@@ -128,9 +162,9 @@ def test_overrides_choose_indexes_and_billing(client, source, restore):
     assert table["ProvisionedThroughput"]["WriteCapacityUnits"] == 9
     assert [(index["IndexName"], index["ItemCount"]) for index in table["GlobalSecondaryIndexes"]] == [("renamed", 30)]
 
-    invented = BY_G | {"Projection": {"ProjectionType": "KEYS_ONLY"}}
+    mismatched = BY_G | {"Projection": {"ProjectionType": "KEYS_ONLY"}}
     with refused("ValidationException", "Index by-g does not match a secondary index"):
-        restore(BackupArn=arn, GlobalSecondaryIndexOverride=[invented])
+        restore(BackupArn=arn, GlobalSecondaryIndexOverride=[mismatched])
     with refused("TableAlreadyExistsException"):
         client.restore_table_from_backup(BackupArn=arn, TargetTableName=source)
 
@@ -153,7 +187,7 @@ def test_backups_are_listed_and_deleted(cluster, client, source):
             call(BackupArn=arns[0])
     with refused("ValidationException", "Invalid Backup ARN"):
         client.describe_backup(BackupArn=listed[0]["TableArn"])
-    # A node for development takes every account for its own.
+    # A development node treats every account ID as its own.
     if len(cluster.nodes) > 1:
         with refused("AccessDeniedException"):
             client.describe_backup(BackupArn=arns[1].replace("000000000000", "111111111111"))
@@ -161,13 +195,15 @@ def test_backups_are_listed_and_deleted(cluster, client, source):
         client.create_backup(TableName="no-such-table", BackupName="none")
 
 
-def test_a_table_is_restored_to_the_moment_before_a_mistake(client, source, restore):
-    with refused("PointInTimeRecoveryUnavailableException", f"Point in time recovery is not enabled for table '{source}'"):
+def test_point_in_time_restore_has_the_items_from_before_accidental_deletes(client, source, restore):
+    with refused(
+        "PointInTimeRecoveryUnavailableException", f"Point in time recovery is not enabled for table '{source}'"
+    ):
         restore(SourceTableName=source, UseLatestRestorableTime=True)
     enabled = recover(client, source)
     assert (enabled["PointInTimeRecoveryStatus"], enabled["RecoveryPeriodInDays"]) == ("ENABLED", 35)
     first = items(client, source)
-    # The client sends whole seconds, and nodes read its clock.
+    # The client sends whole seconds, and the nodes use the same clock as the client.
     wait_until(lambda: time.time() > enabled["EarliestRestorableDateTime"].timestamp() + 1.01)
     fill(client, source, range(30, 40))
     good, moment = items(client, source), int(time.time()) + 1
@@ -177,22 +213,29 @@ def test_a_table_is_restored_to_the_moment_before_a_mistake(client, source, rest
 
     assert items(client, restore(SourceTableName=source, RestoreDateTime=moment)) == good
     assert items(client, restore(SourceTableName=source, UseLatestRestorableTime=True)) == items(client, source)
-    assert items(client, restore(SourceTableName=source, RestoreDateTime=enabled["EarliestRestorableDateTime"])) == first
+    assert (
+        items(client, restore(SourceTableName=source, RestoreDateTime=enabled["EarliestRestorableDateTime"])) == first
+    )
     assert window(client, source)["LatestRestorableDateTime"].timestamp() >= moment
     for outside in (moment - 3_600, moment + 3_600):
         with refused("InvalidRestoreTimeException", "must be within EarliestRestorableDateTime"):
             restore(SourceTableName=source, RestoreDateTime=outside)
 
-    assert recover(client, source, RecoveryPeriodInDays=7)["EarliestRestorableDateTime"] == enabled["EarliestRestorableDateTime"]
+    assert (
+        recover(client, source, RecoveryPeriodInDays=7)["EarliestRestorableDateTime"]
+        == enabled["EarliestRestorableDateTime"]
+    )
     assert recover(client, source, False) == {"PointInTimeRecoveryStatus": "DISABLED"}
-    assert recover(client, source)["EarliestRestorableDateTime"].timestamp() >= moment, "its history is forgotten"
+    assert recover(client, source)["EarliestRestorableDateTime"].timestamp() >= moment, (
+        "disabling recovery must discard the history"
+    )
 
 
-def test_a_deleted_table_comes_back_from_its_system_backup(client, table_name, restore):
+def test_deleted_table_is_restored_from_its_system_backup(client, table_name, restore):
     first = create_table(client, table_name)
     recover(client, table_name)
     fill(client, table_name, range(10))
-    # Neither is waited for: the table stays until both are whole.
+    # Do not wait for this backup or the system backup: the table must remain until both are complete.
     own = client.create_backup(TableName=table_name, BackupName="own")["BackupDetails"]["BackupArn"]
     fill(client, table_name, [10])
     client.delete_table(TableName=table_name)
@@ -202,7 +245,11 @@ def test_a_deleted_table_comes_back_from_its_system_backup(client, table_name, r
 
     listed = client.list_backups(TableName=table_name, BackupType="ALL")["BackupSummaries"]
     kinds = [(backup["BackupType"], backup["TableId"], backup["BackupStatus"]) for backup in listed]
-    assert kinds == [("USER", first["TableId"], "AVAILABLE"), ("SYSTEM", first["TableId"], "AVAILABLE"), ("USER", second["TableId"], "AVAILABLE")]
+    assert kinds == [
+        ("USER", first["TableId"], "AVAILABLE"),
+        ("SYSTEM", first["TableId"], "AVAILABLE"),
+        ("USER", second["TableId"], "AVAILABLE"),
+    ]
     system = listed[1]
     assert system["BackupName"] == f"{table_name}$DeletedTableBackup" and system["BackupArn"].endswith("-00000000")
     assert (system["BackupExpiryDateTime"] - system["BackupCreationDateTime"]).days == 35
@@ -213,7 +260,7 @@ def test_a_deleted_table_comes_back_from_its_system_backup(client, table_name, r
     drop_table(client, table_name)
 
 
-def test_no_backup_has_half_a_transaction(cluster, client, table, restore):
+def test_backup_during_transactions_contains_no_partial_transaction(cluster, client, table, restore):
     accounts = range(12)
     key = lambda number: {"h": {"S": f"key-{number}"}, "r": {"N": str(number)}}  # noqa: E731
     for number in accounts:
@@ -225,7 +272,10 @@ def test_no_backup_has_half_a_transaction(cluster, client, table, restore):
         while not done.is_set():
             add = {"TableName": table, "UpdateExpression": "ADD money :m"}
             pair = zip(random.sample(accounts, 2), ("-7", "7"), strict=True)
-            writes = [{"Update": add | {"Key": key(number), "ExpressionAttributeValues": {":m": {"N": sum_}}}} for number, sum_ in pair]
+            writes = [
+                {"Update": add | {"Key": key(number), "ExpressionAttributeValues": {":m": {"N": sum_}}}}
+                for number, sum_ in pair
+            ]
             try:
                 own.transact_write_items(TransactItems=writes)
                 moved += 1
@@ -234,11 +284,13 @@ def test_no_backup_has_half_a_transaction(cluster, client, table, restore):
         return moved
 
     with ThreadPoolExecutor(3) as pool:
-        movers = [pool.submit(transfer) for _ in range(3)]
+        workers = [pool.submit(transfer) for _ in range(3)]
         try:
             arns = [backup_of(client, table) for _ in range(3)]
         finally:
             done.set()
-    assert sum(mover.result() for mover in movers) > 0
+    assert sum(worker.result() for worker in workers) > 0
     for arn in arns:
-        assert sum(int(account["money"]["N"]) for account in items(client, restore(BackupArn=arn))) == 100 * len(accounts)
+        assert sum(int(account["money"]["N"]) for account in items(client, restore(BackupArn=arn))) == 100 * len(
+            accounts
+        )

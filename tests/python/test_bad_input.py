@@ -1,6 +1,7 @@
-"""Each operation with each of its parameters missing, null, of a wrong type and beyond its limits, as botocore's model has them.
+"""Calls each operation with each parameter missing, null, of the wrong type, or outside the limits in botocore's model.
 
-What exactly is said of them is for the unit tests of `node/core/api`; here nothing may be taken, and nothing may fail.
+The unit tests of `node/core/api` check the exact messages. These tests check that every such request gets HTTP 400
+with the expected error type.
 """
 
 import copy
@@ -36,15 +37,29 @@ STATEMENT = {"Statement": f'SELECT * FROM "{TABLE}" WHERE h = ? AND r = 1', "Par
 UNITS = {"ReadCapacityUnits": 5, "WriteCapacityUnits": 5}
 SCALING = {"MinimumUnits": 1, "MaximumUnits": 5, "AutoScalingDisabled": False}
 
-# Bodies with as many parameters as go together.
+# Request bodies with as many parameters as can be combined.
 BODIES = [
     ("BatchExecuteStatement", {"Statements": [STATEMENT], "ReturnConsumedCapacity": "TOTAL"}),
     ("BatchGetItem", {"RequestItems": {TABLE: {"Keys": [KEY], "ProjectionExpression": "#a"} | NAMES}}),
-    ("BatchWriteItem", {"RequestItems": {TABLE: [{"PutRequest": {"Item": KEY}}, {"DeleteRequest": {"Key": OTHER}}]}} | RETURNS),
-    ("CreateTable", {"TableName": TABLE, "AttributeDefinitions": DEFINITIONS, "KeySchema": SCHEMA, "TableClass": "STANDARD",
-                     "BillingMode": "PROVISIONED", "ProvisionedThroughput": UNITS, "Tags": [{"Key": "a", "Value": "b"}],
-                     "GlobalSecondaryIndexes": [INDEX | {"ProvisionedThroughput": UNITS}], "DeletionProtectionEnabled": False,
-                     "StreamSpecification": {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"}}),
+    (
+        "BatchWriteItem",
+        {"RequestItems": {TABLE: [{"PutRequest": {"Item": KEY}}, {"DeleteRequest": {"Key": OTHER}}]}} | RETURNS,
+    ),
+    (
+        "CreateTable",
+        {
+            "TableName": TABLE,
+            "AttributeDefinitions": DEFINITIONS,
+            "KeySchema": SCHEMA,
+            "TableClass": "STANDARD",
+            "BillingMode": "PROVISIONED",
+            "ProvisionedThroughput": UNITS,
+            "Tags": [{"Key": "a", "Value": "b"}],
+            "GlobalSecondaryIndexes": [INDEX | {"ProvisionedThroughput": UNITS}],
+            "DeletionProtectionEnabled": False,
+            "StreamSpecification": {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"},
+        },
+    ),
     ("DeleteItem", {"TableName": TABLE, "Key": OTHER, "ReturnValues": "ALL_OLD"} | CONDITION | RETURNS),
     ("DeleteTable", {"TableName": TABLE}),
     ("DescribeContinuousBackups", {"TableName": TABLE}),
@@ -59,13 +74,30 @@ BODIES = [
     ("ListTables", {"ExclusiveStartTableName": TABLE, "Limit": 5}),
     ("ListTagsOfResource", {"ResourceArn": ARN}),
     ("PutItem", {"TableName": TABLE, "Item": KEY, "ReturnValues": "ALL_OLD"} | CONDITION | RETURNS),
-    ("PutItem", {"TableName": TABLE, "Item": KEY, "Expected": {"a": EQUAL, "b": {"Exists": False}}, "ConditionalOperator": "OR"}),
+    (
+        "PutItem",
+        {
+            "TableName": TABLE,
+            "Item": KEY,
+            "Expected": {"a": EQUAL, "b": {"Exists": False}},
+            "ConditionalOperator": "OR",
+        },
+    ),
     ("Query", {"TableName": TABLE, "KeyConditionExpression": "h = :a", "ScanIndexForward": False} | PAGE | VALUES),
-    ("Query", {"TableName": TABLE, "KeyConditions": {"h": EQUAL}, "QueryFilter": {"a": EQUAL}, "AttributesToGet": ["a"]}),
+    (
+        "Query",
+        {"TableName": TABLE, "KeyConditions": {"h": EQUAL}, "QueryFilter": {"a": EQUAL}, "AttributesToGet": ["a"]},
+    ),
     ("Scan", {"TableName": TABLE, "FilterExpression": "#a = :a", "Segment": 0, "TotalSegments": 1} | PAGE | VALUES),
     ("TagResource", {"ResourceArn": ARN, "Tags": [{"Key": "a", "Value": "b"}]}),
-    ("TransactGetItems", {"TransactItems": [{"Get": {"TableName": TABLE, "Key": KEY, "ProjectionExpression": "#a"} | NAMES}]}),
-    ("TransactWriteItems", {"TransactItems": [{"Put": {"TableName": TABLE, "Item": KEY} | CONDITION}], "ClientRequestToken": "a"}),
+    (
+        "TransactGetItems",
+        {"TransactItems": [{"Get": {"TableName": TABLE, "Key": KEY, "ProjectionExpression": "#a"} | NAMES}]},
+    ),
+    (
+        "TransactWriteItems",
+        {"TransactItems": [{"Put": {"TableName": TABLE, "Item": KEY} | CONDITION}], "ClientRequestToken": "a"},
+    ),
     ("TransactWriteItems", {"TransactItems": [{"Update": {"TableName": TABLE, "Key": KEY} | UPDATE}]}),
     ("TransactWriteItems", {"TransactItems": [{"Delete": {"TableName": TABLE, "Key": KEY} | CONDITION}]}),
     ("TransactWriteItems", {"TransactItems": [{"ConditionCheck": {"TableName": TABLE, "Key": KEY} | CONDITION}]}),
@@ -73,7 +105,10 @@ BODIES = [
     ("UpdateContributorInsights", {"TableName": TABLE, "IndexName": "by-r", "ContributorInsightsAction": "DISABLE"}),
     ("UpdateItem", {"TableName": TABLE, "Key": KEY, "ReturnValues": "ALL_NEW"} | UPDATE | RETURNS),
     ("UpdateItem", {"TableName": TABLE, "Key": KEY, "AttributeUpdates": {"a": {"Value": {"S": "a"}, "Action": "PUT"}}}),
-    ("UpdateTable", {"TableName": TABLE, "AttributeDefinitions": DEFINITIONS, "GlobalSecondaryIndexUpdates": [{"Create": INDEX}]}),
+    (
+        "UpdateTable",
+        {"TableName": TABLE, "AttributeDefinitions": DEFINITIONS, "GlobalSecondaryIndexUpdates": [{"Create": INDEX}]},
+    ),
     ("UpdateTableReplicaAutoScaling", {"TableName": TABLE, "ProvisionedWriteCapacityAutoScalingUpdate": SCALING}),
     ("UpdateTimeToLive", {"TableName": TABLE, "TimeToLiveSpecification": {"Enabled": True, "AttributeName": "a"}}),
 ]
@@ -99,14 +134,17 @@ TRACKING = {
 SCALING_BODIES = [
     ("DeleteScalingPolicy", READS | {"PolicyName": "a"}),
     ("DeregisterScalableTarget", READS),
-    ("DescribeScalableTargets", {"ServiceNamespace": "dynamodb", "ResourceIds": [READS["ResourceId"]], "MaxResults": 3}),
+    (
+        "DescribeScalableTargets",
+        {"ServiceNamespace": "dynamodb", "ResourceIds": [READS["ResourceId"]], "MaxResults": 3},
+    ),
     ("DescribeScalingActivities", READS | {"MaxResults": 3}),
     ("DescribeScalingPolicies", READS | {"PolicyNames": ["a"]}),
     ("PutScalingPolicy", READS | {"PolicyName": "a", "TargetTrackingScalingPolicyConfiguration": TRACKING}),
     ("RegisterScalableTarget", READS | {"MinCapacity": 1, "MaxCapacity": 5}),
 ]
 
-# By botocore's names of the services: what `X-Amz-Target` begins with, the version of JSON, and bodies.
+# Maps botocore's service name to the `X-Amz-Target` prefix, the JSON protocol version and the request bodies.
 SERVICES = {
     "dynamodb": ("DynamoDB_20120810", "1.0", BODIES),
     "dynamodbstreams": ("DynamoDBStreams_20120810", "1.0", STREAMS_BODIES),
@@ -115,8 +153,8 @@ SERVICES = {
 CALLS = [(service, *call) for service, (_, _, bodies) in SERVICES.items() for call in bodies]
 
 MISSING = object()
-# A fraction of an integer is cut off.
-OF_OTHER_TYPES = {
+# A fractional number is not a type error for an integer parameter, because it is truncated.
+WRONG_TYPE_VALUES = {
     "string": [5, 2.5, True, [], {}],
     "integer": ["x", True, [], {}],
     "long": ["x", True, [], {}],
@@ -130,53 +168,53 @@ OF_OTHER_TYPES = {
 
 
 def beyond_limits(shape, value):
-    least, most = shape.metadata.get("min"), shape.metadata.get("max")
+    minimum, maximum = shape.metadata.get("min"), shape.metadata.get("max")
     if shape.type_name == "string":
         if shape.enum:
             yield "NOTHING"
-        if least:
+        if minimum:
             yield ""
-        if most:
-            yield "a" * (most + 1)
+        if maximum:
+            yield "a" * (maximum + 1)
     elif shape.type_name in ("integer", "long"):
-        if least is not None:
-            yield least - 1
-        if most is not None:
-            yield most + 1
+        if minimum is not None:
+            yield minimum - 1
+        if maximum is not None:
+            yield maximum + 1
     elif shape.type_name == "list":
-        if least:
+        if minimum:
             yield []
-        if most:
-            yield value[:1] * (most + 1)
+        if maximum:
+            yield value[:1] * (maximum + 1)
 
 
-def bad(shape, value, place=()):
-    """Places in a body, what is wrong there, and the error."""
-    for other in OF_OTHER_TYPES[shape.type_name]:
-        yield place, other, "SerializationException"
+def invalid_inputs(shape, value, path=()):
+    """Yields (path in the body, invalid value, expected error type)."""
+    for other in WRONG_TYPE_VALUES[shape.type_name]:
+        yield path, other, "SerializationException"
     for other in beyond_limits(shape, value):
-        yield place, other, "ValidationException"
+        yield path, other, "ValidationException"
     if shape.type_name == "structure":
         for name in value:
             if name in shape.required_members:
-                yield (*place, name), MISSING, "ValidationException"
-                yield (*place, name), None, "ValidationException"
-            yield from bad(shape.members[name], value[name], (*place, name))
+                yield (*path, name), MISSING, "ValidationException"
+                yield (*path, name), None, "ValidationException"
+            yield from invalid_inputs(shape.members[name], value[name], (*path, name))
     elif shape.type_name == "map":
         for name, inner in value.items():
-            yield (*place, name), None, "ValidationException"
-            yield from bad(shape.value, inner, (*place, name))
+            yield (*path, name), None, "ValidationException"
+            yield from invalid_inputs(shape.value, inner, (*path, name))
     elif shape.type_name == "list":
         for number, inner in enumerate(value):
-            yield (*place, number), None, "ValidationException"
-            yield from bad(shape.member, inner, (*place, number))
+            yield (*path, number), None, "ValidationException"
+            yield from invalid_inputs(shape.member, inner, (*path, number))
 
 
-def changed(body, place, value):
-    if not place:
+def changed(body, path, value):
+    if not path:
         return value
     body = copy.deepcopy(body)
-    *outer, last = place
+    *outer, last = path
     inside = body
     for step in outer:
         inside = inside[step]
@@ -188,11 +226,11 @@ def changed(body, place, value):
 
 
 @pytest.fixture(scope="module")
-def ask(one_node):
-    """Sends a body as it is. `stator dev` wants no signature."""
+def send(one_node):
+    """Returns a function that sends a body without client-side validation. `stator dev` requires no signature."""
     create_table(one_node.client(), TABLE)
 
-    def ask(service, operation, body):
+    def send(service, operation, body):
         prefix, version, _ = SERVICES[service]
         headers = {"X-Amz-Target": f"{prefix}.{operation}", "Content-Type": f"application/x-amz-json-{version}"}
         request = urllib.request.Request(one_node.nodes[0].endpoint, json.dumps(body).encode(), headers)
@@ -202,16 +240,16 @@ def ask(one_node):
         except urllib.error.HTTPError as error:
             return error.code, json.load(error)["__type"].split("#")[-1]
 
-    yield ask
+    yield send
     one_node.client().delete_table(TableName=TABLE)
 
 
 @pytest.mark.parametrize("service, operation, body", CALLS, ids=[f"{at}-{call[1]}" for at, call in enumerate(CALLS)])
-def test_bad_input_is_refused(ask, service, operation, body):
+def test_bad_input_is_refused(send, service, operation, body):
     model = boto3.client(service, region_name=REGION).meta.service_model
-    told = []
-    for place, value, expected in bad(model.operation_model(operation).input_shape, body):
-        answer = ask(service, operation, changed(body, place, value))
+    mismatches = []
+    for path, value, expected in invalid_inputs(model.operation_model(operation).input_shape, body):
+        answer = send(service, operation, changed(body, path, value))
         if answer != (400, expected):
-            told.append((place, "missing" if value is MISSING else str(value)[:50], answer))
-    assert told == []
+            mismatches.append((path, "missing" if value is MISSING else str(value)[:50], answer))
+    assert mismatches == []

@@ -3,7 +3,7 @@
 from refusals import refused
 
 
-def test_batches_write_and_read(client, shared_table, table, hash_value):
+def test_batch_get_returns_the_results_of_batch_writes(client, shared_table, table, hash_value):
     keys = [{"h": hash_value, "r": {"N": str(number)}} for number in range(10)]
     writes = [{"PutRequest": {"Item": key | {"a": {"S": "x"}}}} for key in keys]
     reply = client.batch_write_item(
@@ -26,7 +26,7 @@ def test_batches_write_and_read(client, shared_table, table, hash_value):
     assert reply["Responses"][table] == [keys[0] | {"a": {"S": "x"}}]
 
 
-def test_the_batch_writer_works(cluster, shared_table, hash_value):
+def test_boto3_batch_writer_writes_all_items(cluster, shared_table, hash_value):
     table = cluster.resource().Table(shared_table)
     with table.batch_writer() as batch:
         for number in range(60):
@@ -37,16 +37,16 @@ def test_the_batch_writer_works(cluster, shared_table, hash_value):
     assert page["Count"] == 60
 
 
-def test_a_reply_holds_sixteen_megabytes(client, table):
+def test_batch_get_over_16_mb_returns_unprocessed_keys(client, table):
     keys = [{"h": {"S": f"big{number}"}, "r": {"N": "1"}} for number in range(45)]
     for key in keys:
         client.put_item(TableName=table, Item=key | {"x": {"S": "." * 390_000}})
-    left, found = {table: {"Keys": keys, "ConsistentRead": True}}, []
+    unprocessed, found = {table: {"Keys": keys, "ConsistentRead": True}}, []
     rounds = 0
-    while left:
-        reply = client.batch_get_item(RequestItems=left)
+    while unprocessed:
+        reply = client.batch_get_item(RequestItems=unprocessed)
         found += reply["Responses"].get(table, [])
-        left, rounds = reply["UnprocessedKeys"], rounds + 1
+        unprocessed, rounds = reply["UnprocessedKeys"], rounds + 1
     assert (len(found), rounds) == (45, 2)
 
 

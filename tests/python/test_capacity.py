@@ -1,8 +1,7 @@
-"""Capacity: what is enforced where an operator asks for it, and what limits changes of it.
+"""Capacity: throttling with `--throttling enforce`, and the limits on capacity changes.
 
-Costs are huge and capacities tiny: a debt takes minutes to pay back, so no test depends on how fast it runs.
+Requests are expensive and capacities tiny, so a capacity deficit lasts for minutes and no test depends on its speed.
 """
-
 
 import cluster as clusters
 import pytest
@@ -15,20 +14,20 @@ LARGE = {"S": "x" * (300 * 1024 - 100)}
 
 @pytest.fixture(scope="module", params=[clusters.one_node, clusters.three_nodes])
 def enforcing(request, tmp_path_factory):
-    """Nodes that hold tables to their capacity."""
+    """A cluster that throttles requests above a table's capacity."""
     cluster = clusters.start(request.param(tmp_path_factory.mktemp("enforcing"), "--throttling", "enforce"))
     yield cluster
     cluster.kill()
 
 
 @pytest.fixture(scope="module")
-def strict(enforcing):
-    """A client that does not try again."""
+def no_retry_client(enforcing):
+    """A client that does not retry."""
     return enforcing.client(node=-1, attempts_max=1)
 
 
 def create(client, read=1, write=1, index=None, **more):
-    """A table with the key `h`; `index`: units of a global index by `g`."""
+    """Creates a table with partition key `h`. `index` is the capacity of an optional global index on `g`."""
     name = f"capacity-{next(NUMBERS)}"
     arguments = {
         "TableName": name,
@@ -63,78 +62,86 @@ def put(client, table, key, **more):
 
 
 def reasons(refusal):
-    told = refusal.response.get("ThrottlingReasons") or refusal.response.get("throttlingReasons")
-    return [(reason["reason"], reason["resource"]) for reason in told]
+    reported = refusal.response.get("ThrottlingReasons") or refusal.response.get("throttlingReasons")
+    return [(reason["reason"], reason["resource"]) for reason in reported]
 
 
-def test_a_provisioned_table_is_held_to_its_units(strict):
-    table = create(strict)
-    put(strict, table, "a")
-    with refused("ProvisionedThroughputExceededException", "provisioned throughput for the table was exceeded") as why:
-        put(strict, table, "b")
-    assert reasons(why) == [("TableWriteProvisionedThroughputExceeded", arn(table))]
-    read = strict.get_item(TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True, ReturnConsumedCapacity="TOTAL")
+def test_provisioned_table_is_throttled_above_its_capacity(no_retry_client):
+    table = create(no_retry_client)
+    put(no_retry_client, table, "a")
+    with refused(
+        "ProvisionedThroughputExceededException", "provisioned throughput for the table was exceeded"
+    ) as error:
+        put(no_retry_client, table, "b")
+    assert reasons(error) == [("TableWriteProvisionedThroughputExceeded", arn(table))]
+    read = no_retry_client.get_item(
+        TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True, ReturnConsumedCapacity="TOTAL"
+    )
     assert read["ConsumedCapacity"]["CapacityUnits"] == 75
     for consistent in (True, False):
-        with refused("ProvisionedThroughputExceededException") as why:
-            strict.get_item(TableName=table, Key={"h": {"S": "b"}}, ConsistentRead=consistent)
-        assert reasons(why) == [("TableReadProvisionedThroughputExceeded", arn(table))]
+        with refused("ProvisionedThroughputExceededException") as error:
+            no_retry_client.get_item(TableName=table, Key={"h": {"S": "b"}}, ConsistentRead=consistent)
+        assert reasons(error) == [("TableReadProvisionedThroughputExceeded", arn(table))]
     with refused("ProvisionedThroughputExceededException"):
-        strict.scan(TableName=table)
+        no_retry_client.scan(TableName=table)
 
 
-def test_a_throttled_write_has_no_effect(strict):
-    table = create(strict, read=1_000)
-    put(strict, table, "a")
+def test_a_throttled_write_has_no_effect(no_retry_client):
+    table = create(no_retry_client, read=1_000)
+    put(no_retry_client, table, "a")
     with refused("ProvisionedThroughputExceededException"):
-        strict.update_item(
+        no_retry_client.update_item(
             TableName=table,
             Key={"h": {"S": "a"}},
             UpdateExpression="SET n = :n",
             ExpressionAttributeValues={":n": {"N": "1"}},
         )
-    item = strict.get_item(TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True)["Item"]
+    item = no_retry_client.get_item(TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True)["Item"]
     assert "n" not in item
 
 
-def test_an_index_has_units_of_its_own(strict):
-    table = create(strict, read=1_000, write=1_000, index=1)
-    put(strict, table, "a", g={"S": "g"})
-    with refused("ProvisionedThroughputExceededException", "global secondary indexes of the table was exceeded") as why:
-        put(strict, table, "b", g={"S": "g"})
-    assert reasons(why) == [("IndexWriteProvisionedThroughputExceeded", arn(table) + "/index/by-g")]
-    # What does not come to the index goes on, and what was refused is not there.
-    put(strict, table, "c")
-    shown = strict.scan(TableName=table, ConsistentRead=True, ProjectionExpression="h")["Items"]
-    assert sorted(item["h"]["S"] for item in shown) == ["a", "c"]
+def test_global_index_is_throttled_by_its_own_capacity(no_retry_client):
+    table = create(no_retry_client, read=1_000, write=1_000, index=1)
+    put(no_retry_client, table, "a", g={"S": "g"})
+    with refused(
+        "ProvisionedThroughputExceededException", "global secondary indexes of the table was exceeded"
+    ) as error:
+        put(no_retry_client, table, "b", g={"S": "g"})
+    assert reasons(error) == [("IndexWriteProvisionedThroughputExceeded", arn(table) + "/index/by-g")]
+    # A write that does not touch the index succeeds, and the throttled write was not applied.
+    put(no_retry_client, table, "c")
+    observed = no_retry_client.scan(TableName=table, ConsistentRead=True, ProjectionExpression="h")["Items"]
+    assert sorted(item["h"]["S"] for item in observed) == ["a", "c"]
 
     def query():
-        return strict.query(
+        return no_retry_client.query(
             TableName=table,
             IndexName="by-g",
             KeyConditionExpression="g = :g",
             ExpressionAttributeValues={":g": {"S": "g"}},
         )
 
-    # An index that has not heard of the item yet costs half a unit.
-    with refused("ProvisionedThroughputExceededException") as why:
+    # Repeat the query, because it costs only half a unit until the item reaches the index.
+    with refused("ProvisionedThroughputExceededException") as error:
         for _ in range(100):
             query()
-    assert reasons(why) == [("IndexReadProvisionedThroughputExceeded", arn(table) + "/index/by-g")]
+    assert reasons(error) == [("IndexReadProvisionedThroughputExceeded", arn(table) + "/index/by-g")]
 
 
-def test_an_on_demand_table_is_held_to_its_maximum(strict):
-    most = {"MaxReadRequestUnits": 1_000, "MaxWriteRequestUnits": 1}
-    table = create(strict, BillingMode="PAY_PER_REQUEST", ProvisionedThroughput=None, OnDemandThroughput=most)
-    put(strict, table, "a")
-    # The same item: the table has four partitions, and a node that leads another one has units of its own.
-    with refused("ThrottlingException", "maximum OnDemandThroughput") as why:
-        put(strict, table, "a")
-    assert reasons(why) == [("TableWriteMaxOnDemandThroughputExceeded", arn(table))]
+def test_on_demand_table_is_throttled_above_its_maximum_throughput(no_retry_client):
+    maximum = {"MaxReadRequestUnits": 1_000, "MaxWriteRequestUnits": 1}
+    table = create(
+        no_retry_client, BillingMode="PAY_PER_REQUEST", ProvisionedThroughput=None, OnDemandThroughput=maximum
+    )
+    put(no_retry_client, table, "a")
+    # Write the same item: the table has four partitions, and the leader of another partition has its own capacity.
+    with refused("ThrottlingException", "maximum OnDemandThroughput") as error:
+        put(no_retry_client, table, "a")
+    assert reasons(error) == [("TableWriteMaxOnDemandThroughputExceeded", arn(table))]
 
 
-def test_a_hot_partition_of_an_index_throttles_what_comes_to_it(tmp_path):
-    """Four partitions of the index have 1,000 units a second each; the table has many more."""
+def test_hot_index_partition_throttles_only_writes_to_that_index(tmp_path):
+    """Each of the index's four partitions allows 1,000 units per second. The table allows far more."""
     nodes = clusters.three_nodes(tmp_path, "--throttling", "enforce", "--partitions", "4")
     try:
         client = clusters.start(nodes).client(node=-1, attempts_max=1)
@@ -149,17 +156,17 @@ def test_a_hot_partition_of_an_index_throttles_what_comes_to_it(tmp_path):
         )
         client.update_contributor_insights(TableName=table, IndexName="by-g", ContributorInsightsAction="ENABLE")
         hot = {"g": {"S": "hot"}}
-        with refused("ThrottlingException") as why:
+        with refused("ThrottlingException") as error:
             for batch in range(100):
                 items = [{"h": {"S": f"{batch}-{number}"}, "large": LARGE} | hot for number in range(25)]
                 client.batch_write_item(RequestItems={table: [{"PutRequest": {"Item": item}} for item in items]})
                 client.put_item(TableName=table, Item={"h": {"S": "small"}, "n": {"N": str(batch)}} | hot)
-        assert reasons(why) == [("IndexWriteKeyRangeThroughputExceeded", arn(table) + "/index/by-g")]
+        assert reasons(error) == [("IndexWriteKeyRangeThroughputExceeded", arn(table) + "/index/by-g")]
         put(client, table, "of no index")
 
-        def is_told():
-            told = nodes.nodes[0].ask("insights", table, "--index", "by-g")
-            return told and [one["key"] for one in told["throttled_partition_keys"]]
+        def throttled_keys():
+            reported = nodes.nodes[0].ask("insights", table, "--index", "by-g")
+            return reported and [one["key"] for one in reported["throttled_partition_keys"]]
 
         def is_written():
             try:
@@ -168,76 +175,83 @@ def test_a_hot_partition_of_an_index_throttles_what_comes_to_it(tmp_path):
                 return False
             return True
 
-        assert is_told() == [hot]
-        clusters.wait_until(is_written, 60, "the debt's end")
+        assert throttled_keys() == [hot]
+        clusters.wait_until(is_written, 60, "the end of throttling")
     finally:
         nodes.kill()
 
 
-def test_batches_leave_what_is_throttled_unprocessed(strict):
-    table = create(strict, read=1_000)
+def test_batch_returns_throttled_items_as_unprocessed(no_retry_client):
+    table = create(no_retry_client, read=1_000)
 
     def write(keys):
         requests = [{"PutRequest": {"Item": {"h": {"S": key}, "large": LARGE}}} for key in keys]
-        return strict.batch_write_item(RequestItems={table: requests})
+        return no_retry_client.batch_write_item(RequestItems={table: requests})
 
-    left = write(["a", "b", "c"])["UnprocessedItems"][table]
-    assert len(left) == 2
+    unprocessed = write(["a", "b", "c"])["UnprocessedItems"][table]
+    assert len(unprocessed) == 2
     with refused("ProvisionedThroughputExceededException"):
         write(["d", "e"])
     statements = [{"Statement": f"INSERT INTO \"{table}\" VALUE {{'h': '{key}'}}"} for key in "fg"]
-    codes = [answer["Error"]["Code"] for answer in strict.batch_execute_statement(Statements=statements)["Responses"]]
+    codes = [
+        answer["Error"]["Code"]
+        for answer in no_retry_client.batch_execute_statement(Statements=statements)["Responses"]
+    ]
     assert codes == ["ProvisionedThroughputExceeded"] * 2
 
 
-def test_a_transaction_is_cancelled(strict):
-    table = create(strict)
-    other = create(strict, write=1_000)
-    put(strict, table, "a")
+def test_throttled_transaction_is_cancelled(no_retry_client):
+    table = create(no_retry_client)
+    other = create(no_retry_client, write=1_000)
+    put(no_retry_client, table, "a")
     for tables in ([table, table], [table, other]):
         puts = [{"Put": {"TableName": table, "Item": {"h": {"S": str(at)}}}} for at, table in enumerate(tables)]
-        with refused("TransactionCanceledException", "ProvisionedThroughputExceeded") as why:
-            strict.transact_write_items(TransactItems=puts)
-        codes = [reason["Code"] for reason in why.response["CancellationReasons"]]
+        with refused("TransactionCanceledException", "ProvisionedThroughputExceeded") as error:
+            no_retry_client.transact_write_items(TransactItems=puts)
+        codes = [reason["Code"] for reason in error.response["CancellationReasons"]]
         expected = ["ProvisionedThroughputExceeded" if name == table else "None" for name in tables]
         assert codes == expected
-    strict.get_item(TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True)
+    no_retry_client.get_item(TableName=table, Key={"h": {"S": "a"}}, ConsistentRead=True)
     with refused("TransactionCanceledException", "ProvisionedThroughputExceeded"):
-        strict.transact_get_items(TransactItems=[{"Get": {"TableName": table, "Key": {"h": {"S": "a"}}}}])
+        no_retry_client.transact_get_items(TransactItems=[{"Get": {"TableName": table, "Key": {"h": {"S": "a"}}}}])
 
 
-def test_what_is_throttled_is_counted(strict, enforcing):
-    table = create(strict)
-    put(strict, table, "a")
+def test_throttled_write_is_counted_in_metrics(no_retry_client, enforcing):
+    table = create(no_retry_client)
+    put(no_retry_client, table, "a")
     with refused("ProvisionedThroughputExceededException"):
-        put(strict, table, "b")
+        put(no_retry_client, table, "b")
     counted = []
     for node in enforcing.nodes:
         named = f'table="{table}"'
-        counted += [line for line in node.metrics().splitlines() if "stator_replica_commands_throttled_total" in line and named in line]
+        counted += [
+            line
+            for line in node.metrics().splitlines()
+            if "stator_replica_commands_throttled_total" in line and named in line
+        ]
     (line,) = counted
     assert 'reason="TableWriteProvisionedThroughputExceeded"' in line and line.endswith(" 1")
 
 
-def test_more_units_help_at_once_or_soon(strict):
-    table = create(strict)
-    put(strict, table, "a")
+def test_raising_capacity_ends_throttling(no_retry_client):
+    table = create(no_retry_client)
+    put(no_retry_client, table, "a")
     with refused("ProvisionedThroughputExceededException"):
-        put(strict, table, "b")
+        put(no_retry_client, table, "b")
     throughput = {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1_000}
-    strict.update_table(TableName=table, ProvisionedThroughput=throughput)
+    no_retry_client.update_table(TableName=table, ProvisionedThroughput=throughput)
 
     def is_written():
         try:
-            put(strict, table, "b")
-        except strict.exceptions.ProvisionedThroughputExceededException:
+            put(no_retry_client, table, "b")
+        except no_retry_client.exceptions.ProvisionedThroughputExceededException:
             return False
         return True
 
-    clusters.wait_until(is_written, what="the debt's end")
+    clusters.wait_until(is_written, what="the end of throttling")
 
 
-def test_nothing_is_enforced_unless_asked_for(client):
+def test_throttling_is_off_by_default(client):
     table = create(client)
     for key in "abc":
         put(client, table, key)
@@ -245,25 +259,25 @@ def test_nothing_is_enforced_unless_asked_for(client):
     drop_table(client, table)
 
 
-def test_units_fall_four_times_a_day(client):
+def test_fifth_capacity_decrease_in_a_day_is_refused(client):
     table = create(client, read=20)
     for units in (19, 18, 17, 16):
         client.update_table(
             TableName=table, ProvisionedThroughput={"ReadCapacityUnits": units, "WriteCapacityUnits": 1}
         )
-    shown = client.describe_table(TableName=table)["Table"]["ProvisionedThroughput"]
-    assert (shown["NumberOfDecreasesToday"], shown["ReadCapacityUnits"]) == (4, 16)
+    observed = client.describe_table(TableName=table)["Table"]["ProvisionedThroughput"]
+    assert (observed["NumberOfDecreasesToday"], observed["ReadCapacityUnits"]) == (4, 16)
     with refused("LimitExceededException", "Number of decreases today: 4. Last decrease at "):
         client.update_table(TableName=table, ProvisionedThroughput={"ReadCapacityUnits": 15, "WriteCapacityUnits": 1})
     client.update_table(TableName=table, ProvisionedThroughput={"ReadCapacityUnits": 30, "WriteCapacityUnits": 1})
-    shown = client.describe_table(TableName=table)["Table"]
-    assert shown["WarmThroughput"]["ReadUnitsPerSecond"] == 30
-    throughput = shown["ProvisionedThroughput"]
+    observed = client.describe_table(TableName=table)["Table"]
+    assert observed["WarmThroughput"]["ReadUnitsPerSecond"] == 30
+    throughput = observed["ProvisionedThroughput"]
     assert throughput["LastIncreaseDateTime"] >= throughput["LastDecreaseDateTime"]
     drop_table(client, table)
 
 
-def test_a_table_becomes_on_demand_four_times_a_day(client):
+def test_fifth_switch_to_on_demand_in_a_day_is_refused(client):
     table = create(client)
     throughput = {"ReadCapacityUnits": 1, "WriteCapacityUnits": 1}
     for _ in range(4):

@@ -1,4 +1,4 @@
-"""`stator check DIR` reads what a stopped node has, and holds global indexes against their tables."""
+"""`stator check DIR` reads the data of a stopped node and compares global indexes with their tables."""
 
 import json
 import re
@@ -16,20 +16,23 @@ ITEMS = 60
 def checked(node):
     command = [clusters.binary(), "check", str(node.data), "--json"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    told = json.loads(done.stdout)
-    assert (done.returncode, told["findings"]) == (0, [])
-    return told
+    report = json.loads(done.stdout)
+    assert (done.returncode, report["findings"]) == (0, [])
+    return report
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_an_index_is_held_against_its_table(tmp_path, count):
+def test_check_compares_a_global_index_with_its_table(tmp_path, count):
     cluster = clusters.start(clusters.started_nodes(tmp_path, count))
     try:
         client = cluster.client()
         create_table(
             client,
             "indexed",
-            AttributeDefinitions=[{"AttributeName": name, "AttributeType": kind} for name, kind in [("h", "S"), ("r", "N"), ("l", "S"), ("g", "S")]],
+            AttributeDefinitions=[
+                {"AttributeName": name, "AttributeType": kind}
+                for name, kind in [("h", "S"), ("r", "N"), ("l", "S"), ("g", "S")]
+            ],
             GlobalSecondaryIndexes=[
                 {
                     "IndexName": "by_g",
@@ -42,8 +45,10 @@ def test_an_index_is_held_against_its_table(tmp_path, count):
             grade = {"g": {"S": f"g{number % 7}"}} if number % 3 else {}
             client.put_item(TableName="indexed", Item={"h": {"S": f"h{number}"}, "r": {"N": "1"}} | grade)
         expected = sum(number % 3 > 0 for number in range(ITEMS))
-        follows = lambda: client.scan(TableName="indexed", IndexName="by_g", Select="COUNT")["Count"] == expected
-        wait_until(follows, what="the index")
+        is_index_complete = lambda: (
+            client.scan(TableName="indexed", IndexName="by_g", Select="COUNT")["Count"] == expected
+        )
+        wait_until(is_index_complete, what="the index")
         for node in reversed(cluster.nodes):
             node.stop()
         compared = [
@@ -53,7 +58,7 @@ def test_an_index_is_held_against_its_table(tmp_path, count):
             if note.startswith("index by_g of table indexed")
         ]
         assert len(compared) == count, compared
-        # The only node has everything; on three a replica may be behind another one.
+        # A single node has all the data. With three nodes, a replica may lag.
         assert max(compared) == [expected, expected] or count > 1, compared
         assert all(0 < number <= expected for pair in compared for number in pair), compared
     finally:

@@ -1,4 +1,4 @@
-"""The AWS CLI, as it comes; and what our own program tells of it, and does as its flags say."""
+"""The unmodified AWS CLI, the shell settings that `stator` prints for it, and some of `stator`'s flags."""
 
 import json
 import os
@@ -18,7 +18,7 @@ AWS = Path(sys.executable).parent / "aws"
 
 
 def environment(cluster):
-    """That of a command which knows the cluster's credentials, and nothing of this machine's."""
+    """Returns an environment with the cluster's credentials and none of this machine's AWS settings."""
     return {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
         "AWS_ACCESS_KEY_ID": cluster.access_key,
         "AWS_SECRET_ACCESS_KEY": cluster.secret_key,
@@ -36,8 +36,8 @@ def aws(cluster, *arguments):
     return json.loads(done.stdout) if done.stdout.strip() else None
 
 
-def test_the_aws_cli_works(cluster, table_name):
-    made = aws(
+def test_aws_cli_creates_writes_queries_and_deletes_a_table(cluster, table_name):
+    created = aws(
         cluster,
         "create-table",
         "--table-name", table_name,
@@ -45,7 +45,7 @@ def test_the_aws_cli_works(cluster, table_name):
         "--attribute-definitions", "AttributeName=artist,AttributeType=S", "AttributeName=song,AttributeType=S",
         "--billing-mode", "PAY_PER_REQUEST",
     )  # fmt: skip
-    assert made["TableDescription"]["TableName"] == table_name
+    assert created["TableDescription"]["TableName"] == table_name
     aws(cluster, "wait", "table-exists", "--table-name", table_name)
     item = {"artist": {"S": "Nina"}, "song": {"S": "Sinnerman"}, "seconds": {"N": "622"}}
     aws(cluster, "put-item", "--table-name", table_name, "--item", json.dumps(item))
@@ -62,8 +62,8 @@ def test_the_aws_cli_works(cluster, table_name):
     aws(cluster, "delete-table", "--table-name", table_name)
 
 
-# What people have in their environment whose terminal was used with AWS, or with another stand-in for it.
-LEFT_OVER = {
+# Variables left in a shell that was used with AWS or with another DynamoDB emulator.
+STALE_VARIABLES = {
     "AWS_PROFILE": "gone",
     "AWS_DEFAULT_PROFILE": "gone",
     "AWS_SESSION_TOKEN": "old",
@@ -74,12 +74,16 @@ LEFT_OVER = {
 }
 
 
-def in_shell(lines, command, left_over):
-    """Runs a command after pasted lines."""
+def in_shell(lines, command, stale_variables):
+    """Runs `lines` and then `command` in one shell, and returns the output."""
     clean = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    nothing = {"AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "AWS_MAX_ATTEMPTS": "1"}
+    no_config = {"AWS_CONFIG_FILE": os.devnull, "AWS_SHARED_CREDENTIALS_FILE": os.devnull, "AWS_MAX_ATTEMPTS": "1"}
     done = subprocess.run(
-        ["sh", "-c", f"{lines}\n{command}"], capture_output=True, text=True, timeout=60, env=clean | nothing | left_over
+        ["sh", "-c", f"{lines}\n{command}"],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        env=clean | no_config | stale_variables,
     )
     return done.stdout + done.stderr
 
@@ -91,23 +95,23 @@ LIST_TABLES = {
 
 
 @pytest.mark.parametrize("tool", LIST_TABLES)
-def test_a_terminal_calls_the_node_after_the_lines_that_dev_prints(one_node, tool):
-    # A node serves before it greets.
+def test_shell_settings_printed_by_dev_override_stale_aws_variables(one_node, tool):
+    # A node starts serving before it prints its startup banner.
     log = one_node.nodes[0].log
-    clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), what="the greeting's last line")
-    said = log.read_text().splitlines()
-    lines = "\n".join(line for line in said if line.strip().startswith(("export", "unset")))
+    clusters.wait_until(lambda: "unset AWS_IGNORE" in log.read_text(), what="the banner's last line")
+    output = log.read_text().splitlines()
+    lines = "\n".join(line for line in output if line.strip().startswith(("export", "unset")))
     assert one_node.nodes[0].endpoint in lines
-    assert "TableNames" in in_shell(lines, LIST_TABLES[tool], LEFT_OVER)
+    assert "TableNames" in in_shell(lines, LIST_TABLES[tool], STALE_VARIABLES)
 
 
 @pytest.mark.parametrize("tool", LIST_TABLES)
-def test_a_new_key_can_be_given_to_a_shell_whole(three_nodes, tool):
+def test_eval_of_keys_create_output_configures_a_shell(three_nodes, tool):
     node = three_nodes.nodes[1]
     lines = f'eval "$({clusters.binary()} keys create --data {node.data})"'
-    assert "TableNames" in in_shell(lines, LIST_TABLES[tool], LEFT_OVER)
-    said = in_shell(f"{lines}\nexport AWS_SESSION_TOKEN=old", LIST_TABLES[tool], {})
-    assert "UnrecognizedClientException" in said and "unset AWS_SESSION_TOKEN" in said
+    assert "TableNames" in in_shell(lines, LIST_TABLES[tool], STALE_VARIABLES)
+    output = in_shell(f"{lines}\nexport AWS_SESSION_TOKEN=old", LIST_TABLES[tool], {})
+    assert "UnrecognizedClientException" in output and "unset AWS_SESSION_TOKEN" in output
 
 
 def status_of(url, **more):
@@ -119,7 +123,7 @@ def status_of(url, **more):
             return error.code
 
 
-def test_metrics_can_have_an_address_of_their_own(tmp_path):
+def test_metrics_listen_moves_metrics_to_a_separate_address(tmp_path):
     (port,) = clusters.free_ports(1)
     cluster = clusters.started_nodes(tmp_path, 1, "--metrics-listen", f"127.0.0.1:{port}")
     try:
@@ -127,22 +131,22 @@ def test_metrics_can_have_an_address_of_their_own(tmp_path):
         clients, operators = cluster.nodes[0].endpoint, f"http://127.0.0.1:{port}"
         assert [status_of(f"{at}/metrics") for at in (clients, operators)] == [404, 200]
         assert [status_of(f"{at}/readyz") for at in (clients, operators)] == [200, 200]
-        # Clients find the other nodes there.
+        # Clients use this path to discover the other nodes.
         assert status_of(f"{clients}/nodes") == 200
         assert status_of(operators, data=b"{}") == 404
     finally:
         cluster.kill()
 
 
-def test_a_renewed_certificate_needs_no_restart(tmp_path):
+def test_renewed_tls_certificate_is_served_without_a_restart(tmp_path):
     certificate, key = tmp_path / "cert.pem", tmp_path / "key.pem"
 
     def renew():
-        made = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+        created = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
         named = ["-subj", "/CN=localhost", "-addext", "subjectAltName=IP:127.0.0.1"]
-        subprocess.run([*made, *named, "-keyout", key, "-out", certificate], check=True, capture_output=True)
+        subprocess.run([*created, *named, "-keyout", key, "-out", certificate], check=True, capture_output=True)
         context = ssl.create_default_context(cafile=certificate)
-        # Newer Pythons want extensions that a certificate of openssl's defaults does not have.
+        # Newer Python versions require extensions that openssl does not add by default.
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         return context
 

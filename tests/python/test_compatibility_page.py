@@ -1,4 +1,4 @@
-"""docs/compatibility.md against the installed botocore's model, and against what a node answers."""
+"""Checks docs/compatibility.md against the installed botocore's model and against a node's responses."""
 
 import json
 import re
@@ -21,12 +21,12 @@ def model():
 
 
 def page():
-    """Operations that are there and those that are not, each with its parameters."""
+    """Returns the page's supported and unsupported operations, each as a map from name to parameters."""
     text = PAGE.read_text()
-    there, rest = text.split("\n## Operations that are not there yet\n")
-    there = there.split("\n## Operations that are there\n")[1]
-    sections = re.split(r"^### (\w+)$", there, flags=re.MULTILINE)[1:]
-    works = {
+    supported_text, rest = text.split("\n## Unsupported operations\n")
+    supported_text = supported_text.split("\n## Supported operations\n")[1]
+    sections = re.split(r"^### (\w+)$", supported_text, flags=re.MULTILINE)[1:]
+    supported = {
         name: re.findall(r"^\| `(\w+)` \| [^|]+ \|", section, flags=re.MULTILINE)
         for name, section in zip(sections[::2], sections[1::2])
     }
@@ -34,42 +34,46 @@ def page():
         name: re.findall(r"`(\w+)`", parameters)
         for name, parameters in re.findall(r"^\| `(\w+)` \| (.*) \|$", rest, flags=re.MULTILINE)
     }
-    return works, missing
+    return supported, missing
 
 
 def test_every_parameter_of_every_operation_is_on_the_page():
-    works, missing = page()
-    assert works.keys() & missing.keys() == set(), "operations in both lists"
-    told = {(name, parameter) for name, parameters in (works | missing).items() for parameter in parameters}
+    supported, missing = page()
+    assert supported.keys() & missing.keys() == set(), "operations in both lists"
+    documented = {(name, parameter) for name, parameters in (supported | missing).items() for parameter in parameters}
     known = {(name, parameter) for name, parameters in model().items() for parameter in parameters}
-    assert sorted(model().keys() - (works | missing).keys()) == [], "operations that the page does not have"
-    assert sorted(known - told) == [], "parameters that the page does not have"
-    assert sum(len(parameters) for parameters in (works | missing).values()) == len(told), "parameters told twice"
+    assert sorted(model().keys() - (supported | missing).keys()) == [], "operations missing from the page"
+    assert sorted(known - documented) == [], "parameters missing from the page"
+    assert sum(len(parameters) for parameters in (supported | missing).values()) == len(documented), (
+        "parameters listed twice"
+    )
 
 
 def test_every_parameter_of_streams_is_on_the_page():
     service = Session().get_service_model("dynamodbstreams")
     section = PAGE.read_text().split("\n## Streams\n")[1].split("\n## ")[0]
-    told = {
+    documented = {
         name: re.findall(r"^\| `(\w+)` \|", table, flags=re.MULTILINE)
-        for name, table in re.findall(r"^\| Parameter of `(\w+)` \| State \|$(.*?)(?:^$|\Z)", section, flags=re.MULTILINE | re.DOTALL)
+        for name, table in re.findall(
+            r"^\| Parameter of `(\w+)` \| State \|$(.*?)(?:^$|\Z)", section, flags=re.MULTILINE | re.DOTALL
+        )
     }
     # The installed model may be older than the page.
     for name in service.operation_names:
         known = set(service.operation_model(name).input_shape.members)
-        assert known <= set(told[name]), name
-    assert set(told) == set(service.operation_names)
+        assert known <= set(documented[name]), name
+    assert set(documented) == set(service.operation_names)
 
 
 @pytest.mark.parametrize("operation", sorted(model()))
-def test_the_page_says_which_operations_are_there(one_node, operation):
-    works, _ = page()
-    error = ask(one_node, operation)
-    assert ("UnknownOperationException" not in error) == (operation in works), error
+def test_page_lists_an_operation_as_supported_only_if_the_node_implements_it(one_node, operation):
+    supported, _ = page()
+    error = error_type(one_node, operation)
+    assert ("UnknownOperationException" not in error) == (operation in supported), error
 
 
-def ask(cluster, operation):
-    """The type of the error that an empty body gets; a node for development wants no signature."""
+def error_type(cluster, operation):
+    """Sends an empty body and returns the error type, or "" on success. A development node requires no signature."""
     request = urllib.request.Request(
         cluster.nodes[0].endpoint,
         data=b"{}",
@@ -81,4 +85,3 @@ def ask(cluster, operation):
     except urllib.error.HTTPError as error:
         with error:
             return json.loads(error.read())["__type"]
-

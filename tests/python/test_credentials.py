@@ -1,4 +1,4 @@
-"""Who may call: anybody a node for development, only holders of a key a real one."""
+"""Authentication: a development node accepts any credentials, and a production node requires a valid key."""
 
 import urllib.error
 import urllib.request
@@ -8,7 +8,7 @@ import pytest
 from refusals import refused
 
 
-def test_a_node_for_development_takes_any_credentials(one_node):
+def test_dev_node_accepts_any_credentials(one_node):
     one_node.client(access_key="whoever", secret_key="whatever").list_tables()
 
 

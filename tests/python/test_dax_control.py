@@ -34,8 +34,8 @@ def name():
     return f"songs-{next(NUMBERS)}"
 
 
-def is_there(describe, fault, **names):
-    """The provider takes what is not found for deleted, and stops at other errors."""
+def exists(describe, fault, **names):
+    """Mirrors the Terraform provider, which treats "not found" as deleted and fails on any other error."""
     try:
         describe(**names)
         return True
@@ -44,36 +44,38 @@ def is_there(describe, fault, **names):
 
 
 def wait_available(dax, name):
-    """The provider waits for the status, and for as many nodes as `TotalNodes` says, each with its own status."""
+    """Waits as the Terraform provider does: until the cluster and all `TotalNodes` nodes are available."""
 
     def is_available():
-        (shown,) = dax.describe_clusters(ClusterNames=[name])["Clusters"]
-        statuses = [shown["Status"], *(node["NodeStatus"] for node in shown["Nodes"])]
-        return len(shown["Nodes"]) == shown["TotalNodes"] and set(statuses) == {"available"} and shown
+        (described,) = dax.describe_clusters(ClusterNames=[name])["Clusters"]
+        statuses = [described["Status"], *(node["NodeStatus"] for node in described["Nodes"])]
+        return len(described["Nodes"]) == described["TotalNodes"] and set(statuses) == {"available"} and described
 
     return wait_until(is_available, what=f"an available cluster {name}")
 
 
 def refresh(dax, name):
-    """What the provider reads before every plan, by the names of its configuration."""
-    (shown,) = dax.describe_clusters(ClusterNames=[name])["Clusters"]
-    for node in shown["Nodes"]:
-        assert {"NodeId", "Endpoint", "AvailabilityZone"} <= node.keys() and {"Address", "Port"} <= node["Endpoint"].keys()
-    topic = shown.get("NotificationConfiguration", {})
+    """Returns the state that the Terraform provider reads before each plan, keyed by Terraform attribute name."""
+    (described,) = dax.describe_clusters(ClusterNames=[name])["Clusters"]
+    for node in described["Nodes"]:
+        assert {"NodeId", "Endpoint", "AvailabilityZone"} <= node.keys() and {"Address", "Port"} <= node[
+            "Endpoint"
+        ].keys()
+    topic = described.get("NotificationConfiguration", {})
     return {
-        "cluster_name": shown["ClusterName"],
-        "cluster_endpoint_encryption_type": shown["ClusterEndpointEncryptionType"],
-        "description": shown["Description"],
-        "iam_role_arn": shown["IamRoleArn"],
-        "maintenance_window": shown["PreferredMaintenanceWindow"],
-        "node_type": shown["NodeType"],
+        "cluster_name": described["ClusterName"],
+        "cluster_endpoint_encryption_type": described["ClusterEndpointEncryptionType"],
+        "description": described["Description"],
+        "iam_role_arn": described["IamRoleArn"],
+        "maintenance_window": described["PreferredMaintenanceWindow"],
+        "node_type": described["NodeType"],
         "notification_topic_arn": topic.get("TopicArn") if topic.get("TopicStatus") == "active" else None,
-        "parameter_group_name": shown["ParameterGroup"]["ParameterGroupName"],
-        "replication_factor": shown["TotalNodes"],
-        "security_group_ids": [group["SecurityGroupIdentifier"] for group in shown["SecurityGroups"]],
-        "server_side_encryption": shown["SSEDescription"]["Status"] == "ENABLED",
-        "subnet_group_name": shown["SubnetGroup"],
-        "tags": {tag["Key"]: tag["Value"] for tag in dax.list_tags(ResourceName=shown["ClusterArn"])["Tags"]},
+        "parameter_group_name": described["ParameterGroup"]["ParameterGroupName"],
+        "replication_factor": described["TotalNodes"],
+        "security_group_ids": [group["SecurityGroupIdentifier"] for group in described["SecurityGroups"]],
+        "server_side_encryption": described["SSEDescription"]["Status"] == "ENABLED",
+        "subnet_group_name": described["SubnetGroup"],
+        "tags": {tag["Key"]: tag["Value"] for tag in dax.list_tags(ResourceName=described["ClusterArn"])["Tags"]},
     }
 
 
@@ -84,7 +86,7 @@ def refresh_parameters(dax, name):
     return group["Description"], values
 
 
-def test_terraforms_resources_live_as_their_configuration_says(dax, name):
+def test_terraform_calls_create_update_and_delete_dax_resources_without_drift(dax, name):
     ttl = {"query-ttl-millis": "100000", "record-ttl-millis": "60000"}
     dax.create_parameter_group(ParameterGroupName=name, Description="quick")
     dax.update_parameter_group(
@@ -96,43 +98,71 @@ def test_terraforms_resources_live_as_their_configuration_says(dax, name):
 
     def subnet_group():
         (group,) = dax.describe_subnet_groups(SubnetGroupNames=[name])["SubnetGroups"]
-        return group["SubnetGroupName"], group["Description"], {subnet["SubnetIdentifier"] for subnet in group["Subnets"]}
+        return (
+            group["SubnetGroupName"],
+            group["Description"],
+            {subnet["SubnetIdentifier"] for subnet in group["Subnets"]},
+        )
 
     assert subnet_group() == (name, "near", {"subnet-1", "subnet-2"})
 
     # More nodes than one_node has, and as many as three_nodes has.
     configuration = {
-        "cluster_name": name, "cluster_endpoint_encryption_type": "NONE", "description": "hot songs",
-        "iam_role_arn": ROLE, "maintenance_window": "sun:05:00-sun:09:00", "node_type": "dax.r5.large",
-        "notification_topic_arn": "arn:aws:sns:us-east-1:000000000000:dax", "parameter_group_name": name,
-        "replication_factor": 3, "security_group_ids": ["sg-1"], "server_side_encryption": True,
-        "subnet_group_name": name, "tags": {"team": "blue", "stage": "test"},
+        "cluster_name": name,
+        "cluster_endpoint_encryption_type": "NONE",
+        "description": "hot songs",
+        "iam_role_arn": ROLE,
+        "maintenance_window": "sun:05:00-sun:09:00",
+        "node_type": "dax.r5.large",
+        "notification_topic_arn": "arn:aws:sns:us-east-1:000000000000:dax",
+        "parameter_group_name": name,
+        "replication_factor": 3,
+        "security_group_ids": ["sg-1"],
+        "server_side_encryption": True,
+        "subnet_group_name": name,
+        "tags": {"team": "blue", "stage": "test"},
     }
-    made = dax.create_cluster(
-        ClusterName=name, NodeType="dax.r5.large", ReplicationFactor=3, IamRoleArn=ROLE, Description="hot songs",
-        SubnetGroupName=name, ParameterGroupName=name, SecurityGroupIds=["sg-1"],
-        PreferredMaintenanceWindow="sun:05:00-sun:09:00", NotificationTopicArn=configuration["notification_topic_arn"],
-        SSESpecification={"Enabled": True}, Tags=[{"Key": "team", "Value": "blue"}, {"Key": "stage", "Value": "test"}],
+    created = dax.create_cluster(
+        ClusterName=name,
+        NodeType="dax.r5.large",
+        ReplicationFactor=3,
+        IamRoleArn=ROLE,
+        Description="hot songs",
+        SubnetGroupName=name,
+        ParameterGroupName=name,
+        SecurityGroupIds=["sg-1"],
+        PreferredMaintenanceWindow="sun:05:00-sun:09:00",
+        NotificationTopicArn=configuration["notification_topic_arn"],
+        SSESpecification={"Enabled": True},
+        Tags=[{"Key": "team", "Value": "blue"}, {"Key": "stage", "Value": "test"}],
     )["Cluster"]
-    assert made["ClusterArn"] == f"arn:aws:dax:{REGION}:000000000000:cache/{name}"
+    assert created["ClusterArn"] == f"arn:aws:dax:{REGION}:000000000000:cache/{name}"
     wait_available(dax, name)
-    # What differs from the configuration would be planned as a change, again and again.
+    # Terraform would show any difference from the configuration as a change in every plan.
     assert refresh(dax, name) == configuration
 
     dax.update_cluster(
-        ClusterName=name, Description="cold songs", PreferredMaintenanceWindow="mon:05:00-mon:09:00",
-        NotificationTopicArn="", NotificationTopicStatus="inactive", SecurityGroupIds=["sg-2", "sg-3"],
+        ClusterName=name,
+        Description="cold songs",
+        PreferredMaintenanceWindow="mon:05:00-mon:09:00",
+        NotificationTopicArn="",
+        NotificationTopicStatus="inactive",
+        SecurityGroupIds=["sg-2", "sg-3"],
     )
     wait_available(dax, name)
     dax.increase_replication_factor(ClusterName=name, NewReplicationFactor=5)
     assert wait_available(dax, name)["TotalNodes"] == 5
     dax.decrease_replication_factor(ClusterName=name, NewReplicationFactor=1)
     wait_available(dax, name)
-    dax.untag_resource(ResourceName=made["ClusterArn"], TagKeys=["stage"])
-    dax.tag_resource(ResourceName=made["ClusterArn"], Tags=[{"Key": "team", "Value": "red"}])
+    dax.untag_resource(ResourceName=created["ClusterArn"], TagKeys=["stage"])
+    dax.tag_resource(ResourceName=created["ClusterArn"], Tags=[{"Key": "team", "Value": "red"}])
     assert refresh(dax, name) == configuration | {
-        "description": "cold songs", "maintenance_window": "mon:05:00-mon:09:00", "notification_topic_arn": None,
-        "replication_factor": 1, "security_group_ids": ["sg-2", "sg-3"], "tags": {"team": "red"},
+        "description": "cold songs",
+        "maintenance_window": "mon:05:00-mon:09:00",
+        "notification_topic_arn": None,
+        "replication_factor": 1,
+        "security_group_ids": ["sg-2", "sg-3"],
+        "tags": {"team": "red"},
     }
     dax.update_subnet_group(SubnetGroupName=name, Description="far", SubnetIds=["subnet-3"])
     assert subnet_group() == (name, "far", {"subnet-3"})
@@ -140,81 +170,81 @@ def test_terraforms_resources_live_as_their_configuration_says(dax, name):
     with refused("SubnetGroupInUseFault", name):
         dax.delete_subnet_group(SubnetGroupName=name)
     assert dax.delete_cluster(ClusterName=name)["Cluster"]["Status"] == "deleting"
-    assert not is_there(dax.describe_clusters, dax.exceptions.ClusterNotFoundFault, ClusterNames=[name])
+    assert not exists(dax.describe_clusters, dax.exceptions.ClusterNotFoundFault, ClusterNames=[name])
     dax.delete_parameter_group(ParameterGroupName=name)
     dax.delete_subnet_group(SubnetGroupName=name)
     fault = dax.exceptions.ParameterGroupNotFoundFault
-    assert not is_there(dax.describe_parameter_groups, fault, ParameterGroupNames=[name])
+    assert not exists(dax.describe_parameter_groups, fault, ParameterGroupNames=[name])
     fault = dax.exceptions.SubnetGroupNotFoundFault
-    assert not is_there(dax.describe_subnet_groups, fault, SubnetGroupNames=[name])
+    assert not exists(dax.describe_subnet_groups, fault, SubnetGroupNames=[name])
     events = dax.describe_events(SourceName=name, SourceType="CLUSTER")["Events"]
     assert (events[0]["Message"], events[-1]["Message"]) == ("Cluster created.", "Cluster deleted.")
 
 
-def test_the_nodes_themselves_are_a_cluster(cluster, dax):
-    def is_whole():
-        (shown,) = dax.describe_clusters(ClusterNames=["stator"])["Clusters"]
-        return shown["TotalNodes"] == len(cluster.nodes) and shown
+def test_built_in_dax_cluster_lists_all_nodes(cluster, dax):
+    def has_all_nodes():
+        (described,) = dax.describe_clusters(ClusterNames=["stator"])["Clusters"]
+        return described["TotalNodes"] == len(cluster.nodes) and described
 
-    shown = wait_until(is_whole, what="a cluster of all nodes")
-    addresses = {f"{node['Endpoint']['Address']}:{node['Endpoint']['Port']}" for node in shown["Nodes"]}
+    described = wait_until(has_all_nodes, what="a cluster of all nodes")
+    addresses = {f"{node['Endpoint']['Address']}:{node['Endpoint']['Port']}" for node in described["Nodes"]}
     assert addresses == {node.accelerator for node in cluster.nodes}
-    assert shown["ClusterDiscoveryEndpoint"]["URL"] in {f"dax://{address}" for address in addresses}
+    assert described["ClusterDiscoveryEndpoint"]["URL"] in {f"dax://{address}" for address in addresses}
 
 
-def test_lifetimes_hold_for_tables_with_the_promise_of_dax(three_nodes, name):
+def test_parameter_group_ttl_applies_to_tables_at_dax_level(three_nodes, name):
     dax, clients = dax_client(three_nodes), [three_nodes.client(node=node) for node in range(2)]
     create_table(clients[0], name)
-    for options in [], ["--promise", "dax"]:
+    for options in [], ["--consistency", "dax"]:
         assert accelerate(three_nodes, name, *options).returncode == 0
-    listed = {"name": name, "promise": "dax", "for_http": True}
-    wait_until(lambda: all(listed in node.ask("tables", "list") for node in three_nodes.nodes), what="the promise")
+    listed = {"name": name, "consistency": "dax", "for_http": True}
+    wait_until(lambda: all(listed in node.ask("tables", "list") for node in three_nodes.nodes), what="the new level")
     dax.create_parameter_group(ParameterGroupName=name)
     value = {"ParameterName": "record-ttl-millis", "ParameterValue": "4000"}
     dax.update_parameter_group(ParameterGroupName=name, ParameterNameValues=[value])
-    asked = {"NodeType": "dax.t3.small", "ReplicationFactor": 1, "IamRoleArn": ROLE, "ParameterGroupName": name}
-    dax.create_cluster(ClusterName=name, **asked)
+    request = {"NodeType": "dax.t3.small", "ReplicationFactor": 1, "IamRoleArn": ROLE, "ParameterGroupName": name}
+    dax.create_cluster(ClusterName=name, **request)
     # Each node has its own copy of the catalog.
     assert dax_client(three_nodes, node=0).describe_clusters(ClusterNames=[name])["Clusters"]
     put(clients[0], name, 1, 1)
     wait_until(lambda: get(clients[0], name, 1) == 1, what="the first value")
     put(clients[1], name, 1, 2)
-    assert get(clients[0], name, 1) == 1, "what another node writes is not seen"
-    wait_until(lambda: get(clients[0], name, 1) == 2, 10, "the end of the item's lifetime")
+    assert get(clients[0], name, 1) == 1, "a write through another node must not invalidate the cache"
+    wait_until(lambda: get(clients[0], name, 1) == 2, 10, "the expiry of the cache entry")
     dax.delete_cluster(ClusterName=name)
     dax.delete_parameter_group(ParameterGroupName=name)
     clients[0].delete_table(TableName=name)
 
 
-def test_bad_input_is_refused_in_the_models_terms(dax, name):
-    asked = {"ClusterName": name, "NodeType": "dax.t3.small", "ReplicationFactor": 1, "IamRoleArn": ROLE}
+def test_invalid_dax_requests_return_the_error_types_of_the_model(dax, name):
+    request = {"ClusterName": name, "NodeType": "dax.t3.small", "ReplicationFactor": 1, "IamRoleArn": ROLE}
     with refused("InvalidParameterValueException", "clusterName"):
-        dax.create_cluster(**asked | {"ClusterName": "two--hyphens"})
+        dax.create_cluster(**request | {"ClusterName": "two--hyphens"})
     with refused("InvalidParameterValueException", "replicationFactor"):
-        dax.create_cluster(**asked | {"ReplicationFactor": 12})
+        dax.create_cluster(**request | {"ReplicationFactor": 12})
     with refused("InvalidParameterCombinationException", "--tls-cert"):
-        dax.create_cluster(**asked, ClusterEndpointEncryptionType="TLS")
+        dax.create_cluster(**request, ClusterEndpointEncryptionType="TLS")
     with refused("ParameterGroupNotFoundFault", "nothing"):
-        dax.create_cluster(**asked, ParameterGroupName="nothing")
+        dax.create_cluster(**request, ParameterGroupName="nothing")
     with refused("InvalidParameterGroupStateFault", "built in"):
         dax.delete_parameter_group(ParameterGroupName="default.dax1.0")
     with refused("InvalidARNFault", "cache/NAME"):
         dax.list_tags(ResourceName=name)
-    dax.create_cluster(**asked)
+    dax.create_cluster(**request)
     with refused("ClusterAlreadyExistsFault", name):
-        dax.create_cluster(**asked)
+        dax.create_cluster(**request)
     dax.delete_cluster(ClusterName=name)
     with refused("ClusterNotFoundFault", name):
         dax.delete_cluster(ClusterName=name)
 
 
-def test_a_cluster_needs_nodes_that_serve_it(tmp_path):
-    alone = clusters.start(clusters.one_node(tmp_path))
+def test_create_cluster_fails_if_no_node_serves_dax(tmp_path):
+    single_node = clusters.start(clusters.one_node(tmp_path))
     try:
         with refused("InsufficientClusterCapacityFault", "--accelerator"):
-            dax_client(alone).create_cluster(ClusterName="a", NodeType="b", ReplicationFactor=1, IamRoleArn=ROLE)
+            dax_client(single_node).create_cluster(ClusterName="a", NodeType="b", ReplicationFactor=1, IamRoleArn=ROLE)
     finally:
-        alone.kill()
+        single_node.kill()
 
 
 def test_the_aws_cli_lists_clusters(cluster):
@@ -224,7 +254,7 @@ def test_the_aws_cli_lists_clusters(cluster):
     assert json.loads(done.stdout)["Clusters"][0]["Status"] == "available"
 
 
-def test_every_operation_is_on_the_page():
+def test_every_dax_operation_is_on_the_compatibility_page():
     section = PAGE.read_text().split("\n## Clusters of the accelerator\n")[1].split("\n## ")[0]
     known = Session().get_service_model("dax").operation_names
     assert [name for name in known if name not in section] == []

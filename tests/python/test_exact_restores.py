@@ -1,4 +1,7 @@
-"""A restore is exact or refused, and no way around a policy: wrong clocks, global tables and deleted tables."""
+"""A restore is either exact or refused, and cannot bypass a policy.
+
+Covers wrong clocks, global tables and deleted tables.
+"""
 
 import json
 import subprocess
@@ -8,7 +11,7 @@ import pytest
 import cluster as clusters
 from cluster import wait_until
 from conftest import create_table, drop_table
-from machines import set_clock
+from host_faults import set_clock
 from refusals import refused
 from region import Region
 from test_backup_commands import a_moment, back_up, backups, drop_copy, numbered, started, stator, warnings
@@ -28,7 +31,7 @@ def restart(node, offset):
     node.start().wait_ready()
 
 
-def test_times_after_a_clock_was_ahead_are_refused_unless_the_operator_insists(cluster):
+def test_restore_to_a_time_with_clock_skew_is_refused_without_ignore_clock_skew(cluster):
     (node,), client = cluster.nodes, cluster.client(attempts_max=10)
     create_table(client, "orders")
     recover(client, "orders")
@@ -69,7 +72,7 @@ def test_a_start_with_the_clock_far_ahead_deletes_no_backup_and_warns(cluster):
     assert "is restored with 3 items" in stator(node, "restore", "orders")
 
 
-def test_a_policy_guards_the_copy_of_a_drill_and_the_backups_of_a_deleted_table(cluster):
+def test_policy_protects_the_test_restore_table_and_the_backups_of_a_deleted_table(cluster):
     (node,), client = cluster.nodes, cluster.client()
     create_table(client, "salaries")
     fill(client, "salaries", range(3))
@@ -79,14 +82,14 @@ def test_a_policy_guards_the_copy_of_a_drill_and_the_backups_of_a_deleted_table(
     statement = {"Effect": "Deny", "Principal": "*", "Action": actions, "Resource": arn}
     client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
-    def interrupted_drill_leaves_its_copy():
-        command = [clusters.binary(), "archive", "drill", "salaries", "--data", node.data]
-        with subprocess.Popen(command, stdout=subprocess.PIPE) as drill:
-            drill.stdout.readline()
-            drill.kill()
+    def interrupted_test_restore_leaves_its_copy():
+        command = [clusters.binary(), "archive", "test-restore", "salaries", "--data", node.data]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as test_restore:
+            test_restore.stdout.readline()
+            test_restore.kill()
         return "salaries.stator-drill" in client.list_tables()["TableNames"]
 
-    wait_until(interrupted_drill_leaves_its_copy)
+    wait_until(interrupted_test_restore_leaves_its_copy)
     wait_until(lambda: all(table["status"] == "ACTIVE" for table in node.status()["tables"]), what="the restore")
     with refused("AccessDeniedException"):
         client.scan(TableName="salaries.stator-drill")
@@ -117,9 +120,9 @@ def regions(tmp_path):
             region.cluster.kill()
 
 
-def test_a_drill_of_a_global_table_excuses_late_arrivals_and_finds_missing_items(regions):
+def test_archive_test_restore_of_a_global_table_accepts_late_replication_and_detects_missing_items(regions):
     home, away = regions
-    client, of_away = (region.cluster.client(attempts_max=10) for region in regions)
+    client, away_client = (region.cluster.client(attempts_max=10) for region in regions)
     create_table(client, "orders")
     fill(client, "orders", range(5))
     client.update_table(TableName="orders", ReplicaUpdates=[{"Create": {"RegionName": away.name}}])
@@ -130,16 +133,16 @@ def test_a_drill_of_a_global_table_excuses_late_arrivals_and_finds_missing_items
 
     wait_until(is_replicated, what="the replica")
     home.node.stop()
-    fill(of_away, "orders", range(5, 8))
+    fill(away_client, "orders", range(5, 8))
     away.node.stop()
     home.node.start().wait_ready()
     recover(client, "orders")
     backup = back_up(home.node, "orders")
     away.node.start()
     wait_until(lambda: items(client, "orders") == numbered(8), what="the other region's writes")
-    drill = ["archive", "drill", "orders", "--backup", backup]
-    assert "5 items equal; 3 written and 0 deleted since" in stator(home.node, *drill)
+    test_restore = ["archive", "test-restore", "orders", "--backup", backup]
+    assert "5 items equal; 3 written and 0 deleted since" in stator(home.node, *test_restore)
 
     (path,) = (home.node.data / "archive" / "manifests" / "orders").glob("*/backup-*.json")
     drop_copy(path, 0)
-    assert "lacks or differs in 5 items" in stator(home.node, *drill, exits=1)
+    assert "has different contents for 5 items" in stator(home.node, *test_restore, exits=1)

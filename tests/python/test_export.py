@@ -1,4 +1,4 @@
-"""Exports through the API into S3, and by `stator export` into a folder; and what other people's readers make of them."""
+"""Exports to S3 through the API and to a folder with `stator export`, checked with third-party readers."""
 
 import base64
 import datetime
@@ -19,7 +19,7 @@ from botocore.exceptions import ClientError
 import cluster as clusters
 from conftest import create_table, drop_table
 from exports import Files, ended, ordered, recoverable
-from machines import set_clock
+from host_faults import set_clock
 from s3 import CREDENTIALS
 from test_cli import aws
 from test_imports import counts, import_when, parameters, start_import
@@ -42,7 +42,9 @@ ITEMS = ordered([ODD, *({"h": {"S": f"h{n % 20}"}, "r": {"N": str(n)}, "v": {"N"
 def fill(client, name, items=ITEMS):
     create_table(client, name)
     for item in items:
-        client.put_item(TableName=name, Item=item | ({"bytes": {"B": b"\0\xfe"}, "bs": {"BS": [b"\0"]}} if item == ODD else {}))
+        client.put_item(
+            TableName=name, Item=item | ({"bytes": {"B": b"\0\xfe"}, "bs": {"BS": [b"\0"]}} if item == ODD else {})
+        )
     return recoverable(client, name)
 
 
@@ -85,7 +87,9 @@ def files_of(s3, export):
     files = Files(lambda key: s3.read(export["S3Bucket"], key), export["ExportManifest"])
     assert (files.summary["exportArn"], files.summary["itemCount"]) == (export["ExportArn"], export["ItemCount"])
     for file in files.files:
-        assert s3.client.head_object(Bucket=export["S3Bucket"], Key=file["dataFileS3Key"])["ETag"] == f'"{file["etag"]}"'
+        assert (
+            s3.client.head_object(Bucket=export["S3Bucket"], Key=file["dataFileS3Key"])["ETag"] == f'"{file["etag"]}"'
+        )
     return files
 
 
@@ -100,7 +104,7 @@ def refusal(call, *arguments, **more):
 
 
 def moment():
-    """One that lies between the writes before and after the call."""
+    """Returns a time that is after all earlier writes and before all later ones."""
     time.sleep(0.05)
     now = datetime.datetime.now(datetime.UTC)
     time.sleep(0.05)
@@ -119,7 +123,10 @@ def test_a_full_export_is_read_by_aws_dynamodb_io_duckdb_and_pyarrow(nodes, s3, 
     assert len(s3.keys(bucket)) == 4 + 5
 
     folder = f"pre/fix/AWSDynamoDB/{started['ExportArn'].rsplit('/', 1)[1]}"
-    for job in (ExportJob.describe_export(client, started["ExportArn"]), ExportJob.from_s3_dir(s3.client, bucket, folder)):
+    for job in (
+        ExportJob.describe_export(client, started["ExportArn"]),
+        ExportJob.from_s3_dir(s3.client, bucket, folder),
+    ):
         assert ordered(job.read_dynamodb_json(client, s3.client)) == ITEMS
     for number, key in enumerate(files.keys):
         (tmp_path / f"{number}.json.gz").write_bytes(s3.read(bucket, key))
@@ -130,7 +137,7 @@ def test_a_full_export_is_read_by_aws_dynamodb_io_duckdb_and_pyarrow(nodes, s3, 
 
 
 def from_ion(value):
-    """DynamoDB JSON of what amazon.ion has read."""
+    """Converts a value parsed by amazon.ion to DynamoDB JSON."""
     kind = value.ion_type.name
     if value.ion_annotations:
         name = value.ion_annotations[0].text.removeprefix("$dynamodb_")
@@ -154,21 +161,21 @@ def test_ion_is_read_by_amazon_ion(one, s3, bucket):
     assert len(list(job.read_amazon_ion(client, s3.client))) == len(ITEMS)
 
 
-def test_a_filter_chooses_items_and_attributes(one, s3, bucket):
+def test_export_filter_selects_items_and_attributes(one, s3, bucket):
     client = one.client()
-    wanted = {
+    specification = {
         "KeyConditionExpression": "h = :h AND r > :zero",
         "FilterExpression": "#v > :zero",
         "ProjectionExpression": "r",
         "ExpressionAttributeNames": {"#v": "v"},
         "ExpressionAttributeValues": {":h": {"S": "h1"}, ":zero": {"N": "0"}},
     }
-    export = ended(client, start(client, one.arn, bucket, FilterSpecification=wanted))
-    assert export["FilterSpecification"] == wanted
+    export = ended(client, start(client, one.arn, bucket, FilterSpecification=specification))
+    assert export["FilterSpecification"] == specification
     assert files_of(s3, export).items() == [{"r": {"N": "1"}}, {"r": {"N": "41"}}]
 
 
-def test_a_moment_of_the_past_and_a_table_that_is_deleted_meanwhile(nodes, s3, s3_proxy, bucket, table_name, tmp_path):
+def test_export_works_for_a_past_time_and_while_the_table_is_deleted(nodes, s3, s3_proxy, bucket, table_name, tmp_path):
     client = nodes.client()
     arn = fill(client, table_name, [])
     empty = moment()
@@ -188,15 +195,20 @@ def test_a_moment_of_the_past_and_a_table_that_is_deleted_meanwhile(nodes, s3, s
     assert client.list_exports(TableArn=arn)["ExportSummaries"] == []
 
 
-def test_refusals_tokens_and_lists(one, bucket, table_name):
+def test_export_api_validates_requests_honours_client_tokens_and_paginates(one, bucket, table_name):
     client = one.client()
     arn = create_table(client, table_name)["TableArn"]
     assert refusal(start, client, arn + "x", bucket) == f"TableNotFoundException: Table not found: {arn}x"
     assert refusal(start, client, arn, bucket, ClientToken="t").startswith("PointInTimeRecoveryUnavailableException")
     recoverable(client, table_name)
     for seconds in (-600, 600):
-        assert refusal(start, client, arn, bucket, ExportTime=time.time() + seconds) == "InvalidExportTimeException: Export Time is invalid"
-    assert refusal(client.describe_export, ExportArn=f"{arn}/export/01792884000001-aaaaaaaa").startswith("ExportNotFoundException")
+        assert (
+            refusal(start, client, arn, bucket, ExportTime=time.time() + seconds)
+            == "InvalidExportTimeException: Export Time is invalid"
+        )
+    assert refusal(client.describe_export, ExportArn=f"{arn}/export/01792884000001-aaaaaaaa").startswith(
+        "ExportNotFoundException"
+    )
 
     failed = ended(client, start(client, arn, "no-such-bucket", ClientToken="t"))
     assert (failed["ExportStatus"], failed["FailureCode"]) == ("FAILED", "S3NoSuchBucket")
@@ -207,19 +219,23 @@ def test_refusals_tokens_and_lists(one, bucket, table_name):
     first = client.list_exports(TableArn=arn, MaxResults=2)
     assert [export["ExportArn"] for export in first["ExportSummaries"]] == later[::-1]
     last = client.list_exports(TableArn=arn, MaxResults=1, NextToken=first["NextToken"])
-    assert last["ExportSummaries"] == [{"ExportArn": failed["ExportArn"], "ExportStatus": "FAILED", "ExportType": "FULL_EXPORT"}]
+    assert last["ExportSummaries"] == [
+        {"ExportArn": failed["ExportArn"], "ExportStatus": "FAILED", "ExportType": "FULL_EXPORT"}
+    ]
     assert "NextToken" not in last
 
 
-@pytest.mark.parametrize(("kind", "path", "code"), [("refuse", "/data/", "S3AccessDenied"), ("vanish", "manifest-files", "S3NoSuchBucket")])
-def test_a_bucket_that_refuses_halfway_fails_the_export_and_gets_no_summary(one, s3, s3_proxy, bucket, kind, path, code):
+@pytest.mark.parametrize(
+    ("kind", "path", "code"), [("refuse", "/data/", "S3AccessDenied"), ("vanish", "manifest-files", "S3NoSuchBucket")]
+)
+def test_s3_error_midway_fails_the_export_and_writes_no_summary(one, s3, s3_proxy, bucket, kind, path, code):
     with s3_proxy.fault(kind, "PUT", f"/{bucket}/.*{path}", after=1):
         export = ended(one.client(), start(one.client(), one.arn, bucket))
     assert (export["ExportStatus"], export["FailureCode"]) == ("FAILED", code)
     assert not [key for key in s3.keys(bucket) if "summary" in key]
 
 
-def test_a_file_that_is_deleted_meanwhile_fails_the_export(one, s3, s3_proxy, bucket):
+def test_export_fails_if_a_data_file_is_deleted_before_it_completes(one, s3, s3_proxy, bucket):
     with s3_proxy.fault("slow", "PUT", f"/{bucket}/.*/data/", after=1) as fault:
         started = start(one.client(), one.arn, bucket)
         fault.wait_hit()
@@ -229,14 +245,17 @@ def test_a_file_that_is_deleted_meanwhile_fails_the_export(one, s3, s3_proxy, bu
     assert export["ExportStatus"] == "FAILED" and key in export["FailureMessage"]
 
 
-def test_errors_and_lost_replies_of_the_bucket_only_delay_it(one, s3, s3_proxy, bucket):
-    faults = [s3_proxy.fault(kind, "PUT", f"/{bucket}/.*{path}", times=2) for kind, path in [("lose", "/data/"), ("error", "summary")]]
+def test_export_completes_despite_transient_s3_errors_and_lost_responses(one, s3, s3_proxy, bucket):
+    faults = [
+        s3_proxy.fault(kind, "PUT", f"/{bucket}/.*{path}", times=2)
+        for kind, path in [("lose", "/data/"), ("error", "summary")]
+    ]
     assert exported(one.client(), s3, one.arn, bucket).items() == ITEMS
     assert all(fault.hits for fault in faults) and len(s3.keys(bucket)) == 4 + 5
 
 
 @pytest.mark.parametrize(("path", "after"), [("/data/", 2), ("manifest-summary.md5", 0)])
-def test_it_goes_on_after_kill_9_and_the_late_upload_does_no_harm(nodes, s3, s3_proxy, bucket, path, after):
+def test_export_resumes_after_a_crash_and_tolerates_a_delayed_upload(nodes, s3, s3_proxy, bucket, path, after):
     with s3_proxy.fault("slow", "PUT", f"/{bucket}/.*{path}", after=after, times=1) as fault:
         started = start(nodes.client(), nodes.arn, bucket)
         fault.wait_hit()
@@ -249,8 +268,10 @@ def test_it_goes_on_after_kill_9_and_the_late_upload_does_no_harm(nodes, s3, s3_
     if others:
         writer.start().wait_ready()
     assert files_of(s3, export).items() == ITEMS and len(s3.keys(bucket)) == 4 + 5
-    uploads = [path for method, path, _ in s3_proxy.requests if method == "PUT" and re.search(f"/{bucket}/.*/data/", path)]
-    # Among several nodes the lead may change at any time.
+    uploads = [
+        path for method, path, _ in s3_proxy.requests if method == "PUT" and re.search(f"/{bucket}/.*/data/", path)
+    ]
+    # With several nodes, leadership can move at any time, so a file may be uploaded twice.
     assert others or uploads.count(uploads[0]) == 1
 
 
@@ -266,7 +287,10 @@ def in_folder(folder, done):
 
 
 def change(client, name):
-    """What an incremental export has to fold. Returns the moments before, amid and after it, and the lines that it makes."""
+    """Makes writes that an incremental export must merge.
+
+    Returns the times before, during and after the writes, and the expected export records.
+    """
 
     def item(key, version=None):
         return {"h": {"S": key}, "r": {"N": "0"}} | ({} if version is None else {"v": {"N": str(version)}})
@@ -281,7 +305,7 @@ def change(client, name):
 
     before = write(often=0, again=0, back=0, gone=0, still=0)
     write(often=1, passing=1, again=None, back=1)
-    amid = write(often=2, gone=None)
+    during = write(often=2, gone=None)
     after = write(often=3, passing=None, again=1, back=0, new=1)
     write(often=4, late=1)
     lines = [
@@ -290,7 +314,7 @@ def change(client, name):
         {"Keys": item("gone"), "OldImage": item("gone", 0)},
         {"Keys": item("new"), "NewImage": item("new", 1)},
     ]
-    return (before, amid, after), ordered(lines)
+    return (before, during, after), ordered(lines)
 
 
 def changes(files, before, after):
@@ -300,17 +324,19 @@ def changes(files, before, after):
     return ordered(records)
 
 
-def test_periods_that_meet_give_together_what_one_gives(nodes, table_name, tmp_path):
+def test_incremental_exports_of_adjacent_periods_add_up_to_one_of_the_whole_period(nodes, table_name, tmp_path):
     fill(nodes.client(), table_name, [])
-    (before, amid, after), lines = change(nodes.client(), table_name)
+    (before, during, after), lines = change(nodes.client(), table_name)
 
     def period(since, until):
-        done = command(nodes.nodes[-1], table_name, "--to", tmp_path, "--from", since.isoformat(), "--time", until.isoformat())
+        done = command(
+            nodes.nodes[-1], table_name, "--to", tmp_path, "--from", since.isoformat(), "--time", until.isoformat()
+        )
         return changes(in_folder(tmp_path, done), since, until)
 
     assert period(before, after) == lines
     folded = {}
-    for record in period(before, amid) + period(amid, after):
+    for record in period(before, during) + period(during, after):
         known = folded.setdefault(json.dumps(record["Keys"]), dict(record))
         known.pop("NewImage", None)
         known |= {name: image for name, image in record.items() if name == "NewImage"}
@@ -319,14 +345,16 @@ def test_periods_that_meet_give_together_what_one_gives(nodes, table_name, tmp_p
 
 def scanned(client, table):
     def plain(value):
-        return {kind: sorted(held) if kind.endswith("S") and kind != "S" else held for kind, held in value.items()}
+        return {
+            kind: sorted(content) if kind.endswith("S") and kind != "S" else content for kind, content in value.items()
+        }
 
     found = client.scan(TableName=table, ConsistentRead=True)["Items"]
     return {(item["h"]["S"], item["r"]["N"]): {name: plain(value) for name, value in item.items()} for item in found}
 
 
 @pytest.mark.parametrize("form", ["DYNAMODB_JSON", "ION"])
-def test_an_export_is_imported(one, bucket, table_name, form):
+def test_import_of_an_export_reproduces_the_table(one, bucket, table_name, form):
     client = one.client()
     export = ended(client, start(client, one.arn, bucket, ExportFormat=form))
     prefix = export["ExportManifest"].replace("manifest-summary.json", "data/")
@@ -335,19 +363,23 @@ def test_an_export_is_imported(one, bucket, table_name, form):
     assert scanned(client, table_name) == scanned(client, "music")
 
 
-def test_the_aws_cli_takes_a_table_through_backup_recovery_export_and_import(nodes, bucket, table_name):
+def test_aws_cli_runs_backup_recovery_export_and_import(nodes, bucket, table_name):
     client, (restored, recovered, imported) = nodes.client(), (f"{table_name}-{number}" for number in range(3))
-    backup = aws(nodes, "create-backup", "--table-name", "music", "--backup-name", "by-cli")["BackupDetails"]["BackupArn"]
+    backup = aws(nodes, "create-backup", "--table-name", "music", "--backup-name", "by-cli")["BackupDetails"][
+        "BackupArn"
+    ]
     status = ["describe-backup", "--backup-arn", backup, "--query", "BackupDescription.BackupDetails.BackupStatus"]
     clusters.wait_until(lambda: aws(nodes, *status) == "AVAILABLE", what="the backup")
     aws(nodes, "restore-table-from-backup", "--backup-arn", backup, "--target-table-name", restored)
-    active(client, restored)
+    wait_active(client, restored)
     enabled = "PointInTimeRecoveryEnabled=true"
     aws(nodes, "update-continuous-backups", "--table-name", restored, "--point-in-time-recovery-specification", enabled)
     latest = ["--source-table-name", restored, "--target-table-name", recovered, "--use-latest-restorable-time"]
     aws(nodes, "restore-table-to-point-in-time", *latest)
-    active(client, recovered)
-    started = aws(nodes, "export-table-to-point-in-time", "--table-arn", recoverable(client, recovered), "--s3-bucket", bucket)
+    wait_active(client, recovered)
+    started = aws(
+        nodes, "export-table-to-point-in-time", "--table-arn", recoverable(client, recovered), "--s3-bucket", bucket
+    )
     prefix = ended(client, started["ExportDescription"])["ExportManifest"].replace("manifest-summary.json", "data/")
     source = ["--s3-bucket-source", f"S3Bucket={bucket},S3KeyPrefix={prefix}", "--input-format", "DYNAMODB_JSON"]
     table = ["--input-compression-type", "GZIP", "--table-creation-parameters", json.dumps(parameters(imported))]
@@ -355,15 +387,15 @@ def test_the_aws_cli_takes_a_table_through_backup_recovery_export_and_import(nod
     assert scanned(client, imported) == scanned(client, "music")
 
 
-def active(client, table):
+def wait_active(client, table):
     client.get_waiter("table_exists").wait(TableName=table, WaiterConfig={"Delay": 1, "MaxAttempts": 90})
 
 
-def test_an_incremental_export_of_a_quarter_of_an_hour(tmp_path):
+def test_incremental_export_api_requires_a_period_of_at_least_15_minutes(tmp_path):
     (tmp_path / "buckets" / "lake").mkdir(parents=True)
     nodes = clusters.started_nodes(tmp_path, 1, "--buckets", str(tmp_path / "buckets"))
     (node,) = nodes.nodes
-    # A signature is good for 15 minutes.
+    # A request signature is valid for 15 minutes, which limits the clock offset.
     set_clock(node, "-10m")
     try:
         client = clusters.start(nodes).client()
@@ -376,22 +408,24 @@ def test_an_incremental_export_of_a_quarter_of_an_hour(tmp_path):
         set_clock(node, "+10m")
         node.start().wait_ready()
 
-        def begin(since, **more):
+        def start_incremental(since, **more):
             period = {"ExportFromTime": since, **more}
             return start(client, arn, "lake", ExportType="INCREMENTAL_EXPORT", IncrementalExportSpecification=period)
 
-        assert "less than 15 minutes" in refusal(begin, before, ExportToTime=after)
-        assert "table creation time" in refusal(begin, before - datetime.timedelta(hours=1))
-        export = ended(client, begin(before - datetime.timedelta(minutes=6), ExportViewType="NEW_IMAGE"))
+        assert "less than 15 minutes" in refusal(start_incremental, before, ExportToTime=after)
+        assert "table creation time" in refusal(start_incremental, before - datetime.timedelta(hours=1))
+        export = ended(client, start_incremental(before - datetime.timedelta(minutes=6), ExportViewType="NEW_IMAGE"))
         files = Files(lambda key: (tmp_path / "buckets" / "lake" / key).read_bytes(), export["ExportManifest"])
         assert all(key.startswith("AWSDynamoDB/data/") for key in files.keys)
-        assert ordered(record["NewImage"] for record in files.records()) == ordered(client.scan(TableName="music")["Items"])
+        assert ordered(record["NewImage"] for record in files.records()) == ordered(
+            client.scan(TableName="music")["Items"]
+        )
         assert files.summary["outputView"] == export["IncrementalExportSpecification"]["ExportViewType"] == "NEW_IMAGE"
     finally:
         nodes.kill()
 
 
-def test_the_command_writes_to_s3_and_resumes(one, s3, s3_proxy, bucket):
+def test_export_command_writes_to_s3_and_resumes_after_a_failure(one, s3, s3_proxy, bucket):
     arguments = (one.nodes[0], "music", "--to", f"s3://{bucket}/pre", "--s3-endpoint", s3_proxy.endpoint)
     with s3_proxy.fault("refuse", "PUT", f"/{bucket}/.*/data/", after=2):
         failed = command(*arguments, "--format", "ion", check=False)
@@ -402,7 +436,7 @@ def test_the_command_writes_to_s3_and_resumes(one, s3, s3_proxy, bucket):
     assert f"{len(ITEMS)} items" in done.stderr
 
 
-def test_a_partition_of_more_than_32_mb_has_several_files(tmp_path):
+def test_export_splits_a_partition_over_32_mb_into_several_files(tmp_path):
     nodes = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:
         items = ordered({"h": {"S": f"h{n}"}, "r": {"N": "0"}, "v": {"S": "x" * 400_000}} for n in range(90))
@@ -419,25 +453,37 @@ def test_a_partition_of_more_than_32_mb_has_several_files(tmp_path):
         nodes.kill()
 
 
-def test_the_command_says_what_to_do(one, table_name, tmp_path):
+def test_export_command_errors_explain_the_problem(one, table_name, tmp_path):
     create_table(one.client(), table_name)
     for arguments, expected in [
         ([table_name], "update-continuous-backups"),
-        (["nothing"], "there is no table nothing"),
-        (["music", "--time", "2d"], "has the table from"),
+        (["nothing"], "table nothing does not exist"),
+        (["music", "--time", "2d"], "covers the table from"),
     ]:
         assert expected in command(one.nodes[0], *arguments, "--to", tmp_path, check=False).stderr
 
 
 def test_parquet_is_read_by_pyarrow_and_duckdb(one, table_name, tmp_path):
-    fill(one.client(), table_name, [*ITEMS, {"h": {"S": "priced"}, "r": {"N": "1"}, "price": {"N": "-12.05"}, "Price": {"S": "low"}}])
+    fill(
+        one.client(),
+        table_name,
+        [*ITEMS, {"h": {"S": "priced"}, "r": {"N": "1"}, "price": {"N": "-12.05"}, "Price": {"S": "low"}}],
+    )
     done = command(one.nodes[0], table_name, "--to", tmp_path, "--format", "parquet", check=False)
     if "--features parquet" in done.stderr:
         pytest.skip("this build has no Parquet")
     paths = [tmp_path / key for key in in_folder(tmp_path, done).keys]
     rows = pyarrow.parquet.read_table(paths).to_pylist()
     (odd,) = [row for row in rows if row["h"] == "odd"]
-    assert (len(rows), odd["r"], odd["v"], odd["bytes"], odd["text"]) == (len(ITEMS) + 1, 0, None, b"\0\xfe", ODD["text"]["S"])
+    assert (len(rows), odd["r"], odd["v"], odd["bytes"], odd["text"]) == (
+        len(ITEMS) + 1,
+        0,
+        None,
+        b"\0\xfe",
+        ODD["text"]["S"],
+    )
     assert json.loads(odd["ns"]) == [int(number) for number in ODD["ns"]["NS"]]
-    found = duckdb.sql(f"""SELECT sum(v), max(price), max(price_), max("a.b"->>'é') FROM '{paths[0].parent}/*.parquet'""")
+    found = duckdb.sql(
+        f"""SELECT sum(v), max(price), max(price_), max("a.b"->>'é') FROM '{paths[0].parent}/*.parquet'"""
+    )
     assert found.fetchall() == [(60, "low", Decimal("-12.05"), "-0.05")]

@@ -25,7 +25,7 @@ LATE = {"v": {"S": "x"}, "late": {"S": "here"}, "empty": {"M": {}}}
 
 
 def exported(nodes, folder, table, *flags):
-    """The data files that have items."""
+    """Runs an export and returns the paths of its non-empty data files."""
     files = in_folder(folder, command(nodes.nodes[0], table, "--to", folder, *flags))
     return [folder / file["dataFileS3Key"] for file in files.files if file["itemCount"]]
 

@@ -29,7 +29,7 @@ from test_triggers import STREAM, function, mapping, noted, notes, source  # noq
 def home(tmp_path_factory):
     """One node of `stator start`, because `stator dev` enforces no policies.
 
-    It keeps the default archive interval. With a short one, changes before and after a restore time would lie in
+    It keeps the default archive interval. With a short one, changes before and after a restore time would be in
     different segments, and a change with a wrong timestamp would go unnoticed.
     """
     region = Region(tmp_path_factory.mktemp(REGION), REGION, "--partitions", "1")
@@ -45,7 +45,7 @@ def away(home, tmp_path_factory):
     clusters.start(region.cluster)
     try:
         home.link(region)
-        home.becomes(eu_west_1=True)
+        home.wait_for_links(eu_west_1=True)
         yield region
     finally:
         region.cluster.kill()
@@ -79,7 +79,7 @@ def other_table(client, table_name):
 
 
 def expired():
-    """An attribute that makes an item due as soon as time to live is enabled."""
+    """Returns an attribute that makes an item expire as soon as time to live is enabled."""
     return {"expires": {"N": str(int(time.time()) - 60)}}
 
 
@@ -105,14 +105,14 @@ def key_of(number):
 
 
 def failing_check(table, key):
-    """A part that cancels its transaction."""
+    """Returns a transaction action whose condition fails, which cancels the transaction."""
     return {"ConditionCheck": {"TableName": table, "Key": key, "ConditionExpression": "attribute_exists(absent)"}}
 
 
 def enable_cache(cluster, table):
     """Serves the table's HTTP reads from the cache, at the default level `fresh`."""
     assert accelerate(cluster, table).returncode == 0
-    listed = {"name": table, "promise": "fresh", "for_http": True}
+    listed = {"name": table, "consistency": "fresh", "for_http": True}
     wait_until(lambda: listed in cluster.nodes[0].ask("tables", "list"), what="an accelerated table")
 
 
@@ -242,7 +242,7 @@ def test_a_trigger_gets_the_writes_of_a_committed_transaction_only(client, sourc
 
 
 @pytest.mark.parametrize("action", ["PutItem", "UpdateItem", "DeleteItem", "ConditionCheckItem"])
-def test_a_transaction_with_one_denied_part_writes_nothing(client, table, other_table, action):
+def test_transaction_with_one_denied_action_writes_nothing(client, table, other_table, action):
     """AWS authorizes each part as the single operation: "Using IAM with DynamoDB transactions"."""
     keyed = {"TableName": table, "Key": key_of(1)}
     parts = {

@@ -1,4 +1,6 @@
-"""What docs/design/formats.md promises: a node reads the data of former releases, and a cluster is upgraded node by node."""
+"""The guarantees of docs/design/formats.md: a node reads the data of earlier releases, and a cluster can be upgraded
+node by node.
+"""
 
 import base64
 import json
@@ -22,14 +24,14 @@ from test_three_nodes import voters_everywhere
 
 ARCHIVES = Path(__file__).parent.parent / "data"
 FOUND = "found.json"
-FORMER = ["--format", "2"]
+OLD_FORMAT = ["--format", "2"]
 CLIENTS = 4
 ALL_NODES = "all-nodes.test"
 TABLE = "upgraded"
 
 
 def plain(value):
-    """As it comes back from a JSON file; bytes and times are text there."""
+    """Returns the value after a round trip through JSON, which turns bytes and times into strings."""
 
     def text(other):
         return base64.b64encode(other).decode() if isinstance(other, bytes) else str(other)
@@ -42,14 +44,14 @@ def answer(cluster, service, operation, arguments):
     return getattr(client, operation)(**arguments)
 
 
-def asked_for(told, expected):
-    """What is told, without what only a later release tells."""
-    match told, expected:
+def only_expected_fields(actual, expected):
+    """Returns `actual` without the fields that `expected` lacks, because a later release may add fields."""
+    match actual, expected:
         case dict(), dict():
-            return {name: asked_for(told[name], part) for name, part in expected.items() if name in told}
-        case list(), list() if len(told) == len(expected):
-            return [asked_for(*parts) for parts in zip(told, expected)]
-    return told
+            return {name: only_expected_fields(actual[name], part) for name, part in expected.items() if name in actual}
+        case list(), list() if len(actual) == len(expected):
+            return [only_expected_fields(*parts) for parts in zip(actual, expected)]
+    return actual
 
 
 def archives(kind):
@@ -57,49 +59,49 @@ def archives(kind):
 
 
 def unpack(archive, folder):
-    """Returns what clients found in it."""
+    """Extracts the archive and returns the results that clients saw when it was created."""
     with tarfile.open(ARCHIVES / f"{archive}.tar.xz") as packed:
         packed.extractall(folder, filter="data")
     return json.loads((folder / FOUND).read_text())
 
 
 @pytest.mark.parametrize("archive", archives("format"))
-def test_a_node_reads_the_data_of_a_former_release(tmp_path, archive):
+def test_node_reads_the_data_of_an_earlier_release(tmp_path, archive):
     found = unpack(archive, tmp_path)
     cluster = clusters.started_nodes(tmp_path, 1)
     (node,) = cluster.nodes
-    # This reads all records of the stream: clients may get only those of the last day.
+    # Count the stream's records with `stator check`, because clients can read only those of the last day.
     assert sum(partition.get("changes", 0) for partition in checked(node)["partitions"]) == len(found["records"])
     clusters.start(cluster)
     try:
         for *request, expected in found["answers"]:
-            assert asked_for(plain(answer(cluster, *request)), expected) == expected, request
-        can_be_written_to(cluster, found)
+            assert only_expected_fields(plain(answer(cluster, *request)), expected) == expected, request
+        check_writable(cluster, found)
         node.stop()
         checked(node)
     finally:
         cluster.kill()
 
 
-def can_be_written_to(cluster, found):
-    """With an access key from before, and the change reaches the indexes and the stream."""
+def check_writable(cluster, found):
+    """Writes with an access key from the old data, and checks that the change reaches the indexes and the stream."""
     client = cluster.client(**found["credentials"])
     key = {"h": {"S": "new"}, "r": {"N": "1"}}
     item = key | {"l": {"S": "new local"}, "g": {"S": "new global"}}
     client.put_item(TableName="everything", Item=item)
     assert item in client.scan(TableName="everything", IndexName="by-l", ConsistentRead=True)["Items"]
     in_index = key | {"g": item["g"]}
-    follows = lambda: in_index in client.scan(TableName="everything", IndexName="by-g")["Items"]
-    wait_until(follows, what="the item in the global index")
+    is_indexed = lambda: in_index in client.scan(TableName="everything", IndexName="by-g")["Items"]
+    wait_until(is_indexed, what="the item in the global index")
     streams = streams_client(cluster)
     (stream,) = streams.list_streams(TableName="everything")["Streams"]
-    *former, last = plain([summary(record) for record in everything(streams, stream["StreamArn"])])
+    *earlier, last = plain([summary(record) for record in everything(streams, stream["StreamArn"])])
     assert last == ["INSERT", key, None, item]
-    assert former == found["records"][len(found["records"]) - len(former) :]
+    assert earlier == found["records"][len(found["records"]) - len(earlier) :]
 
 
 def write(region, written):
-    """Gives items of the global table these values; None deletes one."""
+    """Sets items of the global table to the given values. None deletes the item."""
     for name, value in written.items():
         key = {"writer": {"S": name}, "number": {"N": "0"}}
         if value is None:
@@ -114,11 +116,11 @@ def values(region):
 
 
 @pytest.mark.parametrize("archive", archives("regions"))
-def test_regions_exchange_what_a_former_release_has_left_unsent(tmp_path, archive):
+def test_regions_replicate_writes_left_unsent_by_an_earlier_release(tmp_path, archive):
     found = unpack(archive, tmp_path)
     with regions.started(tmp_path) as (home, away):
         assert [values(home), values(away)] == found["apart"]
-        # Both have other ports than they had.
+        # Link again, because both regions now listen on different ports.
         regions.link(home, away)
         write(away, {"stays": 5})
         merged = found["merged"] | {"stays": 5}
@@ -129,7 +131,7 @@ def test_regions_exchange_what_a_former_release_has_left_unsent(tmp_path, archiv
 
 
 class Client(threading.Thread):
-    """Works until it is told to end, or until a request fails."""
+    """Sends requests in a loop until `ends` is set or a request fails."""
 
     def __init__(self, cluster, name):
         super().__init__(daemon=True)
@@ -146,7 +148,7 @@ class Client(threading.Thread):
             self.failure = error
 
     def work(self, number):
-        """Three items: one is put, updated and read, two are written by a transaction and found by a query."""
+        """Puts, updates and reads one item, then writes two more in a transaction and queries one of them."""
         names = [f"{self.prefix}-{name}" for name in ("single", "left", "right")]
         single, left, right = ({"h": {"S": name}, "r": number} for name in names)
         self.client.put_item(TableName=TABLE, Item=single)
@@ -156,26 +158,26 @@ class Client(threading.Thread):
         assert got["Item"] == single | {"n": number}
         puts = [{"Put": {"TableName": TABLE, "Item": item}} for item in (left, right)]
         self.client.transact_write_items(TransactItems=puts)
-        of_right = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": right["h"]}}
-        found = self.client.query(TableName=TABLE, ConsistentRead=True, ScanIndexForward=False, Limit=1, **of_right)
+        right_query = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": right["h"]}}
+        found = self.client.query(TableName=TABLE, ConsistentRead=True, ScanIndexForward=False, Limit=1, **right_query)
         assert found["Items"] == [right]
         self.acknowledged.append([single | {"n": number}, left, right])
 
 
 def works_on(clients):
-    """Every client has finished some more work, none has failed."""
+    """Waits until every client has made more progress, and asserts that none has failed."""
     before = [len(client.acknowledged) for client in clients]
 
-    def have_worked():
+    def have_progressed():
         failures = [client.failure for client in clients if client.failure]
         assert not failures, failures
         return all(len(client.acknowledged) > count + 5 for client, count in zip(clients, before))
 
-    wait_until(have_worked, what="work of all clients")
+    wait_until(have_progressed, what="progress of all clients")
 
 
 def end_without_loss(cluster, clients):
-    """No request has failed, and all that was acknowledged is there."""
+    """Stops the clients, and asserts that no request failed and that every acknowledged write is stored."""
     for client in clients:
         client.ends.set()
     for client in clients:
@@ -188,7 +190,7 @@ def end_without_loss(cluster, clients):
 
 
 def all_nodes_by_one_name(cluster, monkeypatch):
-    """The name that clients call leads to all nodes, as one in DNS does."""
+    """Makes the host name ALL_NODES resolve to all nodes, like round-robin DNS."""
     addresses = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", node.port)) for node in cluster.nodes]
     system = socket.getaddrinfo
 
@@ -199,19 +201,19 @@ def all_nodes_by_one_name(cluster, monkeypatch):
 
 
 @pytest.fixture
-def former_cluster(tmp_path, monkeypatch):
-    """Three nodes of the former release."""
-    cluster = clusters.started_nodes(tmp_path, 3, *FORMER)
+def old_cluster(tmp_path, monkeypatch):
+    """Three nodes that use the format of an earlier release."""
+    cluster = clusters.started_nodes(tmp_path, 3, *OLD_FORMAT)
     all_nodes_by_one_name(cluster, monkeypatch)
     yield clusters.start(cluster)
     cluster.kill()
 
 
-def test_a_cluster_is_upgraded_node_by_node_while_clients_work(former_cluster):
-    nodes = former_cluster.nodes
-    create_table(former_cluster.client(), TABLE)
-    wait_until(lambda: voters_everywhere(former_cluster), what="three voters of every partition")
-    clients = [Client(former_cluster, f"client-{number}") for number in range(CLIENTS)]
+def test_rolling_upgrade_under_load_fails_no_requests_and_loses_no_writes(old_cluster):
+    nodes = old_cluster.nodes
+    create_table(old_cluster.client(), TABLE)
+    wait_until(lambda: voters_everywhere(old_cluster), what="three voters of every partition")
+    clients = [Client(old_cluster, f"client-{number}") for number in range(CLIENTS)]
     for client in clients:
         client.start()
     for node in nodes:
@@ -219,18 +221,18 @@ def test_a_cluster_is_upgraded_node_by_node_while_clients_work(former_cluster):
         assert [one.status()["format"] for one in nodes] == [2, 2, 2]
         node.stop()
         works_on(clients)
-        node.arguments = node.arguments[: -len(FORMER)]
+        node.arguments = node.arguments[: -len(OLD_FORMAT)]
         node.start().wait_ready()
     wait_until(lambda: [node.status()["format"] for node in nodes] == [6, 6, 6], what="the new format")
     works_on(clients)
-    end_without_loss(former_cluster, clients)
-    is_refused_with_the_former_program(nodes[-1])
+    end_without_loss(old_cluster, clients)
+    check_old_release_refuses_data(nodes[-1])
 
 
-def is_refused_with_the_former_program(node):
-    """It says what to do, and does no harm."""
+def check_old_release_refuses_data(node):
+    """Checks that an older release refuses the upgraded data, prints what to do, and leaves the data usable."""
     node.stop()
-    newer, node.arguments = node.arguments, node.arguments + FORMER
+    newer, node.arguments = node.arguments, node.arguments + OLD_FORMAT
     assert node.start().process.wait(30) == 1
     assert "this program reads up to 2: start the version that wrote it" in node.log.read_text()
     node.arguments = newer

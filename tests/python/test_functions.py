@@ -24,7 +24,7 @@ ECHO = "def handle(event, context):\n    return event\n"
 
 
 def zipped(**files):
-    """A zip with these files, dots in names for slashes not needed: `app` is `app.py`."""
+    """Returns a zip of Python files. Each keyword is a file name without its extension: `app` becomes `app.py`."""
     memory = io.BytesIO()
     with zipfile.ZipFile(memory, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, text in files.items():
@@ -54,11 +54,11 @@ def name():
 
 
 @pytest.fixture
-def make(functions):
-    """Makes functions that are deleted at the end."""
-    made = []
+def create_function(functions):
+    """Returns a helper that creates functions. They are deleted after the test."""
+    created = []
 
-    def make(name, code=ECHO, **more):
+    def create_function(name, code=ECHO, **more):
         arguments = {
             "FunctionName": name,
             "Role": ROLE,
@@ -68,12 +68,12 @@ def make(functions):
             "Timeout": 30,
         }
         reply = functions.create_function(**(arguments | more))
-        made.append(name)
+        created.append(name)
         functions.get_waiter("function_active_v2").wait(FunctionName=name)
         return reply
 
-    yield make
-    for name in made:
+    yield create_function
+    for name in created:
         try:
             functions.delete_function(FunctionName=name)
         except functions.exceptions.ResourceNotFoundException:
@@ -86,67 +86,70 @@ def invoke(functions, name, event=None, **more):
 
 
 def refused(call, **arguments):
-    with pytest.raises(ClientError) as told:
+    with pytest.raises(ClientError) as reported:
         call(**arguments)
-    error = told.value.response
+    error = reported.value.response
     return error["ResponseMetadata"]["HTTPStatusCode"], error["Error"]["Code"], error["Error"]["Message"]
 
 
-def test_a_function_is_made_shown_changed_and_deleted(functions, make, name):
-    made = make(name, Environment={"Variables": {"COLOUR": "red"}}, Tags={"team": "a"})
+def test_function_can_be_created_read_updated_and_deleted(functions, create_function, name):
+    created = create_function(name, Environment={"Variables": {"COLOUR": "red"}}, Tags={"team": "a"})
     code = zipped(app=ECHO)
-    assert made["CodeSize"] == len(code)
-    assert made["FunctionArn"] == f"arn:aws:lambda:{REGION}:000000000000:function:{name}"
-    assert (made["State"], made["LastUpdateStatus"], made["Version"]) == ("Active", "Successful", "$LATEST")
-    assert refused(make, name=name)[:2] == (409, "ResourceConflictException")
+    assert created["CodeSize"] == len(code)
+    assert created["FunctionArn"] == f"arn:aws:lambda:{REGION}:000000000000:function:{name}"
+    assert (created["State"], created["LastUpdateStatus"], created["Version"]) == ("Active", "Successful", "$LATEST")
+    assert refused(create_function, name=name)[:2] == (409, "ResourceConflictException")
 
-    shown = functions.get_function(FunctionName=made["FunctionArn"])
-    assert shown["Tags"] == {"team": "a"}
-    fetched = urllib.request.urlopen(shown["Code"]["Location"]).read()
-    assert base64.b64encode(hashlib.sha256(fetched).digest()).decode() == shown["Configuration"]["CodeSha256"]
+    described = functions.get_function(FunctionName=created["FunctionArn"])
+    assert described["Tags"] == {"team": "a"}
+    fetched = urllib.request.urlopen(described["Code"]["Location"]).read()
+    assert base64.b64encode(hashlib.sha256(fetched).digest()).decode() == described["Configuration"]["CodeSha256"]
     with pytest.raises(urllib.error.HTTPError):
-        urllib.request.urlopen(shown["Code"]["Location"][:-4] + "AAAA")
+        urllib.request.urlopen(described["Code"]["Location"][:-4] + "AAAA")
 
-    changed = functions.update_function_configuration(FunctionName=name, Timeout=20, RevisionId=made["RevisionId"])
+    changed = functions.update_function_configuration(FunctionName=name, Timeout=20, RevisionId=created["RevisionId"])
     assert (changed["Timeout"], changed["Environment"]) == (20, {"Variables": {"COLOUR": "red"}})
-    stale = {"FunctionName": name, "Timeout": 21, "RevisionId": made["RevisionId"]}
+    stale = {"FunctionName": name, "Timeout": 21, "RevisionId": created["RevisionId"]}
     assert refused(functions.update_function_configuration, **stale)[:2] == (412, "PreconditionFailedException")
     assert name in [each["FunctionName"] for page in pages(functions, "list_functions") for each in page["Functions"]]
 
     functions.delete_function(FunctionName=name)
     status, code, message = refused(functions.get_function, FunctionName=name)
     assert (status, code) == (404, "ResourceNotFoundException")
-    assert message == f"Function not found: {made['FunctionArn']}"
+    assert message == f"Function not found: {created['FunctionArn']}"
 
 
 def pages(functions, operation, **arguments):
     return functions.get_paginator(operation).paginate(**arguments)
 
 
-def test_what_is_wrong_is_told_in_lambdas_words(functions, make, name):
-    status, code, message = refused(make, name="not a name")
+def test_invalid_function_requests_return_lambda_error_messages(functions, create_function, name):
+    status, code, message = refused(create_function, name="not a name")
     assert (status, code) == (400, "ValidationException")
     assert "at 'functionName' failed to satisfy constraint: Member must satisfy regular expression pattern" in message
     invalid = "InvalidParameterValueException"
     for code, words in [
         (b"no zip", "Could not unzip uploaded file. Please check your file, then try to upload again."),
-        (evil("../out.py"), "Could not unzip uploaded file. Please check your file, then try to upload again."),
-        (bomb(), "Unzipped size must be smaller than 262144000 bytes"),
+        (
+            zip_with_path("../out.py"),
+            "Could not unzip uploaded file. Please check your file, then try to upload again.",
+        ),
+        (zip_bomb(), "Unzipped size must be smaller than 262144000 bytes"),
     ]:
-        assert refused(make, name=name, Code={"ZipFile": code}) == (400, invalid, words)
-    assert refused(make, name=name, Runtime="java21")[1] == invalid
-    assert "S3Bucket" in refused(make, name=name, Code={"S3Bucket": "bucket", "S3Key": "key"})[2]
+        assert refused(create_function, name=name, Code={"ZipFile": code}) == (400, invalid, words)
+    assert refused(create_function, name=name, Runtime="java21")[1] == invalid
+    assert "S3Bucket" in refused(create_function, name=name, Code={"S3Bucket": "bucket", "S3Key": "key"})[2]
     assert refused(functions.invoke, FunctionName=name)[:2] == (404, "ResourceNotFoundException")
 
 
-def evil(path):
+def zip_with_path(path):
     memory = io.BytesIO()
     with zipfile.ZipFile(memory, "w") as archive:
         archive.writestr(path, "")
     return memory.getvalue()
 
 
-def bomb():
+def zip_bomb():
     memory = io.BytesIO()
     with zipfile.ZipFile(memory, "w", zipfile.ZIP_DEFLATED) as archive:
         with archive.open("zeros", "w") as file:
@@ -155,19 +158,19 @@ def bomb():
     return memory.getvalue()
 
 
-def test_a_large_zip_is_stored_in_pieces(functions, make, name):
+def test_large_zip_is_stored_and_downloaded_intact(functions, create_function, name):
     memory = io.BytesIO()
     with zipfile.ZipFile(memory, "w", zipfile.ZIP_STORED) as archive:
         archive.writestr("app.py", ECHO)
         archive.writestr("data", hashlib.shake_256(b"any").digest(3 << 20))
-    made = make(name, Code={"ZipFile": memory.getvalue()})
-    assert made["CodeSize"] == len(memory.getvalue())
+    created = create_function(name, Code={"ZipFile": memory.getvalue()})
+    assert created["CodeSize"] == len(memory.getvalue())
     fetched = urllib.request.urlopen(functions.get_function(FunctionName=name)["Code"]["Location"]).read()
     assert fetched == memory.getvalue()
 
 
-def test_an_invocation_is_answered(functions, make, name):
-    make(name)
+def test_invoke_returns_the_result_and_log_and_rejects_invalid_payloads(functions, create_function, name):
+    create_function(name)
     reply, answer = invoke(functions, name, {"a": [1, "ü", None]}, LogType="Tail")
     assert answer == {"a": [1, "ü", None]}
     assert (reply["StatusCode"], reply["ExecutedVersion"]) == (200, "$LATEST")
@@ -181,14 +184,14 @@ def test_an_invocation_is_answered(functions, make, name):
     assert refused(functions.invoke, FunctionName=name, Payload=b'"' + bytes(7 << 20) + b'"')[0] == 413
 
 
-def test_a_function_that_fails_is_told_of(functions, make, name):
-    make(name, "def handle(event, context):\n    raise ValueError('no ' + event)\n")
+def test_invoke_reports_an_exception_as_a_function_error(functions, create_function, name):
+    create_function(name, "def handle(event, context):\n    raise ValueError('no ' + event)\n")
     reply, answer = invoke(functions, name, "luck")
     assert reply["FunctionError"] == "Unhandled"
     assert (answer["errorType"], answer["errorMessage"]) == ("ValueError", "no luck")
 
 
-def test_a_function_calls_stator_with_credentials_of_its_own(cluster, functions, make, name):
+def test_function_calls_stator_with_its_own_credentials(cluster, functions, create_function, name):
     table = f"table-of-{name}"
     client = cluster.client()
     client.create_table(
@@ -205,7 +208,7 @@ def test_a_function_calls_stator_with_credentials_of_its_own(cluster, functions,
         "    table.put_item(Item={'h': event})\n"
         "    return table.get_item(Key={'h': event}, ConsistentRead=True)['Item']\n"
     )
-    make(name, code, Environment={"Variables": {"TABLE": table}}, MemorySize=256)
+    create_function(name, code, Environment={"Variables": {"TABLE": table}}, MemorySize=256)
     reply, answer = invoke(functions, name, "k")
     assert answer == {"h": "k"}, answer
     client.delete_table(TableName=table)
@@ -213,19 +216,44 @@ def test_a_function_calls_stator_with_credentials_of_its_own(cluster, functions,
 
 @pytest.fixture
 def client_of_tls_node(tmp_path):
-    """Makes clients of a node that serves HTTPS."""
+    """Returns a function that creates clients for a node that serves HTTPS."""
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     subprocess.run(
-        ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-days", "2",
-         "-subj", "/CN=stator", "-addext", "subjectAltName=IP:127.0.0.1", "-out", certificate, "-keyout", key],
-        check=True, capture_output=True)
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-nodes",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
+            "-days",
+            "2",
+            "-subj",
+            "/CN=stator",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-out",
+            certificate,
+            "-keyout",
+            key,
+        ],
+        check=True,
+        capture_output=True,
+    )
     cluster = clusters.started_nodes(tmp_path, 1, "--tls-cert", str(certificate), "--tls-key", str(key))
     node = cluster.nodes[0].start()
 
     def client(service):
         return boto3.client(
-            service, endpoint_url=f"https://127.0.0.1:{node.port}", verify=str(certificate), region_name=REGION,
-            aws_access_key_id=cluster.access_key, aws_secret_access_key=cluster.secret_key)
+            service,
+            endpoint_url=f"https://127.0.0.1:{node.port}",
+            verify=str(certificate),
+            region_name=REGION,
+            aws_access_key_id=cluster.access_key,
+            aws_secret_access_key=cluster.secret_key,
+        )
 
     def is_ready():
         try:
@@ -241,16 +269,26 @@ def client_of_tls_node(tmp_path):
 def test_a_function_reaches_a_node_with_tls_without_its_certificate(client_of_tls_node, name):
     database, functions = client_of_tls_node("dynamodb"), client_of_tls_node("lambda")
     records_table(database, name)
-    code = "import boto3\ndef handle(event, context):\n    boto3.client('dynamodb').put_item(TableName=event, Item={'id': {'S': 'k'}})\n"
+    code = (
+        "import boto3\n"
+        "def handle(event, context):\n"
+        "    boto3.client('dynamodb').put_item(TableName=event, Item={'id': {'S': 'k'}})\n"
+    )
     functions.create_function(
-        FunctionName=name, Role=ROLE, Runtime="python3.12", Handler="app.handle", Timeout=30, Code={"ZipFile": zipped(app=code)})
+        FunctionName=name,
+        Role=ROLE,
+        Runtime="python3.12",
+        Handler="app.handle",
+        Timeout=30,
+        Code={"ZipFile": zipped(app=code)},
+    )
     reply, answer = invoke(functions, name, name)
     assert "FunctionError" not in reply, answer
     assert database.scan(TableName=name)["Count"] == 1
 
 
-def test_publish_version_after_a_new_description_creates_a_version(functions, make, name):
-    make(name, "def handle(event, context):\n    return 1\n")
+def test_publish_version_after_a_new_description_creates_a_version(functions, create_function, name):
+    create_function(name, "def handle(event, context):\n    return 1\n")
 
     def publish(**more):
         version = functions.publish_version(FunctionName=name, **more)
@@ -261,11 +299,11 @@ def test_publish_version_after_a_new_description_creates_a_version(functions, ma
     assert publish() == publish() == ("2", "build 2")
 
 
-def test_versions_stay_and_aliases_move(functions, make, name):
-    make(name, "def handle(event, context):\n    return 'one'\n")
+def test_published_versions_are_immutable_and_aliases_can_be_rerouted(functions, create_function, name):
+    create_function(name, "def handle(event, context):\n    return 'one'\n")
     first = functions.publish_version(FunctionName=name)
     assert first["Version"] == "1"
-    assert functions.publish_version(FunctionName=name)["Version"] == "1", "nothing has changed"
+    assert functions.publish_version(FunctionName=name)["Version"] == "1", "unchanged code must not create a version"
     code = zipped(app="def handle(event, context):\n    return 'two'\n")
     updated = functions.update_function_code(FunctionName=name, ZipFile=code, Publish=True)
     assert updated["Version"] == "2"
@@ -279,26 +317,30 @@ def test_versions_stay_and_aliases_move(functions, make, name):
     assert refused(functions.delete_function, FunctionName=name, Qualifier="1")[1] == "ResourceConflictException"
     functions.delete_alias(FunctionName=name, Name="live")
     functions.delete_function(FunctionName=name, Qualifier="1")
-    versions = [each["Version"] for page in pages(functions, "list_versions_by_function", FunctionName=name) for each in page["Versions"]]
+    versions = [
+        each["Version"]
+        for page in pages(functions, "list_versions_by_function", FunctionName=name)
+        for each in page["Versions"]
+    ]
     assert versions == ["$LATEST", "2"]
     assert refused(functions.invoke, FunctionName=name, Qualifier="1")[0] == 404
 
 
-def test_reserved_concurrency_holds(functions, make, name):
-    make(name)
+def test_reserved_concurrency_is_enforced(functions, create_function, name):
+    create_function(name)
     functions.put_function_concurrency(FunctionName=name, ReservedConcurrentExecutions=0)
     assert functions.get_function(FunctionName=name)["Concurrency"] == {"ReservedConcurrentExecutions": 0}
-    with pytest.raises(functions.exceptions.TooManyRequestsException) as told:
+    with pytest.raises(functions.exceptions.TooManyRequestsException) as reported:
         functions.invoke(FunctionName=name)
-    assert told.value.response["Reason"] == "ReservedFunctionConcurrentInvocationLimitExceeded"
+    assert reported.value.response["Reason"] == "ReservedFunctionConcurrentInvocationLimitExceeded"
     functions.delete_function_concurrency(FunctionName=name)
     assert invoke(functions, name, 1)[1] == 1
     too_many = {"FunctionName": name, "ReservedConcurrentExecutions": 901}
     assert refused(functions.put_function_concurrency, **too_many)[1] == "InvalidParameterValueException"
 
 
-def test_what_belongs_to_a_function_is_kept(functions, make, name):
-    arn = make(name)["FunctionArn"]
+def test_function_tags_permissions_and_settings_are_stored(functions, create_function, name):
+    arn = create_function(name)["FunctionArn"]
     functions.tag_resource(Resource=arn, Tags={"a": "1", "b": "2"})
     functions.untag_resource(Resource=arn, TagKeys=["a"])
     assert functions.list_tags(Resource=arn)["Tags"] == {"b": "2"}
@@ -320,8 +362,8 @@ def test_what_belongs_to_a_function_is_kept(functions, make, name):
     functions.delete_function_event_invoke_config(FunctionName=name)
     assert refused(functions.get_function_event_invoke_config, FunctionName=name)[0] == 404
     queue = {"OnFailure": {"Destination": f"arn:aws:sqs:{REGION}:000000000000:queue"}}
-    told = refused(functions.put_function_event_invoke_config, FunctionName=name, DestinationConfig=queue)
-    assert told[1] == "InvalidParameterValueException" and "arn:aws:sqs" in told[2]
+    reported = refused(functions.put_function_event_invoke_config, FunctionName=name, DestinationConfig=queue)
+    assert reported[1] == "InvalidParameterValueException" and "arn:aws:sqs" in reported[2]
 
 
 def records_table(client, table):
@@ -335,11 +377,11 @@ def records_table(client, table):
     return f"arn:aws:dynamodb:{REGION}:000000000000:table/{table}"
 
 
-def test_events_are_worked_on_later_and_their_destinations_told(cluster, functions, make, name):
+def test_async_invocation_results_are_sent_to_their_destinations(cluster, functions, create_function, name):
     client = cluster.client()
     table = f"records-of-{name}"
     arn = records_table(client, table)
-    make(name, "def handle(event, context):\n    return 1 / event['by']\n")
+    create_function(name, "def handle(event, context):\n    return 1 / event['by']\n")
     functions.put_function_event_invoke_config(
         FunctionName=name,
         MaximumRetryAttempts=0,
@@ -351,16 +393,16 @@ def test_events_are_worked_on_later_and_their_destinations_told(cluster, functio
         reply = functions.invoke(FunctionName=name, InvocationType="Event", Payload=payload)
         assert reply["StatusCode"] == 202
         sent[reply["ResponseMetadata"]["RequestId"]] = by
-    told = {}
+    reported = {}
 
-    def all_are_told():
+    def all_are_recorded():
         for item in client.scan(TableName=table, ConsistentRead=True)["Items"]:
-            told[item["id"]["S"]] = json.loads(item["record"]["S"])
-        return len(told) == len(sent)
+            reported[item["id"]["S"]] = json.loads(item["record"]["S"])
+        return len(reported) == len(sent)
 
-    wait_until(all_are_told, what="records of all events")
+    wait_until(all_are_recorded, what="records of all events")
     for request, by in sent.items():
-        record = told[request]
+        record = reported[request]
         assert record["requestContext"]["condition"] == ("Success" if by else "RetriesExhausted")
         assert record["requestContext"]["functionArn"].endswith(f":{name}:$LATEST")
         if by == 0:
@@ -369,12 +411,14 @@ def test_events_are_worked_on_later_and_their_destinations_told(cluster, functio
     client.delete_table(TableName=table)
 
 
-def test_a_node_that_cannot_hold_functions_in_serves_tables_and_says_so(tmp_path, monkeypatch):
-    """As where the machine forbids namespaces; and without the flag that these tests give to others."""
+def test_node_without_a_sandbox_serves_tables_and_refuses_functions_with_a_warning(tmp_path, monkeypatch):
+    """Simulates a machine that forbids user namespaces, without the `best-effort` flag that other tests pass."""
     if subprocess.run(["unshare", "--user", "true"]).returncode == 0:
         forbid = 'echo 0 > /proc/sys/user/max_user_namespaces && exec "$0" "$@"'
         program = tmp_path / "stator"
-        program.write_text(f"#!/bin/sh\nexec unshare --user --map-root-user sh -c '{forbid}' {clusters.binary()} \"$@\"\n")
+        program.write_text(
+            f"#!/bin/sh\nexec unshare --user --map-root-user sh -c '{forbid}' {clusters.binary()} \"$@\"\n"
+        )
         program.chmod(0o755)
         monkeypatch.setenv("STATOR_BINARY", str(program))
     cluster = clusters.started_nodes(tmp_path, 1)
@@ -383,7 +427,7 @@ def test_a_node_that_cannot_hold_functions_in_serves_tables_and_says_so(tmp_path
     clusters.start(cluster)
     try:
         assert cluster.client().list_tables()["TableNames"] == []
-        assert node.status()["warnings"] == [], "nobody wants functions yet"
+        assert node.status()["warnings"] == [], "no warning is expected before functions are used"
         function = {"Runtime": "python3.12", "Handler": "app.handle", "Code": {"ZipFile": zipped(app=ECHO)}}
         code, kind, text = refused(lambda_client(cluster).create_function, FunctionName="f", Role=ROLE, **function)
         assert (code, kind) == (400, "InvalidParameterValueException")
@@ -395,15 +439,15 @@ def test_a_node_that_cannot_hold_functions_in_serves_tables_and_says_so(tmp_path
 
 
 @pytest.fixture
-def one_own_node(tmp_path):
-    """`stator start`, alone, with retries after a second."""
-    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--functions-retry-wait", "1"))
+def dedicated_node(tmp_path):
+    """A single `stator start` node that retries failed events after one second."""
+    cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--functions-retry-delay", "1"))
     yield cluster
     cluster.kill()
 
 
-def test_accepted_events_survive_the_death_of_the_node(one_own_node, name):
-    cluster = one_own_node
+def test_accepted_async_events_survive_a_node_crash(dedicated_node, name):
+    cluster = dedicated_node
     functions, client = lambda_client(cluster), cluster.client()
     arn = records_table(client, "records")
     functions.create_function(
@@ -414,9 +458,7 @@ def test_accepted_events_survive_the_death_of_the_node(one_own_node, name):
         Timeout=30,
         Code={"ZipFile": zipped(app="import time\ndef handle(event, context):\n    time.sleep(1)\n    return event\n")},
     )
-    functions.put_function_event_invoke_config(
-        FunctionName=name, DestinationConfig={"OnSuccess": {"Destination": arn}}
-    )
+    functions.put_function_event_invoke_config(FunctionName=name, DestinationConfig={"OnSuccess": {"Destination": arn}})
     sent = set()
     for number in range(5):
         reply = functions.invoke(FunctionName=name, InvocationType="Event", Payload=json.dumps(number))
@@ -424,15 +466,15 @@ def test_accepted_events_survive_the_death_of_the_node(one_own_node, name):
     cluster.nodes[0].kill()
     cluster.nodes[0].start().wait_ready()
 
-    def told():
+    def reported():
         items = client.scan(TableName="records", ConsistentRead=True)["Items"]
         return {item["id"]["S"] for item in items}
 
-    wait_until(lambda: told() == sent, seconds_max=60, what="records of all events")
+    wait_until(lambda: reported() == sent, seconds_max=60, what="records of all events")
 
 
-def test_a_failed_event_is_tried_again(one_own_node, name):
-    cluster = one_own_node
+def test_failed_async_event_is_retried_twice_and_then_dead_lettered(dedicated_node, name):
+    cluster = dedicated_node
     functions, client = lambda_client(cluster), cluster.client()
     arn = records_table(client, "records")
     functions.create_function(
@@ -447,15 +489,17 @@ def test_a_failed_event_is_tried_again(one_own_node, name):
     reply = functions.invoke(FunctionName=name, InvocationType="Event", Payload=b'"poison"')
     request = reply["ResponseMetadata"]["RequestId"]
 
-    def letter():
+    def dead_letter():
         return client.get_item(TableName="records", Key={"id": {"S": request}}, ConsistentRead=True).get("Item")
 
-    item = wait_until(letter, seconds_max=60, what="a dead letter")
+    item = wait_until(dead_letter, seconds_max=60, what="a dead letter")
     assert json.loads(item["record"]["S"]) == "poison"
-    assert f'stator_functions_errors_total{{function="{name}"}} 3' in cluster.nodes[0].metrics(), "one try and two retries"
+    assert f'stator_functions_errors_total{{function="{name}"}} 3' in cluster.nodes[0].metrics(), (
+        "expected one attempt and two retries"
+    )
 
 
-def test_code_is_on_all_nodes(tmp_path, name):
+def test_function_code_is_available_on_other_nodes_after_a_crash(tmp_path, name):
     cluster = clusters.start(clusters.three_nodes(tmp_path))
     try:
         lambda_client(cluster).create_function(
@@ -475,7 +519,7 @@ def test_code_is_on_all_nodes(tmp_path, name):
             except ClientError:
                 return False
 
-        wait_until(answered, seconds_max=60, what="an answer of another node")
+        wait_until(answered, seconds_max=60, what="a response from another node")
         reply = lambda_client(cluster, node=1).get_function(FunctionName=name)
         assert urllib.request.urlopen(reply["Code"]["Location"]).status == 200
     finally:

@@ -19,7 +19,7 @@ ACCOUNT = "000000000000"
 
 @pytest.fixture(scope="module")
 def regions(tmp_path_factory):
-    """Two linked regions, and the id and secret of an access key that both know."""
+    """Two linked regions, and the ID and secret of an access key that is valid in both."""
     home, away = (Region(tmp_path_factory.mktemp(name), name, "--archive-interval", "1s") for name in (REGION, AWAY))
     try:
         clusters.start(home.cluster)
@@ -64,10 +64,10 @@ def remove_replica(client, table):
 
 def drop(client, table):
     client.delete_table(TableName=table)
-    wait_until(lambda: table not in client.list_tables()["TableNames"], 60, "the end of the table")
+    wait_until(lambda: table not in client.list_tables()["TableNames"], 60, "the table to be deleted")
 
 
-def test_creating_a_replica_is_denied_to_a_key_that_may_not_read_or_write_the_source(regions, table_name):
+def test_create_replica_is_denied_without_read_or_write_access_to_source(regions, table_name):
     home, _, key = regions
     make_table(home.cluster.client(), table_name)
     for action in ("CreateTableReplica", "Scan", "PutItem"):
@@ -76,7 +76,7 @@ def test_creating_a_replica_is_denied_to_a_key_that_may_not_read_or_write_the_so
             create_replica(client_of(home, key), table_name)
 
 
-def test_a_new_replica_starts_with_the_policy_of_its_source(regions, table_name):
+def test_new_replica_inherits_source_policy(regions, table_name):
     home, away, key = regions
     make_table(home.cluster.client(), table_name)
     deny(home, table_name, key, "Scan")
@@ -85,7 +85,7 @@ def test_a_new_replica_starts_with_the_policy_of_its_source(regions, table_name)
         client_of(away, key).scan(TableName=table_name)
 
 
-def test_deleting_a_replica_from_another_region_obeys_the_policy_of_that_replica(regions, table_name):
+def test_delete_replica_from_another_region_enforces_replica_policy(regions, table_name):
     home, away, key = regions
     make_table(home.cluster.client(), table_name)
     replicate(home.cluster.client(), table_name)
@@ -99,12 +99,12 @@ def test_deleting_a_replica_from_another_region_obeys_the_policy_of_that_replica
             delete_replica(client_of(home, key), table_name)
     finally:
         away.node.start().wait_ready()
-    home.becomes(eu_west_1=True)
+    home.wait_for_links(eu_west_1=True)
     deny(away, table_name, key, "Scan")
     delete_replica(client_of(home, key), table_name)
 
 
-def test_the_documented_rollback_gives_all_regions_the_restored_items(regions, table_name):
+def test_documented_rollback_restores_items_in_all_regions(regions, table_name):
     home, away, _ = regions
     here, there, good = home.cluster.client(), away.cluster.client(), f"{table_name}-good"
     make_table(here, table_name)
@@ -112,11 +112,11 @@ def test_the_documented_rollback_gives_all_regions_the_restored_items(regions, t
     recover(here, table_name)
     here.put_item(TableName=table_name, Item={"h": {"S": "wanted"}})
     stator(home.node, "backup", "create", table_name)
-    moment = a_moment().isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    restore_time = a_moment().isoformat(timespec="milliseconds").replace("+00:00", "Z")
     there.delete_item(TableName=table_name, Key={"h": {"S": "wanted"}})
     there.put_item(TableName=table_name, Item={"h": {"S": "damage"}})
 
-    stator(home.node, "restore", table_name, "--time", moment, "--to", good)
+    stator(home.node, "restore", table_name, "--time", restore_time, "--to", good)
     stator(home.node, "backup", "create", good)
     remove_replica(here, table_name)
     drop(here, table_name)
@@ -130,7 +130,7 @@ def test_the_documented_rollback_gives_all_regions_the_restored_items(regions, t
     wait_until(lambda: table_name not in warnings(home.node) + warnings(away.node), what="a status without warnings")
 
 
-def test_the_status_names_a_table_that_is_restored_in_one_region_only(regions, table_name):
+def test_status_warns_about_table_restored_in_only_one_region(regions, table_name):
     home, away, _ = regions
     here = home.cluster.client()
     make_table(here, table_name)
@@ -140,10 +140,10 @@ def test_the_status_names_a_table_that_is_restored_in_one_region_only(regions, t
     stator(home.node, "restore", table_name)
     split = f"table {table_name} is not replicated with the table of the same name in region {AWAY}"
     wait_until(lambda: split in warnings(home.node), what="the warning about the split")
-    wait_until(lambda: split in home.node.log.read_text(), what="the same in the log")
+    wait_until(lambda: split in home.node.log.read_text(), what="the warning in the log")
 
     create_replica(here, table_name)
-    wait_until(lambda: "a replica cannot be created" in home.node.log.read_text(), what="a failed replica in the log")
+    wait_until(lambda: "could not create a replica" in home.node.log.read_text(), what="a failed replica in the log")
 
     remove_replica(here, table_name)
     drop(away.cluster.client(), table_name)
@@ -152,20 +152,20 @@ def test_the_status_names_a_table_that_is_restored_in_one_region_only(regions, t
 
 
 @pytest.mark.slow
-def test_a_copy_replaces_the_log_for_a_region_that_answers_but_cannot_keep_up(tmp_path):
+def test_change_backlog_stays_bounded_and_slow_region_catches_up(tmp_path):
     with two_regions.linked(tmp_path) as (home, away):
         here = home.client()
         make_table(here, "busy")
         replicate(here, "busy")
 
-        # The sender handles a megabyte of change records in a round trip, and each write adds 0.8 MB.
-        away.line.delay_seconds = 0.4
+        # The sender transfers 1 MB of change records per round trip, and each write adds 0.8 MB.
+        away.proxy.delay_seconds = 0.4
         item = {"h": {"S": "hot"}, "data": {"B": os.urandom(390_000)}}
         for number in range(600):
             here.put_item(TableName="busy", Item=item | {"number": {"N": str(number)}})
         (region,) = home.node.ask("regions", "list")["regions"]
-        assert region["waiting_changes"] < 400, "more than 256 MB are kept"
+        assert region["waiting_changes"] < 400, "the backlog exceeds 256 MB"
 
-        away.line.delay_seconds = 0
+        away.proxy.delay_seconds = 0
         there, key = away.client(), {"h": item["h"]}
         wait_until(lambda: there.get_item(TableName="busy", Key=key)["Item"]["number"]["N"] == "599", 120, "write 599")

@@ -1,4 +1,4 @@
-"""Global tables: what a cluster says that is linked with no other, and a table that two linked clusters have together."""
+"""Global tables: errors from a cluster without linked regions, and replication between two linked clusters."""
 
 import json
 import os
@@ -26,7 +26,7 @@ def delete_replica(client, table, region=AWAY):
 
 
 def replicas(client, table):
-    """The status of each replica in another region; None for a table that is no global one."""
+    """Returns the status of each remote replica by region, or None if the table is not a global table."""
     described = client.describe_table(TableName=table)["Table"]
     if "Replicas" not in described:
         assert "GlobalTableVersion" not in described
@@ -35,7 +35,7 @@ def replicas(client, table):
     return {replica["RegionName"]: replica["ReplicaStatus"] for replica in described["Replicas"]}
 
 
-def test_a_cluster_without_links_has_no_other_region(client, table):
+def test_replica_updates_are_rejected_without_linked_regions(client, table):
     with refused("ValidationException", f"Region {AWAY} is not supported. The latest version of global tables"):
         create_replica(client, table)
     with refused("ValidationException", "Cannot add or delete the local region through ReplicaUpdates."):
@@ -44,7 +44,9 @@ def test_a_cluster_without_links_has_no_other_region(client, table):
         client.update_table(
             TableName=table, BillingMode="PAY_PER_REQUEST", ReplicaUpdates=[{"Create": {"RegionName": AWAY}}]
         )
-    with refused("ValidationException", "Unsupported Region(s) specified for global tables with MultiRegionConsistency"):
+    with refused(
+        "ValidationException", "Unsupported Region(s) specified for global tables with MultiRegionConsistency"
+    ):
         client.update_table(
             TableName=table,
             MultiRegionConsistency="STRONG",
@@ -56,7 +58,7 @@ def test_a_cluster_without_links_has_no_other_region(client, table):
     assert replicas(client, table) is None
 
 
-def test_the_version_of_2017_is_over(client, table):
+def test_global_tables_version_2017_is_rejected(client, table):
     region = {"RegionName": AWAY}
     with refused("ValidationException", "We recommend using DynamoDB global tables version 2019.11.21"):
         client.create_global_table(GlobalTableName=table, ReplicationGroup=[region])
@@ -73,13 +75,16 @@ def test_the_version_of_2017_is_over(client, table):
     assert client.list_global_tables()["GlobalTables"] == []
 
 
-def test_backups_can_be_said_to_be_off(client, table):
-    """Terraform says it of every replica that it has made."""
+def test_disabling_point_in_time_recovery_succeeds_when_already_disabled(client, table):
+    """Terraform sends this request for every replica that it creates."""
     off = {"PointInTimeRecoveryEnabled": False}
     reply = client.update_continuous_backups(TableName=table, PointInTimeRecoverySpecification=off)
-    told = client.describe_continuous_backups(TableName=table)
-    assert reply["ContinuousBackupsDescription"] == told["ContinuousBackupsDescription"]
-    assert told["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]["PointInTimeRecoveryStatus"] == "DISABLED"
+    described = client.describe_continuous_backups(TableName=table)
+    assert reply["ContinuousBackupsDescription"] == described["ContinuousBackupsDescription"]
+    assert (
+        described["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]["PointInTimeRecoveryStatus"]
+        == "DISABLED"
+    )
     with refused("TableNotFoundException"):
         client.update_continuous_backups(TableName="no-such-table", PointInTimeRecoverySpecification=off)
 
@@ -88,7 +93,7 @@ def test_backups_can_be_said_to_be_off(client, table):
 def linked(tmp_path_factory):
     """Two linked clusters of one node each."""
     if subprocess.run([binary(), "regions", "--help"], capture_output=True, timeout=20).returncode != 0:
-        pytest.skip("this program links no clusters yet")
+        pytest.skip("this binary does not support linked regions")
     started = []
     try:
         for name in (REGION, AWAY):
@@ -106,7 +111,7 @@ def linked(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def regions(linked):
-    """Their clients."""
+    """One client for each of the linked clusters."""
     return [cluster.client() for cluster in linked]
 
 
@@ -129,7 +134,7 @@ def make_table(client, name):
 
 @pytest.fixture
 def global_table(regions, table_name):
-    """A table with an item, and a replica that has it."""
+    """A table with one item and an active replica in the other region."""
     home, _ = regions
     make_table(home, table_name)
     home.put_item(TableName=table_name, Item={"h": {"S": "before"}})
@@ -144,18 +149,18 @@ def has(client, table, hash_value):
 
 
 def records(cluster, table):
-    """What the table's stream shows."""
+    """Returns the records in the table's stream."""
     streams = boto3.client("dynamodbstreams", **cluster._settings(0, 3, 30, {}))
     arn = table["LatestStreamArn"]
-    shown = []
+    found = []
     for shard in streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]:
-        place = {"StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"}
-        iterator = streams.get_shard_iterator(**place)["ShardIterator"]
-        shown += [record["dynamodb"] for record in streams.get_records(ShardIterator=iterator)["Records"]]
-    return shown
+        position = {"StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": "TRIM_HORIZON"}
+        iterator = streams.get_shard_iterator(**position)["ShardIterator"]
+        found += [record["dynamodb"] for record in streams.get_records(ShardIterator=iterator)["Records"]]
+    return found
 
 
-def test_two_regions_have_a_table_together(linked, regions, global_table):
+def test_replica_is_created_replicates_writes_and_is_deleted(linked, regions, global_table):
     home, away = regions
     assert replicas(away, global_table) == {REGION: "ACTIVE"}
     here, there = (client.describe_table(TableName=global_table)["Table"] for client in regions)
@@ -164,8 +169,10 @@ def test_two_regions_have_a_table_together(linked, regions, global_table):
     assert there["StreamSpecification"]["StreamViewType"] == "NEW_AND_OLD_IMAGES"
     assert has(away, global_table, "before")
     away.put_item(TableName=global_table, Item={"h": {"S": "after"}})
-    wait_until(lambda: has(home, global_table, "after"), what="what was written away")
-    assert [record["Keys"]["h"]["S"] for record in records(linked[1], there)] == ["after"], "what was there is no news"
+    wait_until(lambda: has(home, global_table, "after"), what="the write from the other region")
+    assert [record["Keys"]["h"]["S"] for record in records(linked[1], there)] == ["after"], (
+        "items copied at replica creation must not appear in the stream"
+    )
 
     with refused("ValidationException", "one or more replicas already existed as tables"):
         create_replica(home, global_table)
@@ -181,15 +188,15 @@ def test_two_regions_have_a_table_together(linked, regions, global_table):
     assert has(home, global_table, "after")
 
 
-def test_settings_follow_from_either_region(regions, global_table):
+def test_table_settings_replicate_from_either_region(regions, global_table):
     home, away = regions
 
-    def becomes(client, is_so, what):
-        def seen():
+    def wait_for_table(client, predicate, what):
+        def is_ready():
             table = client.describe_table(TableName=global_table)["Table"]
-            return table["TableStatus"] == "ACTIVE" and is_so(table)
+            return table["TableStatus"] == "ACTIVE" and predicate(table)
 
-        wait_until(seen, 60, what)
+        wait_until(is_ready, 60, what)
 
     index = {
         "IndexName": "by-kind",
@@ -202,7 +209,7 @@ def test_settings_follow_from_either_region(regions, global_table):
         GlobalSecondaryIndexUpdates=[{"Create": index}],
     )
     for client in regions:
-        becomes(
+        wait_for_table(
             client,
             lambda table: [index["IndexStatus"] for index in table.get("GlobalSecondaryIndexes", [])] == ["ACTIVE"],
             "an active index",
@@ -220,11 +227,13 @@ def test_settings_follow_from_either_region(regions, global_table):
     expiry = {"Enabled": True, "AttributeName": "expires"}
     away.update_time_to_live(TableName=global_table, TimeToLiveSpecification=expiry)
     wait_until(
-        lambda: home.describe_time_to_live(TableName=global_table)["TimeToLiveDescription"]
-        == {"TimeToLiveStatus": "ENABLED", "AttributeName": "expires"},
+        lambda: (
+            home.describe_time_to_live(TableName=global_table)["TimeToLiveDescription"]
+            == {"TimeToLiveStatus": "ENABLED", "AttributeName": "expires"}
+        ),
         what="time to live",
     )
-    becomes(away, lambda table: True, "a table that can be changed")
+    wait_for_table(away, lambda table: True, "a table that can be changed")
     units = {"ReadCapacityUnits": 3, "WriteCapacityUnits": 4}
     away.update_table(
         TableName=global_table,
@@ -232,37 +241,41 @@ def test_settings_follow_from_either_region(regions, global_table):
         ProvisionedThroughput=units,
         GlobalSecondaryIndexUpdates=[{"Update": {"IndexName": "by-kind", "ProvisionedThroughput": units}}],
     )
-    becomes(home, lambda table: table["ProvisionedThroughput"]["WriteCapacityUnits"] == 4, "its capacity")
-    becomes(away, lambda table: True, "a table that can be changed")
+    wait_for_table(
+        home, lambda table: table["ProvisionedThroughput"]["WriteCapacityUnits"] == 4, "the replicated capacity"
+    )
+    wait_for_table(away, lambda table: True, "a table that can be changed")
     away.update_table(TableName=global_table, GlobalSecondaryIndexUpdates=[{"Delete": {"IndexName": "by-kind"}}])
-    becomes(home, lambda table: "GlobalSecondaryIndexes" not in table, "a table without index")
+    wait_for_table(home, lambda table: "GlobalSecondaryIndexes" not in table, "a table without index")
 
     home.update_table(TableName=global_table, DeletionProtectionEnabled=True)
-    becomes(home, lambda table: table["DeletionProtectionEnabled"], "a protected table")
-    assert not away.describe_table(TableName=global_table)["Table"]["DeletionProtectionEnabled"], "each region's own"
+    wait_for_table(home, lambda table: table["DeletionProtectionEnabled"], "a protected table")
+    assert not away.describe_table(TableName=global_table)["Table"]["DeletionProtectionEnabled"], (
+        "deletion protection must not replicate"
+    )
 
 
-def test_a_table_that_is_deleted_in_one_region_stays_in_the_other(regions, global_table):
+def test_delete_table_in_one_region_keeps_the_other_replica(regions, global_table):
     home, away = regions
     home.delete_table(TableName=global_table)
     wait_until(lambda: replicas(away, global_table) is None, 60, "a table in one region")
     assert has(away, global_table, "before")
 
 
-def test_a_replica_leaves_with_its_table_and_its_items(regions, global_table):
+def test_disassociated_replica_becomes_standalone_table_with_its_items(regions, global_table):
     home, away = regions
 
-    def leave():
+    def disassociate():
         action = {"RegionName": AWAY, "DisassociationMode": "WAIT_FOR_REPLICATION"}
         return away.update_table(TableName=global_table, ReplicaUpdates=[{"Disassociate": action}])
 
     with refused("ValidationException", "protected from disassociation"):
-        leave()
+        disassociate()
     assert away.describe_table(TableName=global_table)["Table"]["DisassociationProtectionEnabled"]
     away.update_table(TableName=global_table, DisassociationProtectionEnabled=False)
     away.put_item(TableName=global_table, Item={"h": {"S": "last"}})
-    leave()
-    wait_until(lambda: replicas(away, global_table) is None, what="a table of its own")
+    disassociate()
+    wait_until(lambda: replicas(away, global_table) is None, what="a standalone table")
     assert away.describe_table(TableName=global_table)["Table"]["TableStatus"] == "ACTIVE"
     assert has(home, global_table, "last") and has(away, global_table, "before")
     wait_until(lambda: replicas(home, global_table) is None, 60, "a table in one region")
@@ -271,7 +284,7 @@ def test_a_replica_leaves_with_its_table_and_its_items(regions, global_table):
     assert has(away, global_table, "own") and not replicas(away, global_table)
 
 
-def test_a_replica_has_read_capacity_of_its_own(regions, table_name):
+def test_replica_can_override_read_capacity(regions, table_name):
     home, away = regions
     make_table(home, table_name)
     units = {"ReadCapacityUnits": 3, "WriteCapacityUnits": 4}
@@ -283,13 +296,13 @@ def test_a_replica_has_read_capacity_of_its_own(regions, table_name):
     assert replica["ProvisionedThroughputOverride"] == {"ReadCapacityUnits": 9}
 
     def capacity():
-        seen = away.describe_table(TableName=table_name)["Table"]["ProvisionedThroughput"]
-        return seen["ReadCapacityUnits"], seen["WriteCapacityUnits"]
+        throughput = away.describe_table(TableName=table_name)["Table"]["ProvisionedThroughput"]
+        return throughput["ReadCapacityUnits"], throughput["WriteCapacityUnits"]
 
-    wait_until(lambda: capacity() == (9, 4), what="its own capacity")
+    wait_until(lambda: capacity() == (9, 4), what="the overridden read capacity")
 
 
-def test_writes_are_scaled_alike_in_all_regions(linked, regions, table_name):
+def test_write_auto_scaling_settings_replicate_to_all_regions(linked, regions, table_name):
     home = regions[0]
     here, there = (cluster.auto_scaling() for cluster in linked)
     key = [{"AttributeName": "h", "KeyType": "HASH"}]
@@ -299,7 +312,11 @@ def test_writes_are_scaled_alike_in_all_regions(linked, regions, table_name):
     home.create_table(TableName=table_name, AttributeDefinitions=attributes, GlobalSecondaryIndexes=[index], **shape)
     home.get_waiter("table_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
     writes, index_writes, reads = (
-        {"ServiceNamespace": "dynamodb", "ResourceId": f"table/{table_name}{path}", "ScalableDimension": f"dynamodb:{of}CapacityUnits"}
+        {
+            "ServiceNamespace": "dynamodb",
+            "ResourceId": f"table/{table_name}{path}",
+            "ScalableDimension": f"dynamodb:{of}CapacityUnits",
+        }
         for path, of in (("", "table:Write"), ("/index/again", "index:Write"), ("", "table:Read"))
     )
 
@@ -307,22 +324,30 @@ def test_writes_are_scaled_alike_in_all_regions(linked, regions, table_name):
         targets = client.describe_scalable_targets(ServiceNamespace="dynamodb")["ScalableTargets"]
         return sorted(target["MaxCapacity"] for target in targets)
 
-    for target, most in ((writes, 10), (index_writes, 20), (reads, 30)):
-        here.register_scalable_target(**target, MinCapacity=5, MaxCapacity=most)
+    for target, maximum in ((writes, 10), (index_writes, 20), (reads, 30)):
+        here.register_scalable_target(**target, MinCapacity=5, MaxCapacity=maximum)
     create_replica(home, table_name)
     wait_until(lambda: maxima(there) == [10, 20], what="the targets for writes")
-    tracking = {"TargetValue": 60, "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"}}
+    tracking = {
+        "TargetValue": 60,
+        "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"},
+    }
     there.put_scaling_policy(
-        **writes, PolicyName="sixty", PolicyType="TargetTrackingScaling", TargetTrackingScalingPolicyConfiguration=tracking
+        **writes,
+        PolicyName="sixty",
+        PolicyType="TargetTrackingScaling",
+        TargetTrackingScalingPolicyConfiguration=tracking,
     )
     wait_until(lambda: here.describe_scaling_policies(**writes)["ScalingPolicies"], what="the policy")
     there.deregister_scalable_target(**index_writes)
-    wait_until(lambda: maxima(here) == [10, 30], what="the end of a target")
+    wait_until(lambda: maxima(here) == [10, 30], what="the target to be deregistered")
     here.delete_scaling_policy(**writes, PolicyName="sixty")
-    wait_until(lambda: not there.describe_scaling_policies(**writes)["ScalingPolicies"], what="the end of the policy")
+    wait_until(
+        lambda: not there.describe_scaling_policies(**writes)["ScalingPolicies"], what="the policy to be deleted"
+    )
 
 
-def test_a_replica_goes_when_the_others_have_what_was_written_in_it(linked, regions, global_table):
+def test_deleted_replica_replicates_pending_writes_before_removal(linked, regions, global_table):
     (home, away), node = regions, linked[0].nodes[0]
     node.kill()
     names = [f"late-{number}" for number in range(30)]
@@ -334,20 +359,22 @@ def test_a_replica_goes_when_the_others_have_what_was_written_in_it(linked, regi
     assert all(has(home, global_table, name) for name in names)
 
 
-def test_the_bench_measures_how_soon_items_arrive(linked, tmp_path):
+def test_bench_measures_replication_latency(linked, tmp_path):
     home, away = linked
     report = tmp_path / "report.json"
-    command = [binary(), "bench", "--endpoints", home.nodes[0].endpoint, "--no-discovery", "--cells", "put,put-arrived"]
+    command = [binary(), "bench", "--endpoints", home.nodes[0].endpoint, "--no-discovery"]
+    command += ["--workloads", "put,replication-latency"]
     command += ["--replica", f"{AWAY}={away.nodes[0].endpoint}", "--access-key", home.access_key]
     command += ["--items", "100", "--connections", "2", "--warmup", "100ms", "--duration", "1s", "--json", str(report)]
     variables = os.environ | {"AWS_SECRET_ACCESS_KEY": home.secret_key}
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, env=variables)
     assert done.returncode == 0, done.stderr
-    cells = {cell["cell"]: cell for cell in json.loads(report.read_text())["measurements"]}
-    assert cells["put-arrived"]["operations"] > 0 and cells["put-arrived"]["failed"] == 0, cells
+    workloads = {one["workload"]: one for one in json.loads(report.read_text())["measurements"]}
+    latency = workloads["replication-latency"]
+    assert latency["operations"] > 0 and latency["failed"] == 0, workloads
 
 
-def test_a_region_with_a_table_of_that_name_gets_no_replica(regions, global_table):
+def test_create_replica_fails_if_target_region_has_table_of_same_name(regions, global_table):
     home, away = regions
     delete_replica(home, global_table)
     wait_until(lambda: replicas(home, global_table) is None, what="a table in one region")
@@ -362,16 +389,16 @@ def test_a_region_with_a_table_of_that_name_gets_no_replica(regions, global_tabl
     (replica,) = home.describe_table(TableName=global_table)["Table"]["Replicas"]
     assert "already existed as tables" in replica["ReplicaStatusDescription"]
     delete_replica(home, global_table)
-    wait_until(lambda: replicas(home, global_table) is None, what="no trace of it")
+    wait_until(lambda: replicas(home, global_table) is None, what="the failed replica to be removed")
     assert away.describe_table(TableName=global_table)["Table"]["KeySchema"][0]["AttributeName"] == "other"
 
 
-def test_a_region_that_is_away_hears_of_it_later(linked, regions, table_name):
+def test_replica_changes_complete_after_unreachable_region_restarts(linked, regions, table_name):
     (home, away), node = regions, linked[1].nodes[0]
     make_table(home, table_name)
     node.kill()
     create_replica(home, table_name)
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "CREATING"}, what="a replica on its way")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "CREATING"}, what="a replica in state CREATING")
     home.put_item(TableName=table_name, Item={"h": {"S": "meanwhile"}})
     with refused("ResourceInUseException", "The resource which you are attempting to change is in use."):
         home.delete_table(TableName=table_name)
@@ -387,21 +414,21 @@ def test_a_region_that_is_away_hears_of_it_later(linked, regions, table_name):
         (region,) = linked[0].nodes[0].ask("regions", "list")["regions"]
         return region["tables"] >= 1 and region["waiting_changes"] >= 3 and region["lag_ms"] > 2_000
 
-    wait_until(lag, what="changes that wait, and for how long")
+    wait_until(lag, what="the backlog and lag to be reported")
     delete_replica(home, table_name)
-    wait_until(lambda: replicas(home, table_name) == {AWAY: "DELETING"}, what="a replica on its way out")
+    wait_until(lambda: replicas(home, table_name) == {AWAY: "DELETING"}, what="a replica in state DELETING")
     node.start().wait_ready()
     wait_until(lambda: replicas(home, table_name) is None, 60, "a table in one region")
 
 
-def test_every_node_tells_the_conflicts_that_any_has_seen(tmp_path):
+def test_conflicts_command_lists_same_conflicts_on_every_node(tmp_path):
     for name in (REGION, AWAY):
         (tmp_path / name).mkdir()
     home, away = Region(tmp_path / REGION, REGION, nodes=2), Region(tmp_path / AWAY, AWAY)
     # Too large for one reply.
     items = [{"h": {"S": name}, "v": {"S": "x" * 200_000}} for name in "abc"]
 
-    def told(node, *more):
+    def conflicts(node, *more):
         lines = regions_command(node, "conflicts", "both", "--json", *more).splitlines()
         return sorted(map(json.loads, lines), key=lambda conflict: conflict["key"]["h"]["S"])
 
@@ -420,11 +447,11 @@ def test_every_node_tells_the_conflicts_that_any_has_seen(tmp_path):
             here.put_item(TableName="both", Item={"h": item["h"]})
         clusters.start(away.cluster)
         first, second = home.cluster.nodes
-        wait_until(lambda: len(told(first)) == 3, what="three conflicts")
-        assert told(first) == told(second) and told(away.node) == []
-        assert [(one["lost"]["region"], one["standing"]["region"]) for one in told(first)] == [(AWAY, REGION)] * 3
-        assert "item" not in told(first)[0]["lost"]
-        assert [one["lost"]["item"] for one in told(second, "--values")] == items
+        wait_until(lambda: len(conflicts(first)) == 3, what="three conflicts")
+        assert conflicts(first) == conflicts(second) and conflicts(away.node) == []
+        assert [(one["lost"]["region"], one["winner"]["region"]) for one in conflicts(first)] == [(AWAY, REGION)] * 3
+        assert "item" not in conflicts(first)[0]["lost"]
+        assert [one["lost"]["item"] for one in conflicts(second, "--values")] == items
         second.kill()
         command = [binary(), "regions", "conflicts", "both", "--data", str(first.data)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=30)
@@ -434,8 +461,8 @@ def test_every_node_tells_the_conflicts_that_any_has_seen(tmp_path):
         away.cluster.kill()
 
 
-# Answers each number of its own parity with the next, which the function of the other region answers.
-ANSWERING = """
+# For each number of its own parity, writes the next number, which triggers the function in the other region.
+PING_PONG_CODE = """
 import os
 import boto3
 
@@ -450,7 +477,7 @@ def handle(event, context):
 """
 
 
-def test_a_loop_of_functions_over_two_regions_is_stopped(linked, regions, global_table):
+def test_recursive_function_loop_across_two_regions_is_stopped(linked, regions, global_table):
     for parity, (cluster, client) in enumerate(zip(linked, regions)):
         functions = boto3.client("lambda", **cluster._settings(0, 3, 30, {}))
         functions.create_function(
@@ -458,7 +485,7 @@ def test_a_loop_of_functions_over_two_regions_is_stopped(linked, regions, global
             Runtime=f"python3.{sys.version_info.minor}",
             Handler="app.handle",
             Role=ROLE,
-            Code={"ZipFile": zipped(app=ANSWERING)},
+            Code={"ZipFile": zipped(app=PING_PONG_CODE)},
             Timeout=20,
             Environment={"Variables": {"PARITY": str(parity)}},
         )
@@ -468,5 +495,7 @@ def test_a_loop_of_functions_over_two_regions_is_stopped(linked, regions, global
         )
     home = regions[0]
     home.put_item(TableName=global_table, Item={"h": {"S": "0"}})
-    wait_until(lambda: "a loop of functions was stopped" in linked[0].nodes[0].log.read_text(), 60, "the end of the loop")
+    wait_until(
+        lambda: "a loop of functions was stopped" in linked[0].nodes[0].log.read_text(), 60, "the loop to be stopped"
+    )
     assert has(home, global_table, "16") and not has(home, global_table, "17")

@@ -1,4 +1,4 @@
-"""The README and the guides: every block in them is run, and prints what the page says. pasting.py tells how."""
+"""Runs every shell block of the README and the guides, and compares its output with the page. See doc_runner.py."""
 
 import re
 import subprocess
@@ -7,71 +7,94 @@ import boto3
 import pytest
 
 from cluster import binary
-from pasting import ROOT, STEP, Reader, steps
+from doc_runner import ROOT, STEP, Reader, steps
 from s3 import CREDENTIALS
 
-GUIDES = ("first-application", "function", "three-machines", "monitoring", "troubleshooting", "two-regions", "backups", "from-aws")
+GUIDES = (
+    "first-application",
+    "function",
+    "three-machines",
+    "monitoring",
+    "troubleshooting",
+    "two-regions",
+    "backups",
+    "from-aws",
+)
 
 
 @pytest.fixture
 def reader(tmp_path_factory):
-    # A short name, as paths of sockets have a limit.
+    # Keep the name short, because the length of a Unix socket path is limited.
     reader = Reader(tmp_path_factory.mktemp("page"))
     yield reader
     reader.leave()
 
 
-def test_readme(reader):
+def test_readme_is_short_and_its_commands_work(reader):
     assert len((ROOT / "README.md").read_text().splitlines()) <= 120
     reader.follow("README.md")
 
 
 @pytest.mark.parametrize("guide", ["first-application", "function", "two-regions"])
-def test_a_guide_that_needs_nothing(reader, guide):
+def test_standalone_guide_commands_work(reader, guide):
     reader.follow(f"docs/guides/{guide}.md")
 
 
-def test_three_machines_and_the_guides_that_go_on_with_them(reader):
-    promtool = subprocess.run([ROOT / "setup" / "promtool"], stdout=subprocess.PIPE, text=True, check=True).stdout.strip()
+def test_three_machines_monitoring_and_troubleshooting_guides_work_in_sequence(reader):
+    promtool = subprocess.run(
+        [ROOT / "setup" / "promtool"], stdout=subprocess.PIPE, text=True, check=True
+    ).stdout.strip()
     (reader.programs / "promtool").symlink_to(promtool)
     (reader.work / "deploy").symlink_to(ROOT / "deploy")
     for guide in ("three-machines", "monitoring", "troubleshooting"):
         reader.follow(f"docs/guides/{guide}.md")
 
 
-def test_backups(reader, s3):
+def test_backups_guide_commands_work(reader, s3):
     s3.client.create_bucket(Bucket="company-backups")
     reader.terminal("a machine with credentials for S3").update(CREDENTIALS, AWS_ENDPOINT_URL_S3=s3.endpoint)
     reader.follow("docs/guides/backups.md")
 
 
-def test_moving_from_aws(reader, s3):
+def test_from_aws_guide_migrates_all_items(reader, s3):
     s3.client.create_bucket(Bucket="company-exports")
-    keys = {"aws_access_key_id": CREDENTIALS["AWS_ACCESS_KEY_ID"], "aws_secret_access_key": CREDENTIALS["AWS_SECRET_ACCESS_KEY"]}
+    keys = {
+        "aws_access_key_id": CREDENTIALS["AWS_ACCESS_KEY_ID"],
+        "aws_secret_access_key": CREDENTIALS["AWS_SECRET_ACCESS_KEY"],
+    }
     aws = boto3.resource("dynamodb", endpoint_url=s3.endpoint, region_name="eu-central-1", **keys)
-    items = {"orders": [{"id": f"order-{n}", "amount": n, "tags": {"a", "b"}} for n in range(120)], "settings": [{"id": "currency"}]}
-    for name, of_table in items.items():
+    items = {
+        "orders": [{"id": f"order-{n}", "amount": n, "tags": {"a", "b"}} for n in range(120)],
+        "settings": [{"id": "currency"}],
+    }
+    for name, table_items in items.items():
         table = aws.create_table(
-            TableName=name, BillingMode="PAY_PER_REQUEST",
-            KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}], AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
-        )  # fmt: skip
+            TableName=name,
+            BillingMode="PAY_PER_REQUEST",
+            KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+            AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
+        )
         with table.batch_writer() as writer:
-            for item in of_table:
+            for item in table_items:
                 writer.put_item(Item=item)
     reader.terminal("AWS's side").update(CREDENTIALS, AWS_DEFAULT_REGION="eu-central-1", AWS_ENDPOINT_URL=s3.endpoint)
     reader.follow("docs/guides/from-aws.md")
-    stator = boto3.resource("dynamodb", endpoint_url=reader.localised("http://127.0.0.1:8000"), region_name="eu-central-1", **keys)
-    for name, of_table in items.items():
+    stator = boto3.resource(
+        "dynamodb", endpoint_url=reader.localised("http://127.0.0.1:8000"), region_name="eu-central-1", **keys
+    )
+    for name, table_items in items.items():
         found = stator.Table(name).scan(ConsistentRead=True)["Items"]
-        assert {item["id"]: item for item in found} == {item["id"]: item for item in of_table}
+        assert {item["id"]: item for item in found} == {item["id"]: item for item in table_items}
 
 
 @pytest.mark.parametrize("name", ["README.md", *(f"docs/guides/{guide}.md" for guide in GUIDES)])
-def test_commands_in_the_text_exist(name):
+def test_commands_mentioned_in_guides_exist(name):
     page = (ROOT / name).read_text()
     text = STEP.sub("", page)
-    assert "\n\n    " not in text, "an indented block is not run"
-    assert next(kind for kind, _ in steps(ROOT / name) if kind != "test") == "sh", "a page begins with what one pastes"
+    assert "\n\n    " not in text, "use a fenced block, because indented blocks are not run"
+    assert next(kind for kind, _ in steps(ROOT / name) if kind != "test") == "sh", (
+        "the first block of a page must be a shell block"
+    )
     for target in re.findall(r"(?:^|`)make ([a-z-]+)", page, re.MULTILINE):
         assert f"\n{target}:" in (ROOT / "Makefile").read_text()
     for command in set(re.findall(r"`stator ([^`]+)`", text)):

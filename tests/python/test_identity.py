@@ -1,4 +1,4 @@
-"""Copied, rolled-back, moved and cloned data directories, and signals: docs/operating.md and docs/backups.md."""
+"""Copied, rolled-back, moved and cloned data directories, and signals: docs/configuration.md and docs/backups.md."""
 
 import contextlib
 import json
@@ -32,7 +32,7 @@ def cleanup():
 
 
 @pytest.fixture
-def three(tmp_path, cleanup):
+def three_node_cluster(tmp_path, cleanup):
     """Three nodes with the table `orders`, which has five items on all of them."""
     cluster = clusters.three_nodes(tmp_path, "--archive", str(tmp_path / "archive"))
     clusters.start(cluster, SECONDS_MAX)
@@ -84,7 +84,7 @@ def stored_incarnations(node):
 
 
 def wait_witnessed(node, witness):
-    """Until the witness has stored a state of the node that is later than its present one."""
+    """Waits until the peer `witness` has stored a later generation of `node` than the current one."""
     own = stored_incarnations(node)["own"][-1]
 
     def is_later(seen):
@@ -93,28 +93,28 @@ def wait_witnessed(node, witness):
     wait_until(lambda: any(map(is_later, stored_incarnations(witness)["peers"].values())), SECONDS_MAX)
 
 
-def test_copies_of_running_nodes_are_refused_and_the_originals_go_on(three, tmp_path, cleanup):
+def test_copies_of_running_nodes_are_rejected_and_originals_keep_running(three_node_cluster, tmp_path, cleanup):
     copies = []
-    for number, node in enumerate(three.nodes):
+    for number, node in enumerate(three_node_cluster.nodes):
         joining = ["--join", peer_address(copies[0])] if copies else []
         copies.append(on_new_ports(snapshot(node, tmp_path / f"copy-{number}"), cleanup, *joining))
-    wait_healthy(three.nodes[0])
+    wait_healthy(three_node_cluster.nodes[0])
     for copy in copies:
         copy.start()
     assert [copy.process.wait(SECONDS_MAX) for copy in copies] == [STALE_DIRECTORY] * 3
-    assert [node.process.poll() for node in three.nodes] == [None] * 3
-    fill(client_of(three), "orders", [5])
-    three.kill()
+    assert [node.process.poll() for node in three_node_cluster.nodes] == [None] * 3
+    fill(client_of(three_node_cluster), "orders", [5])
+    three_node_cluster.kill()
     assert_refused(copies[0])
 
 
-def test_a_rolled_back_node_is_refused_by_a_restarted_node_that_lacks_the_lost_writes(three, tmp_path):
-    first, second, third = three.nodes
+def test_rolled_back_node_is_rejected_by_restarted_peer_that_lacks_the_lost_writes(three_node_cluster, tmp_path):
+    first, second, third = three_node_cluster.nodes
     old = snapshot(second, tmp_path / "old")
     wait_witnessed(second, third)
     third.kill()
-    fill(client_of(three), "orders", range(5, 10))
-    three.kill()
+    fill(client_of(three_node_cluster), "orders", range(5, 10))
+    three_node_cluster.kill()
     current = second.data.rename(tmp_path / "current")
     old.rename(second.data)
     third.start()
@@ -124,22 +124,22 @@ def test_a_rolled_back_node_is_refused_by_a_restarted_node_that_lacks_the_lost_w
     shutil.rmtree(second.data)
     current.rename(second.data)
     second.start().wait_ready(SECONDS_MAX)
-    assert items(client_of(three, 1), "orders") == [item(number) for number in range(10)]
+    assert items(client_of(three_node_cluster, 1), "orders") == [item(number) for number in range(10)]
     first.start().wait_ready(SECONDS_MAX)
 
 
-def test_a_cluster_starts_after_all_addresses_have_changed(three, cleanup):
-    three.kill()
-    first = on_new_ports(three.nodes[0].data, cleanup)
-    others = [on_new_ports(node.data, cleanup, "--join", peer_address(first)) for node in three.nodes[1:]]
+def test_cluster_starts_after_all_addresses_change(three_node_cluster, cleanup):
+    three_node_cluster.kill()
+    first = on_new_ports(three_node_cluster.nodes[0].data, cleanup)
+    others = [on_new_ports(node.data, cleanup, "--join", peer_address(first)) for node in three_node_cluster.nodes[1:]]
     moved = clusters.start(Cluster([*others, first], ROOT_KEY, ROOT_SECRET), SECONDS_MAX)
     assert len(items(client_of(moved), "orders")) == 5
-    wanted = set(map(peer_address, moved.nodes))
-    wait_until(lambda: wanted <= set(re.findall(r"127[\d.:]+", stator(first, "nodes", "list"))), SECONDS_MAX)
+    expected = set(map(peer_address, moved.nodes))
+    wait_until(lambda: expected <= set(re.findall(r"127[\d.:]+", stator(first, "nodes", "list"))), SECONDS_MAX)
 
 
 def clone_as_documented(source, target, cleanup):
-    """Runs the two commands of docs/backups.md, and returns the clone and what `stator clone` has printed."""
+    """Runs the two commands from docs/backups.md. Returns the clone and the output of `stator clone`."""
     page = (Path(__file__).parents[2] / "docs" / "backups.md").read_text()
     section = page.split("## If you clone a cluster")[1].split("\n## ")[0]
     port, peer_port = free_ports(2)
@@ -163,30 +163,32 @@ def add_mapping(cluster):
     functions.create_function(FunctionName="f", Runtime=runtime, Handler="app.handle", Role=ROLE, Code=code)
     functions.invoke(FunctionName="f", InvocationType="Event")
     source = client_of(cluster).describe_table(TableName="events")["Table"]["LatestStreamArn"]
-    made = functions.create_event_source_mapping(FunctionName="f", EventSourceArn=source, StartingPosition="LATEST")
-    wait_until(lambda: mapping_state(cluster, made["UUID"]) == "Enabled", SECONDS_MAX)
-    return made["UUID"]
+    created = functions.create_event_source_mapping(FunctionName="f", EventSourceArn=source, StartingPosition="LATEST")
+    wait_until(lambda: mapping_state(cluster, created["UUID"]) == "Enabled", SECONDS_MAX)
+    return created["UUID"]
 
 
 def mapping_state(cluster, uuid):
     return lambda_client(cluster).get_event_source_mapping(UUID=uuid)["State"]
 
 
-def test_a_clone_has_the_data_and_is_independent_of_its_original(three, tmp_path, cleanup):
-    original = three.nodes[0]
-    recover(client_of(three), "orders")
+def test_clone_has_the_data_and_is_independent_of_original(three_node_cluster, tmp_path, cleanup):
+    original = three_node_cluster.nodes[0]
+    recover(client_of(three_node_cluster), "orders")
     back_up(original, "orders")
-    mapping = add_mapping(three)
+    mapping = add_mapping(three_node_cluster)
     wait_healthy(original)
-    source = snapshot(three.nodes[2], tmp_path / "snapshot")
+    source = snapshot(three_node_cluster.nodes[2], tmp_path / "snapshot")
     clone, printed = clone_as_documented(source, tmp_path / "staging", cleanup)
     (node,) = clone.nodes
-    assert "event source mappings disabled: 1" in printed and "backups left with the original: 1" in printed
+    assert (
+        "event source mappings disabled: 1" in printed and "backups that stay with the original cluster: 1" in printed
+    )
     assert node.status()["cluster_id"] != original.status()["cluster_id"]
     assert (node.data / "tls" / "ca.pem").read_text() != (original.data / "tls" / "ca.pem").read_text()
 
     fill(client_of(clone), "orders", [5])
-    assert (len(items(client_of(clone), "orders")), len(items(client_of(three), "orders"))) == (6, 5)
+    assert (len(items(client_of(clone), "orders")), len(items(client_of(three_node_cluster), "orders"))) == (6, 5)
     wait_until(lambda: mapping_state(clone, mapping) == "Disabled", SECONDS_MAX)
     assert (len(backups(node, "orders")), len(backups(original, "orders"))) == (0, 1)
     wait_healthy(node)
@@ -194,10 +196,10 @@ def test_a_clone_has_the_data_and_is_independent_of_its_original(three, tmp_path
     back_up(node, "orders")
     joined = on_new_ports(tmp_path / "joined", cleanup, "--join", peer_address(node)).start().wait_ready(SECONDS_MAX)
     assert len(items(client_of(Cluster([joined], ROOT_KEY, ROOT_SECRET)), "orders")) == 6
-    assert [node.process.poll() for node in three.nodes] == [None] * 3
+    assert [node.process.poll() for node in three_node_cluster.nodes] == [None] * 3
 
 
-def test_a_clone_of_a_region_has_no_links_and_no_replicas(tmp_path, cleanup):
+def test_clone_of_region_has_no_links_or_replicas(tmp_path, cleanup):
     home, away = cleanup.enter_context(two_regions.started(tmp_path))
     two_regions.link(home, away)
     two_regions.make_table(home, away)
@@ -215,7 +217,7 @@ def test_a_clone_of_a_region_has_no_links_and_no_replicas(tmp_path, cleanup):
     wait_until(lambda: [found["writer"]["S"] for found in away.client().scan(**table)["Items"]] == ["original"] * 2)
 
 
-def test_clone_refuses_a_running_source_and_a_target_with_data(tmp_path, cleanup):
+def test_clone_rejects_running_source_and_nonempty_target(tmp_path, cleanup):
     def error_of(source, target):
         done = subprocess.run([binary(), "clone", "--from", source, "--to", target], capture_output=True, text=True)
         assert done.returncode == 2
@@ -223,13 +225,13 @@ def test_clone_refuses_a_running_source_and_a_target_with_data(tmp_path, cleanup
 
     node = on_new_ports(tmp_path / "node", cleanup).start().wait_ready(SECONDS_MAX)
     assert "a node is running there" in error_of(node.data, tmp_path / "clone")
-    assert "no data directory" in error_of(tmp_path / "nothing", tmp_path / "clone")
+    assert "not a node's data directory" in error_of(tmp_path / "nothing", tmp_path / "clone")
     other = snapshot(node, tmp_path / "other")
     node.stop()
-    assert "holds data" in error_of(node.data, other)
+    assert "already contains data" in error_of(node.data, other)
 
 
-def test_clone_of_a_node_without_all_partitions_names_the_table_and_leaves_no_data(tmp_path, cleanup):
+def test_clone_of_node_with_missing_partitions_names_table_and_leaves_no_data(tmp_path, cleanup):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 4, "--partitions", "8"), SECONDS_MAX)
     cleanup.callback(cluster.kill)
     wait_healthy(cluster.nodes[0])
@@ -238,11 +240,11 @@ def test_clone_of_a_node_without_all_partitions_names_the_table_and_leaves_no_da
     cluster.kill()
     command = [binary(), "clone", "--from", cluster.nodes[0].data, "--to", tmp_path / "clone"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
-    assert done.returncode == 1 and "lacks partitions of these tables: orders" in done.stderr, done.stderr
+    assert done.returncode == 1 and "is missing partitions of these tables: orders" in done.stderr, done.stderr
     assert [path.name for path in (tmp_path / "clone").iterdir()] == ["lock"]
 
 
-def test_sighup_reloads_the_certificate_and_every_line_of_output_is_json(tmp_path, cleanup):
+def test_sighup_reloads_certificate_and_all_log_lines_are_json(tmp_path, cleanup):
     def new_certificate():
         command = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout key.pem -out cert.pem"
         subprocess.run(command.split(), cwd=tmp_path, check=True, capture_output=True)

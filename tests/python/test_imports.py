@@ -46,7 +46,7 @@ def client(cluster):
 
 @pytest.fixture
 def bucket(s3):
-    """Makes one, with objects by their keys."""
+    """Returns a function that creates a bucket from a dict of object keys and bodies."""
 
     def bucket(objects):
         name = s3.bucket()
@@ -65,7 +65,7 @@ def keys(client, table):
     return sorted(item["h"]["S"] for item in items(client, table))
 
 
-def refusal(call, **arguments):
+def error_code(call, **arguments):
     with pytest.raises(ClientError) as raised:
         call(**arguments)
     return raised.value.response["Error"]["Code"]
@@ -77,51 +77,83 @@ def parameters(table):
         "KeySchema": [{"AttributeName": "h", "KeyType": "HASH"}, {"AttributeName": "r", "KeyType": "RANGE"}],
         "AttributeDefinitions": [{"AttributeName": name, "AttributeType": kind} for name, kind in ("hS", "rN", "gN")],
         "GlobalSecondaryIndexes": [
-            {"IndexName": "by-g", "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"}}
+            {
+                "IndexName": "by-g",
+                "KeySchema": [{"AttributeName": "g", "KeyType": "HASH"}],
+                "Projection": {"ProjectionType": "ALL"},
+            }
         ],
         "BillingMode": "PAY_PER_REQUEST",
     }
 
 
-def importing(table, bucket, prefix=None, **more):
+def import_request(table, bucket, prefix=None, **more):
     source = {"S3Bucket": bucket} | ({"S3KeyPrefix": prefix} if prefix else {})
-    return {"S3BucketSource": source, "InputFormat": "DYNAMODB_JSON", "TableCreationParameters": parameters(table)} | more
+    return {
+        "S3BucketSource": source,
+        "InputFormat": "DYNAMODB_JSON",
+        "TableCreationParameters": parameters(table),
+    } | more
 
 
 def start_import(client, *arguments, **more):
-    return client.import_table(**importing(*arguments, **more))["ImportTableDescription"]
+    return client.import_table(**import_request(*arguments, **more))["ImportTableDescription"]
 
 
-def import_when(client, started, is_so=lambda told: "EndTime" in told):
-    def told():
-        told = client.describe_import(ImportArn=started["ImportArn"])["ImportTableDescription"]
-        return is_so(told) and told
+def import_when(client, started, predicate=lambda description: "EndTime" in description):
+    def description():
+        description = client.describe_import(ImportArn=started["ImportArn"])["ImportTableDescription"]
+        return predicate(description) and description
 
-    return wait_until(told, 90, "the import")
-
-
-def counts(told):
-    return told["ImportStatus"], told.get("FailureCode"), told["ImportedItemCount"], told["ErrorCount"]
+    return wait_until(description, 90, "the import")
 
 
-def test_an_import_makes_a_table_with_its_index(client, bucket, table_name):
-    odd = {"g": {"N": "9" * 38}, "a.b": {"S": "é\u2028"}, "null": {"NULL": True}, "e": {"S": ""}, "s": {"NS": ["1"]}}
-    texts = {"data/a//b": line("a", more=odd), "data/c+%25 d": line("b", more={"v": {"N": "1"}}) + "\n" + line("b"), "data2": line("c")}
+def counts(description):
+    return (
+        description["ImportStatus"],
+        description.get("FailureCode"),
+        description["ImportedItemCount"],
+        description["ErrorCount"],
+    )
+
+
+def test_import_table_creates_table_with_index(client, bucket, table_name):
+    unusual = {
+        "g": {"N": "9" * 38},
+        "a.b": {"S": "é\u2028"},
+        "null": {"NULL": True},
+        "e": {"S": ""},
+        "s": {"NS": ["1"]},
+    }
+    texts = {
+        "data/a//b": line("a", more=unusual),
+        "data/c+%25 d": line("b", more={"v": {"N": "1"}}) + "\n" + line("b"),
+        "data2": line("c"),
+    }
     objects = {key: gzip.compress(text[:9].encode()) + gzip.compress(text[9:].encode()) for key, text in texts.items()}
     source = bucket(objects | {"data/": b"", "other": b"unread"})
     started = start_import(client, table_name, source, "data", InputCompressionType="GZIP")
     assert started["ImportStatus"] == "IN_PROGRESS" and started["TableCreationParameters"] == parameters(table_name)
-    told = import_when(client, started)
-    assert counts(told) == ("COMPLETED", None, 4, 0) and told["ProcessedSizeBytes"] == sum(map(len, texts.values()))
+    description = import_when(client, started)
+    assert counts(description) == ("COMPLETED", None, 4, 0) and description["ProcessedSizeBytes"] == sum(
+        map(len, texts.values())
+    )
     table = client.describe_table(TableName=table_name)["Table"]
-    assert (table["TableStatus"], table["TableId"], table["TableArn"]) == ("ACTIVE", told["TableId"], told["TableArn"])
-    expected = [json.loads(text)["Item"] for text in (line("a", more=odd), line("b"), line("c"))]
+    assert (table["TableStatus"], table["TableId"], table["TableArn"]) == (
+        "ACTIVE",
+        description["TableId"],
+        description["TableArn"],
+    )
+    expected = [json.loads(text)["Item"] for text in (line("a", more=unusual), line("b"), line("c"))]
     assert sorted(items(client, table_name), key=lambda item: item["h"]["S"]) == expected
     assert client.scan(TableName=table_name, IndexName="by-g")["Items"] == expected[:1]
-    assert refusal(client.import_table, **importing(table_name, source, ClientToken=told["ClientToken"])) == "ResourceInUseException"
+    assert (
+        error_code(client.import_table, **import_request(table_name, source, ClientToken=description["ClientToken"]))
+        == "ResourceInUseException"
+    )
     client.delete_table(TableName=table_name)
-    (listed,) = client.list_imports(TableArn=told["TableArn"])["ImportSummaryList"]
-    assert listed == {name: told[name] for name in listed} and len(listed) == 8
+    (listed,) = client.list_imports(TableArn=description["TableArn"])["ImportSummaryList"]
+    assert listed == {name: description[name] for name in listed} and len(listed) == 8
 
 
 @on_one_node
@@ -129,41 +161,51 @@ def test_an_import_makes_a_table_with_its_index(client, bucket, table_name):
     ("text", "options"),
     [
         ('h,r,g,s\r\na,1,2,"x,""y"""\r\n', {"InputFormat": "CSV"}),
-        ('a|1|2|"x,""y"""|', {"InputFormat": "CSV", "InputFormatOptions": {"Csv": {"Delimiter": "|", "HeaderList": list("hrgse")}}}),
+        (
+            'a|1|2|"x,""y"""|',
+            {"InputFormat": "CSV", "InputFormatOptions": {"Csv": {"Delimiter": "|", "HeaderList": list("hrgse")}}},
+        ),
         ('$ion_1_0 {Item:{h:"a",r:1.,g:2d0,s:"x,\\"y\\""}}', {"InputFormat": "ION"}),
     ],
 )
-def test_csv_and_ion_in_zstd(client, bucket, table_name, text, options):
+def test_import_table_reads_zstd_compressed_csv_and_ion(client, bucket, table_name, text, options):
     stored = zstandard.ZstdCompressor(write_checksum=True).compress(text.encode())
-    told = import_when(client, start_import(client, table_name, bucket({"a": stored}), InputCompressionType="ZSTD", **options))
-    assert counts(told) == ("COMPLETED", None, 1, 0) and {name: told[name] for name in options} == options
+    description = import_when(
+        client, start_import(client, table_name, bucket({"a": stored}), InputCompressionType="ZSTD", **options)
+    )
+    assert counts(description) == ("COMPLETED", None, 1, 0) and {name: description[name] for name in options} == options
     assert items(client, table_name) == [{"h": {"S": "a"}, "r": {"N": "1"}, "g": {"N": "2"}, "s": {"S": 'x,"y"'}}]
 
 
-def test_bad_items_fail_an_import_and_leave_the_good_ones(cluster, client, bucket, table_name):
+def test_import_table_with_invalid_items_fails_and_keeps_valid_items(cluster, client, bucket, table_name):
     invalid = '{"Item":{"r":{"N":"1"}}}\n' + line("x", more={"g": {"S": "text"}})
     source = bucket({"1": invalid + line("a"), "2": line("b") + "{broken}\n" + line("skipped"), "3": line("c")})
-    told = import_when(client, start_import(client, table_name, source))
-    assert counts(told) == ("FAILED", "ItemValidationError", 3, 3) and told["ProcessedItemCount"] == 6
+    description = import_when(client, start_import(client, table_name, source))
+    assert counts(description) == ("FAILED", "ItemValidationError", 3, 3) and description["ProcessedItemCount"] == 6
     assert keys(client, table_name) == ["a", "b", "c"]
     logs = boto3.client("logs", **cluster._settings(0, 3, 20, {}))
-    stream = told["ImportArn"].rsplit("/", 1)[1] + "/error"
-    events = logs.get_log_events(logGroupIdentifier=told["CloudWatchLogGroupArn"][:-2], logStreamName=stream, startFromHead=True)
-    # A new leader of the catalog logs the errors behind the last checkpoint again.
+    stream = description["ImportArn"].rsplit("/", 1)[1] + "/error"
+    events = logs.get_log_events(
+        logGroupIdentifier=description["CloudWatchLogGroupArn"][:-2], logStreamName=stream, startFromHead=True
+    )
+    # A new catalog leader logs the errors after the last checkpoint again, so drop duplicates.
     first, *others = map(json.loads, dict.fromkeys(event["message"] for event in events["events"]))
     assert first == {
         "itemS3Pointer": {"bucket": source, "key": "1", "itemIndex": 0},
-        "importArn": told["ImportArn"],
+        "importArn": description["ImportArn"],
         "errorMessages": ["One or more parameter values were invalid: Missing the key h in the item"],
     }
-    assert [(error["itemS3Pointer"]["key"], error["itemS3Pointer"]["itemIndex"]) for error in others] == [("1", 1), ("2", 1)]
+    assert [(error["itemS3Pointer"]["key"], error["itemS3Pointer"]["itemIndex"]) for error in others] == [
+        ("1", 1),
+        ("2", 1),
+    ]
 
 
 @on_one_node
-def test_trouble_with_the_bucket_shows_later_and_leaves_no_table(client, bucket, table_name, s3, s3_proxy):
+def test_import_table_with_s3_error_fails_asynchronously_and_leaves_no_table(client, bucket, table_name, s3, s3_proxy):
     def fails(started, code):
         assert counts(import_when(client, started))[:2] == ("FAILED", code)
-        assert refusal(client.describe_table, TableName=table_name) == "ResourceNotFoundException"
+        assert error_code(client.describe_table, TableName=table_name) == "ResourceNotFoundException"
 
     fails(start_import(client, table_name, "no-such-bucket"), "S3NoSuchBucket")
     source = bucket({"1": line("a"), "2": line("b")})
@@ -179,70 +221,102 @@ def test_trouble_with_the_bucket_shows_later_and_leaves_no_table(client, bucket,
     pages.append(client.list_imports(TableArn=started["TableArn"], NextToken=pages[0]["NextToken"]))
     statuses = [[listed["ImportStatus"] for listed in page["ImportSummaryList"]] for page in pages]
     assert statuses == [["COMPLETED", "FAILED", "FAILED"], ["FAILED"]] and "NextToken" not in pages[1]
-    assert refusal(client.describe_import, ImportArn=started["ImportArn"][:-8] + "0" * 8) == "ImportNotFoundException"
+    assert (
+        error_code(client.describe_import, ImportArn=started["ImportArn"][:-8] + "0" * 8) == "ImportNotFoundException"
+    )
 
 
 @on_one_node
-def test_a_running_import_has_its_token_and_its_table(client, bucket, table_name, s3_proxy):
+def test_running_import_reserves_its_client_token_and_table(client, bucket, table_name, s3_proxy):
     source, token = bucket({"1": line("a")}), str(uuid.uuid4())
     with s3_proxy.fault("error", path=f"/{source}/1") as fault:
         started = start_import(client, table_name, source, ClientToken=token)
         fault.wait_hit()
         assert start_import(client, table_name, "ignored", ClientToken=token)["ImportArn"] == started["ImportArn"]
-        assert refusal(client.import_table, **importing("another", source, ClientToken=token)) == "ImportConflictException"
+        assert (
+            error_code(client.import_table, **import_request("another", source, ClientToken=token))
+            == "ImportConflictException"
+        )
         assert client.describe_table(TableName=table_name)["Table"]["TableStatus"] == "CREATING"
-        assert refusal(client.delete_table, TableName=table_name) == "ResourceInUseException"
-        assert refusal(client.scan, TableName=table_name) == "ResourceNotFoundException"
-        assert refusal(client.start_bulk_put_items, **putting(table_name, source)) == "ResourceNotFoundException"
+        assert error_code(client.delete_table, TableName=table_name) == "ResourceInUseException"
+        assert error_code(client.scan, TableName=table_name) == "ResourceNotFoundException"
+        assert (
+            error_code(client.start_bulk_put_items, **bulk_put_request(table_name, source))
+            == "ResourceNotFoundException"
+        )
     assert counts(import_when(client, started)) == ("COMPLETED", None, 1, 0)
 
 
-def putting(table, bucket, output=None, source=None, **more):
+def bulk_put_request(table, bucket, output=None, source=None, **more):
     return {
         "TableName": table,
         "InputS3Configuration": {"S3Bucket": bucket, "InputFormat": "DYNAMODB_JSON"} | (source or {}),
-        "OutputS3Configuration": {"S3Bucket": output or bucket, "S3KeyPrefix": "out", "OutputType": ["ERROR", "CONDITION_CHECK_FAILURE"]},
+        "OutputS3Configuration": {
+            "S3Bucket": output or bucket,
+            "S3KeyPrefix": "out",
+            "OutputType": ["ERROR", "CONDITION_CHECK_FAILURE"],
+        },
     } | more
 
 
 def start_puts(client, *arguments, **more):
-    return client.start_bulk_put_items(**putting(*arguments, **more))["BulkOperationDescription"]
+    return client.start_bulk_put_items(**bulk_put_request(*arguments, **more))["BulkOperationDescription"]
 
 
-def puts_when(client, started, is_so=lambda told: "EndTime" in told):
-    def told():
-        told = client.describe_bulk_operation(BulkOperationArn=started["BulkOperationArn"])["BulkOperationDescription"]
-        return is_so(told) and told
+def puts_when(client, started, predicate=lambda description: "EndTime" in description):
+    def description():
+        description = client.describe_bulk_operation(BulkOperationArn=started["BulkOperationArn"])[
+            "BulkOperationDescription"
+        ]
+        return predicate(description) and description
 
-    return wait_until(told, 90, "the bulk operation")
+    return wait_until(description, 90, "the bulk operation")
 
 
-def put_counts(told):
-    return told["BulkOperationStatus"], told.get("FailureCode"), told["ProcessedItemCount"], told["FailedItemCount"]
+def put_counts(description):
+    return (
+        description["BulkOperationStatus"],
+        description.get("FailureCode"),
+        description["ProcessedItemCount"],
+        description["FailedItemCount"],
+    )
 
 
 def output(s3, bucket, part):
     stored = [(key, s3.read(bucket, key)) for key in s3.keys(bucket, "out/AWSDynamoDB/BulkOperation/") if part in key]
-    return [json.loads(text) for key, body in stored for text in (gzip.decompress(body) if key.endswith(".gz") else body).splitlines()]
+    return [
+        json.loads(text)
+        for key, body in stored
+        for text in (gzip.decompress(body) if key.endswith(".gz") else body).splitlines()
+    ]
 
 
-# On three nodes the catalog's leader may move, and conditions would meet their own first writes.
+# One node only: after a catalog leader change, repeated puts would check their conditions against their own writes.
 @on_one_node
-def test_bulk_puts_are_puts_with_conditions_and_reports(cluster, client, bucket, table_name, s3):
+def test_bulk_put_applies_conditions_and_writes_reports(cluster, client, bucket, table_name, s3):
     create_table(client, table_name, StreamSpecification={"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"})
 
     def versioned(version):
         values = {"ExpressionAttributeNames": {"#v": "v"}, "ExpressionAttributeValues": {":v": {"N": str(version)}}}
-        return line("a", more={"v": {"N": str(version)}}, ConditionExpression="attribute_not_exists(h) OR #v < :v", **values)
+        return line(
+            "a", more={"v": {"N": str(version)}}, ConditionExpression="attribute_not_exists(h) OR #v < :v", **values
+        )
 
     unused = line("x", ConditionExpression="attribute_exists(h)", ExpressionAttributeNames={"#u": "u"})
-    objects = {"1": versioned(1) + versioned(3) + "\n" + versioned(2) + unused, "2": line("b", more={"l": {"S": "l"}}) + "[]" + line("x")}
+    objects = {
+        "1": versioned(1) + versioned(3) + "\n" + versioned(2) + unused,
+        "2": line("b", more={"l": {"S": "l"}}) + "[]" + line("x"),
+    }
     source, token = bucket(objects), str(uuid.uuid4())
-    told = puts_when(client, start_puts(client, table_name, source, ClientToken=token))
-    assert put_counts(told) == ("COMPLETED_WITH_ERRORS", None, 6, 2)
-    assert told["TotalInputBytes"] == told["ProcessedInputBytes"] == sum(map(len, objects.values()))
-    usage = {"BulkPutBytes": 4096, "Table": {"BulkPutBytes": 3072}, "LocalSecondaryIndexes": {"by-l": {"BulkPutBytes": 1024}}}
-    assert told["BulkOperationUsage"] == [{"TableName": table_name} | usage]
+    description = puts_when(client, start_puts(client, table_name, source, ClientToken=token))
+    assert put_counts(description) == ("COMPLETED_WITH_ERRORS", None, 6, 2)
+    assert description["TotalInputBytes"] == description["ProcessedInputBytes"] == sum(map(len, objects.values()))
+    usage = {
+        "BulkPutBytes": 4096,
+        "Table": {"BulkPutBytes": 3072},
+        "LocalSecondaryIndexes": {"by-l": {"BulkPutBytes": 1024}},
+    }
+    assert description["BulkOperationUsage"] == [{"TableName": table_name} | usage]
     assert {item["h"]["S"]: item.get("v") for item in items(client, table_name)} == {"a": {"N": "3"}, "b": None}
     stream = client.describe_table(TableName=table_name)["Table"]["LatestStreamArn"]
     assert len(everything(streams_client(cluster), stream)) == 3
@@ -256,37 +330,57 @@ def test_bulk_puts_are_puts_with_conditions_and_reports(cluster, client, bucket,
             "oldImage": {"Item": json.loads(versioned(3))["Item"]},
         }
     ]
-    alone, rest = output(s3, source, "/output/errors/")
-    assert alone["itemLocation"] == {"inputSourceArn": first, "itemIndex": 3} and "#u" in alone["errorMessages"][0]
-    assert rest["itemLocation"] == {"inputSourceArn": second} and rest["errorMessages"][0].endswith("will not be processed")
-    manifest = [(told["fileProcessingStatus"], told["processedRanges"]) for told in output(s3, source, "/manifest-files.json")]
+    item_error, file_error = output(s3, source, "/output/errors/")
+    assert (
+        item_error["itemLocation"] == {"inputSourceArn": first, "itemIndex": 3}
+        and "#u" in item_error["errorMessages"][0]
+    )
+    assert file_error["itemLocation"] == {"inputSourceArn": second} and file_error["errorMessages"][0].endswith(
+        "will not be processed"
+    )
+    manifest = [
+        (description["fileProcessingStatus"], description["processedRanges"])
+        for description in output(s3, source, "/manifest-files.json")
+    ]
     assert manifest == [("FULLY_PROCESSED", [[0, 3]]), ("PARTIALLY_PROCESSED", [[0, 0]])]
 
     defaults = {"source": {"InputCompressionType": "NONE"}, "PerformanceTier": "STANDARD"}
-    assert start_puts(client, told["TableDetails"][0]["TableName"], source, ClientToken=token, **defaults) == told
-    other = putting(table_name, source, ClientToken=token, MaxWriteRequestUnits=2000)
-    assert refusal(client.start_bulk_put_items, **other) == "IdempotentParameterMismatchException"
-    assert refusal(client.cancel_bulk_operation, BulkOperationArn=told["BulkOperationArn"]) == "ValidationException"
+    assert (
+        start_puts(client, description["TableDetails"][0]["TableName"], source, ClientToken=token, **defaults)
+        == description
+    )
+    other = bulk_put_request(table_name, source, ClientToken=token, MaxWriteRequestUnits=2000)
+    assert error_code(client.start_bulk_put_items, **other) == "IdempotentParameterMismatchException"
+    assert (
+        error_code(client.cancel_bulk_operation, BulkOperationArn=description["BulkOperationArn"])
+        == "ValidationException"
+    )
     (listed,) = client.list_bulk_operations(MaxResults=1)["BulkOperationsSummaryList"]
-    assert listed == {name: told[name] for name in ("BulkOperationArn", "BulkOperationStatus", "StartTime", "EndTime")}
+    assert listed == {
+        name: description[name] for name in ("BulkOperationArn", "BulkOperationStatus", "StartTime", "EndTime")
+    }
 
 
 @on_one_node
-def test_bulk_puts_that_fail_at_their_end_have_written(client, bucket, table_name):
+def test_failed_bulk_put_keeps_items_already_written(client, bucket, table_name):
     create_table(client, table_name)
     source = bucket({"1": gzip.compress(b'{Item:{h:"a",r:1.}}'), "2": "no gzip at all"})
-    told = puts_when(client, start_puts(client, table_name, source, source={"InputFormat": "ION", "InputCompressionType": "GZIP"}))
-    assert put_counts(told) == ("FAILED", "ValidationException", 2, 1)
-    told = puts_when(client, start_puts(client, table_name, bucket({"1": line("b")}), "no-such-bucket"))
-    assert put_counts(told) == ("FAILED", "S3NoSuchBucket", 1, 0) and told["FailureMessage"].startswith("Manifest is not available.")
+    description = puts_when(
+        client, start_puts(client, table_name, source, source={"InputFormat": "ION", "InputCompressionType": "GZIP"})
+    )
+    assert put_counts(description) == ("FAILED", "ValidationException", 2, 1)
+    description = puts_when(client, start_puts(client, table_name, bucket({"1": line("b")}), "no-such-bucket"))
+    assert put_counts(description) == ("FAILED", "S3NoSuchBucket", 1, 0) and description["FailureMessage"].startswith(
+        "Manifest is not available."
+    )
     assert keys(client, table_name) == ["a", "b"]
 
 
 @on_one_node
-def test_a_stray_quote_fails_an_import(client, bucket, table_name):
+def test_import_table_fails_on_stray_csv_quote(client, bucket, table_name):
     source = bucket({"1": 'h,r,v\na,1,w\nb,1,"x\nc,1,y\nd,1,"z"\n'})
-    told = import_when(client, start_import(client, table_name, source, InputFormat="CSV"))
-    assert counts(told) == ("FAILED", "ItemValidationError", 1, 1) and keys(client, table_name) == ["a"]
+    description = import_when(client, start_import(client, table_name, source, InputFormat="CSV"))
+    assert counts(description) == ("FAILED", "ItemValidationError", 1, 1) and keys(client, table_name) == ["a"]
 
 
 @on_one_node
@@ -298,12 +392,12 @@ def test_a_stray_quote_fails_an_import(client, bucket, table_name):
         ({name: None for name in EXPORT} | {"data/a.gz": with_wrong_crc(line("a"))}, ["a.gz: ", "gzip", "already"]),
     ],
 )
-def test_incomplete_or_damaged_input_fails_imports_and_bulk_puts(client, bucket, table_name, changed, expected):
+def test_import_table_and_bulk_put_fail_on_incomplete_or_corrupt_input(client, bucket, table_name, changed, expected):
     source = bucket({f"export/{name}": content for name, content in (EXPORT | changed).items() if content is not None})
     started = start_import(client, table_name, source, "export/data/", InputCompressionType="GZIP")
     imported = import_when(client, started)
     assert counts(imported)[:2] == ("FAILED", "ValidationException")
-    assert refusal(client.describe_table, TableName=table_name) == "ResourceNotFoundException"
+    assert error_code(client.describe_table, TableName=table_name) == "ResourceNotFoundException"
     create_table(client, table_name)
     data = {"S3KeyPrefix": "export/data/", "InputCompressionType": "GZIP"}
     put = puts_when(client, start_puts(client, table_name, source, source=data))
@@ -313,33 +407,46 @@ def test_incomplete_or_damaged_input_fails_imports_and_bulk_puts(client, bucket,
 
 
 @on_one_node
-def test_an_export_whose_manifests_may_not_be_read_is_imported_unchecked(client, bucket, table_name, s3_proxy):
+def test_import_table_skips_verification_if_manifests_are_unreadable(client, bucket, table_name, s3_proxy):
     source = bucket(EXPORT)
     with s3_proxy.fault("refuse", path=f"/{source}/manifest"):
-        told = import_when(client, start_import(client, table_name, source, "data/", InputCompressionType="GZIP"))
-    assert counts(told) == ("COMPLETED", None, 6, 0)
+        description = import_when(
+            client, start_import(client, table_name, source, "data/", InputCompressionType="GZIP")
+        )
+    assert counts(description) == ("COMPLETED", None, 6, 0)
 
 
 @on_one_node
-def test_bulk_puts_keep_to_their_rate(client, bucket, table_name):
+def test_bulk_put_respects_max_write_request_units(client, bucket, table_name):
     create_table(client, table_name)
     source = bucket({"1": "".join(line("a", r, {"v": {"S": "v" * 10_000}}) for r in range(384))})
-    told = puts_when(client, start_puts(client, table_name, source, MaxWriteRequestUnits=1024))
-    # The last batch of 128 is paid for by nobody.
-    assert put_counts(told) == ("COMPLETED", None, 384, 0) and (told["EndTime"] - told["StartTime"]).total_seconds() > 2
+    description = puts_when(client, start_puts(client, table_name, source, MaxWriteRequestUnits=1024))
+    # Nothing waits for the capacity that the last batch of 128 items consumes.
+    assert (
+        put_counts(description) == ("COMPLETED", None, 384, 0)
+        and (description["EndTime"] - description["StartTime"]).total_seconds() > 2
+    )
 
 
 @on_one_node
-def test_bulk_puts_are_cancelled_or_lose_their_table(client, bucket, table_name, s3, s3_proxy):
+def test_bulk_put_stops_on_cancellation_or_table_deletion(client, bucket, table_name, s3, s3_proxy):
     create_table(client, table_name)
     source = bucket({"in/1": line("a"), "in/2": line("b")})
     with s3_proxy.fault("error", path=f"/{source}/in/2") as fault:
         started = start_puts(client, table_name, source)
         wait_until(lambda: fault.hits and keys(client, table_name), what="the first item")
-        assert refusal(client.start_bulk_put_items, **putting(table_name, source)) == "ResourceInUseException"
-        assert client.cancel_bulk_operation(BulkOperationArn=started["BulkOperationArn"])["BulkOperationStatus"] == "CANCELLING"
+        assert (
+            error_code(client.start_bulk_put_items, **bulk_put_request(table_name, source)) == "ResourceInUseException"
+        )
+        assert (
+            client.cancel_bulk_operation(BulkOperationArn=started["BulkOperationArn"])["BulkOperationStatus"]
+            == "CANCELLING"
+        )
         assert put_counts(puts_when(client, started)) == ("CANCELLED", "RequestCancelled", 1, 0)
-        assert [told["fileProcessingStatus"] for told in output(s3, source, "manifest")] == ["FULLY_PROCESSED", "NOT_PROCESSED"]
+        assert [description["fileProcessingStatus"] for description in output(s3, source, "manifest")] == [
+            "FULLY_PROCESSED",
+            "NOT_PROCESSED",
+        ]
         started = start_puts(client, table_name, source, source={"S3KeyPrefix": "in/"})
         client.delete_table(TableName=table_name)
         assert put_counts(puts_when(client, started))[:2] == ("FAILED", "ResourceNotFoundException")
@@ -351,30 +458,39 @@ def catalog_leader(cluster):
     return next((node for node in cluster.nodes for address in addresses if address in node.endpoint), None)
 
 
-def test_a_new_leader_goes_on_in_the_middle_of_an_object_and_counts_right(nodes, bucket, table_name, s3, s3_proxy):
+def test_import_and_bulk_put_resume_mid_object_with_exact_counts_after_failover(
+    nodes, bucket, table_name, s3, s3_proxy
+):
     cluster = nodes("three_nodes")
     client = cluster.client()
     create_table(client, f"{table_name}-puts")
-    # Three chunks of 4 MB, each with an invalid record; every fifth key comes twice.
+    # Three chunks of 4 MB, each with one invalid record. The last 60 records repeat earlier keys.
     padded = [line(f"{number % 240}", more={"v": {"N": str(number)}}) + " " * 35_000 for number in range(300)]
     text = "".join('{"Item":{}}' * (number % 120 == 5) + record for number, record in enumerate(padded))
     sources = [bucket({"in": text}), bucket({"in": text})]
     for source in sources:
-        # The second chunk comes late enough for a checkpoint, the third not at all: also where the catalog's leader moves and reads anew.
+        # Delay the second chunk long enough for a checkpoint, and block the third. The faults also apply if a new
+        # catalog leader reads the object again.
         s3_proxy.fault("slow", "GET", f"/{source}/in", offset=4 << 20, seconds=1.2)
         s3_proxy.fault("slow", "GET", f"/{source}/in", offset=8 << 20)
     imported, put = start_import(client, table_name, sources[0]), start_puts(client, f"{table_name}-puts", sources[1])
-    import_when(client, imported, lambda told: told["ProcessedItemCount"] > 0)
-    puts_when(client, put, lambda told: told["ProcessedItemCount"] > 0)
+    import_when(client, imported, lambda description: description["ProcessedItemCount"] > 0)
+    puts_when(client, put, lambda description: description["ProcessedItemCount"] > 0)
     leader = wait_until(lambda: catalog_leader(cluster), what="a leader of the catalog")
     client = cluster.client(node=cluster.nodes.index(leader) - 1, attempts_max=10)
     leader.kill()
     s3_proxy.heal()
     try:
         imported, put = import_when(client, imported), puts_when(client, put)
-        assert counts(imported) == ("FAILED", "ItemValidationError", 300, 3) and imported["ProcessedSizeBytes"] == len(text)
+        assert counts(imported) == ("FAILED", "ItemValidationError", 300, 3) and imported["ProcessedSizeBytes"] == len(
+            text
+        )
         assert put_counts(put) == ("COMPLETED_WITH_ERRORS", None, 303, 3) and put["ProcessedInputBytes"] == len(text)
-        assert sorted(error["itemLocation"]["itemIndex"] for error in output(s3, sources[1], "/errors/")) == [5, 126, 247]
+        assert sorted(error["itemLocation"]["itemIndex"] for error in output(s3, sources[1], "/errors/")) == [
+            5,
+            126,
+            247,
+        ]
         for table in (table_name, f"{table_name}-puts"):
             assert sorted(int(item["v"]["N"]) for item in items(client, table)) == list(range(60, 300))
     finally:

@@ -1,4 +1,4 @@
-"""Operations on single items: what is stored, returned, and refused."""
+"""Operations on single items: stored values, responses and validation errors."""
 
 import re
 from decimal import Decimal
@@ -29,27 +29,27 @@ def put(client, shared_table, key):
     return put
 
 
-def same(item):
-    """Sets have no order."""
+def normalized(item):
+    """Returns the item with its sets sorted, because sets are unordered."""
     return {
         name: {kind: sorted(value) if kind in ("SS", "NS", "BS") else value for kind, value in attribute.items()}
         for name, attribute in item.items()
     }
 
 
-def test_every_type_comes_back_as_it_was_put(put, stored):
+def test_get_item_returns_every_attribute_type_unchanged(put, stored):
     put(**EVERY_TYPE)
-    assert same(stored()) == same(EVERY_TYPE)
+    assert normalized(stored()) == normalized(EVERY_TYPE)
 
 
-def test_the_resource_interface_works(cluster, shared_table, hash_value):
+def test_boto3_resource_interface_round_trips_item(cluster, shared_table, hash_value):
     table = cluster.resource(node=-1).Table(shared_table)
     item = {"h": hash_value["S"], "r": 1, "price": Decimal("9.99"), "tags": {"a", "b"}, "deep": [{"x": None}]}
     table.put_item(Item=item)
     assert table.get_item(Key={"h": item["h"], "r": 1}, ConsistentRead=True)["Item"] == item
 
 
-def test_put_returns_what_it_replaces(client, shared_table, key, put):
+def test_put_item_with_all_old_returns_replaced_item(client, shared_table, key, put):
     put(a={"N": "1"})
     reply = client.put_item(TableName=shared_table, Item=key | {"a": {"N": "2"}}, ReturnValues="ALL_OLD")
     assert reply["Attributes"] == key | {"a": {"N": "1"}}
@@ -57,7 +57,7 @@ def test_put_returns_what_it_replaces(client, shared_table, key, put):
         client.put_item(TableName=shared_table, Item=key, ReturnValues="ALL_NEW")
 
 
-def test_get_projects(client, shared_table, key, put):
+def test_get_item_applies_projection(client, shared_table, key, put):
     put(a={"L": [{"S": "x"}, {"S": "y"}]}, b={"M": {"c": {"N": "1"}, "d": {"N": "2"}}})
     reply = client.get_item(
         TableName=shared_table,
@@ -79,7 +79,7 @@ def test_get_projects(client, shared_table, key, put):
         ("UPDATED_NEW", {"n": {"N": "11"}, "s": {"SS": ["x", "y"]}, "new": {"L": [{"N": "7"}]}}),
     ],
 )
-def test_update_returns(client, shared_table, key, put, stored, returns, attributes):
+def test_update_item_returns_requested_values(client, shared_table, key, put, stored, returns, attributes):
     put(n={"N": "1"}, s={"SS": ["x"]}, gone={"S": "."}, kept={"S": "."})
     reply = client.update_item(
         TableName=shared_table,
@@ -94,14 +94,14 @@ def test_update_returns(client, shared_table, key, put, stored, returns, attribu
         },
         ReturnValues=returns,
     )
-    got = reply.get("Attributes")
+    returned = reply.get("Attributes")
     if returns in ("ALL_OLD", "ALL_NEW"):
         attributes = attributes | key
-    assert (got and same(got)) == attributes
-    assert same(stored())["s"] == {"SS": ["x", "y"]}
+    assert (returned and normalized(returned)) == attributes
+    assert normalized(stored())["s"] == {"SS": ["x", "y"]}
 
 
-def test_update_makes_an_item_and_deletes_set_elements(client, shared_table, key, stored):
+def test_update_item_creates_item_and_deletes_set_elements(client, shared_table, key, stored):
     def update(expression, value):
         client.update_item(
             TableName=shared_table,
@@ -117,7 +117,7 @@ def test_update_makes_an_item_and_deletes_set_elements(client, shared_table, key
     assert stored() == {"visits": {"N": "3"}, "guests": {"SS": ["b"]}}
 
 
-def test_remove_tells_what_takes_the_place_and_misses_no_item(client, shared_table, key, put, stored):
+def test_update_remove_returns_shifted_list_element_and_does_not_create_item(client, shared_table, key, put, stored):
     def remove(paths):
         update = f"REMOVE {paths}"
         reply = client.update_item(TableName=shared_table, Key=key, UpdateExpression=update, ReturnValues="UPDATED_NEW")
@@ -133,18 +133,18 @@ def test_remove_tells_what_takes_the_place_and_misses_no_item(client, shared_tab
 
 
 def nested(levels):
-    """A number inside of so many lists."""
+    """Returns a number nested in `levels` lists."""
     return {"L": [nested(levels - 1)]} if levels else {"N": "1"}
 
 
-def test_values_nest_32_levels(put, stored):
+def test_put_item_limits_nesting_to_32_levels(put, stored):
     put(deep=nested(31))
     assert stored() == {"deep": nested(31)}
     with refused("ValidationException", "Nesting Levels have exceeded supported limits"):
         put(deep=nested(32))
 
 
-def test_delete_returns_what_it_deletes(client, shared_table, key, put, stored):
+def test_delete_item_with_all_old_returns_deleted_item(client, shared_table, key, put, stored):
     put(a={"S": "x"})
     reply = client.delete_item(TableName=shared_table, Key=key, ReturnValues="ALL_OLD")
     assert reply["Attributes"] == key | {"a": {"S": "x"}}
@@ -169,7 +169,7 @@ def test_delete_returns_what_it_deletes(client, shared_table, key, put, stored):
         ("s < :he", False),
     ],
 )
-def test_conditions_decide(client, shared_table, key, put, stored, condition, holds):
+def test_delete_item_succeeds_only_if_condition_holds(client, shared_table, key, put, stored, condition, holds):
     values = {
         ":one": {"N": "1"},
         ":two": {"N": "2"},
@@ -199,7 +199,7 @@ def test_conditions_decide(client, shared_table, key, put, stored, condition, ho
     assert stored() is not None
 
 
-def test_only_one_of_two_conditional_puts_wins(client, shared_table, key):
+def test_only_one_of_two_conditional_puts_succeeds(client, shared_table, key):
     arguments = {"TableName": shared_table, "Item": key, "ConditionExpression": "attribute_not_exists(h)"}
     client.put_item(**arguments)
     with refused("ConditionalCheckFailedException"):
@@ -209,7 +209,7 @@ def test_only_one_of_two_conditional_puts_wins(client, shared_table, key):
 def test_consumed_capacity_is_exact(client, shared_table, key, put):
     item = key | {"l": {"S": "x"}, "a": {"S": "." * 3_100}}
     written = client.put_item(TableName=shared_table, Item=item, ReturnConsumedCapacity="INDEXES")["ConsumedCapacity"]
-    # Three KB and a bit: four units for the item, four for its copy in the index.
+    # Just over 3 KB: four units for the item and four for its index entry.
     assert (written["CapacityUnits"], written["Table"]["CapacityUnits"]) == (8.0, 4.0)
     assert written["LocalSecondaryIndexes"]["by-l"]["CapacityUnits"] == 4.0
     for consistent, units in [(False, 0.5), (True, 1.0)]:
@@ -219,7 +219,7 @@ def test_consumed_capacity_is_exact(client, shared_table, key, put):
         assert read["ConsumedCapacity"] == {"TableName": shared_table, "CapacityUnits": units}
 
 
-def test_item_collections_have_a_size(client, shared_table, key):
+def test_put_item_returns_item_collection_metrics(client, shared_table, key):
     reply = client.put_item(TableName=shared_table, Item=key, ReturnItemCollectionMetrics="SIZE")
     metrics = reply["ItemCollectionMetrics"]
     assert metrics["ItemCollectionKey"] == {"h": key["h"]}
@@ -233,8 +233,11 @@ def test_item_collections_have_a_size(client, shared_table, key):
         ({"Item": {"h": {"S": "a"}}}, "ValidationException", "Missing the key r in the item"),
         ({"Item": {"h": {"N": "1"}, "r": {"N": "1"}}}, "ValidationException", "Type mismatch for key h"),
         ({"Item": {"h": {"S": ""}, "r": {"N": "1"}}}, "ValidationException", "empty string value. Key: h"),
-        ({"Item": {"h": {"S": "a"}, "r": {"N": "x"}}}, "ValidationException",
-         "1 validation error detected: The parameter cannot be converted to a numeric value: x"),
+        (
+            {"Item": {"h": {"S": "a"}, "r": {"N": "x"}}},
+            "ValidationException",
+            "1 validation error detected: The parameter cannot be converted to a numeric value: x",
+        ),
         ({"Item": {"h": {"S": "a"}, "r": {"N": "1" * 39}}}, "ValidationException", "38 significant digits"),
         ({"Item": {"h": {"S": "a"}, "r": {"N": "1"}, "s": {"SS": []}}}, "ValidationException", "may not be empty"),
         (
@@ -270,12 +273,12 @@ def test_item_collections_have_a_size(client, shared_table, key):
         ({"TableName": "no-such-table", "Item": {"h": {"S": "a"}}}, "ResourceNotFoundException", None),
     ],
 )
-def test_bad_puts_are_refused(client, shared_table, arguments, code, text):
+def test_put_item_rejects_invalid_requests(client, shared_table, arguments, code, text):
     with refused(code, text):
         client.put_item(**({"TableName": shared_table} | arguments))
 
 
-def test_bad_keys_are_refused(client, shared_table):
+def test_get_and_update_reject_invalid_keys(client, shared_table):
     with refused("ValidationException", "The provided key element does not match the schema"):
         client.get_item(TableName=shared_table, Key={"h": {"S": "a"}})
     with refused("ValidationException", "This attribute is part of the key"):

@@ -1,4 +1,4 @@
-"""The parameters that expressions replaced, through every operation that has them."""
+"""Legacy parameters (the predecessors of expressions), in every operation that accepts them."""
 
 import pytest
 
@@ -8,51 +8,51 @@ MIXED = "Can not use both expression and non-expression parameters in the same r
 
 
 @pytest.fixture
-def here(client, shared_table, key):
-    """An operation on the item; the item's key and table are given."""
+def call(client, shared_table, key):
+    """Returns a function that calls an operation with the test's table and key filled in."""
 
-    def here(operation, **arguments):
+    def call(operation, **arguments):
         if operation == "put_item":
             arguments["Item"] = key | arguments.get("Item", {})
         else:
             arguments["Key"] = key
         return getattr(client, operation)(TableName=shared_table, **arguments)
 
-    return here
+    return call
 
 
-def test_expected_decides_over_a_put(here, stored):
+def test_put_item_checks_expected(call, stored):
     absent = {"n": {"Exists": False}}
-    here("put_item", Item={"n": {"N": "1"}}, Expected=absent)
+    call("put_item", Item={"n": {"N": "1"}}, Expected=absent)
     with refused("ConditionalCheckFailedException"):
-        here("put_item", Item={"n": {"N": "2"}}, Expected=absent)
-    here("put_item", Item={"n": {"N": "2"}}, Expected={"n": {"Value": {"N": "1"}}})
+        call("put_item", Item={"n": {"N": "2"}}, Expected=absent)
+    call("put_item", Item={"n": {"N": "2"}}, Expected={"n": {"Value": {"N": "1"}}})
     expected = {
         "n": {"ComparisonOperator": "LT", "AttributeValueList": [{"N": "2"}]},
         "s": {"ComparisonOperator": "NULL"},
     }
     with refused("ConditionalCheckFailedException"):
-        here("put_item", Item={"n": {"N": "3"}}, Expected=expected)
-    here("put_item", Item={"n": {"N": "3"}}, Expected=expected, ConditionalOperator="OR")
+        call("put_item", Item={"n": {"N": "3"}}, Expected=expected)
+    call("put_item", Item={"n": {"N": "3"}}, Expected=expected, ConditionalOperator="OR")
     assert stored() == {"n": {"N": "3"}}
 
 
-def test_expected_decides_over_an_update_and_a_delete(here, stored):
-    here("put_item", Item={"n": {"N": "1"}})
+def test_update_and_delete_check_expected(call, stored):
+    call("put_item", Item={"n": {"N": "1"}})
     wrong = {"n": {"ComparisonOperator": "BETWEEN", "AttributeValueList": [{"N": "2"}, {"N": "3"}]}}
     with refused("ConditionalCheckFailedException"):
-        here("update_item", AttributeUpdates={"n": {"Value": {"N": "5"}}}, Expected=wrong)
+        call("update_item", AttributeUpdates={"n": {"Value": {"N": "5"}}}, Expected=wrong)
     with refused("ConditionalCheckFailedException"):
-        here("delete_item", Expected=wrong)
+        call("delete_item", Expected=wrong)
     right = {"n": {"ComparisonOperator": "IN", "AttributeValueList": [{"N": "7"}, {"N": "1"}]}}
-    here("update_item", AttributeUpdates={"n": {"Value": {"N": "5"}}}, Expected=right)
+    call("update_item", AttributeUpdates={"n": {"Value": {"N": "5"}}}, Expected=right)
     assert stored() == {"n": {"N": "5"}}
-    here("delete_item", Expected={"n": {"Value": {"N": "5"}, "Exists": True}})
+    call("delete_item", Expected={"n": {"Value": {"N": "5"}, "Exists": True}})
     assert stored() is None
 
 
-def test_attribute_updates(here, stored):
-    reply = here(
+def test_update_item_applies_attribute_updates(call, stored):
+    reply = call(
         "update_item",
         AttributeUpdates={
             "put": {"Value": {"S": "x"}},
@@ -64,7 +64,7 @@ def test_attribute_updates(here, stored):
         ReturnValues="ALL_NEW",
     )
     assert reply["Attributes"]["number"] == {"N": "2"}
-    here(
+    call(
         "update_item",
         AttributeUpdates={
             "put": {"Action": "DELETE"},
@@ -75,28 +75,33 @@ def test_attribute_updates(here, stored):
     )
     assert stored() == {"number": {"N": "-3"}, "set": {"SS": ["b"]}, "list": {"L": [{"S": "one"}, {"S": "two"}]}}
     with refused("ValidationException", "Type mismatch for attribute to update"):
-        here("update_item", AttributeUpdates={"set": {"Action": "ADD", "Value": {"N": "1"}}})
+        call("update_item", AttributeUpdates={"set": {"Action": "ADD", "Value": {"N": "1"}}})
 
 
-def test_an_update_without_updates_makes_the_item(here, stored):
-    here("update_item", AttributeUpdates={})
+def test_update_item_with_empty_attribute_updates_creates_item(call, stored):
+    call("update_item", AttributeUpdates={})
     assert stored() == {}
 
 
-def test_attributes_to_get(client, here, shared_table, key):
-    here("put_item", Item={"a": {"N": "1"}, "b": {"N": "2"}})
-    assert here("get_item", AttributesToGet=["a", "none"], ConsistentRead=True)["Item"] == {"a": {"N": "1"}}
-    asked = {"Keys": [key], "AttributesToGet": ["b"], "ConsistentRead": True}
-    reply = client.batch_get_item(RequestItems={shared_table: asked})
+def test_attributes_to_get_limits_returned_attributes(client, call, shared_table, key):
+    call("put_item", Item={"a": {"N": "1"}, "b": {"N": "2"}})
+    assert call("get_item", AttributesToGet=["a", "none"], ConsistentRead=True)["Item"] == {"a": {"N": "1"}}
+    request = {"Keys": [key], "AttributesToGet": ["b"], "ConsistentRead": True}
+    reply = client.batch_get_item(RequestItems={shared_table: request})
     assert reply["Responses"][shared_table] == [{"b": {"N": "2"}}]
     with refused("ValidationException", "Duplicate value in attribute name: a"):
-        here("get_item", AttributesToGet=["a", "a"])
+        call("get_item", AttributesToGet=["a", "a"])
 
 
 @pytest.fixture
 def filled(client, shared_table, hash_value):
     for number in range(6):
-        item = {"h": hash_value, "r": {"N": str(number)}, "l": {"S": f"l{9 - number}"}, "even": {"BOOL": number % 2 == 0}}
+        item = {
+            "h": hash_value,
+            "r": {"N": str(number)},
+            "l": {"S": f"l{9 - number}"},
+            "even": {"BOOL": number % 2 == 0},
+        }
         client.put_item(TableName=shared_table, Item=item)
     return {"ComparisonOperator": "EQ", "AttributeValueList": [hash_value]}
 
@@ -105,56 +110,84 @@ def numbers(reply):
     return [int(item["r"]["N"]) for item in reply["Items"]]
 
 
-def test_queries(client, shared_table, filled):
+def test_query_applies_key_conditions_and_query_filter(client, shared_table, filled):
     def query(**arguments):
         return numbers(client.query(TableName=shared_table, ConsistentRead=True, **arguments))
 
-    some = {"ComparisonOperator": "GE", "AttributeValueList": [{"N": "2"}]}
+    at_least_two = {"ComparisonOperator": "GE", "AttributeValueList": [{"N": "2"}]}
     even = {"even": {"ComparisonOperator": "EQ", "AttributeValueList": [{"BOOL": True}]}}
     assert query(KeyConditions={"h": filled}) == [0, 1, 2, 3, 4, 5]
-    assert query(KeyConditions={"h": filled, "r": some}, ScanIndexForward=False) == [5, 4, 3, 2]
-    assert query(KeyConditions={"h": filled, "r": some}, QueryFilter=even, AttributesToGet=["r"]) == [2, 4]
+    assert query(KeyConditions={"h": filled, "r": at_least_two}, ScanIndexForward=False) == [5, 4, 3, 2]
+    assert query(KeyConditions={"h": filled, "r": at_least_two}, QueryFilter=even, AttributesToGet=["r"]) == [2, 4]
     either = even | {"l": {"ComparisonOperator": "EQ", "AttributeValueList": [{"S": "l8"}]}}
     assert query(KeyConditions={"h": filled}, QueryFilter=either, ConditionalOperator="OR") == [0, 1, 2, 4]
     values = {":even": {"BOOL": True}}
-    assert query(KeyConditions={"h": filled}, FilterExpression="even = :even", ExpressionAttributeValues=values) == [0, 2, 4]
-    assert query(KeyConditions={"h": filled, "r": some}, ProjectionExpression="r") == [2, 3, 4, 5]
+    assert query(KeyConditions={"h": filled}, FilterExpression="even = :even", ExpressionAttributeValues=values) == [
+        0,
+        2,
+        4,
+    ]
+    assert query(KeyConditions={"h": filled, "r": at_least_two}, ProjectionExpression="r") == [2, 3, 4, 5]
     by_l = {"ComparisonOperator": "BEGINS_WITH", "AttributeValueList": [{"S": "l9"}]}
     assert query(IndexName="by-l", KeyConditions={"h": filled, "l": by_l}) == [0]
 
 
-def test_scans(client, shared_table, filled):
+def test_scan_applies_scan_filter(client, shared_table, filled):
     found = []
     conditions = {"h": filled, "r": {"ComparisonOperator": "LE", "AttributeValueList": [{"N": "1"}]}}
-    for page in client.get_paginator("scan").paginate(TableName=shared_table, ScanFilter=conditions, ConsistentRead=True):
+    for page in client.get_paginator("scan").paginate(
+        TableName=shared_table, ScanFilter=conditions, ConsistentRead=True
+    ):
         found += numbers(page)
     assert sorted(found) == [0, 1]
 
 
-def test_refusals_of_queries(client, shared_table, filled):
-    def refuse(text, **arguments):
+def test_query_rejects_invalid_legacy_parameters(client, shared_table, filled):
+    def assert_rejected(text, **arguments):
         with refused("ValidationException", text):
             client.query(TableName=shared_table, **arguments)
 
     one = {"ComparisonOperator": "EQ", "AttributeValueList": [{"N": "1"}]}
-    refuse("Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
-    refuse("Query condition missed key schema element: h", KeyConditions={"r": one})
-    refuse("The number of query conditions (3) exceeds the number of key attributes defined in the schema (2)",
-           KeyConditions={"h": filled, "r": one, "x": one})
-    refuse("not an indexable operation", KeyConditions={"h": filled, "r": {"ComparisonOperator": "NOT_NULL"}})
-    refuse("QueryFilter can only contain non-primary key attributes: Primary key attribute: r",
-           KeyConditions={"h": filled}, QueryFilter={"r": one})
-    refuse("ConditionalOperator cannot be used without Filter or Expected",
-           KeyConditions={"h": filled}, ConditionalOperator="AND")
-    refuse("Cannot specify the AttributesToGet when choosing to get only the Count",
-           KeyConditions={"h": filled}, Select="COUNT", AttributesToGet=["r"])
-    refuse(MIXED + "Non-expression parameters: {AttributesToGet, QueryFilter} "
-           "Expression parameters: {ProjectionExpression}",
-           KeyConditions={"h": filled}, QueryFilter={"x": one}, AttributesToGet=["r"], ProjectionExpression="r")
-    refuse(MIXED + "Non-expression parameters: {KeyConditions} Expression parameters: {KeyConditionExpression}",
-           KeyConditions={"h": filled}, KeyConditionExpression="h = h")
-    refuse("Member must satisfy enum value set",
-           KeyConditions={"h": {"ComparisonOperator": "LIKE", "AttributeValueList": [{"S": "x"}]}})
+    assert_rejected("Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.")
+    assert_rejected("Query condition missed key schema element: h", KeyConditions={"r": one})
+    assert_rejected(
+        "The number of query conditions (3) exceeds the number of key attributes defined in the schema (2)",
+        KeyConditions={"h": filled, "r": one, "x": one},
+    )
+    assert_rejected("not an indexable operation", KeyConditions={"h": filled, "r": {"ComparisonOperator": "NOT_NULL"}})
+    assert_rejected(
+        "QueryFilter can only contain non-primary key attributes: Primary key attribute: r",
+        KeyConditions={"h": filled},
+        QueryFilter={"r": one},
+    )
+    assert_rejected(
+        "ConditionalOperator cannot be used without Filter or Expected",
+        KeyConditions={"h": filled},
+        ConditionalOperator="AND",
+    )
+    assert_rejected(
+        "Cannot specify the AttributesToGet when choosing to get only the Count",
+        KeyConditions={"h": filled},
+        Select="COUNT",
+        AttributesToGet=["r"],
+    )
+    assert_rejected(
+        MIXED + "Non-expression parameters: {AttributesToGet, QueryFilter} "
+        "Expression parameters: {ProjectionExpression}",
+        KeyConditions={"h": filled},
+        QueryFilter={"x": one},
+        AttributesToGet=["r"],
+        ProjectionExpression="r",
+    )
+    assert_rejected(
+        MIXED + "Non-expression parameters: {KeyConditions} Expression parameters: {KeyConditionExpression}",
+        KeyConditions={"h": filled},
+        KeyConditionExpression="h = h",
+    )
+    assert_rejected(
+        "Member must satisfy enum value set",
+        KeyConditions={"h": {"ComparisonOperator": "LIKE", "AttributeValueList": [{"S": "x"}]}},
+    )
 
 
 @pytest.mark.parametrize(
@@ -204,6 +237,6 @@ def test_refusals_of_queries(client, shared_table, filled):
         ("update_item", {"AttributeUpdates": {"r": {"Value": {"N": "2"}}}}, "Cannot update attribute r"),
     ],
 )
-def test_refusals(here, operation, arguments, text):
+def test_item_operations_reject_invalid_legacy_parameters(call, operation, arguments, text):
     with refused("ValidationException", text):
-        here(operation, **arguments)
+        call(operation, **arguments)

@@ -1,4 +1,4 @@
-"""The limits on memory and on streams, as clients and operators meet them."""
+"""Memory and stream limits, as seen by clients and operators."""
 
 import json
 import re
@@ -34,7 +34,7 @@ def batch_headers(cluster, node):
     return dict(request.headers)
 
 
-def ask_without_reading(cluster, node):
+def send_without_reading(cluster, node):
     """Sends the batch, and returns the connection."""
     headers = batch_headers(cluster, node) | {"Host": f"127.0.0.1:{node.port}", "Content-Length": len(BATCH)}
     lines = ["POST / HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
@@ -64,10 +64,10 @@ def peak_resident_bytes(node):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "quick", "stalled"), [(1, 200, 0), (1, 20, 180), (2, 20, 180)])
-def test_200_clients_that_ask_for_12_mb_each_stay_within_the_memory_limit(tmp_path, nodes, quick, stalled):
+def test_200_clients_reading_12_mb_each_stay_within_memory_limit(tmp_path, nodes, quick, stalled):
     cluster = clusters.started_nodes(tmp_path, nodes)
     if nodes == 2:
-        # It stores nothing, so it forwards every read.
+        # An accelerator node stores no data, so it forwards every read.
         cluster.nodes[1].arguments[0] = "accelerator"
         clusters.accelerated(cluster)
     with ExitStack() as stack:
@@ -80,17 +80,17 @@ def test_200_clients_that_ask_for_12_mb_each_stay_within_the_memory_limit(tmp_pa
             # The node must have seen that the items are large, or the first requests flood the link to the other node.
             read_batch(cluster, node)
         for _ in range(stalled):
-            stack.enter_context(ask_without_reading(cluster, node))
+            stack.enter_context(send_without_reading(cluster, node))
         with ThreadPoolExecutor(quick) as pool:
             reads = [pool.submit(read_batch, cluster, node) for _ in range(quick)]
             while not all(read.done() for read in reads):
                 assert "Item" not in client.get_item(TableName="large", Key={"pk": {"S": "small"}})
             assert all(read.result() for read in reads)
         assert max(map(peak_resident_bytes, cluster.nodes)) <= 512 * MIB
-        wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "the end of all stalled replies")
+        wait_until(lambda: cluster.metric("stator_gateway_reply_bytes") == 0, 120, "all stalled replies to be released")
 
 
-def test_only_a_stream_with_images_reaches_the_quota_and_the_status_names_it(tmp_path):
+def test_only_stream_with_images_reaches_quota_and_status_names_it(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--stream-quota", "4MiB"))
     try:
         client, (node,) = cluster.client(attempts_max=1), cluster.nodes
@@ -116,7 +116,7 @@ def test_only_a_stream_with_images_reaches_the_quota_and_the_status_names_it(tmp
         cluster.kill()
 
 
-def test_too_many_deleted_tables_lose_their_streams_empty_ones_first(tmp_path):
+def test_excess_streams_of_deleted_tables_are_evicted_empty_ones_first(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1, "--tables-max", "2"))
     try:
         client, streams = cluster.client(), streams_client(cluster)
@@ -145,7 +145,7 @@ def test_too_many_deleted_tables_lose_their_streams_empty_ones_first(tmp_path):
         cluster.kill()
 
 
-def test_a_transaction_on_an_item_with_the_largest_encoding_finishes_and_releases_its_locks(tmp_path):
+def test_transaction_on_item_with_largest_encoding_finishes_and_releases_locks(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:
         client, names = cluster.client(), [f"local{number}" for number in range(5)]
@@ -180,7 +180,7 @@ def test_a_transaction_on_an_item_with_the_largest_encoding_finishes_and_release
         # Each element of the list counts as one byte, and is stored in four.
         for key, body in zip(keys, [{"S": "x" * 350_000}, {"L": [{"SS": [""]}] * 400_000}]):
             client.put_item(TableName="indexed", Item=key | dict.fromkeys(names, {"S": "x"}) | {"body": body})
-        # The first table decides the transaction, so the large items are written after the commit.
+        # The commit decision is made in the first table, so the large items are written after the commit.
         updates = [increment("first", KEYS[0]), *(increment("indexed", key) for key in keys)]
         client.transact_write_items(TransactItems=[{"Update": update} for update in updates])
         assert wait_until(lambda: increment_if_unlocked(keys[0]), what="the release of the locks") == {"n": {"N": "2"}}

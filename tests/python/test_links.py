@@ -1,4 +1,4 @@
-"""Every relative link in a Markdown file leads to a file, and to a heading there if it names one."""
+"""Every relative link in a Markdown file points to an existing file, and its anchor to an existing heading."""
 
 import re
 import subprocess
@@ -9,15 +9,17 @@ FENCED = re.compile(r"^```.*?^```", re.MULTILINE | re.DOTALL)
 
 
 def anchors(page):
-    """As GitHub makes them: a heading that comes again gets a number."""
+    """Returns the page's anchors as GitHub generates them: a repeated heading gets a numeric suffix."""
     found = []
     for heading in re.findall(r"^#+ (.+)", FENCED.sub("", page.read_text()), re.MULTILINE):
         found.append(re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-"))
     return {*found, *(f"{name}-{number}" for name in found for number in range(1, found.count(name)))}
 
 
-def test_links_lead_somewhere():
-    names = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
+def test_relative_markdown_links_resolve():
+    names = subprocess.run(
+        ["git", "ls-files", "*.md"], cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True
+    ).stdout.splitlines()
     assert "README.md" in names
     broken = []
     for name in names:

@@ -1,4 +1,7 @@
-"""Alerts and dashboard of deploy/monitoring, and their page: Prometheus takes them, and a node serves what they name."""
+"""The alerts and dashboard in deploy/monitoring, and their documentation.
+
+Prometheus must accept them, and a node must export every metric that they mention.
+"""
 
 import json
 import re
@@ -27,22 +30,26 @@ def promtool(*words):
     subprocess.run([tool, *words], cwd=FOLDER, check=True)
 
 
-def test_alerts_fire_when_they_should_and_have_their_sections():
+def test_alerts_pass_promtool_tests_and_are_documented():
     promtool("check", "config", "prometheus.yaml")
     promtool("test", "rules", "alerts-test.yaml")
     for alert in re.findall(r"alert: (\w+)", ALERTS):
-        assert f"\n### {alert}\n" in PAGE and f"#{alert.lower()}\n" in ALERTS
+        assert f"\n### {alert}\n" in PAGE
+        assert f" runbook: docs/operations.md#{alert.lower()}\n" in ALERTS
         assert alert in (FOLDER / "alerts-test.yaml").read_text()
 
 
-def test_prometheus_reads_the_queries_of_the_dashboard(tmp_path):
+def test_dashboard_queries_are_valid_promql(tmp_path):
     queries = [target["expr"] for panel in json.loads(DASHBOARD)["panels"] for target in panel["targets"]]
-    rules = [{"record": f"panel:{number}", "expr": query.replace("$__rate_interval", "1m")} for number, query in enumerate(queries)]
+    rules = [
+        {"record": f"panel:{number}", "expr": query.replace("$__rate_interval", "1m")}
+        for number, query in enumerate(queries)
+    ]
     (tmp_path / "rules").write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
     promtool("check", "rules", tmp_path / "rules")
 
 
-def test_every_metric_that_is_named_is_served(tmp_path):
+def test_node_exports_every_referenced_metric(tmp_path):
     (tmp_path / "away").mkdir()
     home, away = Region(tmp_path, "us-east-1"), Region(tmp_path / "away", "eu-west-1")
     cluster = clusters.start(home.cluster)
@@ -50,7 +57,7 @@ def test_every_metric_that_is_named_is_served(tmp_path):
         clusters.start(away.cluster)
         home.link(away)
         clusters.wait_until(lambda: "stator_regions_up{" in home.node.metrics(), what="the first check of the region")
-        # Some have no series before something has gone wrong.
+        # Some metrics have no series until an error has occurred.
         client, (node,) = cluster.client(), cluster.nodes
         with pytest.raises(ClientError):
             client.describe_table(TableName="orders")
@@ -59,14 +66,18 @@ def test_every_metric_that_is_named_is_served(tmp_path):
         create_table(client, "orders", StreamSpecification=STREAM)
         create_function(cluster, "bad")
         stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
-        lambda_client(cluster).create_event_source_mapping(FunctionName="bad", EventSourceArn=stream, StartingPosition="TRIM_HORIZON")
+        lambda_client(cluster).create_event_source_mapping(
+            FunctionName="bad", EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
+        )
         client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
         stator(node, "backup", "schedule", "orders")
         for series in ('stator_triggers_failing{function="bad"}', 'stator_consumers_lag_seconds{consumer="triggers"}'):
             clusters.wait_until(lambda: series in node.metrics(), what=series)
-        clusters.wait_until(lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), what="the first pass")
-        served = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
+        clusters.wait_until(
+            lambda: "stator_anti_entropy_undecided_items{" in node.metrics(), what="the first anti-entropy pass"
+        )
+        exported = set(re.findall(r"^\w+", node.metrics(), re.MULTILINE))
     finally:
         cluster.kill()
         away.cluster.kill()
-    assert set(re.findall(r"\bstator_\w+", ALERTS + DASHBOARD + PAGE)) - served == set()
+    assert set(re.findall(r"\bstator_\w+", ALERTS + DASHBOARD + PAGE)) - exported == set()

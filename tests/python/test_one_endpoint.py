@@ -29,14 +29,14 @@ CONFIGURATION = {
 
 @pytest.fixture(scope="module")
 def linked(tmp_path_factory):
-    """Two linked clusters. Only the first one is called."""
+    """Two linked clusters. The tests send requests only to the first."""
     regions = [Region(tmp_path_factory.mktemp(name), name) for name in (HOME, AWAY)]
     try:
         for region in regions:
             clusters.start(region.cluster)
         home, away = regions
         home.link(away)
-        home.becomes(eu_west_1=True)
+        home.wait_for_links(eu_west_1=True)
         yield regions
     finally:
         for region in regions:
@@ -45,20 +45,22 @@ def linked(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def clients(linked):
-    """Both have the endpoint of the first cluster. The second signs for the region of the other one."""
+    """Two clients of the first cluster's endpoint. The second signs its requests for the other region."""
     home, _ = linked
     return home.cluster.client(), home.cluster.client(region=AWAY)
 
 
 def replicas(client, table):
-    """The table's status, and that of its replicas elsewhere."""
+    """Returns the table's status and the status of each remote replica."""
     described = client.describe_table(TableName=table)["Table"]
     return described["TableStatus"], {one["RegionName"]: one["ReplicaStatus"] for one in described.get("Replicas", [])}
 
 
-def test_terraform_manages_a_replica(clients, table_name):
+def test_terraform_call_sequence_manages_replica_through_one_endpoint(clients, table_name):
     home, away = clients
-    home.create_table(TableName=table_name, DeletionProtectionEnabled=True, Tags=[{"Key": "at", "Value": "home"}], **CONFIGURATION)
+    home.create_table(
+        TableName=table_name, DeletionProtectionEnabled=True, Tags=[{"Key": "at", "Value": "home"}], **CONFIGURATION
+    )
     arn = wait_active(home, table_name)["TableArn"].replace(HOME, AWAY)
     home.update_table(TableName=table_name, ReplicaUpdates=[{"Create": {"RegionName": AWAY}}])
     wait_until(lambda: replicas(home, table_name)[1] == {AWAY: "ACTIVE"}, what="an active replica")
@@ -88,7 +90,7 @@ def test_terraform_manages_a_replica(clients, table_name):
     home.get_waiter("table_not_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
 
 
-def test_cdk_manages_a_replica(clients, table_name):
+def test_cdk_call_sequence_manages_replica_through_one_endpoint(clients, table_name):
     home, _ = clients
     home.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(home, table_name)
@@ -98,7 +100,7 @@ def test_cdk_manages_a_replica(clients, table_name):
     wait_until(lambda: replicas(home, table_name) == ("ACTIVE", {}), what="a table in one region")
 
 
-def test_items_are_read_and_written_where_the_request_comes(clients, table_name):
+def test_item_requests_are_served_by_receiving_region(clients, table_name):
     home, away = clients
     home.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(home, table_name)
@@ -109,11 +111,14 @@ def test_items_are_read_and_written_where_the_request_comes(clients, table_name)
         away.describe_table(TableName=table_name)
 
 
-def test_compressed_requests_and_replies_pass_as_they_are(linked, clients, table_name):
+def test_forwarding_preserves_compressed_requests_and_responses(linked, clients, table_name):
     index = {
         "IndexName": "wide",
         "KeySchema": CONFIGURATION["KeySchema"],
-        "Projection": {"ProjectionType": "INCLUDE", "NonKeyAttributes": [f"{number}-{'x' * 250}" for number in range(20)]},
+        "Projection": {
+            "ProjectionType": "INCLUDE",
+            "NonKeyAttributes": [f"{number}-{'x' * 250}" for number in range(20)],
+        },
     }
     clients[1].create_table(TableName=table_name, GlobalSecondaryIndexes=[index], **CONFIGURATION)
     headers = {
@@ -127,43 +132,45 @@ def test_compressed_requests_and_replies_pass_as_they_are(linked, clients, table
     SigV4Auth(Credentials(ROOT_KEY, ROOT_SECRET), "dynamodb", AWAY).add_auth(request)
     sent = urllib.request.Request(request.url, body, dict(request.headers))
     with urllib.request.urlopen(sent, timeout=10) as reply:
-        packed, told = reply.read(), reply.headers
-    assert (told["Content-Type"], told["Content-Encoding"]) == ("application/x-amz-json-1.0", "gzip")
-    assert int(told["x-amz-crc32"]) == zlib.crc32(packed) and re.fullmatch("[0-9A-Z]{52}", told["x-amzn-requestid"])
-    assert AWAY in json.loads(gzip.decompress(packed))["Table"]["TableArn"]
+        compressed, reply_headers = reply.read(), reply.headers
+    assert (reply_headers["Content-Type"], reply_headers["Content-Encoding"]) == ("application/x-amz-json-1.0", "gzip")
+    assert int(reply_headers["x-amz-crc32"]) == zlib.crc32(compressed) and re.fullmatch(
+        "[0-9A-Z]{52}", reply_headers["x-amzn-requestid"]
+    )
+    assert AWAY in json.loads(gzip.decompress(compressed))["Table"]["TableArn"]
 
 
-def test_a_region_that_is_not_linked_is_this_one(linked, clients, table_name):
-    elsewhere = linked[0].cluster.client(region="ap-south-1")
-    elsewhere.create_table(TableName=table_name, **CONFIGURATION)
+def test_request_signed_for_unlinked_region_is_served_locally(linked, clients, table_name):
+    unlinked = linked[0].cluster.client(region="ap-south-1")
+    unlinked.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(clients[0], table_name)
 
 
-def test_each_region_believes_its_own_access_keys(linked):
+def test_forwarded_request_needs_access_key_valid_in_both_regions(linked):
     home, away = linked
     (key, secret), (foreign_key, foreign_secret) = home.new_key(), away.new_key()
-    assert home.knows(key, secret)
-    with refused("UnrecognizedClientException") as by_the_other:
+    assert home.accepts_key(key, secret)
+    with refused("UnrecognizedClientException") as remote_error:
         home.cluster.client(region=AWAY, access_key=key, secret_key=secret).list_tables()
     count = 'stator_gateway_errors_total{operation="ListTables",error="UnrecognizedClientException"}'
-    assert away.cluster.metric(count) == 1, by_the_other.response
+    assert away.cluster.metric(count) == 1, remote_error.response
     with refused("UnrecognizedClientException"):
         home.cluster.client(region=AWAY, access_key=foreign_key, secret_key=foreign_secret).list_tables()
     with refused("InvalidSignatureException"):
         home.cluster.client(region=AWAY, access_key=key, secret_key="wrong").list_tables()
-    assert away.cluster.metric(count) == 1, "strangers do not get that far"
+    assert away.cluster.metric(count) == 1, "unauthenticated requests must not be forwarded"
 
 
-def test_a_region_that_is_down_may_be_asked_again(linked, clients):
+def test_request_for_unreachable_region_fails_with_retryable_error(linked, clients):
     home, away = linked
     away.node.kill()
-    begun = time.monotonic()
+    started_at = time.monotonic()
     with refused("ServiceUnavailableException", f"signed for region {AWAY}, which does not answer") as refusal:
         home.cluster.client(region=AWAY, attempts_max=1).list_tables()
-    assert time.monotonic() - begun < 12 and refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 503
+    assert time.monotonic() - started_at < 12 and refusal.response["ResponseMetadata"]["HTTPStatusCode"] == 503
     assert home.cluster.metric(f'stator_regions_forwarded_requests_failed_total{{region="{AWAY}"}}') == 1
     assert "does not answer it" in home.node.log.read_text()
     clients[0].list_tables()
     clusters.start(away.cluster)
-    home.becomes(eu_west_1=True)
+    home.wait_for_links(eu_west_1=True)
     clients[1].list_tables()

@@ -9,7 +9,7 @@ ROWS = 30
 
 @pytest.fixture(scope="module")
 def filled(client, shared_table):
-    """Item collections `even` and `odd`, `l` in the other order than `r`."""
+    """A table with the item collections `even` and `odd`, in which `l` sorts in the reverse order of `r`."""
     with_payload = {"payload": {"S": "." * 1_000}}
     for start in range(0, ROWS, 15):
         requests = [
@@ -60,7 +60,7 @@ def all_items(client, operation, **arguments):
         ("h = :h AND r BETWEEN :a AND :b", range(8, 17, 2)),
     ],
 )
-def test_query_by_sort_key(client, filled, condition, expected):
+def test_query_applies_sort_key_condition_in_both_directions(client, filled, condition, expected):
     values = {name: {"N": value} for name, value in ((":a", "8"), (":b", "16")) if name in condition}
     arguments = query(client, filled, condition, values)
     assert numbers(client.query(**arguments)["Items"]) == list(expected)
@@ -68,19 +68,19 @@ def test_query_by_sort_key(client, filled, condition, expected):
     assert numbers(backward) == list(expected)[::-1]
 
 
-def test_query_pages_meet_every_item_once(client, filled):
+def test_query_pagination_returns_every_item_once(client, filled):
     for more in ({}, {"ScanIndexForward": False}, {"IndexName": "by-l"}):
         items, pages = all_items(client, "query", **query(client, filled, **more), PaginationConfig={"PageSize": 4})
         assert sorted(numbers(items)) == list(range(0, 30, 2))
         assert len(pages) >= 4
 
 
-def test_query_of_an_index(client, filled):
+def test_query_of_local_index_returns_items_in_index_order(client, filled):
     arguments = query(client, filled, "h = :h AND begins_with(l, :zero)", {":zero": {"S": "00"}}, IndexName="by-l")
     assert numbers(client.query(**arguments)["Items"]) == [28, 26, 24, 22]
 
 
-def test_filters_count_what_they_leave_out(client, filled):
+def test_query_counts_filtered_items_in_scanned_count(client, filled):
     arguments = query(client, filled, values={":two": {"N": "2"}}, FilterExpression="tens = :two")
     page = client.query(**arguments)
     assert (numbers(page["Items"]), page["Count"], page["ScannedCount"]) == ([20, 22, 24, 26, 28], 5, 15)
@@ -88,14 +88,14 @@ def test_filters_count_what_they_leave_out(client, filled):
     assert (page["Count"], page["ScannedCount"], numbers([page["LastEvaluatedKey"]])) == (0, 3, [4])
 
 
-def test_select_and_projection(client, filled):
+def test_query_applies_select_and_projection(client, filled):
     page = client.query(**query(client, filled, Select="COUNT"))
     assert (page["Count"], "Items" in page) == (15, False)
     page = client.query(**query(client, filled, ProjectionExpression="r", Limit=1))
     assert page["Items"] == [{"r": {"N": "0"}}]
 
 
-def test_scan_pages_meet_every_item_once(client, filled):
+def test_scan_pagination_returns_every_item_once(client, filled):
     arguments = {"TableName": filled, "ConsistentRead": True}
     items, pages = all_items(client, "scan", **arguments, PaginationConfig={"PageSize": 7})
     assert sorted(numbers(items)) == list(range(ROWS))
@@ -104,12 +104,10 @@ def test_scan_pages_meet_every_item_once(client, filled):
     assert sorted(numbers(items)) == list(range(ROWS))
 
 
-def test_segments_meet_every_item_once(client, table):
+def test_parallel_scan_returns_every_item_once(client, table):
     names = [f"h{number}" for number in range(50)]
     for start in (0, 25):
-        requests = [
-            {"PutRequest": {"Item": {"h": {"S": name}, "r": {"N": "0"}}}} for name in names[start : start + 25]
-        ]
+        requests = [{"PutRequest": {"Item": {"h": {"S": name}, "r": {"N": "0"}}}} for name in names[start : start + 25]]
         client.batch_write_item(RequestItems={table: requests})
     found, filled_segments = [], 0
     for segment in range(4):
@@ -128,14 +126,14 @@ def test_segments_meet_every_item_once(client, table):
     assert filled_segments > 1
 
 
-def test_a_page_ends_at_one_megabyte(client, table):
+def test_query_page_ends_at_one_megabyte(client, table):
     for number in range(4):
         item = {"h": {"S": "big"}, "r": {"N": str(number)}, "x": {"S": "." * 390_000}}
         client.put_item(TableName=table, Item=item)
     arguments = query(client, table, values={":h": {"S": "big"}}, ReturnConsumedCapacity="TOTAL")
     page = client.query(**arguments)
     assert (page["Count"], numbers([page["LastEvaluatedKey"]])) == (3, [2])
-    # 3 * 390,000 bytes and their keys, in blocks of 4 KB read strongly.
+    # A strongly consistent read of 3 * 390,000 bytes plus keys, in units of 4 KB.
     assert page["ConsumedCapacity"]["CapacityUnits"] == 286.0
     rest = client.query(**arguments, ExclusiveStartKey=page["LastEvaluatedKey"])
     assert numbers(rest["Items"]) == [3]
@@ -156,12 +154,12 @@ def test_a_page_ends_at_one_megabyte(client, table):
         ({"FilterExpression": "r = :h"}, "Filter Expression can only contain non-primary key attributes"),
     ],
 )
-def test_bad_queries_are_refused(client, filled, more, text):
+def test_query_rejects_invalid_requests(client, filled, more, text):
     with refused("ValidationException", text):
         client.query(**(query(client, filled) | more))
 
 
-def test_bad_segments_are_refused(client, filled):
+def test_scan_rejects_invalid_segments(client, filled):
     with refused("ValidationException", "TotalSegments"):
         client.scan(TableName=filled, Segment=1)
     with refused("ValidationException", "must be less than parameter TotalSegments"):

@@ -1,4 +1,4 @@
-"""PartiQL: statements one by one and in batches, against a table with the keys `h` and `r` and an index by `l`."""
+"""PartiQL: single and batched statements, on a table with the keys `h` and `r` and an index on `l`."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from refusals import refused
 
 @pytest.fixture
 def execute(client, shared_table):
-    """Runs a statement; `{t}` in it is the table. What it reads is what was written last, unless it says otherwise."""
+    """Runs a statement in which `{t}` stands for the table. Reads are strongly consistent by default."""
 
     def execute(statement, *parameters, **more):
         if parameters:
@@ -21,7 +21,7 @@ def execute(client, shared_table):
 
 @pytest.fixture
 def filled(client, shared_table, hash_value):
-    """Ten items under one partition key: `r` from 0 on, `l` falling, a map and a list."""
+    """Ten items under one partition key, with `r` ascending from 0, `l` descending, and a map that holds a list."""
     for number in range(10):
         item = {
             "h": hash_value,
@@ -39,14 +39,17 @@ def numbers(reply):
     return [int(item["r"]["N"]) for item in reply["Items"]]
 
 
-def test_insert_select_update_delete(execute, hash_value):
+def test_insert_select_update_and_delete_apply_to_one_item(execute, hash_value):
     reply = execute("INSERT INTO {t} VALUE {'h': ?, 'r': 1, 's': 'it''s', 'n': -1.5, 'set': <<'a', 'b'>>}", hash_value)
     assert reply["Items"] == []
     found = execute("SELECT * FROM {t} WHERE h = ? AND r = 1", hash_value)["Items"]
     assert found[0]["s"] == {"S": "it's"} and found[0]["n"] == {"N": "-1.5"}
     assert sorted(found[0]["set"]["SS"]) == ["a", "b"]
 
-    update = "UPDATE {t} SET n = n + 2 SET \"set\" = set_add(\"set\", <<'c'>>) REMOVE s WHERE h = ? AND r = 1 RETURNING ALL NEW *"
+    update = (
+        'UPDATE {t} SET n = n + 2 SET "set" = set_add("set", <<\'c\'>>) REMOVE s '
+        "WHERE h = ? AND r = 1 RETURNING ALL NEW *"
+    )
     new = execute(update, hash_value)["Items"][0]
     assert new["n"] == {"N": "0.5"} and sorted(new["set"]["SS"]) == ["a", "b", "c"] and "s" not in new
 
@@ -56,7 +59,7 @@ def test_insert_select_update_delete(execute, hash_value):
     assert execute("SELECT * FROM {t} WHERE h = ? AND r = 1", hash_value)["Items"] == []
 
 
-def test_an_existing_key_is_not_inserted_again(execute, hash_value):
+def test_insert_rejects_existing_key(execute, hash_value):
     insert = "INSERT INTO {t} VALUE {'h': ?, 'r': 1, 'n': ?}"
     execute(insert, hash_value, {"N": "1"})
     with refused("DuplicateItemException", "Duplicate primary key exists in table"):
@@ -64,13 +67,13 @@ def test_an_existing_key_is_not_inserted_again(execute, hash_value):
     assert execute("SELECT n FROM {t} WHERE h = ? AND r = 1", hash_value)["Items"] == [{"n": {"N": "1"}}]
 
 
-def test_an_update_makes_nothing(execute, hash_value):
+def test_update_of_missing_item_fails_and_creates_nothing(execute, hash_value):
     with refused("ConditionalCheckFailedException"):
         execute("UPDATE {t} SET n = 1 WHERE h = ? AND r = 1", hash_value)
     assert execute("SELECT * FROM {t} WHERE h = ?", hash_value)["Items"] == []
 
 
-def test_what_a_write_returns(execute, filled):
+def test_update_returns_attributes_selected_by_returning(execute, filled):
     where = "WHERE h = ? AND r = 3"
     changed = execute(f"UPDATE {{t}} SET m.n = 30 {where} RETURNING MODIFIED NEW *", filled)["Items"]
     assert changed == [{"m": {"M": {"n": {"N": "30"}}}}]
@@ -80,7 +83,7 @@ def test_what_a_write_returns(execute, filled):
     assert execute(f"UPDATE {{t}} SET fresh = 1 {where} RETURNING ALL OLD *", filled)["Items"][0]["r"] == {"N": "3"}
 
 
-def test_conditions_beside_the_key_must_hold(execute, filled):
+def test_write_fails_unless_non_key_conditions_hold(execute, filled):
     with refused("ConditionalCheckFailedException"):
         execute("UPDATE {t} SET n = 1 WHERE h = ? AND r = 2 AND odd = true", filled)
     with refused("ConditionalCheckFailedException") as refusal:
@@ -115,23 +118,23 @@ def test_conditions_beside_the_key_must_hold(execute, filled):
         ("r < 4 ORDER BY h, r DESC", [3, 2, 1, 0]),
     ],
 )
-def test_selects(execute, filled, where, expected):
+def test_select_returns_items_matching_where_clause(execute, filled, where, expected):
     assert numbers(execute(f"SELECT r FROM {{t}} WHERE h = ? AND {where}", filled, ConsistentRead=True)) == expected
 
 
-def test_columns_are_paths(execute, filled):
+def test_select_projects_document_paths(execute, filled):
     reply = execute("SELECT r, m.n, m.deep[1], none FROM {t} WHERE h = ? AND r = 3", filled)
     assert reply["Items"] == [{"r": {"N": "3"}, "n": {"N": "3"}, "deep[1]": {"S": "b3"}}]
 
 
-def test_indexes_are_read(client, execute, shared_table, filled):
+def test_select_reads_from_index(client, execute, shared_table, filled):
     statement = f'SELECT r FROM "{shared_table}"."by-l" WHERE h = ? AND l > ? ORDER BY l'
     assert numbers(execute(statement, filled, {"S": "l6"})) == [2, 1, 0]
     with refused("ValidationException", "does not have the specified index"):
         execute(f'SELECT r FROM "{shared_table}"."none" WHERE h = ?', filled)
 
 
-def test_several_partition_keys(execute, filled, hash_value):
+def test_select_accepts_several_partition_keys(execute, filled, hash_value):
     other = {"S": hash_value["S"] + "-other"}
     execute("INSERT INTO {t} VALUE {'h': ?, 'r': 100}", other)
     for where in ["h IN [?, ?]", "h = ? OR h = ?"]:
@@ -142,7 +145,7 @@ def test_several_partition_keys(execute, filled, hash_value):
 
 
 @pytest.mark.parametrize("order", ["", " ORDER BY r DESC"])
-def test_pages(execute, filled, hash_value, order):
+def test_select_pagination_returns_all_items_in_order(execute, filled, hash_value, order):
     other = {"S": hash_value["S"] + "-other"}
     execute("INSERT INTO {t} VALUE {'h': ?, 'r': 100}", other)
     statement, seen, more = "SELECT r FROM {t} WHERE h IN (?, ?)" + order, [], {}
@@ -156,7 +159,7 @@ def test_pages(execute, filled, hash_value, order):
     assert seen == [*(range(9, -1, -1) if order else range(10)), 100]
 
 
-def test_a_scan_finds_everything(execute, filled):
+def test_select_without_key_condition_scans_whole_table(execute, filled):
     seen, more = [], {}
     while True:
         reply = execute("SELECT h, r FROM {t} WHERE odd = true", Limit=50, **more)
@@ -167,7 +170,7 @@ def test_a_scan_finds_everything(execute, filled):
     assert sorted(seen) == [1, 3, 5, 7, 9]
 
 
-def test_a_token_belongs_to_its_statement(execute, filled):
+def test_next_token_is_valid_only_for_its_statement(execute, filled):
     statement = "SELECT r FROM {t} WHERE h = ? AND r < ?"
     token = execute(statement, filled, {"N": "8"}, Limit=2)["NextToken"]
     assert numbers(execute(statement, filled, {"N": "8"}, Limit=2, NextToken=token)) == [2, 3]
@@ -182,9 +185,11 @@ def test_a_token_belongs_to_its_statement(execute, filled):
             execute(statement, filled, {"N": "8"}, NextToken=wrong)
 
 
-def test_capacity(execute, filled):
+def test_statements_report_consumed_capacity(execute, filled):
     for consistent, units in [(False, 0.5), (True, 1.0)]:
-        reply = execute("SELECT * FROM {t} WHERE h = ?", filled, ReturnConsumedCapacity="TOTAL", ConsistentRead=consistent)
+        reply = execute(
+            "SELECT * FROM {t} WHERE h = ?", filled, ReturnConsumedCapacity="TOTAL", ConsistentRead=consistent
+        )
         assert reply["ConsumedCapacity"]["CapacityUnits"] == units
     reply = execute("DELETE FROM {t} WHERE h = ? AND r = 0", filled, ReturnConsumedCapacity="INDEXES")
     assert reply["ConsumedCapacity"]["Table"]["CapacityUnits"] == 1.0
@@ -193,10 +198,18 @@ def test_capacity(execute, filled):
 @pytest.mark.parametrize(
     "statement, code, text",
     [
-        ("nonsense", "ValidationException", "Statement wasn't well formed, can't be processed: Expected data manipulation"),
+        (
+            "nonsense",
+            "ValidationException",
+            "Statement wasn't well formed, can't be processed: Expected data manipulation",
+        ),
         ("SELECT * FROM {t} WHERE", "ValidationException", "Statement wasn't well formed, can't be processed"),
         ("DELETE FROM {t} WHERE h = 'a'", "ValidationException", "mandatory equality on all key attributes"),
-        ("UPDATE {t} SET n = 1 WHERE h = 'a' AND r > 1", "ValidationException", "mandatory equality on all key attributes"),
+        (
+            "UPDATE {t} SET n = 1 WHERE h = 'a' AND r > 1",
+            "ValidationException",
+            "mandatory equality on all key attributes",
+        ),
         ("UPDATE {t} SET r = 2 WHERE h = 'a' AND r = 1", "ValidationException", "Cannot update attribute r"),
         ("INSERT INTO {t} VALUE {'h': 'a'}", "ValidationException", "Missing the key r in the item"),
         ("INSERT INTO {t} VALUE {'h': 1, 'r': 1}", "ValidationException", "Type mismatch for key h"),
@@ -213,16 +226,16 @@ def test_capacity(execute, filled):
         ("SELECT * FROM nowhere WHERE h = 'a'", "ResourceNotFoundException", "Requested resource not found"),
     ],
 )
-def test_refusals(execute, statement, code, text):
+def test_invalid_statements_are_rejected(execute, statement, code, text):
     with refused(code, text):
         execute(statement)
 
 
-def test_a_batch_of_writes_and_a_batch_of_reads(client, shared_table, hash_value):
+def test_batch_returns_one_result_per_write_or_read(client, shared_table, hash_value):
     table = f'"{shared_table}"'
     insert = f"INSERT INTO {table} VALUE {{'h': ?, 'r': ?, 'n': 1}}"
     writes = [{"Statement": insert, "Parameters": [hash_value, {"N": str(number)}]} for number in (1, 2, 1)]
-    # Both inserts of key 1 are under way at once; one of them finds the other's item.
+    # Both inserts of key 1 run concurrently, and one of them finds the other's item.
     replies = client.batch_execute_statement(Statements=writes)["Responses"]
     assert [reply["TableName"] for reply in replies] == [shared_table] * 3
     assert sorted("Error" in reply for reply in replies) == [False, False, True]
@@ -243,7 +256,7 @@ def test_a_batch_of_writes_and_a_batch_of_reads(client, shared_table, hash_value
     assert [(it["TableName"], it["CapacityUnits"]) for it in reply["ConsumedCapacity"]] == [(shared_table, 3.0)]
 
 
-def test_a_batch_returns_what_its_writes_return(client, shared_table, hash_value):
+def test_batch_write_returns_attributes_selected_by_returning(client, shared_table, hash_value):
     where = f"WHERE h = ? AND r = 1"
     parameters = [hash_value]
     client.put_item(TableName=shared_table, Item={"h": hash_value, "r": {"N": "1"}, "n": {"N": "1"}})
@@ -252,11 +265,13 @@ def test_a_batch_returns_what_its_writes_return(client, shared_table, hash_value
         (f'UPDATE "{shared_table}" REMOVE n {where} RETURNING MODIFIED NEW *', None),
         (f'DELETE FROM "{shared_table}" {where} RETURNING ALL OLD *', {"h": hash_value, "r": {"N": "1"}}),
     ]:
-        [reply] = client.batch_execute_statement(Statements=[{"Statement": statement, "Parameters": parameters}])["Responses"]
+        [reply] = client.batch_execute_statement(Statements=[{"Statement": statement, "Parameters": parameters}])[
+            "Responses"
+        ]
         assert reply.get("Item") == item and reply["TableName"] == shared_table
 
 
-def test_batches_are_all_reads_or_all_writes(client, shared_table):
+def test_batch_rejects_mixed_reads_and_writes_or_over_25_statements(client, shared_table):
     select = {"Statement": f"SELECT * FROM \"{shared_table}\" WHERE h = 'a' AND r = 1"}
     delete = {"Statement": f"DELETE FROM \"{shared_table}\" WHERE h = 'a' AND r = 1"}
     with refused("ValidationException", "both read and write"):
@@ -265,8 +280,8 @@ def test_batches_are_all_reads_or_all_writes(client, shared_table):
         client.batch_execute_statement(Statements=[select] * 26)
 
 
-def test_the_resource_interface_runs_statements(cluster, shared_table, hash_value):
-    """As the service's own examples do it."""
+def test_boto3_resource_interface_executes_statements(cluster, shared_table, hash_value):
+    """AWS's own examples use the client this way."""
     client = cluster.resource(node=-1).meta.client
     text = hash_value["S"]
     client.execute_statement(Statement=f"INSERT INTO \"{shared_table}\" VALUE {{'h': ?, 'r': ?}}", Parameters=[text, 1])

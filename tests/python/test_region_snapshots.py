@@ -41,7 +41,7 @@ def put(region, key):
     region.cluster.client().put_item(TableName=TABLE, Item={"h": {"S": key}})
 
 
-def test_a_region_rolled_back_to_before_its_replica_degrades_the_status_until_the_replica_is_recreated(start, tmp_path):
+def test_region_rolled_back_before_replica_creation_degrades_status_until_replica_is_recreated(start, tmp_path):
     home, away = start("home", REGION), start("away", AWAY)
     home.link(away)
     snapshot(away, tmp_path / "rolled-back")
@@ -70,7 +70,7 @@ def test_a_region_rolled_back_to_before_its_replica_degrades_the_status_until_th
     assert warnings(home.node) == ""
 
 
-def test_a_copy_of_a_running_region_is_refused_by_the_linked_region(start, tmp_path):
+def test_copy_of_running_region_is_rejected_by_linked_region(start, tmp_path):
     home, away = start("home", REGION), start("away", AWAY)
     home.link(away)
     here, there = home.cluster.client(), away.cluster.client()
@@ -91,4 +91,4 @@ def test_a_copy_of_a_running_region_is_refused_by_the_linked_region(start, tmp_p
     put(home, "of the original")
     wait_until(lambda: has(there, TABLE, "of the original"), what="the write of the original")
     assert not has(there, TABLE, "of the copy")
-    assert away.node.ask("regions", "list")["regions"][0]["contacts"] == [home.address]
+    assert away.node.ask("regions", "list")["regions"][0]["addresses"] == [home.address]

@@ -1,4 +1,4 @@
-"""`make regions`, in short."""
+"""A short run of `make regions`."""
 
 import subprocess
 import sys
@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 from counts import ROOT
 
 
-def test_the_experiment_ends_with_equal_regions_and_a_page(tmp_path):
+def test_regions_experiment_converges_and_writes_report(tmp_path):
     page = tmp_path / "regions.html"
     command = [sys.executable, ROOT / "examples/regions/run.py", "--seconds", "7", "--cut", "2", "--out", page]
     done = subprocess.run(command, capture_output=True, text=True, timeout=240)

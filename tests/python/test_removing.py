@@ -1,4 +1,4 @@
-"""Nodes are taken out of a cluster, and a cluster that has lost too many is recovered."""
+"""Removing nodes from a cluster, and recovering a cluster that has lost its quorum."""
 
 import subprocess
 
@@ -21,13 +21,13 @@ def run(node, *words, status=0):
     return done.stdout + done.stderr
 
 
-def is_well(node):
+def is_healthy(node):
     return subprocess.run([clusters.binary(), "status", "--data", node.data], capture_output=True).returncode == 0
 
 
 @pytest.fixture
-def five(tmp_path):
-    """Five nodes that are not started yet. Started one after the other, their ids are 1 to 5."""
+def five_nodes(tmp_path):
+    """Five nodes that are not started yet. If they are started in order, their IDs are 1 to 5."""
     cluster = clusters.started_nodes(tmp_path, 5)
     yield cluster
     cluster.kill()
@@ -37,69 +37,71 @@ def form(cluster, count):
     for node in cluster.nodes[:count]:
         node.start().wait_ready()
     create_table(cluster.client(), TABLE)
-    wait_until(lambda: voters_everywhere(cluster) and is_well(cluster.nodes[0]), 60, "a whole cluster")
+    wait_until(
+        lambda: voters_everywhere(cluster) and is_healthy(cluster.nodes[0]), 60, "a healthy, fully replicated cluster"
+    )
 
 
-def test_a_table_that_is_made_on_two_nodes_has_a_copy_on_both(five):
-    first, second = five.nodes[:2]
+def test_table_created_on_two_nodes_has_replica_on_both(five_nodes):
+    first, second = five_nodes.nodes[:2]
     for node in first, second:
         node.start().wait_ready()
-    create_table(five.client(), TABLE)
-    five.client().put_item(TableName=TABLE, Item=KEY)
+    create_table(five_nodes.client(), TABLE)
+    five_nodes.client().put_item(TableName=TABLE, Item=KEY)
 
     def is_copied():
         partitions = (first.status() or {}).get("partitions", [])
         lags = [[replica["lag"] for replica in partition["replicas"]] for partition in partitions if partition["table"]]
-        return lags and all(of_one == [0, 0] for of_one in lags)
+        return lags and all(partition_lags == [0, 0] for partition_lags in lags)
 
-    wait_until(is_copied, 40, "a second copy")
+    wait_until(is_copied, 40, "a second replica")
 
 
-def test_five_nodes_become_three_while_clients_work(five, monkeypatch):
-    form(five, 5)
-    all_nodes_by_one_name(five, monkeypatch)
-    first = five.nodes[0]
-    clients = [Client(five, f"client-{number}") for number in range(2)]
+def test_removing_two_of_five_nodes_under_load_loses_no_writes(five_nodes, monkeypatch):
+    form(five_nodes, 5)
+    all_nodes_by_one_name(five_nodes, monkeypatch)
+    first = five_nodes.nodes[0]
+    clients = [Client(five_nodes, f"client-{number}") for number in range(2)]
     for client in clients:
         client.start()
     works_on(clients)
     run(first, "nodes", "remove", 2, "--no-wait")
     assert "node 3 is removed" in run(first, "nodes", "remove", 3)
-    for node in five.nodes[1:3]:
-        assert node.process.wait(60) == 0, "so that its supervisor does not start it again"
-        assert "all are sealed" in run(node, "audit", "verify")
+    for node in five_nodes.nodes[1:3]:
+        assert node.process.wait(60) == 0, "a removed node must exit with 0 so that it is not restarted"
+        assert "all events are sealed" in run(node, "audit", "verify")
     works_on(clients)
-    end_without_loss(five, clients)
+    end_without_loss(five_nodes, clients)
 
-    five.nodes[4].kill()
+    five_nodes.nodes[4].kill()
     assert "no answer from node 5" in run(first, "nodes", "remove", 4, status=1)
     assert "two nodes are left" in run(first, "nodes", "remove", 5)
     assert "all data is on one node" in run(first, "nodes", "remove", 4)
-    five.client().put_item(TableName=TABLE, Item=KEY)
+    five_nodes.client().put_item(TableName=TABLE, Item=KEY)
 
 
-def test_a_cluster_is_recovered_from_a_node_that_starts_without_the_others(five):
-    form(five, 3)
-    survivor = five.nodes[0]
-    five.client().put_item(TableName=TABLE, Item=KEY)
+def test_recover_restores_cluster_from_single_surviving_node(five_nodes):
+    form(five_nodes, 3)
+    survivor = five_nodes.nodes[0]
+    five_nodes.client().put_item(TableName=TABLE, Item=KEY)
     lags = lambda: [replica["lag"] for one in survivor.status()["partitions"] for replica in one["replicas"]]
     wait_until(lambda: set(lags()) == {0}, what="the item on all nodes")
     assert "nothing to recover" in run(survivor, "recover", "--lost", "2,3", status=1)
-    five.kill()
+    five_nodes.kill()
     survivor.start()
-    asks = [clusters.binary(), "recover", "--data", survivor.data]
-    said = wait_until(lambda: subprocess.run(asks, capture_output=True, text=True).stdout, what="a plan")
-    assert "without nodes 2 and 3" in said and f"table {TABLE}: " in said and "--lost 2,3" in said, said
+    command = [clusters.binary(), "recover", "--data", survivor.data]
+    plan = wait_until(lambda: subprocess.run(command, capture_output=True, text=True).stdout, what="a recovery plan")
+    assert "without nodes 2 and 3" in plan and f"table {TABLE}: " in plan and "--lost 2,3" in plan, plan
     assert "no answer from nodes 2 and 3" in run(survivor, "recover", "--lost", "2", status=1)
 
     assert "the cluster is recovered" in run(survivor, "recover", "--lost", "2,3")
     survivor.wait_ready()
-    assert "without nodes 2 and 3" in run(survivor, "recover"), "it leaves a record"
-    returning = five.nodes[1].start()
+    assert "without nodes 2 and 3" in run(survivor, "recover"), "the recovery must be recorded"
+    returning = five_nodes.nodes[1].start()
     assert returning.process.wait(30) == 1 and "was removed" in returning.log.read_text()
-    for node in five.nodes[3:]:
+    for node in five_nodes.nodes[3:]:
         node.start().wait_ready()
-    wait_until(lambda: voters_everywhere(five) and is_well(survivor), 60, "three replicas again")
+    wait_until(lambda: voters_everywhere(five_nodes) and is_healthy(survivor), 60, "three replicas again")
     survivor.stop()
     checked(survivor)
-    assert five.client(node=3).get_item(TableName=TABLE, Key=KEY, ConsistentRead=True)["Item"] == KEY
+    assert five_nodes.client(node=3).get_item(TableName=TABLE, Key=KEY, ConsistentRead=True)["Item"] == KEY

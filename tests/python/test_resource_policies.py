@@ -1,4 +1,4 @@
-"""Resource-based policies: kept everywhere, and enforced where keys are verified."""
+"""Resource-based policies: every node stores them, and nodes that verify access keys enforce them."""
 
 import json
 import re
@@ -16,10 +16,10 @@ KEY = {"h": {"S": "a"}, "r": {"N": "1"}}
 
 @pytest.fixture(scope="module")
 def other_key(three_nodes):
-    """Another key than the cluster's first one, as credentials of a client."""
+    """Client credentials for an access key other than the root key."""
     command = [binary(), "keys", "create", "--data", str(three_nodes.nodes[0].data)]
-    told = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True).stdout
-    access_key, secret_key = re.findall(r"AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=(\S+)", told)
+    output = subprocess.run(command, capture_output=True, text=True, timeout=20, check=True).stdout
+    access_key, secret_key = re.findall(r"AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=(\S+)", output)
     return {"access_key": access_key, "secret_key": secret_key}
 
 
@@ -27,26 +27,26 @@ def arn(client, table):
     return client.describe_table(TableName=table)["Table"]["TableArn"]
 
 
-def denying(principal, action, resource):
+def deny_policy(principal, action, resource):
     statement = {"Effect": "Deny", "Principal": principal, "Action": f"dynamodb:{action}", "Resource": resource}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-def allowing(table_arn):
+def allow_policy(table_arn):
     statement = {"Effect": "Allow", "Principal": {"AWS": ACCOUNT}, "Action": "dynamodb:*", "Resource": table_arn}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-def test_a_policy_is_put_read_replaced_and_deleted(client, table):
+def test_policy_can_be_put_read_replaced_and_deleted(client, table):
     resource = arn(client, table)
     with refused("PolicyNotFoundException"):
         client.get_resource_policy(ResourceArn=resource)
     assert "RevisionId" not in client.delete_resource_policy(ResourceArn=resource)
 
-    first = allowing(resource)
+    first = allow_policy(resource)
     put = client.put_resource_policy(ResourceArn=resource, Policy=first, ExpectedRevisionId="NO_POLICY")["RevisionId"]
-    got = client.get_resource_policy(ResourceArn=resource)
-    assert (got["Policy"], got["RevisionId"]) == (first, put)
+    stored = client.get_resource_policy(ResourceArn=resource)
+    assert (stored["Policy"], stored["RevisionId"]) == (first, put)
     assert client.put_resource_policy(ResourceArn=resource, Policy=first)["RevisionId"] == put
 
     second = first + "\n"
@@ -66,26 +66,26 @@ def test_a_policy_is_put_read_replaced_and_deleted(client, table):
         client.delete_resource_policy(ResourceArn=resource, ExpectedRevisionId=replaced)
 
 
-def test_a_policy_has_at_most_20_kb(client, table):
+def test_put_policy_rejects_more_than_20_kb(client, table):
     resource = arn(client, table)
-    policy = allowing(resource)
+    policy = allow_policy(resource)
     client.put_resource_policy(ResourceArn=resource, Policy=policy.ljust(20 * 1024))
     with refused("ValidationException", "20481 bytes"):
         client.put_resource_policy(ResourceArn=resource, Policy=policy.ljust(20 * 1024 + 1))
 
 
-def test_what_cannot_be_enforced_is_refused_by_name(client, table):
+def test_put_policy_rejects_unsupported_condition_key_and_missing_table(client, table):
     resource = arn(client, table)
-    policy = json.loads(denying("*", "GetItem", resource))
+    policy = json.loads(deny_policy("*", "GetItem", resource))
     policy["Statement"][0]["Condition"] = {"StringNotEquals": {"aws:SourceVpce": "vpce-1"}}
     with refused("ValidationException", "aws:SourceVpce is not supported yet"):
         client.put_resource_policy(ResourceArn=resource, Policy=json.dumps(policy))
     with refused("ResourceNotFoundException"):
-        client.put_resource_policy(ResourceArn=resource + "-other", Policy=allowing(resource))
+        client.put_resource_policy(ResourceArn=resource + "-other", Policy=allow_policy(resource))
 
 
-def test_a_policy_comes_and_goes_with_its_table(client, table_name):
-    policy = allowing(f"arn:aws:dynamodb:us-east-1:{ACCOUNT}:table/{table_name}")
+def test_policy_is_created_and_deleted_with_its_table(client, table_name):
+    policy = allow_policy(f"arn:aws:dynamodb:us-east-1:{ACCOUNT}:table/{table_name}")
     resource = create_table(client, table_name, ResourcePolicy=policy)["TableArn"]
     assert client.get_resource_policy(ResourceArn=resource)["Policy"] == policy
     client.delete_table(TableName=table_name)
@@ -98,32 +98,32 @@ def test_a_policy_comes_and_goes_with_its_table(client, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_a_stream_has_a_policy_of_its_own(client, table_name):
+def test_stream_policy_is_separate_from_table_policy(client, table_name):
     stream = {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"}
     described = create_table(client, table_name, StreamSpecification=stream)
     resource = described["LatestStreamArn"]
-    client.put_resource_policy(ResourceArn=resource, Policy=allowing(resource))
-    assert client.get_resource_policy(ResourceArn=resource)["Policy"] == allowing(resource)
+    client.put_resource_policy(ResourceArn=resource, Policy=allow_policy(resource))
+    assert client.get_resource_policy(ResourceArn=resource)["Policy"] == allow_policy(resource)
     with refused("PolicyNotFoundException"):
         client.get_resource_policy(ResourceArn=described["TableArn"])
     client.delete_table(TableName=table_name)
 
 
-def test_a_node_for_development_denies_nobody(one_node, table_name):
+def test_dev_node_does_not_enforce_policies(one_node, table_name):
     client = one_node.client()
     resource = create_table(client, table_name)["TableArn"]
-    client.put_resource_policy(ResourceArn=resource, Policy=denying("*", "*", "*"))
+    client.put_resource_policy(ResourceArn=resource, Policy=deny_policy("*", "*", "*"))
     client.scan(TableName=table_name)
     client.delete_table(TableName=table_name)
 
 
-def test_a_key_is_denied_one_action_on_one_index_by_all_nodes(three_nodes, other_key, table_name):
+def test_deny_of_one_action_on_one_index_is_enforced_by_all_nodes(three_nodes, other_key, table_name):
     root = three_nodes.client()
     resource = create_table(root, table_name)["TableArn"]
     root.put_item(TableName=table_name, Item=KEY | {"l": {"S": "x"}})
     user = f"arn:aws:iam::{ACCOUNT}:user/{other_key['access_key']}"
-    policy = denying({"AWS": user}, "Query", f"{resource}/index/by-l")
-    # Other nodes hear of it a moment later, unless they are asked for the policy.
+    policy = deny_policy({"AWS": user}, "Query", f"{resource}/index/by-l")
+    # Other nodes apply the policy after a short delay, or as soon as they serve GetResourcePolicy.
     root.put_resource_policy(ResourceArn=resource, Policy=policy)
     query = {
         "TableName": table_name,
@@ -134,7 +134,9 @@ def test_a_key_is_denied_one_action_on_one_index_by_all_nodes(three_nodes, other
     for node in range(3):
         client = three_nodes.client(node=node, **other_key)
         assert client.get_resource_policy(ResourceArn=resource)["Policy"] == policy
-        with refused("AccessDeniedException", f"User: {user} is not authorized to perform: dynamodb:Query on resource: "):
+        with refused(
+            "AccessDeniedException", f"User: {user} is not authorized to perform: dynamodb:Query on resource: "
+        ):
             client.query(IndexName="by-l", **query)
         assert client.query(**query)["Count"] == 1
         assert client.scan(TableName=table_name, IndexName="by-l")["Count"] == 1
@@ -142,32 +144,38 @@ def test_a_key_is_denied_one_action_on_one_index_by_all_nodes(three_nodes, other
     root.delete_table(TableName=table_name)
 
 
-def test_wildcards_reach_beyond_colons(three_nodes, other_key, table_name):
+def test_resource_wildcards_match_across_colons(three_nodes, other_key, table_name):
     root, other = three_nodes.client(), three_nodes.client(**other_key)
     resource = create_table(root, table_name)["TableArn"]
     user = {"AWS": f"arn:aws:iam::{ACCOUNT}:user/{other_key['access_key']}"}
-    for pattern in ("arn:aws:dynamodb:us-east-1:*", "arn:aws:dynamodb:*", "arn:aws:*", "arn:*", "arn:aws:dynamodb:us-east-?:*"):
-        root.put_resource_policy(ResourceArn=resource, Policy=denying(user, "Scan", pattern))
-        # Now the node has heard of it.
+    for pattern in (
+        "arn:aws:dynamodb:us-east-1:*",
+        "arn:aws:dynamodb:*",
+        "arn:aws:*",
+        "arn:*",
+        "arn:aws:dynamodb:us-east-?:*",
+    ):
+        root.put_resource_policy(ResourceArn=resource, Policy=deny_policy(user, "Scan", pattern))
+        # Reading the policy makes the node load it.
         assert pattern in other.get_resource_policy(ResourceArn=resource)["Policy"]
         with refused("AccessDeniedException", "explicit deny in a resource-based policy"):
             other.scan(TableName=table_name)
-    root.put_resource_policy(ResourceArn=resource, Policy=denying(user, "Scan", "arn:aws:dynamodb:eu-west-1:*"))
+    root.put_resource_policy(ResourceArn=resource, Policy=deny_policy(user, "Scan", "arn:aws:dynamodb:eu-west-1:*"))
     assert "eu-west-1" in other.get_resource_policy(ResourceArn=resource)["Policy"]
     other.scan(TableName=table_name)
     root.delete_table(TableName=table_name)
 
 
-def test_the_first_key_can_always_delete_a_policy(three_nodes, other_key, table_name):
+def test_root_key_can_always_delete_policy(three_nodes, other_key, table_name):
     root = three_nodes.client()
     resource = f"arn:aws:dynamodb:us-east-1:{ACCOUNT}:table/{table_name}"
-    everybody = denying("*", "*", "*")
+    deny_all = deny_policy("*", "*", "*")
     with refused("ValidationException", "ConfirmRemoveSelfResourceAccess"):
-        create_table(root, table_name, ResourcePolicy=everybody)
+        create_table(root, table_name, ResourcePolicy=deny_all)
     create_table(root, table_name)
     with refused("ValidationException", "ConfirmRemoveSelfResourceAccess"):
-        root.put_resource_policy(ResourceArn=resource, Policy=everybody)
-    root.put_resource_policy(ResourceArn=resource, Policy=everybody, ConfirmRemoveSelfResourceAccess=True)
+        root.put_resource_policy(ResourceArn=resource, Policy=deny_all)
+    root.put_resource_policy(ResourceArn=resource, Policy=deny_all, ConfirmRemoveSelfResourceAccess=True)
     other = three_nodes.client(**other_key)
     for denied in [
         lambda: root.get_item(TableName=table_name, Key=KEY),

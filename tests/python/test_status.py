@@ -1,4 +1,4 @@
-"""Is it well? What operators, balancers and clients are told, on the node's machine and from anywhere."""
+"""Cluster health as reported to operators, load balancers and clients, both locally and remotely."""
 
 import json
 import os
@@ -18,8 +18,8 @@ from test_functions import ROLE, lambda_client, zipped
 from test_triggers import STREAM, create_table
 
 ROOT = {"AWS_ACCESS_KEY_ID": ROOT_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET}
-# Fails on records, and gives its credentials to who calls it.
-CARELESS = """
+# Fails on stream records, and returns its credentials to any other caller.
+LEAKY_CODE = """
 import os
 
 
@@ -38,8 +38,8 @@ def remote(node, *words, key=ROOT):
 
 
 def new_key(node):
-    made = stator("keys", "create", "--data", node.data).stdout
-    return {name: re.search(rf"{name}=(\S+)", made).group(1) for name in ROOT}
+    output = stator("keys", "create", "--data", node.data).stdout
+    return {name: re.search(rf"{name}=(\S+)", output).group(1) for name in ROOT}
 
 
 def deny(client, arn, key, action):
@@ -48,10 +48,16 @@ def deny(client, arn, key, action):
     client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
 
 
-def create_function(cluster, name, code=CARELESS, **more):
+def create_function(cluster, name, code=LEAKY_CODE, **more):
     lambda_client(cluster).create_function(
-        FunctionName=name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=code)}, Timeout=20, **more)
+        FunctionName=name,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=code)},
+        Timeout=20,
+        **more,
+    )
 
 
 def probe(node, path):
@@ -65,43 +71,43 @@ def probe(node, path):
 
 
 def says(node, status, words):
-    """Waits for a verdict."""
+    """Waits until `stator status` exits with `status` and has `words` in its first line. Returns its output."""
 
-    def is_said():
+    def matching_output():
         done = remote(node, "status")
         return done.returncode == status and words in done.stdout.splitlines()[0] and done.stdout
 
-    return wait_until(is_said, 60, f"the verdict {words}")
+    return wait_until(matching_output, 60, f"the verdict {words}")
 
 
 @pytest.fixture(scope="module")
-def alone(tmp_path_factory):
+def single_node(tmp_path_factory):
     cluster = clusters.start(clusters.started_nodes(tmp_path_factory.mktemp("status"), 1, "--partitions", "3"))
     yield cluster
     cluster.kill()
 
 
 @pytest.fixture
-def three(tmp_path):
+def three_node_cluster(tmp_path):
     cluster = clusters.start(clusters.three_nodes(tmp_path))
     yield cluster
     cluster.kill()
 
 
 @pytest.fixture
-def streamed(alone, table_name):
-    client = alone.client()
+def stream_table(single_node, table_name):
+    client = single_node.client()
     create_table(client, table_name, StreamSpecification=STREAM)
     client.update_contributor_insights(TableName=table_name, ContributorInsightsAction="ENABLE")
     client.put_item(TableName=table_name, Item={"pk": {"S": "first"}})
     return client.describe_table(TableName=table_name)["Table"]
 
 
-def test_a_cluster_loses_its_majority_and_finds_it_again(three):
-    first, second, third = three.nodes
-    client, item = three.client(attempts_max=1), {"TableName": "orders", "Item": {"pk": {"S": "a"}}}
+def test_status_and_probes_report_quorum_loss_and_recovery(three_node_cluster):
+    first, second, third = three_node_cluster.nodes
+    client, item = three_node_cluster.client(attempts_max=1), {"TableName": "orders", "Item": {"pk": {"S": "a"}}}
     create_table(client, "orders", StreamSpecification=STREAM)
-    assert "EPOCH" not in says(first, 0, "WELL: all 3 nodes")
+    assert "EPOCH" not in says(first, 0, "HEALTHY: all 3 nodes")
     assert "EPOCH" in remote(first, "status", "--partitions").stdout
     assert "partitions" not in first.ask("status")
 
@@ -114,7 +120,9 @@ def test_a_cluster_loses_its_majority_and_finds_it_again(three):
     second.kill()
     missing = "no majority: nodes 2 and 3 do not answer"
     assert "table orders, the catalog" in says(first, UNAVAILABLE, missing)
-    wait_until(lambda: probe(first, "/readyz") == (503, f"not ready: {missing}\n"), what="the truth")
+    wait_until(
+        lambda: probe(first, "/readyz") == (503, f"not ready: {missing}\n"), what="/readyz to report the lost quorum"
+    )
     assert "\nstator_node_ready 0" in first.metrics()
     with ThreadPoolExecutor(9) as pool:
         calls = [pool.submit(client.put_item, **item) for _ in range(8)] + [pool.submit(create_table, client, "other")]
@@ -124,7 +132,7 @@ def test_a_cluster_loses_its_majority_and_finds_it_again(three):
 
     first.kill()
     first.start()
-    wait_until(lambda: probe(first, "/healthz")[0] == 200, what="a sign of life")
+    wait_until(lambda: probe(first, "/healthz")[0] == 200, what="/healthz to return 200")
     status, reason = probe(first, "/readyz")
     assert status == 503 and missing in reason and "\nstator_node_ready 0" in first.metrics()
     assert "stator recover" in says(first, UNAVAILABLE, missing)
@@ -134,48 +142,48 @@ def test_a_cluster_loses_its_majority_and_finds_it_again(three):
 
     second.start()
     third.start()
-    says(first, 0, "WELL")
-    three.client().put_item(**item)
+    says(first, 0, "HEALTHY")
+    three_node_cluster.client().put_item(**item)
     assert first.status()["node_id"] == 1
-    assert not [node.log for node in three.nodes if "ERROR" in node.log.read_text()]
+    assert not [node.log for node in three_node_cluster.nodes if "ERROR" in node.log.read_text()]
 
 
-def test_a_failing_function_is_named_and_may_not_administer(alone, streamed):
-    (node,), functions = alone.nodes, lambda_client(alone)
-    create_function(alone, "bad")
-    source = {"EventSourceArn": streamed["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+def test_status_names_failing_function_and_function_credentials_cannot_administer(single_node, stream_table):
+    (node,), functions = single_node.nodes, lambda_client(single_node)
+    create_function(single_node, "bad")
+    source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
     mapping = functions.create_event_source_mapping(FunctionName="bad", **source)["UUID"]
-    said = says(node, DEGRADED, f"function bad fails on table {streamed['TableName']}")
-    assert f"`stator logs bad --endpoint {node.endpoint}`" in said
-    assert alone.metric('stator_triggers_failing{function="bad"}') == 1
-    wait_until(lambda: "no records, please" in remote(node, "logs", "bad").stdout, what="its log")
+    output = says(node, DEGRADED, f"function bad fails on table {stream_table['TableName']}")
+    assert f"`stator logs bad --endpoint {node.endpoint}`" in output
+    assert single_node.metric('stator_triggers_failing{function="bad"}') == 1
+    wait_until(lambda: "no records, please" in remote(node, "logs", "bad").stdout, what="the function's log")
 
     session = json.load(functions.invoke(FunctionName="bad", Payload=b"{}")["Payload"])
-    for words in (["status"], ["logs", "bad"], ["nodes", "remove", 1], ["tail", streamed["TableName"]]):
-        assert "functions do not administer" in remote(node, *words, key=session).stderr
+    for words in (["status"], ["logs", "bad"], ["nodes", "remove", 1], ["tail", stream_table["TableName"]]):
+        assert "functions cannot administer" in remote(node, *words, key=session).stderr
     functions.delete_function(FunctionName="bad")
     assert f"--uuid {mapping}" in remote(node, "status").stdout
     functions.delete_event_source_mapping(UUID=mapping)
-    says(node, 0, "WELL")
+    says(node, 0, "HEALTHY")
 
 
-def test_a_function_that_is_mended_is_well_without_a_further_write(alone, streamed):
-    (node,), functions = alone.nodes, lambda_client(alone)
-    create_function(alone, "mended")
-    source = {"EventSourceArn": streamed["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+def test_status_is_healthy_after_function_fix_without_new_write(single_node, stream_table):
+    (node,), functions = single_node.nodes, lambda_client(single_node)
+    create_function(single_node, "mended")
+    source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
     mapping = functions.create_event_source_mapping(FunctionName="mended", **source)["UUID"]
     says(node, DEGRADED, "function mended fails")
     functions.update_function_code(FunctionName="mended", ZipFile=zipped(app="def handle(event, context): pass"))
-    says(node, 0, "WELL")
+    says(node, 0, "HEALTHY")
     functions.delete_event_source_mapping(UUID=mapping)
 
 
-def test_a_blocked_mapping_is_listed_as_unfinished_work_until_it_is_deleted(alone, streamed):
-    (node,), functions = alone.nodes, lambda_client(alone)
-    create_function(alone, "blocked")
-    source = {"EventSourceArn": streamed["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
+def test_status_lists_blocked_mapping_as_unfinished_work_until_deleted(single_node, stream_table):
+    (node,), functions = single_node.nodes, lambda_client(single_node)
+    create_function(single_node, "blocked")
+    source = {"EventSourceArn": stream_table["LatestStreamArn"], "StartingPosition": "TRIM_HORIZON"}
     mapping = functions.create_event_source_mapping(FunctionName="blocked", **source)["UUID"]
-    name = f"mapping {mapping} from table {streamed['TableName']} to function blocked"
+    name = f"mapping {mapping} from table {stream_table['TableName']} to function blocked"
 
     def listed():
         return [work for work in node.status()["work"] if work["name"] == name]
@@ -183,15 +191,15 @@ def test_a_blocked_mapping_is_listed_as_unfinished_work_until_it_is_deleted(alon
     try:
         [work] = wait_until(lambda: [work for work in listed() if work["idle_ms"] > 0], what="the mapping's work")
         assert (work["kind"], work["state"]) == ("mapping", "running")
-        assert alone.metric('stator_work_oldest_age_seconds{kind="mapping"}') > 0
+        assert single_node.metric('stator_work_oldest_age_seconds{kind="mapping"}') > 0
         assert re.search(r'^stator_work_stalled_seconds\{kind="mapping",work=""\} 0', node.metrics(), re.MULTILINE)
     finally:
         functions.delete_event_source_mapping(UUID=mapping)
-    wait_until(lambda: not listed(), what="the end of the mapping's work")
+    wait_until(lambda: not listed(), what="the mapping to leave the work list")
 
 
-def test_a_key_is_told_no_more_than_the_api_tells_it(alone, streamed):
-    (node,), client, table = alone.nodes, alone.client(), streamed["TableName"]
+def test_remote_commands_enforce_same_permissions_as_api(single_node, stream_table):
+    (node,), client, table = single_node.nodes, single_node.client(), stream_table["TableName"]
     user, tail = new_key(node), ["tail", table, "--from", "beginning", "--limit", 1]
     for key, words in [({}, "set AWS_ACCESS_KEY_ID"), (user | {"AWS_SECRET_ACCESS_KEY": "wrong"}, "signature")]:
         done = remote(node, "status", key=key)
@@ -199,21 +207,21 @@ def test_a_key_is_told_no_more_than_the_api_tells_it(alone, streamed):
     assert table in stator("status", AWS_ENDPOINT_URL=node.endpoint, **user).stdout
     assert str(node.port) in remote(node, "nodes", "list", key=user).stdout
     assert "takes the root access key" in remote(node, "nodes", "remove", 1, key=user).stderr
-    assert "the last one" in remote(node, "nodes", "remove", 1).stderr
+    assert "the last storage node" in remote(node, "nodes", "remove", 1).stderr
     assert "first" in remote(node, *tail, key=user).stdout
     assert remote(node, "insights", table, key=user).returncode == 0
 
-    deny(client, streamed["TableArn"], user, ["dynamodb:Scan", "dynamodb:DescribeTable"])
+    deny(client, stream_table["TableArn"], user, ["dynamodb:Scan", "dynamodb:DescribeTable"])
     assert table not in remote(node, "status", key=user).stdout
     other = new_key(node)
-    deny(client, streamed["LatestStreamArn"], other, "dynamodb:GetRecords")
+    deny(client, stream_table["LatestStreamArn"], other, "dynamodb:GetRecords")
     for key, words in [(user, tail), (user, ["insights", table]), (other, tail)]:
         done = remote(node, *words, key=key)
         assert done.stdout == "" and "explicit deny" in done.stderr
 
 
-def test_a_tail_goes_on_from_call_to_call_until_its_key_is_disabled(alone, streamed):
-    (node,), client, table = alone.nodes, alone.client(), streamed["TableName"]
+def test_remote_tail_continues_across_requests_until_key_is_disabled(single_node, stream_table):
+    (node,), client, table = single_node.nodes, single_node.client(), stream_table["TableName"]
     user, command = new_key(node), [binary(), "tail", table, "--from", "beginning", "--endpoint", node.endpoint]
     tail = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=user)
     try:
@@ -222,25 +230,27 @@ def test_a_tail_goes_on_from_call_to_call_until_its_key_is_disabled(alone, strea
             client.put_item(TableName=table, Item={"pk": {"S": name}})
             assert name in tail.stdout.readline()
         stator("keys", "disable", user["AWS_ACCESS_KEY_ID"], "--data", node.data)
-        shown, said = tail.communicate(timeout=30)
-        assert (tail.returncode, shown) == (1, "") and "go on with --from" in said
+        stdout, stderr = tail.communicate(timeout=30)
+        assert (tail.returncode, stdout) == (1, "") and "resume with --from" in stderr
     finally:
         tail.kill()
 
 
-def test_who_watches_sees_a_node_come_over_https(tmp_path):
+def test_status_watch_over_https_reports_node_startup(tmp_path):
     for name in ("own", "other"):
-        made = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-        named = ["-subj", "/CN=stator", "-addext", "subjectAltName=IP:127.0.0.1"]
-        subprocess.run([*made, *named, "-keyout", f"{name}.key", "-out", name], check=True, capture_output=True, cwd=tmp_path)
+        request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+        subject = ["-subj", "/CN=stator", "-addext", "subjectAltName=IP:127.0.0.1"]
+        subprocess.run(
+            [*request, *subject, "-keyout", f"{name}.key", "-out", name], check=True, capture_output=True, cwd=tmp_path
+        )
     own, other = os.fspath(tmp_path / "own"), os.fspath(tmp_path / "other")
     (node,) = clusters.started_nodes(tmp_path, 1, "--tls-cert", own, "--tls-key", f"{own}.key").nodes
     command = [binary(), "status", "--watch", "--json", "--endpoint", f"https://127.0.0.1:{node.port}"]
     watch = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=ROOT | {"AWS_CA_BUNDLE": own})
     try:
-        assert json.loads(watch.stdout.readline())["verdict"] == "unknown"
+        assert json.loads(watch.stdout.readline())["health"] == "unknown"
         node.start()
-        wait_until(lambda: json.loads(watch.stdout.readline())["verdict"] == "well", what="the node")
+        wait_until(lambda: json.loads(watch.stdout.readline())["health"] == "healthy", what="the node")
         for host, trusted in [("127.0.0.1", other), ("localhost", own)]:
             done = stator("status", "--endpoint", f"https://{host}:{node.port}", AWS_CA_BUNDLE=trusted, **ROOT)
             assert done.returncode == 1 and "invalid peer certificate" in done.stderr
@@ -249,16 +259,20 @@ def test_who_watches_sees_a_node_come_over_https(tmp_path):
         node.kill()
 
 
-def test_a_stop_blames_no_function_that_it_interrupts(tmp_path):
+def test_shutdown_logs_no_error_for_interrupted_function(tmp_path):
     cluster = clusters.start(clusters.started_nodes(tmp_path, 1))
     try:
         (node,), client = cluster.nodes, cluster.client()
         create_table(client, "orders", StreamSpecification=STREAM)
-        create_function(cluster, "slow", "import time\ndef handle(*_):\n    print('at work', flush=True)\n    time.sleep(19)")
+        create_function(
+            cluster, "slow", "import time\ndef handle(*_):\n    print('at work', flush=True)\n    time.sleep(19)"
+        )
         stream = client.describe_table(TableName="orders")["Table"]["LatestStreamArn"]
-        lambda_client(cluster).create_event_source_mapping(FunctionName="slow", EventSourceArn=stream, StartingPosition="TRIM_HORIZON")
+        lambda_client(cluster).create_event_source_mapping(
+            FunctionName="slow", EventSourceArn=stream, StartingPosition="TRIM_HORIZON"
+        )
         client.put_item(TableName="orders", Item={"pk": {"S": "a"}})
-        wait_until(lambda: "at work" in stator("logs", "slow", "--data", node.data).stdout, what="the call")
+        wait_until(lambda: "at work" in stator("logs", "slow", "--data", node.data).stdout, what="the invocation")
         node.stop()
         assert not re.search("WARN|ERROR", node.log.read_text().split("stopping")[-1])
     finally:

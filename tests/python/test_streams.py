@@ -24,7 +24,7 @@ def streams(cluster):
 
 
 def create(client, name, view="NEW_AND_OLD_IMAGES", **more):
-    """A table with string key `h`; without a view it has no stream."""
+    """Creates a table with the string key `h`. With `view=None` the table has no stream."""
     specification = {"StreamEnabled": True, "StreamViewType": view} if view else {"StreamEnabled": False}
     reply = client.create_table(
         TableName=name,
@@ -49,7 +49,7 @@ def latest(client, name):
 
 
 def shards(streams, arn, **more):
-    """All shards, page by page."""
+    """Returns all shards, from all pages."""
     found = []
     while True:
         after = {"ExclusiveStartShardId": found[-1]["ShardId"]} if found else {}
@@ -60,13 +60,13 @@ def shards(streams, arn, **more):
         assert described["LastEvaluatedShardId"] == found[-1]["ShardId"]
 
 
-def iterator(streams, arn, shard, kind="TRIM_HORIZON", **place):
+def iterator(streams, arn, shard, kind="TRIM_HORIZON", **position):
     shard = shard if isinstance(shard, str) else shard["ShardId"]
-    return streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType=kind, **place)["ShardIterator"]
+    return streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType=kind, **position)["ShardIterator"]
 
 
 def drain(streams, at, limit=1000):
-    """What can be read from a place on, and where to go on; None: the shard has ended."""
+    """Reads all available records from iterator `at`. Returns them and the next iterator (None if the shard ended)."""
     found = []
     while at:
         reply = streams.get_records(ShardIterator=at, Limit=limit)
@@ -78,7 +78,7 @@ def drain(streams, at, limit=1000):
 
 
 def everything(streams, arn, limit=1000):
-    """All records of all shards; those of an item are in their order."""
+    """Returns the records of all shards. The records of each item are in order."""
     return [
         record for shard in shards(streams, arn) for record in drain(streams, iterator(streams, arn, shard), limit)[0]
     ]
@@ -94,14 +94,14 @@ def summary(record):
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_a_stream_has_every_change(client, streams, table_name, view):
-    made = create(client, table_name, view)
-    assert made["StreamSpecification"] == {"StreamEnabled": True, "StreamViewType": view}
+def test_stream_records_every_change(client, streams, table_name, view):
+    description = create(client, table_name, view)
+    assert description["StreamSpecification"] == {"StreamEnabled": True, "StreamViewType": view}
     table = client.describe_table(TableName=table_name)["Table"]
     assert table["LatestStreamArn"] == f"{table['TableArn']}/stream/{table['LatestStreamLabel']}"
     before = time.time()
     client.put_item(TableName=table_name, Item=text(h="a", v="1"))
-    client.put_item(TableName=table_name, Item=text(h="a", v="1"))  # Changes nothing.
+    client.put_item(TableName=table_name, Item=text(h="a", v="1"))  # No change, so no record.
     client.update_item(
         TableName=table_name,
         Key=text(h="a"),
@@ -109,7 +109,7 @@ def test_a_stream_has_every_change(client, streams, table_name, view):
         ExpressionAttributeValues={":v": {"S": "2"}},
     )
     client.delete_item(TableName=table_name, Key=text(h="a"))
-    client.delete_item(TableName=table_name, Key=text(h="a"))  # Neither does this.
+    client.delete_item(TableName=table_name, Key=text(h="a"))  # No change, so no record.
     records = everything(streams, table["LatestStreamArn"])
     old, new = view in ("OLD_IMAGE", "NEW_AND_OLD_IMAGES"), view in ("NEW_IMAGE", "NEW_AND_OLD_IMAGES")
     first, second, key = text(h="a", v="1"), text(h="a", v="2"), text(h="a")
@@ -122,19 +122,23 @@ def test_a_stream_has_every_change(client, streams, table_name, view):
     assert sequences == sorted(set(sequences)) and all(len(number) == 21 for number in sequences)
     assert len({record["eventID"] for record in records}) == 3
     for record in records:
-        assert (record["eventVersion"], record["eventSource"], record["awsRegion"]) == ("1.1", "aws:dynamodb", "us-east-1")
+        assert (record["eventVersion"], record["eventSource"], record["awsRegion"]) == (
+            "1.1",
+            "aws:dynamodb",
+            "us-east-1",
+        )
         change = record["dynamodb"]
         assert change["StreamViewType"] == view
         created = change["ApproximateCreationDateTime"].timestamp()
         assert created == int(created) and before - 2 <= created <= time.time() + 1
     sizes = [2, 2, 2]
-    for place, (_, _, old_image, new_image) in enumerate(map(summary, records)):
-        sizes[place] += 4 * bool(old_image) + 4 * bool(new_image)
+    for index, (_, _, old_image, new_image) in enumerate(map(summary, records)):
+        sizes[index] += 4 * bool(old_image) + 4 * bool(new_image)
     assert [record["dynamodb"]["SizeBytes"] for record in records] == sizes
     client.delete_table(TableName=table_name)
 
 
-def test_a_description_has_key_and_shards(client, streams, table_name):
+def test_describe_stream_returns_key_schema_and_shards(client, streams, table_name):
     create(client, table_name)
     arn = latest(client, table_name)
     described = streams.describe_stream(StreamArn=arn)["StreamDescription"]
@@ -150,28 +154,28 @@ def test_a_description_has_key_and_shards(client, streams, table_name):
         name, created, tail = shard["ShardId"].split("-")
         assert (name, len(created)) == ("shardId", 20) and int(created) > 1.6e12 and int(tail, 16) > 0
         assert "ParentShardId" not in shard and "EndingSequenceNumber" not in shard["SequenceNumberRange"]
-    for start, behind in (("a" * 30, one_by_one), ("z" * 30, [])):
+    for start, expected in (("a" * 30, one_by_one), ("z" * 30, [])):
         after = streams.describe_stream(StreamArn=arn, ExclusiveStartShardId=start)["StreamDescription"]
-        assert after["Shards"] == behind
+        assert after["Shards"] == expected
     children = {"Type": "CHILD_SHARDS", "ShardId": one_by_one[0]["ShardId"]}
     assert streams.describe_stream(StreamArn=arn, ShardFilter=children)["StreamDescription"]["Shards"] == []
     client.delete_table(TableName=table_name)
 
 
-def test_iterators_begin_where_they_are_told(client, streams, table_name):
+def test_shard_iterator_starts_at_requested_position(client, streams, table_name):
     create(client, table_name, Tags=[{"Key": "a", "Value": "b"}])
     arn = latest(client, table_name)
     for value in "12345":
         client.put_item(TableName=table_name, Item=text(h="a", v=value))
     (shard,) = [shard for shard in shards(streams, arn) if drain(streams, iterator(streams, arn, shard))[0]]
-    records, goes_on = drain(streams, iterator(streams, arn, shard), limit=2)
+    records, next_iterator = drain(streams, iterator(streams, arn, shard), limit=2)
     assert [record["dynamodb"]["NewImage"]["v"]["S"] for record in records] == list("12345")
-    assert goes_on, "the shard is open"
+    assert next_iterator, "an open shard must return a next iterator"
 
-    def values(kind, **place):
+    def values(kind, **position):
         return "".join(
             record["dynamodb"]["NewImage"]["v"]["S"]
-            for record in drain(streams, iterator(streams, arn, shard, kind, **place))[0]
+            for record in drain(streams, iterator(streams, arn, shard, kind, **position))[0]
         )
 
     third = records[2]["dynamodb"]["SequenceNumber"]
@@ -197,7 +201,7 @@ def test_iterators_begin_where_they_are_told(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_what_is_no_iterator_or_stream_is_refused(client, streams, table_name):
+def test_invalid_iterator_or_stream_arn_is_rejected(client, streams, table_name):
     create(client, table_name)
     arn = latest(client, table_name)
     at = iterator(streams, arn, shards(streams, arn)[0])
@@ -207,10 +211,13 @@ def test_what_is_no_iterator_or_stream_is_refused(client, streams, table_name):
     with refused("ValidationException"):
         streams.get_records(ShardIterator=at, Limit=1001)
     create(client, f"{table_name}-other")
-    (other, *_), numbers = shards(streams, latest(client, f"{table_name}-other")), {"SequenceNumber": "1" + "0" * 19 + "1"}
-    for kind, place in (("TRIM_HORIZON", {}), ("LATEST", {}), ("AT_SEQUENCE_NUMBER", numbers)):
+    (other, *_), numbers = (
+        shards(streams, latest(client, f"{table_name}-other")),
+        {"SequenceNumber": "1" + "0" * 19 + "1"},
+    )
+    for kind, position in (("TRIM_HORIZON", {}), ("LATEST", {}), ("AT_SEQUENCE_NUMBER", numbers)):
         with refused("ResourceNotFoundException"):
-            iterator(streams, arn, other, kind, **place)
+            iterator(streams, arn, other, kind, **position)
     client.delete_table(TableName=f"{table_name}-other")
     with refused("ResourceNotFoundException"):
         streams.describe_stream(StreamArn=arn[:-3] + "000")
@@ -221,7 +228,7 @@ def test_what_is_no_iterator_or_stream_is_refused(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_enabled_disabled_and_enabled_again(client, streams, table_name):
+def test_reenabling_stream_creates_new_stream_and_keeps_old_one(client, streams, table_name):
     assert "LatestStreamArn" not in create(client, table_name, view=None)
     with refused("ValidationException"):
         client.update_table(TableName=table_name, StreamSpecification={"StreamEnabled": False})
@@ -248,7 +255,9 @@ def test_enabled_disabled_and_enabled_again(client, streams, table_name):
     assert described["StreamStatus"] == "DISABLED"
     for shard in described["Shards"]:
         assert "EndingSequenceNumber" in shard["SequenceNumberRange"]
-        assert drain(streams, iterator(streams, first, shard))[1] is None, "a closed shard ends"
+        assert drain(streams, iterator(streams, first, shard))[1] is None, (
+            "a closed shard must not return a next iterator"
+        )
     listed = streams.list_streams(TableName=table_name)
     assert [stream["StreamArn"] for stream in listed["Streams"]] == [first, second]
     assert "LastEvaluatedStreamArn" not in listed
@@ -259,7 +268,7 @@ def test_enabled_disabled_and_enabled_again(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_a_stream_outlives_its_table(client, streams, table_name):
+def test_stream_stays_readable_after_table_deletion(client, streams, table_name):
     create(client, table_name)
     arn = latest(client, table_name)
     client.put_item(TableName=table_name, Item=text(h="a", v="1"))
@@ -267,7 +276,7 @@ def test_a_stream_outlives_its_table(client, streams, table_name):
     client.get_waiter("table_not_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
     assert [summary(record)[0] for record in everything(streams, arn)] == ["INSERT"]
     assert streams.describe_stream(StreamArn=arn)["StreamDescription"]["StreamStatus"] == "DISABLED"
-    # Made again under its name, it is another table with another stream.
+    # A table recreated under the same name gets a new stream.
     create(client, table_name)
     other = latest(client, table_name)
     assert other != arn and everything(streams, other) == []
@@ -275,7 +284,7 @@ def test_a_stream_outlives_its_table(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_transactions_have_all_their_records(client, streams, table_name):
+def test_stream_records_all_writes_of_committed_transactions_only(client, streams, table_name):
     create(client, table_name)
     puts = [{"Put": {"TableName": table_name, "Item": text(h=str(number), v="1")}} for number in range(20)]
     client.transact_write_items(TransactItems=puts)
@@ -290,7 +299,7 @@ def test_transactions_have_all_their_records(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_pages_are_bounded_by_size(client, streams, table_name):
+def test_get_records_limits_page_to_one_megabyte(client, streams, table_name):
     create(client, table_name)
     for _ in range(2):
         for number in range(3):
@@ -304,8 +313,8 @@ def test_pages_are_bounded_by_size(client, streams, table_name):
     client.delete_table(TableName=table_name)
 
 
-def waiting(cluster, milliseconds, node=-1):
-    """A client whose GetRecords waits."""
+def long_poll_client(cluster, milliseconds, node=-1):
+    """Returns a client whose GetRecords long-polls for up to `milliseconds`."""
     client = streams_client(cluster, node)
 
     def add_header(request, **_):
@@ -315,30 +324,30 @@ def waiting(cluster, milliseconds, node=-1):
     return client
 
 
-def test_a_waiting_read_returns_with_the_record(cluster, client, streams, table_name):
+def test_long_poll_returns_when_record_arrives(cluster, client, streams, table_name):
     create(client, table_name)
     arn = latest(client, table_name)
     client.put_item(TableName=table_name, Item=text(h="a", v="0"))
     (shard,) = [shard for shard in shards(streams, arn) if drain(streams, iterator(streams, arn, shard))[0]]
-    patient = waiting(cluster, 15_000)
+    long_wait_client = long_poll_client(cluster, 15_000)
     at = iterator(streams, arn, shard, "LATEST")
     put = threading.Timer(1, client.put_item, kwargs={"TableName": table_name, "Item": text(h="a", v="1")})
     put.start()
-    began = time.monotonic()
-    reply = patient.get_records(ShardIterator=at)
-    took = time.monotonic() - began
+    started_at = time.monotonic()
+    reply = long_wait_client.get_records(ShardIterator=at)
+    elapsed = time.monotonic() - started_at
     put.join()
     assert [summary(record)[3] for record in reply["Records"]] == [text(h="a", v="1")]
-    assert 0.5 < took < 10
-    impatient = waiting(cluster, 300)
-    reply = impatient.get_records(ShardIterator=reply["NextShardIterator"])
+    assert 0.5 < elapsed < 10
+    short_wait_client = long_poll_client(cluster, 300)
+    reply = short_wait_client.get_records(ShardIterator=reply["NextShardIterator"])
     assert reply["Records"] == [] and "NextShardIterator" in reply
     with refused("ValidationException", "x-stator-wait-ms"):
-        waiting(cluster, 20_001).get_records(ShardIterator=reply["NextShardIterator"])
+        long_poll_client(cluster, 20_001).get_records(ShardIterator=reply["NextShardIterator"])
     client.delete_table(TableName=table_name)
 
 
-def test_reading_goes_on_when_the_leader_is_killed(tmp_path):
+def test_stream_read_has_no_gaps_or_duplicates_when_nodes_are_killed(tmp_path):
     cluster = clusters.start(clusters.three_nodes(tmp_path))
     try:
         client, reader = cluster.client(node=0, attempts_max=10), streams_client(cluster, node=0)
@@ -353,16 +362,16 @@ def test_reading_goes_on_when_the_leader_is_killed(tmp_path):
                     client.put_item(TableName="orders", Item=text(h=str(number % 7), v=str(number)))
                     written.append(str(number))
                 except Exception:
-                    pass  # Its outcome is unknown; another value follows.
+                    pass  # The outcome is unknown, so continue with a new value.
                 number += 1
 
         writer = threading.Thread(target=write)
         writer.start()
-        places = {shard["ShardId"]: iterator(reader, arn, shard) for shard in shards(reader, arn)}
-        seen, chains = [], {}
+        iterators = {shard["ShardId"]: iterator(reader, arn, shard) for shard in shards(reader, arn)}
+        seen, last_images = [], {}
 
-        def read_on():
-            for shard, at in places.items():
+        def poll_shards():
+            for shard, at in iterators.items():
                 try:
                     reply = reader.get_records(ShardIterator=at, Limit=50)
                 except reader.exceptions.ClientError as error:
@@ -370,15 +379,15 @@ def test_reading_goes_on_when_the_leader_is_killed(tmp_path):
                     continue
                 for record in reply["Records"]:
                     _, key, old, new = summary(record)
-                    assert chains.get(key["h"]["S"]) == old, "images chain"
-                    chains[key["h"]["S"]] = new
+                    assert last_images.get(key["h"]["S"]) == old, "the old image must equal the previous new image"
+                    last_images[key["h"]["S"]] = new
                     seen.append(new["v"]["S"])
-                places[shard] = reply["NextShardIterator"]
+                iterators[shard] = reply["NextShardIterator"]
 
         def read_for(seconds):
             end = time.monotonic() + seconds
             while time.monotonic() < end:
-                read_on()
+                poll_shards()
 
         read_for(2)
         cluster.nodes[1].kill()
@@ -389,8 +398,8 @@ def test_reading_goes_on_when_the_leader_is_killed(tmp_path):
         stopped.set()
         writer.join()
         cluster.nodes[2].start().wait_ready()
-        wait_until(lambda: read_on() or set(written) <= set(seen), 30, "every acknowledged write")
-        assert len(seen) == len(set(seen)), "none comes twice"
+        wait_until(lambda: poll_shards() or set(written) <= set(seen), 30, "every acknowledged write")
+        assert len(seen) == len(set(seen)), "a record was delivered twice"
         assert len(written) > 20
     finally:
         cluster.kill()

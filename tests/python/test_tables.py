@@ -5,9 +5,9 @@ from conftest import create_table
 from refusals import refused
 
 
-def test_a_table_is_made_described_and_deleted(client, table_name):
-    made = create_table(client, table_name, Tags=[{"Key": "team", "Value": "blue"}])
-    assert made["TableStatus"] == "CREATING"
+def test_table_can_be_created_described_and_deleted(client, table_name):
+    description = create_table(client, table_name, Tags=[{"Key": "team", "Value": "blue"}])
+    assert description["TableStatus"] == "CREATING"
     table = client.describe_table(TableName=table_name)["Table"]
     assert table["TableStatus"] == "ACTIVE"
     assert table["KeySchema"] == [
@@ -18,13 +18,13 @@ def test_a_table_is_made_described_and_deleted(client, table_name):
     (index,) = table["LocalSecondaryIndexes"]
     assert (index["IndexName"], index["Projection"]) == ("by-l", {"ProjectionType": "ALL"})
     assert table["TableArn"] == f"arn:aws:dynamodb:us-east-1:000000000000:table/{table_name}"
-    # An ARN may stand wherever a name may.
+    # An ARN is accepted wherever a table name is.
     assert client.describe_table(TableName=table["TableArn"])["Table"]["TableId"] == table["TableId"]
     tags = client.list_tags_of_resource(ResourceArn=table["TableArn"])["Tags"]
     assert tags == [{"Key": "team", "Value": "blue"}]
     client.put_item(TableName=table_name, Item={"h": {"S": "a"}, "r": {"N": "1"}})
-    # Any replica counts: an eventually consistent read.
-    wait_until(lambda: client.describe_table(TableName=table_name)["Table"]["ItemCount"] == 1, what="the item's being counted")
+    # The count is eventually consistent, because any replica may serve it.
+    wait_until(lambda: client.describe_table(TableName=table_name)["Table"]["ItemCount"] == 1, what="the item count")
 
     deleted = client.delete_table(TableName=table_name)["TableDescription"]
     assert deleted["TableStatus"] == "DELETING"
@@ -38,11 +38,13 @@ def test_a_table_is_made_described_and_deleted(client, table_name):
         lambda: client.tag_resource(**gone, Tags=tags),
         lambda: client.untag_resource(**gone, TagKeys=["team"]),
     ):
-        with refused("ResourceNotFoundException", f"Requested resource not found: ResourceArn: {table['TableArn']} not found"):
+        with refused(
+            "ResourceNotFoundException", f"Requested resource not found: ResourceArn: {table['TableArn']} not found"
+        ):
             call()
 
 
-def test_a_name_is_taken_once_and_free_after_deletion(client, table_name):
+def test_table_name_is_unique_and_reusable_after_deletion(client, table_name):
     first = create_table(client, table_name)
     client.put_item(TableName=table_name, Item={"h": {"S": "a"}, "r": {"N": "1"}})
     with refused("ResourceInUseException", f"Table already exists: {table_name}"):
@@ -55,7 +57,7 @@ def test_a_name_is_taken_once_and_free_after_deletion(client, table_name):
     client.delete_table(TableName=table_name)
 
 
-def test_a_table_is_updated(client, table):
+def test_update_table_changes_deletion_protection_and_capacity(client, table):
     client.update_table(TableName=table, DeletionProtectionEnabled=True)
     with refused("ValidationException", "protected against deletion"):
         client.delete_table(TableName=table)
@@ -65,12 +67,12 @@ def test_a_table_is_updated(client, table):
         client.update_table(TableName=table, DeletionProtectionEnabled=False, **capacity)
     client.update_table(TableName=table, **capacity)
     client.update_table(TableName=table, DeletionProtectionEnabled=False)
-    shown = client.describe_table(TableName=table)["Table"]
-    assert shown["DeletionProtectionEnabled"] is False
-    assert shown["ProvisionedThroughput"].items() >= throughput.items()
+    described = client.describe_table(TableName=table)["Table"]
+    assert described["DeletionProtectionEnabled"] is False
+    assert described["ProvisionedThroughput"].items() >= throughput.items()
 
 
-def test_tables_are_listed_in_pages(client, table_name):
+def test_list_tables_paginates_in_sorted_order(client, table_name):
     names = [f"listed-{table_name}-{letter}" for letter in "abc"]
     for name in names:
         create_table(client, name)
@@ -84,38 +86,40 @@ def test_tables_are_listed_in_pages(client, table_name):
         client.delete_table(TableName=name)
 
 
-def test_operations_that_are_not_there_yet_are_refused(client):
+def test_unimplemented_operation_is_rejected(client):
     with refused("UnknownOperationException"):
         client.describe_kinesis_streaming_destination(TableName="music")
 
 
-def test_arns_of_other_regions(one_node, three_nodes, table_name):
-    """`stator dev` takes any; elsewhere the refusal says what the ARN would be."""
+def test_arn_of_other_region_is_accepted_only_by_dev_node(one_node, three_nodes, table_name):
+    """`stator dev` accepts any region and account. Other nodes reject the ARN and name the correct one."""
     arn = f"arn:aws:dynamodb:eu-west-1:123456789012:table/{table_name}"
     for cluster in (one_node, three_nodes):
         create_table(cluster.client(), table_name)
     assert one_node.client().describe_table(TableName=arn)["Table"]["TableName"] == table_name
     own = f"arn:aws:dynamodb:us-east-1:000000000000:table/{table_name}"
-    with refused("AccessDeniedException", f"Here it would be {own}: `stator start` takes --account-id"):
+    with refused("AccessDeniedException", f"the ARN would be {own}. To choose the account, pass --account-id"):
         three_nodes.client().describe_table(TableName=arn)
     for cluster in (one_node, three_nodes):
         cluster.client().delete_table(TableName=table_name)
 
 
-def test_nothing_says_that_it_is_encrypted(client, table_name):
-    """A set-up that asks for it works all the same, and may take it back."""
-    made = create_table(client, table_name, SSESpecification={"Enabled": True, "SSEType": "KMS", "KMSMasterKeyId": "alias/a"})
+def test_sse_specification_is_accepted_but_not_reported(client, table_name):
+    """A configuration that enables encryption still works, and can disable it again."""
+    description = create_table(
+        client, table_name, SSESpecification={"Enabled": True, "SSEType": "KMS", "KMSMasterKeyId": "alias/a"}
+    )
     for enabled in (True, False):
         client.update_table(TableName=table_name, SSESpecification={"Enabled": enabled})
         wait_until(lambda: client.describe_table(TableName=table_name)["Table"]["TableStatus"] == "ACTIVE")
         described = client.describe_table(TableName=table_name)["Table"]
-        assert "SSEDescription" not in made.keys() | described.keys()
+        assert "SSEDescription" not in description.keys() | described.keys()
     with refused("ValidationException", "Table is already encrypted by default"):
         client.update_table(TableName=table_name, SSESpecification={"Enabled": False})
     client.delete_table(TableName=table_name)
 
 
-def test_limits_and_endpoints_are_described(client):
+def test_describe_limits_and_endpoints_return_expected_values(client):
     assert client.describe_limits()["TableMaxReadCapacityUnits"] == 40_000
     (endpoint,) = client.describe_endpoints()["Endpoints"]
     assert client.meta.endpoint_url.endswith(endpoint["Address"])

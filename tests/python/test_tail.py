@@ -1,4 +1,4 @@
-"""`stator tail`: the records of a stream as they come, on one node and three."""
+"""`stator tail`: following the records of a stream, on one node and on three."""
 
 import json
 import os
@@ -13,13 +13,15 @@ import cluster as clusters
 from cluster import binary, wait_until
 from test_streams import change_stream, create, everything, latest, text
 
-WAIT_SECONDS_MAX = 60
+TIMEOUT_SECONDS = 60
 
 
 @pytest.fixture(scope="module", params=[1, 3])
 def nodes(request, tmp_path_factory):
-    """Nodes with sockets to ask: the fixtures of all tests have one node without."""
-    cluster = clusters.start(clusters.started_nodes(tmp_path_factory.mktemp("tail"), request.param, "--partitions", "4"))
+    """A cluster whose nodes have admin sockets. The shared single-node fixture has none."""
+    cluster = clusters.start(
+        clusters.started_nodes(tmp_path_factory.mktemp("tail"), request.param, "--partitions", "4")
+    )
     yield cluster
     cluster.kill()
 
@@ -34,25 +36,26 @@ def command(nodes, table, *more):
     return [binary(), "tail", table, "--data", str(nodes.nodes[0].data), *more]
 
 
-def told(nodes, table, *more):
-    """Runs a tail to its end: the records, and the token with which the next one goes on."""
-    done = subprocess.run(command(nodes, table, *more), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+def run_tail(nodes, table, *more):
+    """Runs `stator tail` until it exits. Returns the records and the resume token."""
+    done = subprocess.run(command(nodes, table, *more), capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 0, done.stderr
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr.split()[-1]
 
 
-def refused(nodes, table, *more):
-    done = subprocess.run(command(nodes, table, *more), capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
+def tail_error(nodes, table, *more):
+    done = subprocess.run(command(nodes, table, *more), capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 1 and done.stdout == ""
     return done.stderr
 
 
-class Following:
-    """A tail that goes on until it is interrupted."""
+class TailProcess:
+    """A `stator tail` process that runs until it is interrupted."""
 
     def __init__(self, nodes, table, *more):
         self.process = subprocess.Popen(
-            command(nodes, table, *more), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            command(nodes, table, *more), stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        )
         self.records = []
         self.reading = threading.Thread(target=self._read, daemon=True)
         self.reading.start()
@@ -62,14 +65,14 @@ class Following:
             self.records.append(json.loads(line))
 
     def wait(self, count):
-        wait_until(lambda: len(self.records) >= count, WAIT_SECONDS_MAX, f"{count} records")
+        wait_until(lambda: len(self.records) >= count, TIMEOUT_SECONDS, f"{count} records")
         return self.records
 
     def interrupt(self):
-        """The token with which the next one goes on."""
+        """Sends SIGINT and returns the resume token."""
         self.process.send_signal(signal.SIGINT)
-        assert self.process.wait(WAIT_SECONDS_MAX) == 0
-        self.reading.join(WAIT_SECONDS_MAX)
+        assert self.process.wait(TIMEOUT_SECONDS) == 0
+        self.reading.join(TIMEOUT_SECONDS)
         return self.process.stderr.read().split()[-1]
 
 
@@ -78,7 +81,7 @@ def put(client, table, key, version):
 
 
 def versions(records):
-    """What came of each key, in order."""
+    """Returns the versions received for each key, in order."""
     found = {}
     for record in records:
         change = record["dynamodb"]
@@ -86,86 +89,90 @@ def versions(records):
     return found
 
 
-def test_records_are_those_of_the_api_and_a_token_goes_on(nodes, table):
+def test_tail_matches_streams_api_and_resumes_from_token(nodes, table):
     client = nodes.client()
     for number in range(120):
         put(client, table, f"key-{number % 20}", number)
-    whole, _ = told(nodes, table, "--from", "beginning", "--limit", "120")
-    assert versions(whole) == {f"key-{key}": list(range(key, 120, 20)) for key in range(20)}
+    all_records, _ = run_tail(nodes, table, "--from", "beginning", "--limit", "120")
+    assert versions(all_records) == {f"key-{key}": list(range(key, 120, 20)) for key in range(20)}
     streams = boto3.client("dynamodbstreams", **nodes._settings(0, 3, 30, {}))
     api = {record["eventID"]: record["dynamodb"] for record in everything(streams, latest(client, table))}
     assert len(api) == 120
-    for record in whole:
-        shown = api[record["eventID"]]
-        assert shown.pop("ApproximateCreationDateTime").timestamp() == record["dynamodb"].pop("ApproximateCreationDateTime")
-        assert record["dynamodb"] == shown
+    for record in all_records:
+        api_record = api[record["eventID"]]
+        assert api_record.pop("ApproximateCreationDateTime").timestamp() == record["dynamodb"].pop(
+            "ApproximateCreationDateTime"
+        )
+        assert record["dynamodb"] == api_record
     parts, token = [], "beginning"
     for limit in [1, 50, 69]:
-        part, token = told(nodes, table, "--from", token, "--limit", str(limit))
+        part, token = run_tail(nodes, table, "--from", token, "--limit", str(limit))
         assert len(part) == limit
         parts += part
-    assert versions(parts) == versions(whole)
+    assert versions(parts) == versions(all_records)
 
 
-def test_new_records_come_until_it_is_interrupted(nodes, table):
+def test_tail_follows_new_records_until_interrupted(nodes, table):
     client = nodes.client()
     put(client, table, "old", 1)
-    following = Following(nodes, table)
-    # Where it begins is known when something came.
+    tail = TailProcess(nodes, table)
+    # The tail's start position is unknown until its first record arrives.
     number = 0
-    while not following.records:
+    while not tail.records:
         number += 1
         put(client, table, "new", number)
-    first = versions(following.wait(1))["new"][0]
+    first = versions(tail.wait(1))["new"][0]
     put(client, table, "new", number + 1)
-    wait_until(lambda: versions(following.records)["new"][-1] == number + 1, WAIT_SECONDS_MAX)
-    assert versions(following.records) == {"new": list(range(first, number + 2))}
-    token = following.interrupt()
+    wait_until(lambda: versions(tail.records)["new"][-1] == number + 1, TIMEOUT_SECONDS)
+    assert versions(tail.records) == {"new": list(range(first, number + 2))}
+    token = tail.interrupt()
     put(client, table, "new", number + 2)
-    assert versions(told(nodes, table, "--from", token, "--limit", "1")[0]) == {"new": [number + 2]}
+    assert versions(run_tail(nodes, table, "--from", token, "--limit", "1")[0]) == {"new": [number + 2]}
 
 
-def test_who_reads_nothing_holds_up_nobody(nodes, table):
-    """Far more than pipes and buffers take."""
+def test_stalled_tail_blocks_neither_writers_nor_other_tails(nodes, table):
+    """Writes far more data than the pipes and buffers can hold."""
     client, body = nodes.client(), "x" * 300_000
-    slow = subprocess.Popen(command(nodes, table, "--from", "beginning", "--limit", "100"), stdout=subprocess.PIPE, text=True)
+    slow = subprocess.Popen(
+        command(nodes, table, "--from", "beginning", "--limit", "100"), stdout=subprocess.PIPE, text=True
+    )
     for number in range(100):
         client.put_item(TableName=table, Item=text(h=f"key-{number % 7}", v=str(number), body=body))
     expected = {f"key-{key}": list(range(key, 100, 7)) for key in range(7)}
-    assert versions(told(nodes, table, "--from", "beginning", "--limit", "100")[0]) == expected
-    assert slow.poll() is None, "it is not read, and cannot have ended"
+    assert versions(run_tail(nodes, table, "--from", "beginning", "--limit", "100")[0]) == expected
+    assert slow.poll() is None, "the tail must still be blocked on its unread output"
     assert versions(json.loads(line) for line in slow.stdout) == expected
-    assert slow.wait(WAIT_SECONDS_MAX) == 0
+    assert slow.wait(TIMEOUT_SECONDS) == 0
 
 
-def test_a_tail_ends_with_its_stream(nodes, table):
+def test_tail_exits_when_stream_is_disabled(nodes, table):
     client = nodes.client()
     put(client, table, "a", 1)
-    following = Following(nodes, table, "--from", "beginning")
-    following.wait(1)
+    tail = TailProcess(nodes, table, "--from", "beginning")
+    tail.wait(1)
     change_stream(client, table, {"StreamEnabled": False})
-    assert following.process.wait(WAIT_SECONDS_MAX) == 0
-    assert "the stream has ended" in following.process.stderr.read()
-    assert versions(following.records) == {"a": [1]}
+    assert tail.process.wait(TIMEOUT_SECONDS) == 0
+    assert "the stream has ended" in tail.process.stderr.read()
+    assert versions(tail.records) == {"a": [1]}
     done = subprocess.run(command(nodes, table, "--from", "beginning"), capture_output=True, text=True)
     assert versions(json.loads(line) for line in done.stdout.splitlines()) == {"a": [1]}
 
 
-def test_a_tail_to_a_full_disk_fails_with_a_token_that_loses_no_record(nodes, table):
+def test_tail_to_full_disk_fails_with_token_that_loses_no_record(nodes, table):
     put(nodes.client(), table, "a", 1)
     words = command(nodes, table, "--from", "beginning", "--limit", "1")
     with open("/dev/full", "w") as full:
-        done = subprocess.run(words, stdout=full, stderr=subprocess.PIPE, text=True, timeout=WAIT_SECONDS_MAX)
+        done = subprocess.run(words, stdout=full, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS)
     assert done.returncode == 1 and "No space left" in done.stderr
     token = done.stderr.split("--from ")[1].split()[0]
-    assert versions(told(nodes, table, "--from", token, "--limit", "1")[0]) == {"a": [1]}
+    assert versions(run_tail(nodes, table, "--from", token, "--limit", "1")[0]) == {"a": [1]}
 
 
 @pytest.mark.parametrize("words", ["status", "status --watch", "nodes list", "tables list", "join-secret"])
-def test_a_command_whose_output_is_lost_fails(nodes, words):
+def test_command_fails_if_output_cannot_be_written(nodes, words):
     def run(output):
         line = [binary(), *words.split(), "--data", str(nodes.nodes[0].data)]
-        done = subprocess.run(line, stdout=output, stderr=subprocess.PIPE, text=True, timeout=WAIT_SECONDS_MAX)
+        done = subprocess.run(line, stdout=output, stderr=subprocess.PIPE, text=True, timeout=TIMEOUT_SECONDS)
         return done.returncode, "the output is incomplete" in done.stderr
 
     reader, writer = os.pipe()
@@ -174,21 +181,21 @@ def test_a_command_whose_output_is_lost_fails(nodes, words):
         assert (run(full), run(closed)) == ((1, True), (141, False))
 
 
-def test_what_cannot_be_followed_is_named(nodes, table, table_name):
+def test_tail_explains_missing_stream_or_invalid_token(nodes, table, table_name):
     client = nodes.client()
-    assert "no table nothing with a stream" in refused(nodes, "nothing")
+    assert "table nothing does not exist or has no stream" in tail_error(nodes, "nothing")
     create(client, f"{table_name}-other", view=None)
-    assert "UpdateTable" in refused(nodes, f"{table_name}-other")
-    assert "not a resume token" in refused(nodes, table, "--from", "yesterday")
+    assert "UpdateTable" in tail_error(nodes, f"{table_name}-other")
+    assert "not a resume token" in tail_error(nodes, table, "--from", "yesterday")
     put(client, table, "a", 1)
-    _, token = told(nodes, table, "--from", "beginning", "--limit", "1")
-    assert "another table" in refused(nodes, f"{table_name}-other", "--from", token)
+    _, token = run_tail(nodes, table, "--from", "beginning", "--limit", "1")
+    assert "another table" in tail_error(nodes, f"{table_name}-other", "--from", token)
 
 
-def test_a_leader_dies_and_nothing_is_missing(nodes, table):
+def test_tail_loses_no_records_when_leader_is_killed(nodes, table):
     if len(nodes.nodes) == 1:
         pytest.skip("there is no other node")
-    client, following = nodes.client(attempts_max=20), Following(nodes, table, "--from", "beginning")
+    client, tail = nodes.client(attempts_max=20), TailProcess(nodes, table, "--from", "beginning")
 
     def leaders():
         status = nodes.nodes[0].status()
@@ -196,30 +203,32 @@ def test_a_leader_dies_and_nothing_is_missing(nodes, table):
 
     for number in range(100):
         put(client, table, f"key-{number % 10}", number)
-    following.wait(1)
+    tail.wait(1)
     own = nodes.nodes[0].status()["node_id"]
-    dead = wait_until(lambda: next((leader for leader in leaders() if leader not in (0, own)), None), what="another leader")
+    dead = wait_until(
+        lambda: next((leader for leader in leaders() if leader not in (0, own)), None), what="another leader"
+    )
     victim = next(node for node in nodes.nodes[1:] if node.status()["node_id"] == dead)
     victim.kill()
     try:
         for number in range(100, 200):
             put(client, table, f"key-{number % 10}", number)
-        assert versions(following.wait(200)) == {f"key-{key}": list(range(key, 200, 10)) for key in range(10)}
-        following.interrupt()
+        assert versions(tail.wait(200)) == {f"key-{key}": list(range(key, 200, 10)) for key in range(10)}
+        tail.interrupt()
     finally:
         victim.start().wait_ready()
 
 
-def test_a_node_that_stops_ends_its_tails(nodes, table):
+def test_tail_exits_with_resume_token_when_node_stops(nodes, table):
     node, client = nodes.nodes[0], nodes.client(attempts_max=20)
     put(client, table, "a", 1)
-    following = Following(nodes, table, "--from", "beginning")
-    following.wait(1)
+    tail = TailProcess(nodes, table, "--from", "beginning")
+    tail.wait(1)
     node.stop()
-    assert following.process.wait(WAIT_SECONDS_MAX) == 1
-    said = following.process.stderr.read()
-    assert "the node stops" in said
+    assert tail.process.wait(TIMEOUT_SECONDS) == 1
+    stderr = tail.process.stderr.read()
+    assert "the node is shutting down" in stderr
     node.start().wait_ready()
     put(client, table, "a", 2)
-    token = said.splitlines()[0].split()[-1]
-    assert versions(told(nodes, table, "--from", token, "--limit", "1")[0]) == {"a": [2]}
+    token = stderr.splitlines()[0].split()[-1]
+    assert versions(run_tail(nodes, table, "--from", token, "--limit", "1")[0]) == {"a": [2]}

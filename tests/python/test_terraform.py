@@ -1,4 +1,4 @@
-"""The calls that Terraform's AWS provider makes in a table's life, in its order: docs/terraform.md lists them."""
+"""The calls that Terraform's AWS provider makes over a table's lifecycle, in order. See docs/terraform.md."""
 
 from cluster import wait_until
 from refusals import refused
@@ -26,7 +26,7 @@ CONFIGURATION = {
 
 
 def wait_active(client, name):
-    """The provider waits for the table, and then for its warm throughput: for ever where that is not shown."""
+    """Waits like the provider: for the table, then for its warm throughput (forever, if that field is missing)."""
 
     def is_active():
         table = client.describe_table(TableName=name)["Table"]
@@ -36,7 +36,7 @@ def wait_active(client, name):
 
 
 def refresh(client, name):
-    """What the provider reads before every plan, and compares with the configuration."""
+    """Returns the state that the provider reads before every plan and compares with the configuration."""
     table = client.describe_table(TableName=name)["Table"]
     backups = client.describe_continuous_backups(TableName=name)["ContinuousBackupsDescription"]
     expiry = client.describe_time_to_live(TableName=name)["TimeToLiveDescription"]
@@ -50,17 +50,17 @@ def refresh(client, name):
     }
 
 
-def test_a_table_lives_as_its_configuration_says(client, table_name):
+def test_table_lifecycle_matches_configuration_without_drift(client, table_name):
     tags = [{"Key": "team", "Value": "blue"}, {"Key": "stage", "Value": "test"}]
-    made = client.create_table(TableName=table_name, Tags=tags, **CONFIGURATION)["TableDescription"]
-    assert (made["TableStatus"], made["TableName"]) == ("CREATING", table_name)
+    created = client.create_table(TableName=table_name, Tags=tags, **CONFIGURATION)["TableDescription"]
+    assert (created["TableStatus"], created["TableName"]) == ("CREATING", table_name)
     wait_active(client, table_name)
 
     state = refresh(client, table_name)
     assert (state["recovery"], state["expiry"], state["expiry_attribute"]) == ("DISABLED", "DISABLED", "")
     assert state["tags"] == {"team": "blue", "stage": "test"}
     table = state["table"]
-    # What differs from the configuration would be planned as a change, again and again.
+    # Any difference from the configuration would appear as a change in every plan.
     assert table["KeySchema"] == CONFIGURATION["KeySchema"]
     by_name = {definition["AttributeName"]: definition for definition in table["AttributeDefinitions"]}
     assert by_name == {definition["AttributeName"]: definition for definition in CONFIGURATION["AttributeDefinitions"]}
@@ -70,7 +70,9 @@ def test_a_table_lives_as_its_configuration_says(client, table_name):
     assert table["DeletionProtectionEnabled"] is True
     absent = ["BillingModeSummary", "TableClassSummary", "SSEDescription", "StreamSpecification", "LatestStreamArn"]
     absent += ["OnDemandThroughput", "GlobalSecondaryIndexes", "Replicas", "ArchivalSummary"]
-    assert [name for name in absent if name in table] == [], "taken for PROVISIONED, STANDARD, off"
+    assert [name for name in absent if name in table] == [], (
+        "the provider reads absent fields as PROVISIONED, STANDARD and disabled"
+    )
     assert {"ReadUnitsPerSecond", "WriteUnitsPerSecond"} <= table["WarmThroughput"].keys()
 
     client.update_table(TableName=table_name, BillingMode="PAY_PER_REQUEST")
@@ -94,7 +96,7 @@ def test_a_table_lives_as_its_configuration_says(client, table_name):
     wait_active(client, table_name)
     assert client.delete_table(TableName=table_name)["TableDescription"]["TableStatus"] == "DELETING"
     client.get_waiter("table_not_exists").wait(TableName=table_name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
-    # A table that somebody else deleted is told by the first of these, and made again.
+    # The provider detects an externally deleted table by the first of these errors, and recreates it.
     with refused("ResourceNotFoundException", "Requested resource not found: Table: "):
         client.describe_table(TableName=table_name)
     with refused("TableNotFoundException", table_name):
@@ -105,7 +107,7 @@ def test_a_table_lives_as_its_configuration_says(client, table_name):
         client.list_tags_of_resource(ResourceArn=arn)
 
 
-def test_items_of_a_table_may_expire(client, table_name):
+def test_ttl_can_be_enabled_on_configured_table(client, table_name):
     client.create_table(TableName=table_name, **CONFIGURATION)
     wait_active(client, table_name)
     specification = {"AttributeName": "until", "Enabled": True}
@@ -113,19 +115,19 @@ def test_items_of_a_table_may_expire(client, table_name):
     wait_until(lambda: refresh(client, table_name)["expiry"] == "ENABLED", what="time to live")
     state = refresh(client, table_name)
     assert (state["expiry_attribute"], state["table"]["TableStatus"]) == ("until", "ACTIVE")
-    # What has not changed is not sent again; a second change within the hour would be refused.
+    # The provider does not resend an unchanged TTL setting. A second change within an hour would be rejected.
     client.update_table(TableName=table_name, DeletionProtectionEnabled=False)
     wait_active(client, table_name)
     client.delete_table(TableName=table_name)
 
 
-def test_contributor_insights_are_a_resource_of_their_own(client, table):
+def test_contributor_insights_can_be_enabled_changed_and_disabled(client, table):
     def wait_for(status):
-        def is_so():
+        def has_status():
             insights = client.describe_contributor_insights(TableName=table)
             return insights["ContributorInsightsStatus"] == status and insights
 
-        return wait_until(is_so, what=status)
+        return wait_until(has_status, what=status)
 
     wait_for("DISABLED")
     reply = client.update_contributor_insights(TableName=table, ContributorInsightsAction="ENABLE")
@@ -145,7 +147,7 @@ def test_contributor_insights_are_a_resource_of_their_own(client, table):
         client.describe_contributor_insights(TableName="nothing")
 
 
-def test_tags_have_limits(client, table):
+def test_tag_resource_enforces_limits(client, table):
     arn = client.describe_table(TableName=table)["Table"]["TableArn"]
     tags = [{"Key": f"tag-{number}", "Value": "v" * 256} for number in range(50)]
     client.tag_resource(ResourceArn=arn, Tags=tags)
@@ -159,17 +161,17 @@ def test_tags_have_limits(client, table):
         client.tag_resource(ResourceArn=f"{arn}-of-nobody", Tags=tags)
 
 
-def test_point_in_time_recovery_and_a_table_that_is_restored_from_it(client, table_name):
+def test_point_in_time_recovery_can_be_enabled_used_for_restore_and_disabled(client, table_name):
     client.create_table(TableName=table_name, **CONFIGURATION | {"DeletionProtectionEnabled": False})
     source = wait_active(client, table_name)
     for days in (35, 7):
         block = {"PointInTimeRecoveryEnabled": True, "RecoveryPeriodInDays": days}
         client.update_continuous_backups(TableName=table_name, PointInTimeRecoverySpecification=block)
-        told = client.describe_continuous_backups(TableName=table_name)["ContinuousBackupsDescription"]
-        assert told["PointInTimeRecoveryDescription"]["RecoveryPeriodInDays"] == days
+        backups = client.describe_continuous_backups(TableName=table_name)["ContinuousBackupsDescription"]
+        assert backups["PointInTimeRecoveryDescription"]["RecoveryPeriodInDays"] == days
         assert refresh(client, table_name)["recovery"] == "ENABLED"
 
-    # The provider sends what the new table's configuration says as overrides.
+    # The provider sends the new table's configuration as overrides.
     restored = f"{table_name}-restored"
     client.restore_table_to_point_in_time(
         SourceTableName=table_name,
@@ -181,7 +183,9 @@ def test_point_in_time_recovery_and_a_table_that_is_restored_from_it(client, tab
         SSESpecificationOverride=CONFIGURATION["SSESpecification"],
     )
     assert wait_active(client, restored)["AttributeDefinitions"] == source["AttributeDefinitions"]
-    client.update_continuous_backups(TableName=table_name, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": False})
+    client.update_continuous_backups(
+        TableName=table_name, PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": False}
+    )
     for name in (table_name, restored):
         assert refresh(client, name)["recovery"] == "DISABLED"
         client.delete_table(TableName=name)

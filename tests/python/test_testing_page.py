@@ -9,7 +9,7 @@ FEATURES = ["TTL", "transactions", "indexes", "streams", "triggers", "regions", 
 
 
 def rows():
-    """Each is (feature, feature, tests or reason)."""
+    """Returns the table's rows as (feature, feature, tests or reason)."""
     return re.findall(r"^\| (\w+) \+ (\w+) \| (.*) \|$", (ROOT / "docs" / "testing.md").read_text(), re.MULTILINE)
 
 
@@ -17,15 +17,15 @@ def names_in(files, pattern):
     return {name for path in ROOT.glob(files) for name in re.findall(pattern, path.read_text(), re.MULTILINE)}
 
 
-def test_the_table_has_each_pair_once_with_a_test_or_a_reason():
+def test_feature_pair_table_lists_each_pair_once_with_test_or_reason():
     assert [(first, second) for first, second, _ in rows()] == list(itertools.combinations(FEATURES, 2))
     for first, second, cell in rows():
         assert re.fullmatch(r"`[\w-]+`(, `[\w-]+`)*|No interaction: .+", cell), f"{first} + {second}"
 
 
-def test_every_test_in_the_table_exists():
+def test_feature_pair_table_names_only_existing_tests():
     python = names_in("tests/**/test_*.py", r"^def (test_\w+)\(")
     rust = names_in("node/**/*.rs", r"#\[test\]\s+fn (\w+)\(")
-    scenarios = names_in("node/simulation/src/schedules.rs", r'^ +[A-Z_]+ = "([\w-]+)",')
+    scenarios = names_in("node/simulation/src/scenarios.rs", r'^ +[A-Z_]+ = "([\w-]+)",')
     named = {name for _, _, cell in rows() for name in re.findall(r"`([^`]+)`", cell)}
     assert named and named - python - rust - scenarios == set()

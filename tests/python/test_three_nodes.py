@@ -1,4 +1,4 @@
-"""Three nodes are one database, and lose nothing when one of them, or all, are killed."""
+"""Three nodes act as one database, and lose no data when one or all of them are killed."""
 
 import threading
 import time
@@ -15,7 +15,7 @@ LONGEST_GAP_SECONDS_MAX = 15
 
 @pytest.fixture(scope="module")
 def own_three_nodes(tmp_path_factory):
-    """A cluster that may be broken."""
+    """A separate cluster whose nodes the tests may kill."""
     cluster = clusters.start(clusters.three_nodes(tmp_path_factory.mktemp("broken-nodes")))
     yield cluster
     cluster.kill()
@@ -25,55 +25,54 @@ def voters_everywhere(cluster, node=0):
     """Whether every partition has its three voters and a leader."""
     status = cluster.nodes[node].status()
     return bool(status and status["partitions"]) and all(
-        partition["leader"]
-        and sum(replica["role"] in ("leader", "voter") for replica in partition["replicas"]) == 3
+        partition["leader"] and sum(replica["role"] in ("leader", "voter") for replica in partition["replicas"]) == 3
         for partition in status["partitions"]
     )
 
 
-def test_what_one_node_writes_the_others_read(three_nodes, table_name):
+def test_write_on_one_node_is_readable_on_the_others(three_nodes, table_name):
     clients = [three_nodes.client(node=node) for node in range(3)]
     create_table(clients[0], table_name)
     for number in range(30):
         key = {"h": {"S": f"h{number}"}, "r": {"N": "0"}}
         clients[number % 3].put_item(TableName=table_name, Item=key | {"n": {"N": str(number)}})
-        got = clients[(number + 1) % 3].get_item(TableName=table_name, Key=key, ConsistentRead=True)
-        assert got["Item"]["n"] == {"N": str(number)}
+        reply = clients[(number + 1) % 3].get_item(TableName=table_name, Key=key, ConsistentRead=True)
+        assert reply["Item"]["n"] == {"N": str(number)}
     counted = clients[2].scan(TableName=table_name, ConsistentRead=True, Select="COUNT")
     assert counted["Count"] == 30
     clients[1].delete_table(TableName=table_name)
 
 
-def test_insights_are_gathered_from_all_nodes(three_nodes, table_name):
+def test_insights_are_aggregated_from_all_nodes(three_nodes, table_name):
     client = three_nodes.client()
     create_table(client, table_name)
-    assert three_nodes.nodes[1].ask("insights", table_name) is None, "not enabled"
+    assert three_nodes.nodes[1].ask("insights", table_name) is None, "insights are not enabled yet"
     client.update_contributor_insights(TableName=table_name, ContributorInsightsAction="ENABLE")
     keys = [{"h": {"S": f"h{number}"}, "r": {"N": "0"}} for number in range(8)]
 
     def are_all_counted():
-        """The replicas begin to count when their node hears of it."""
+        """A replica starts counting only after its node learns that insights are enabled."""
         for key in keys:
             client.put_item(TableName=table_name, Item=key)
-        told = three_nodes.nodes[1].ask("insights", table_name, "--top", "100")
-        assert told["silent_nodes"] == []
-        items = {item["key"]["h"]["S"]: item["requests"] for item in told["accessed_items"]}
+        insights = three_nodes.nodes[1].ask("insights", table_name, "--top", "100")
+        assert insights["unresponsive_nodes"] == []
+        items = {item["key"]["h"]["S"]: item["requests"] for item in insights["accessed_items"]}
         return items if len(items) == len(keys) else None
 
     before = clusters.wait_until(are_all_counted, what="counts of all keys")
     gets = max(before.values()) - before["h3"] + 5
     for _ in range(gets):
         three_nodes.client(node=2).get_item(TableName=table_name, Key=keys[3], ConsistentRead=True)
-    # Each node tells the same, whichever partitions it leads.
+    # Every node reports the same counts, whichever partitions it leads.
     for node in three_nodes.nodes:
-        told = node.ask("insights", table_name, "--top", "1")
-        (hottest,) = told["accessed_items"]
+        insights = node.ask("insights", table_name, "--top", "1")
+        (hottest,) = insights["accessed_items"]
         assert (hottest["key"], hottest["requests"]) == (keys[3], before["h3"] + gets)
-        assert told["accessed_partition_keys"][0]["key"] == {"h": {"S": "h3"}}
+        assert insights["accessed_partition_keys"][0]["key"] == {"h": {"S": "h3"}}
     client.delete_table(TableName=table_name)
 
 
-def test_insights_of_an_index_are_by_its_own_key(three_nodes, table_name):
+def test_index_insights_are_counted_by_index_key(three_nodes, table_name):
     client = three_nodes.client()
     names = {"c": "S", "y": "N", "g": "S"}
     by_all = {
@@ -91,17 +90,17 @@ def test_insights_of_an_index_are_by_its_own_key(three_nodes, table_name):
         GlobalSecondaryIndexes=[by_all],
     )
     client.update_contributor_insights(TableName=table_name, IndexName="by-all", ContributorInsightsAction="ENABLE")
-    assert three_nodes.nodes[1].ask("insights", table_name) is None, "only the index has them"
+    assert three_nodes.nodes[1].ask("insights", table_name) is None, "insights are enabled only for the index"
     hot = {"c": {"S": "Rome"}, "y": {"N": "1999"}}
 
-    def told(node=1):
+    def insights(node=1):
         return three_nodes.nodes[node].ask("insights", table_name, "--index", "by-all", "--top", "100")
 
-    def count(what, key):
-        return next((one["requests"] for one in told()[what] if one["key"] == key), 0)
+    def count(section, key):
+        return next((one["requests"] for one in insights()[section] if one["key"] == key), 0)
 
     def are_writes_counted():
-        """Each node counts from when it has heard of it. Of each item an entry goes and an entry comes."""
+        """A node starts counting once it learns of the setting. Each put deletes one index entry and adds one."""
         before = count("accessed_partition_keys", hot)
         for number in range(8):
             last = {"g": {"S": str(time.monotonic_ns())}}
@@ -121,12 +120,12 @@ def test_insights_of_an_index_are_by_its_own_key(three_nodes, table_name):
 
     clusters.wait_until(are_writes_counted, what="counts of writes")
     clusters.wait_until(are_queries_counted, what="counts of queries")
-    assert told(0)["accessed_partition_keys"] == told(2)["accessed_partition_keys"]
+    assert insights(0)["accessed_partition_keys"] == insights(2)["accessed_partition_keys"]
     client.delete_table(TableName=table_name)
 
 
 class Writer(threading.Thread):
-    """Writes one item after the other, moves on to another node after an error, and remembers what was acknowledged."""
+    """Writes items sequentially, switches to another node after an error, and records the acknowledged writes."""
 
     def __init__(self, cluster, table, name, nodes):
         super().__init__(daemon=True)
@@ -143,7 +142,7 @@ class Writer(threading.Thread):
                 client = self.clients[turn % len(self.clients)]
                 client.put_item(TableName=self.table, Item={"h": {"S": name}, "r": {"N": "0"}})
             except (ClientError, BotoCoreError) as error:
-                # Unknown, not absent: it is not asked for.
+                # The write may or may not have been applied, so the tests do not check this item.
                 self.failures.append(error)
                 turn += 1
                 time.sleep(0.02)
@@ -163,13 +162,13 @@ def items(client, table):
     return {item["h"]["S"] for page in pages for item in page["Items"]}
 
 
-def test_a_killed_node_loses_nothing_and_stops_nothing(own_three_nodes):
+def test_killing_one_node_loses_no_writes_and_keeps_cluster_available(own_three_nodes):
     cluster = own_three_nodes
     table = "survivors"
     create_table(cluster.client(), table)
     clusters.wait_until(lambda: voters_everywhere(cluster), what="three voters of every partition")
     status = cluster.nodes[0].status()
-    # The node that leads most: its death is felt. Node 0 is kept to be asked for the status.
+    # Kill the node that leads the most partitions, for the largest impact. Node 0 stays up to report the status.
     leaders = {node["client_address"]: node["leaders"] for node in status["nodes"]}
     victim = max((1, 2), key=lambda number: leaders[f"127.0.0.1:{cluster.nodes[number].port}"])
     writers = [Writer(cluster, table, f"w{number}", range(3)) for number in range(WRITERS)]
@@ -180,13 +179,13 @@ def test_a_killed_node_loses_nothing_and_stops_nothing(own_three_nodes):
     killed_at = time.monotonic()
     before = [len(writer.acknowledged) for writer in writers]
 
-    def goes_on():
+    def writes_continue():
         return all(len(writer.acknowledged) > count + 20 for writer, count in zip(writers, before))
 
-    clusters.wait_until(goes_on, what="writes after a node was killed")
+    clusters.wait_until(writes_continue, what="writes after a node was killed")
     for writer in writers:
         writer.end()
-    times = sorted(moment for writer in writers for moment in writer.times if moment > killed_at)
+    times = sorted(timestamp for writer in writers for timestamp in writer.times if timestamp > killed_at)
     assert times[0] - killed_at < LONGEST_GAP_SECONDS_MAX
     acknowledged = {name for writer in writers for name in writer.acknowledged}
     survivor = next(number for number in range(3) if number != victim)
@@ -196,14 +195,14 @@ def test_a_killed_node_loses_nothing_and_stops_nothing(own_three_nodes):
     assert acknowledged - items(cluster.client(node=victim), table) == set()
 
 
-def test_a_node_that_is_stopped_ends_in_order(own_three_nodes):
+def test_stopped_node_shuts_down_cleanly_and_restarts(own_three_nodes):
     node = own_three_nodes.nodes[2]
     node.stop()
     own_three_nodes.client(attempts_max=10).list_tables()
     node.start().wait_ready()
 
 
-def test_everything_is_there_after_all_were_killed(tmp_path):
+def test_all_items_survive_killing_all_nodes(tmp_path):
     cluster = clusters.start(clusters.three_nodes(tmp_path))
     try:
         table = "restarted"
@@ -222,7 +221,7 @@ def test_everything_is_there_after_all_were_killed(tmp_path):
         cluster.kill()
 
 
-def test_a_node_that_joins_another_machine_on_its_own_port_is_asked_for_the_secret(tmp_path):
+def test_joining_other_host_on_same_port_requires_join_secret(tmp_path):
     cluster = clusters.started_nodes(tmp_path, 2)
     first, second = cluster.nodes
     port = first.arguments[first.arguments.index("--peer-listen") + 1].rpartition(":")[2]

@@ -1,4 +1,4 @@
-"""TransactWriteItems, TransactGetItems and ExecuteTransaction through boto3: what is stored, returned, and refused."""
+"""TransactWriteItems, TransactGetItems and ExecuteTransaction through boto3: stored values, responses and errors."""
 
 import concurrent.futures
 import uuid
@@ -25,18 +25,18 @@ def other_table(cluster, client):
 def keys(request, shared_table, other_table):
     """Keys of twelve items in both tables, under partition keys that no other test uses."""
     number = next(NUMBERS)
-    hashes = [{"S": f"{request.node.name}-{number}-{place}"} for place in range(12)]
+    hashes = [{"S": f"{request.node.name}-{number}-{position}"} for position in range(12)]
     tables = [shared_table, other_table] * 6
     return [(table, {"h": value, "r": {"N": "1"}}) for table, value in zip(tables, hashes)]
 
 
-def put(place, **attributes):
-    table, key = place
+def put(target, **attributes):
+    table, key = target
     return {"Put": {"TableName": table, "Item": key | attributes}}
 
 
-def add(place, amount=1, condition=None):
-    table, key = place
+def add(target, amount=1, condition=None):
+    table, key = target
     update = {
         "TableName": table,
         "Key": key,
@@ -46,39 +46,39 @@ def add(place, amount=1, condition=None):
     return {"Update": update | ({"ConditionExpression": condition} if condition else {})}
 
 
-def delete(place, **more):
-    table, key = place
+def delete(target, **more):
+    table, key = target
     return {"Delete": {"TableName": table, "Key": key} | more}
 
 
-def check(place, condition, **more):
-    table, key = place
+def check(target, condition, **more):
+    table, key = target
     return {"ConditionCheck": {"TableName": table, "Key": key, "ConditionExpression": condition} | more}
 
 
-def get(place, **more):
-    table, key = place
+def get(target, **more):
+    table, key = target
     return {"Get": {"TableName": table, "Key": key} | more}
 
 
 def numbers(client, keys):
-    reply = client.transact_get_items(TransactItems=[get(place) for place in keys])
+    reply = client.transact_get_items(TransactItems=[get(target) for target in keys])
     return [response.get("Item", {}).get("n", {}).get("N") for response in reply["Responses"]]
 
 
-def test_items_of_several_tables_change_together(client, keys):
-    client.transact_write_items(TransactItems=[put(place, n={"N": "1"}) for place in keys])
+def test_transact_write_changes_items_of_several_tables(client, keys):
+    client.transact_write_items(TransactItems=[put(target, n={"N": "1"}) for target in keys])
     assert numbers(client, keys) == ["1"] * 12
-    writes = [add(place) for place in keys[:6]] + [delete(place) for place in keys[6:9]]
-    writes += [check(place, "attribute_exists(n)") for place in keys[9:]]
+    writes = [add(target) for target in keys[:6]] + [delete(target) for target in keys[6:9]]
+    writes += [check(target, "attribute_exists(n)") for target in keys[9:]]
     client.transact_write_items(TransactItems=writes)
     assert numbers(client, keys) == ["2"] * 6 + [None] * 3 + ["1"] * 3
     for table, key in keys[:2]:
         assert client.get_item(TableName=table, Key=key, ConsistentRead=True)["Item"]["n"] == {"N": "2"}
 
 
-def test_reasons_come_in_order_with_the_items_that_were_asked_for(client, keys):
-    client.transact_write_items(TransactItems=[put(place, n={"N": "1"}) for place in keys[:4]])
+def test_cancellation_reasons_are_ordered_and_include_requested_items(client, keys):
+    client.transact_write_items(TransactItems=[put(target, n={"N": "1"}) for target in keys[:4]])
     writes = [
         add(keys[0]),
         check(keys[1], "attribute_not_exists(n)", ReturnValuesOnConditionCheckFailure="ALL_OLD"),
@@ -96,7 +96,7 @@ def test_reasons_come_in_order_with_the_items_that_were_asked_for(client, keys):
     assert numbers(client, keys[:5]) == ["1", "1", "1", "1", None]
 
 
-def test_an_item_that_would_be_illegal_is_a_reason(client, keys):
+def test_update_with_wrong_operand_type_cancels_with_validation_error(client, keys):
     client.transact_write_items(TransactItems=[put(keys[0], n={"S": "text"})])
     with refused("TransactionCanceledException") as refusal:
         client.transact_write_items(TransactItems=[put(keys[1], n={"N": "1"}), add(keys[0])])
@@ -105,7 +105,7 @@ def test_an_item_that_would_be_illegal_is_a_reason(client, keys):
     assert refusal.response["CancellationReasons"] == [NONE, {"Code": "ValidationError", "Message": text}]
 
 
-def test_what_is_wrong_with_the_request_is_told_at_once(client, keys, shared_table):
+def test_invalid_transaction_request_is_rejected_up_front(client, keys, shared_table):
     with refused("ValidationException", "Transaction request cannot include multiple operations on one item"):
         client.transact_write_items(TransactItems=[add(keys[0]), check(keys[0], "attribute_exists(n)")])
     with refused("ValidationException", "Transaction request cannot include multiple operations on one item"):
@@ -119,11 +119,11 @@ def test_what_is_wrong_with_the_request_is_told_at_once(client, keys, shared_tab
         client.transact_write_items(TransactItems=[add(keys[0]), add(("missing", keys[1][1]))])
     large = {"S": "x" * 390_000}
     with refused("ValidationException"):
-        client.transact_write_items(TransactItems=[put(place, x=large) for place in keys])
+        client.transact_write_items(TransactItems=[put(target, x=large) for target in keys])
 
 
-def test_a_key_that_no_item_can_have_is_no_cancellation(client, keys, shared_table):
-    """Who sends a transaction again when it is cancelled must not do so when it can never be right."""
+def test_invalid_key_value_is_validation_error_not_cancellation(client, keys, shared_table):
+    """Clients retry cancelled transactions, so a request that can never succeed must not be reported as cancelled."""
     for value in ("", "x" * 2049):
         bad = (shared_table, {"h": {"S": value}, "r": {"N": "1"}})
         for write in (put(bad), add(bad), delete(bad), check(bad, "attribute_exists(h)")):
@@ -136,48 +136,48 @@ def test_a_key_that_no_item_can_have_is_no_cancellation(client, keys, shared_tab
     assert numbers(client, keys[:1]) == [None]
 
 
-def test_large_items_are_updated_shown_and_deleted_together(client, keys, shared_table):
-    """The 4 MB of a transaction are those of its request. Once over two tables, once in one partition."""
-    in_one = [(shared_table, {"h": keys[0][1]["h"], "r": {"N": str(100 + number)}}) for number in range(12)]
+def test_transaction_updates_returns_and_deletes_large_items(client, keys, shared_table):
+    """The 4 MB limit applies to the request, not to the stored items. Runs across two tables, then in one partition."""
+    in_one_partition = [(shared_table, {"h": keys[0][1]["h"], "r": {"N": str(100 + number)}}) for number in range(12)]
     large = {"S": "x" * 390_000}
-    for places in (keys, in_one):
-        for table, key in places:
+    for targets in (keys, in_one_partition):
+        for table, key in targets:
             client.put_item(TableName=table, Item=key | {"x": large, "n": {"N": "1"}})
-        client.transact_write_items(TransactItems=[add(place) for place in places])
-        checks = [
-            check(place, "n = h", ReturnValuesOnConditionCheckFailure="ALL_OLD") for place in places
-        ]
+        client.transact_write_items(TransactItems=[add(target) for target in targets])
+        checks = [check(target, "n = h", ReturnValuesOnConditionCheckFailure="ALL_OLD") for target in targets]
         with refused("TransactionCanceledException") as refusal:
             client.transact_write_items(TransactItems=checks)
         reasons = refusal.response["CancellationReasons"]
         assert [reason["Item"]["n"] for reason in reasons] == [{"N": "2"}] * 12
-        client.transact_write_items(TransactItems=[delete(place) for place in places])
-        assert numbers(client, places) == [None] * 12
+        client.transact_write_items(TransactItems=[delete(target) for target in targets])
+        assert numbers(client, targets) == [None] * 12
 
 
-def test_a_request_token_counts_once(client, keys):
-    for places in (keys[:1], keys[1:6]):
+def test_client_request_token_makes_transaction_idempotent(client, keys):
+    for targets in (keys[:1], keys[1:6]):
         token = str(uuid.uuid4())
-        request = {"TransactItems": [add(place) for place in places], "ReturnConsumedCapacity": "TOTAL"}
+        request = {"TransactItems": [add(target) for target in targets], "ReturnConsumedCapacity": "TOTAL"}
         first = client.transact_write_items(ClientRequestToken=token, **request)["ConsumedCapacity"]
         again = client.transact_write_items(ClientRequestToken=token, **request)["ConsumedCapacity"]
-        assert [sum(table["WriteCapacityUnits"] for table in first)] == [2.0 * len(places)]
+        assert [sum(table["WriteCapacityUnits"] for table in first)] == [2.0 * len(targets)]
         assert all("ReadCapacityUnits" not in table for table in first)
-        assert [sum(table["ReadCapacityUnits"] for table in again)] == [2.0 * len(places)]
-        assert numbers(client, places) == ["1"] * len(places)
-        other = [add(places[0], amount=2)] + [add(place) for place in places[1:]]
+        assert [sum(table["ReadCapacityUnits"] for table in again)] == [2.0 * len(targets)]
+        assert numbers(client, targets) == ["1"] * len(targets)
+        other = [add(targets[0], amount=2)] + [add(target) for target in targets[1:]]
         with refused("IdempotentParameterMismatchException"):
             client.transact_write_items(ClientRequestToken=token, TransactItems=other)
-        # Wherever the other request begins.
-        for elsewhere in keys[6:]:
+        # The mismatch is detected whichever item the other request starts with.
+        for other_target in keys[6:]:
             with refused("IdempotentParameterMismatchException"):
-                client.transact_write_items(ClientRequestToken=token, TransactItems=[add(elsewhere)])
+                client.transact_write_items(ClientRequestToken=token, TransactItems=[add(other_target)])
             with refused("IdempotentParameterMismatchException"):
-                client.transact_write_items(ClientRequestToken=token, TransactItems=[add(elsewhere), add(places[0])])
-        assert numbers(client, places) == ["1"] * len(places)
+                client.transact_write_items(
+                    ClientRequestToken=token, TransactItems=[add(other_target), add(targets[0])]
+                )
+        assert numbers(client, targets) == ["1"] * len(targets)
 
 
-def test_a_token_of_a_cancelled_request_is_taken(client, keys):
+def test_token_of_cancelled_transaction_cannot_be_reused_for_other_request(client, keys):
     token = str(uuid.uuid4())
     with refused("TransactionCanceledException"):
         client.transact_write_items(ClientRequestToken=token, TransactItems=[check(keys[0], "attribute_exists(h)")])
@@ -185,9 +185,13 @@ def test_a_token_of_a_cancelled_request_is_taken(client, keys):
         client.transact_write_items(ClientRequestToken=token, TransactItems=[add(keys[1])])
 
 
-def test_what_it_costs_and_how_large_collections_are(client, keys, shared_table):
-    places = [place for place in keys if place[0] == shared_table][:3]
-    writes = [put(places[0], l={"S": "a"}), put(places[1], x={"S": "x" * 1500}), check(places[2], "attribute_not_exists(h)")]
+def test_transactions_report_consumed_capacity_and_item_collection_metrics(client, keys, shared_table):
+    targets = [target for target in keys if target[0] == shared_table][:3]
+    writes = [
+        put(targets[0], l={"S": "a"}),
+        put(targets[1], x={"S": "x" * 1500}),
+        check(targets[2], "attribute_not_exists(h)"),
+    ]
     reply = client.transact_write_items(
         TransactItems=writes, ReturnConsumedCapacity="INDEXES", ReturnItemCollectionMetrics="SIZE"
     )
@@ -197,15 +201,15 @@ def test_what_it_costs_and_how_large_collections_are(client, keys, shared_table)
     assert consumed["LocalSecondaryIndexes"] == {"by-l": {"WriteCapacityUnits": 2.0, "CapacityUnits": 2.0}}
     assert consumed["CapacityUnits"] == consumed["WriteCapacityUnits"] == 10.0
     metrics = reply["ItemCollectionMetrics"][shared_table]
-    expected = [{"ItemCollectionKey": {"h": key["h"]}, "SizeEstimateRangeGB": [0.0, 1.0]} for _, key in places[:2]]
+    expected = [{"ItemCollectionKey": {"h": key["h"]}, "SizeEstimateRangeGB": [0.0, 1.0]} for _, key in targets[:2]]
     assert metrics == expected
-    read = client.transact_get_items(
-        TransactItems=[get(place) for place in places], ReturnConsumedCapacity="TOTAL"
-    )["ConsumedCapacity"]
+    read = client.transact_get_items(TransactItems=[get(target) for target in targets], ReturnConsumedCapacity="TOTAL")[
+        "ConsumedCapacity"
+    ]
     assert read == [{"TableName": shared_table, "CapacityUnits": 6.0, "ReadCapacityUnits": 6.0}]
 
 
-def test_reads_project(client, keys):
+def test_transact_get_applies_projection(client, keys):
     client.transact_write_items(TransactItems=[put(keys[0], n={"N": "1"}, x={"M": {"y": {"S": "deep"}}})])
     projected = get(keys[0], ProjectionExpression="#x.y", ExpressionAttributeNames={"#x": "x"})
     reply = client.transact_get_items(TransactItems=[projected, get(keys[1])])
@@ -214,14 +218,17 @@ def test_reads_project(client, keys):
         nothing = client.transact_get_items(TransactItems=[get(keys[0], ProjectionExpression=projection)])
         assert nothing["Responses"] == [{}]
         table, key = keys[0]
-        assert client.get_item(TableName=table, Key=key, ProjectionExpression=projection, ConsistentRead=True)["Item"] == {}
+        assert (
+            client.get_item(TableName=table, Key=key, ProjectionExpression=projection, ConsistentRead=True)["Item"]
+            == {}
+        )
 
 
-def test_money_neither_comes_nor_goes(cluster, keys):
-    """Transfers of many clients at once, and audits between them: each sees all the money."""
+def test_concurrent_transfers_preserve_total_balance(cluster, keys):
+    """Several clients transfer money concurrently. Every transactional read must see the same total."""
     accounts = keys[:4]
     clients = [cluster.client(node=number % len(cluster.nodes)) for number in range(4)]
-    clients[0].transact_write_items(TransactItems=[put(place, n={"N": "100"}) for place in accounts])
+    clients[0].transact_write_items(TransactItems=[put(target, n={"N": "100"}) for target in accounts])
 
     def work(number):
         client, totals, done = clients[number], [], 0
@@ -246,16 +253,18 @@ def test_money_neither_comes_nor_goes(cluster, keys):
     assert sum(int(n) for n in numbers(clients[0], accounts)) == 400
 
 
-def statement(place, text, *parameters, **more):
-    table, key = place
+def statement(target, text, *parameters, **more):
+    table, key = target
     return {"Statement": text.format(table=f'"{table}"'), "Parameters": [*parameters, key["h"], key["r"]]} | more
 
 
 WHERE = "WHERE h = ? AND r = ?"
 
 
-def test_statements_change_items_together(client, keys):
-    inserts = [statement(place, "INSERT INTO {table} VALUE {{'n': ?, 'h': ?, 'r': ?}}", {"N": "1"}) for place in keys[:3]]
+def test_execute_transaction_applies_statements_atomically(client, keys):
+    inserts = [
+        statement(target, "INSERT INTO {table} VALUE {{'n': ?, 'h': ?, 'r': ?}}", {"N": "1"}) for target in keys[:3]
+    ]
     assert client.execute_transaction(TransactStatements=inserts)["Responses"] == [{}] * 3
     writes = [
         statement(keys[0], f"UPDATE {{table}} SET n = n + ? {WHERE}", {"N": "1"}),
@@ -263,7 +272,7 @@ def test_statements_change_items_together(client, keys):
         statement(keys[2], f"EXISTS(SELECT * FROM {{table}} WHERE n = ? AND h = ? AND r = ?)", {"N": "1"}),
     ]
     client.execute_transaction(TransactStatements=writes)
-    reads = [statement(place, f"SELECT n FROM {{table}} {WHERE}") for place in keys[:3]]
+    reads = [statement(target, f"SELECT n FROM {{table}} {WHERE}") for target in keys[:3]]
     reads[2] = statement(keys[2], "SELECT n FROM {table} WHERE n = ? AND h = ? AND r = ?", {"N": "7"})
     responses = client.execute_transaction(TransactStatements=reads)["Responses"]
     assert responses == [{"Item": {"n": {"N": "2"}}}, {}, {}]
@@ -271,14 +280,16 @@ def test_statements_change_items_together(client, keys):
         client.execute_transaction(TransactStatements=[writes[0], inserts[2]])
     assert refusal.message == f"{CANCELLED} [None, DuplicateItem]"
     with refused("TransactionCanceledException", "[None, ConditionalCheckFailed]"):
-        client.execute_transaction(TransactStatements=[writes[0], writes[2] | {"Parameters": [{"N": "9"}, *writes[2]["Parameters"][1:]]}])
+        client.execute_transaction(
+            TransactStatements=[writes[0], writes[2] | {"Parameters": [{"N": "9"}, *writes[2]["Parameters"][1:]]}]
+        )
     with refused("ValidationException"):
         client.execute_transaction(TransactStatements=[writes[0], reads[2]])
 
 
-def test_statements_have_a_token_too(client, keys):
-    client.transact_write_items(TransactItems=[put(place, n={"N": "1"}) for place in keys[:2]])
-    update = [statement(place, f"UPDATE {{table}} SET n = n + ? {WHERE}", {"N": "1"}) for place in keys[:2]]
+def test_execute_transaction_with_token_is_idempotent(client, keys):
+    client.transact_write_items(TransactItems=[put(target, n={"N": "1"}) for target in keys[:2]])
+    update = [statement(target, f"UPDATE {{table}} SET n = n + ? {WHERE}", {"N": "1"}) for target in keys[:2]]
     token = str(uuid.uuid4())
     for _ in range(2):
         client.execute_transaction(TransactStatements=update, ClientRequestToken=token)

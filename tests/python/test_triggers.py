@@ -1,4 +1,4 @@
-"""Event source mappings: what changes in a table calls a function, on one node and three."""
+"""Event source mappings: changes to a table invoke a function, on one node and on three."""
 
 import json
 import os
@@ -16,8 +16,8 @@ from conftest import drop_table
 from test_functions import ROLE, lambda_client, zipped
 
 EXAMPLE = pathlib.Path(__file__).parents[2] / "examples" / "orders" / "run.py"
-# Notes each record in a table, and fails on those that say so.
-NOTING = """
+# Writes each stream record to a table, and fails on items that have a `fails` attribute.
+RECORDER_CODE = """
 import os
 import boto3
 
@@ -33,8 +33,8 @@ def handle(event, context):
             "pk": {"S": record["eventID"]}, "name": {"S": record["eventName"]},
             "of": change["Keys"]["pk"], "source": {"S": record["eventSourceARN"]}})
 """
-# Notes what a destination is told.
-TOLD = """
+# Writes the records that an on-failure destination receives to a table.
+DESTINATION_CODE = """
 import os
 import boto3
 
@@ -47,8 +47,8 @@ def handle(event, context):
             "pk": {"S": record["eventID"]}, "name": {"S": event["requestContext"]["condition"]},
             "of": record["dynamodb"]["Keys"]["pk"]})
 """
-# Writes the next number for each number, in three ways, up to 20 in a row. Fails on 120.
-LOOPING = """
+# For each number, writes the next one through one of three APIs, up to 20 in a row. Fails on 120.
+LOOP_CODE = """
 import boto3
 
 database = boto3.client("dynamodb")
@@ -74,11 +74,14 @@ STREAM = {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}
 
 
 def create_table(client, name, **more):
-    """With a string hash key alone, as a destination's table must have it."""
+    """Creates a table with only a string partition key, as an on-failure destination requires."""
     client.create_table(
-        TableName=name, BillingMode="PAY_PER_REQUEST",
+        TableName=name,
+        BillingMode="PAY_PER_REQUEST",
         AttributeDefinitions=[{"AttributeName": "pk", "AttributeType": "S"}],
-        KeySchema=[{"AttributeName": "pk", "KeyType": "HASH"}], **more)
+        KeySchema=[{"AttributeName": "pk", "KeyType": "HASH"}],
+        **more,
+    )
     client.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
 
 
@@ -104,24 +107,33 @@ def notes(client, table_name):
 @pytest.fixture
 def function(functions, table_name, notes):
     functions.create_function(
-        FunctionName=table_name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=NOTING)}, Timeout=20, Environment={"Variables": {"NOTES": notes}})
+        FunctionName=table_name,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=RECORDER_CODE)},
+        Timeout=20,
+        Environment={"Variables": {"NOTES": notes}},
+    )
     yield table_name
     functions.delete_function(FunctionName=table_name)
 
 
 @pytest.fixture
 def mapping(functions, source, function):
-    made = []
+    created = []
 
-    def make(**more):
+    def create(**more):
         parameters = {"StartingPosition": "TRIM_HORIZON", **more}
-        made.append(functions.create_event_source_mapping(
-            FunctionName=function, EventSourceArn=source["LatestStreamArn"], **parameters))
-        return made[-1]
+        created.append(
+            functions.create_event_source_mapping(
+                FunctionName=function, EventSourceArn=source["LatestStreamArn"], **parameters
+            )
+        )
+        return created[-1]
 
-    yield make
-    for one in made:
+    yield create
+    for one in created:
         functions.delete_event_source_mapping(UUID=one["UUID"])
 
 
@@ -134,7 +146,7 @@ def code_of(error):
     return error.value.response["Error"]["Code"], error.value.response["Error"]["Message"]
 
 
-def test_changes_call_the_function(client, source, mapping, notes):
+def test_table_changes_invoke_function(client, source, mapping, notes):
     name, arn = source["TableName"], source["LatestStreamArn"]
     client.put_item(TableName=name, Item={"pk": {"S": "before"}})
     mapping()
@@ -145,7 +157,7 @@ def test_changes_call_the_function(client, source, mapping, notes):
     assert {item["source"]["S"] for item in client.scan(TableName=notes)["Items"]} == {arn}
 
 
-def test_filters_let_through_what_they_name(client, source, mapping, notes):
+def test_filter_criteria_pass_only_matching_records(client, source, mapping, notes):
     name = source["TableName"]
     pattern = json.dumps({"dynamodb": {"NewImage": {"kind": {"S": [{"prefix": "good"}]}}}})
     mapping(FilterCriteria={"Filters": [{"Pattern": pattern}]})
@@ -154,13 +166,16 @@ def test_filters_let_through_what_they_name(client, source, mapping, notes):
     wait_until(lambda: noted(client, notes) == [("INSERT", "1"), ("INSERT", "2")], 60)
 
 
-def test_a_poison_record_is_given_up_and_told(client, source, mapping, notes, table_name):
+def test_poison_record_is_discarded_to_failure_table(client, source, mapping, notes, table_name):
     sink = f"{table_name}-sink"
     create_table(client, sink)
     try:
         table = client.describe_table(TableName=sink)["Table"]["TableArn"]
-        mapping(MaximumRetryAttempts=1, BisectBatchOnFunctionError=True,
-                DestinationConfig={"OnFailure": {"Destination": table}})
+        mapping(
+            MaximumRetryAttempts=1,
+            BisectBatchOnFunctionError=True,
+            DestinationConfig={"OnFailure": {"Destination": table}},
+        )
         for number in range(6):
             item = {"pk": {"S": str(number)}} | ({"fails": {"BOOL": True}} if number == 3 else {})
             client.put_item(TableName=source["TableName"], Item=item)
@@ -172,32 +187,47 @@ def test_a_poison_record_is_given_up_and_told(client, source, mapping, notes, ta
         drop_table(client, sink)
 
 
-def test_another_function_is_told_of_what_was_given_up(client, functions, source, mapping, notes, table_name):
-    told = f"{table_name}-told"
+def test_discarded_record_is_sent_to_failure_function(client, functions, source, mapping, notes, table_name):
+    destination = f"{table_name}-told"
     functions.create_function(
-        FunctionName=told, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=TOLD)}, Timeout=20, Environment={"Variables": {"NOTES": notes}})
+        FunctionName=destination,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=DESTINATION_CODE)},
+        Timeout=20,
+        Environment={"Variables": {"NOTES": notes}},
+    )
     try:
-        mapping(MaximumRetryAttempts=0, BatchSize=1, DestinationConfig={
-            "OnFailure": {"Destination": functions.get_function(FunctionName=told)["Configuration"]["FunctionArn"]}})
+        mapping(
+            MaximumRetryAttempts=0,
+            BatchSize=1,
+            DestinationConfig={
+                "OnFailure": {
+                    "Destination": functions.get_function(FunctionName=destination)["Configuration"]["FunctionArn"]
+                }
+            },
+        )
         for name in "abc":
             item = {"pk": {"S": name}} | ({"fails": {"BOOL": True}} if name == "b" else {})
             client.put_item(TableName=source["TableName"], Item=item)
-        wait_until(lambda: noted(client, notes) == [("INSERT", "a"), ("INSERT", "c"), ("RetryAttemptsExhausted", "b")], 60)
+        wait_until(
+            lambda: noted(client, notes) == [("INSERT", "a"), ("INSERT", "c"), ("RetryAttemptsExhausted", "b")], 60
+        )
     finally:
-        functions.delete_function(FunctionName=told)
+        functions.delete_function(FunctionName=destination)
 
 
-def test_a_stream_is_read_in_the_name_of_the_functions_role(cluster, client, functions, source, mapping, notes):
-    name, arn, made = source["TableName"], source["LatestStreamArn"], mapping()["UUID"]
+def test_mapping_reads_stream_with_function_role(cluster, client, functions, source, mapping, notes):
+    name, arn, uuid = source["TableName"], source["LatestStreamArn"], mapping()["UUID"]
     statement = {"Effect": "Deny", "Principal": {"AWS": ROLE}, "Action": "dynamodb:GetRecords", "Resource": "arn:aws:*"}
     client.put_resource_policy(ResourceArn=arn, Policy=json.dumps({"Version": "2012-10-17", "Statement": statement}))
 
     def is_denied():
         client.put_item(TableName=name, Item={"pk": {"S": "a"}, "at": {"N": str(time.time())}})
-        return "denies" in functions.get_event_source_mapping(UUID=made)["LastProcessingResult"]
+        return "denies" in functions.get_event_source_mapping(UUID=uuid)["LastProcessingResult"]
 
-    # `stator dev` denies nobody anything.
+    # `stator dev` does not enforce policies.
     is_enforced = len(cluster.nodes) > 1
     if is_enforced:
         wait_until(is_denied, 60)
@@ -209,43 +239,48 @@ def test_a_stream_is_read_in_the_name_of_the_functions_role(cluster, client, fun
     wait_until(lambda: ("REMOVE", "a") in noted(client, notes), 60)
 
 
-def test_a_trigger_waits_for_its_function_and_while_it_is_disabled(client, functions, source, function, mapping, notes):
-    name, made = source["TableName"], mapping()["UUID"]
-    state = lambda: functions.get_event_source_mapping(UUID=made)  # noqa: E731
+def test_mapping_pauses_while_function_is_missing_or_mapping_is_disabled(
+    client, functions, source, function, mapping, notes
+):
+    name, uuid = source["TableName"], mapping()["UUID"]
+    state = lambda: functions.get_event_source_mapping(UUID=uuid)  # noqa: E731
 
     def switch(enabled):
-        functions.update_event_source_mapping(UUID=made, Enabled=enabled)
+        functions.update_event_source_mapping(UUID=uuid, Enabled=enabled)
         wait_until(lambda: state()["State"] == ("Enabled" if enabled else "Disabled"), 30)
 
-    def write_and_see(key, meanwhile):
-        """The item is written while the function is not called; then it is."""
+    def write_and_wait(key, meanwhile):
+        """Writes an item, calls `meanwhile` to check and end the pause, and waits for the item to be delivered."""
         client.put_item(TableName=name, Item={"pk": {"S": key}})
         expected = [("INSERT", each) for each in "abc" if each <= key]
         meanwhile(expected[:-1])
         wait_until(lambda: noted(client, notes) == expected, 90)
 
-    write_and_see("a", lambda _: None)
+    write_and_wait("a", lambda _: None)
     configuration = functions.get_function(FunctionName=function)["Configuration"]
     functions.delete_function(FunctionName=function)
 
-    def make_again(before):
+    def recreate_function(before):
         wait_until(lambda: state()["LastProcessingResult"].startswith("PROBLEM"), 30)
         assert noted(client, notes) == before
-        kept = {member: configuration[member] for member in ("FunctionName", "Runtime", "Handler", "Role", "Timeout", "Environment")}
-        functions.create_function(Code={"ZipFile": zipped(app=NOTING)}, **kept)
+        kept = {
+            member: configuration[member]
+            for member in ("FunctionName", "Runtime", "Handler", "Role", "Timeout", "Environment")
+        }
+        functions.create_function(Code={"ZipFile": zipped(app=RECORDER_CODE)}, **kept)
 
-    write_and_see("b", make_again)
+    write_and_wait("b", recreate_function)
     switch(False)
 
     def enable(before):
         assert noted(client, notes) == before
         switch(True)
 
-    write_and_see("c", enable)
+    write_and_wait("c", enable)
 
 
-def test_only_functions_are_believed_about_the_calls_behind_a_change(cluster, source, mapping, notes):
-    """Else a client could hide its changes from functions. Where signatures are not looked at, anyone is believed."""
+def test_lineage_header_is_trusted_only_from_functions(cluster, source, mapping, notes):
+    """Otherwise a client could hide its changes from functions. Nodes that skip signature checks trust every caller."""
     mapping()
     client = cluster.client()
     trace = {"X-Amzn-Trace-Id": "Root=1-5759e988-bd862e3fe1be46a994272793;Lineage=1:1c168adb:16"}
@@ -253,16 +288,16 @@ def test_only_functions_are_believed_about_the_calls_behind_a_change(cluster, so
     client.put_item(TableName=source["TableName"], Item={"pk": {"S": "claims"}})
     client = cluster.client()
     client.put_item(TableName=source["TableName"], Item={"pk": {"S": "plain"}})
-    told = [("INSERT", "plain")] if len(cluster.nodes) == 1 else [("INSERT", "claims"), ("INSERT", "plain")]
-    wait_until(lambda: noted(client, notes) == told, 60)
+    expected = [("INSERT", "plain")] if len(cluster.nodes) == 1 else [("INSERT", "claims"), ("INSERT", "plain")]
+    wait_until(lambda: noted(client, notes) == expected, 60)
 
 
 def numbers(client, table):
     return sorted(int(item["pk"]["S"]) for item in client.scan(TableName=table, ConsistentRead=True)["Items"])
 
 
-def test_a_loop_is_stopped_unless_it_is_allowed(client, functions, source, function, mapping, table_name):
-    functions.update_function_code(FunctionName=function, ZipFile=zipped(app=LOOPING))
+def test_recursive_loop_is_stopped_unless_allowed(client, functions, source, function, mapping, table_name):
+    functions.update_function_code(FunctionName=function, ZipFile=zipped(app=LOOP_CODE))
     name, sink = source["TableName"], f"{table_name}-sink"
     create_table(client, sink)
     try:
@@ -270,9 +305,9 @@ def test_a_loop_is_stopped_unless_it_is_allowed(client, functions, source, funct
         mapping(MaximumRetryAttempts=2, DestinationConfig={"OnFailure": {"Destination": table}})
         client.put_item(TableName=name, Item={"pk": {"S": "0"}})
         wait_until(lambda: client.scan(TableName=sink, ConsistentRead=True)["Count"] == 1, 60)
-        [told] = client.scan(TableName=sink)["Items"]
-        assert told["condition"] == {"S": "RecursiveInvocation"}
-        assert json.loads(told["payload"]["S"])["dynamodb"]["Keys"] == {"pk": {"S": "16"}}
+        [discarded] = client.scan(TableName=sink)["Items"]
+        assert discarded["condition"] == {"S": "RecursiveInvocation"}
+        assert json.loads(discarded["payload"]["S"])["dynamodb"]["Keys"] == {"pk": {"S": "16"}}
         assert numbers(client, name) == list(range(17))
         functions.put_function_recursion_config(FunctionName=function, RecursiveLoop="Allow")
         client.put_item(TableName=name, Item={"pk": {"S": "100"}})
@@ -286,17 +321,19 @@ def test_a_loop_is_stopped_unless_it_is_allowed(client, functions, source, funct
 
 
 def metric(node, name, function):
-    """What a node's metrics tell of a function: nothing, or a number."""
+    """Returns the node's value of a per-function metric as a list, which is empty if there is no such series."""
     pattern = rf'^stator_{name}{{function="{function}"}} (\S+)'
     return [float(number) for number in re.findall(pattern, node.metrics(), re.MULTILINE)]
 
 
-def test_status_tells_the_lag(cluster, client, source, function, mapping, notes):
+def test_status_reports_trigger_lag(cluster, client, source, function, mapping, notes):
     if not cluster.nodes[0].data:
-        pytest.skip("an ephemeral node has no socket to ask")
+        pytest.skip("an ephemeral node has no admin socket")
 
     def lag():
-        return {one["name"]: one for one in cluster.nodes[0].status()["tables"]}[source["TableName"]]["lags_ms"].get("triggers")
+        return {one["name"]: one for one in cluster.nodes[0].status()["tables"]}[source["TableName"]]["lags_ms"].get(
+            "triggers"
+        )
 
     assert lag() is None
     mapping()
@@ -307,39 +344,54 @@ def test_status_tells_the_lag(cluster, client, source, function, mapping, notes)
     wait_until(lambda: max(ages()) > 1, 20)
 
 
-def test_a_mapping_is_shown_with_its_defaults_changed_and_deleted(functions, source, function, mapping):
-    made = mapping()
-    assert re.fullmatch(r"[0-9a-f-]{36}", made["UUID"]) and made["State"] == "Creating"
-    assert (made["BatchSize"], made["MaximumRetryAttempts"], made["ParallelizationFactor"]) == (100, -1, 1)
-    get = lambda: functions.get_event_source_mapping(UUID=made["UUID"])  # noqa: E731
+def test_mapping_has_defaults_can_be_updated_and_rejects_duplicate(functions, source, function, mapping):
+    created = mapping()
+    assert re.fullmatch(r"[0-9a-f-]{36}", created["UUID"]) and created["State"] == "Creating"
+    assert (created["BatchSize"], created["MaximumRetryAttempts"], created["ParallelizationFactor"]) == (100, -1, 1)
+    get = lambda: functions.get_event_source_mapping(UUID=created["UUID"])  # noqa: E731
     wait_until(lambda: get()["State"] == "Enabled", 30)
     listed = functions.list_event_source_mappings(FunctionName=function)["EventSourceMappings"]
-    assert [one["UUID"] for one in listed] == [made["UUID"]]
-    changed = functions.update_event_source_mapping(UUID=made["UUID"], BatchSize=7, Enabled=False)
+    assert [one["UUID"] for one in listed] == [created["UUID"]]
+    changed = functions.update_event_source_mapping(UUID=created["UUID"], BatchSize=7, Enabled=False)
     assert changed["BatchSize"] == 7
     wait_until(lambda: get()["State"] == "Disabled", 30)
     with pytest.raises(ClientError) as error:
         mapping()
     kind, text = code_of(error)
-    assert kind == "ResourceConflictException" and made["UUID"] in text
+    assert kind == "ResourceConflictException" and created["UUID"] in text
 
 
-@pytest.mark.parametrize("more, kind, words", [
-    ({"EventSourceArn": "arn:aws:sqs:us-east-1:000000000000:queue"}, "InvalidParameterValueException", "event source"),
-    ({"FilterCriteria": {"Filters": [{"Pattern": "{"}]}}, "InvalidParameterValueException", "Invalid filter pattern definition."),
-    ({"BatchSize": 10_001}, "ValidationException", "batchSize"),
-    ({"TumblingWindowInSeconds": 5, "ParallelizationFactor": 2}, "InvalidParameterValueException", "ParallelizationFactor"),
-])
-def test_what_cannot_be_is_refused(functions, source, function, more, kind, words):
+@pytest.mark.parametrize(
+    "more, kind, words",
+    [
+        (
+            {"EventSourceArn": "arn:aws:sqs:us-east-1:000000000000:queue"},
+            "InvalidParameterValueException",
+            "event source",
+        ),
+        (
+            {"FilterCriteria": {"Filters": [{"Pattern": "{"}]}},
+            "InvalidParameterValueException",
+            "Invalid filter pattern definition.",
+        ),
+        ({"BatchSize": 10_001}, "ValidationException", "batchSize"),
+        (
+            {"TumblingWindowInSeconds": 5, "ParallelizationFactor": 2},
+            "InvalidParameterValueException",
+            "ParallelizationFactor",
+        ),
+    ],
+)
+def test_create_mapping_rejects_invalid_parameters(functions, source, function, more, kind, words):
     parameters = {"EventSourceArn": source["LatestStreamArn"], "StartingPosition": "LATEST", **more}
     with pytest.raises(ClientError) as error:
         functions.create_event_source_mapping(FunctionName=function, **parameters)
-    told, text = code_of(error)
-    assert told == kind and words.lower() in text.lower(), text
+    code, text = code_of(error)
+    assert code == kind and words.lower() in text.lower(), text
 
 
 @pytest.mark.parametrize("language", [[], pytest.param(["--rust"], marks=pytest.mark.slow)], ids=["python", "rust"])
-def test_the_example_runs(cluster, language):
+def test_orders_example_runs(cluster, language):
     keys = {"AWS_ACCESS_KEY_ID": cluster.access_key, "AWS_SECRET_ACCESS_KEY": cluster.secret_key}
     command = [sys.executable, EXAMPLE, cluster.nodes[-1].endpoint, *language]
     ran = subprocess.run(command, env={**os.environ, **keys}, capture_output=True, text=True, timeout=120)

@@ -8,7 +8,7 @@ import pytest
 from cluster import wait_until
 from refusals import refused
 
-FOLLOWS_SECONDS_MAX = 10
+PROPAGATION_TIMEOUT_SECONDS = 10
 DIMENSIONS = 24
 
 
@@ -37,7 +37,7 @@ FILTERED = {
 }
 
 
-def make(client, name, indexes, attributes=(), **more):
+def create_and_wait(client, name, indexes, attributes=(), **more):
     client.create_table(
         TableName=name,
         AttributeDefinitions=[attribute("id"), *attributes],
@@ -50,9 +50,9 @@ def make(client, name, indexes, attributes=(), **more):
 
 @pytest.fixture
 def products(client, table_name):
-    """A table with two vector indexes: of the whole table, and by category."""
+    """A table with two vector indexes: one over the whole table, and one partitioned by category."""
     indexes = [index("all", "EUCLIDEAN"), index("by-category", **FILTERED)]
-    make(client, table_name, indexes, [attribute("category"), attribute("brand"), attribute("price", "N")])
+    create_and_wait(client, table_name, indexes, [attribute("category"), attribute("brand"), attribute("price", "N")])
     yield table_name
     client.delete_table(TableName=table_name)
 
@@ -63,17 +63,19 @@ def numbers(vector):
 
 def vector(seed):
     source = random.Random(seed)
-    # With few digits, so that 32 bits hold them.
+    # Multiples of 1/64, which 32-bit floats represent exactly.
     return [source.randrange(-64, 64) / 64 for _ in range(DIMENSIONS)]
 
 
-def put(client, table, id, of, **attributes):
-    item = {"id": {"S": id}, "embedding": {"L": numbers(of)}, **attributes}
+def put(client, table, id, embedding, **attributes):
+    item = {"id": {"S": id}, "embedding": {"L": numbers(embedding)}, **attributes}
     return client.put_item(TableName=table, Item=item, ReturnConsumedCapacity="INDEXES")
 
 
-def search(client, table, name, near, count=5, **more):
-    found = client.search_vectors(TableName=table, IndexName=name, SearchVector=numbers(near), TopK=count, **more)
+def search(client, table, name, query_vector, count=5, **more):
+    found = client.search_vectors(
+        TableName=table, IndexName=name, SearchVector=numbers(query_vector), TopK=count, **more
+    )
     return [(result["Item"]["id"]["S"], result["Score"]) for result in found["SearchResults"]]
 
 
@@ -85,95 +87,108 @@ def cosine(one, other):
     return 1 - sum(a * b for a, b in zip(one, other)) / math.hypot(*one) / math.hypot(*other)
 
 
-def nearest(vectors, near, measure, count=5):
-    return sorted(vectors, key=lambda id: measure(vectors[id], near))[:count]
+def nearest(vectors, query_vector, measure, count=5):
+    return sorted(vectors, key=lambda id: measure(vectors[id], query_vector))[:count]
 
 
-def test_the_nearest_items_are_found(client, products):
+def test_search_returns_nearest_items(client, products):
     vectors = {f"item-{number}": vector(number) for number in range(200)}
-    for number, (id, of) in enumerate(vectors.items()):
-        put(client, products, id, of, category={"S": "odd" if number % 2 else "even"})
-    near = vector("asked")
-    for name, measure, more, among in [
+    for number, (id, embedding) in enumerate(vectors.items()):
+        put(client, products, id, embedding, category={"S": "odd" if number % 2 else "even"})
+    query_vector = vector("asked")
+    for name, measure, more, candidates in [
         ("all", distance, {}, vectors),
         (
             "by-category",
             cosine,
             {"SearchConditionExpression": "category = :c", "ExpressionAttributeValues": {":c": {"S": "odd"}}},
-            {id: of for id, of in vectors.items() if int(id[5:]) % 2},
+            {id: embedding for id, embedding in vectors.items() if int(id[5:]) % 2},
         ),
     ]:
-        expected = nearest(among, near, measure)
+        expected = nearest(candidates, query_vector, measure)
         wait_until(
-            lambda: [id for id, _ in search(client, products, name, near, **more)] == expected,
-            FOLLOWS_SECONDS_MAX,
+            lambda: [id for id, _ in search(client, products, name, query_vector, **more)] == expected,
+            PROPAGATION_TIMEOUT_SECONDS,
             f"index {name} finds {expected}",
         )
-        scores = [score for _, score in search(client, products, name, near, **more)]
-        assert scores == pytest.approx([measure(vectors[id], near) for id in expected], rel=1e-5)
+        scores = [score for _, score in search(client, products, name, query_vector, **more)]
+        assert scores == pytest.approx([measure(vectors[id], query_vector) for id in expected], rel=1e-5)
 
 
-def test_an_index_follows_its_table(client, products):
-    near = vector("near")
+def test_vector_index_reflects_puts_updates_and_deletes(client, products):
+    query_vector = vector("near")
     by_category = {"SearchConditionExpression": "category = :c", "ExpressionAttributeValues": {":c": {"S": "a"}}}
 
-    def becomes(ids, name="by-category", **more):
+    def wait_for_ids(ids, name="by-category", **more):
         def found():
-            return {id for id, _ in search(client, products, name, near, **more)}
+            return {id for id, _ in search(client, products, name, query_vector, **more)}
 
-        wait_until(lambda: found() == ids, FOLLOWS_SECONDS_MAX, f"index {name} finds {ids}")
+        wait_until(lambda: found() == ids, PROPAGATION_TIMEOUT_SECONDS, f"index {name} finds {ids}")
 
-    put(client, products, "one", near, category={"S": "a"})
-    put(client, products, "none", near)
-    becomes({"one"}, **by_category)
-    becomes({"none", "one"}, "all")
+    put(client, products, "one", query_vector, category={"S": "a"})
+    put(client, products, "none", query_vector)
+    wait_for_ids({"one"}, **by_category)
+    wait_for_ids({"none", "one"}, "all")
     key = {"id": {"S": "one"}}
     # Without its partition key an item is no longer in the index, without any error.
     client.update_item(TableName=products, Key=key, UpdateExpression="REMOVE category")
-    becomes(set(), **by_category)
+    wait_for_ids(set(), **by_category)
     client.update_item(
         TableName=products, Key=key, UpdateExpression="SET category = :a", ExpressionAttributeValues={":a": {"S": "a"}}
     )
-    becomes({"one"}, **by_category)
+    wait_for_ids({"one"}, **by_category)
     client.update_item(TableName=products, Key=key, UpdateExpression="REMOVE embedding")
-    becomes(set(), **by_category)
+    wait_for_ids(set(), **by_category)
     client.delete_item(TableName=products, Key={"id": {"S": "none"}})
-    becomes(set(), "all")
+    wait_for_ids(set(), "all")
 
 
-def test_searches_filter_and_project(client, products):
-    near = vector("near")
+def test_search_applies_filter_and_projection(client, products):
+    query_vector = vector("near")
     for number in range(6):
         put(
-            client, products, str(number), vector(number), category={"S": "c"}, title={"S": f"title {number}"},
-            price={"N": str(number)}, secret={"S": "x"}, **({"brand": {"S": "acme"}} if number < 3 else {}),
+            client,
+            products,
+            str(number),
+            vector(number),
+            category={"S": "c"},
+            title={"S": f"title {number}"},
+            price={"N": str(number)},
+            secret={"S": "x"},
+            **({"brand": {"S": "acme"}} if number < 3 else {}),
         )
 
     def found(condition, values, **more):
         return client.search_vectors(
-            TableName=products, IndexName="by-category", SearchVector=numbers(near), TopK=10,
+            TableName=products,
+            IndexName="by-category",
+            SearchVector=numbers(query_vector),
+            TopK=10,
             SearchConditionExpression=f"category = :c AND {condition}",
-            ExpressionAttributeValues={":c": {"S": "c"}, **values}, **more,
+            ExpressionAttributeValues={":c": {"S": "c"}, **values},
+            **more,
         )
 
     def ids(*arguments):
         return {result["Item"]["id"]["S"] for result in found(*arguments)["SearchResults"]}
 
     everything = "attribute_exists(price)", {}
-    wait_until(lambda: len(ids(*everything)) == 6, FOLLOWS_SECONDS_MAX, "the index has all items")
+    wait_until(lambda: len(ids(*everything)) == 6, PROPAGATION_TIMEOUT_SECONDS, "the index has all items")
     assert ids("brand = :b", {":b": {"S": "acme"}}) == {"0", "1", "2"}
     assert ids("brand <> :b", {":b": {"S": "acme"}}) == {"3", "4", "5"}
     assert ids("price BETWEEN :lo AND :hi", {":lo": {"N": "1"}, ":hi": {"N": "4"}}) == {"1", "2", "3", "4"}
     assert ids("(price > :p OR price IN (:q))", {":p": {"N": "4"}, ":q": {"N": "0"}}) == {"0", "5"}
     item = found(*everything)["SearchResults"][0]["Item"]
-    assert set(item) - {"brand"} == {"id", "category", "price", "title"}, "neither the vector nor what is not projected"
-    shown = found("price = :p", {":p": {"N": "2"}}, ProjectionExpression="embedding, secret")["SearchResults"]
-    [item] = [result["Item"] for result in shown]
+    assert set(item) - {"brand"} == {"id", "category", "price", "title"}, (
+        "the vector and unprojected attributes must be omitted"
+    )
+    results = found("price = :p", {":p": {"N": "2"}}, ProjectionExpression="embedding, secret")["SearchResults"]
+    [item] = [result["Item"] for result in results]
     assert set(item) == {"embedding"}
     assert [float(value["N"]) for value in item["embedding"]["L"]] == vector(2)
 
 
-def test_vectors_that_do_not_fit_are_refused(client, products):
+def test_write_with_invalid_vector_is_rejected(client, products):
     for wrong, text in [
         ({"L": numbers([1.0])}, f"Invalid size for parameter embedding, Expected: {DIMENSIONS}, Actual: 1"),
         ({"S": "x"}, "Invalid type for parameter embedding, Expected: L, Actual: S"),
@@ -183,14 +198,16 @@ def test_vectors_that_do_not_fit_are_refused(client, products):
             client.put_item(TableName=products, Item={"id": {"S": "a"}, "embedding": wrong})
         with refused("ValidationException", text):
             client.update_item(
-                TableName=products, Key={"id": {"S": "a"}}, UpdateExpression="SET embedding = :e",
+                TableName=products,
+                Key={"id": {"S": "a"}},
+                UpdateExpression="SET embedding = :e",
                 ExpressionAttributeValues={":e": wrong},
             )
     with refused("ValidationException", "Type mismatch for Index Key category Expected: S Actual: N"):
         put(client, products, "a", vector(1), category={"N": "1"})
 
 
-def test_writes_and_searches_tell_their_bytes(client, products):
+def test_writes_and_searches_report_consumed_bytes(client, products):
     reply = put(client, products, "a", vector(1), category={"S": "c"}, title={"S": "t" * 2_000})
     written = reply["ConsumedCapacity"]["VectorIndexes"]
     assert set(written) == {"all", "by-category"}
@@ -202,30 +219,32 @@ def test_writes_and_searches_tell_their_bytes(client, products):
     assert found["ConsumedCapacity"]["VectorSearchRequestBytes"] >= 1_024
 
 
-def test_an_index_is_added_to_a_table_and_dropped(client, table_name):
-    make(client, table_name, [])
+def test_vector_index_added_to_existing_table_is_backfilled_and_can_be_deleted(client, table_name):
+    create_and_wait(client, table_name, [])
     for number in range(50):
         put(client, table_name, str(number), vector(number))
-    # What no write could leave once the index is there is left out.
+    # The backfill skips this item, whose vector would be rejected once the index exists.
     client.put_item(TableName=table_name, Item={"id": {"S": "odd"}, "embedding": {"S": "x"}})
     client.update_table(TableName=table_name, VectorIndexUpdates=[{"Create": index("added", "DOT_PRODUCT")}])
 
-    def shown():
+    def vector_indexes():
         return client.describe_table(TableName=table_name)["Table"].get("VectorIndexes", [])
 
     def is_active():
-        return [(one["IndexStatus"], one.get("Backfilling", False)) for one in shown()] == [("ACTIVE", False)]
+        return [(one["IndexStatus"], one.get("Backfilling", False)) for one in vector_indexes()] == [("ACTIVE", False)]
 
     wait_until(is_active, 60, "the index is active")
-    near = vector("near")
-    found = search(client, table_name, "added", near, 50)
-    dots = {str(number): sum(a * b for a, b in zip(vector(number), near)) for number in range(50)}
+    query_vector = vector("near")
+    found = search(client, table_name, "added", query_vector, 50)
+    dots = {str(number): sum(a * b for a, b in zip(vector(number), query_vector)) for number in range(50)}
     assert [score for _, score in found] == pytest.approx(sorted(dots.values(), reverse=True))
-    assert shown()[0]["ItemCount"] == 50
+    assert vector_indexes()[0]["ItemCount"] == 50
 
     with refused("ValidationException", "Query operation not supported on this index type."):
         client.query(
-            TableName=table_name, IndexName="added", KeyConditionExpression="id = :i",
+            TableName=table_name,
+            IndexName="added",
+            KeyConditionExpression="id = :i",
             ExpressionAttributeValues={":i": {"S": "1"}},
         )
     with refused("LimitExceededException", "Only 1 online index can be created or deleted simultaneously per table"):
@@ -234,11 +253,12 @@ def test_an_index_is_added_to_a_table_and_dropped(client, table_name):
         )
     with refused("ValidationException", "PAY_PER_REQUEST"):
         client.update_table(
-            TableName=table_name, BillingMode="PROVISIONED",
+            TableName=table_name,
+            BillingMode="PROVISIONED",
             ProvisionedThroughput={"ReadCapacityUnits": 1, "WriteCapacityUnits": 1},
         )
     client.update_table(TableName=table_name, VectorIndexUpdates=[{"Delete": {"IndexName": "added"}}])
-    wait_until(lambda: shown() == [], 60, "the index is gone")
+    wait_until(lambda: vector_indexes() == [], 60, "the index is gone")
     with refused("ValidationException", "The table does not have the specified index: added"):
-        search(client, table_name, "added", near)
+        search(client, table_name, "added", query_vector)
     client.delete_table(TableName=table_name)

@@ -1,10 +1,11 @@
-"""How fast records of a stream are brought to a function, and how soon after a write. docs/performance.md has the figures.
+"""Benchmark of the throughput and latency of stream triggers. Results are in docs/performance.md.
 
     venv=$(setup/python)
     STATOR_BINARY=target/release/stator $venv/bin/python tests/python/triggered_records.py
 
-The function prints when each call began and ended, which is read from its log afterwards. For the throughput, records are written while the
-mapping is disabled; for the latency, one item is written after the other, each when the one before has arrived.
+The function logs when each invocation started and ended, and the benchmark reads that log afterwards. To measure
+throughput, records are written while the mapping is disabled. To measure latency, items are written one at a time, each
+after the previous one has been delivered.
 """
 
 import json
@@ -16,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 import boto3
 
 from cluster import wait_until
-from measuring import cpu_seconds, own_node, read_arguments, say, say_medians, write_batch
+from measuring import cpu_seconds, temporary_node, read_arguments, log, log_medians, write_batch
 from test_functions import ROLE, lambda_client, zipped
 
 TABLE = FUNCTION = "triggered"
@@ -35,24 +36,26 @@ def handle(event, context):
 
 
 class Calls:
-    """What the function has printed of its calls: when each began and ended, how many records it had, and the first one's key."""
+    """Reads the function's log. Each invocation is (start time, end time, number of records, first record's key)."""
 
     def __init__(self, cluster):
         self.logs = boto3.client("logs", **cluster._settings(0, 3, 20, {}))
 
     def since(self, at):
         pages = self.logs.get_paginator("filter_log_events").paginate(
-            logGroupName=f"/aws/lambda/{FUNCTION}", startTime=int(at * 1_000), filterPattern="CALL")
+            logGroupName=f"/aws/lambda/{FUNCTION}", startTime=int(at * 1_000), filterPattern="CALL"
+        )
         try:
-            told = [event["message"].split(" ", 1)[1] for page in pages for event in page["events"]]
+            messages = [event["message"].split(" ", 1)[1] for page in pages for event in page["events"]]
         except self.logs.exceptions.ResourceNotFoundException:
             return []
-        return [json.loads(call) for call in told]
+        return [json.loads(call) for call in messages]
 
     def with_records(self, at, count):
-        """All calls since then, once they had so many records."""
+        """Waits until the invocations since `at` have received `count` records, and returns them."""
+
         def are_all_there():
-            # To look costs the node something, too.
+            # Poll slowly, because reading the log also uses the node's CPU.
             time.sleep(0.5)
             calls = self.since(at)
             return calls if sum(records for _, _, records, _ in calls) >= count else None
@@ -62,8 +65,10 @@ class Calls:
 
 def load(client, prefix, count):
     def write(first):
-        puts = [{"PutRequest": {"Item": {"pk": {"S": f"{prefix}-{number}"}, "body": {"S": "x" * 200}}}}
-                for number in range(first, min(first + BATCH, count))]
+        puts = [
+            {"PutRequest": {"Item": {"pk": {"S": f"{prefix}-{number}"}, "body": {"S": "x" * 200}}}}
+            for number in range(first, min(first + BATCH, count))
+        ]
         write_batch(client, TABLE, puts)
 
     with ThreadPoolExecutor(WRITERS) as pool:
@@ -77,22 +82,25 @@ def switch(functions, mapping, enabled):
 
 
 def throughput(cluster, functions, mapping, calls, number, arguments):
-    """Seconds from the beginning of the first call to the end of the last, and from when the mapping was enabled."""
+    """Returns the seconds to the end of the last invocation, from the start of the first and from enabling."""
     node = cluster.nodes[0].process.pid
     switch(functions, mapping, False)
     load(cluster.client(attempts_max=10), f"round-{number}", arguments.records)
     used, enabled = cpu_seconds(node), time.time()
     switch(functions, mapping, True)
-    made = calls.with_records(enabled, arguments.records)
+    invocations = calls.with_records(enabled, arguments.records)
     used = cpu_seconds(node) - used
-    end = max(ended for _, ended, _, _ in made)
-    took, in_all = end - min(began for began, *_ in made), end - enabled
-    say(f"{arguments.records} records in {len(made)} calls: {took:.2f} s, {in_all:.2f} s since enabled; {used:.1f} s of the node's CPU")
+    end = max(ended for _, ended, _, _ in invocations)
+    took, in_all = end - min(began for began, *_ in invocations), end - enabled
+    log(
+        f"{arguments.records} records in {len(invocations)} calls: {took:.2f} s, {in_all:.2f} s since enabled; "
+        f"{used:.1f} s of the node's CPU"
+    )
     return took, in_all
 
 
 def latency(cluster, calls, number, arguments):
-    """Milliseconds from the reply to a write, and from its request, until its function begins: medians."""
+    """Returns the median milliseconds until the function starts, from a write's reply and from its request."""
     client, sent, answered = cluster.client(), {}, {}
     begin = time.time()
     for item in range(arguments.writes):
@@ -101,49 +109,57 @@ def latency(cluster, calls, number, arguments):
         client.put_item(TableName=TABLE, Item={"pk": {"S": key}})
         answered[key] = time.time()
         time.sleep(arguments.pause)
-    made = {key: began for began, _, _, key in calls.with_records(begin, arguments.writes) if key in sent}
-    after_reply = statistics.median(made[key] - answered[key] for key in made) * 1_000
-    after_request = statistics.median(made[key] - sent[key] for key in made) * 1_000
-    say(f"a function begins {after_reply:.1f} ms after the reply to a write, {after_request:.1f} ms after its request")
+    invocations = {key: began for began, _, _, key in calls.with_records(begin, arguments.writes) if key in sent}
+    after_reply = statistics.median(invocations[key] - answered[key] for key in invocations) * 1_000
+    after_request = statistics.median(invocations[key] - sent[key] for key in invocations) * 1_000
+    log(f"a function begins {after_reply:.1f} ms after the reply to a write, {after_request:.1f} ms after its request")
     return after_reply, after_request
 
 
 def prepare(cluster, functions, arguments):
     client = cluster.client()
     client.create_table(
-        TableName=TABLE, BillingMode="PAY_PER_REQUEST",
+        TableName=TABLE,
+        BillingMode="PAY_PER_REQUEST",
         AttributeDefinitions=[{"AttributeName": "pk", "AttributeType": "S"}],
         KeySchema=[{"AttributeName": "pk", "KeyType": "HASH"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"})
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
+    )
     client.get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
     functions.create_function(
-        FunctionName=FUNCTION, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=TIMING)}, Timeout=20)
+        FunctionName=FUNCTION,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=TIMING)},
+        Timeout=20,
+    )
     functions.get_waiter("function_active_v2").wait(FunctionName=FUNCTION)
     stream = client.describe_table(TableName=TABLE)["Table"]["LatestStreamArn"]
     return functions.create_event_source_mapping(
-        FunctionName=FUNCTION, EventSourceArn=stream, BatchSize=arguments.batch, StartingPosition="TRIM_HORIZON")["UUID"]
+        FunctionName=FUNCTION, EventSourceArn=stream, BatchSize=arguments.batch, StartingPosition="TRIM_HORIZON"
+    )["UUID"]
 
 
 def main():
     arguments = read_arguments(
         __doc__,
-        records=(10_000, "records of a round"),
-        batch=(100, "most records of a call"),
-        writes=(200, "single writes of a round"),
-        pause=(0.05, "seconds between them"),
+        records=(10_000, "records per round"),
+        batch=(100, "maximum records per invocation"),
+        writes=(200, "single writes per round"),
+        pause=(0.05, "seconds between single writes"),
     )
-    with own_node() as (cluster, _):
+    with temporary_node() as (cluster, _):
         functions, calls = lambda_client(cluster), Calls(cluster)
         mapping = prepare(cluster, functions, arguments)
-        # One is warm from here on.
+        # Warm up one instance of the function.
         cluster.client().put_item(TableName=TABLE, Item={"pk": {"S": "first"}})
         calls.with_records(0, 1)
         rounds = []
         for number in range(arguments.rounds):
             alone = latency(cluster, calls, number, arguments)
             rounds.append((*alone, *throughput(cluster, functions, mapping, calls, number, arguments)))
-    say_medians(["ms after the reply", "ms after the request", "s for all records", "s since enabled"], rounds)
+    log_medians(["ms after the reply", "ms after the request", "s for all records", "s since enabled"], rounds)
 
 
 if __name__ == "__main__":

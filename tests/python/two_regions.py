@@ -1,44 +1,44 @@
-"""Two regions that know each other only by a line, and a table that they have together."""
+"""Two regions that reach each other only through TCP proxies, and a global table that they share."""
 
 import contextlib
 
 import cluster as clusters
-from line import HERE, Line
+from tcp_proxy import LOCALHOST, TcpProxy
 from region import Region
 
 NAMES = ("us-east-1", "eu-west-1")
 TABLE = "experiment"
 
 
-class RegionBehindLine(Region):
-    """A cluster of one node. The line is how the other region reaches it."""
+class ProxiedRegion(Region):
+    """A one-node cluster that the other region reaches through `proxy`."""
 
     def __init__(self, name, folder):
         folder.mkdir(exist_ok=True)
         (self.port,) = clusters.free_ports(1)
         super().__init__(folder, name, "--peer-advertise", self.address)
-        self.line = Line(self.port, int(super().address.rpartition(":")[2]))
+        self.proxy = TcpProxy(self.port, int(super().address.rpartition(":")[2]))
 
     @property
     def address(self):
-        return f"{HERE}:{self.port}"
+        return f"{LOCALHOST}:{self.port}"
 
     def client(self):
         return self.cluster.client()
 
     def contacts(self):
-        """Where this region reaches each other one that answers."""
+        """Returns the addresses that this region uses for the reachable regions."""
         listed = self.node.ask("regions", "list") or {"regions": []}
-        return [contact for region in listed["regions"] if region["answers"] for contact in region["contacts"]]
+        return [contact for region in listed["regions"] if region["reachable"] for contact in region["addresses"]]
 
 
 @contextlib.contextmanager
 def started(folder):
-    """Starts both regions, and ends them."""
+    """Starts both regions, and kills them on exit."""
     regions = []
     try:
         for name in NAMES:
-            regions.append(RegionBehindLine(name, folder / name))
+            regions.append(ProxiedRegion(name, folder / name))
             clusters.start(regions[-1].cluster)
         yield regions
     finally:
@@ -47,11 +47,11 @@ def started(folder):
 
 
 def link(home, away):
-    said = home.link(away)
-    assert said == f"linked with {away.name}", said
+    output = home.link(away)
+    assert output == f"linked with {away.name}", output
     for region, other in ((home, away), (away, home)):
-        way = f"the way from {region.name} to {other.name} over the line"
-        clusters.wait_until(lambda: region.contacts()[:1] == [other.address], what=way)
+        route = f"the route from {region.name} to {other.name} through the proxy"
+        clusters.wait_until(lambda: region.contacts()[:1] == [other.address], what=route)
 
 
 @contextlib.contextmanager
@@ -62,7 +62,7 @@ def linked(folder):
 
 
 def make_table(home, away):
-    """Returns when both regions have it."""
+    """Creates the global table and waits until it is active in both regions."""
     database = home.client()
     database.create_table(
         TableName=TABLE,

@@ -23,7 +23,7 @@ from pathlib import Path
 
 import cluster as clusters
 import two_regions
-from measuring import cpu_seconds, read_arguments, say, write_batch
+from measuring import cpu_seconds, read_arguments, log, write_batch
 from two_regions import TABLE
 
 ITEM_BYTES = 1_000
@@ -34,7 +34,7 @@ BYTES_SHARE_MAX = 0.01
 
 
 def item(number):
-    # Random, so that compression does not flatter the storage.
+    # Random, so that compression does not make the storage look faster.
     payload = random.randbytes((ITEM_BYTES - 32) // 2).hex()
     return {"writer": {"S": f"{number:010}"}, "number": {"N": "0"}, "payload": {"S": payload}}
 
@@ -58,7 +58,7 @@ def overwrite(region, arguments, stop):
 
 
 def drop_items(response_dict, **_):
-    """The server has sent the items. Parsing them would take boto3 a minute for each Scan."""
+    """Removes the items from a response, because boto3 would need a minute per Scan to parse them."""
     page = json.loads(response_dict["body"])
     response_dict["body"] = json.dumps(page | {"Items": []}).encode()
 
@@ -81,17 +81,17 @@ def verify(region):
 
 def measured(regions, work):
     """The result of the work, its seconds, and the CPU seconds of each region."""
-    begun, before = time.monotonic(), [cpu_seconds(region.node.process.pid) for region in regions]
+    started_at, before = time.monotonic(), [cpu_seconds(region.node.process.pid) for region in regions]
     result = work()
     used = [cpu_seconds(region.node.process.pid) - then for region, then in zip(regions, before, strict=True)]
-    return result, time.monotonic() - begun, used
+    return result, time.monotonic() - started_at, used
 
 
 def one_round(regions, arguments):
     """The report of a pass, and each region's CPU seconds for it."""
     _, baseline_seconds, of_writes = measured(regions, lambda: time.sleep(arguments.baseline_seconds))
     report, seconds, used = measured(regions, lambda: verify(regions[0]))
-    say(f"{report['result']}: {report['compared']:,} items compared in {seconds:.1f} s")
+    log(f"{report['result']}: {report['compared']:,} items compared in {seconds:.1f} s")
     return report, [cpu - writes * seconds / baseline_seconds for cpu, writes in zip(used, of_writes, strict=True)]
 
 
@@ -113,32 +113,32 @@ def main():
         __doc__,
         items=(1_000_000, "items of 1 KB"),
         rate=(100, "writes per second in each region"),
-        baseline_seconds=(20, "for how long the writes are measured alone"),
+        baseline_seconds=(20, "duration of the measurement of writes alone"),
     )
     with tempfile.TemporaryDirectory() as folder, two_regions.linked(Path(folder)) as regions:
         two_regions.make_table(*regions)
         load(regions[0], arguments.items)
-        # It waits until the second region has all items.
-        say(f"loaded; a first pass compared {verify(regions[0])['compared']:,} items")
+        # `verify` waits until the second region has all items.
+        log(f"loaded; a first pass compared {verify(regions[0])['compared']:,} items")
         rounds = rounds_under_writes(regions, arguments)
         scans = [[scan_seconds(region) for region in regions] for _ in range(arguments.rounds)]
         verify(regions[0])
-        before = sum(region.line.bytes_passed for region in regions)
+        before = sum(region.proxy.bytes_passed for region in regions)
         verify(regions[0])
-        on_link = sum(region.line.bytes_passed for region in regions) - before
+        on_link = sum(region.proxy.bytes_passed for region in regions) - before
 
     is_met = all(report["result"] == "equal" for report, _ in rounds)
     for at, region in enumerate(regions):
         of_pass = statistics.median(used[at] for _, used in rounds)
         of_scan = statistics.median(used[at] for used in scans)
-        say(f"{region.name}: the pass took {of_pass:.2f} CPU seconds, a Scan {of_scan:.2f}")
+        log(f"{region.name}: the pass took {of_pass:.2f} CPU seconds, a Scan {of_scan:.2f}")
         is_met &= of_pass <= CPU_RATIO_MAX * of_scan
     exchanged = max(report["exchanged_bytes"] for report, _ in rounds)
     for name, count in (("under writes, at most", exchanged), ("on the link, without writes", on_link)):
         share = count / (arguments.items * ITEM_BYTES)
-        say(f"{name}: {count:,} bytes, {share:.3%} of the table")
+        log(f"{name}: {count:,} bytes, {share:.3%} of the table")
         is_met &= share <= BYTES_SHARE_MAX
-    say("all targets are met" if is_met else "a target is missed")
+    log("all targets are met" if is_met else "a target is missed")
     return 0 if is_met else 1
 
 

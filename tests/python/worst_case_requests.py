@@ -21,7 +21,7 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 import cluster as clusters
-from measuring import peak_resident_mib, read_arguments, say
+from measuring import peak_resident_mib, read_arguments, log
 
 LIMIT_MIB = 512
 TABLE = "worst"
@@ -77,16 +77,28 @@ WORKLOADS = {
     "tiny_values": lambda: batch(item(number, v=tiny_sets(400_000)) for number in range(3)),
     "deep_nesting": lambda: batch(item(number, v=nested_maps(2_600)) for number in range(16)),
     "many_attributes": lambda: batch(
-        item(number, **{f"{name:x}_": {"S": ""} for name in range(40_000)}) for number in range(22)),
+        item(number, **{f"{name:x}_": {"S": ""} for name in range(40_000)}) for number in range(22)
+    ),
     "reused_placeholders": reused_placeholders,
     "stored_item": lambda: update(
-        UpdateExpression="SET v = list_append(v, :none)", ConditionExpression="size(v) > :zero",
-        ExpressionAttributeValues={":none": {"L": []}, ":zero": {"N": "0"}}),
+        UpdateExpression="SET v = list_append(v, :none)",
+        ConditionExpression="size(v) > :zero",
+        ExpressionAttributeValues={":none": {"L": []}, ":zero": {"N": "0"}},
+    ),
     "large_effects": large_effects,
     "legacy": lambda: update(AttributeUpdates={"v": {"Value": tiny_sets(400_000)}}),
-    "partiql": lambda: ("BatchExecuteStatement", {"Statements": [
-        {"Statement": f"DELETE FROM {TABLE} WHERE pk = '{number}' AND sk = 's' AND v = ?",
-         "Parameters": [nested_maps(2_600)]} for number in range(16)]}),
+    "partiql": lambda: (
+        "BatchExecuteStatement",
+        {
+            "Statements": [
+                {
+                    "Statement": f"DELETE FROM {TABLE} WHERE pk = '{number}' AND sk = 's' AND v = ?",
+                    "Parameters": [nested_maps(2_600)],
+                }
+                for number in range(16)
+            ]
+        },
+    ),
 }
 
 
@@ -131,11 +143,15 @@ def create_table(client, **more):
         return [{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": sort_key, "KeyType": "RANGE"}]
 
     client.create_table(
-        TableName=TABLE, BillingMode="PAY_PER_REQUEST", KeySchema=schema("sk"),
+        TableName=TABLE,
+        BillingMode="PAY_PER_REQUEST",
+        KeySchema=schema("sk"),
         AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ["pk", "sk", *INDEXES]],
         LocalSecondaryIndexes=[
-            {"IndexName": name, "KeySchema": schema(name), "Projection": {"ProjectionType": "ALL"}}
-            for name in INDEXES], **more)
+            {"IndexName": name, "KeySchema": schema(name), "Projection": {"ProjectionType": "ALL"}} for name in INDEXES
+        ],
+        **more,
+    )
     client.get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": 20})
 
 
@@ -160,24 +176,28 @@ def measure(name, arguments):
         cluster = start(Path(folder), stack, name)
         requests = WORKLOADS[name]()
         large = [sender(cluster, *request) for request in (requests if isinstance(requests, list) else [requests])]
-        small = [sender(cluster, "PutItem", {"TableName": TABLE, "Item": key("small")}),
-                 sender(cluster, "GetItem", {"TableName": TABLE, "Key": key("small")})]
+        small = [
+            sender(cluster, "PutItem", {"TableName": TABLE, "Item": key("small")}),
+            sender(cluster, "GetItem", {"TableName": TABLE, "Key": key("small")}),
+        ]
         with ThreadPoolExecutor(arguments.connections) as pool:
-            loads = [pool.submit(repeat, cluster, [large[number % len(large)]], arguments.seconds)
-                     for number in range(arguments.connections)]
+            loads = [
+                pool.submit(repeat, cluster, [large[number % len(large)]], arguments.seconds)
+                for number in range(arguments.connections)
+            ]
             ordinary, longest = repeat(cluster, small, arguments.seconds)
         outcomes = sum((load.result()[0] for load in loads), Counter())
         peak = peak_resident_mib(cluster.nodes[0].process.pid)
-    say(f"{name}: peak {peak:.0f} MiB; large {dict(outcomes)}; small {dict(ordinary)}, slowest {longest:.2f} s")
+    log(f"{name}: peak {peak:.0f} MiB; large {dict(outcomes)}; small {dict(ordinary)}, slowest {longest:.2f} s")
     return peak <= LIMIT_MIB and outcomes["ok"] > 0 and set(ordinary) == {"ok"}
 
 
 if __name__ == "__main__":
     arguments = read_arguments(
         __doc__,
-        workloads=(",".join(WORKLOADS), "their names, with commas between"),
-        connections=(32, "that send large requests"),
-        seconds=(15, "for each workload"),
+        workloads=(",".join(WORKLOADS), "comma-separated workload names"),
+        connections=(32, "connections that send large requests"),
+        seconds=(15, "duration of each workload"),
     )
     met = [measure(name, arguments) for _ in range(arguments.rounds) for name in arguments.workloads.split(",")]
     sys.exit(0 if all(met) else 1)

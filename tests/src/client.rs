@@ -1,4 +1,4 @@
-//! The AWS SDK for Rust, pointed at one node, and the few calls that most tests make.
+//! An AWS SDK client for a single node, and helpers for the calls that most tests make.
 
 use aws_sdk_dynamodb::{
     Client,
@@ -13,9 +13,9 @@ use std::{collections::HashMap, time::Duration};
 pub const ROOT_KEY: &str = "AKIATESTROOT00000001";
 pub const ROOT_SECRET: &str = "test-root-secret-0123456789abcdefghijklmn";
 
-/// A client that tries each request once: a test wants to know what happened to it.
-pub fn client(address: &str, wait_max: Duration) -> Client {
-    let timeouts = TimeoutConfig::builder().connect_timeout(Duration::from_secs(1)).operation_timeout(wait_max).build();
+/// Returns a client with retries disabled, so that a test sees the outcome of every request.
+pub fn client(address: &str, timeout: Duration) -> Client {
+    let timeouts = TimeoutConfig::builder().connect_timeout(Duration::from_secs(1)).operation_timeout(timeout).build();
     let config = aws_sdk_dynamodb::Config::builder()
         .behavior_version(BehaviorVersion::latest())
         .region(Region::new("us-east-1"))
@@ -28,7 +28,7 @@ pub fn client(address: &str, wait_max: Duration) -> Client {
     Client::from_conf(config)
 }
 
-/// Asks for a table with the partition key `id`, a string. The error is the service's, as text.
+/// Creates a table with the string partition key `id`. Returns the service's error as text on failure.
 pub async fn create_table(client: &Client, table: &str) -> Result<(), String> {
     let key = KeySchemaElement::builder().attribute_name("id").key_type(KeyType::Hash).build();
     let attribute = AttributeDefinition::builder().attribute_name("id").attribute_type(ScalarAttributeType::S).build();
@@ -36,13 +36,13 @@ pub async fn create_table(client: &Client, table: &str) -> Result<(), String> {
         .create_table()
         .table_name(table)
         .billing_mode(BillingMode::PayPerRequest)
-        .key_schema(key.expect("all members are there"))
-        .attribute_definitions(attribute.expect("all members are there"));
+        .key_schema(key.expect("all required fields are set"))
+        .attribute_definitions(attribute.expect("all required fields are set"));
     request.send().await.map(|_| ()).map_err(|error| format!("{error:?}"))
 }
 
-/// A table's status; `None`: there is no such table. The error is whatever else came.
-pub async fn described(client: &Client, table: &str) -> Result<Option<TableStatus>, String> {
+/// Returns a table's status, or `None` if the table does not exist. Any other error is returned as text.
+pub async fn table_status(client: &Client, table: &str) -> Result<Option<TableStatus>, String> {
     match client.describe_table().table_name(table).send().await {
         Ok(reply) => Ok(reply.table.and_then(|table| table.table_status)),
         Err(error) if error.as_service_error().is_some_and(|error| error.is_resource_not_found_exception()) => Ok(None),
@@ -50,7 +50,7 @@ pub async fn described(client: &Client, table: &str) -> Result<Option<TableStatu
     }
 }
 
-/// A strongly consistent read.
+/// Reads the item with the given `id`, with strong consistency.
 pub async fn strong_get(
     client: &Client,
     table: &str,
@@ -64,12 +64,12 @@ pub fn text(value: &str) -> AttributeValue {
     AttributeValue::S(value.to_owned())
 }
 
-/// A key of a batch.
+/// Returns the primary key of the item with the given `id`.
 pub fn key(id: &str) -> HashMap<String, AttributeValue> {
     HashMap::from([("id".to_owned(), text(id))])
 }
 
-/// The whole number that an attribute holds.
+/// Returns the value of the attribute `name` as an integer.
 pub fn number(item: &HashMap<String, AttributeValue>, name: &str) -> Option<u64> {
     item.get(name)?.as_n().ok()?.parse().ok()
 }

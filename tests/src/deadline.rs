@@ -1,4 +1,4 @@
-//! Waits that end.
+//! Helpers that poll for a condition until a timeout.
 
 use std::{
     fmt::Display,
@@ -6,28 +6,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// In which everything must happen that a test waits for. Generous: a test says what happens, not how fast.
-pub const AMPLE: Duration = Duration::from_secs(60);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Timeout for everything that a test waits for. It is generous, because these tests check behavior, not speed.
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Waits until `look` finds something.
-pub fn eventually<T>(what: impl Display, look: impl FnMut() -> Option<T>) -> T {
-    within(AMPLE, what, look)
+/// Polls `poll` until it returns a value. Panics after [`TEST_TIMEOUT`].
+pub fn eventually<T>(description: impl Display, poll: impl FnMut() -> Option<T>) -> T {
+    within(TEST_TIMEOUT, description, poll)
 }
 
-/// As [`eventually`], with another deadline.
-pub fn within<T>(time_max: Duration, what: impl Display, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + time_max;
+/// Like [`eventually`], but with a custom timeout.
+pub fn within<T>(timeout: Duration, description: impl Display, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "never came within {time_max:?}: {what}");
-        thread::sleep(LOOK_AGAIN);
+        assert!(Instant::now() < deadline, "timed out after {timeout:?} waiting for {description}");
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Whether tests may take the full time and the full numbers.
+/// Returns whether `STATOR_SLOW_TESTS=1` is set, which makes tests use their full durations and sizes.
 pub fn is_slow_allowed() -> bool {
     std::env::var("STATOR_SLOW_TESTS").is_ok_and(|value| value == "1")
 }

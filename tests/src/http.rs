@@ -1,4 +1,4 @@
-//! The least of an HTTP client, for what a proper one would never send.
+//! A minimal HTTP client, for requests that a proper client would never send.
 
 use std::{
     io::{Read, Write},
@@ -6,46 +6,46 @@ use std::{
     time::Duration,
 };
 
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A status, 0 for a connection that ended without one, and what came behind the head.
+/// An HTTP response. `status` is 0 if the connection closed without a status line.
 #[derive(Debug)]
 pub struct Reply {
     pub status: u16,
     pub body: String,
 }
 
-/// The body of a GET; an error if nobody answers.
+/// Sends a GET request and returns the response. Fails if the server does not respond.
 pub fn get(address: &str, path: &str) -> std::io::Result<Reply> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-    exchange(address, request.as_bytes(), Then::Listen)
+    exchange(address, request.as_bytes(), AfterSend::Listen)
 }
 
-/// Calls an operation with these bytes as its body, unsigned.
+/// Sends an unsigned request for a DynamoDB operation, with `body` as the raw body.
 pub fn post(address: &str, operation: &str, body: &[u8]) -> std::io::Result<Reply> {
     let head = format!(
         "POST / HTTP/1.1\r\nhost: {address}\r\nx-amz-target: DynamoDB_20120810.{operation}\r\ncontent-type: \
          application/x-amz-json-1.0\r\nconnection: close\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    exchange(address, &[head.as_bytes(), body].concat(), Then::Listen)
+    exchange(address, &[head.as_bytes(), body].concat(), AfterSend::Listen)
 }
 
-/// What a client does that has sent all its bytes.
+/// The client's behavior after it has sent all its bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Then {
+pub enum AfterSend {
     Listen,
-    /// As [`Then::Listen`], but says that no more will come. A node need not answer whoever does that.
+    /// Like [`AfterSend::Listen`], but first shuts down the sending side. A node does not have to respond in that case.
     CloseSending,
 }
 
-/// Sends the bytes and reads to the end.
-pub fn exchange(address: &str, bytes: &[u8], then: Then) -> std::io::Result<Reply> {
+/// Sends the bytes, and reads the response until the connection closes.
+pub fn exchange(address: &str, bytes: &[u8], after_send: AfterSend) -> std::io::Result<Reply> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(SILENCE_MAX))?;
-    // Who refuses a request closes the connection, perhaps before all of it is sent.
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
+    // A server that rejects a request may close the connection before the whole request has been sent.
     let _ = stream.write_all(bytes);
-    if then == Then::CloseSending {
+    if after_send == AfterSend::CloseSending {
         let _ = stream.shutdown(Shutdown::Write);
     }
     let mut answer = Vec::new();

@@ -1,12 +1,14 @@
-//! What a cluster has promised: writers that record each answer, and the reading that holds the cluster to it.
+//! A durability checker: writers record the outcome of every write, and final reads verify that the cluster kept all
+//! acknowledged writes.
 //!
-//! Two promises are tested. A new item is written under a key that no other write uses and only if there is none: what was
-//! acknowledged must be there, and a second write of it must not have happened. A counter is added to: afterwards it lies
-//! between what was acknowledged and that with all whose outcome is unknown.
+//! Two properties are tested. First, each item is written conditionally under a unique key. An acknowledged item must
+//! exist afterwards, and the write must not have been applied twice. Second, counters are incremented. A counter's
+//! final value must be at least the number of acknowledged increments, and at most that number plus the increments with
+//! an unknown outcome.
 
 use crate::{
     client::{client, key, number, strong_get, text},
-    deadline::AMPLE,
+    deadline::TEST_TIMEOUT,
 };
 use aws_sdk_dynamodb::{
     Client,
@@ -22,32 +24,32 @@ use std::{
 };
 use tokio::{task::JoinSet, time};
 
-/// How long a writer waits for an answer before it asks another node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
-/// After a failure: nodes that refuse connections would be asked thousands of times a second.
-const PAUSE: Duration = Duration::from_millis(20);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-const KEYS_OF_A_BATCH: usize = 100;
-/// One write of so many adds to the task's counter.
+/// Request timeout, after which a writer switches to another node.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay after a failure, so that a node that refuses connections is not retried in a tight loop.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const BATCH_KEYS: usize = 100;
+/// One in this many writes increments the writer's counter instead of putting an item.
 const COUNTER_EVERY: u64 = 4;
 
-/// Writers at work.
+/// A group of running writers, and the record of their writes.
 pub struct Ledger {
     table: String,
-    pages: Arc<Mutex<Pages>>,
+    log: Arc<Mutex<WriteLog>>,
     is_over: Arc<AtomicBool>,
     writers: JoinSet<()>,
 }
 
-struct Pages {
-    /// Items by key.
+struct WriteLog {
+    /// The value of each acknowledged item, by key.
     acknowledged: BTreeMap<String, u64>,
     counters: BTreeMap<String, Counter>,
     unknown: usize,
     last_success: Instant,
     longest_gap: Duration,
     last_error: String,
-    /// What must never happen.
+    /// Descriptions of the consistency violations that the writers detected.
     violations: Vec<String>,
 }
 
@@ -57,7 +59,7 @@ struct Counter {
     unknown: u64,
 }
 
-/// What the writers saw, in figures.
+/// Summary statistics of the writers.
 #[derive(Debug)]
 pub struct Outcome {
     pub acknowledged: usize,
@@ -67,9 +69,10 @@ pub struct Outcome {
 }
 
 impl Ledger {
-    /// So many writers of one write at a time, each with a node of its own as long as that one answers. Items are padded.
-    pub fn begin(table: &str, addresses: &[String], writers: usize, padding_bytes: usize) -> Ledger {
-        let pages = Pages {
+    /// Starts `writers` tasks, each with one write in flight. A writer stays with its node until a request fails. Items
+    /// are padded by `padding_bytes`.
+    pub fn start(table: &str, addresses: &[String], writers: usize, padding_bytes: usize) -> Ledger {
+        let log = WriteLog {
             acknowledged: BTreeMap::new(),
             counters: BTreeMap::new(),
             unknown: 0,
@@ -78,72 +81,80 @@ impl Ledger {
             last_error: String::new(),
             violations: Vec::new(),
         };
-        let (pages, is_over) = (Arc::new(Mutex::new(pages)), Arc::new(AtomicBool::new(false)));
+        let (log, is_over) = (Arc::new(Mutex::new(log)), Arc::new(AtomicBool::new(false)));
         let mut tasks = JoinSet::new();
         for number in 0..writers {
-            let clients = addresses.iter().map(|address| client(address, ANSWER_MAX)).collect();
+            let clients = addresses.iter().map(|address| client(address, REQUEST_TIMEOUT)).collect();
             let writer = Writer {
                 number,
                 clients,
                 table: table.to_owned(),
                 padding: "x".repeat(padding_bytes),
-                pages: pages.clone(),
+                log: log.clone(),
             };
             let is_over = is_over.clone();
             tasks.spawn(async move { writer.run(&is_over).await });
         }
-        Ledger { table: table.to_owned(), pages, is_over, writers: tasks }
+        Ledger { table: table.to_owned(), log, is_over, writers: tasks }
     }
 
-    /// Waits until so many more writes were acknowledged.
-    pub async fn progress(&self, count: usize) {
-        let enough = self.pages().acknowledged.len() + count;
-        let deadline = Instant::now() + AMPLE;
-        while self.pages().acknowledged.len() < enough {
-            assert!(Instant::now() < deadline, "writes do not go on; the last error was {}", self.pages().last_error);
-            time::sleep(LOOK_AGAIN).await;
+    /// Waits until `count` more items have been acknowledged.
+    pub async fn wait_for_writes(&self, count: usize) {
+        let enough = self.log().acknowledged.len() + count;
+        let deadline = Instant::now() + TEST_TIMEOUT;
+        while self.log().acknowledged.len() < enough {
+            assert!(
+                Instant::now() < deadline,
+                "writes are not making progress; the last error was {}",
+                self.log().last_error
+            );
+            time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The error of the last write that had one.
+    /// Returns the error of the most recent failed write.
     pub fn last_error(&self) -> String {
-        self.pages().last_error.clone()
+        self.log().last_error.clone()
     }
 
-    /// Ends the writing, then reads all that was acknowledged through each of these nodes in turn.
-    pub async fn settle(mut self, addresses: &[String]) -> Outcome {
+    /// Stops the writers, then verifies all acknowledged writes by reading them through the given nodes in turn.
+    pub async fn stop_and_verify(mut self, addresses: &[String]) -> Outcome {
         self.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.writers.join_next().await {
             ended.expect("writers do not panic");
         }
-        assert!(self.pages().violations.is_empty(), "{:?}", self.pages().violations);
-        let promised = self.pages().acknowledged.clone();
-        let keys: Vec<&String> = promised.keys().collect();
-        for (turn, chunk) in keys.chunks(KEYS_OF_A_BATCH).enumerate() {
-            let found = read(&client(&addresses[turn % addresses.len()], ANSWER_MAX), &self.table, chunk).await;
+        assert!(self.log().violations.is_empty(), "{:?}", self.log().violations);
+        let expected = self.log().acknowledged.clone();
+        let keys: Vec<&String> = expected.keys().collect();
+        for (index, chunk) in keys.chunks(BATCH_KEYS).enumerate() {
+            let found = read(&client(&addresses[index % addresses.len()], REQUEST_TIMEOUT), &self.table, chunk).await;
             for key in chunk {
                 let value = found.get(*key).and_then(|item| number(item, "value"));
-                assert_eq!(value, promised.get(*key).copied(), "{key} was acknowledged, and this is what it holds");
+                assert_eq!(
+                    value,
+                    expected.get(*key).copied(),
+                    "the acknowledged item {key} is missing or has the wrong value"
+                );
             }
         }
-        let counters = self.pages().counters.clone();
-        for (turn, (id, counter)) in counters.into_iter().enumerate() {
-            let client = client(&addresses[turn % addresses.len()], ANSWER_MAX);
-            let item = persistently(|| strong_get(&client, &self.table, &id)).await;
+        let counters = self.log().counters.clone();
+        for (index, (id, counter)) in counters.into_iter().enumerate() {
+            let client = client(&addresses[index % addresses.len()], REQUEST_TIMEOUT);
+            let item = retry_until_ok(|| strong_get(&client, &self.table, &id)).await;
             let count = item.and_then(|item| number(&item, "count")).unwrap_or(0);
             let most = counter.acknowledged + counter.unknown;
             assert!(
                 (counter.acknowledged..=most).contains(&count),
-                "{id}: {count}, not {}..={most}",
+                "{id} is {count}, expected {}..={most}",
                 counter.acknowledged
             );
         }
-        let pages = self.pages();
-        Outcome { acknowledged: promised.len(), unknown: pages.unknown, longest_gap: pages.longest_gap }
+        let log = self.log();
+        Outcome { acknowledged: expected.len(), unknown: log.unknown, longest_gap: log.longest_gap }
     }
 
-    fn pages(&self) -> MutexGuard<'_, Pages> {
-        self.pages.lock().expect("no writer panics")
+    fn log(&self) -> MutexGuard<'_, WriteLog> {
+        self.log.lock().expect("no writer panics")
     }
 }
 
@@ -152,22 +163,22 @@ struct Writer {
     clients: Vec<Client>,
     table: String,
     padding: String,
-    pages: Arc<Mutex<Pages>>,
+    log: Arc<Mutex<WriteLog>>,
 }
 
 impl Writer {
     async fn run(self, is_over: &AtomicBool) {
         let mut node = self.number % self.clients.len();
-        for turn in 0.. {
+        for index in 0.. {
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
             let client = &self.clients[node];
             let is_answered =
-                if turn % COUNTER_EVERY == 0 { self.count(client).await } else { self.put(client, turn).await };
+                if index % COUNTER_EVERY == 0 { self.count(client).await } else { self.put(client, index).await };
             if !is_answered {
                 node = (node + 1) % self.clients.len();
-                time::sleep(PAUSE).await;
+                time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -182,18 +193,18 @@ impl Writer {
             .item("padding", text(&self.padding))
             .condition_expression("attribute_not_exists(id)");
         let result = request.send().await;
-        let mut pages = self.pages.lock().expect("no writer panics");
+        let mut log = self.log.lock().expect("no writer panics");
         match result {
             Ok(_) => {
-                pages.succeeded();
-                pages.acknowledged.insert(id, value);
+                log.succeeded();
+                log.acknowledged.insert(id, value);
                 true
             }
             Err(error) => {
                 if error.as_service_error().is_some_and(|error| error.is_conditional_check_failed_exception()) {
-                    pages.violations.push(format!("{id} was there before it was written"));
+                    log.violations.push(format!("{id} already existed before its only write"));
                 }
-                pages.failed(format!("{error:?}"));
+                log.failed(format!("{error:?}"));
                 false
             }
         }
@@ -209,24 +220,24 @@ impl Writer {
             .expression_attribute_names("#count", "count")
             .expression_attribute_values(":one", AttributeValue::N("1".to_owned()));
         let result = request.send().await;
-        let mut pages = self.pages.lock().expect("no writer panics");
-        let counter = pages.counters.entry(id).or_default();
+        let mut log = self.log.lock().expect("no writer panics");
+        let counter = log.counters.entry(id).or_default();
         match result {
             Ok(_) => {
                 counter.acknowledged += 1;
-                pages.succeeded();
+                log.succeeded();
                 true
             }
             Err(error) => {
                 counter.unknown += 1;
-                pages.failed(format!("{error:?}"));
+                log.failed(format!("{error:?}"));
                 false
             }
         }
     }
 }
 
-impl Pages {
+impl WriteLog {
     fn succeeded(&mut self) {
         let now = Instant::now();
         self.longest_gap = self.longest_gap.max(now - self.last_success);
@@ -239,15 +250,15 @@ impl Pages {
     }
 }
 
-/// Strong reads of all these keys, repeated until nothing is left over.
+/// Reads all the given keys with strong consistency, retrying until no unprocessed keys remain.
 async fn read(client: &Client, table: &str, ids: &[&String]) -> BTreeMap<String, HashMap<String, AttributeValue>> {
     let mut found = BTreeMap::new();
     let mut rest: Vec<_> = ids.iter().map(|id| key(id)).collect();
     while !rest.is_empty() {
-        let asked = KeysAndAttributes::builder().set_keys(Some(rest)).consistent_read(true).build();
-        let asked = asked.expect("the keys are there");
-        let reply = persistently(|| async {
-            let reply = client.batch_get_item().request_items(table, asked.clone()).send().await;
+        let request = KeysAndAttributes::builder().set_keys(Some(rest)).consistent_read(true).build();
+        let request = request.expect("the keys are set");
+        let reply = retry_until_ok(|| async {
+            let reply = client.batch_get_item().request_items(table, request.clone()).send().await;
             reply.map_err(|error| format!("{error:?}"))
         });
         let reply = reply.await;
@@ -261,14 +272,14 @@ async fn read(client: &Client, table: &str, ids: &[&String]) -> BTreeMap<String,
     found
 }
 
-/// Asks until there is an answer.
-async fn persistently<T, F: Future<Output = Result<T, String>>>(ask: impl Fn() -> F) -> T {
-    let deadline = Instant::now() + AMPLE;
+/// Retries `attempt` until it succeeds. Panics after the test timeout.
+async fn retry_until_ok<T, F: Future<Output = Result<T, String>>>(attempt: impl Fn() -> F) -> T {
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
-        match ask().await {
+        match attempt().await {
             Ok(answer) => return answer,
-            Err(error) => assert!(Instant::now() < deadline, "no answer to a read: {error}"),
+            Err(error) => assert!(Instant::now() < deadline, "a read kept failing: {error}"),
         }
-        time::sleep(PAUSE).await;
+        time::sleep(RETRY_DELAY).await;
     }
 }

@@ -1,7 +1,7 @@
-//! The bench of the process tests: real `stator` processes, started, broken and mended, and a ledger of what they promised.
+//! Harness for process-level tests: starts real `stator` processes, injects and heals faults, and records the writes
+//! that they acknowledged.
 //!
-//! A test may rely on this: everything ends at a deadline, no process outlives its test, and the logs of the nodes are shown
-//! when a test fails.
+//! Every wait has a timeout, no process outlives its test, and the nodes' logs are printed when a test fails.
 
 mod client;
 mod cluster;
@@ -13,11 +13,11 @@ mod namespace;
 mod node;
 mod program;
 
-pub use client::{ROOT_KEY, ROOT_SECRET, client, create_table, described, key, number, strong_get, text};
+pub use client::{ROOT_KEY, ROOT_SECRET, client, create_table, key, number, strong_get, table_status, text};
 pub use cluster::Cluster;
-pub use damage::{cut_off, data_bytes, flip_byte, newest_segment, table_files};
-pub use deadline::{AMPLE, eventually, is_slow_allowed, within};
-pub use http::{Reply, Then, exchange, get, post};
+pub use damage::{data_bytes, flip_byte, newest_segment, table_files, zero_tail};
+pub use deadline::{TEST_TIMEOUT, eventually, is_slow_allowed, within};
+pub use http::{AfterSend, Reply, exchange, get, post};
 pub use ledger::{Ledger, Outcome};
 pub use namespace::{Network, SmallDisk, inside_namespace};
 pub use node::{Node, Ports, free_ports};

@@ -1,4 +1,4 @@
-//! One `stator` process, which may be stopped, broken and started again.
+//! A `stator` process that a test can stop, kill, pause and restart.
 
 use crate::{deadline::eventually, http, program};
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,12 +13,13 @@ use std::{
     },
 };
 
-/// Below the ports that the system gives to outgoing connections: one of those could take a dead node's place.
+/// Ports for test nodes. They are below the ephemeral range, so that an outgoing connection cannot take the port of a
+/// stopped node.
 const PORTS: std::ops::Range<u16> = 11_000..32_000;
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// Where a node listens.
+/// The addresses on which a node listens.
 #[derive(Clone, Debug)]
 pub struct Ports {
     /// HOST:PORT for clients.
@@ -27,14 +28,14 @@ pub struct Ports {
     pub peers: String,
 }
 
-/// Two ports of loopback for TCP, which no other test gets while this process lives, not even while the node that
-/// listens there is down: the process holds the UDP ports of the same numbers.
+/// Reserves two loopback TCP ports for the lifetime of this process, even while the node that listens on them is down.
+/// The process holds the UDP ports with the same numbers, which makes other tests skip them.
 pub fn free_ports() -> Ports {
-    let room = PORTS.end - PORTS.start;
-    let begin = (std::process::id() % u32::from(room)) as u16;
-    let mut free = (0..room).filter_map(|_| {
+    let port_count = PORTS.end - PORTS.start;
+    let begin = (std::process::id() % u32::from(port_count)) as u16;
+    let mut free = (0..port_count).filter_map(|_| {
         let step = NEXT_PORT.fetch_add(1, Ordering::Relaxed);
-        let port = PORTS.start + (u32::from(begin) * 7 + u32::from(step)).rem_euclid(u32::from(room)) as u16;
+        let port = PORTS.start + (u32::from(begin) * 7 + u32::from(step)).rem_euclid(u32::from(port_count)) as u16;
         let claim = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
         TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
         CLAIMS.lock().unwrap_or_else(PoisonError::into_inner).push(claim);
@@ -48,7 +49,7 @@ pub fn free_ports() -> Ports {
 pub struct Node {
     pub data: PathBuf,
     pub ports: Ports,
-    /// Program and first arguments of what runs the node, such as another network namespace.
+    /// Command prefix for running the node, for example in another network namespace.
     wrapper: Vec<String>,
     arguments: Vec<String>,
     log: PathBuf,
@@ -56,7 +57,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// `arguments` follow the directory and the ports.
+    /// Creates a node without starting it. `arguments` are appended after the data directory and the listen addresses.
     pub fn new(data: PathBuf, ports: Ports, arguments: Vec<String>) -> Node {
         let log = data.with_extension("log");
         Node { data, ports, wrapper: Vec::new(), arguments, log, child: None }
@@ -67,18 +68,18 @@ impl Node {
         self
     }
 
-    /// From now on it is started as one that joins through the node at `peer`.
+    /// Makes all later starts of this node join the cluster through the node at `peer`.
     pub fn join(&mut self, peer: &str, secret_file: Option<&Path>) {
         self.arguments.extend(["--join", peer].map(str::to_owned));
         if let Some(secret_file) = secret_file {
-            let secret_file = secret_file.to_str().expect("paths of tests are text");
+            let secret_file = secret_file.to_str().expect("test paths are valid UTF-8");
             self.arguments.extend(["--join-secret-file", secret_file].map(str::to_owned));
         }
     }
 
-    /// `stator start` in this node's place, not waited for.
+    /// Spawns `stator start` for this node, without waiting until it is ready.
     pub fn start(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
+        assert!(self.child.is_none(), "the node is already running");
         let program = program::path();
         let mut command = match self.wrapper.split_first() {
             None => Command::new(program),
@@ -91,16 +92,16 @@ impl Node {
         program::without_settings(&mut command);
         command.arg("start").arg("--data").arg(&self.data);
         command.args(["--listen", &self.ports.clients, "--peer-listen", &self.ports.peers]).args(&self.arguments);
-        let log = OpenOptions::new().create(true).append(true).open(&self.log).expect("the test's directory is there");
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("it is open")).stderr(log);
-        self.child = Some(command.spawn().expect("the program runs"));
+        let log = OpenOptions::new().create(true).append(true).open(&self.log).expect("open the node's log file");
+        command.stdin(Stdio::null()).stdout(log.try_clone().expect("duplicate the log file handle")).stderr(log);
+        self.child = Some(command.spawn().expect("spawn stator"));
     }
 
-    /// Waits until it says that it serves.
+    /// Waits until the node reports that it is ready.
     pub fn ready(&mut self) {
         let address = self.ports.clients.clone();
         eventually(format!("readiness of {address}"), || {
-            assert!(self.is_running(), "the node has ended: {}", self.said());
+            assert!(self.is_running(), "the node has exited: {}", self.log_output());
             http::get(&address, "/readyz").is_ok_and(|reply| reply.status == 200).then_some(())
         });
     }
@@ -111,19 +112,19 @@ impl Node {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.as_mut().is_some_and(|child| child.try_wait().expect("it is our child").is_none())
+        self.child.as_mut().is_some_and(|child| child.try_wait().expect("poll the node process").is_none())
     }
 
     pub fn pid(&self) -> u32 {
-        self.child.as_ref().expect("it runs").id()
+        self.child.as_ref().expect("the node is running").id()
     }
 
-    /// As `kill -9`.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended already; a paused process dies as well.
+            // The process may already have exited. SIGKILL also works on a paused process.
             let _ = child.kill();
-            child.wait().expect("it is our child");
+            child.wait().expect("wait for the node process");
         }
     }
 
@@ -135,47 +136,47 @@ impl Node {
         self.signal(Signal::CONT);
     }
 
-    /// As an operator stops it: it must end by itself and with success.
+    /// Stops the node with SIGTERM, and asserts that it exits successfully.
     pub fn stop(&mut self) {
         self.signal(Signal::TERM);
-        let status = self.ended();
-        assert!(status.success(), "{status}: {}", self.said());
+        let status = self.wait_for_exit();
+        assert!(status.success(), "{status}: {}", self.log_output());
     }
 
-    /// Waits for its end.
-    pub fn ended(&mut self) -> ExitStatus {
-        let child = self.child.as_mut().expect("it was started");
-        let status = eventually("the end of a node", || child.try_wait().expect("it is our child"));
+    /// Waits for the process to exit, and returns its exit status.
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        let child = self.child.as_mut().expect("the node was started");
+        let status = eventually("the node to exit", || child.try_wait().expect("poll the node process"));
         self.child = None;
         status
     }
 
-    /// All that it has said since its first start.
-    pub fn said(&self) -> String {
+    /// Returns the node's complete log output since its first start.
+    pub fn log_output(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// `stator status --json`; `None` if the node does not answer, or still starts.
+    /// Returns the output of `stator status --json`, or `None` if the node does not respond or is still starting.
     pub fn status(&self) -> Option<serde_json::Value> {
         let output = self.administer(&["status", "--json", "--partitions"]);
         serde_json::from_slice(&output.stdout).ok().filter(|status: &serde_json::Value| status["nodes"].is_array())
     }
 
-    /// A command of administration for this node.
+    /// Runs an admin subcommand of `stator` against this node.
     pub fn administer(&self, arguments: &[&str]) -> std::process::Output {
-        program::stator(arguments).arg("--data").arg(&self.data).output().expect("the program runs")
+        program::stator(arguments).arg("--data").arg(&self.data).output().expect("run stator")
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("ids of processes are above zero");
-        kill_process(pid, signal).expect("it runs and is ours");
+        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("PIDs are positive");
+        kill_process(pid, signal).expect("signal the node process");
     }
 
     pub(crate) fn show_log(&self) {
-        let said = self.said();
-        let lines: Vec<&str> = said.lines().collect();
+        let output = self.log_output();
+        let lines: Vec<&str> = output.lines().collect();
         let last = lines.get(lines.len().saturating_sub(20)..).unwrap_or_default();
-        eprintln!("--- {} said last:\n{}", self.data.display(), last.join("\n"));
+        eprintln!("--- last log lines of {}:\n{}", self.data.display(), last.join("\n"));
     }
 }
 

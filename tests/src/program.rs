@@ -1,9 +1,9 @@
-//! The program under test.
+//! Locates and invokes the `stator` binary under test.
 
 use crate::{ROOT_KEY, ROOT_SECRET};
 use std::{env, path::PathBuf, process::Command};
 
-/// A command of the `stator` binary, with nothing of the caller's environment that could be a setting.
+/// Returns a command for the `stator` binary, with the caller's `STATOR_*` environment variables removed.
 pub fn stator(arguments: &[&str]) -> Command {
     let mut command = Command::new(path());
     without_settings(&mut command);
@@ -18,13 +18,13 @@ pub(crate) fn without_settings(command: &mut Command) {
     command.env("STATOR_ROOT_ACCESS_KEY", ROOT_KEY).env("STATOR_ROOT_SECRET_KEY", ROOT_SECRET);
 }
 
-/// What `STATOR_BINARY` names, else what the same build has put beside the tests.
+/// Returns the path in `STATOR_BINARY`, or else the `stator` binary from the same build.
 pub(crate) fn path() -> PathBuf {
     if let Some(path) = env::var_os("STATOR_BINARY") {
         return path.into();
     }
-    let test = env::current_exe().expect("a process knows its program");
-    let profile = test.parent().and_then(|deps| deps.parent()).expect("tests lie in PROFILE/deps");
+    let test = env::current_exe().expect("find the test executable");
+    let profile = test.parent().and_then(|deps| deps.parent()).expect("test executables are in PROFILE/deps");
     let path = profile.join("stator");
     assert!(path.exists(), "{} is missing: run `cargo build --bin stator`, or set STATOR_BINARY", path.display());
     path

@@ -1,12 +1,13 @@
-//! The AWS SDK for Rust over all nodes of a cluster.
+//! Client-side load balancing for the AWS SDK for Rust, across all nodes of a cluster.
 //!
-//! Guarantees: every attempt of a request goes to the next living node. When no connection can be made, nothing was sent, and
-//! another node is tried at once; any other failure goes back to the SDK, whose own retry meets another node. The request
-//! bears the host name that was signed, so its signature holds at every node. Plain HTTP only.
+//! Each attempt of a request goes to the next live node. If the connection fails, nothing was sent, so another node is
+//! tried immediately. Any other failure is returned to the SDK, whose own retry goes to another node. The request keeps
+//! the host name that it was signed for, so its signature is valid on every node. Only plain HTTP is supported.
 //!
 //! ```ignore
 //! let endpoints = Endpoints::discover(vec![Address::parse("127.0.0.1:8000")?], REFRESH_INTERVAL).await?;
-//! let config = aws_config::from_env().endpoint_url("http://stator").http_client(Spread::new(endpoints)).load().await;
+//! let config = aws_config::from_env().endpoint_url("http://stator");
+//! let config = config.http_client(LoadBalancingClient::new(endpoints)).load().await;
 //! ```
 
 use aws_smithy_http_client::Builder;
@@ -22,36 +23,37 @@ use http::Uri;
 use stator_client::{Address, Endpoints};
 use std::error::Error as StdError;
 
-/// Most nodes that one attempt tries to connect to.
+/// Maximum number of nodes that one request attempt tries to connect to.
 const CONNECTS_MAX: usize = 4;
 
-/// Give it to the SDK's configuration as `http_client`, with any `http://` endpoint URL: the node is chosen here.
+/// An HTTP client that balances requests across the nodes of a cluster. Pass it to the SDK's configuration as
+/// `http_client`. The endpoint URL can be any `http://` URL, because this client chooses the node.
 #[derive(Clone, Debug)]
-pub struct Spread {
+pub struct LoadBalancingClient {
     endpoints: Endpoints,
     inner: SharedHttpClient,
 }
 
-impl Spread {
-    pub fn new(endpoints: Endpoints) -> Spread {
-        Spread { endpoints, inner: Builder::new().build_http() }
+impl LoadBalancingClient {
+    pub fn new(endpoints: Endpoints) -> LoadBalancingClient {
+        LoadBalancingClient { endpoints, inner: Builder::new().build_http() }
     }
 }
 
-impl HttpClient for Spread {
+impl HttpClient for LoadBalancingClient {
     fn http_connector(&self, settings: &HttpConnectorSettings, components: &RuntimeComponents) -> SharedHttpConnector {
         let inner = self.inner.http_connector(settings, components);
-        SharedHttpConnector::new(SpreadConnector { endpoints: self.endpoints.clone(), inner })
+        SharedHttpConnector::new(LoadBalancingConnector { endpoints: self.endpoints.clone(), inner })
     }
 }
 
 #[derive(Clone, Debug)]
-struct SpreadConnector {
+struct LoadBalancingConnector {
     endpoints: Endpoints,
     inner: SharedHttpConnector,
 }
 
-impl HttpConnector for SpreadConnector {
+impl HttpConnector for LoadBalancingConnector {
     fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
         let this = self.clone();
         HttpConnectorFuture::new(async move {
@@ -59,21 +61,21 @@ impl HttpConnector for SpreadConnector {
             for _ in 1..CONNECTS_MAX {
                 let Some(copy) = request.try_clone() else { break };
                 let address = this.endpoints.next();
-                match this.inner.call(directed(request, &address)?).await {
+                match this.inner.call(route_to_node(request, &address)?).await {
                     Err(error) if never_connected(&error) => this.endpoints.report_failure(&address),
-                    result => return this.judged(&address, result),
+                    result => return this.report_if_failed(&address, result),
                 }
                 request = copy;
             }
             let address = this.endpoints.next();
-            let result = this.inner.call(directed(request, &address)?).await;
-            this.judged(&address, result)
+            let result = this.inner.call(route_to_node(request, &address)?).await;
+            this.report_if_failed(&address, result)
         })
     }
 }
 
-impl SpreadConnector {
-    fn judged<T>(&self, address: &Address, result: Result<T, ConnectorError>) -> Result<T, ConnectorError> {
+impl LoadBalancingConnector {
+    fn report_if_failed<T>(&self, address: &Address, result: Result<T, ConnectorError>) -> Result<T, ConnectorError> {
         if result.as_ref().is_err_and(|error| !error.is_user()) {
             self.endpoints.report_failure(address);
         }
@@ -81,8 +83,8 @@ impl SpreadConnector {
     }
 }
 
-/// The request, sent to that node, under the host name that it was signed for.
-fn directed(mut request: HttpRequest, address: &Address) -> Result<HttpRequest, ConnectorError> {
+/// Points the request at the node `address`, keeping the host name that the request was signed for.
+fn route_to_node(mut request: HttpRequest, address: &Address) -> Result<HttpRequest, ConnectorError> {
     let signed_for: Uri = request.uri().parse().map_err(|error| ConnectorError::user(Box::new(error)))?;
     if request.headers().get("host").is_none()
         && let Some(authority) = signed_for.authority()
@@ -97,7 +99,7 @@ fn directed(mut request: HttpRequest, address: &Address) -> Result<HttpRequest, 
     Ok(request)
 }
 
-/// Whether the error came before anything could be sent.
+/// Returns whether the error occurred while connecting, before anything was sent.
 fn never_connected(error: &ConnectorError) -> bool {
     let mut cause: Option<&(dyn StdError + 'static)> = Some(error);
     while let Some(error) = cause {
@@ -116,63 +118,63 @@ mod test_server;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_server::{Answer, TestServer};
+    use crate::test_server::{Handler, TestServer};
     use aws_smithy_http_client::Connector;
     use bytes::Bytes;
     use http::Response;
     use std::sync::Arc;
 
-    fn fine() -> Answer {
+    fn empty_ok_handler() -> Handler {
         Arc::new(|_| Response::new(Bytes::new()))
     }
 
     fn connector(endpoints: &Endpoints) -> SharedHttpConnector {
         let inner = SharedHttpConnector::new(Connector::builder().build_http());
-        SharedHttpConnector::new(SpreadConnector { endpoints: endpoints.clone(), inner })
+        SharedHttpConnector::new(LoadBalancingConnector { endpoints: endpoints.clone(), inner })
     }
 
     fn request() -> HttpRequest {
         let mut request = HttpRequest::empty();
-        request.set_method("POST").expect("a method");
-        request.set_uri("http://stator/").expect("a URI");
+        request.set_method("POST").expect("valid method");
+        request.set_uri("http://stator/").expect("valid URI");
         request
     }
 
     #[tokio::test]
-    async fn requests_are_spread_and_dead_nodes_passed_over() {
+    async fn requests_are_balanced_and_dead_nodes_are_skipped() {
         let mut servers = Vec::new();
         for _ in 0..3 {
-            servers.push(TestServer::start(fine()).await);
+            servers.push(TestServer::start(empty_ok_handler()).await);
         }
         let dead = servers.pop().expect("three").address.clone();
         let addresses = servers.iter().map(|server| server.address.clone()).chain([dead.clone()]).collect();
         let endpoints = Endpoints::fixed(addresses).expect("three");
         let connector = connector(&endpoints);
         for _ in 0..12 {
-            let response = connector.call(request()).await.expect("two of three live");
+            let response = connector.call(request()).await.expect("two of the three nodes are alive");
             assert_eq!(response.status().as_u16(), 200);
         }
-        assert!(servers.iter().all(|server| server.requests() >= 4), "both are used");
-        assert!(!endpoints.living().contains(&dead));
+        assert!(servers.iter().all(|server| server.requests() >= 4), "both live nodes should receive requests");
+        assert!(!endpoints.live_nodes().contains(&dead));
     }
 
     #[tokio::test]
-    async fn the_signed_host_name_stays() {
+    async fn request_keeps_the_signed_host_name() {
         let server = TestServer::start(Arc::new(|request| {
             let status = if request.headers()["host"] == "stator" { 200 } else { 400 };
-            Response::builder().status(status).body(Bytes::new()).expect("a response")
+            Response::builder().status(status).body(Bytes::new()).expect("valid response")
         }))
         .await;
         let endpoints = Endpoints::fixed(vec![server.address.clone()]).expect("one");
-        let response = connector(&endpoints).call(request()).await.expect("it lives");
+        let response = connector(&endpoints).call(request()).await.expect("the server is running");
         assert_eq!(response.status().as_u16(), 200);
     }
 
     #[tokio::test]
-    async fn nobody_there_is_the_sdks_error() {
-        let address = TestServer::start(fine()).await.address.clone();
+    async fn connect_error_is_returned_to_the_sdk_if_no_node_is_reachable() {
+        let address = TestServer::start(empty_ok_handler()).await.address.clone();
         let endpoints = Endpoints::fixed(vec![address]).expect("one");
-        let error = connector(&endpoints).call(request()).await.expect_err("the server is gone");
+        let error = connector(&endpoints).call(request()).await.expect_err("the server has stopped");
         assert!(error.is_io() && never_connected(&error), "{error:?}");
     }
 }

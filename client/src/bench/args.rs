@@ -1,24 +1,24 @@
-//! The command line of the bench.
+//! Command-line arguments of `stator bench`.
 
-// The brackets in the help texts mean "may be left out"; they are no links.
+// Square brackets in the help texts mark optional parts. They are not doc links.
 #![allow(rustdoc::broken_intra_doc_links)]
 
 use super::{
-    cell::{BATCH_ITEMS, COLLECTION_ITEMS, Cell},
     request::{ITEM_BYTES_MAX, ITEM_BYTES_MIN, Identity},
+    workload::{BATCH_ITEMS, COLLECTION_ITEMS, Workload},
 };
 use crate::Error;
 use std::{path::PathBuf, time::Duration};
 
-const _: () = assert!(COLLECTION_ITEMS >= BATCH_ITEMS, "the fewest items that are taken must fill a batch");
+const _: () = assert!(COLLECTION_ITEMS >= BATCH_ITEMS, "the minimum value of --items must fill at least one batch");
 const CONNECTIONS_MAX: u64 = 10_000;
 
-/// Measures a cluster: operations a second, latencies, and CPU time an operation.
+/// Benchmark a cluster: throughput, latency and CPU time per operation.
 ///
-/// Makes its own tables, loads them, and removes them afterwards.
+/// Creates and loads its own tables, and deletes them afterwards.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BenchArgs {
-    /// Nodes to begin with; the others are found from these
+    /// Seed nodes, from which the other nodes are discovered
     #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:8000")]
     pub endpoints: Vec<String>,
 
@@ -26,79 +26,81 @@ pub struct BenchArgs {
     #[arg(long)]
     pub no_discovery: bool,
 
-    /// Access key to sign with
+    /// Access key ID for signing requests
     #[arg(long, value_name = "KEY", env = "AWS_ACCESS_KEY_ID", default_value = "dummy")]
     pub access_key: String,
 
-    /// Its secret
+    /// Secret access key for signing requests
     #[arg(long, value_name = "SECRET", env = "AWS_SECRET_ACCESS_KEY", default_value = "dummy", hide_env_values = true)]
     pub secret_key: String,
 
-    /// Region in the signature
+    /// Region to sign requests for
     #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
     pub region: String,
 
-    /// What to measure, one after another
-    #[arg(long, value_name = "CELL", value_delimiter = ',', default_value = "put,get,strong-get,query")]
-    pub cells: Vec<Cell>,
+    /// Workloads to run, one after another
+    #[arg(long, value_name = "WORKLOAD", value_delimiter = ',', default_value = "put,get,strong-get,query")]
+    pub workloads: Vec<Workload>,
 
-    /// Connections, each with one request at a time
+    /// Number of connections, each with one request in flight
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=CONNECTIONS_MAX))]
     pub connections: u64,
 
-    /// Threads of the generator
+    /// Number of load generator threads
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=256))]
     pub threads: u64,
 
-    /// Items to load
+    /// Number of items to load
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(COLLECTION_ITEMS..=100_000_000_000))]
     pub items: u64,
 
-    /// Size of an item as DynamoDB counts it, key and attribute names included
+    /// Item size in bytes as DynamoDB computes it, including the key and attribute names
     #[arg(long, value_name = "BYTES", default_value_t = 1_024, value_parser = item_bytes)]
     pub item_bytes: usize,
 
-    /// Send each transaction with a ClientRequestToken of its own, as SDKs do
+    /// Send a unique ClientRequestToken with each transaction, as SDKs do
     #[arg(long)]
     pub request_tokens: bool,
 
-    /// How long each cell is measured
+    /// Measurement time for each workload
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     pub duration: Duration,
 
-    /// How long each cell runs before it is measured
+    /// Warm-up time before each workload is measured
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration)]
     pub warmup: Duration,
 
-    /// Open loop: so many operations are due in each second, at random moments, and latency counts from those (default: closed loop)
+    /// Run an open loop with this many operations per second. Operations are scheduled at random times, and latency is
+    /// measured from the scheduled time (default: closed loop)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub rate: Option<u64>,
 
-    /// Measure everything so many times, peers in turn, and report medians
+    /// Repeat all measurements this many times, alternating between the compared databases, and report medians
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1_000))]
     pub rounds: u64,
 
-    /// Measure this one as well: etcd=URL[,URL] or [NAME:]dynamodb=URL[,URL]; may be repeated
+    /// Also benchmark another database for comparison: etcd=URL[,URL] or [NAME:]dynamodb=URL[,URL]; may be repeated
     #[arg(long, value_name = "PEER")]
     pub compare: Vec<String>,
 
-    /// Give all tables a replica in this region, which is linked with the one that is measured
+    /// Add a replica of every table in this region, which must be linked with the benchmarked region
     #[arg(long, value_name = "REGION=URL[,URL]")]
     pub replica: Option<String>,
 
-    /// Processes whose CPU time to count: PID[,PID], or PEER=PID[,PID]; may be repeated
+    /// Server processes whose CPU time is measured: PID[,PID], or PEER=PID[,PID]; may be repeated
     #[arg(long, value_name = "PIDS")]
     pub pids: Vec<String>,
 
-    /// The tables are called PREFIX-items, PREFIX-collections and the like; existing ones are replaced
+    /// Prefix of the table names (PREFIX-items, PREFIX-collections, ...). Existing tables with these names are replaced
     #[arg(long, value_name = "PREFIX", default_value = "stator-bench", value_parser = table_prefix)]
     pub table_prefix: String,
 
-    /// Leave the tables when done
+    /// Keep the tables after the benchmark
     #[arg(long)]
     pub keep: bool,
 
-    /// Add a line for each operation that counts to this file: end (µs since 1970), latency (µs), cell and peer
+    /// Append one line per measured operation to this file: end time (µs since the Unix epoch), latency (µs), workload
+    /// and database
     #[arg(long, value_name = "FILE")]
     pub latencies: Option<PathBuf>,
 
@@ -116,19 +118,19 @@ impl BenchArgs {
         }
     }
 
-    /// What clap cannot see from one option alone.
+    /// Validates the constraints that clap does not check, mostly those between several options.
     pub(super) fn check(&self) -> Result<(), Error> {
         if self.duration.is_zero() {
-            return Err(Error::Arguments("--duration must be longer than nothing".into()));
+            return Err(Error::Arguments("--duration must be greater than zero".into()));
         }
         if self.connections < self.threads {
             return Err(Error::Arguments("--connections must be at least --threads".into()));
         }
-        if self.cells.iter().any(|cell| self.cells.iter().filter(|other| *other == cell).count() > 1) {
-            return Err(Error::Arguments("--cells names a cell twice; use --rounds to repeat".into()));
+        if self.workloads.iter().any(|workload| self.workloads.iter().filter(|other| *other == workload).count() > 1) {
+            return Err(Error::Arguments("--workloads lists a workload twice; use --rounds to repeat it".into()));
         }
-        if self.cells.contains(&Cell::PutArrived) && self.replica.is_none() {
-            return Err(Error::Arguments("the cell put-arrived needs --replica REGION=URL".into()));
+        if self.workloads.contains(&Workload::ReplicationLatency) && self.replica.is_none() {
+            return Err(Error::Arguments("the workload replication-latency needs --replica REGION=URL".into()));
         }
         Ok(())
     }
@@ -137,11 +139,11 @@ impl BenchArgs {
 fn item_bytes(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(bytes) if (ITEM_BYTES_MIN..=ITEM_BYTES_MAX).contains(&bytes) => Ok(bytes),
-        _ => Err(format!("an item has from {ITEM_BYTES_MIN} to {ITEM_BYTES_MAX} bytes")),
+        _ => Err(format!("the item size must be from {ITEM_BYTES_MIN} to {ITEM_BYTES_MAX} bytes")),
     }
 }
 
-/// `10s`, `500ms`, `2m`, or seconds without a unit; at most a day.
+/// Parses a duration such as `10s`, `500ms` or `2m`, up to one day. A number without a unit means seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     const DAY_MS: u64 = 86_400_000;
     let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
@@ -149,11 +151,11 @@ fn duration(text: &str) -> Result<Duration, String> {
         Some("ms") => 1,
         Some("" | "s") => 1_000,
         Some("m") => 60_000,
-        _ => return Err("a time is like 10s, 500ms or 2m".into()),
+        _ => return Err("expected a duration such as 10s, 500ms or 2m".into()),
     };
     match digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms)) {
         Some(ms) if ms <= DAY_MS => Ok(Duration::from_millis(ms)),
-        _ => Err("a time is like 10s, 500ms or 2m, and at most a day".into()),
+        _ => Err("expected a duration such as 10s, 500ms or 2m, of at most one day".into()),
     }
 }
 
@@ -161,7 +163,7 @@ fn table_prefix(text: &str) -> Result<String, String> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     match (1..=200).contains(&text.len()) && text.bytes().all(fits) {
         true => Ok(text.to_owned()),
-        false => Err("letters, digits, '-', '_' and '.', from 1 to 200 of them".into()),
+        false => Err("expected 1 to 200 characters: letters, digits, '-', '_' or '.'".into()),
     }
 }
 
@@ -176,23 +178,24 @@ mod tests {
         bench: BenchArgs,
     }
 
-    fn read(line: &str) -> Option<BenchArgs> {
+    fn parse_args(line: &str) -> Option<BenchArgs> {
         Program::try_parse_from(line.split(' ')).ok().map(|program| program.bench).filter(|args| args.check().is_ok())
     }
 
     #[test]
-    fn command_lines_are_read() {
-        let args = read("bench").expect("everything has a default");
-        assert_eq!((args.connections, args.item_bytes, args.cells.len()), (64, 1_024, 4));
-        let args = read("bench --cells ycsb-a,batch-get --duration 500ms --warmup 0 --rate 10 --endpoints a:1,b:2")
-            .expect("all of it is there");
-        assert_eq!(args.cells, [Cell::YcsbA, Cell::BatchGet]);
+    fn valid_command_lines_are_parsed_and_invalid_ones_rejected() {
+        let args = parse_args("bench").expect("every option has a default");
+        assert_eq!((args.connections, args.item_bytes, args.workloads.len()), (64, 1_024, 4));
+        let args =
+            parse_args("bench --workloads ycsb-a,batch-get --duration 500ms --warmup 0 --rate 10 --endpoints a:1,b:2")
+                .expect("all options are valid");
+        assert_eq!(args.workloads, [Workload::YcsbA, Workload::BatchGet]);
         assert_eq!((args.duration, args.warmup), (Duration::from_millis(500), Duration::ZERO));
         assert_eq!((args.rate, args.endpoints.len()), (Some(10), 2));
         for line in [
-            "bench --cells putt",
-            "bench --cells put,put",
-            "bench --cells put-arrived",
+            "bench --workloads putt",
+            "bench --workloads put,put",
+            "bench --workloads replication-latency",
             "bench --duration 0s",
             "bench --duration 1h",
             "bench --duration 2000m",
@@ -203,7 +206,7 @@ mod tests {
             "bench --connections 1 --threads 2",
             "bench --table-prefix a/b",
         ] {
-            assert!(read(line).is_none(), "{line}");
+            assert!(parse_args(line).is_none(), "{line}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One connection to a peer, one request at a time; bodies are counted and thrown away.
+//! A connection to a benchmarked database, with one request in flight. Reply bodies are counted and mostly discarded.
 
 mod grpc;
 mod http1;
@@ -12,10 +12,10 @@ use http1::Http1;
 use std::time::Duration;
 use tokio::{net::TcpStream, time::timeout};
 
-/// A peer that has not answered by then counts as gone.
-const REPLY_MAX: Duration = Duration::from_secs(10);
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// How much of a refusal is kept to be shown.
+/// Time to wait for a reply before the server is considered unreachable.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of bytes of an error reply's body that are kept for display.
 const REFUSAL_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,72 +24,74 @@ pub enum Protocol {
     Grpc,
 }
 
-/// A request in its protocol.
+/// A request, encoded for its protocol.
 #[derive(Debug)]
-pub enum Outgoing<'a> {
-    /// Head and body, as they go over the wire.
+pub enum EncodedRequest<'a> {
+    /// The HTTP head and body in wire format.
     Http1(&'a [u8]),
     Grpc(Box<Request<Full<Bytes>>>),
 }
 
 pub struct Connection {
     pub address: Address,
-    line: Line,
+    transport: Transport,
 }
 
-enum Line {
+enum Transport {
     Http1(Http1),
     Grpc(Grpc),
 }
 
-/// What came back.
+/// The server's reply to a request.
 #[derive(Debug)]
 pub enum Reply {
-    Good { body_bytes: usize, kept: Vec<u8> },
+    Success { body_bytes: usize, kept: Vec<u8> },
     Refused { status: u16, body: String },
 }
 
 impl Connection {
     pub async fn open(address: Address, protocol: Protocol) -> Result<Connection, Error> {
         let unreachable = |reason: String| Error::unreachable(&address, reason);
-        let stream = timeout(CONNECT_MAX, TcpStream::connect(address.as_str()))
+        let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str()))
             .await
-            .map_err(|_| unreachable("no connection in time".into()))?
+            .map_err(|_| unreachable("connection timed out".into()))?
             .map_err(|error| unreachable(error.to_string()))?;
         stream.set_nodelay(true).map_err(|error| unreachable(error.to_string()))?;
-        let line = match protocol {
-            Protocol::Http1 => Line::Http1(Http1::new(stream)),
-            Protocol::Grpc => Line::Grpc(Grpc::open(stream).await.map_err(|error| unreachable(error.to_string()))?),
-        };
-        Ok(Connection { line, address })
-    }
-
-    /// Sends the request and reads the reply to its end; of a good reply's body, the first `keep_bytes_max` are kept. After
-    /// an error the connection is of no use any more.
-    pub async fn exchange(&mut self, request: Outgoing<'_>, keep_bytes_max: usize) -> Result<Reply, Error> {
-        let unreachable = |reason: String| Error::unreachable(&self.address, reason);
-        let exchange = async {
-            match (&mut self.line, request) {
-                (Line::Http1(line), Outgoing::Http1(bytes)) => {
-                    line.exchange(bytes, keep_bytes_max).await.map_err(|error| error.to_string())
-                }
-                (Line::Grpc(line), Outgoing::Grpc(request)) => {
-                    line.exchange(*request, keep_bytes_max).await.map_err(|error| error.to_string())
-                }
-                _ => panic!("a peer's requests and connections are of one language"),
+        let transport = match protocol {
+            Protocol::Http1 => Transport::Http1(Http1::new(stream)),
+            Protocol::Grpc => {
+                Transport::Grpc(Grpc::open(stream).await.map_err(|error| unreachable(error.to_string()))?)
             }
         };
-        match timeout(REPLY_MAX, exchange).await {
+        Ok(Connection { transport, address })
+    }
+
+    /// Sends the request and reads the whole reply. Keeps the first `keep_bytes_max` bytes of a successful reply's
+    /// body. The connection must not be reused after an error.
+    pub async fn exchange(&mut self, request: EncodedRequest<'_>, keep_bytes_max: usize) -> Result<Reply, Error> {
+        let unreachable = |reason: String| Error::unreachable(&self.address, reason);
+        let exchange = async {
+            match (&mut self.transport, request) {
+                (Transport::Http1(transport), EncodedRequest::Http1(bytes)) => {
+                    transport.exchange(bytes, keep_bytes_max).await.map_err(|error| error.to_string())
+                }
+                (Transport::Grpc(transport), EncodedRequest::Grpc(request)) => {
+                    transport.exchange(*request, keep_bytes_max).await.map_err(|error| error.to_string())
+                }
+                _ => panic!("the request and the connection must use the same protocol"),
+            }
+        };
+        match timeout(REPLY_TIMEOUT, exchange).await {
             Ok(result) => result.map_err(unreachable),
-            Err(_) => Err(unreachable(format!("no reply within {} s", REPLY_MAX.as_secs()))),
+            Err(_) => Err(unreachable(format!("no reply within {} s", REPLY_TIMEOUT.as_secs()))),
         }
     }
 
-    /// Whether the peer will take another request.
-    pub fn lasts(&self) -> bool {
-        match &self.line {
-            Line::Http1(line) => line.lasts,
-            Line::Grpc(_) => true,
+    /// Returns whether the connection can be reused for another request.
+    pub fn is_reusable(&self) -> bool {
+        match &self.transport {
+            Transport::Http1(transport) => transport.keep_alive,
+            Transport::Grpc(_) => true,
         }
     }
 }

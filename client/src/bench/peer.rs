@@ -1,13 +1,13 @@
-//! Who is measured: Stator, or something that it is compared with.
+//! The benchmarked databases (peers): Stator, and the databases that it is compared with.
 
 use super::{
     args::BenchArgs,
-    cell::{Cell, Table},
     connection::{Connection, Protocol},
     etcd::EtcdRequests,
     replica::Replica,
     request::{DynamoRequests, Identity, Payloads, Requests, TableNames},
     signed::SignedRequests,
+    workload::{Table, Workload},
 };
 use crate::{Address, Endpoints, Error, REFRESH_INTERVAL};
 use fastrand::Rng;
@@ -16,97 +16,100 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-/// The name of the one that the others are compared with.
+/// Name of the database that all others are compared with.
 pub const SUBJECT: &str = "stator";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Language {
+pub enum Api {
     Dynamo,
     Etcd,
 }
 
-/// As the command line names it.
+/// A database to compare with, as specified on the command line.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PeerName {
-    /// What the report calls it; `etcd` or `dynamodb` if the command line gave no other name.
+pub struct PeerSpec {
+    /// The name shown in the report. Defaults to `etcd` or `dynamodb`.
     pub name: String,
-    pub language: Language,
+    pub api: Api,
     pub addresses: Vec<Address>,
 }
 
-impl PeerName {
-    /// `etcd=URL[,URL...]`, `dynamodb=URL[,URL...]`; with a name of one's own: `dynoxide:dynamodb=URL`.
-    pub fn parse(text: &str) -> Result<PeerName, Error> {
-        let unknown =
-            || Error::Arguments(format!("{text:?} is not like etcd=URL or dynamodb=URL (or NAME:dynamodb=URL)"));
+impl PeerSpec {
+    /// Parses `etcd=URL[,URL...]` or `dynamodb=URL[,URL...]`, with an optional custom name, as in
+    /// `dynoxide:dynamodb=URL`.
+    pub fn parse(text: &str) -> Result<PeerSpec, Error> {
+        let unknown = || Error::Arguments(format!("invalid peer {text:?}: expected etcd=URL or [NAME:]dynamodb=URL"));
         let (left, urls) = text.split_once('=').ok_or_else(unknown)?;
-        let (name, language) = left.split_once(':').unwrap_or((left, left));
-        let language = match language {
-            "etcd" => Language::Etcd,
-            "dynamodb" => Language::Dynamo,
+        let (name, api) = left.split_once(':').unwrap_or((left, left));
+        let api = match api {
+            "etcd" => Api::Etcd,
+            "dynamodb" => Api::Dynamo,
             _ => return Err(unknown()),
         };
         if name.is_empty() || name == SUBJECT {
             return Err(unknown());
         }
         let addresses = urls.split(',').map(Address::parse).collect::<Result<_, _>>()?;
-        Ok(PeerName { name: name.to_owned(), language, addresses })
+        Ok(PeerSpec { name: name.to_owned(), api, addresses })
     }
 }
 
-/// Everything that a worker needs to speak with a peer. Cheap to clone.
+/// Everything that a worker needs to send requests to one benchmarked database. Cheap to clone.
 #[derive(Clone)]
 pub struct Peer {
     pub name: Arc<str>,
-    pub language: Language,
+    pub api: Api,
     pub endpoints: Endpoints,
     pub identity: Arc<Identity>,
     pub tables: TableNames,
     pub item_bytes: usize,
-    /// Transactions bear request tokens.
+    /// Whether transactions carry a `ClientRequestToken`.
     pub request_tokens: bool,
-    /// Where its tables have a replica.
+    /// The region in which the tables have a replica, if any.
     pub replica: Option<Arc<Replica>>,
-    /// Processes whose CPU time is counted.
+    /// Server processes whose CPU time is measured.
     pub pids: Arc<[u32]>,
-    /// The next key (or sort key) that nobody has written.
+    /// The next key (or sort key) that has not been written yet.
     pub next_insert: Arc<AtomicU64>,
     payloads: Payloads,
 }
 
 impl Peer {
-    /// The subject first, then those it is compared with. Must run on a runtime that stays alive as long as they do.
+    /// Returns Stator first, then the databases that it is compared with. Must run on a runtime that outlives the
+    /// returned peers.
     pub async fn all(args: &BenchArgs) -> Result<Vec<Peer>, Error> {
         let seeds = args.endpoints.iter().map(|url| Address::parse(url)).collect::<Result<Vec<_>, _>>()?;
         let endpoints = match args.no_discovery {
             true => Endpoints::fixed(seeds)?,
             false => Endpoints::discover(seeds, REFRESH_INTERVAL).await?,
         };
-        let replica = args.replica.as_deref().map(|text| Replica::read(text, args)).transpose()?.map(Arc::new);
-        let mut peers = vec![Peer { replica, ..Peer::new(SUBJECT, Language::Dynamo, endpoints, args) }];
+        let replica = args.replica.as_deref().map(|text| Replica::parse(text, args)).transpose()?.map(Arc::new);
+        let mut peers = vec![Peer { replica, ..Peer::new(SUBJECT, Api::Dynamo, endpoints, args) }];
         for text in &args.compare {
-            let peer = PeerName::parse(text)?;
+            let peer = PeerSpec::parse(text)?;
             if peers.iter().any(|other| *other.name == *peer.name) {
                 let name = peer.name;
-                return Err(Error::Arguments(format!("two peers are called {name:?}; name them: NAME:dynamodb=URL")));
+                return Err(Error::Arguments(format!("duplicate peer name {name:?}; use NAME:dynamodb=URL")));
             }
             let endpoints = Endpoints::fixed(peer.addresses)?;
-            peers.push(Peer::new(&peer.name, peer.language, endpoints, args));
+            peers.push(Peer::new(&peer.name, peer.api, endpoints, args));
         }
         for text in &args.pids {
-            let (name, pids) = read_pids(text)?;
+            let (name, pids) = parse_pids(text)?;
             let peer = peers.iter_mut().find(|peer| *peer.name == *name).ok_or_else(|| {
-                Error::Arguments(format!("--pids names {name:?}, which is neither {SUBJECT:?} nor compared with"))
+                Error::Arguments(format!(
+                    "--pids names {name:?}, which is neither {SUBJECT:?} nor given with --compare"
+                ))
             })?;
             peer.pids = pids.into();
         }
         Ok(peers)
     }
 
-    pub fn new(name: &str, language: Language, endpoints: Endpoints, args: &BenchArgs) -> Peer {
+    pub fn new(name: &str, api: Api, endpoints: Endpoints, args: &BenchArgs) -> Peer {
         Peer {
             name: name.into(),
-            language,
+            api,
             endpoints,
             identity: Arc::new(args.identity()),
             tables: TableNames::with_prefix(&args.table_prefix),
@@ -119,25 +122,25 @@ impl Peer {
         }
     }
 
-    /// Whether it can be asked what the cell asks.
-    pub fn answers(&self, cell: Cell) -> bool {
-        let has_it = cell != Cell::PutArrived || self.replica.is_some();
-        has_it && (self.language == Language::Dynamo || cell.needs_only_keys_and_values())
+    /// Returns whether this database can run the workload.
+    pub fn supports(&self, workload: Workload) -> bool {
+        let has_needed_replica = workload != Workload::ReplicationLatency || self.replica.is_some();
+        has_needed_replica && (self.api == Api::Dynamo || workload.needs_only_keys_and_values())
     }
 
-    /// The tables that it needs for these cells. etcd has one place for all keys.
-    pub fn tables_for(&self, cells: &[Cell]) -> BTreeSet<Table> {
-        let cells = cells.iter().filter(|cell| self.answers(**cell));
-        match self.language {
-            Language::Dynamo => cells.flat_map(|cell| cell.tables()).copied().collect(),
-            Language::Etcd => cells.map(|_| Table::Items).collect(),
+    /// Returns the tables that this database needs for the given workloads. etcd has a single key space.
+    pub fn tables_for(&self, workloads: &[Workload]) -> BTreeSet<Table> {
+        let workloads = workloads.iter().filter(|workload| self.supports(**workload));
+        match self.api {
+            Api::Dynamo => workloads.flat_map(|workload| workload.tables()).copied().collect(),
+            Api::Etcd => workloads.map(|_| Table::Items).collect(),
         }
     }
 
     pub async fn connect(&self) -> Result<Connection, Error> {
-        let protocol = match self.language {
-            Language::Dynamo => Protocol::Http1,
-            Language::Etcd => Protocol::Grpc,
+        let protocol = match self.api {
+            Api::Dynamo => Protocol::Http1,
+            Api::Etcd => Protocol::Grpc,
         };
         let address = self.endpoints.next();
         let result = Connection::open(address.clone(), protocol).await;
@@ -149,8 +152,8 @@ impl Peer {
 
     pub fn requests(&self, seed: u64) -> Requests {
         let (payloads, item_bytes, random) = (self.payloads.clone(), self.item_bytes, Rng::with_seed(seed));
-        match self.language {
-            Language::Dynamo => Requests::Dynamo(Box::new(DynamoRequests {
+        match self.api {
+            Api::Dynamo => Requests::Dynamo(Box::new(DynamoRequests {
                 signed: SignedRequests::new(self.identity.signer()),
                 tables: self.tables.clone(),
                 payloads,
@@ -158,18 +161,18 @@ impl Peer {
                 request_tokens: self.request_tokens,
                 random,
             })),
-            Language::Etcd => Requests::Etcd(EtcdRequests { payloads, item_bytes, random }),
+            Api::Etcd => Requests::Etcd(EtcdRequests { payloads, item_bytes, random }),
         }
     }
 }
 
-/// `PID[,PID...]` of the subject, or `PEER=PID[,PID...]`.
-fn read_pids(text: &str) -> Result<(String, Vec<u32>), Error> {
+/// Parses `PID[,PID...]` (processes of Stator) or `PEER=PID[,PID...]`.
+fn parse_pids(text: &str) -> Result<(String, Vec<u32>), Error> {
     let (name, pids) = text.split_once('=').unwrap_or((SUBJECT, text));
     let pids = pids.split(',').map(|pid| pid.trim().parse()).collect::<Result<Vec<u32>, _>>();
     match pids {
         Ok(pids) => Ok((name.to_owned(), pids)),
-        Err(_) => Err(Error::Arguments(format!("{text:?} is not like PID,PID or PEER=PID,PID"))),
+        Err(_) => Err(Error::Arguments(format!("invalid --pids {text:?}: expected PID,PID or PEER=PID,PID"))),
     }
 }
 
@@ -178,21 +181,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peers_and_processes_are_read() {
-        for (text, name, language, count) in [
-            ("etcd=http://127.0.0.1:2379,http://127.0.0.1:2479", "etcd", Language::Etcd, 2),
-            ("dynamodb=127.0.0.1:4567", "dynamodb", Language::Dynamo, 1),
-            ("dynalite:dynamodb=127.0.0.1:4567/", "dynalite", Language::Dynamo, 1),
+    fn values_of_the_compare_and_pids_options_are_parsed() {
+        for (text, name, api, count) in [
+            ("etcd=http://127.0.0.1:2379,http://127.0.0.1:2479", "etcd", Api::Etcd, 2),
+            ("dynamodb=127.0.0.1:4567", "dynamodb", Api::Dynamo, 1),
+            ("dynalite:dynamodb=127.0.0.1:4567/", "dynalite", Api::Dynamo, 1),
         ] {
-            let peer = PeerName::parse(text).expect(text);
-            assert_eq!((peer.name.as_str(), peer.language, peer.addresses.len()), (name, language, count));
+            let peer = PeerSpec::parse(text).expect(text);
+            assert_eq!((peer.name.as_str(), peer.api, peer.addresses.len()), (name, api, count));
         }
         for text in ["etcd", "redis=127.0.0.1:1", "etcd=127.0.0.1", "stator:dynamodb=127.0.0.1:1", ":etcd=127.0.0.1:1"]
         {
-            assert!(PeerName::parse(text).is_err(), "{text}");
+            assert!(PeerSpec::parse(text).is_err(), "{text}");
         }
-        assert_eq!(read_pids("1,2").expect("pids"), ("stator".into(), vec![1, 2]));
-        assert_eq!(read_pids("etcd=3").expect("pids"), ("etcd".into(), vec![3]));
-        assert!(read_pids("etcd=x").is_err());
+        assert_eq!(parse_pids("1,2").expect("pids"), ("stator".into(), vec![1, 2]));
+        assert_eq!(parse_pids("etcd=3").expect("pids"), ("etcd".into(), vec![3]));
+        assert!(parse_pids("etcd=x").is_err());
     }
 }

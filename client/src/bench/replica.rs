@@ -1,38 +1,38 @@
-//! Tables with a replica in another region: made and deleted, and how soon an item arrives there.
+//! Creates and deletes table replicas in another region, and measures the replication latency.
 
 use super::{
     args::BenchArgs,
-    cell::{Call, Presence, Read, Table},
-    peer::{Language, Peer},
-    tables::asked,
-    worker::{Caller, Failure, PAUSE},
+    peer::{Api, Peer},
+    tables::request_json,
+    worker::{Caller, Failure, RETRY_DELAY},
+    workload::{Call, Presence, ReadConsistency, Table},
 };
 use crate::{Address, Endpoints, Error};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// A replica that is not made or gone by then never will be.
-const CHANGE_MAX: Duration = Duration::from_secs(120);
-/// An item that the replica does not have by then will not come.
-const ARRIVAL_MAX: Duration = Duration::from_secs(10);
+/// Time to wait for a replica to be created or deleted.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time to wait for an item to arrive at the replica.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The other region.
+/// The remote region that holds the table replicas.
 pub struct Replica {
     pub region: String,
     pub peer: Peer,
 }
 
 impl Replica {
-    /// `REGION=URL[,URL...]`
-    pub fn read(text: &str, args: &BenchArgs) -> Result<Replica, Error> {
-        let unlike = || Error::Arguments(format!("--replica {text:?} is not like REGION=URL[,URL]"));
-        let (region, urls) = text.split_once('=').filter(|(region, _)| !region.is_empty()).ok_or_else(unlike)?;
+    /// Parses `REGION=URL[,URL...]`.
+    pub fn parse(text: &str, args: &BenchArgs) -> Result<Replica, Error> {
+        let invalid = || Error::Arguments(format!("invalid --replica {text:?}: expected REGION=URL[,URL]"));
+        let (region, urls) = text.split_once('=').filter(|(region, _)| !region.is_empty()).ok_or_else(invalid)?;
         let addresses = urls.split(',').map(Address::parse).collect::<Result<_, _>>()?;
-        let peer = Peer::new(region, Language::Dynamo, Endpoints::fixed(addresses)?, args);
+        let peer = Peer::new(region, Api::Dynamo, Endpoints::fixed(addresses)?, args);
         Ok(Replica { region: region.to_owned(), peer })
     }
 
-    /// Gives a table of `home` its replica, and waits until that has everything.
+    /// Adds a replica to a table of `home`, and waits until the replica is active.
     pub async fn create(&self, home: &Peer, table: &str) -> Result<(), Error> {
         self.update(home, table, "Create").await?;
         self.wait(home, table, Some("ACTIVE")).await
@@ -49,19 +49,19 @@ impl Replica {
 
     async fn update(&self, home: &Peer, table: &str, action: &str) -> Result<(), Error> {
         let update = json!({ "TableName": table, "ReplicaUpdates": [{ action: { "RegionName": self.region } }] });
-        asked(home, "DynamoDB_20120810.UpdateTable", update).await.map(drop)
+        request_json(home, "DynamoDB_20120810.UpdateTable", update).await.map(drop)
     }
 
-    /// `None`: there is no replica.
+    /// Returns the status of the table's replica, or `None` if it has none.
     async fn status(&self, home: &Peer, table: &str) -> Result<Option<String>, Error> {
-        let described = asked(home, "DynamoDB_20120810.DescribeTable", json!({ "TableName": table })).await?;
+        let described = request_json(home, "DynamoDB_20120810.DescribeTable", json!({ "TableName": table })).await?;
         let replicas = described.pointer("/Table/Replicas").and_then(Value::as_array);
         let replica = replicas.into_iter().flatten().find(|replica| replica["RegionName"] == *self.region);
         Ok(replica.and_then(|replica| replica["ReplicaStatus"].as_str()).map(str::to_owned))
     }
 
     async fn wait(&self, home: &Peer, table: &str, status: Option<&str>) -> Result<(), Error> {
-        let deadline = Instant::now() + CHANGE_MAX;
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
             let found = self.status(home, table).await?;
             if found.as_deref() == status {
@@ -71,22 +71,23 @@ impl Replica {
                 let (is, region) = (found.as_deref().unwrap_or("gone"), &self.region);
                 return Err(Error::Arguments(format!("the replica of {table} in {region} is {is}")));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// Puts a new item at home and waits until the replica has it. Returns when the put was answered.
-pub async fn put(home: &mut Caller, away: &mut Caller, key: u64) -> Result<Instant, Failure> {
+/// Puts a new item in the home region and waits until the replica has it. Returns the time at which the put was
+/// acknowledged.
+pub async fn put(home: &mut Caller, remote: &mut Caller, key: u64) -> Result<Instant, Failure> {
     home.call(Call::Put { table: Table::Items, key }).await?;
     let answered = Instant::now();
     loop {
-        let get = Call::Get { key, read: Read::Strong, found: Presence::Always };
-        match away.call(get).await {
+        let get = Call::Get { key, read: ReadConsistency::Strong, found: Presence::Always };
+        match remote.call(get).await {
             Ok(()) => return Ok(answered),
-            Err(Failure::Implausible { .. }) if answered.elapsed() < ARRIVAL_MAX => {}
+            Err(Failure::Implausible { .. }) if answered.elapsed() < ARRIVAL_TIMEOUT => {}
             Err(Failure::Implausible { .. }) => {
-                return Err(Failure::Stream("the replica had no such item within 10 s"));
+                return Err(Failure::Stream("the item did not reach the replica within 10 s"));
             }
             Err(failure) => return Err(failure),
         }

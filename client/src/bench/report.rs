@@ -1,48 +1,51 @@
-//! Measurements, their medians over the rounds, and how the peers compare: as a table and as JSON.
+//! The benchmark report: measurements, their medians across rounds, and the comparison between databases, as a table
+//! and as JSON.
 
-use super::{cell::Cell, peer::SUBJECT, tally::Tally};
+use super::{peer::SUBJECT, tally::Tally, workload::Workload};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
-/// One cell at one peer, once.
+/// The result of running one workload against one database in one round.
 #[derive(Clone, Debug, Serialize)]
 pub struct Measurement {
     pub round: u64,
-    pub cell: Cell,
+    pub workload: Workload,
     pub peer: String,
     pub operations: u64,
     pub failed: u64,
-    /// By kind.
+    /// Error counts by kind of error.
     pub errors: BTreeMap<String, u64>,
     pub error_example: Option<String>,
-    /// In an open loop: operations that were due and that no connection was free for.
-    pub not_begun: u64,
+    /// Number of operations that were due but never started, because no connection was free. Only in an open loop.
+    pub not_started: u64,
     #[serde(flatten)]
-    pub figures: Figures,
+    pub stats: Stats,
 }
 
-/// What medians are made of.
+/// The metrics of one measurement. The summary reports the median of each across rounds.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize)]
-pub struct Figures {
+pub struct Stats {
     pub operations_per_second: f64,
     pub latency_us_p50: f64,
     pub latency_us_p90: f64,
     pub latency_us_p99: f64,
     pub latency_us_p999: f64,
     pub latency_us_max: f64,
-    /// The longest time in which no operation succeeded.
+    /// The longest interval in which no operation succeeded, in milliseconds.
     pub gap_ms_max: f64,
-    /// Of the processes named by `--pids`.
+    /// CPU time per operation of the processes given by `--pids`, in microseconds.
     pub server_cpu_us_per_operation: Option<f64>,
     pub generator_cpu_us_per_operation: f64,
-    /// What the host of this machine withheld, beside the time of all processors that the generator may use. Latencies contain it.
+    /// CPU steal time, as a percentage of the time of all processors available to the load generator. It is included in
+    /// the latencies.
     pub stolen_percent: f64,
-    /// How long a fixed piece of work took, on average: longer where cores are shared with other machines, as all processor time is.
-    pub ruler_us: f64,
+    /// Mean duration of a fixed calibration loop, in microseconds. Like all CPU times, it grows when cores are shared
+    /// with other virtual machines.
+    pub calibration_us: f64,
 }
 
-/// CPU time used while a cell was measured.
+/// CPU time used while a workload was measured.
 #[derive(Clone, Copy, Debug)]
 pub struct CpuUsed {
     pub server_us: Option<u64>,
@@ -51,33 +54,40 @@ pub struct CpuUsed {
 }
 
 impl Measurement {
-    pub fn new(round: u64, cell: Cell, peer: &str, tally: Tally, not_begun: u64, figures: Figures) -> Measurement {
+    pub fn new(
+        round: u64,
+        workload: Workload,
+        peer: &str,
+        tally: Tally,
+        not_started: u64,
+        stats: Stats,
+    ) -> Measurement {
         Measurement {
             round,
-            cell,
+            workload,
             peer: peer.to_owned(),
             operations: tally.latency_us.len(),
             failed: tally.errors.values().sum(),
             errors: tally.errors,
             error_example: tally.error_example,
-            not_begun,
-            figures,
+            not_started,
+            stats,
         }
     }
 }
 
-impl Figures {
+impl Stats {
     pub fn new(
         latency_us: &Histogram<u64>,
         duration: Duration,
         gap_max: Duration,
         cpu: CpuUsed,
-        ruler_us: f64,
-    ) -> Figures {
+        calibration_us: f64,
+    ) -> Stats {
         let operations = latency_us.len();
         let at = |quantile| latency_us.value_at_quantile(quantile) as f64;
         let per_operation = |us: u64| us as f64 / operations.max(1) as f64;
-        Figures {
+        Stats {
             operations_per_second: operations as f64 / duration.as_secs_f64(),
             latency_us_p50: at(0.5),
             latency_us_p90: at(0.9),
@@ -88,27 +98,27 @@ impl Figures {
             server_cpu_us_per_operation: cpu.server_us.map(per_operation),
             generator_cpu_us_per_operation: per_operation(cpu.generator_us),
             stolen_percent: cpu.stolen_us as f64 / (duration.as_micros() as f64 * processors()) * 100.0,
-            ruler_us,
+            calibration_us,
         }
     }
 
-    /// The median of each figure by itself.
-    fn medians(all: &[Figures]) -> Figures {
-        let of = |figure: fn(&Figures) -> f64| median(all.iter().map(figure).collect()).unwrap_or_default();
-        Figures {
-            operations_per_second: of(|figures| figures.operations_per_second),
-            latency_us_p50: of(|figures| figures.latency_us_p50),
-            latency_us_p90: of(|figures| figures.latency_us_p90),
-            latency_us_p99: of(|figures| figures.latency_us_p99),
-            latency_us_p999: of(|figures| figures.latency_us_p999),
-            latency_us_max: of(|figures| figures.latency_us_max),
-            gap_ms_max: of(|figures| figures.gap_ms_max),
+    /// Returns the median of each metric, computed independently.
+    fn medians(all: &[Stats]) -> Stats {
+        let of = |metric: fn(&Stats) -> f64| median(all.iter().map(metric).collect()).unwrap_or_default();
+        Stats {
+            operations_per_second: of(|stats| stats.operations_per_second),
+            latency_us_p50: of(|stats| stats.latency_us_p50),
+            latency_us_p90: of(|stats| stats.latency_us_p90),
+            latency_us_p99: of(|stats| stats.latency_us_p99),
+            latency_us_p999: of(|stats| stats.latency_us_p999),
+            latency_us_max: of(|stats| stats.latency_us_max),
+            gap_ms_max: of(|stats| stats.gap_ms_max),
             server_cpu_us_per_operation: median(
-                all.iter().filter_map(|figures| figures.server_cpu_us_per_operation).collect(),
+                all.iter().filter_map(|stats| stats.server_cpu_us_per_operation).collect(),
             ),
-            generator_cpu_us_per_operation: of(|figures| figures.generator_cpu_us_per_operation),
-            stolen_percent: of(|figures| figures.stolen_percent),
-            ruler_us: of(|figures| figures.ruler_us),
+            generator_cpu_us_per_operation: of(|stats| stats.generator_cpu_us_per_operation),
+            stolen_percent: of(|stats| stats.stolen_percent),
+            calibration_us: of(|stats| stats.calibration_us),
         }
     }
 }
@@ -117,26 +127,26 @@ fn processors() -> f64 {
     std::thread::available_parallelism().map_or(1.0, |count| count.get() as f64)
 }
 
-/// The middle one, or the mean of the two in the middle.
+/// Returns the middle value, or the mean of the two middle values.
 fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let (low, high) = (values.get(values.len().checked_sub(1)? / 2)?, values.get(values.len() / 2)?);
     Some((low + high) / 2.0)
 }
 
-/// One cell at one peer, over all rounds.
+/// The results of one workload against one database, across all rounds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Summary {
-    pub cell: Cell,
+    pub workload: Workload,
     pub peer: String,
     pub rounds: usize,
     pub failed: u64,
-    pub medians: Figures,
-    /// How this compares with Stator; `None` for Stator itself.
+    pub medians: Stats,
+    /// The comparison with Stator, or `None` for Stator itself.
     pub ratios: Option<Ratios>,
 }
 
-/// Stator's median divided by the peer's.
+/// Stator's medians divided by those of the compared database.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 pub struct Ratios {
     pub operations_per_second: f64,
@@ -146,7 +156,7 @@ pub struct Ratios {
 }
 
 impl Ratios {
-    fn new(subject: &Figures, peer: &Figures) -> Ratios {
+    fn new(subject: &Stats, peer: &Stats) -> Ratios {
         Ratios {
             operations_per_second: subject.operations_per_second / peer.operations_per_second,
             latency_p50: subject.latency_us_p50 / peer.latency_us_p50,
@@ -159,7 +169,7 @@ impl Ratios {
     }
 }
 
-/// Everything a run found out.
+/// The complete results of a benchmark run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     pub connections: u64,
@@ -167,30 +177,30 @@ pub struct Report {
     pub item_bytes: usize,
     pub duration_s: f64,
     pub warmup_s: f64,
-    /// `None`: a closed loop.
+    /// Operations per second in an open loop, or `None` for a closed loop.
     pub rate: Option<u64>,
     pub summary: Vec<Summary>,
     pub measurements: Vec<Measurement>,
 }
 
-/// Medians by cell and peer, in the order in which they were first measured.
+/// Returns the medians for each workload and database, sorted by workload and then by the order of first measurement.
 pub fn summarise(measurements: &[Measurement]) -> Vec<Summary> {
     let mut summaries: Vec<Summary> = Vec::new();
     for measurement in measurements {
-        let (cell, peer) = (measurement.cell, &measurement.peer);
-        if summaries.iter().any(|summary| summary.cell == cell && summary.peer == *peer) {
+        let (workload, peer) = (measurement.workload, &measurement.peer);
+        if summaries.iter().any(|summary| summary.workload == workload && summary.peer == *peer) {
             continue;
         }
         let of = |peer: &str| -> Vec<&Measurement> {
-            measurements.iter().filter(|other| other.cell == cell && other.peer == peer).collect()
+            measurements.iter().filter(|other| other.workload == workload && other.peer == peer).collect()
         };
         let medians = |peer: &str| {
-            let figures: Vec<Figures> = of(peer).iter().map(|measurement| measurement.figures).collect();
-            Figures::medians(&figures)
+            let stats: Vec<Stats> = of(peer).iter().map(|measurement| measurement.stats).collect();
+            Stats::medians(&stats)
         };
         let own = medians(peer);
         summaries.push(Summary {
-            cell,
+            workload,
             peer: peer.clone(),
             rounds: of(peer).len(),
             failed: of(peer).iter().map(|measurement| measurement.failed).sum(),
@@ -198,15 +208,15 @@ pub fn summarise(measurements: &[Measurement]) -> Vec<Summary> {
             ratios: (peer != SUBJECT).then(|| Ratios::new(&medians(SUBJECT), &own)),
         });
     }
-    summaries.sort_by_key(|summary| summary.cell);
+    summaries.sort_by_key(|summary| summary.workload);
     summaries
 }
 
-/// A table that is Markdown as well.
+/// Formats the summaries as an aligned Markdown table.
 pub fn table(summaries: &[Summary]) -> String {
     let mut rows = vec![
         [
-            "cell",
+            "workload",
             "peer",
             "ops/s",
             "p50 ms",
@@ -219,15 +229,15 @@ pub fn table(summaries: &[Summary]) -> String {
             "CPU µs/op",
             "gen µs/op",
             "stolen %",
-            "ruler µs",
+            "calibration µs",
         ]
         .map(String::from),
     ];
     let ms = |us: f64| format!("{:.2}", us / 1_000.0);
     let cpu = |us: Option<f64>| us.map_or("-".into(), |us| format!("{us:.1}"));
-    for Summary { cell, peer, failed, medians, .. } in summaries {
+    for Summary { workload, peer, failed, medians, .. } in summaries {
         rows.push([
-            cell.name().into(),
+            workload.name().into(),
             peer.clone(),
             format!("{:.0}", medians.operations_per_second),
             ms(medians.latency_us_p50),
@@ -240,16 +250,16 @@ pub fn table(summaries: &[Summary]) -> String {
             cpu(medians.server_cpu_us_per_operation),
             format!("{:.1}", medians.generator_cpu_us_per_operation),
             format!("{:.1}", medians.stolen_percent),
-            format!("{:.1}", medians.ruler_us),
+            format!("{:.1}", medians.calibration_us),
         ]);
     }
     let mut text = aligned(&rows);
     let ratio = |ratio: f64| if ratio.is_finite() { format!("{ratio:.2}") } else { "-".into() };
-    let mut rows = vec![["cell", "stator : peer", "ops/s", "p50", "p99", "CPU/op"].map(String::from)];
-    for Summary { cell, peer, ratios, .. } in summaries {
+    let mut rows = vec![["workload", "stator : peer", "ops/s", "p50", "p99", "CPU/op"].map(String::from)];
+    for Summary { workload, peer, ratios, .. } in summaries {
         if let Some(ratios) = ratios {
             rows.push([
-                cell.name().into(),
+                workload.name().into(),
                 peer.clone(),
                 ratio(ratios.operations_per_second),
                 ratio(ratios.latency_p50),
@@ -265,7 +275,8 @@ pub fn table(summaries: &[Summary]) -> String {
     text
 }
 
-/// The first row is the heading. The first two columns stand to the left, figures to the right.
+/// Formats `rows` as a table whose first row is the header. The first two columns are left-aligned, and the numeric
+/// ones are right-aligned.
 fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let mut widths = [0; COLUMNS];
     for row in rows {
@@ -283,7 +294,7 @@ fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
         if number == 0 {
             for (column, width) in widths.iter().enumerate() {
                 let (dashes, end) = ("-".repeat(width + 1), if column < 2 { "-" } else { ":" });
-                write!(text, "|{dashes}{end}").expect("a String takes everything");
+                write!(text, "|{dashes}{end}").expect("writing to a String cannot fail");
             }
             text.push_str("|\n");
         }
@@ -296,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_are_in_the_middle() {
+    fn median_of_empty_odd_and_even_lists() {
         for (values, expected) in [
             (vec![], None),
             (vec![3.0], Some(3.0)),
@@ -308,18 +319,18 @@ mod tests {
     }
 
     fn measured(round: u64, peer: &str, per_second: f64, p99: f64, cpu: Option<f64>) -> Measurement {
-        let figures = Figures {
+        let stats = Stats {
             operations_per_second: per_second,
             latency_us_p50: 500.0,
             latency_us_p99: p99,
             server_cpu_us_per_operation: cpu,
-            ..Figures::default()
+            ..Stats::default()
         };
-        Measurement::new(round, Cell::Put, peer, Tally::new(), 0, figures)
+        Measurement::new(round, Workload::Put, peer, Tally::new(), 0, stats)
     }
 
     #[test]
-    fn peers_are_compared_by_their_medians() {
+    fn report_compares_databases_by_their_medians_across_rounds() {
         let measurements = [
             measured(0, SUBJECT, 10_000.0, 900.0, Some(100.0)),
             measured(0, "etcd", 5_000.0, 1_000.0, Some(200.0)),
@@ -335,15 +346,15 @@ mod tests {
             Ratios { operations_per_second: 2.0, latency_p50: 1.0, latency_p99: 0.5, server_cpu: Some(120.0 / 250.0) };
         assert_eq!(etcd.ratios, Some(expected));
         let text = table(&summaries);
-        assert!(text.contains("| put  | stator | 10000 |"), "{text}");
-        assert!(text.contains("| put  | etcd          |  2.00 | 1.00 | 0.50 |   0.48 |"), "{text}");
+        assert!(text.contains("| put      | stator | 10000 |"), "{text}");
+        assert!(text.contains("| put      | etcd          |  2.00 | 1.00 | 0.50 |   0.48 |"), "{text}");
     }
 
     #[test]
-    fn nothing_measured_is_no_error() {
+    fn measurement_without_operations_reports_zero_throughput() {
         let cpu = CpuUsed { server_us: None, generator_us: 0, stolen_us: 0 };
-        let figures = Figures::new(&Tally::new().latency_us, Duration::from_secs(1), Duration::from_secs(1), cpu, 10.0);
-        assert_eq!((figures.operations_per_second, figures.gap_ms_max), (0.0, 1_000.0));
+        let stats = Stats::new(&Tally::new().latency_us, Duration::from_secs(1), Duration::from_secs(1), cpu, 10.0);
+        assert_eq!((stats.operations_per_second, stats.gap_ms_max), (0.0, 1_000.0));
         assert_eq!(table(&[]).lines().count(), 2);
     }
 }

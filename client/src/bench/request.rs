@@ -1,41 +1,41 @@
-//! Turns calls into requests: JSON written by hand, signed as an SDK signs.
+//! Encodes the benchmark's calls as wire requests. The JSON is written by hand, and signed the way an SDK signs it.
 
 use super::{
-    cell::{BATCH_ITEMS, Call, NEAREST, Presence, Read, TRANSACTION_ITEMS, Table},
-    connection::Outgoing,
+    connection::EncodedRequest,
     etcd::EtcdRequests,
     signed::SignedRequests,
+    workload::{BATCH_ITEMS, Call, NEAREST, Presence, ReadConsistency, TRANSACTION_ITEMS, Table},
 };
 use crate::{Address, Error};
 use fastrand::Rng;
 use stator_api::sigv4::Signer;
 use std::{fmt::Write, ops::RangeInclusive, sync::Arc};
 
-/// `{"UnprocessedItems":{}}` and some air: a longer reply to a batch of writes names items that were not written.
+/// Length of `{"UnprocessedItems":{}}` plus a margin. A longer BatchWriteItem reply lists unprocessed items.
 const ALL_WRITTEN: RangeInclusive<usize> = 0..=40;
 const ANY_LENGTH: RangeInclusive<usize> = 0..=usize::MAX;
-/// Bytes of an item beside its payload, as DynamoDB counts them: the names `pk` and `v`, and the key.
-const ITEM_FRAME_BYTES: usize = 2 + 16 + 1;
-/// The name `sk` and the sort key.
+/// Size of an item without its payload, as DynamoDB computes it: the attribute names `pk` and `v`, and the key value.
+const ITEM_OVERHEAD_BYTES: usize = 2 + 16 + 1;
+/// Size of the attribute name `sk` plus the sort key value.
 const SORT_KEY_BYTES: usize = 2 + 12;
-/// Attributes that are the hash keys of the global indexes. An item keeps its values when it is put again.
+/// Hash key attributes of the global indexes. Their values stay the same when an item is overwritten.
 pub const INDEX_KEYS: [&str; 5] = ["g1", "g2", "g3", "g4", "g5"];
-/// Name and value of one.
+/// Size of the name and value of one index key attribute.
 const INDEX_KEY_BYTES: usize = 2 + 9;
-/// Dimensions of the vectors of searched items. Such an item has about 1 KB, whatever size is asked for.
+/// Number of vector dimensions in the `search` workload. Such an item is about 1 KB, regardless of `--item-bytes`.
 pub const DIMENSIONS: usize = 256;
-/// Smaller items are all frame.
+/// Minimum item size. Smaller items would consist almost entirely of keys and attribute names.
 pub const ITEM_BYTES_MIN: usize = 64;
 pub const ITEM_BYTES_MAX: usize = 400 * 1024;
 
-/// A request that can be sent, and how long the body of a good reply to it is.
+/// A request that is ready to send, and the expected body length of a successful reply.
 #[derive(Debug)]
-pub struct Prepared<'a> {
-    pub request: Outgoing<'a>,
+pub struct PreparedRequest<'a> {
+    pub request: EncodedRequest<'a>,
     pub reply_bytes: RangeInclusive<usize>,
 }
 
-/// Who signs.
+/// The credentials and region with which requests are signed.
 #[derive(Clone)]
 pub struct Identity {
     pub access_key: String,
@@ -49,7 +49,8 @@ impl Identity {
     }
 }
 
-/// Letters and digits without order, from which payloads are cut: neither parsed slower than usual text nor compressible.
+/// A buffer of random alphanumeric text from which payloads are sliced. Such text parses as fast as ordinary text and
+/// does not compress.
 #[derive(Clone, Debug)]
 pub struct Payloads(Arc<str>);
 
@@ -64,21 +65,23 @@ impl Payloads {
         Payloads(letters.into())
     }
 
-    /// `length` is at most the item's.
-    pub fn cut(&self, length: usize, random: &mut Rng) -> &str {
+    /// Returns a random slice of `length` bytes. `length` must not exceed the item size.
+    pub fn random_slice(&self, length: usize, random: &mut Rng) -> &str {
         let from = random.usize(..Self::SPARE_BYTES);
-        self.0.get(from..from + length).expect("there is an item's length beyond every offset, all of it ASCII")
+        self.0
+            .get(from..from + length)
+            .expect("the buffer is ASCII and extends at least one item size past every offset")
     }
 }
 
-/// One worker's requests, in the peer's language.
+/// Builds one worker's requests for the API of the benchmarked database.
 pub enum Requests {
     Dynamo(Box<DynamoRequests>),
     Etcd(EtcdRequests),
 }
 
 impl Requests {
-    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Result<Prepared<'_>, Error> {
+    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Result<PreparedRequest<'_>, Error> {
         match self {
             Requests::Dynamo(requests) => Ok(requests.prepare(call, address, now_ms)),
             Requests::Etcd(requests) => requests.prepare(call, address),
@@ -91,12 +94,12 @@ pub struct DynamoRequests {
     pub tables: TableNames,
     pub payloads: Payloads,
     pub item_bytes: usize,
-    /// Transactions bear request tokens.
+    /// Whether transactions carry a `ClientRequestToken`.
     pub request_tokens: bool,
     pub random: Rng,
 }
 
-/// The names of the bench's tables at a peer.
+/// The names of the benchmark's tables.
 #[derive(Clone, Debug)]
 pub struct TableNames {
     items: String,
@@ -136,9 +139,12 @@ impl TableNames {
 }
 
 impl DynamoRequests {
-    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> Prepared<'_> {
+    pub fn prepare(&mut self, call: Call, address: &Address, now_ms: u64) -> PreparedRequest<'_> {
         let (target, body, reply_bytes) = self.json(call);
-        Prepared { request: Outgoing::Http1(self.signed.write((target, ""), &body, address, now_ms)), reply_bytes }
+        PreparedRequest {
+            request: EncodedRequest::Http1(self.signed.write((target, ""), &body, address, now_ms)),
+            reply_bytes,
+        }
     }
 
     fn json(&mut self, call: Call) -> (&'static str, String, RangeInclusive<usize>) {
@@ -182,8 +188,8 @@ impl DynamoRequests {
         }
     }
 
-    fn get(&self, key: u64, read: Read) -> String {
-        let (table, strong) = (&self.tables.items, read == Read::Strong);
+    fn get(&self, key: u64, read: ReadConsistency) -> String {
+        let (table, strong) = (&self.tables.items, read == ReadConsistency::Strong);
         format!(r#"{{"TableName":"{table}","Key":{{"pk":{{"S":"user{key:012}"}}}},"ConsistentRead":{strong}}}"#)
     }
 
@@ -202,7 +208,7 @@ impl DynamoRequests {
         out
     }
 
-    /// A list of numbers between 0 and 1.
+    /// Appends a vector of random numbers between 0 and 1 to `out`, as a JSON list.
     fn vector(&mut self, out: &mut String) {
         for dimension in 0..DIMENSIONS {
             let before = if dimension == 0 { '[' } else { ',' };
@@ -211,8 +217,8 @@ impl DynamoRequests {
         out.push(']');
     }
 
-    fn query(&self, collection: u64, limit: u64, read: Read) -> String {
-        let (table, strong) = (&self.tables.collections, read == Read::Strong);
+    fn query(&self, collection: u64, limit: u64, read: ReadConsistency) -> String {
+        let (table, strong) = (&self.tables.collections, read == ReadConsistency::Strong);
         let values = format!(r#"{{":p":{{"S":"user{collection:012}"}}}}"#);
         format!(
             r#"{{"TableName":"{table}","KeyConditionExpression":"pk = :p","ExpressionAttributeValues":{values},"Limit":{limit},"ConsistentRead":{strong}}}"#
@@ -260,7 +266,7 @@ impl DynamoRequests {
 
     fn update(&mut self, key: u64) -> String {
         let table = &self.tables.items;
-        let payload = self.payloads.cut(self.item_bytes - ITEM_FRAME_BYTES, &mut self.random);
+        let payload = self.payloads.random_slice(self.item_bytes - ITEM_OVERHEAD_BYTES, &mut self.random);
         format!(
             r#"{{"TableName":"{table}","Key":{{"pk":{{"S":"user{key:012}"}}}},"UpdateExpression":"SET v = :v","ExpressionAttributeValues":{{":v":{{"S":"{payload}"}}}}}}"#
         )
@@ -278,10 +284,10 @@ impl DynamoRequests {
         out
     }
 
-    /// An item of exactly `item_bytes`, as DynamoDB counts them.
+    /// Appends an item of exactly `item_bytes` (as DynamoDB computes sizes) to `out`. Vector items have a fixed size.
     fn item(&mut self, table: Table, key: u64, sort: Option<u64>, out: &mut String) {
         let indexed = if table == Table::Indexed { INDEX_KEYS.len() * INDEX_KEY_BYTES } else { 0 };
-        let frame = ITEM_FRAME_BYTES + sort.map_or(0, |_| SORT_KEY_BYTES) + indexed;
+        let overhead = ITEM_OVERHEAD_BYTES + sort.map_or(0, |_| SORT_KEY_BYTES) + indexed;
         push(out, format_args!(r#"{{"pk":{{"S":"user{key:012}"}},"#));
         if let Some(sort) = sort {
             push(out, format_args!(r#""sk":{{"S":"{sort:012}"}},"#));
@@ -297,11 +303,11 @@ impl DynamoRequests {
             self.vector(out);
             return out.push_str("}}");
         }
-        let payload = self.payloads.cut(self.item_bytes.saturating_sub(frame), &mut self.random);
+        let payload = self.payloads.random_slice(self.item_bytes.saturating_sub(overhead), &mut self.random);
         push(out, format_args!(r#""v":{{"S":"{payload}"}}}}"#));
     }
 }
 
 fn push(out: &mut String, text: std::fmt::Arguments<'_>) {
-    out.write_fmt(text).expect("a String takes everything");
+    out.write_fmt(text).expect("writing to a String cannot fail");
 }

@@ -1,4 +1,4 @@
-//! Requests of DynamoDB's JSON protocol, signed as an SDK signs, as they go over the wire.
+//! Encodes requests of DynamoDB's JSON protocol in wire format, signed the way an SDK signs them.
 
 use crate::Address;
 use stator_api::sigv4::{SignedRequest, Signer};
@@ -6,7 +6,7 @@ use std::io::Write;
 
 const CONTENT: &str = "application/x-amz-json-1.0";
 
-/// Writes one request after the other into the same buffer.
+/// Signs and encodes requests, reusing one buffer.
 pub struct SignedRequests {
     signer: Signer,
     wire: Vec<u8>,
@@ -17,7 +17,8 @@ impl SignedRequests {
         SignedRequests { signer, wire: Vec::new() }
     }
 
-    /// Head and body of a request to that node. `more_headers`: lines that are not signed.
+    /// Returns the head and body of a signed request to `address`. `more_headers` holds extra header lines, which are
+    /// not signed.
     pub fn write(&mut self, (target, more_headers): (&str, &str), body: &str, address: &Address, now_ms: u64) -> &[u8] {
         let headers: [(&str, &[u8]); 3] = [
             ("content-type", CONTENT.as_bytes()),
@@ -42,7 +43,7 @@ impl SignedRequests {
             self.wire.extend_from_slice(text.as_bytes());
         }
         write!(self.wire, "\r\n{more_headers}content-length: {}\r\n\r\n{body}", body.len())
-            .expect("a Vec takes everything");
+            .expect("writing to a Vec cannot fail");
         &self.wire
     }
 }

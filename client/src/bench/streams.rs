@@ -1,12 +1,13 @@
-//! The cells that read a stream: how much GetRecords reads, and how soon a reader that waits has what was written.
+//! Workloads that read a stream: GetRecords throughput, and the latency from a write until a waiting reader receives
+//! its record.
 
 use super::{
-    cell::{Call, Cell, RECORDS, Table},
-    connection::{Connection, Outgoing, Reply},
+    connection::{Connection, EncodedRequest, Reply},
     peer::Peer,
     signed::SignedRequests,
-    tables::asked,
-    worker::{Caller, Failure, PAUSE, now_ms},
+    tables::request_json,
+    worker::{Caller, Failure, RETRY_DELAY, now_ms},
+    workload::{Call, RECORDS, Table, Workload},
 };
 use crate::Error;
 use parking_lot::Mutex;
@@ -19,86 +20,89 @@ use std::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-/// 1 MB of records, and what JSON makes of it.
+/// Maximum reply size: 1 MB of records plus the overhead of their JSON encoding.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-/// How long a reader waits at the node before it asks again: a header that only Stator knows.
-const WAIT: &str = "x-stator-wait-ms: 1000\r\n";
-/// A record that no reader has by then will not come.
-const ARRIVAL_MAX: Duration = Duration::from_secs(10);
+/// Stator-specific header that sets how long GetRecords waits for new records (long polling).
+const LONG_POLL_HEADER: &str = "x-stator-wait-ms: 1000\r\n";
+/// Time to wait for a reader to receive the record of a write.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the workers of such a cell share.
-pub struct Streaming {
-    cell: Cell,
-    /// Of each shard one: its beginning, or the end as it was before the first write. Good for 15 minutes.
+/// State shared by the workers of a stream workload.
+pub struct StreamState {
+    workload: Workload,
+    /// One iterator per shard, positioned at the shard's start or at its end before the first write. Valid for 15
+    /// minutes.
     iterators: Vec<String>,
-    /// The keys of writes whose records no reader has yet.
+    /// Writers that wait for their record to reach a reader, by item key.
     awaited: Mutex<BTreeMap<String, oneshot::Sender<()>>>,
 }
 
-impl Streaming {
-    /// `None`: the cell reads no stream.
-    pub async fn begin(peer: &Peer, cell: Cell) -> Result<Option<Arc<Streaming>>, Error> {
-        let kind = match cell {
-            Cell::GetRecords => "TRIM_HORIZON",
-            Cell::PutFollowed => "LATEST",
+impl StreamState {
+    /// Obtains an iterator for each shard. Returns `None` if the workload does not read a stream.
+    pub async fn start(peer: &Peer, workload: Workload) -> Result<Option<Arc<StreamState>>, Error> {
+        let kind = match workload {
+            Workload::GetRecords => "TRIM_HORIZON",
+            Workload::StreamLatency => "LATEST",
             _ => return Ok(None),
         };
         let name = peer.tables.of(Table::Streamed);
-        let table = asked(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
+        let table = request_json(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
         let arn = &table["Table"]["LatestStreamArn"];
-        let stream = asked(peer, "DynamoDBStreams_20120810.DescribeStream", json!({ "StreamArn": arn })).await?;
+        let stream = request_json(peer, "DynamoDBStreams_20120810.DescribeStream", json!({ "StreamArn": arn })).await?;
         let mut iterators = Vec::new();
         for shard in stream["StreamDescription"]["Shards"].as_array().into_iter().flatten() {
-            let place = json!({ "StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": kind });
-            let place = asked(peer, "DynamoDBStreams_20120810.GetShardIterator", place).await?;
-            iterators.push(place["ShardIterator"].as_str().unwrap_or_default().to_owned());
+            let request = json!({ "StreamArn": arn, "ShardId": shard["ShardId"], "ShardIteratorType": kind });
+            let response = request_json(peer, "DynamoDBStreams_20120810.GetShardIterator", request).await?;
+            iterators.push(response["ShardIterator"].as_str().unwrap_or_default().to_owned());
         }
         match iterators.is_empty() {
             true => Err(Error::Arguments(format!("the stream of {name} at {} has no shards", peer.name))),
-            false => Ok(Some(Arc::new(Streaming { cell, iterators, awaited: Mutex::default() }))),
+            false => Ok(Some(Arc::new(StreamState { workload, iterators, awaited: Mutex::default() }))),
         }
     }
 
-    /// One for each worker that reads by itself.
+    /// Returns the shard reader for a worker of the `get-records` workload, or `None` for other workloads.
     pub fn reader(&self, peer: &Peer, worker: u64) -> Option<ShardReader> {
         let first = self.iterators.get(worker as usize % self.iterators.len())?;
-        (self.cell == Cell::GetRecords).then(|| ShardReader::new(peer, first))
+        (self.workload == Workload::GetRecords).then(|| ShardReader::new(peer, first))
     }
 
-    /// One for each shard whose writes are followed.
+    /// Returns one reader per shard for the `stream-latency` workload, and none for other workloads.
     pub fn followers(&self, peer: &Peer) -> Vec<ShardReader> {
-        let firsts = self.iterators.iter().filter(|_| self.cell == Cell::PutFollowed);
+        let firsts = self.iterators.iter().filter(|_| self.workload == Workload::StreamLatency);
         firsts.map(|first| ShardReader::new(peer, first)).collect()
     }
 
-    /// Tells the writers what has arrived, until then and until none waits.
-    pub async fn follow(self: Arc<Streaming>, mut reader: ShardReader, until: Instant) {
+    /// Reads a shard and notifies writers when their records arrive. Runs until `until` has passed and no writer is
+    /// waiting.
+    pub async fn follow(self: Arc<StreamState>, mut reader: ShardReader, until: Instant) {
         while Instant::now() < until || !self.awaited.lock().is_empty() {
-            match reader.read(WAIT).await {
+            match reader.read(LONG_POLL_HEADER).await {
                 Ok(records) => {
                     let mut awaited = self.awaited.lock();
                     for record in records {
-                        // The writer may have given up.
+                        // The writer may already have timed out.
                         awaited.remove(&record.dynamodb.keys.pk.text).map(|writer| writer.send(()));
                     }
                 }
-                // The writers tell of it.
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                // Read errors are not reported here, because the writers report the missing records.
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
 
-    /// Puts a new item and waits until a follower has its record. Returns when the put was answered.
+    /// Puts a new item and waits until a stream reader has its record. Returns the time at which the put was
+    /// acknowledged.
     pub async fn put(&self, caller: &mut Caller, key: u64) -> Result<Instant, Failure> {
         let (name, (writer, arrival)) = (format!("user{key:012}"), oneshot::channel());
         self.awaited.lock().insert(name.clone(), writer);
         let put = caller.call(Call::Put { table: Table::Streamed, key }).await;
         let answered = Instant::now();
-        let has_arrived = put.is_ok() && matches!(timeout(ARRIVAL_MAX, arrival).await, Ok(Ok(())));
+        let has_arrived = put.is_ok() && matches!(timeout(ARRIVAL_TIMEOUT, arrival).await, Ok(Ok(())));
         if !has_arrived {
             self.awaited.lock().remove(&name);
             put?;
-            return Err(Failure::Stream("no reader had the record within 10 s"));
+            return Err(Failure::Stream("no stream reader received the record within 10 s"));
         }
         Ok(answered)
     }
@@ -110,7 +114,7 @@ pub struct ShardReader {
     signed: SignedRequests,
     connection: Option<Connection>,
     first: String,
-    /// `None`: the first one.
+    /// The next shard iterator. `None` means to start again from `first`.
     next: Option<String>,
 }
 
@@ -120,7 +124,7 @@ impl ShardReader {
         ShardReader { peer: peer.clone(), signed, connection: None, first: first.to_owned(), next: None }
     }
 
-    /// Reads the next 100 records; behind the last full hundred, the first ones again.
+    /// Reads the next 100 records. If fewer remain, restarts from the beginning of the shard.
     pub async fn read_full(&mut self) -> Result<(), Failure> {
         for _ in 0..2 {
             if self.read("").await?.len() as u64 == RECORDS {
@@ -131,35 +135,36 @@ impl ShardReader {
         Err(Failure::Stream("the shard has fewer than 100 records"))
     }
 
-    /// The next records.
+    /// Calls GetRecords once and returns the records.
     async fn read(&mut self, more_headers: &str) -> Result<Vec<Record>, Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.peer.connect().await.map_err(Failure::Lost)?,
+            None => self.peer.connect().await.map_err(Failure::NoReply)?,
         };
         let body = json!({ "ShardIterator": self.next.as_ref().unwrap_or(&self.first), "Limit": RECORDS }).to_string();
         let target = "DynamoDBStreams_20120810.GetRecords";
         let request = self.signed.write((target, more_headers), &body, &connection.address, now_ms());
-        match connection.exchange(Outgoing::Http1(request), REPLY_BYTES_MAX).await {
-            Ok(Reply::Good { body_bytes, kept }) => {
-                self.connection = connection.lasts().then_some(connection);
-                let read: Read = serde_json::from_slice(&kept).map_err(|_| Failure::Implausible { body_bytes })?;
+        match connection.exchange(EncodedRequest::Http1(request), REPLY_BYTES_MAX).await {
+            Ok(Reply::Success { body_bytes, kept }) => {
+                self.connection = connection.is_reusable().then_some(connection);
+                let read: GetRecordsResponse =
+                    serde_json::from_slice(&kept).map_err(|_| Failure::Implausible { body_bytes })?;
                 self.next = read.next_shard_iterator;
                 Ok(read.records)
             }
             Ok(Reply::Refused { status, body }) => Err(Failure::Refused { status, body }),
             Err(error) => {
                 self.peer.endpoints.report_failure(&connection.address);
-                Err(Failure::Lost(error))
+                Err(Failure::NoReply(error))
             }
         }
     }
 }
 
-/// As much of a reply as is looked at.
+/// The fields of a GetRecords response that the benchmark uses.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Read {
+struct GetRecordsResponse {
     records: Vec<Record>,
     next_shard_iterator: Option<String>,
 }

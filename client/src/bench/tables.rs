@@ -1,26 +1,26 @@
-//! Makes the bench's tables before, and removes them after.
+//! Creates the benchmark's tables before a run, and deletes them afterwards.
 
 use super::{
-    cell::Table,
-    connection::{Outgoing, Reply},
+    connection::{EncodedRequest, Reply},
     etcd::EtcdRequests,
-    peer::{Language, Peer},
+    peer::{Api, Peer},
     request::{DIMENSIONS, INDEX_KEYS},
     signed::SignedRequests,
     worker::now_ms,
+    workload::Table,
 };
 use crate::{Address, Error};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// A table that is not made or gone by then never will be.
-const CHANGE_MAX: Duration = Duration::from_secs(120);
+/// Time to wait for a table to be created or deleted.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DESCRIPTION_BYTES_MAX: usize = 256 * 1024;
 
-/// Makes the table anew, and waits until it is active.
+/// Creates the table, replacing any existing one, and waits until it is active.
 pub async fn create(peer: &Peer, table: Table) -> Result<(), Error> {
-    if peer.language == Language::Etcd {
+    if peer.api == Api::Etcd {
         return clear_etcd(peer).await;
     }
     delete(peer, table).await?;
@@ -60,7 +60,7 @@ pub async fn create(peer: &Peer, table: Table) -> Result<(), Error> {
     if table == Table::Streamed {
         body["StreamSpecification"] = json!({ "StreamEnabled": true, "StreamViewType": "NEW_AND_OLD_IMAGES" });
     }
-    ask(peer, "DynamoDB_20120810.CreateTable", body).await?.expected("CreateTable")?;
+    send_request(peer, "DynamoDB_20120810.CreateTable", body).await?.into_body("CreateTable")?;
     wait(peer, name, Some("ACTIVE")).await?;
     match &peer.replica {
         Some(replica) => replica.create(peer, name).await,
@@ -68,7 +68,7 @@ pub async fn create(peer: &Peer, table: Table) -> Result<(), Error> {
     }
 }
 
-/// A global index by this attribute, with all others.
+/// Returns the definition of a global index on the attribute `key` that projects all attributes.
 fn index(key: &str) -> Value {
     json!({
         "IndexName": format!("by-{key}"),
@@ -77,33 +77,34 @@ fn index(key: &str) -> Value {
     })
 }
 
-/// Removes the table if it is there, and waits until it is gone.
+/// Deletes the table if it exists, and waits until it is gone.
 pub async fn delete(peer: &Peer, table: Table) -> Result<(), Error> {
-    if peer.language == Language::Etcd {
+    if peer.api == Api::Etcd {
         return clear_etcd(peer).await;
     }
     let name = peer.tables.of(table);
-    let described = ask(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
-    if let Some(replica) = peer.replica.as_ref().filter(|_| !described.says_not_found()) {
+    let described = send_request(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
+    if let Some(replica) = peer.replica.as_ref().filter(|_| !described.is_not_found()) {
         replica.delete(peer, name).await?;
     }
-    let answer = ask(peer, "DynamoDB_20120810.DeleteTable", json!({ "TableName": name })).await?;
-    if answer.says_not_found() {
+    let answer = send_request(peer, "DynamoDB_20120810.DeleteTable", json!({ "TableName": name })).await?;
+    if answer.is_not_found() {
         return Ok(());
     }
-    answer.expected("DeleteTable")?;
+    answer.into_body("DeleteTable")?;
     wait(peer, name, None).await
 }
 
-/// Until the table has that status; `None`: until there is no such table.
+/// Waits until the table has the given status. `None` waits until the table no longer exists.
 async fn wait(peer: &Peer, name: &str, status: Option<&str>) -> Result<(), Error> {
-    let deadline = Instant::now() + CHANGE_MAX;
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
-        let answer = ask(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
-        let found = match answer.says_not_found() {
+        let answer = send_request(peer, "DynamoDB_20120810.DescribeTable", json!({ "TableName": name })).await?;
+        let found = match answer.is_not_found() {
             true => None,
             false => {
-                let description: Value = serde_json::from_slice(&answer.expected("DescribeTable")?).unwrap_or_default();
+                let description: Value =
+                    serde_json::from_slice(&answer.into_body("DescribeTable")?).unwrap_or_default();
                 let status = description.pointer("/Table/TableStatus").and_then(Value::as_str);
                 Some(status.unwrap_or_default().to_owned())
             }
@@ -113,8 +114,11 @@ async fn wait(peer: &Peer, name: &str, status: Option<&str>) -> Result<(), Error
         }
         if Instant::now() > deadline {
             let (is, should) = (found.as_deref().unwrap_or("gone"), status.unwrap_or("gone"));
-            let seconds = CHANGE_MAX.as_secs();
-            return Err(Error::Arguments(format!("{name} at {} is {is}, not {should}, after {seconds} s", peer.name)));
+            let seconds = CHANGE_TIMEOUT.as_secs();
+            return Err(Error::Arguments(format!(
+                "{name} on {} is {is}, expected {should} after {seconds} s",
+                peer.name
+            )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -126,30 +130,30 @@ struct Answer {
 }
 
 impl Answer {
-    fn says_not_found(&self) -> bool {
+    fn is_not_found(&self) -> bool {
         matches!(&self.reply, Reply::Refused { body, .. } if body.contains("ResourceNotFoundException"))
     }
 
-    fn expected(self, request: &'static str) -> Result<Vec<u8>, Error> {
+    fn into_body(self, request: &'static str) -> Result<Vec<u8>, Error> {
         match self.reply {
-            Reply::Good { kept, .. } => Ok(kept),
+            Reply::Success { kept, .. } => Ok(kept),
             Reply::Refused { status, body } => Err(Error::Refused { address: self.address, request, status, body }),
         }
     }
 }
 
-/// What a request that must succeed is answered.
-pub async fn asked(peer: &Peer, target: &'static str, body: Value) -> Result<Value, Error> {
-    let reply = ask(peer, target, body).await?.expected(target)?;
+/// Sends a request that must succeed, and returns the JSON body of the reply.
+pub async fn request_json(peer: &Peer, target: &'static str, body: Value) -> Result<Value, Error> {
+    let reply = send_request(peer, target, body).await?.into_body(target)?;
     Ok(serde_json::from_slice(&reply).unwrap_or_default())
 }
 
-async fn ask(peer: &Peer, target: &'static str, body: Value) -> Result<Answer, Error> {
+async fn send_request(peer: &Peer, target: &'static str, body: Value) -> Result<Answer, Error> {
     let mut connection = peer.connect().await?;
     let address = connection.address.clone();
     let mut signed = SignedRequests::new(peer.identity.signer());
     let request = signed.write((target, ""), &body.to_string(), &address, now_ms());
-    let reply = connection.exchange(Outgoing::Http1(request), DESCRIPTION_BYTES_MAX).await?;
+    let reply = connection.exchange(EncodedRequest::Http1(request), DESCRIPTION_BYTES_MAX).await?;
     Ok(Answer { address, reply })
 }
 
@@ -157,5 +161,5 @@ async fn clear_etcd(peer: &Peer) -> Result<(), Error> {
     let mut connection = peer.connect().await?;
     let address = connection.address.clone();
     let reply = connection.exchange(EtcdRequests::clear(&address)?.request, 0).await?;
-    Answer { address, reply }.expected("DeleteRange").map(drop)
+    Answer { address, reply }.into_body("DeleteRange").map(drop)
 }

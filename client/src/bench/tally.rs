@@ -1,4 +1,4 @@
-//! What the workers saw in one measurement.
+//! Latencies and errors recorded by the workers during one measurement.
 
 use hdrhistogram::Histogram;
 use std::{
@@ -7,39 +7,39 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-/// Latencies beyond this count as this. Longer than connecting and waiting for two replies can take.
+/// Upper bound of the latency histogram. It exceeds the time that connecting and waiting for two replies can take.
 const LATENCY_US_MAX: u64 = 120_000_000;
-/// Kinds of errors that are told apart.
+/// Maximum number of distinct error kinds. Further kinds are counted as "other".
 const ERROR_KINDS_MAX: usize = 32;
 
-/// Operations and errors of some workers.
+/// Operation latencies and error counts of a group of workers.
 #[derive(Debug)]
 pub struct Tally {
     pub latency_us: Histogram<u64>,
     pub errors: BTreeMap<String, u64>,
-    /// One error in full.
+    /// The full message of one of the errors.
     pub error_example: Option<String>,
-    /// When each operation ended, in microseconds since 1970, and its latency; `None`: nobody wants to know.
-    pub each_us: Option<Vec<(u64, u64)>>,
+    /// End time (µs since the Unix epoch) and latency (µs) of each operation. `None` unless `--latencies` is given.
+    pub samples_us: Option<Vec<(u64, u64)>>,
 }
 
 impl Tally {
     pub fn new() -> Tally {
         let latency_us =
-            Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("bounds and digits are those it takes");
-        Tally { latency_us, errors: BTreeMap::new(), error_example: None, each_us: None }
+            Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the histogram bounds and precision are valid");
+        Tally { latency_us, errors: BTreeMap::new(), error_example: None, samples_us: None }
     }
 
-    /// Remembers each operation.
-    pub fn of_each() -> Tally {
-        Tally { each_us: Some(Vec::new()), ..Tally::new() }
+    /// Creates a tally that also records every individual operation.
+    pub fn with_samples() -> Tally {
+        Tally { samples_us: Some(Vec::new()), ..Tally::new() }
     }
 
     pub fn succeeded(&mut self, latency: Duration) {
         let latency_us = microseconds(latency).max(1);
         self.latency_us.saturating_record(latency_us);
-        if let Some(each) = &mut self.each_us {
-            each.push((microseconds(UNIX_EPOCH.elapsed().unwrap_or_default()), latency_us));
+        if let Some(samples) = &mut self.samples_us {
+            samples.push((microseconds(UNIX_EPOCH.elapsed().unwrap_or_default()), latency_us));
         }
     }
 
@@ -58,8 +58,8 @@ impl Tally {
             *self.errors.entry(kind).or_default() += count;
         }
         self.error_example = self.error_example.take().or(other.error_example);
-        if let Some(each) = &mut self.each_us {
-            each.extend(other.each_us.into_iter().flatten());
+        if let Some(samples) = &mut self.samples_us {
+            samples.extend(other.samples_us.into_iter().flatten());
         }
     }
 }
@@ -68,7 +68,7 @@ fn microseconds(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The part of a run that counts: from the end of the warm-up on.
+/// The measured interval of a run, which starts at the end of the warm-up.
 #[derive(Clone, Copy, Debug)]
 pub struct Window {
     pub from: Instant,
@@ -81,13 +81,13 @@ impl Window {
     }
 }
 
-/// Seen by all workers and by the progress line.
+/// Counters shared by all workers and read by the progress line.
 #[derive(Debug)]
 pub struct Progress {
     started: Instant,
     done: AtomicU64,
     failed: AtomicU64,
-    /// In microseconds since the start.
+    /// Time of the last successful operation, in microseconds since the start.
     last_success_us: AtomicU64,
     gap_us_max: AtomicU64,
 }
@@ -114,13 +114,14 @@ impl Progress {
         self.failed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The longest time without a success anywhere, within the window; call it when the workers have ended.
+    /// Returns the longest interval within the window in which no worker succeeded. Call it after the workers have
+    /// finished.
     pub fn gap_max(&self, window: &Window) -> Duration {
         self.close_gap(window.until, window);
         Duration::from_micros(self.gap_us_max.load(Ordering::Relaxed))
     }
 
-    /// Operations and errors so far, warm-up included.
+    /// Returns the numbers of successful and failed operations so far, including the warm-up.
     pub fn counts(&self) -> (u64, u64) {
         (self.done.load(Ordering::Relaxed), self.failed.load(Ordering::Relaxed))
     }
@@ -137,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_gap_is_found() {
+    fn gap_max_returns_the_longest_interval_without_a_success() {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
         let window = Window { from: at(100), until: at(1_000) };
@@ -151,20 +152,21 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_is_remembered_where_somebody_wants_to_know() {
-        for (new, expected) in [(Tally::new as fn() -> Tally, None), (Tally::of_each, Some(vec![7, 9]))] {
-            let (mut whole, mut worker) = (new(), new());
+    fn individual_latencies_are_recorded_only_if_requested() {
+        for (new, expected) in [(Tally::new as fn() -> Tally, None), (Tally::with_samples, Some(vec![7, 9]))] {
+            let (mut total, mut worker) = (new(), new());
             for latency_us in [7, 9] {
                 worker.succeeded(Duration::from_micros(latency_us));
             }
-            whole.add(worker);
-            let latencies = whole.each_us.map(|each| each.into_iter().map(|(_, latency_us)| latency_us).collect());
+            total.add(worker);
+            let latencies =
+                total.samples_us.map(|samples| samples.into_iter().map(|(_, latency_us)| latency_us).collect());
             assert_eq!(latencies, expected);
         }
     }
 
     #[test]
-    fn kinds_of_errors_are_bounded() {
+    fn number_of_error_kinds_is_bounded() {
         let mut tally = Tally::new();
         for number in 0..1_000 {
             tally.failed(format!("kind {number}"), || number.to_string());

@@ -1,15 +1,15 @@
-//! Whole runs against a server within the test that verifies every signature.
+//! End-to-end benchmark runs against an in-process server that verifies every signature.
 
 use super::{
-    BenchArgs, Cell,
-    cell::{Call, Presence, Read, Table},
-    connection::Outgoing,
+    BenchArgs, Workload,
+    connection::EncodedRequest,
     peer::Peer,
     report::Report,
     run::measure_all,
     worker::now_ms,
+    workload::{Call, Presence, ReadConsistency, Table},
 };
-use crate::test_server::{Answer, TestServer};
+use crate::test_server::{Handler, TestServer};
 use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use http::{Request, Response};
@@ -26,7 +26,7 @@ struct Program {
 
 fn args(line: &str) -> BenchArgs {
     Program::try_parse_from(format!("bench --access-key AKID --secret-key SECRET {line}").split_whitespace())
-        .expect("a good command line")
+        .expect("valid command line")
         .bench
 }
 
@@ -52,21 +52,22 @@ fn verified(request: &Request<Bytes>) -> bool {
     verify(&signed, &OneKey, Now { ms: now_ms(), skew_ms: SKEW_MS }).is_ok()
 }
 
-/// Which tables there are, and how often each operation was asked for.
+/// State of the fake database: its tables, and the number of requests for each operation.
 #[derive(Default)]
-struct Seen {
+struct FakeDatabase {
     tables: BTreeMap<String, ()>,
     operations: BTreeMap<String, u64>,
-    /// The keys that were put, in order: what the stream has.
+    /// The keys that were put, in order. They form the contents of the stream.
     puts: Vec<Value>,
 }
 
-impl Seen {
-    /// GetRecords from a place among the puts, or of a shard that is full and has no end.
+impl FakeDatabase {
+    /// Returns a GetRecords response. A numeric iterator is an index into `puts`. Any other iterator reads an endless
+    /// shard.
     fn records(&self, iterator: &str) -> Value {
         let record = |keys: &Value| json!({ "dynamodb": { "Keys": keys } });
         let (records, next): (Vec<Value>, String) = match iterator.parse::<usize>() {
-            Ok(place) => (self.puts[place..].iter().map(record).collect(), self.puts.len().to_string()),
+            Ok(position) => (self.puts[position..].iter().map(record).collect(), self.puts.len().to_string()),
             Err(_) => (vec![record(&json!({ "pk": { "S": "any" } })); 100], iterator.to_owned()),
         };
         json!({ "Records": records, "NextShardIterator": next })
@@ -75,12 +76,13 @@ impl Seen {
 
 const ITEM_BYTES: usize = 200;
 
-/// As much of DynamoDB as the bench can tell from the real one.
-fn database(seen: &Arc<Mutex<Seen>>) -> Answer {
-    let seen = seen.clone();
+/// Returns a request handler that imitates as much of DynamoDB as the benchmark needs.
+fn database(state: &Arc<Mutex<FakeDatabase>>) -> Handler {
+    let state = state.clone();
     Arc::new(move |request| {
-        let reply =
-            |status: u16, body: String| Response::builder().status(status).body(Bytes::from(body)).expect("a response");
+        let reply = |status: u16, body: String| {
+            Response::builder().status(status).body(Bytes::from(body)).expect("valid response")
+        };
         if request.uri().path() != "/" {
             return reply(404, String::new());
         }
@@ -88,29 +90,29 @@ fn database(seen: &Arc<Mutex<Seen>>) -> Answer {
             return reply(400, "InvalidSignatureException".into());
         }
         let target = request.headers()["x-amz-target"].to_str().expect("text");
-        let operation = target.split_once("_20120810.").expect("the prefix").1.to_owned();
+        let operation = target.split_once("_20120810.").expect("the target has an API version prefix").1.to_owned();
         let body: Value = serde_json::from_slice(request.body()).expect("JSON");
         let name = body["TableName"].as_str().unwrap_or_default().to_owned();
-        let mut seen = seen.lock();
-        *seen.operations.entry(operation.clone()).or_default() += 1;
-        let exists = seen.tables.contains_key(&name);
+        let mut state = state.lock();
+        *state.operations.entry(operation.clone()).or_default() += 1;
+        let exists = state.tables.contains_key(&name);
         let items = |count: u64| reply(200, "x".repeat(ITEM_BYTES * count as usize));
         match operation.as_str() {
-            "CreateTable" => drop(seen.tables.insert(name, ())),
+            "CreateTable" => drop(state.tables.insert(name, ())),
             "DescribeTable" | "DeleteTable" if !exists => return reply(400, "ResourceNotFoundException".into()),
-            "DeleteTable" => drop(seen.tables.remove(&name)),
+            "DeleteTable" => drop(state.tables.remove(&name)),
             "GetItem" => return items(1),
-            "Query" => return items(body["Limit"].as_u64().expect("a limit")),
+            "Query" => return items(body["Limit"].as_u64().expect("Query has a Limit")),
             "BatchGetItem" => return items(25),
-            "PutItem" => seen.puts.push(json!({ "pk": body["Item"]["pk"] })),
+            "PutItem" => state.puts.push(json!({ "pk": body["Item"]["pk"] })),
             "GetRecords" => {
-                let iterator = body["ShardIterator"].as_str().expect("an iterator");
-                return reply(200, seen.records(iterator).to_string());
+                let iterator = body["ShardIterator"].as_str().expect("GetRecords has a ShardIterator");
+                return reply(200, state.records(iterator).to_string());
             }
             "GetShardIterator" => {
-                let place =
-                    if body["ShardIteratorType"] == "LATEST" { seen.puts.len().to_string() } else { "full".into() };
-                return reply(200, json!({ "ShardIterator": place }).to_string());
+                let position =
+                    if body["ShardIteratorType"] == "LATEST" { state.puts.len().to_string() } else { "full".into() };
+                return reply(200, json!({ "ShardIterator": position }).to_string());
             }
             _ => {}
         }
@@ -127,8 +129,8 @@ fn database(seen: &Arc<Mutex<Seen>>) -> Answer {
     })
 }
 
-/// Runs the bench against servers that answer so, and checks that nothing is left behind.
-async fn run(line: &str, answers: Vec<Answer>) -> (Report, Vec<u64>) {
+/// Runs the benchmark against one test server per handler. Returns the report and each server's request count.
+async fn run(line: &str, answers: Vec<Handler>) -> (Report, Vec<u64>) {
     let mut servers = Vec::new();
     for answer in answers {
         servers.push(TestServer::start(answer).await);
@@ -137,23 +139,26 @@ async fn run(line: &str, answers: Vec<Answer>) -> (Report, Vec<u64>) {
     let common = format!("--items 100 --item-bytes {ITEM_BYTES} --warmup 50ms --duration 150ms --connections 4");
     let line = line.replace("PEER", urls[urls.len() - 1]);
     let args = args(&format!("{common} --endpoints {} {line}", urls[0]));
-    let report = tokio::task::spawn_blocking(move || measure_all(&args)).await.expect("no panic").expect("a report");
+    let report = tokio::task::spawn_blocking(move || measure_all(&args))
+        .await
+        .expect("the benchmark does not panic")
+        .expect("the benchmark succeeds");
     (report, servers.iter().map(TestServer::requests).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_cell_is_answered_signed_and_counted() {
-    let seen = Arc::new(Mutex::new(Seen::default()));
-    // One of them needs another region: `tests/python/test_global_tables.py` has it.
-    let cells = Cell::value_variants().iter().filter(|cell| **cell != Cell::PutArrived);
-    let cells: Vec<&str> = cells.map(|cell| cell.name()).collect();
-    let (report, _) = run(&format!("--cells {} --threads 2", cells.join(",")), vec![database(&seen)]).await;
-    assert_eq!(report.measurements.len(), cells.len());
+async fn every_workload_sends_signed_requests_and_counts_successes() {
+    let state = Arc::new(Mutex::new(FakeDatabase::default()));
+    // `replication-latency` needs a second region, so it is covered by `tests/python/test_global_tables.py`.
+    let workloads = Workload::value_variants().iter().filter(|workload| **workload != Workload::ReplicationLatency);
+    let workloads: Vec<&str> = workloads.map(|workload| workload.name()).collect();
+    let (report, _) = run(&format!("--workloads {} --threads 2", workloads.join(",")), vec![database(&state)]).await;
+    assert_eq!(report.measurements.len(), workloads.len());
     for measurement in &report.measurements {
         assert!(measurement.operations > 0 && measurement.failed == 0, "{measurement:?}");
     }
-    let seen = seen.lock();
-    assert!(seen.tables.is_empty(), "the tables were removed");
+    let state = state.lock();
+    assert!(state.tables.is_empty(), "the benchmark should have deleted its tables");
     for operation in [
         "PutItem",
         "GetItem",
@@ -165,18 +170,18 @@ async fn every_cell_is_answered_signed_and_counted() {
         "TransactWriteItems",
         "GetRecords",
     ] {
-        assert!(seen.operations.contains_key(operation), "{operation} was never asked for");
+        assert!(state.operations.contains_key(operation), "{operation} was never requested");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_are_compared_in_one_run() {
+async fn one_benchmark_run_measures_and_compares_several_databases() {
     let (one, other) = (Arc::default(), Arc::default());
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let file = directory.path().join("report.json");
     let own = std::process::id();
     let line = format!(
-        "--cells put --rounds 2 --compare dynamodb=PEER --pids {own} --pids dynamodb={own} --rate 500 --json {}",
+        "--workloads put --rounds 2 --compare dynamodb=PEER --pids {own} --pids dynamodb={own} --rate 500 --json {}",
         file.display()
     );
     let (report, requests) = run(&line, vec![database(&one), database(&other)]).await;
@@ -185,29 +190,30 @@ async fn peers_are_compared_in_one_run() {
     assert!(report.summary[1].ratios.is_some_and(|ratios| ratios.server_cpu.is_some()), "{:?}", report.summary);
     assert!(requests.iter().all(|&count| count > 0));
     for measurement in &report.measurements {
-        let operations = measurement.operations + measurement.not_begun;
-        assert!((30..=110).contains(&operations), "500/s for 150 ms: {measurement:?}");
+        let operations = measurement.operations + measurement.not_started;
+        assert!((30..=110).contains(&operations), "expected about 75 operations (500/s for 150 ms): {measurement:?}");
     }
-    let written: Value = serde_json::from_str(&std::fs::read_to_string(file).expect("a file")).expect("JSON");
+    let written: Value =
+        serde_json::from_str(&std::fs::read_to_string(file).expect("the report file exists")).expect("JSON");
     assert_eq!(written["summary"][1]["peer"], "dynamodb");
     assert!(written["measurements"][0]["operations_per_second"].as_f64().is_some_and(|rate| rate > 0.0));
 }
 
-/// A gRPC server that never sends trailers but says at once how it went.
+/// The fake etcd server sends the gRPC status in the headers instead of in trailers.
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_is_asked_what_it_can_answer() {
+async fn benchmark_skips_workloads_that_etcd_does_not_support() {
     let paths = Arc::new(Mutex::new(BTreeMap::<String, u64>::new()));
     let shared = paths.clone();
-    let etcd: Answer = Arc::new(move |request| {
+    let etcd: Handler = Arc::new(move |request| {
         assert_eq!(request.headers()["content-type"], "application/grpc");
         *shared.lock().entry(request.uri().path().to_owned()).or_default() += 1;
         let response = Response::builder().header("grpc-status", "0");
-        response.body(Bytes::from("x".repeat(ITEM_BYTES))).expect("a response")
+        response.body(Bytes::from("x".repeat(ITEM_BYTES))).expect("valid response")
     });
     let (report, _) =
-        run("--cells put,strong-get,query --compare etcd=PEER", vec![database(&Arc::default()), etcd]).await;
+        run("--workloads put,strong-get,query --compare etcd=PEER", vec![database(&Arc::default()), etcd]).await;
     let etcd: Vec<&str> =
-        report.measurements.iter().filter(|each| each.peer == "etcd").map(|each| each.cell.name()).collect();
+        report.measurements.iter().filter(|each| each.peer == "etcd").map(|each| each.workload.name()).collect();
     assert_eq!(etcd, ["put", "strong-get"]);
     assert!(report.measurements.iter().all(|each| each.operations > 0 && each.failed == 0), "{report:?}");
     for method in ["Put", "Range", "DeleteRange"] {
@@ -216,17 +222,17 @@ async fn etcd_is_asked_what_it_can_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn short_replies_and_refusals_are_no_successes() {
+async fn short_replies_and_error_replies_count_as_failures() {
     for (operation, status, kind) in [("GetItem", 200, "implausible reply"), ("GetItem", 500, "status 500")] {
         let inner = database(&Arc::default());
-        let answer: Answer = Arc::new(move |request| {
+        let answer: Handler = Arc::new(move |request| {
             let target = request.headers().get("x-amz-target").and_then(|target| target.to_str().ok());
             match target.is_some_and(|target| target.ends_with(operation)) {
-                true => Response::builder().status(status).body(Bytes::from("{}")).expect("a response"),
+                true => Response::builder().status(status).body(Bytes::from("{}")).expect("valid response"),
                 false => inner(request),
             }
         });
-        let (report, _) = run("--cells get", vec![answer]).await;
+        let (report, _) = run("--workloads get", vec![answer]).await;
         let measurement = &report.measurements[0];
         assert_eq!(measurement.operations, 0);
         assert_eq!(measurement.errors.keys().collect::<Vec<_>>(), [kind]);
@@ -234,28 +240,30 @@ async fn short_replies_and_refusals_are_no_successes() {
     }
 }
 
-/// What a server makes of the bytes on the wire.
-fn request(outgoing: Outgoing<'_>) -> Request<Bytes> {
-    let Outgoing::Http1(wire) = outgoing else { panic!("DynamoDB's protocol needs HTTP/1.1 only") };
+/// Parses an encoded request the way a server would.
+fn request(outgoing: EncodedRequest<'_>) -> Request<Bytes> {
+    let EncodedRequest::Http1(wire) = outgoing else { panic!("expected an HTTP/1.1 request for DynamoDB") };
     let mut headers = [httparse::EMPTY_HEADER; 16];
     let mut head = httparse::Request::new(&mut headers);
-    let head_bytes = head.parse(wire).expect("a good head").unwrap();
-    let mut request = Request::builder().method(head.method.expect("a method")).uri(head.path.expect("a path"));
+    let head_bytes = head.parse(wire).expect("valid request head").unwrap();
+    let mut request = Request::builder()
+        .method(head.method.expect("the request has a method"))
+        .uri(head.path.expect("the request has a path"));
     for header in head.headers {
         request = request.header(header.name, header.value);
     }
-    request.body(Bytes::copy_from_slice(&wire[head_bytes..])).expect("a good request")
+    request.body(Bytes::copy_from_slice(&wire[head_bytes..])).expect("valid request")
 }
 
-/// Sizes as DynamoDB counts them: names of attributes and their values.
+/// Sizes are computed as DynamoDB does: the lengths of attribute names plus their values.
 #[tokio::test]
-async fn items_have_the_size_that_was_asked_for() {
+async fn items_have_the_requested_size() {
     let mut args = args("--no-discovery --endpoints 127.0.0.1:1 --item-bytes 1024");
     args.compare = vec!["etcd=127.0.0.1:2".into()];
-    let peers = Peer::all(&args).await.expect("nobody is asked");
+    let peers = Peer::all(&args).await.expect("no connection is needed without discovery");
     let mut requests = peers[0].requests(1);
     let address = peers[0].endpoints.next();
-    let mut prepare = |call| request(requests.prepare(call, &address, now_ms()).expect("a good address").request);
+    let mut prepare = |call| request(requests.prepare(call, &address, now_ms()).expect("valid address").request);
     for (call, count, pointer) in [
         (Call::Put { table: Table::Items, key: 7 }, 1, "/Item"),
         (Call::Put { table: Table::Indexed, key: 7 }, 1, "/Item"),
@@ -274,15 +282,15 @@ async fn items_have_the_size_that_was_asked_for() {
         };
         assert_eq!(items.len(), count);
         for item in items {
-            let attributes = item.as_object().expect("an item");
+            let attributes = item.as_object().expect("an item is a JSON object");
             let bytes: usize =
                 attributes.iter().map(|(name, value)| name.len() + value["S"].as_str().map_or(0, str::len)).sum();
             assert_eq!(bytes, 1_024, "{call:?}");
         }
     }
-    let get = Call::Get { key: 7, read: Read::Strong, found: Presence::Always };
+    let get = Call::Get { key: 7, read: ReadConsistency::Strong, found: Presence::Always };
     let request = prepare(get);
     assert!(verified(&request));
-    let bent = request.map(|body| body.iter().map(|byte| byte ^ 1).collect());
-    assert!(!verified(&bent));
+    let tampered = request.map(|body| body.iter().map(|byte| byte ^ 1).collect());
+    assert!(!verified(&tampered));
 }

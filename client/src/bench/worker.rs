@@ -1,14 +1,14 @@
-//! One worker: one connection, one operation at a time.
+//! A load generator worker, which runs one operation at a time over one connection.
 
 use super::{
-    cell::{Call, Cell, Chooser, Operation},
     connection::{Connection, Reply},
-    pace::Pace,
+    pace::Pacer,
     peer::Peer,
     replica,
-    request::{Prepared, Requests},
-    streams::Streaming,
+    request::{PreparedRequest, Requests},
+    streams::StreamState,
     tally::{Progress, Tally, Window},
+    workload::{Call, Operation, OperationGenerator, Workload},
     zipf::Zipf,
 };
 use crate::Error;
@@ -18,37 +18,38 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-/// After an error, so that a dead peer is not asked a hundred thousand times a second.
-pub const PAUSE: Duration = Duration::from_millis(20);
+/// Delay after an error, so that a dead server is not retried in a tight loop.
+pub const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// One measurement, as all its workers see it.
-pub struct Work {
+/// Parameters and state of one measurement, shared by all its workers.
+pub struct MeasurementContext {
     pub peer: Peer,
-    pub cell: Cell,
+    pub workload: Workload,
     pub items: u64,
     pub zipf: Arc<Zipf>,
-    /// Set where the cell reads a stream.
-    pub streaming: Option<Arc<Streaming>>,
+    /// Shared stream state. Only set if the workload reads a stream.
+    pub streaming: Option<Arc<StreamState>>,
     pub window: Window,
-    /// Set in an open loop.
-    pub pace: Option<Pace>,
+    /// Schedules the operations. Only set in an open loop.
+    pub pace: Option<Pacer>,
     pub progress: Progress,
 }
 
-/// Why an operation does not count.
+/// The reason why an operation failed.
 #[derive(Debug)]
 pub enum Failure {
     Refused {
         status: u16,
         body: String,
     },
-    /// Status 200, but too short to hold what was asked for, or too long to mean that all was done.
+    /// The status was 200, but the body is too short to contain the requested data, or so long that it must list
+    /// unprocessed items.
     Implausible {
         body_bytes: usize,
     },
-    /// The records that were to come did not.
+    /// Expected stream records or replicated items did not arrive.
     Stream(&'static str),
-    Lost(Error),
+    NoReply(Error),
 }
 
 impl Failure {
@@ -57,28 +58,33 @@ impl Failure {
             Failure::Refused { status, .. } => format!("status {status}"),
             Failure::Implausible { .. } => "implausible reply".into(),
             Failure::Stream(_) => "missing records".into(),
-            Failure::Lost(_) => "no reply".into(),
+            Failure::NoReply(_) => "no reply".into(),
         }
     }
 
-    pub fn told(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Failure::Refused { status, body } => format!("status {status}: {body}"),
-            Failure::Implausible { body_bytes } => format!("a reply of {body_bytes} bytes is not what was asked for"),
+            Failure::Implausible { body_bytes } => format!("unexpected reply of {body_bytes} bytes"),
             Failure::Stream(reason) => (*reason).to_owned(),
-            Failure::Lost(error) => error.to_string(),
+            Failure::NoReply(error) => error.to_string(),
         }
     }
 }
 
-/// Works until the window ends. `number` tells the workers of one measurement apart.
-pub async fn work(shared: Arc<Work>, number: u64, tally: Arc<Mutex<Tally>>) {
-    let seed = number.wrapping_mul(0x9e37_79b9).wrapping_add(shared.cell as u64);
-    let mut chooser =
-        Chooser::new(shared.cell, shared.items, shared.zipf.clone(), shared.peer.next_insert.clone(), seed);
+/// Runs operations until the measurement window ends. `number` identifies the worker within the measurement.
+pub async fn work(shared: Arc<MeasurementContext>, number: u64, tally: Arc<Mutex<Tally>>) {
+    let seed = number.wrapping_mul(0x9e37_79b9).wrapping_add(shared.workload as u64);
+    let mut generator = OperationGenerator::new(
+        shared.workload,
+        shared.items,
+        shared.zipf.clone(),
+        shared.peer.next_insert.clone(),
+        seed,
+    );
     let mut caller = Caller::new(shared.peer.clone(), seed);
-    let away = shared.peer.replica.as_ref().filter(|_| shared.cell == Cell::PutArrived);
-    let mut away = away.map(|replica| Caller::new(replica.peer.clone(), seed));
+    let remote = shared.peer.replica.as_ref().filter(|_| shared.workload == Workload::ReplicationLatency);
+    let mut remote = remote.map(|replica| Caller::new(replica.peer.clone(), seed));
     let mut reader = shared.streaming.as_ref().and_then(|streaming| streaming.reader(&shared.peer, number));
     loop {
         let due = match &shared.pace {
@@ -91,13 +97,13 @@ pub async fn work(shared: Arc<Work>, number: u64, tally: Arc<Mutex<Tally>>) {
         if Instant::now() >= shared.window.until {
             return;
         }
-        // From when on its latency counts, or why it does not count.
+        // `result` is the time from which the latency is measured, or the reason for the failure.
         let new_key = || shared.peer.next_insert.fetch_add(1, Ordering::Relaxed);
-        let result = match (&mut reader, &shared.streaming, &mut away) {
+        let result = match (&mut reader, &shared.streaming, &mut remote) {
             (Some(reader), ..) => reader.read_full().await.map(|()| due),
             (None, Some(streaming), _) => streaming.put(&mut caller, new_key()).await,
-            (None, None, Some(away)) => replica::put(&mut caller, away, new_key()).await,
-            (None, None, None) => caller.operate(chooser.next()).await.map(|()| due),
+            (None, None, Some(remote)) => replica::put(&mut caller, remote, new_key()).await,
+            (None, None, None) => caller.operate(generator.next()).await.map(|()| due),
         };
         let finished = Instant::now();
         let counts = shared.window.contains(finished);
@@ -111,15 +117,15 @@ pub async fn work(shared: Arc<Work>, number: u64, tally: Arc<Mutex<Tally>>) {
             Err(failure) => {
                 shared.progress.failed();
                 if counts {
-                    tally.lock().failed(failure.kind(), || failure.told());
+                    tally.lock().failed(failure.kind(), || failure.describe());
                 }
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Makes calls over a connection that it opens, and opens anew at another node when it breaks.
+/// Sends calls over a lazily opened connection, and reconnects to another node when the connection breaks.
 pub struct Caller {
     peer: Peer,
     requests: Requests,
@@ -142,28 +148,28 @@ impl Caller {
     pub async fn call(&mut self, call: Call) -> Result<(), Failure> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => self.peer.connect().await.map_err(Failure::Lost)?,
+            None => self.peer.connect().await.map_err(Failure::NoReply)?,
         };
-        let Prepared { request, reply_bytes } =
-            self.requests.prepare(call, &connection.address, now_ms()).map_err(Failure::Lost)?;
+        let PreparedRequest { request, reply_bytes } =
+            self.requests.prepare(call, &connection.address, now_ms()).map_err(Failure::NoReply)?;
         match connection.exchange(request, 0).await {
             Ok(reply) => {
-                self.connection = connection.lasts().then_some(connection);
+                self.connection = connection.is_reusable().then_some(connection);
                 match reply {
-                    Reply::Good { body_bytes, .. } if reply_bytes.contains(&body_bytes) => Ok(()),
-                    Reply::Good { body_bytes, .. } => Err(Failure::Implausible { body_bytes }),
+                    Reply::Success { body_bytes, .. } if reply_bytes.contains(&body_bytes) => Ok(()),
+                    Reply::Success { body_bytes, .. } => Err(Failure::Implausible { body_bytes }),
                     Reply::Refused { status, body } => Err(Failure::Refused { status, body }),
                 }
             }
             Err(error) => {
                 self.peer.endpoints.report_failure(&connection.address);
-                Err(Failure::Lost(error))
+                Err(Failure::NoReply(error))
             }
         }
     }
 }
 
-/// The time that signatures bear.
+/// Returns the current time for request signatures, in milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

@@ -1,11 +1,12 @@
-//! Ranks of which few are drawn often: rank r is drawn in proportion to 1 / (r + 1)^0.99, as YCSB does.
+//! The Zipf distribution used by YCSB: rank r is drawn with a probability proportional to 1 / (r + 1)^0.99.
 
 use fastrand::Rng;
 
-/// YCSB's constant.
+/// The skew parameter that YCSB uses.
 const THETA: f64 = 0.99;
 
-/// After Gray et al., "Quickly generating billion-record synthetic databases" (1994): one draw costs one power.
+/// A Zipf sampler, following Gray et al., "Quickly generating billion-record synthetic databases" (1994). Each draw
+/// costs one exponentiation.
 #[derive(Clone, Debug)]
 pub struct Zipf {
     count: u64,
@@ -15,7 +16,7 @@ pub struct Zipf {
 }
 
 impl Zipf {
-    /// Ranks from 0 to `count` - 1. Takes time linear in `count`, which is at least 1.
+    /// Creates a distribution over the ranks `0..count`, where `count` is at least 1. Takes time linear in `count`.
     pub fn new(count: u64) -> Zipf {
         let count = count.max(1);
         let zeta: f64 = (1..=count).map(|rank| (rank as f64).powf(-THETA)).sum();
@@ -42,9 +43,10 @@ impl Zipf {
 mod tests {
     use super::*;
 
-    /// The first two ranks are exact, the others of the approximation within a few percent; every rank is within bounds.
+    /// The first two ranks are exact. The others are approximated, so they get a larger tolerance. Every rank must be
+    /// within bounds.
     #[test]
-    fn ranks_are_drawn_in_their_proportion() {
+    fn rank_frequencies_follow_the_zipf_distribution() {
         let (count, draws) = (1_000u64, 400_000u32);
         let (zipf, mut random) = (Zipf::new(count), Rng::with_seed(7));
         let mut seen = vec![0u32; count as usize];
@@ -60,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn small_counts_have_no_holes() {
+    fn zipf_sampler_over_few_ranks_draws_every_rank() {
         for count in 1..4 {
             let (zipf, mut random) = (Zipf::new(count), Rng::with_seed(1));
             let seen: std::collections::BTreeSet<u64> = (0..1_000).map(|_| zipf.draw(&mut random)).collect();

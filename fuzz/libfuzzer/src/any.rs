@@ -1,4 +1,5 @@
-//! libFuzzer on the target that `STATOR_FUZZ` names. One binary for all, as linking takes longer than building the rest.
+//! Runs libFuzzer on the target named by `STATOR_FUZZ`. All targets share one binary, because linking takes longer than
+//! the rest of the build.
 
 #![no_main]
 
@@ -10,7 +11,7 @@ static TARGET: OnceLock<fn(&[u8])> = OnceLock::new();
 fuzz_target!(
     init: {
         let name = env::var("STATOR_FUZZ").unwrap_or_default();
-        let Some(target) = stator_fuzz::target(&name) else { panic!("STATOR_FUZZ={name} names no target") };
+        let Some(target) = stator_fuzz::target(&name) else { panic!("STATOR_FUZZ={name} is not a known fuzz target") };
         TARGET.get_or_init(|| target.run);
     },
     |input: &[u8]| {

@@ -1,11 +1,11 @@
-//! The command line.
+//! Command-line arguments of `stator-chaos`.
 
 use crate::fault::FaultName;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use stator_workloads::regions;
 use std::{path::PathBuf, time::Duration};
 
-/// Breaks a database on purpose, and checks what its clients saw.
+/// Inject faults into a database and check the history that its clients observed
 #[derive(Parser, Debug)]
 #[command(name = "stator-chaos", version, max_term_width = 110, arg_required_else_help = true)]
 pub struct Cli {
@@ -15,115 +15,118 @@ pub struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Runs workloads against a cluster while it is being broken, and judges the result
+    /// Run workloads against a cluster while injecting faults, and check the result
     Run(Box<RunArgs>),
-    /// Lists the faults, and which of them this machine permits
+    /// List the faults, and show which of them this machine supports
     Faults,
-    /// Lists the workloads
+    /// List the workloads
     Workloads,
-    /// Judges a history that an earlier run has left, whole or not
-    Judge {
-        /// As `run --history` wrote it
+    /// Check the history of an earlier run, even if it is incomplete
+    Check {
+        /// History file written by `run --history`
         history: PathBuf,
     },
-    /// Prints a history of lists or registers for Elle and Knossos
+    /// Print a history of list or register operations for Elle and Knossos
     Export {
-        /// As `run --history` wrote it
+        /// History file written by `run --history`
         history: PathBuf,
-        /// As EDN, which is the only form
+        /// Print as EDN (the only supported format)
         #[arg(long, required = true)]
         edn: bool,
     },
 }
 
-/// Exit status 0: every check holds. 1: the run could not be made. 2: the command line is wrong. 3: unknown. 4: INVALID.
+/// Exit status: 0 if all checks pass, 1 if the run failed, 2 if the command line is invalid, 3 if the result is
+/// unknown, 4 if a check found a violation.
 #[derive(Args, Clone, Debug)]
 pub struct RunArgs {
-    /// What clients do: one or more names, or `all`; see `stator-chaos workloads`
+    /// Workloads to run: one or more names, or `all`; see `stator-chaos workloads`
     #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "register")]
     pub workload: Vec<String>,
-    /// What is done to the cluster: names, or pairs of a placement change and another, as join+kill; see `stator-chaos faults`
+    /// Faults to inject: names, or pairs of a membership or leadership change and another fault, such as join+kill; see
+    /// `stator-chaos faults`
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = str::parse::<FaultName>)]
     pub faults: Vec<FaultName>,
-    /// Nodes to start; for the workload `regions` as many again, in a second cluster
+    /// Number of nodes to start. The `regions` workload starts a second cluster of the same size
     #[arg(long, default_value_t = 3, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=7))]
     pub nodes: u64,
-    /// How long clients work, as 90s, 2m or 1h
+    /// Duration of the run, such as 90s, 2m or 1h
     #[arg(long, default_value = "1m", value_name = "TIME", value_parser = duration)]
     pub duration: Duration,
-    /// Clients of each workload
+    /// Number of clients per workload
     #[arg(long, default_value_t = 6, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=200))]
     pub clients: u64,
-    /// Turns a second of all clients together
+    /// Workload steps per second, in total across all clients
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
-    /// Decides which faults come when, and what clients do
+    /// Random seed for the fault schedule and the clients' operations
     #[arg(long, value_name = "NUMBER")]
     pub seed: Option<u64>,
-    /// Write a report here, one page of HTML
+    /// Write a single-page HTML report to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Write the history here, while it happens, as lines of JSON
+    /// Stream the history to this file as JSON lines
     #[arg(long, value_name = "FILE")]
     pub history: Option<PathBuf>,
-    /// Write the checks here, as JUnit's XML
+    /// Write the check results to this file as JUnit XML
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
-    /// How nodes reach each other
+    /// How the nodes are connected to each other
     #[arg(long, value_enum, default_value_t = NetworkChoice::Auto)]
     pub network: NetworkChoice,
-    /// The program under test [default: `stator` beside this program]
+    /// The binary under test [default: `stator` next to this program]
     #[arg(long, env = "STATOR_BINARY", value_name = "FILE")]
     pub stator: Option<PathBuf>,
     /// Keep the nodes' directories and logs
     #[arg(long)]
     pub keep: bool,
-    /// Attach to these nodes of any DynamoDB instead of starting some; then only faults between it and the clients
+    /// Use these running DynamoDB-compatible endpoints instead of starting nodes. Only faults between the database and
+    /// its clients are then available
     #[arg(long, value_name = "URLS", value_delimiter = ',', conflicts_with_all = ["nodes", "system", "stator", "network"])]
     pub endpoint: Vec<String>,
-    /// Start the nodes of another system as this TOML file says
+    /// Test another database, whose nodes are described in this TOML file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "stator", "network"])]
     pub system: Option<PathBuf>,
     /// Access key for --endpoint and --system
     #[arg(long, env = "AWS_ACCESS_KEY_ID", default_value = "chaos", value_name = "KEY")]
     pub access_key: String,
-    /// Its secret
+    /// Secret access key for --endpoint and --system
     #[arg(long, env = "AWS_SECRET_ACCESS_KEY", default_value = "chaos", hide_env_values = true, value_name = "SECRET")]
     pub secret_key: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
 pub enum NetworkChoice {
-    /// Proxies
+    /// The default choice, which is the same as `proxies`
     Auto,
-    /// Namespaces with nftables, and netem where the kernel has it; nodes speak TLS
+    /// Network namespaces with nftables, and netem if the kernel supports it; nodes use TLS
     Namespaces,
-    /// Proxies of the bench, on loopback: anywhere
+    /// TCP proxies on loopback; works on any machine
     Proxies,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let told = || format!("{text:?} is no time: write 90s, 2m or 1h");
+    let invalid = || format!("invalid duration {text:?}: expected a value such as 90s, 2m or 1h");
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let number: u64 = digits.parse().map_err(|_| told())?;
+    let number: u64 = digits.parse().map_err(|_| invalid())?;
     let seconds = match text.get(digits.len()..).unwrap_or_default() {
         "s" | "" => 1,
         "m" => 60,
         "h" => 3_600,
-        _ => return Err(told()),
+        _ => return Err(invalid()),
     };
     match number.checked_mul(seconds) {
         Some(seconds @ 1..=604_800) => Ok(Duration::from_secs(seconds)),
-        _ => Err(format!("{text:?}: a run lasts from a second to a week")),
+        _ => Err(format!("{text:?}: the duration must be between one second and one week")),
     }
 }
 
-/// All that there are.
+/// Returns the names of all workloads.
 pub fn known_workloads() -> Vec<&'static str> {
     [&stator_workloads::NAMES[..], &[regions::NAME]].concat()
 }
 
-/// The workloads that are meant. `all` is all that need one cluster.
+/// Validates and deduplicates workload names. `all` expands to every workload that needs only one cluster.
 pub fn workloads(names: &[String]) -> Result<Vec<String>, String> {
     let known = known_workloads();
     if names.iter().any(|name| name == "all") {
@@ -132,7 +135,7 @@ pub fn workloads(names: &[String]) -> Result<Vec<String>, String> {
     let mut chosen: Vec<String> = Vec::new();
     for name in names {
         if !known.contains(&name.as_str()) {
-            return Err(format!("there is no workload {name:?}; there are: {}, all", known.join(", ")));
+            return Err(format!("unknown workload {name:?}; available: {}, all", known.join(", ")));
         }
         if !chosen.contains(name) {
             chosen.push(name.clone());
@@ -147,12 +150,12 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_well_formed() {
+    fn cli_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn times_are_read() {
+    fn valid_durations_are_parsed_and_invalid_ones_rejected() {
         let seconds = |text| duration(text).map(|duration| duration.as_secs());
         let good = [("90s", 90), ("2m", 120), ("1h", 3_600), ("7", 7)];
         assert!(good.iter().all(|(text, expected)| seconds(text) == Ok(*expected)));
@@ -162,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn names_are_known_or_it_is_told() {
+    fn unknown_fault_and_workload_names_are_rejected() {
         let parse = |arguments: &[&str]| Cli::try_parse_from([&["stator-chaos", "run"], arguments].concat());
         assert!(parse(&["--faults", "kill,join+pause", "--duration", "2m"]).is_ok());
-        let told = parse(&["--faults", "earthquake"]).expect_err("no such fault").to_string();
-        assert!(told.contains("there is no fault"), "{told}");
+        let message = parse(&["--faults", "earthquake"]).expect_err("the fault does not exist").to_string();
+        assert!(message.contains("unknown fault"), "{message}");
         assert!(parse(&["--endpoint", "http://a:1", "--nodes", "3"]).is_err());
-        assert!(workloads(&["nothing".to_owned()]).is_err_and(|told| told.contains("register")));
+        assert!(workloads(&["nothing".to_owned()]).is_err_and(|message| message.contains("register")));
         assert_eq!(workloads(&["all".to_owned()]).map(|names| names.len()), Ok(stator_workloads::NAMES.len()));
     }
 }

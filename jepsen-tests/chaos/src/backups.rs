@@ -1,8 +1,8 @@
-//! Backups and restores, as the JSON that the simulation sends, too.
+//! Backup and restore operations, sent with the same JSON that the simulation uses.
 
 use crate::{
-    instead::Instead,
-    sdk::{SdkClient, answered},
+    request_override::RequestOverride,
+    sdk::{SdkClient, to_outcome},
 };
 use aws_sdk_dynamodb::error::ProvideErrorMetadata;
 use stator_workloads::{
@@ -11,15 +11,15 @@ use stator_workloads::{
 };
 
 impl SdkClient {
-    pub(crate) async fn of_backups(&self, table: &str, call: &BackupCall) -> Outcome {
+    pub(crate) async fn backup_operation(&self, table: &str, call: &BackupCall) -> Outcome {
         let (target, body) = call.request(table);
-        let instead = Instead::of(target, &body);
-        let sent = self.client.list_tables().customize().interceptor(instead.clone()).send().await;
+        let interceptor = RequestOverride::with_target(target, &body);
+        let sent = self.client.list_tables().customize().interceptor(interceptor.clone()).send().await;
         if let Some(refused) = sent.as_ref().err().and_then(|error| refusal(error.code()?, error.message()?)) {
             return refused;
         }
-        answered(sent, |_| {
-            let reply = instead.reply().ok_or("a reply that is no JSON")?;
+        to_outcome(sent, |_| {
+            let reply = interceptor.reply().ok_or("the reply is not JSON")?;
             call.answer(&reply).ok_or_else(|| format!("{call:?}: {reply}"))
         })
     }

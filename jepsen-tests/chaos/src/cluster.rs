@@ -1,14 +1,14 @@
-//! A cluster of `stator` nodes of this bench: formed, asked, grown and shrunk.
+//! A test cluster of `stator` processes: starts it, queries its status, and adds and removes nodes.
 //!
-//! Guarantees: every wait ends; every process is noted in the run's directory before anything else happens to it.
+//! Every wait has a timeout. Every process is recorded in the run's directory as soon as it has started.
 
-mod foreign;
+mod external;
 mod network;
 mod plan;
 mod roster;
 
-pub use foreign::{System, SystemNode};
-pub use network::Trouble;
+pub use external::{System, SystemNode};
+pub use network::NetworkFault;
 pub use plan::{Network, Plan};
 pub use roster::{NodeProcess, Roster};
 
@@ -16,7 +16,7 @@ use crate::{
     error::Error,
     leftovers::RunDirectory,
     namespace::Bridge,
-    process::{Process, Recipe, state},
+    process::{LaunchSpec, Process, state},
     sdk::AccessKey,
 };
 use serde_json::Value;
@@ -28,28 +28,28 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a node may take until it serves.
-pub const READY_MAX: Duration = Duration::from_secs(60);
-/// How long replicas may take to be whole again.
-pub const WHOLE_MAX: Duration = Duration::from_secs(120);
-/// How long an orderly end may take.
-pub const STOP_MAX: Duration = Duration::from_secs(30);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
-/// Under load there are always some entries on their way.
+/// Time allowed for a node to become ready.
+pub const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed for all partitions to become fully replicated again.
+pub const HEALTHY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time allowed for a graceful shutdown.
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum lag of a healthy replica, in log entries. Under load, some entries are always in flight.
 const LAG_MAX: u64 = 64;
-/// Places for nodes, those that join later included.
-pub const PLACES_MAX: usize = 9;
+/// Maximum number of nodes in a run, including those that join later.
+pub const NODES_MAX: usize = 9;
 
-/// One node, in its place.
+/// One node of the test cluster.
 #[derive(Debug)]
 pub struct Node {
     pub process: Process,
     pub data: PathBuf,
-    /// Where it listens to clients, and where it is told that they reach it.
+    /// The address on which the node listens for clients. `client_address` is the address that it advertises.
     pub listen: String,
     pub client_address: String,
     pub peer_address: String,
-    /// It was taken out of the cluster, or is not in it yet.
+    /// False if the node has been removed from the cluster, or has not joined yet.
     pub is_member: bool,
     _proxies: Vec<Proxy>,
 }
@@ -58,24 +58,24 @@ pub struct Cluster {
     pub plan: Plan,
     pub nodes: Vec<Node>,
     pub links: Links,
-    /// Those of the cluster that is linked with this one as another region.
-    pub elsewhere: Option<Links>,
-    /// Where nodes live in networks of their own.
+    /// The proxy links of the cluster in the other region, if there is one.
+    pub remote_links: Option<Links>,
+    /// The network bridge, if the nodes run in network namespaces.
     pub bridge: Option<Bridge>,
     pub directory: RunDirectory,
     pub roster: Roster,
     /// Added to every node's environment.
     pub environment: Vec<(String, String)>,
-    /// Another system than Stator.
-    pub foreign: Option<System>,
-    /// With which clients sign.
+    /// The database under test, if it is not Stator.
+    pub external: Option<System>,
+    /// The access key with which clients sign their requests.
     pub key: AccessKey,
 }
 
 impl Cluster {
     pub async fn form(plan: Plan, directory: RunDirectory, key: AccessKey) -> Result<Cluster, Error> {
         let bridge = match plan.network {
-            Network::Namespaces => Some(Bridge::build(PLACES_MAX)?),
+            Network::Namespaces => Some(Bridge::build(NODES_MAX)?),
             Network::Proxies => None,
         };
         let links = Links::new(plan.seed);
@@ -83,46 +83,47 @@ impl Cluster {
             plan,
             nodes: Vec::new(),
             links,
-            elsewhere: None,
+            remote_links: None,
             bridge,
             directory,
             roster: Roster::default(),
             environment: Vec::new(),
-            foreign: None,
+            external: None,
             key,
         };
         cluster.environment = cluster.plan.preloads(cluster.directory.path())?;
         for _ in 0..cluster.plan.nodes {
-            let place = cluster.add().await?;
-            cluster.start(place).await?;
+            let index = cluster.add().await?;
+            cluster.start(index).await?;
         }
-        cluster.wait_whole(WHOLE_MAX).await?;
+        cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
         Ok(cluster)
     }
 
-    /// Prepares a node in the next place. The first one founds the cluster, all others join.
+    /// Prepares the next node without starting it, and returns its index. The first node bootstraps the cluster, and
+    /// all others join it.
     pub async fn add(&mut self) -> Result<usize, Error> {
-        let place = self.nodes.len();
-        if let Some(system) = &self.foreign {
-            return Err(Error::Cluster(format!("{} cannot be given one more node", system.name)));
+        let index = self.nodes.len();
+        if let Some(system) = &self.external {
+            return Err(Error::Cluster(format!("cannot add a node to {}", system.name)));
         }
         let (clients, peers) = match &self.bridge {
-            Some(bridge) if place < PLACES_MAX => (bridge.address(place, 8000), bridge.address(place, 8100)),
-            Some(_) => return Err(Error::Cluster("there is no place for one more node".to_owned())),
+            Some(bridge) if index < NODES_MAX => (bridge.address(index, 8000), bridge.address(index, 8100)),
+            Some(_) => return Err(Error::Cluster("cannot add a node: all network namespaces are in use".to_owned())),
             None => (plan::free_address()?, plan::free_address()?),
         };
         let mut proxies = Vec::new();
         let (mut client_address, mut peer_address) = (clients.clone(), peers.clone());
         if self.bridge.is_none() {
-            let proxy = self.links.listen(Callers::Nodes, place, peers.clone()).await;
-            proxies.push(proxy.map_err(Error::machine("listen for a proxy"))?);
+            let proxy = self.links.listen(Callers::Nodes, index, peers.clone()).await;
+            proxies.push(proxy.map_err(Error::io("bind a proxy port"))?);
             peer_address = proxies[0].address.to_string();
-            let (address, proxy) = self.way_for_clients(place, &clients).await?;
+            let (address, proxy) = self.client_endpoint(index, &clients).await?;
             client_address = address;
             proxies.extend(proxy);
         }
-        let data = self.directory.path().join(format!("node-{}", place + 1));
-        let mut command = self.bridge.as_ref().map(|bridge| bridge.wrapper(place)).unwrap_or_default();
+        let data = self.directory.path().join(format!("node-{}", index + 1));
+        let mut command = self.bridge.as_ref().map(|bridge| bridge.wrapper(index)).unwrap_or_default();
         command.push(self.plan.program.display().to_string());
         command.extend(self.plan.arguments.iter().cloned());
         let pairs = [
@@ -140,20 +141,20 @@ impl Cluster {
         if self.bridge.is_some() {
             command.push("--insecure-http".to_owned());
         }
-        if let Some(living) = self.members().into_iter().find(|member| self.answers(*member)) {
-            command.extend(["--join".to_owned(), self.nodes[living].peer_address.clone()]);
+        if let Some(running) = self.members().into_iter().find(|member| self.is_responsive(*member)) {
+            command.extend(["--join".to_owned(), self.nodes[running].peer_address.clone()]);
             if self.bridge.is_some() {
-                let secret = self.administer(living, &["join-secret"])?;
+                let secret = self.administer(running, &["join-secret"])?;
                 let path = self.directory.path().join("join-secret");
-                std::fs::write(&path, secret).map_err(Error::machine("write a join secret"))?;
+                std::fs::write(&path, secret).map_err(Error::io("write a join secret"))?;
                 command.extend(["--join-secret-file".to_owned(), path.display().to_string()]);
             }
         }
         let mut environment = self.environment.clone();
-        environment.extend(self.plan.environment_of(self.directory.path(), place)?);
+        environment.extend(self.plan.environment_of(self.directory.path(), index)?);
         environment.push(("STATOR_ROOT_ACCESS_KEY".to_owned(), self.key.id.clone()));
         environment.push(("STATOR_ROOT_SECRET_KEY".to_owned(), self.key.secret.clone()));
-        let recipe = Recipe { command, environment, log: data.with_extension("log") };
+        let recipe = LaunchSpec { command, environment, log: data.with_extension("log") };
         self.nodes.push(Node {
             process: Process::new(recipe),
             data,
@@ -163,165 +164,169 @@ impl Cluster {
             is_member: false,
             _proxies: proxies,
         });
-        Ok(place)
+        Ok(index)
     }
 
-    /// Where clients reach a node. A proxy stands between only where faults need one: it accepts connections for a node that is
-    /// down, and then nobody knows what became of a request.
-    async fn way_for_clients(&self, place: usize, address: &str) -> Result<(String, Option<Proxy>), Error> {
+    /// Returns the address at which clients reach a node, and the node's proxy, if any. A proxy is only used if a fault
+    /// needs one: a proxy accepts connections even while the node is down, which makes the outcome of those requests
+    /// unknown.
+    async fn client_endpoint(&self, index: usize, address: &str) -> Result<(String, Option<Proxy>), Error> {
         if !self.plan.proxied_clients {
             return Ok((address.to_owned(), None));
         }
-        let proxy = self.links.listen(Callers::Clients, place, address.to_owned()).await;
-        let proxy = proxy.map_err(Error::machine("listen for a proxy"))?;
+        let proxy = self.links.listen(Callers::Clients, index, address.to_owned()).await;
+        let proxy = proxy.map_err(Error::io("bind a proxy port"))?;
         Ok((proxy.address.to_string(), Some(proxy)))
     }
 
     /// Starts the node without waiting for it.
-    pub fn launch(&mut self, place: usize) -> Result<(), Error> {
-        let node = &mut self.nodes[place];
+    pub fn launch(&mut self, index: usize) -> Result<(), Error> {
+        let node = &mut self.nodes[index];
         node.is_member = true;
-        if node.process.recipe.command.is_empty() {
-            // It runs already, and somebody else started it.
+        if node.process.spec.command.is_empty() {
+            // The node was started externally and is already running.
             return Ok(());
         }
         let pid = node.process.start()?;
-        self.note(place, pid)
+        self.register_process(index, pid)
     }
 
-    /// Starts the node and waits until it serves.
-    pub async fn start(&mut self, place: usize) -> Result<(), Error> {
-        self.launch(place)?;
-        self.wait_ready(place).await
+    /// Starts the node and waits until it is ready.
+    pub async fn start(&mut self, index: usize) -> Result<(), Error> {
+        self.launch(index)?;
+        self.wait_ready(index).await
     }
 
-    /// Starts several nodes and waits until all of them serve. All are launched first: one alone may have to wait for the others.
-    pub async fn start_all(&mut self, places: &[usize]) -> Result<(), Error> {
-        for place in places {
-            self.launch(*place)?;
+    /// Starts several nodes and waits until all are ready. All are launched first, because a node may need the others
+    /// to become ready.
+    pub async fn start_all(&mut self, indexes: &[usize]) -> Result<(), Error> {
+        for index in indexes {
+            self.launch(*index)?;
         }
-        for place in places {
-            self.wait_ready(*place).await?;
+        for index in indexes {
+            self.wait_ready(*index).await?;
         }
         Ok(())
     }
 
-    pub async fn wait_ready(&mut self, place: usize) -> Result<(), Error> {
-        let deadline = Instant::now() + READY_MAX;
+    pub async fn wait_ready(&mut self, index: usize) -> Result<(), Error> {
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            let is_foreign = self.foreign.is_some();
-            let node = &mut self.nodes[place];
-            let is_ready = match is_foreign {
-                true => foreign::accepts(&node.listen).await,
+            let is_external = self.external.is_some();
+            let node = &mut self.nodes[index];
+            let is_ready = match is_external {
+                true => external::accepts(&node.listen).await,
                 false => probe(&node.listen, "/readyz").await.is_some_and(|head| head.starts_with("HTTP/1.1 200")),
             };
             if is_ready {
                 return Ok(());
             }
-            let (name, said) = (place + 1, node.process.said());
-            if !node.process.recipe.command.is_empty() && !node.process.is_running() {
-                return Err(Error::Cluster(format!("node {name} has ended by itself; it said last:\n{said}")));
+            let (name, log_tail) = (index + 1, node.process.log_tail());
+            if !node.process.spec.command.is_empty() && !node.process.is_running() {
+                return Err(Error::Cluster(format!("node {name} exited unexpectedly; last log lines:\n{log_tail}")));
             }
             if Instant::now() >= deadline {
-                let waited = READY_MAX.as_secs();
+                let waited = READY_TIMEOUT.as_secs();
                 return Err(Error::Cluster(format!(
-                    "node {name} does not serve after {waited} s; it said last:\n{said}"
+                    "node {name} is not ready after {waited} s; last log lines:\n{log_tail}"
                 )));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    pub fn kill(&mut self, place: usize) {
-        self.nodes[place].process.kill();
+    pub fn kill(&mut self, index: usize) {
+        self.nodes[index].process.kill();
     }
 
-    /// The places of all nodes that belong to the cluster.
+    /// Returns the indexes of all nodes that are members of the cluster.
     pub fn members(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|place| self.nodes[*place].is_member).collect()
+        (0..self.nodes.len()).filter(|index| self.nodes[*index].is_member).collect()
     }
 
-    /// Where clients reach the nodes.
+    /// Returns the addresses at which clients reach the member nodes.
     pub fn client_addresses(&self) -> Vec<String> {
-        self.members().into_iter().map(|place| self.nodes[place].client_address.clone()).collect()
+        self.members().into_iter().map(|index| self.nodes[index].client_address.clone()).collect()
     }
 
-    /// What is said of this cluster, with its region, if there are several.
-    pub fn told(&self, text: String) -> String {
+    /// Prefixes `text` with this cluster's region, if the run has several regions.
+    pub fn with_region(&self, text: String) -> String {
         match self.plan.region {
             Some(region) => format!("{region}: {text}"),
             None => text,
         }
     }
 
-    /// What a subcommand of `stator` for that node prints.
-    pub fn administer(&self, place: usize, arguments: &[&str]) -> Result<String, Error> {
-        let data = self.nodes[place].data.display().to_string();
+    /// Runs a `stator` subcommand against the node at `index`, and returns its output.
+    pub fn administer(&self, index: usize, arguments: &[&str]) -> Result<String, Error> {
+        let data = self.nodes[index].data.display().to_string();
         run_stator(&self.plan, &[arguments, &["--data", &data]].concat())
     }
 
-    /// What the first node that answers says of the cluster.
+    /// Returns the cluster status as reported by the first node that responds.
     pub fn status(&self) -> Option<Value> {
-        let mut members = self.members().into_iter().filter(|_| self.foreign.is_none());
-        let answer = |place: usize| {
-            self.answers(place).then(|| self.administer(place, &["status", "--json", "--partitions"]).ok()).flatten()
+        let mut members = self.members().into_iter().filter(|_| self.external.is_none());
+        let answer = |index: usize| {
+            self.is_responsive(index)
+                .then(|| self.administer(index, &["status", "--json", "--partitions"]).ok())
+                .flatten()
         };
-        // A node that still starts has only a verdict.
-        members.find_map(|place| {
-            serde_json::from_str(&answer(place)?).ok().filter(|status: &Value| status["nodes"].is_array())
+        // A node that is still starting reports only an overall verdict, without a node list.
+        members.find_map(|index| {
+            serde_json::from_str(&answer(index)?).ok().filter(|status: &Value| status["nodes"].is_array())
         })
     }
 
-    /// Whether the node runs. A stopped process takes questions and answers none.
-    fn answers(&self, place: usize) -> bool {
-        let state = self.nodes[place].process.pid().and_then(state);
+    /// Returns whether the node is running and not paused. A paused process accepts requests but never responds.
+    fn is_responsive(&self, index: usize) -> bool {
+        let state = self.nodes[index].process.pid().and_then(state);
         state.is_some_and(|state| !matches!(state, 'T' | 'Z'))
     }
 
-    /// The node that leads most partitions, by its place.
+    /// Returns the index of the node that leads the most partitions.
     pub fn leader(&self) -> Option<usize> {
         let mut led: BTreeMap<usize, usize> = BTreeMap::new();
-        for place in self.leaders().into_values() {
-            *led.entry(place).or_default() += 1;
+        for index in self.leaders().into_values() {
+            *led.entry(index).or_default() += 1;
         }
         Some(led.into_iter().max_by_key(|(_, count)| *count)?.0)
     }
 
-    /// Which node leads each partition, by its place; those without a leader are left out.
+    /// Returns the index of each partition's leader node, by partition ID. Partitions without a leader are omitted.
     pub fn leaders(&self) -> BTreeMap<u64, usize> {
         let Some(status) = self.status() else { return BTreeMap::new() };
         let partitions = status["partitions"].as_array().map(Vec::as_slice).unwrap_or_default();
         let led = |partition: &Value| {
-            let leader = self.place_of(&status, partition["leader"].as_u64()?)?;
+            let leader = self.index_of(&status, partition["leader"].as_u64()?)?;
             Some((partition["id"].as_u64()?, leader))
         };
         partitions.iter().filter_map(led).collect()
     }
 
-    fn place_of(&self, status: &Value, id: u64) -> Option<usize> {
+    fn index_of(&self, status: &Value, id: u64) -> Option<usize> {
         let nodes = status["nodes"].as_array()?;
         let address = &nodes.iter().find(|node| node["id"].as_u64() == Some(id))?["client_address"];
         self.nodes.iter().position(|node| *address == node.client_address)
     }
 
-    /// What the cluster says of the node in that place.
-    pub fn told_of(&self, place: usize) -> Option<Value> {
+    /// Returns the entry of the node at `index` in the cluster status.
+    pub fn node_status(&self, index: usize) -> Option<Value> {
         let mut status = self.status()?;
         let nodes = status["nodes"].as_array_mut()?;
-        let at = nodes.iter().position(|node| node["client_address"] == self.nodes[place].client_address.as_str())?;
+        let at = nodes.iter().position(|node| node["client_address"] == self.nodes[index].client_address.as_str())?;
         Some(nodes.swap_remove(at))
     }
 
-    /// Takes a node out for good. It need not run.
-    pub async fn remove(&mut self, place: usize) -> Result<(), Error> {
-        let id = self.told_of(place).and_then(|node| node["id"].as_u64());
-        let id = id.ok_or_else(|| Error::Cluster(format!("nobody knows node {}", place + 1)))?;
-        let others: Vec<usize> = self.members().into_iter().filter(|member| *member != place).collect();
-        let mut last = Error::Cluster("there is no other node".to_owned());
+    /// Permanently removes a node from the cluster. The node does not have to be running.
+    pub async fn remove(&mut self, index: usize) -> Result<(), Error> {
+        let id = self.node_status(index).and_then(|node| node["id"].as_u64());
+        let id = id.ok_or_else(|| Error::Cluster(format!("node {} is not listed in the cluster status", index + 1)))?;
+        let others: Vec<usize> = self.members().into_iter().filter(|member| *member != index).collect();
+        let mut last = Error::Cluster("no other node is available to run the removal".to_owned());
         for other in others {
             match self.administer(other, &["nodes", "remove", &id.to_string()]) {
                 Ok(_) => {
-                    self.nodes[place].is_member = false;
+                    self.nodes[index].is_member = false;
                     return Ok(());
                 }
                 Err(error) => last = error,
@@ -330,37 +335,37 @@ impl Cluster {
         Err(last)
     }
 
-    /// Waits until every partition has its full number of voters, a leader among them, and none left behind.
-    pub async fn wait_whole(&self, time_max: Duration) -> Result<(), Error> {
-        if self.foreign.is_some() {
-            // How its replicas are, only it could tell.
+    /// Waits until every partition is fully replicated, has a leader, and has no lagging replica.
+    pub async fn wait_healthy(&self, timeout: Duration) -> Result<(), Error> {
+        if self.external.is_some() {
+            // The replication state of an external database cannot be inspected.
             return Ok(());
         }
-        let deadline = Instant::now() + time_max;
+        let deadline = Instant::now() + timeout;
         let mut missing;
         loop {
             missing = match self.status() {
-                Some(status) => what_is_missing(&status, self.members().len()),
-                None => Some("no node answers".to_owned()),
+                Some(status) => unhealthy_reason(&status, self.members().len()),
+                None => Some("no node responds".to_owned()),
             };
             match missing {
                 None => return Ok(()),
                 Some(missing) if Instant::now() >= deadline => {
-                    let waited = time_max.as_secs();
-                    return Err(Error::Cluster(format!("the cluster is not whole after {waited} s: {missing}")));
+                    let waited = timeout.as_secs();
+                    return Err(Error::Cluster(format!("the cluster is not healthy after {waited} s: {missing}")));
                 }
-                Some(_) => tokio::time::sleep(LOOK_AGAIN * 3).await,
+                Some(_) => tokio::time::sleep(POLL_INTERVAL * 3).await,
             }
         }
     }
 }
 
-/// Runs a subcommand of the program under test; an error with its words.
+/// Runs a subcommand of the binary under test and returns its stdout. On failure, the error contains its stderr.
 pub fn run_stator(plan: &Plan, arguments: &[&str]) -> Result<String, Error> {
     let mut command = Command::new(&plan.program);
     let output = tokio::task::block_in_place(|| command.args(arguments).stdin(Stdio::null()).output());
-    let output = output.map_err(Error::machine(format!("run {}", plan.program.display())))?;
-    // 3 and 4 are verdicts of `stator status`.
+    let output = output.map_err(Error::io(format!("run {}", plan.program.display())))?;
+    // Exit codes 3 and 4 are health verdicts of `stator status`, not failures of the command.
     if matches!(output.status.code(), Some(0 | 3 | 4)) {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {
@@ -368,8 +373,8 @@ pub fn run_stator(plan: &Plan, arguments: &[&str]) -> Result<String, Error> {
     }
 }
 
-/// Why a cluster of so many nodes is not whole.
-fn what_is_missing(status: &Value, nodes_count: usize) -> Option<String> {
+/// Returns the reason why a cluster of `nodes_count` nodes is not healthy, or `None` if it is healthy.
+fn unhealthy_reason(status: &Value, nodes_count: usize) -> Option<String> {
     let none = Vec::new();
     let nodes = status["nodes"].as_array().unwrap_or(&none);
     let alive = nodes.iter().filter(|node| node["alive"] == true).count();
@@ -386,7 +391,7 @@ fn what_is_missing(status: &Value, nodes_count: usize) -> Option<String> {
         let good = replicas.iter().filter(is_good).count();
         if partition["leader"].is_null() || replicas.len() != replicas_wanted || good != replicas_wanted {
             return Some(format!(
-                "partition {} has {good} of {replicas_wanted} replicas ({} in all), leader {}",
+                "partition {} has {good} of {replicas_wanted} replicas ({} in total), leader {}",
                 partition["id"],
                 replicas.len(),
                 partition["leader"]
@@ -396,7 +401,7 @@ fn what_is_missing(status: &Value, nodes_count: usize) -> Option<String> {
     None
 }
 
-/// The head of a reply to a GET; `None`: nobody answered in time.
+/// Sends a GET request and returns the raw response (up to 64 KiB), or `None` if the request fails or times out.
 pub async fn probe(address: &str, path: &str) -> Option<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let exchange = async {
@@ -416,7 +421,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_cluster_is_whole_or_it_is_told_why_not() {
+    fn health_check_reports_dead_nodes_missing_leaders_and_lagging_replicas() {
         let node = |alive: bool| json!({ "alive": alive });
         let replica = |role: &str, lag: Option<u64>| json!({ "role": role, "lag": lag });
         let voters = || json!([replica("leader", Some(0)), replica("voter", Some(64)), replica("voter", Some(0))]);
@@ -436,10 +441,10 @@ mod tests {
             (status([true; 3], Some(1), behind), Some("1 of 3 replicas")),
         ];
         for (status, expected) in cases {
-            let told = what_is_missing(&status, 3);
+            let reason = unhealthy_reason(&status, 3);
             match expected {
-                None => assert_eq!(told, None),
-                Some(words) => assert!(told.as_deref().is_some_and(|told| told.contains(words)), "{told:?}"),
+                None => assert_eq!(reason, None),
+                Some(words) => assert!(reason.as_deref().is_some_and(|reason| reason.contains(words)), "{reason:?}"),
             }
         }
     }

@@ -1,12 +1,12 @@
-//! The subcommands.
+//! The subcommands of `stator-chaos`.
 
 use crate::{
     arguments::{Cli, Command, known_workloads},
-    drive::{Part, judge},
+    drive::{WorkloadInstance, check_workload},
     elle,
     error::Error,
     faketime::ClockControl,
-    fault::{Kind, Need},
+    fault::{Kind, Requirement},
     history_file, namespace, run,
 };
 use std::{path::Path, process::ExitCode};
@@ -22,7 +22,7 @@ pub fn run(cli: Cli) -> Result<ExitCode, Error> {
             known_workloads().iter().for_each(|name| println!("{name}"));
             Ok(ExitCode::SUCCESS)
         }
-        Command::Judge { history } => judge_file(&history),
+        Command::Check { history } => check_history_file(&history),
         Command::Export { history, edn: _ } => {
             let read = read(&history)?;
             print!("{}", elle::edn(&read.events));
@@ -34,32 +34,35 @@ pub fn run(cli: Cli) -> Result<ExitCode, Error> {
 fn faults() {
     let clocks = ClockControl::library().err().map(|error| error.to_string());
     let compiler = std::process::Command::new("cc").arg("--version").output().is_err();
-    for (kind, name, what) in Kind::all() {
-        let forbidden = match kind.need() {
-            Some(Need::Clocks) => clocks.clone(),
-            Some(Need::Disks | Need::Power) if compiler => Some("needs the C compiler `cc`".to_owned()),
+    for (kind, name, description) in Kind::all() {
+        let unavailable = match kind.requirement() {
+            Some(Requirement::Clocks) => clocks.clone(),
+            Some(Requirement::Disks | Requirement::Power) if compiler => Some("needs the C compiler `cc`".to_owned()),
             _ => None,
         };
-        println!("{name:<16} {what}{}", forbidden.map(|reason| format!(" [not here: {reason}]")).unwrap_or_default());
+        println!(
+            "{name:<16} {description}{}",
+            unavailable.map(|reason| format!(" [unavailable: {reason}]")).unwrap_or_default()
+        );
     }
-    match namespace::forbidden() {
-        None => println!("\n--network namespaces is possible here"),
-        Some(reason) => println!("\n--network namespaces is not possible here: {reason}"),
+    match namespace::unavailable_reason() {
+        None => println!("\n--network namespaces is available on this machine"),
+        Some(reason) => println!("\n--network namespaces is not available on this machine: {reason}"),
     }
 }
 
-fn read(path: &Path) -> Result<history_file::Read, Error> {
-    let read = history_file::read(path).map_err(Error::machine(format!("read {}", path.display())))?;
-    if read.broken_lines > 0 {
-        eprintln!("{} lines are broken and were left out", read.broken_lines);
+fn read(path: &Path) -> Result<history_file::LoadedHistory, Error> {
+    let read = history_file::read(path).map_err(Error::io(format!("read {}", path.display())))?;
+    if read.malformed_lines > 0 {
+        eprintln!("skipped {} malformed lines", read.malformed_lines);
     }
     Ok(read)
 }
 
-/// By the tables' names it is known which workload has made which part.
-fn judge_file(path: &Path) -> Result<ExitCode, Error> {
+/// Checks a history file. Operations are assigned to workloads by their table names.
+fn check_history_file(path: &Path) -> Result<ExitCode, Error> {
     let events = read(path)?.events;
-    let mut code = 3;
+    let mut counts = Vec::new();
     for name in known_workloads() {
         let marker = |table: &str| table.find(name).map(|at| table[..at].to_owned());
         let is_prefix = |prefix: &String| prefix.is_empty() || prefix.starts_with("chaos-");
@@ -67,19 +70,42 @@ fn judge_file(path: &Path) -> Result<ExitCode, Error> {
             continue;
         };
         let Some(workload) = stator_workloads::by_name(name, &prefix) else { continue };
-        let part = Part { name: name.to_owned(), prefix: format!("{prefix}{name}"), workload: workload.into() };
-        let judgement = judge(&part, &events);
-        println!("{name}: {} violations, {} undecided", judgement.violations.len(), judgement.undecided.len());
-        for violation in &judgement.violations {
-            println!("  {}: {}", violation.promise, violation.explanation);
+        let instance =
+            WorkloadInstance { name: name.to_owned(), prefix: format!("{prefix}{name}"), workload: workload.into() };
+        let result = check_workload(&instance, &events);
+        println!("{name}: {} violations, {} undecided", result.violations.len(), result.undecided.len());
+        for violation in &result.violations {
+            println!("  {}: {}", violation.property, violation.explanation);
         }
-        judgement.undecided.iter().for_each(|reason| println!("  undecided: {reason}"));
-        code = match (code, judgement.violations.is_empty(), judgement.undecided.is_empty()) {
-            (_, false, _) | (4, ..) => 4,
-            (3, true, true) => 0,
-            (before, true, true) => before,
-            (_, true, false) => 3,
-        };
+        result.undecided.iter().for_each(|reason| println!("  undecided: {reason}"));
+        counts.push((result.violations.len(), result.undecided.len()));
     }
-    Ok(ExitCode::from(code))
+    Ok(ExitCode::from(exit_code(&counts)))
+}
+
+/// Returns the exit code, given each checked workload's numbers of violations and undecided checks: 4 for any
+/// violation, 3 if a check is undecided or no workload was checked, and 0 otherwise.
+fn exit_code(counts: &[(usize, usize)]) -> u8 {
+    let codes = counts.iter().map(|counts| match counts {
+        (0, 0) => 0,
+        (0, _) => 3,
+        _ => 4,
+    });
+    codes.max().unwrap_or(3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exit_code_reflects_the_worst_check_result_regardless_of_workload_order() {
+        let (valid, undecided, invalid) = ((0, 0), (0, 1), (1, 0));
+        assert_eq!(exit_code(&[]), 3);
+        assert_eq!(exit_code(&[valid, valid]), 0);
+        assert_eq!(exit_code(&[undecided, valid]), 3);
+        assert_eq!(exit_code(&[valid, undecided]), 3);
+        assert_eq!(exit_code(&[invalid, undecided, valid]), 4);
+        assert_eq!(exit_code(&[valid, undecided, invalid]), 4);
+    }
 }

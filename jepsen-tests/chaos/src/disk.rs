@@ -1,4 +1,4 @@
-//! Nodes whose disk can be made to fail, by a library that is loaded before the C library.
+//! Injects disk faults into nodes through an `LD_PRELOAD` library.
 
 use crate::{error::Error, preload};
 use std::{
@@ -6,21 +6,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// What a node's disk does.
+/// The behavior of a node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskMode {
-    Sound,
-    /// Every write fails: no space is left.
+    Healthy,
+    /// Every write fails because no space is left.
     Full,
     /// Every sync fails.
     FailedSync,
-    /// Every sync takes so much longer.
+    /// Every sync is delayed by `ms` milliseconds.
     SlowSync {
         ms: u32,
     },
 }
 
-/// The disk of the node in one place.
+/// Controls the disk faults of one node.
 #[derive(Clone, Debug)]
 pub struct DiskControl {
     mode: PathBuf,
@@ -29,12 +29,12 @@ pub struct DiskControl {
 }
 
 impl DiskControl {
-    pub fn of(directory: &Path, place: usize) -> DiskControl {
-        let name = |what: &str| directory.join(format!("{what}-{}", place + 1));
+    pub fn of(directory: &Path, index: usize) -> DiskControl {
+        let name = |prefix: &str| directory.join(format!("{prefix}-{}", index + 1));
         DiskControl { mode: name("disk-mode"), hits: name("disk-hits"), data: name("node") }
     }
 
-    /// The library, in that directory.
+    /// Compiles the preload library into `directory` and returns its path.
     pub fn build(directory: &Path) -> Result<PathBuf, Error> {
         preload::build(directory, "disk-faults", include_str!("disk/faults.c"))
     }
@@ -44,20 +44,20 @@ impl DiskControl {
         pairs.map(|(name, path)| (name.to_owned(), path.display().to_string())).to_vec()
     }
 
-    /// From the next call of the node on.
+    /// Sets the disk mode. It takes effect with the node's next write or sync.
     pub fn set(&self, mode: DiskMode) -> Result<(), Error> {
         let text = match mode {
-            DiskMode::Sound => String::new(),
+            DiskMode::Healthy => String::new(),
             DiskMode::Full => "full".to_owned(),
             DiskMode::FailedSync => "fail".to_owned(),
             DiskMode::SlowSync { ms } => format!("slow {ms}"),
         };
         let new = self.mode.with_extension("new");
         let written = fs::write(&new, text).and_then(|()| fs::rename(&new, &self.mode));
-        written.map_err(Error::machine("set a node's disk"))
+        written.map_err(Error::io("set a node's disk mode"))
     }
 
-    /// Calls that were made to fail or to wait so far.
+    /// Returns the number of calls that have been failed or delayed so far.
     pub fn hits(&self) -> u64 {
         fs::metadata(&self.hits).map_or(0, |metadata| metadata.len())
     }
@@ -68,31 +68,32 @@ mod tests {
     use super::*;
     use std::process::Command;
 
-    /// What `sh` says when it writes and syncs under that mode.
-    fn tried(control: &DiskControl, library: &Path, mode: DiskMode) -> bool {
+    /// Returns whether `dd` can write and sync a file in the given disk mode.
+    fn write_succeeds(control: &DiskControl, library: &Path, mode: DiskMode) -> bool {
         control.set(mode).expect("writable");
         let target = control.data.join("file");
         let mut command = Command::new("dd");
         command.arg("if=/dev/zero").arg(format!("of={}", target.display())).args(["bs=512", "count=1", "conv=fsync"]);
         command.env("LD_PRELOAD", library).envs(control.environment());
-        command.output().expect("there is a dd").status.success()
+        command.output().expect("dd is installed").status.success()
     }
 
     #[test]
-    fn a_disk_fails_on_demand_and_counts_it() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let library = DiskControl::build(directory.path()).expect("a compiler is there, as RocksDB needs one");
+    fn disk_faults_take_effect_and_are_counted() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
+        let library =
+            DiskControl::build(directory.path()).expect("a C compiler is installed, because RocksDB needs one");
         let control = DiskControl::of(directory.path(), 0);
         fs::create_dir(&control.data).expect("writable");
-        assert!(tried(&control, &library, DiskMode::Sound));
+        assert!(write_succeeds(&control, &library, DiskMode::Healthy));
         assert_eq!(control.hits(), 0);
-        assert!(tried(&control, &library, DiskMode::SlowSync { ms: 1 }));
+        assert!(write_succeeds(&control, &library, DiskMode::SlowSync { ms: 1 }));
         assert_eq!(control.hits(), 1);
         for mode in [DiskMode::Full, DiskMode::FailedSync] {
             let before = control.hits();
-            assert!(!tried(&control, &library, mode), "{mode:?}");
+            assert!(!write_succeeds(&control, &library, mode), "{mode:?}");
             assert!(control.hits() > before, "{mode:?}");
         }
-        assert!(tried(&control, &library, DiskMode::Sound));
+        assert!(write_succeeds(&control, &library, DiskMode::Healthy));
     }
 }

@@ -1,10 +1,10 @@
-//! The clients: each takes its turns in one workload, at a pace, until it is told to stop.
+//! Drives the clients. Each client runs steps of one workload at a fixed rate until it is stopped.
 
-use crate::dice::Dice;
+use crate::rng::SharedRng;
 use stator_workloads::{
     client::{BoxFuture, Client},
     history::{Event, History},
-    workload::{Judgement, Session, Surroundings, Workload},
+    workload::{CheckResult, ClientContext, Session, Workload},
 };
 use std::{
     sync::{
@@ -15,15 +15,15 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet};
 
-/// Real time and random numbers.
-pub struct Outside {
+/// A workload context that uses the real clock and a seeded random number generator.
+pub struct RealContext {
     pub started: Instant,
-    pub dice: Dice,
+    pub rng: SharedRng,
 }
 
-impl Surroundings for Outside {
+impl ClientContext for RealContext {
     fn random_below(&self, end: u64) -> u64 {
-        self.dice.below(end)
+        self.rng.below(end)
     }
 
     fn now_us(&self) -> u64 {
@@ -31,7 +31,7 @@ impl Surroundings for Outside {
     }
 
     fn wall_s(&self) -> i64 {
-        // A clock before 1970 is not right: then everything has expired.
+        // A clock before 1970 is misconfigured, and is reported as 0.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
     }
 
@@ -40,98 +40,98 @@ impl Surroundings for Outside {
     }
 }
 
-/// A workload, and where its tables' names begin.
-pub struct Part {
+/// A workload of a run, with the prefix of its table names.
+pub struct WorkloadInstance {
     pub name: String,
     pub prefix: String,
     pub workload: Arc<dyn Workload>,
 }
 
-/// How fast and how much.
+/// The number of clients, and the rate and total amount of their work.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Of each workload.
+    /// Number of clients per workload.
     pub clients: u64,
-    /// Turns a second, all clients together.
-    pub turns_per_second: u64,
-    /// In all: the history must fit into memory.
-    pub turns_max: i64,
+    /// Workload steps per second, in total across all clients.
+    pub steps_per_second: u64,
+    /// Maximum total number of steps, so that the history fits in memory.
+    pub steps_max: i64,
 }
 
-pub struct Drive {
+pub struct Driver {
     clients: JoinSet<()>,
     stop: watch::Sender<bool>,
     is_full: Arc<AtomicBool>,
 }
 
-/// A session for somebody who is none of the clients.
-pub fn session(number: u64, client: &Arc<dyn Client>, outside: &Arc<Outside>, history: &Arc<History>) -> Session {
-    Session { number, client: client.clone(), surroundings: outside.clone(), history: history.clone() }
+/// Creates a workload session with the given client number. Also used for the final reads after the faults have ended.
+pub fn session(number: u64, client: &Arc<dyn Client>, context: &Arc<RealContext>, history: &Arc<History>) -> Session {
+    Session { number, client: client.clone(), context: context.clone(), history: history.clone() }
 }
 
-impl Drive {
-    pub fn begin(
-        parts: &[Part],
+impl Driver {
+    pub fn start(
+        instances: &[WorkloadInstance],
         pace: Pace,
         client: &Arc<dyn Client>,
-        outside: &Arc<Outside>,
+        context: &Arc<RealContext>,
         history: &Arc<History>,
-    ) -> Drive {
+    ) -> Driver {
         let stop = watch::Sender::new(false);
         let is_full = Arc::new(AtomicBool::new(false));
-        let turns_left = Arc::new(AtomicI64::new(pace.turns_max));
+        let steps_left = Arc::new(AtomicI64::new(pace.steps_max));
         let mut clients = JoinSet::new();
-        let all = (pace.clients * parts.len() as u64).max(1);
-        let between = Duration::from_secs_f64(all as f64 / pace.turns_per_second.max(1) as f64);
-        for (place, part) in parts.iter().enumerate() {
+        let all = (pace.clients * instances.len() as u64).max(1);
+        let interval = Duration::from_secs_f64(all as f64 / pace.steps_per_second.max(1) as f64);
+        for (index, instance) in instances.iter().enumerate() {
             for number in 0..pace.clients {
-                let session = session(place as u64 * pace.clients + number, client, outside, history);
-                let turns = Turns {
-                    workload: part.workload.clone(),
+                let session = session(index as u64 * pace.clients + number, client, context, history);
+                let client_loop = ClientLoop {
+                    workload: instance.workload.clone(),
                     session,
-                    between,
-                    turns_left: turns_left.clone(),
+                    interval,
+                    steps_left: steps_left.clone(),
                     is_full: is_full.clone(),
                 };
-                clients.spawn(turns.take(stop.subscribe()));
+                clients.spawn(client_loop.run(stop.subscribe()));
             }
         }
-        Drive { clients, stop, is_full }
+        Driver { clients, stop, is_full }
     }
 
-    /// Whether it has ended by itself.
+    /// Returns whether the clients have stopped because the history reached its size limit.
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Waits until every client has heard what became of its last operation.
-    pub async fn end(mut self) {
+    /// Stops the clients, and waits until each has finished its current step.
+    pub async fn finish(mut self) {
         self.stop.send_replace(true);
         while self.clients.join_next().await.is_some() {}
     }
 }
 
-struct Turns {
+struct ClientLoop {
     workload: Arc<dyn Workload>,
     session: Session,
-    between: Duration,
-    turns_left: Arc<AtomicI64>,
+    interval: Duration,
+    steps_left: Arc<AtomicI64>,
     is_full: Arc<AtomicBool>,
 }
 
-impl Turns {
-    async fn take(self, stop: watch::Receiver<bool>) {
+impl ClientLoop {
+    async fn run(self, stop: watch::Receiver<bool>) {
         let mut before = Instant::now();
         while !*stop.borrow() {
-            self.workload.turn(&self.session).await;
-            if self.turns_left.fetch_sub(1, Ordering::Relaxed) <= 0 {
+            self.workload.run_step(&self.session).await;
+            if self.steps_left.fetch_sub(1, Ordering::Relaxed) <= 0 {
                 self.is_full.store(true, Ordering::Relaxed);
                 return;
             }
-            // Spread around the pace, so that clients do not march in step.
+            // Add jitter to the interval, so that the clients do not run in lockstep.
             let jitter =
-                Duration::from_micros(self.session.below(u64::try_from(self.between.as_micros()).unwrap_or(0)));
-            let due = before + self.between / 2 + jitter;
+                Duration::from_micros(self.session.below(u64::try_from(self.interval.as_micros()).unwrap_or(0)));
+            let due = before + self.interval / 2 + jitter;
             let early = due.saturating_duration_since(Instant::now());
             tokio::time::sleep(early).await;
             before = Instant::now();
@@ -139,18 +139,19 @@ impl Turns {
     }
 }
 
-/// Judges each workload's share of a history, which it knows by its tables. Witnesses are places in the whole.
-pub fn judge(part: &Part, events: &[Event]) -> Judgement {
+/// Checks the events that belong to one workload, selected by table name prefix. The witnesses (events that demonstrate
+/// a violation) are returned as indexes into the full history.
+pub fn check_workload(instance: &WorkloadInstance, events: &[Event]) -> CheckResult {
     let own: Vec<(usize, Event)> = events
         .iter()
         .enumerate()
-        .filter(|(_, event)| event.operation.table().starts_with(&part.prefix))
-        .map(|(place, event)| (place, event.clone()))
+        .filter(|(_, event)| event.operation.table().starts_with(&instance.prefix))
+        .map(|(index, event)| (index, event.clone()))
         .collect();
-    let (places, own): (Vec<usize>, Vec<Event>) = own.into_iter().unzip();
-    let mut judgement = stator_workloads::judge(&*part.workload, &own);
-    for violation in &mut judgement.violations {
-        violation.witnesses = violation.witnesses.iter().filter_map(|place| places.get(*place).copied()).collect();
+    let (indexes, own): (Vec<usize>, Vec<Event>) = own.into_iter().unzip();
+    let mut result = stator_workloads::check_history(&*instance.workload, &own);
+    for violation in &mut result.violations {
+        violation.witnesses = violation.witnesses.iter().filter_map(|index| indexes.get(*index).copied()).collect();
     }
-    judgement
+    result
 }

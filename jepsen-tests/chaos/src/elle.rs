@@ -1,4 +1,5 @@
-//! A history in EDN, as Elle (lists) and Knossos (registers) read it: a map for each beginning and each end of an operation.
+//! Exports a history as EDN for Elle (lists) and Knossos (registers), with one map for each invocation and each
+//! completion.
 
 use stator_workloads::{
     client::{Answer, Failure, Operation},
@@ -6,30 +7,31 @@ use stator_workloads::{
 };
 use std::fmt::Write;
 
-/// One line for each beginning and end, in the order of time. Operations that have no counterpart there are left out.
+/// Returns one line per invocation and completion, in time order. Operations that Elle and Knossos cannot represent are
+/// omitted.
 pub fn edn(events: &[Event]) -> String {
     let mut lines: Vec<(u64, String)> = Vec::new();
-    for (place, event) in events.iter().enumerate() {
-        let Some(asked) = micro_operation(&event.operation, None) else { continue };
+    for (index, event) in events.iter().enumerate() {
+        let Some(invoked) = micro_operation(&event.operation, None) else { continue };
         let line = |kind: &str, value: &str, at: u64| {
             let process = event.client;
             (
                 at,
                 format!(
-                    "{{:type :{kind}, :f :txn, :value [{value}], :process {process}, :time {}, :index {place}}}\n",
+                    "{{:type :{kind}, :f :txn, :value [{value}], :process {process}, :time {}, :index {index}}}\n",
                     at * 1_000
                 ),
             )
         };
-        lines.push(line("invoke", &asked, event.started_us));
+        lines.push(line("invoke", &invoked, event.started_us));
         let Some(end) = event.ended_us else { continue };
         let (kind, value) = match &event.outcome {
-            Some(Ok(Answer::ConditionFailed) | Err(Failure::Definite(_))) => ("fail", asked),
+            Some(Ok(Answer::ConditionFailed) | Err(Failure::Definite(_))) => ("fail", invoked),
             Some(Ok(answer)) => {
-                let told = micro_operation(&event.operation, Some(answer));
-                ("ok", told.unwrap_or(asked))
+                let completed = micro_operation(&event.operation, Some(answer));
+                ("ok", completed.unwrap_or(invoked))
             }
-            _ => ("info", asked),
+            _ => ("info", invoked),
         };
         lines.push(line(kind, &value, end));
     }
@@ -40,7 +42,7 @@ pub fn edn(events: &[Event]) -> String {
     })
 }
 
-/// `[:r "key" [1 2]]`, `[:append "key" 3]`, `[:w "key" 3]`.
+/// Formats an operation as an Elle micro-operation, such as `[:r "key" [1 2]]`, `[:append "key" 3]` or `[:w "key" 3]`.
 fn micro_operation(operation: &Operation, answer: Option<&Answer>) -> Option<String> {
     match operation {
         Operation::Get { key, .. } => {
@@ -80,7 +82,7 @@ mod tests {
     use stator_workloads::client::{Consistency, Expression, Item, Value};
 
     #[test]
-    fn lists_become_what_elle_reads() {
+    fn list_operations_are_exported_in_elle_format() {
         let key: Item = [("pk".to_owned(), Value::from("a"))].into();
         let list: Item = [("pk".to_owned(), Value::from("a")), ("list".to_owned(), Value::from(vec![3, 4]))].into();
         let update = Expression::new("SET list = list_append(list, :new)", [(":new", Value::from(vec![4]))]);

@@ -1,24 +1,24 @@
-//! Why a run cannot begin, or cannot go on. Each text says what to do where something can be done.
+//! Errors that prevent a run from starting or continuing. Where possible, the message says how to fix the problem.
 
 use std::io;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Correct the command line.
+    /// The command line is invalid, or asks for something that this machine does not support.
     #[error("{0}")]
     Usage(String),
-    /// A node or the cluster is not as it must be for the run to go on.
+    /// A node or the cluster is in a state in which the run cannot continue.
     #[error("{0}")]
     Cluster(String),
-    /// This machine lacks something.
+    /// A local I/O operation failed.
     #[error("{action}: {source}")]
-    Machine { action: String, source: io::Error },
+    Io { action: String, source: io::Error },
 }
 
 impl Error {
-    /// For `map_err`, told as a verb phrase: "read FILE".
-    pub fn machine(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
+    /// Returns a closure for `map_err` that wraps an I/O error. `action` is a verb phrase, such as "read FILE".
+    pub fn io(action: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
         let action = action.into();
-        move |source| Error::Machine { action, source }
+        move |source| Error::Io { action, source }
     }
 }

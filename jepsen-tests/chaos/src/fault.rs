@@ -1,4 +1,5 @@
-//! What a fault is: something that is done to a cluster, undone, described, and proven to have had an effect.
+//! The interface of faults: a fault is injected into a cluster, healed and described, and gives evidence that it had an
+//! effect.
 
 mod clock;
 mod corrupt;
@@ -10,73 +11,74 @@ mod pair;
 mod power;
 mod process;
 
-pub use kind::{FaultName, Kind, Need};
+pub use kind::{FaultName, Kind, Requirement};
 
-use crate::{cluster::Cluster, dice::Dice, error::Error};
+use crate::{cluster::Cluster, error::Error, rng::SharedRng};
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
-/// One fault, used once.
+/// A single injection of a fault. Each instance is used only once.
 pub trait Fault: Send {
-    /// What is done to whom. Known once it was injected.
+    /// Describes the fault and the nodes it affects. Only meaningful after `inject`.
     fn describe(&self) -> String;
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>>;
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>>;
 
-    /// Undoes it, and waits until the nodes that it concerned serve again.
+    /// Undoes the fault, and waits until the affected nodes serve requests again.
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>>;
 
-    /// What shows that it had an effect, asked when it is healed. `None`: nothing does.
-    fn proof(&self) -> Option<String>;
+    /// Returns evidence that the fault had an effect, or `None` if there is none. Called after `heal`.
+    fn evidence(&self) -> Option<String>;
 
-    /// What a node did that no node may do under this fault.
+    /// Returns descriptions of any incorrect node behavior that was observed under this fault.
     fn findings(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// How long it stands, unless somebody else decides.
-    fn stands(&self, dice: &Dice) -> Duration {
-        dice.between(Duration::from_secs(3), Duration::from_secs(7))
+    /// Returns how long the fault stays active before it is healed.
+    fn active_duration(&self, rng: &SharedRng) -> Duration {
+        rng.between(Duration::from_secs(3), Duration::from_secs(7))
     }
 }
 
-/// Which nodes a fault is about.
+/// Selects the nodes that a fault affects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Who {
+pub enum Target {
     One,
-    /// Of most partitions.
+    /// The node that leads the most partitions.
     Leader,
-    /// As many as may fail while the others go on.
+    /// The largest set of nodes that can fail without the loss of a majority.
     Minority,
     Majority,
     All,
 }
 
-impl Who {
-    /// By their places.
-    fn choose(self, cluster: &Cluster, dice: &Dice) -> Vec<usize> {
+impl Target {
+    /// Chooses the affected nodes and returns their indexes.
+    fn choose(self, cluster: &Cluster, rng: &SharedRng) -> Vec<usize> {
         let mut members = cluster.members();
         let minority = members.len().saturating_sub(1) / 2;
-        // What is down already, by the other fault of a pair, cannot be paused or killed.
-        members.retain(|place| cluster.nodes[*place].process.pid().is_some());
+        // Skip stopped nodes, which cannot be paused or killed. In a combined fault, the other fault may have stopped
+        // some.
+        members.retain(|index| cluster.nodes[*index].process.pid().is_some());
         match self {
-            Who::One => dice.pick_some(&members, 1),
-            Who::Leader => cluster.leader().map_or_else(|| dice.pick_some(&members, 1), |leader| vec![leader]),
-            Who::Minority => dice.pick_some(&members, minority.max(1)),
-            Who::Majority => dice.pick_some(&members, minority + 1),
-            Who::All => members,
+            Target::One => rng.pick_some(&members, 1),
+            Target::Leader => cluster.leader().map_or_else(|| rng.pick_some(&members, 1), |leader| vec![leader]),
+            Target::Minority => rng.pick_some(&members, minority.max(1)),
+            Target::Majority => rng.pick_some(&members, minority + 1),
+            Target::All => members,
         }
     }
 
-    /// The first of them, for faults of one node.
-    fn choose_one(self, cluster: &Cluster, dice: &Dice) -> usize {
-        self.choose(cluster, dice).first().copied().unwrap_or(0)
+    /// Chooses a single affected node and returns its index.
+    fn choose_one(self, cluster: &Cluster, rng: &SharedRng) -> usize {
+        self.choose(cluster, rng).first().copied().unwrap_or(0)
     }
 }
 
-/// `node 2`, `nodes 1 and 3`: as people number them.
-fn named(places: &[usize]) -> String {
-    let mut numbers: Vec<usize> = places.iter().map(|place| place + 1).collect();
+/// Formats node indexes for users, numbered from 1: `node 2`, `nodes 1 and 3`.
+fn format_nodes(indexes: &[usize]) -> String {
+    let mut numbers: Vec<usize> = indexes.iter().map(|index| index + 1).collect();
     numbers.sort_unstable();
     let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();
     match &numbers[..] {

@@ -1,4 +1,5 @@
-//! A history as lines of JSON: streamed to disk while a run goes on, and read again whatever became of the run.
+//! Stores a history as JSON lines. It is streamed to disk during the run, and can be read back even if the run was
+//! killed.
 
 use serde::Serialize;
 use stator_workloads::history::{Event, Line, events_of};
@@ -10,10 +11,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A killed bench loses at most what came since the last time.
-const FLUSH_EVERY: Duration = Duration::from_millis(500);
+/// Interval between flushes. If the harness is killed, only the lines since the last flush are lost.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Takes lines from many clients. An error of the disk is kept and told at the end: the run is worth more than its file.
+/// Writes history lines from many clients. A write error is only reported by `close`, so that it does not abort the
+/// run.
 pub struct HistoryFile {
     state: Mutex<State>,
 }
@@ -33,7 +35,7 @@ impl HistoryFile {
     pub fn write(&self, line: &Line) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let is_due = now - state.flushed >= FLUSH_EVERY;
+        let is_due = now - state.flushed >= FLUSH_INTERVAL;
         let mut written = put(&mut state.file, line);
         if is_due {
             written = written.and_then(|()| state.file.flush());
@@ -44,7 +46,7 @@ impl HistoryFile {
         }
     }
 
-    /// Writes what waits. The first error that there was.
+    /// Flushes the buffered lines. Returns an error if the flush or any earlier write failed.
     pub fn close(&self) -> io::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.file.flush()?;
@@ -57,27 +59,27 @@ fn put(file: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
     file.write_all(b"\n")
 }
 
-/// What a file holds.
+/// The contents of a history file.
 #[derive(Debug, Default)]
-pub struct Read {
+pub struct LoadedHistory {
     pub events: Vec<Event>,
-    /// Lines that are none, as the last one of a run that was killed.
-    pub broken_lines: u64,
+    /// Number of lines that could not be parsed, such as the last line of a killed run.
+    pub malformed_lines: u64,
 }
 
-/// Reads a history, however much of it there is.
-pub fn read(path: &Path) -> io::Result<Read> {
-    let mut broken_lines = 0;
+/// Reads a history file, which may be truncated.
+pub fn read(path: &Path) -> io::Result<LoadedHistory> {
+    let mut malformed_lines = 0;
     let mut lines = Vec::new();
     for line in BufReader::new(File::open(path)?).split(b'\n') {
         let line = line?;
         match serde_json::from_slice::<Line>(&line) {
             Ok(line) => lines.push(line),
             Err(_) if line.is_empty() => {}
-            Err(_) => broken_lines += 1,
+            Err(_) => malformed_lines += 1,
         }
     }
-    Ok(Read { events: events_of(lines), broken_lines })
+    Ok(LoadedHistory { events: events_of(lines), malformed_lines })
 }
 
 #[cfg(test)]
@@ -94,8 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_gives_the_history_back_also_when_it_was_cut_off() {
-        let directory = tempfile::tempdir().expect("a directory");
+    fn history_is_read_back_from_complete_and_truncated_files() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
         let path = directory.path().join("history.jsonl");
         let file = Arc::new(HistoryFile::create(&path).expect("writable"));
         let listener = file.clone();
@@ -105,12 +107,15 @@ mod tests {
         history.end(first, 30, 0, Ok(Answer::NoSuchTable));
         file.close().expect("writable");
         let whole = read(&path).expect("readable");
-        assert_eq!((whole.events, whole.broken_lines), (history.events(), 0));
+        assert_eq!((whole.events, whole.malformed_lines), (history.events(), 0));
 
         let bytes = fs::read(&path).expect("readable");
         fs::write(&path, &bytes[..bytes.len() - 9]).expect("writable");
-        let cut = read(&path).expect("readable");
-        assert_eq!((cut.events.len(), cut.broken_lines), (2, 1));
-        assert!(cut.events.iter().all(|event| event.outcome.is_none()), "its end was lost with the line");
+        let truncated = read(&path).expect("readable");
+        assert_eq!((truncated.events.len(), truncated.malformed_lines), (2, 1));
+        assert!(
+            truncated.events.iter().all(|event| event.outcome.is_none()),
+            "the outcome should be lost with the truncated line"
+        );
     }
 }

@@ -1,13 +1,13 @@
-//! The checks of a run as JUnit's XML, for other people's CI.
+//! Formats the checks of a run as JUnit XML, for CI systems.
 
 use crate::{
-    record::Record,
+    record::RunRecord,
     report::escape,
     verdict::{Verdict, checks},
 };
 use std::fmt::Write;
 
-pub fn xml(record: &Record) -> String {
+pub fn xml(record: &RunRecord) -> String {
     let checks = checks(record);
     let count = |verdict| checks.iter().filter(|check| check.verdict == verdict).count();
     let (failures, errors) = (count(Verdict::Invalid), count(Verdict::Unknown));
@@ -38,13 +38,13 @@ pub fn xml(record: &Record) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::tests::sound;
+    use crate::verdict::tests::valid_run;
 
     #[test]
-    fn every_check_is_a_test_case() {
-        let mut record = sound();
-        record.judged[0].judgement.violate("a <promise>", "broken".to_owned(), Vec::new());
-        record.faults[0].proof = None;
+    fn every_check_becomes_a_junit_test_case() {
+        let mut record = valid_run();
+        record.workload_results[0].result.add_violation("a <promise>", "broken".to_owned(), Vec::new());
+        record.faults[0].evidence = None;
         let xml = xml(&record);
         assert!(xml.contains("failures=\"1\" errors=\"1\""), "{xml}");
         assert!(xml.contains("a &lt;promise&gt;: broken") && !xml.contains("<promise>"), "{xml}");

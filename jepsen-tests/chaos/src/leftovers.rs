@@ -1,9 +1,9 @@
-//! What a bench that was killed left behind is removed by the next one: its processes and its directory, and nobody else's.
+//! Cleans up the processes and the directory that a killed run left behind, without touching those of other runs.
 //!
-//! A run's directory bears the number and the beginning of its bench's process; in it, a file names the processes that it
-//! started in the same way. A process is killed only if number and beginning are the same.
+//! A run's directory is named after the PID and start time of its harness process. A file in it lists the PID and start
+//! time of each process that the run started. A process is only killed if both values match.
 
-use crate::{error::Error, namespace, process::begun};
+use crate::{error::Error, namespace, process::start_time};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
     env,
@@ -14,35 +14,36 @@ use std::{
 };
 
 const PROCESSES: &str = "processes";
-/// In a directory that its run was told to keep: later ones leave it alone.
+/// Marker file in the directory of a run with `--keep`. Later runs do not delete such a directory.
 const KEPT: &str = "kept";
 const PREFIX: &str = "run-";
 
-/// A directory of one run. Dropped, it is removed, unless it was said to keep it.
+/// The directory of one run. It is deleted on drop, unless `keep` was called.
 #[derive(Debug)]
 pub struct RunDirectory {
     path: PathBuf,
 }
 
 impl RunDirectory {
-    /// Makes one for this process, after the leftovers of dead ones were removed; what was done about them, in sentences.
-    pub fn make() -> Result<(RunDirectory, Vec<String>), Error> {
-        RunDirectory::make_in(&env::temp_dir().join(format!("stator-chaos-{}", namespace::user())))
+    /// Cleans up after dead runs, then creates a directory for this process. Also returns messages that describe the
+    /// cleanup.
+    pub fn create() -> Result<(RunDirectory, Vec<String>), Error> {
+        RunDirectory::create_in(&env::temp_dir().join(format!("stator-chaos-{}", namespace::user())))
     }
 
-    fn make_in(root: &Path) -> Result<(RunDirectory, Vec<String>), Error> {
-        let failed = || Error::machine(format!("make {}", root.display()));
+    fn create_in(root: &Path) -> Result<(RunDirectory, Vec<String>), Error> {
+        let failed = || Error::io(format!("create {}", root.display()));
         DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(failed())?;
         if fs::metadata(root).map_err(failed())?.uid() != rustix::process::getuid().as_raw() {
             return Err(Error::Cluster(format!(
-                "{} belongs to another user: set TMPDIR to a directory of yours",
+                "{} belongs to another user: set TMPDIR to a directory that you own",
                 root.display()
             )));
         }
-        let told = clean(root);
+        let messages = clean(root);
         let own = std::process::id();
-        let path = root.join(format!("{PREFIX}{own}-{}", begun(own).unwrap_or(0)));
-        // A second run of one process, as tests have it, gets the next name.
+        let path = root.join(format!("{PREFIX}{own}-{}", start_time(own).unwrap_or(0)));
+        // A second run in the same process, as in tests, gets a numeric suffix.
         let mut path_free = path.clone();
         for number in 1..u32::MAX {
             match DirBuilder::new().mode(0o700).create(&path_free) {
@@ -53,7 +54,7 @@ impl RunDirectory {
                 Err(error) => return Err(failed()(error)),
             }
         }
-        Ok((RunDirectory { path: path_free }, told))
+        Ok((RunDirectory { path: path_free }, messages))
     }
 
     pub fn path(&self) -> &Path {
@@ -61,21 +62,21 @@ impl RunDirectory {
     }
 
     pub fn keep(&self) -> Result<(), Error> {
-        fs::write(self.path.join(KEPT), []).map_err(Error::machine("mark a directory to be kept"))
+        fs::write(self.path.join(KEPT), []).map_err(Error::io("mark a directory to be kept"))
     }
 
-    /// Notes a process, so that the next bench can end it if this one cannot.
-    pub fn note(&self, pid: u32) -> Result<(), Error> {
+    /// Records a process, so that the next run can kill it if this run dies.
+    pub fn record_process(&self, pid: u32) -> Result<(), Error> {
         let file = OpenOptions::new().create(true).append(true).open(self.path.join(PROCESSES));
-        let line = format!("{pid} {}\n", begun(pid).unwrap_or(0));
-        file.and_then(|mut file| file.write_all(line.as_bytes())).map_err(Error::machine("note a process"))
+        let line = format!("{pid} {}\n", start_time(pid).unwrap_or(0));
+        file.and_then(|mut file| file.write_all(line.as_bytes())).map_err(Error::io("record a process"))
     }
 }
 
 impl Drop for RunDirectory {
     fn drop(&mut self) {
         if !self.path.join(KEPT).exists() {
-            // The next run removes what is left.
+            // If the removal fails, the next run cleans up.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
@@ -89,29 +90,32 @@ fn clean(root: &Path) -> Vec<String> {
 fn clean_one(directory: &Path) -> Option<String> {
     let name = directory.file_name()?.to_str()?;
     let (pid, start) = name.strip_prefix(PREFIX)?.split_once('-')?;
-    let bench = (pid.parse().ok()?, start.split('.').next()?.parse().ok()?);
-    if lives(bench) {
+    let harness = (pid.parse().ok()?, start.split('.').next()?.parse().ok()?);
+    if is_alive(harness) {
         return None;
     }
-    let noted = fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
-    let noted = noted.lines().filter_map(|line| line.split_once(' '));
-    let noted = noted.filter_map(|(pid, start)| Some((pid.parse().ok()?, start.parse().ok()?)));
-    let living: Vec<(u32, u64)> = noted.filter(|process| lives(*process)).collect();
-    for (pid, _) in &living {
+    let recorded = fs::read_to_string(directory.join(PROCESSES)).unwrap_or_default();
+    let recorded = recorded.lines().filter_map(|line| line.split_once(' '));
+    let recorded = recorded.filter_map(|(pid, start)| Some((pid.parse().ok()?, start.parse().ok()?)));
+    let alive: Vec<(u32, u64)> = recorded.filter(|process| is_alive(*process)).collect();
+    for (pid, _) in &alive {
         if let Some(pid) = i32::try_from(*pid).ok().and_then(Pid::from_raw) {
-            // It may have ended this moment.
+            // The process may have just exited.
             let _ = kill_process(pid, Signal::KILL);
         }
     }
     let removed = !directory.join(KEPT).exists() && fs::remove_dir_all(directory).is_ok();
-    (removed || !living.is_empty()).then(|| {
+    (removed || !alive.is_empty()).then(|| {
         let files = if removed { "removed" } else { "left" };
-        format!("an earlier run ({name}) was killed: ended {} of its processes, {files} its files", living.len())
+        format!(
+            "an earlier run ({name}) was killed: cleanup terminated {} of its processes, {files} its files",
+            alive.len()
+        )
     })
 }
 
-fn lives((pid, start): (u32, u64)) -> bool {
-    begun(pid) == Some(start)
+fn is_alive((pid, start): (u32, u64)) -> bool {
+    start_time(pid) == Some(start)
 }
 
 #[cfg(test)]
@@ -120,23 +124,29 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn only_what_a_dead_bench_has_started_is_ended() {
-        let root = tempfile::tempdir().expect("a directory");
-        let mut noted = Command::new("sleep").arg("600").spawn().expect("there is a sleep");
-        let mut other = Command::new("sleep").arg("600").spawn().expect("there is a sleep");
-        // No process began that early under the number of one that lives.
+    fn cleanup_only_removes_processes_and_files_of_dead_runs() {
+        let root = tempfile::tempdir().expect("create a temporary directory");
+        let mut recorded = Command::new("sleep").arg("600").spawn().expect("spawn sleep");
+        let mut other = Command::new("sleep").arg("600").spawn().expect("spawn sleep");
+        // A live PID with an impossibly early start time identifies a dead run.
         let dead = root.path().join(format!("{PREFIX}{}-1", std::process::id()));
         fs::create_dir(&dead).expect("writable");
-        let begun_at = begun(noted.id()).expect("it lives");
-        let lines = format!("{} {begun_at}\n{} 1\n", noted.id(), other.id());
+        let start_ticks = start_time(recorded.id()).expect("the process is running");
+        let lines = format!("{} {start_ticks}\n{} 1\n", recorded.id(), other.id());
         fs::write(dead.join(PROCESSES), lines).expect("writable");
-        let (living, _) = RunDirectory::make_in(root.path()).expect("writable");
+        let (alive, _) = RunDirectory::create_in(root.path()).expect("writable");
         assert!(!dead.exists());
-        noted.wait().expect("it was killed");
-        assert!(other.try_wait().expect("it is ours").is_none(), "its number is the same and its beginning another");
+        recorded.wait().expect("the cleanup killed the process");
+        assert!(
+            other.try_wait().expect("poll the child process").is_none(),
+            "a process with the same PID but another start time must survive"
+        );
 
-        let (second, told) = RunDirectory::make_in(root.path()).expect("writable");
-        assert!(living.path().exists() && second.path().exists() && told.is_empty(), "the first one's bench lives");
+        let (second, messages) = RunDirectory::create_in(root.path()).expect("writable");
+        assert!(
+            alive.path().exists() && second.path().exists() && messages.is_empty(),
+            "the directory of a live run must be kept"
+        );
         let path = second.path().to_owned();
         drop(second);
         assert!(!path.exists());
@@ -144,9 +154,9 @@ mod tests {
         let kept = root.path().join(format!("{PREFIX}{}-2", std::process::id()));
         fs::create_dir(&kept).expect("writable");
         fs::write(kept.join(KEPT), []).expect("writable");
-        let (_third, told) = RunDirectory::make_in(root.path()).expect("writable");
-        assert!(kept.exists() && told.is_empty());
-        other.kill().expect("it is ours");
-        other.wait().expect("it is ours");
+        let (_third, messages) = RunDirectory::create_in(root.path()).expect("writable");
+        assert!(kept.exists() && messages.is_empty());
+        other.kill().expect("kill the child process");
+        other.wait().expect("wait for the child process");
     }
 }

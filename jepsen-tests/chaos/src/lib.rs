@@ -1,23 +1,21 @@
-//! The bench on real processes: starts a cluster (or attaches to one), breaks it on purpose while clients work, heals it, and
-//! judges what the clients saw.
+//! A Jepsen-style test harness for real processes. It starts a cluster (or attaches to one), injects faults while
+//! clients run, heals the cluster, and checks the history that the clients observed.
 //!
-//! Not here: what clients do and how a history is judged (`stator-workloads`). A node is known by its wire, its files, its
-//! command line and its signals only.
+//! The workloads and their checkers are in `stator-workloads`. Nodes are black boxes: the harness only uses their
+//! network protocol, files, command line and signals.
 
-mod aftermath;
 pub mod arguments;
 mod backups;
 pub mod cluster;
 pub mod commands;
-pub mod dice;
 pub mod disk;
 mod drive;
 pub mod elle;
 pub mod error;
 pub mod faketime;
 pub mod fault;
+mod final_checks;
 pub mod history_file;
-pub mod instead;
 mod junit;
 pub mod leftovers;
 pub mod namespace;
@@ -29,6 +27,8 @@ pub mod process;
 pub mod record;
 mod regions;
 pub mod report;
+pub mod request_override;
+pub mod rng;
 pub mod run;
 pub mod sdk;
 mod statements;

@@ -1,4 +1,4 @@
-//! The program `stator-chaos`.
+//! Entry point of `stator-chaos`.
 
 use clap::Parser;
 use stator_chaos::{arguments::Cli, commands};

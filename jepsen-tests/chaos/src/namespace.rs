@@ -1,7 +1,9 @@
-//! A network that can be cut, without any right on the machine: in a user namespace of its own, in which the bench runs once
-//! more. Every node has a place behind a bridge; the bench and its clients sit at the bridge and reach all of them.
+//! A virtual network for injecting faults without privileges. The harness re-executes itself in a user namespace. Each
+//! node gets its own network namespace, attached to a bridge. The harness and its clients run on the bridge and can
+//! reach every node.
 //!
-//! Cuts and loss are rules of nftables on the bridge, which count what they drop; delay is netem's, where the kernel has it.
+//! Partitions and packet loss are nftables rules on the bridge, which count the packets they drop. Delay uses netem, if
+//! the kernel supports it.
 
 use crate::error::Error;
 use std::{
@@ -14,8 +16,8 @@ use std::{
 const INSIDE: &str = "STATOR_CHAOS_INSIDE";
 const UNSHARE: [&str; 4] = ["--map-root-user", "--net", "--mount", "--user"];
 
-/// Why networks of one's own cannot be had here; `None`: they can.
-pub fn forbidden() -> Option<String> {
+/// Returns the reason why network namespaces are unavailable on this machine, or `None` if they are available.
+pub fn unavailable_reason() -> Option<String> {
     let runs = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(program);
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null());
@@ -26,33 +28,34 @@ pub fn forbidden() -> Option<String> {
     } else if !runs("nft", &["--version"]) {
         Some("the program `nft` (nftables) is missing".to_owned())
     } else if !runs("unshare", &[&UNSHARE[..], &["true"]].concat()) {
-        Some("user namespaces are forbidden".to_owned())
+        Some("user namespaces are not permitted".to_owned())
     } else {
         None
     }
 }
 
-/// Whether this process runs inside.
+/// Returns whether this process is running inside the user namespace.
 pub fn is_inside() -> bool {
     env::var_os(INSIDE).is_some()
 }
 
-/// The number of the user who has started this, also inside, where everybody seems to be root.
+/// Returns the UID of the user who started the harness, even inside the namespace, where the user appears as root.
 pub fn user() -> String {
     env::var(INSIDE).unwrap_or_else(|_| rustix::process::getuid().as_raw().to_string())
 }
 
-/// Runs this program once more, inside, and ends as it ends. Signals reach both: they are of one group.
+/// Re-executes this program inside a user namespace and returns its exit code. Signals reach both processes, because
+/// they share a process group.
 pub fn run_inside() -> Result<ExitCode, Error> {
-    let this = env::current_exe().map_err(Error::machine("find this program"))?;
+    let this = env::current_exe().map_err(Error::io("find this program"))?;
     let mut again = Command::new("unshare");
     again.args(UNSHARE).arg(this).args(env::args_os().skip(1)).env(INSIDE, user());
-    let mut child = again.spawn().map_err(Error::machine("run unshare"))?;
-    let status = child.wait().map_err(Error::machine("wait for the run inside"))?;
+    let mut child = again.spawn().map_err(Error::io("run unshare"))?;
+    let status = child.wait().map_err(Error::io("wait for the run in the namespace"))?;
     Ok(ExitCode::from(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1)))
 }
 
-/// The bridge and its places, numbered from 0.
+/// A network bridge with one network namespace per node. Node indexes start at 0.
 #[derive(Debug)]
 pub struct Bridge {
     has_netem: bool,
@@ -60,14 +63,14 @@ pub struct Bridge {
 }
 
 impl Bridge {
-    pub fn build(places: usize) -> Result<Bridge, Error> {
-        // Names of networks live in a file system that others do not see.
+    pub fn build(node_count: usize) -> Result<Bridge, Error> {
+        // Mount a private tmpfs on /run, so that the namespace names are invisible to other processes.
         run("mount", "-t tmpfs names /run")?;
         run("ip", "link set lo up")?;
         run("ip", "link add br0 type bridge")?;
         run("ip", "addr add 10.77.0.254/24 dev br0")?;
         run("ip", "link set br0 up")?;
-        for number in 1..=places {
+        for number in 1..=node_count {
             run("ip", &format!("netns add n{number}"))?;
             run("ip", &format!("link add v{number} type veth peer name eth0 netns n{number}"))?;
             run("ip", &format!("link set v{number} master br0 up"))?;
@@ -94,21 +97,21 @@ impl Bridge {
         self.has_netem
     }
 
-    pub fn address(&self, place: usize, port: u16) -> String {
-        format!("10.77.0.{}:{port}", place + 1)
+    pub fn address(&self, index: usize, port: u16) -> String {
+        format!("10.77.0.{}:{port}", index + 1)
     }
 
-    /// What runs a program in that place.
-    pub fn wrapper(&self, place: usize) -> Vec<String> {
-        ["ip", "netns", "exec", &format!("n{}", place + 1)].map(str::to_owned).to_vec()
+    /// Returns the command prefix that runs a program in the network namespace of the node at `index`.
+    pub fn wrapper(&self, index: usize) -> Vec<String> {
+        ["ip", "netns", "exec", &format!("n{}", index + 1)].map(str::to_owned).to_vec()
     }
 
-    /// From now on nothing that one sends to the other arrives.
-    pub fn cut(&self, from: usize, to: usize) -> Result<(), Error> {
+    /// Drops all packets from node `from` to node `to`.
+    pub fn block(&self, from: usize, to: usize) -> Result<(), Error> {
         self.add("cut", from, to)
     }
 
-    /// A fifth of the packets is lost.
+    /// Drops 20 % of the packets from node `from` to node `to`.
     pub fn lose(&self, from: usize, to: usize) -> Result<(), Error> {
         self.add("lossy", from, to)
     }
@@ -117,23 +120,23 @@ impl Bridge {
         nft(&format!("add element bridge chaos {set} {{ \"v{}\" . \"v{}\" }}", from + 1, to + 1))
     }
 
-    /// Delays all that this place gets.
-    pub fn delay(&mut self, place: usize, ms: u64) -> Result<(), Error> {
-        run("tc", &format!("qdisc replace dev v{} root netem delay {ms}ms {}ms", place + 1, ms / 2))?;
-        self.delayed.insert(place);
+    /// Delays all packets to the node at `index` by `ms` milliseconds, with jitter.
+    pub fn delay(&mut self, index: usize, ms: u64) -> Result<(), Error> {
+        run("tc", &format!("qdisc replace dev v{} root netem delay {ms}ms {}ms", index + 1, ms / 2))?;
+        self.delayed.insert(index);
         Ok(())
     }
 
     pub fn heal(&mut self) -> Result<(), Error> {
         nft("flush set bridge chaos cut")?;
         nft("flush set bridge chaos lossy")?;
-        for place in std::mem::take(&mut self.delayed) {
-            run("tc", &format!("qdisc del dev v{} root", place + 1))?;
+        for index in std::mem::take(&mut self.delayed) {
+            run("tc", &format!("qdisc del dev v{} root", index + 1))?;
         }
         Ok(())
     }
 
-    /// Packets dropped by cuts and by loss since the last time.
+    /// Returns the number of packets dropped by partitions and packet loss since the previous call.
     pub fn take_drops(&self) -> u64 {
         let output = Command::new("nft").args(["reset", "counters", "table", "bridge", "chaos"]).output();
         let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
@@ -147,21 +150,21 @@ impl Bridge {
 fn nft(rules: &str) -> Result<(), Error> {
     let mut command = Command::new("nft");
     command.args(["-f", "-"]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(Error::machine("run nft"))?;
+    let mut child = command.spawn().map_err(Error::io("run nft"))?;
     if let Some(mut input) = child.stdin.take() {
-        input.write_all(rules.as_bytes()).map_err(Error::machine("tell nft its rules"))?;
+        input.write_all(rules.as_bytes()).map_err(Error::io("write the rules to nft"))?;
     }
-    let output = child.wait_with_output().map_err(Error::machine("wait for nft"))?;
-    told("nft", output.status.success(), &output.stderr)
+    let output = child.wait_with_output().map_err(Error::io("wait for nft"))?;
+    check_success("nft", output.status.success(), &output.stderr)
 }
 
 fn run(program: &str, arguments: &str) -> Result<(), Error> {
     let output = Command::new(program).args(arguments.split_whitespace()).output();
-    let output = output.map_err(Error::machine(format!("run {program}")))?;
-    told(&format!("{program} {arguments}"), output.status.success(), &output.stderr)
+    let output = output.map_err(Error::io(format!("run {program}")))?;
+    check_success(&format!("{program} {arguments}"), output.status.success(), &output.stderr)
 }
 
-fn told(what: &str, success: bool, said: &[u8]) -> Result<(), Error> {
-    let said = String::from_utf8_lossy(said);
-    if success { Ok(()) } else { Err(Error::Cluster(format!("{what}: {}", said.trim()))) }
+fn check_success(command: &str, success: bool, stderr: &[u8]) -> Result<(), Error> {
+    let stderr = String::from_utf8_lossy(stderr);
+    if success { Ok(()) } else { Err(Error::Cluster(format!("{command}: {}", stderr.trim()))) }
 }

@@ -1,85 +1,87 @@
-//! Injects one fault after the other, each for a while, until the time is over; every one of them at least once, if time allows.
+//! The nemesis: injects and heals one fault at a time until the run ends. If time allows, every requested fault is
+//! injected at least once.
 
-use crate::{cluster::Cluster, dice::Dice, fault::FaultName, record::FaultRecord};
+use crate::{cluster::Cluster, fault::FaultName, record::FaultRecord, rng::SharedRng};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Clients work undisturbed before the first fault, and between two of them.
+/// Minimum fault-free time before the first fault and between two faults.
 const QUIET_MIN: Duration = Duration::from_millis(1_500);
 const QUIET_MAX: Duration = Duration::from_millis(4_000);
-/// No fault begins so shortly before the end.
-const LAST_BEGIN: Duration = Duration::from_secs(4);
-/// Injecting or healing that takes longer has failed: clusters of this size need seconds.
-const STEP_MAX: Duration = Duration::from_secs(240);
+/// No fault is started within this time before the end of the run.
+const END_MARGIN: Duration = Duration::from_secs(4);
+/// Timeout for injecting or healing a fault. It is generous, because clusters of this size need only seconds.
+const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
 pub struct Nemesis<'a> {
-    pub dice: &'a Dice,
+    pub rng: &'a SharedRng,
     pub started: Instant,
     pub ends: Instant,
-    /// Set when the run is to end early.
+    /// Set when the run must end early.
     pub stop: watch::Receiver<bool>,
 }
 
 impl Nemesis<'_> {
-    /// Runs to the end; each fault comes to one of the clusters. `tell` gets each when it is healed.
+    /// Injects faults until the run ends, each into a randomly chosen cluster. Calls `on_healed` after each fault has
+    /// been healed.
     pub async fn run(
         &mut self,
         clusters: &mut [Cluster],
         names: &[FaultName],
-        tell: impl Fn(&FaultRecord),
+        on_healed: impl Fn(&FaultRecord),
     ) -> Vec<FaultRecord> {
         let mut records = Vec::new();
         let mut left: Vec<FaultName> = Vec::new();
         loop {
-            self.rest(self.dice.between(QUIET_MIN, QUIET_MAX)).await;
+            self.sleep_unless_stopped(self.rng.between(QUIET_MIN, QUIET_MAX)).await;
             if left.is_empty() {
-                left = self.dice.pick_some(names, names.len());
+                left = self.rng.pick_some(names, names.len());
             }
-            if *self.stop.borrow() || Instant::now() + LAST_BEGIN >= self.ends {
+            if *self.stop.borrow() || Instant::now() + END_MARGIN >= self.ends {
                 break;
             }
-            let place = usize::try_from(self.dice.below(clusters.len() as u64)).unwrap_or(0);
-            let (Some(name), Some(cluster)) = (left.pop(), clusters.get_mut(place)) else { break };
-            let record = self.one(cluster, name).await;
-            tell(&record);
+            let index = usize::try_from(self.rng.below(clusters.len() as u64)).unwrap_or(0);
+            let (Some(name), Some(cluster)) = (left.pop(), clusters.get_mut(index)) else { break };
+            let record = self.run_fault(cluster, name).await;
+            on_healed(&record);
             let has_failed = record.error.is_some();
             records.push(record);
             if has_failed {
-                // Whatever stands in the way would stand in the way of the next one as well.
+                // Stop injecting, because the cause of this failure would also break the next fault.
                 break;
             }
         }
-        self.rest(self.ends.saturating_duration_since(Instant::now())).await;
+        self.sleep_unless_stopped(self.ends.saturating_duration_since(Instant::now())).await;
         records
     }
 
-    async fn one(&mut self, cluster: &mut Cluster, name: FaultName) -> FaultRecord {
-        let mut fault = name.make();
-        let mut record = FaultRecord { name: name.to_string(), begun_us: self.now_us(), ..FaultRecord::default() };
-        let injected = tokio::time::timeout(STEP_MAX, fault.inject(cluster, self.dice)).await;
-        record.stood_us = self.now_us();
+    async fn run_fault(&mut self, cluster: &mut Cluster, name: FaultName) -> FaultRecord {
+        let mut fault = name.build();
+        let mut record = FaultRecord { name: name.to_string(), started_us: self.now_us(), ..FaultRecord::default() };
+        let injected = tokio::time::timeout(STEP_TIMEOUT, fault.inject(cluster, self.rng)).await;
+        record.active_us = self.now_us();
         match injected {
-            Ok(Ok(())) => self.rest(fault.stands(self.dice)).await,
-            Ok(Err(error)) => record.error = Some(format!("it could not be injected: {error}")),
-            Err(_) => record.error = Some(format!("it was not injected within {} s", STEP_MAX.as_secs())),
+            Ok(Ok(())) => self.sleep_unless_stopped(fault.active_duration(self.rng)).await,
+            Ok(Err(error)) => record.error = Some(format!("failed to inject the fault: {error}")),
+            Err(_) => record.error = Some(format!("the fault was not injected within {} s", STEP_TIMEOUT.as_secs())),
         }
         record.healing_us = self.now_us();
-        let healed = tokio::time::timeout(STEP_MAX, fault.heal(cluster)).await;
+        let healed = tokio::time::timeout(STEP_TIMEOUT, fault.heal(cluster)).await;
         record.healed_us = self.now_us();
         let error = match healed {
             Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(format!("it could not be healed: {error}")),
-            Err(_) => Some(format!("it was not healed within {} s", STEP_MAX.as_secs())),
+            Ok(Err(error)) => Some(format!("failed to heal the fault: {error}")),
+            Err(_) => Some(format!("the fault was not healed within {} s", STEP_TIMEOUT.as_secs())),
         };
         record.error = record.error.take().or(error);
-        record.description = cluster.told(fault.describe());
-        record.proof = fault.proof();
+        record.description = cluster.with_region(fault.describe());
+        record.evidence = fault.evidence();
         record.findings = fault.findings();
         record
     }
 
-    /// Waits, but not beyond the end of the run.
-    async fn rest(&mut self, time: Duration) {
+    /// Sleeps for `time`, or until the run is interrupted.
+    async fn sleep_unless_stopped(&mut self, time: Duration) {
         let stop = self.stop.wait_for(|stop| *stop);
         tokio::select! {
             () = tokio::time::sleep(time) => {}

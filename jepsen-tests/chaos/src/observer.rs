@@ -1,4 +1,4 @@
-//! Looks at the cluster every other second while it is being broken: who leads, what memory and files its nodes take.
+//! Samples the cluster every two seconds during a run: partition leaders, and each node's memory usage and open files.
 
 use crate::{
     cluster::Roster,
@@ -13,14 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-const EVERY: Duration = Duration::from_secs(2);
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Observes until it is aborted. Each observation goes to `tell`.
-pub async fn observe(program: PathBuf, roster: Roster, started: Instant, tell: impl Fn(Observation)) {
+/// Samples the cluster until the task is aborted, passing each observation to `on_observation`.
+pub async fn observe(program: PathBuf, roster: Roster, started: Instant, on_observation: impl Fn(Observation)) {
     let mut leaders: BTreeMap<u64, Option<u64>> = BTreeMap::new();
     loop {
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let processes = roster.processes();
         let resources: Vec<(usize, u64, u64)> = processes
             .iter()
@@ -34,21 +34,21 @@ pub async fn observe(program: PathBuf, roster: Roster, started: Instant, tell: i
             }
         }
         let at_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-        tell(Observation { at_us, resources, leader_changes });
+        on_observation(Observation { at_us, resources, leader_changes });
     }
 }
 
 async fn status(program: &Path, data: &Path) -> Option<Value> {
     let mut command = tokio::process::Command::new(program);
     command.args(["status", "--json", "--partitions", "--data"]).arg(data).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(ANSWER_MAX, command.output()).await.ok()?.ok()?;
+    let output = tokio::time::timeout(STATUS_TIMEOUT, command.output()).await.ok()?.ok()?;
     serde_json::from_slice(&output.stdout).ok().filter(|status: &Value| status["nodes"].is_array())
 }
 
-/// What is new, in words. The first look is not.
+/// Updates `leaders` and describes the leader changes. A partition seen for the first time does not count as a change.
 fn changes(leaders: &mut BTreeMap<u64, Option<u64>>, status: &Value) -> Vec<String> {
     let none = Vec::new();
-    let name = |leader: Option<u64>| leader.map_or_else(|| "nobody".to_owned(), |leader| format!("node {leader}"));
+    let name = |leader: Option<u64>| leader.map_or_else(|| "none".to_owned(), |leader| format!("node {leader}"));
     let mut changes = Vec::new();
     for partition in status["partitions"].as_array().unwrap_or(&none) {
         let Some(id) = partition["id"].as_u64() else { continue };
@@ -56,7 +56,7 @@ fn changes(leaders: &mut BTreeMap<u64, Option<u64>>, status: &Value) -> Vec<Stri
         if let Some(before) = leaders.insert(id, now)
             && before != now
         {
-            changes.push(format!("partition {id}: {} leads, before {}", name(now), name(before)));
+            changes.push(format!("partition {id}: leader is {} (was {})", name(now), name(before)));
         }
     }
     changes
@@ -68,11 +68,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn changes_of_leaders_are_told_once() {
+    fn leader_change_is_reported_once() {
         let status = |leader: Option<u64>| json!({ "partitions": [{ "id": 3, "leader": leader }] });
         let mut leaders = BTreeMap::new();
         assert!(changes(&mut leaders, &status(Some(1))).is_empty());
-        assert_eq!(changes(&mut leaders, &status(None)), ["partition 3: nobody leads, before node 1"]);
+        assert_eq!(changes(&mut leaders, &status(None)), ["partition 3: leader is none (was node 1)"]);
         assert!(changes(&mut leaders, &status(None)).is_empty());
     }
 }

@@ -1,10 +1,10 @@
-//! Power cuts: a node comes back with what it had synced, and of all else with some of it and some not, page by page.
+//! Simulates power cuts. A node keeps all data that it had synced. Each unsynced page is either kept or lost at random.
 //!
-//! A small library keeps beside each file what of it was synced, so that this needs neither a file system of its own nor any
-//! right. It is stricter than most file systems: a new name that was not synced in its directory may be gone, even if the
-//! file was synced.
+//! A small preload library maintains a shadow copy of the synced contents of each file, so neither a special file
+//! system nor privileges are needed. The model is stricter than most file systems: a new file may disappear if its
+//! directory was not synced, even if the file itself was.
 
-use crate::{dice::Dice, error::Error, preload};
+use crate::{error::Error, preload, rng::SharedRng};
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -15,54 +15,56 @@ use std::{
 
 const PAGE_BYTES: usize = 4096;
 
-/// The power of the node in one place.
+/// Simulates power cuts for one node.
 #[derive(Clone, Debug)]
 pub struct PowerControl {
     data: PathBuf,
     shadow: PathBuf,
 }
 
-/// What a cut took away.
+/// The number of directory entries and pages that a power cut discarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Lost {
+pub struct LostData {
     pub names: u64,
     pub pages: u64,
 }
 
 impl PowerControl {
-    pub fn of(directory: &Path, place: usize) -> PowerControl {
-        let name = |what: &str| directory.join(format!("{what}-{}", place + 1));
+    pub fn of(directory: &Path, index: usize) -> PowerControl {
+        let name = |prefix: &str| directory.join(format!("{prefix}-{}", index + 1));
         PowerControl { data: name("node"), shadow: name("durable") }
     }
 
-    /// The library, in that directory.
+    /// Compiles the preload library into `directory` and returns its path.
     pub fn build(directory: &Path) -> Result<PathBuf, Error> {
         preload::build(directory, "durable", include_str!("power/durable.c"))
     }
 
-    /// For a node that starts for the first time: its directory is made here, and is durable.
+    /// Returns the library's environment variables for a new node. Also creates the node's data directory and marks it
+    /// as durable.
     pub fn environment(&self) -> Result<Vec<(String, String)>, Error> {
-        let failed = || Error::machine("prepare a node's disk");
+        let failed = || Error::io("prepare a node's disk");
         fs::create_dir_all(&self.data).map_err(failed())?;
-        self.keep_all().map_err(failed())?;
+        self.mark_all_durable().map_err(failed())?;
         let pairs = [("CHAOS_POWER_DATA", &self.data), ("CHAOS_POWER_SHADOW", &self.shadow)];
         Ok(pairs.map(|(name, path)| (name.to_owned(), path.display().to_string())).to_vec())
     }
 
-    /// Puts back what was durable, and some of what was not. The node must not run.
-    pub fn cut(&self, dice: &Dice) -> Result<Lost, Error> {
-        self.put_back(dice).map_err(Error::machine("put back what was durable"))
+    /// Rewrites the data directory to the durable data plus a random part of the unsynced data. The node must not be
+    /// running.
+    pub fn cut(&self, rng: &SharedRng) -> Result<LostData, Error> {
+        self.restore_durable(rng).map_err(Error::io("restore the durable data"))
     }
 
-    fn put_back(&self, dice: &Dice) -> io::Result<Lost> {
+    fn restore_durable(&self, rng: &SharedRng) -> io::Result<LostData> {
         let mut real = BTreeMap::new();
         walk(&self.data, &mut |path| {
             real.insert(key(path)?, path.to_owned());
             Ok(())
         })?;
         let rebuilt = self.data.with_extension("rebuilt");
-        let mut lost = Lost::default();
-        self.rebuild(&key(&self.data)?, &rebuilt, &real, dice, &mut lost)?;
+        let mut lost = LostData::default();
+        self.rebuild(&key(&self.data)?, &rebuilt, &real, rng, &mut lost)?;
         let mut found = 0;
         walk(&rebuilt, &mut |_| {
             found += 1;
@@ -71,7 +73,7 @@ impl PowerControl {
         lost.names += (real.len() as u64).saturating_sub(found);
         fs::remove_dir_all(&self.data)?;
         fs::rename(&rebuilt, &self.data)?;
-        self.keep_all()?;
+        self.mark_all_durable()?;
         Ok(lost)
     }
 
@@ -80,43 +82,44 @@ impl PowerControl {
         directory: &str,
         to: &Path,
         real: &BTreeMap<String, PathBuf>,
-        dice: &Dice,
-        lost: &mut Lost,
+        rng: &SharedRng,
+        lost: &mut LostData,
     ) -> io::Result<()> {
         fs::create_dir(to)?;
-        let names = read_or_nothing(&self.shadow.join(format!("names-{directory}")))?;
+        let names = read_or_empty(&self.shadow.join(format!("names-{directory}")))?;
         for line in String::from_utf8_lossy(&names).lines() {
             let mut parts = line.splitn(3, ' ');
             let (Some(kind), Some(key), Some(name)) = (parts.next(), parts.next(), parts.next()) else { continue };
             if kind == "d" {
-                self.rebuild(key, &to.join(name), real, dice, lost)?;
+                self.rebuild(key, &to.join(name), real, rng, lost)?;
                 continue;
             }
-            let durable = read_or_nothing(&self.shadow.join(format!("file-{key}")))?;
-            // A file whose name was taken away, without that being durable, has only what was durable of it.
+            let durable = read_or_empty(&self.shadow.join(format!("file-{key}")))?;
+            // If the file was unlinked but the unlink was not durable, the file reappears with only its durable
+            // contents.
             let latest = real.get(key).map_or(Ok(durable.clone()), fs::read)?;
-            fs::write(to.join(name), torn(&durable, &latest, dice, lost))?;
+            fs::write(to.join(name), torn(&durable, &latest, rng, lost))?;
         }
         Ok(())
     }
 
-    /// Declares everything durable that is there.
-    fn keep_all(&self) -> io::Result<()> {
+    /// Marks the current contents of the data directory as durable.
+    fn mark_all_durable(&self) -> io::Result<()> {
         if self.shadow.exists() {
             fs::remove_dir_all(&self.shadow)?;
         }
         fs::create_dir_all(&self.shadow)?;
-        self.keep(&self.data)
+        self.mark_durable(&self.data)
     }
 
-    fn keep(&self, directory: &Path) -> io::Result<()> {
+    fn mark_durable(&self, directory: &Path) -> io::Result<()> {
         let mut names = String::new();
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let (path, kind) = (entry.path(), entry.file_type()?);
             let key = key(&path)?;
             let letter = if kind.is_dir() {
-                self.keep(&path)?;
+                self.mark_durable(&path)?;
                 'd'
             } else if kind.is_file() {
                 fs::copy(&path, self.shadow.join(format!("file-{key}")))?;
@@ -130,31 +133,32 @@ impl PowerControl {
     }
 }
 
-/// Each page that differs, and the length, as it was durable or as it was written.
-fn torn(durable: &[u8], latest: &[u8], dice: &Dice, lost: &mut Lost) -> Vec<u8> {
-    let length = if dice.below(2) == 0 { durable.len() } else { latest.len() };
+/// Simulates a torn write to a file. The length, and each page that differs, are taken at random from either the
+/// durable or the latest contents.
+fn torn(durable: &[u8], latest: &[u8], rng: &SharedRng, lost: &mut LostData) -> Vec<u8> {
+    let length = if rng.below(2) == 0 { durable.len() } else { latest.len() };
     let mut bytes = vec![0; length];
     for at in (0..length).step_by(PAGE_BYTES) {
         let page = |of: &[u8]| of.get(at..of.len().min(at + PAGE_BYTES)).unwrap_or_default().to_vec();
         let (old, new) = (page(durable), page(latest));
-        let chosen = if old == new || dice.below(2) == 0 { new } else { old.clone() };
+        let chosen = if old == new || rng.below(2) == 0 { new } else { old.clone() };
         lost.pages += u64::from(old != page(latest) && chosen == old);
-        for (place, byte) in bytes.iter_mut().skip(at).zip(chosen) {
-            *place = byte;
+        for (slot, byte) in bytes.iter_mut().skip(at).zip(chosen) {
+            *slot = byte;
         }
     }
     lost.pages += (latest.len().saturating_sub(length)).div_ceil(PAGE_BYTES) as u64;
     bytes
 }
 
-/// As the library names it: number of the inode and its birth.
+/// Returns the key by which the preload library identifies a file: its inode number and creation time.
 fn key(path: &Path) -> io::Result<String> {
     let metadata = fs::symlink_metadata(path)?;
-    let born = metadata.created()?.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(format!("{}-{}-{}", metadata.ino(), born.as_secs(), born.subsec_nanos()))
+    let created = metadata.created()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Ok(format!("{}-{}-{}", metadata.ino(), created.as_secs(), created.subsec_nanos()))
 }
 
-/// Calls it with every file below.
+/// Calls `visit` for every file under `directory`, recursively.
 fn walk(directory: &Path, visit: &mut dyn FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -167,7 +171,7 @@ fn walk(directory: &Path, visit: &mut dyn FnMut(&Path) -> io::Result<()>) -> io:
     Ok(())
 }
 
-fn read_or_nothing(path: &Path) -> io::Result<Vec<u8>> {
+fn read_or_empty(path: &Path) -> io::Result<Vec<u8>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         other => other,
@@ -180,32 +184,33 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn what_was_synced_survives_and_the_rest_may_not() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let library = PowerControl::build(directory.path()).expect("a compiler is there, as RocksDB needs one");
+    fn power_cut_keeps_synced_data_and_may_lose_unsynced_data() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
+        let library =
+            PowerControl::build(directory.path()).expect("a C compiler is installed, because RocksDB needs one");
         let control = PowerControl::of(directory.path(), 0);
         let environment = control.environment().expect("writable");
         let sh = |script: &str| {
             let mut command = Command::new("sh");
             command.arg("-c").arg(script).current_dir(&control.data);
             let output = command.env("LD_PRELOAD", &library).envs(environment.iter().cloned()).output();
-            assert!(output.expect("there is a shell").status.success(), "{script}");
+            assert!(output.expect("run sh").status.success(), "{script}");
         };
-        // `sync FILE` is one fsync; dd writes and syncs by itself.
+        // `sync FILE` calls fsync once. `dd conv=fsync` syncs the file that it writes.
         sh("dd if=/dev/zero of=kept bs=4096 count=3 conv=fsync 2>/dev/null; sync .");
         sh("dd if=/dev/zero of=unnamed bs=4096 count=3 conv=fsync 2>/dev/null");
         sh("printf later | dd of=kept bs=5 seek=0 conv=notrunc 2>/dev/null");
         let (mut kept_old, mut kept_new) = (false, false);
         for seed in 0..16 {
-            let before = fs::read(control.data.join("kept")).expect("it is there");
-            let lost = control.cut(&Dice::new(seed)).expect("writable");
-            let after = fs::read(control.data.join("kept")).expect("its name was synced");
+            let before = fs::read(control.data.join("kept")).expect("the file exists");
+            let lost = control.cut(&SharedRng::new(seed)).expect("writable");
+            let after = fs::read(control.data.join("kept")).expect("the file's directory entry was synced");
             assert!(!control.data.join("unnamed").exists());
             assert_eq!(after.len(), 4096 * 3);
             kept_old |= before != after;
             kept_new |= before == after;
             assert_eq!(lost.pages > 0, before != after);
-            // What is there after a cut is durable; written again, it may be lost again.
+            // Data that survives a power cut is durable. Write again, so that the next cut has unsynced data to lose.
             sh("printf later | dd of=kept bs=5 seek=0 conv=notrunc 2>/dev/null");
             if before != after {
                 continue;
@@ -214,6 +219,6 @@ mod tests {
                 "dd if=/dev/zero of=kept bs=4096 count=1 conv=notrunc,fsync 2>/dev/null; printf later | dd of=kept bs=5 conv=notrunc 2>/dev/null",
             );
         }
-        assert!(kept_old && kept_new, "both must come about");
+        assert!(kept_old && kept_new, "the unsynced write should be kept for some seeds and lost for others");
     }
 }

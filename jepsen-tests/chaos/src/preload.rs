@@ -1,4 +1,4 @@
-//! Small libraries that nodes load before the C library. The machine's C compiler builds them at the beginning of a run.
+//! Builds the small `LD_PRELOAD` libraries for nodes with the local C compiler, at the start of a run.
 
 use crate::error::Error;
 use std::{
@@ -7,15 +7,15 @@ use std::{
     process::Command,
 };
 
-/// Builds a library of that name in a directory.
+/// Compiles the C source `text` into the shared library `name` in `directory`, and returns its path.
 pub(crate) fn build(directory: &Path, name: &str, text: &str) -> Result<PathBuf, Error> {
     let (source, library) = (directory.join(name).with_extension("c"), directory.join(name).with_extension("so"));
-    fs::write(&source, text).map_err(Error::machine(format!("write {}", source.display())))?;
+    fs::write(&source, text).map_err(Error::io(format!("write {}", source.display())))?;
     let mut command = Command::new("cc");
     command.args(["-O1", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).args(["-ldl", "-lpthread"]);
     let output = command.output().map_err(|error| {
         Error::Usage(format!(
-            "faults of disks and of power need the C compiler `cc` ({error}): install it, or leave them out"
+            "disk and power faults need the C compiler `cc` ({error}): install it, or run without these faults"
         ))
     })?;
     if output.status.success() {

@@ -1,4 +1,4 @@
-//! A process of a node: started, broken, stopped; and how it is told from another one that got its number later.
+//! Starts, signals and stops node processes, and distinguishes a process from a later one that reuses its PID.
 
 use crate::error::Error;
 use rustix::process::{Pid, Signal, kill_process};
@@ -10,48 +10,48 @@ use std::{
     time::{Duration, Instant},
 };
 
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// Lines of a node's log that an error shows.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Number of trailing log lines that an error message includes.
 const SHOWN_LINES: usize = 12;
 
-/// How a node's process is started.
+/// The command, environment and log file with which a node's process is started.
 #[derive(Clone, Debug, Default)]
-pub struct Recipe {
+pub struct LaunchSpec {
     /// Program and arguments.
     pub command: Vec<String>,
     pub environment: Vec<(String, String)>,
     pub log: PathBuf,
 }
 
-/// A process, or its absence. Dropped, it is killed.
+/// A node's process, which may or may not be running. It is killed on drop.
 #[derive(Debug)]
 pub struct Process {
-    pub recipe: Recipe,
+    pub spec: LaunchSpec,
     child: Option<Child>,
 }
 
 impl Process {
-    pub fn new(recipe: Recipe) -> Process {
-        Process { recipe, child: None }
+    pub fn new(spec: LaunchSpec) -> Process {
+        Process { spec, child: None }
     }
 
-    /// Starts it; the number of the process.
+    /// Starts the process and returns its PID.
     pub fn start(&mut self) -> Result<u32, Error> {
         self.kill();
-        let failed = |action: String| Error::machine(action);
+        let failed = |action: String| Error::io(action);
         let (program, arguments) =
-            self.recipe.command.split_first().ok_or_else(|| Error::Usage("a node without a command".to_owned()))?;
-        let log = OpenOptions::new().create(true).append(true).open(&self.recipe.log);
-        let log = log.map_err(failed(format!("open {}", self.recipe.log.display())))?;
+            self.spec.command.split_first().ok_or_else(|| Error::Usage("the node has no start command".to_owned()))?;
+        let log = OpenOptions::new().create(true).append(true).open(&self.spec.log);
+        let log = log.map_err(failed(format!("open {}", self.spec.log.display())))?;
         let mut command = Command::new(program);
         command.args(arguments);
-        // Nothing of the caller's environment may be a setting of a node.
+        // Remove `STATOR_*` variables, so that the caller's environment cannot change the node's settings.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("STATOR_")) {
             command.env_remove(name);
         }
-        command.envs(self.recipe.environment.iter().map(|(name, value)| (name, value)));
-        let error_log = log.try_clone().map_err(failed("open a log twice".to_owned()))?;
-        // What a terminal sends to the bench, as Ctrl-C, is not meant for the nodes.
+        command.envs(self.spec.environment.iter().map(|(name, value)| (name, value)));
+        let error_log = log.try_clone().map_err(failed("duplicate the log file handle".to_owned()))?;
+        // Use a separate process group, so that terminal signals such as Ctrl-C do not reach the nodes.
         command.process_group(0);
         let child = command.stdin(Stdio::null()).stdout(log).stderr(error_log).spawn();
         let child = child.map_err(failed(format!("start {program}")))?;
@@ -64,21 +64,21 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
-    /// How it ended, if it did by itself.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the process has exited on its own.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(status)
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.child.is_some() && self.ended().is_none()
+        self.child.is_some() && self.exit_status().is_none()
     }
 
-    /// As `kill -9`, paused or not.
+    /// Kills the process with SIGKILL, even if it is paused.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // It may have ended already.
+            // The process may already have exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -86,36 +86,36 @@ impl Process {
 
     pub fn signal(&self, signal: Signal) -> Result<(), Error> {
         let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| Error::Cluster("the node does not run".to_owned()))?;
-        kill_process(pid, signal).map_err(|error| Error::machine("signal a node")(error.into()))
+        let pid = pid.ok_or_else(|| Error::Cluster("the node is not running".to_owned()))?;
+        kill_process(pid, signal).map_err(|error| Error::io("signal a node")(error.into()))
     }
 
-    /// Asks it to end and waits for that; killed, if it takes longer.
-    pub async fn stop(&mut self, time_max: Duration) -> Option<ExitStatus> {
+    /// Sends SIGTERM and waits for the process to exit. After `timeout`, kills it and returns `None`.
+    pub async fn stop(&mut self, timeout: Duration) -> Option<ExitStatus> {
         self.signal(Signal::TERM).ok()?;
-        let ended = self.wait(time_max).await;
+        let ended = self.wait(timeout).await;
         self.kill();
         ended
     }
 
-    /// Waits for its end.
-    pub async fn wait(&mut self, time_max: Duration) -> Option<ExitStatus> {
-        let deadline = Instant::now() + time_max;
+    /// Waits up to `timeout` for the process to exit, and returns its exit status.
+    pub async fn wait(&mut self, timeout: Duration) -> Option<ExitStatus> {
+        let deadline = Instant::now() + timeout;
         loop {
-            if let Some(status) = self.ended() {
+            if let Some(status) = self.exit_status() {
                 return Some(status);
             }
             if self.child.is_none() || Instant::now() >= deadline {
                 return None;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// What it said last.
-    pub fn said(&self) -> String {
-        let said = fs::read_to_string(&self.recipe.log).unwrap_or_default();
-        let lines: Vec<&str> = said.lines().collect();
+    /// Returns the last lines of the process's log.
+    pub fn log_tail(&self) -> String {
+        let log = fs::read_to_string(&self.spec.log).unwrap_or_default();
+        let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
     }
 }
@@ -126,24 +126,26 @@ impl Drop for Process {
     }
 }
 
-/// When a process began, in ticks since the machine's start: with its number, unique until the next start of the machine.
-pub fn begun(pid: u32) -> Option<u64> {
-    field_of_stat(pid, 22)?.parse().ok()
+/// Returns the start time of a process, in clock ticks since boot. Together with the PID, it identifies the process
+/// until the next reboot.
+pub fn start_time(pid: u32) -> Option<u64> {
+    stat_field(pid, 22)?.parse().ok()
 }
 
-/// Its state as one letter: `T` is stopped by a signal.
+/// Returns the one-letter state of a process. `T` means stopped by a signal.
 pub fn state(pid: u32) -> Option<char> {
-    field_of_stat(pid, 3)?.chars().next()
+    stat_field(pid, 3)?.chars().next()
 }
 
-/// Fields are numbered as in proc(5), from 3 on: the second one, the name, may hold anything.
-fn field_of_stat(pid: u32, number: usize) -> Option<String> {
+/// Returns a field of `/proc/PID/stat`, numbered as in proc(5). Only fields from 3 on are supported, because field 2
+/// (the name) may contain any character.
+fn stat_field(pid: u32, number: usize) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, behind_name) = stat.rsplit_once(") ")?;
-    behind_name.split(' ').nth(number.checked_sub(3)?).map(str::to_owned)
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    after_name.split(' ').nth(number.checked_sub(3)?).map(str::to_owned)
 }
 
-/// Resident memory in bytes and the number of open files.
+/// Returns a process's resident memory in bytes, and its number of open files.
 pub fn resources(pid: u32) -> Option<(u64, u64)> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -152,16 +154,16 @@ pub fn resources(pid: u32) -> Option<(u64, u64)> {
     Some((kib << 10, files))
 }
 
-/// The program `stator`: what is named, else what lies beside this program.
+/// Returns the path of the `stator` binary: `named` if given, and otherwise the binary next to this program.
 pub fn stator_program(named: Option<&Path>) -> Result<PathBuf, Error> {
     if let Some(path) = named {
         return Ok(path.to_owned());
     }
-    let this = std::env::current_exe().map_err(Error::machine("find this program"))?;
-    let mut places = this.ancestors().skip(1).take(2).map(|directory| directory.join("stator"));
-    places.find(|path| path.is_file()).ok_or_else(|| {
-        Error::Usage("the program `stator` lies not beside this one: build it, or name it with --stator".to_owned())
-    })
+    let this = std::env::current_exe().map_err(Error::io("find this program"))?;
+    let mut candidates = this.ancestors().skip(1).take(2).map(|directory| directory.join("stator"));
+    candidates
+        .find(|path| path.is_file())
+        .ok_or_else(|| Error::Usage("cannot find `stator` next to this program: build it, or pass --stator".to_owned()))
 }
 
 #[cfg(test)]
@@ -170,22 +172,22 @@ mod tests {
 
     fn sleeper(directory: &Path) -> Process {
         let command = ["sleep", "600"].map(str::to_owned).to_vec();
-        Process::new(Recipe { command, environment: Vec::new(), log: directory.join("log") })
+        Process::new(LaunchSpec { command, environment: Vec::new(), log: directory.join("log") })
     }
 
     #[tokio::test]
-    async fn processes_are_started_paused_and_ended() {
-        let directory = tempfile::tempdir().expect("a directory");
+    async fn process_can_be_started_paused_killed_and_stopped() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
         let mut process = sleeper(directory.path());
-        let pid = process.start().expect("there is a sleep");
-        assert!(process.is_running() && begun(pid).is_some());
-        process.signal(Signal::STOP).expect("it runs");
+        let pid = process.start().expect("spawn sleep");
+        assert!(process.is_running() && start_time(pid).is_some());
+        process.signal(Signal::STOP).expect("the process is running");
         while state(pid) != Some('T') {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         process.kill();
-        assert!(!process.is_running() && begun(pid).is_none());
-        process.start().expect("there is a sleep");
+        assert!(!process.is_running() && start_time(pid).is_none());
+        process.start().expect("spawn sleep");
         assert!(process.stop(Duration::from_secs(60)).await.is_some());
     }
 }

@@ -1,96 +1,98 @@
-//! What a run leaves behind for its report: plain data.
+//! The data that a run collects for its report.
 
 use stator_workloads::{
     history::{Counts, Event},
-    workload::Judgement,
+    workload::CheckResult,
 };
 
-/// One fault as it went.
+/// The timeline and outcome of one injected fault.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct FaultRecord {
     pub name: String,
     pub description: String,
-    /// When it began to be injected, stood, began to be healed, and was healed.
-    pub begun_us: u64,
-    pub stood_us: u64,
+    /// Time at which the injection started, in µs since the start of the run. The next three fields give the times at
+    /// which the fault became active, healing started, and healing finished.
+    pub started_us: u64,
+    pub active_us: u64,
     pub healing_us: u64,
     pub healed_us: u64,
-    pub proof: Option<String>,
+    pub evidence: Option<String>,
     pub findings: Vec<String>,
-    /// Why it could not be injected or healed.
+    /// The reason why the fault could not be injected or healed.
     pub error: Option<String>,
 }
 
-/// What was seen of the cluster at one moment.
+/// One sample of the cluster's state.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Observation {
     pub at_us: u64,
-    /// By node: resident bytes and open files, of those that run.
+    /// Node number, resident memory in bytes and number of open files of each running node.
     pub resources: Vec<(usize, u64, u64)>,
-    /// Changes of leaders since the last observation, in words.
+    /// Descriptions of the leader changes since the previous observation.
     pub leader_changes: Vec<String>,
 }
 
-/// What became of the cluster after the run.
+/// Results of the final checks, which run after all faults have been healed.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Aftermath {
-    /// Why it did not become whole again.
-    pub not_whole: Option<String>,
-    /// Why not everything could be read once more.
+pub struct FinalChecks {
+    /// The reason why the cluster did not become healthy again.
+    pub not_healthy: Option<String>,
+    /// The reason why the final reads failed.
     pub not_read: Option<String>,
-    /// A line for each partition: how its replicas compare.
+    /// One line per partition with the result of comparing its replicas.
     pub replicas: Vec<String>,
-    /// Replicas that differ.
+    /// Descriptions of replicas that have diverged.
     pub differences: Vec<String>,
-    /// Why replicas could not be compared.
+    /// The reason why the replicas could not be compared.
     pub not_compared: Option<String>,
-    /// A line for each node: what `stator check` said.
+    /// One line per node that summarizes the output of `stator check`.
     pub checks: Vec<String>,
-    /// What it found wrong.
+    /// Problems found by `stator check` or while stopping the nodes.
     pub findings: Vec<String>,
     pub not_checked: Option<String>,
 }
 
-impl Aftermath {
-    /// Adds what became of one of several clusters, in its words.
-    pub fn add(&mut self, one: Aftermath, told: impl Fn(String) -> String) {
+impl FinalChecks {
+    /// Merges in the results of one of several clusters. `label` labels each message with that cluster.
+    pub fn add(&mut self, one: FinalChecks, label: impl Fn(String) -> String) {
         let lines = [
             (&mut self.replicas, one.replicas),
             (&mut self.differences, one.differences),
             (&mut self.checks, one.checks),
             (&mut self.findings, one.findings),
         ];
-        lines.into_iter().for_each(|(all, ones)| all.extend(ones.into_iter().map(&told)));
+        lines.into_iter().for_each(|(all, new)| all.extend(new.into_iter().map(&label)));
         let reasons = [
-            (&mut self.not_whole, one.not_whole),
+            (&mut self.not_healthy, one.not_healthy),
             (&mut self.not_compared, one.not_compared),
             (&mut self.not_checked, one.not_checked),
         ];
-        reasons.into_iter().for_each(|(first, ones)| *first = first.take().or(ones.map(&told)));
+        reasons.into_iter().for_each(|(first, new)| *first = first.take().or(new.map(&label)));
     }
 }
 
-/// One workload's part of a run.
+/// The check result of one workload in a run.
 #[derive(Clone, PartialEq, Debug)]
-pub struct WorkloadJudgement {
+pub struct WorkloadResult {
     pub workload: String,
-    /// Its witnesses are places in the whole history.
-    pub judgement: Judgement,
+    /// The checker's result. It identifies the events that demonstrate a violation by their indexes in the full
+    /// history.
+    pub result: CheckResult,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
     AsPlanned,
-    /// Ctrl-C.
+    /// The run was interrupted with Ctrl-C.
     Interrupted,
-    /// So many operations were reached that more would not fit into memory.
+    /// The history reached the maximum number of operations that fits in memory.
     HistoryFull,
 }
 
-/// Everything.
+/// All data collected during a run.
 #[derive(Clone, Debug)]
-pub struct Record {
-    /// What to type to do the same again.
+pub struct RunRecord {
+    /// The command line that repeats this run.
     pub command: String,
     pub seed: u64,
     pub version: String,
@@ -99,12 +101,12 @@ pub struct Record {
     pub ending: Ending,
     pub events: Vec<Event>,
     pub counts: Counts,
-    pub faults_asked: Vec<String>,
+    pub faults_requested: Vec<String>,
     pub faults: Vec<FaultRecord>,
     pub observations: Vec<Observation>,
-    pub judged: Vec<WorkloadJudgement>,
-    /// `None`: the cluster is not ours.
-    pub aftermath: Option<Aftermath>,
-    /// Said before and during the run.
+    pub workload_results: Vec<WorkloadResult>,
+    /// Results of the final checks. `None` for an external database, unless healing or the final reads failed.
+    pub final_checks: Option<FinalChecks>,
+    /// Informational messages collected before and during the run.
     pub notes: Vec<String>,
 }

@@ -1,20 +1,20 @@
-//! A run as one page of HTML that needs nothing else: no script, no font, no picture from elsewhere.
+//! Renders a run as a self-contained HTML page, without scripts, external fonts or external images.
 
 mod chart;
 pub(crate) mod history;
 
 use crate::{
-    record::{FaultRecord, Record},
+    record::{FaultRecord, RunRecord},
     timeline::{Availability, between, during, seconds},
     verdict::{Check, Verdict, checks, worst},
 };
 use std::fmt::Write;
 
-/// Letters that mean something in HTML are told by name.
+/// Replaces the characters that are special in HTML with entities.
 pub(crate) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '&' => escaped.push_str("&amp;"),
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
@@ -42,13 +42,13 @@ pre { background: var(--soft); padding: .8rem; overflow-x: auto; white-space: pr
 svg text { font: 11px system-ui, sans-serif; fill: var(--ink); } li { margin: .2rem 0; }
 ";
 
-/// The page.
-pub fn html(record: &Record) -> String {
+/// Renders the HTML report of a run.
+pub fn html(record: &RunRecord) -> String {
     let checks = checks(record);
     let verdict = worst(&checks);
     let mut page = String::new();
     let class = class(verdict);
-    // Writing into a string does not fail.
+    // Writing to a `String` cannot fail.
     let _ = write!(
         page,
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
@@ -58,11 +58,11 @@ pub fn html(record: &Record) -> String {
     summary(&mut page, record);
     checks_table(&mut page, &checks);
     violations(&mut page, record);
-    page.push_str("<h2>What happened when</h2>\n");
+    page.push_str("<h2>Timeline</h2>\n");
     page.push_str(&chart::timeline(record, &seconds(&record.events)));
     faults_table(&mut page, record);
-    figures(&mut page, record);
-    aftermath(&mut page, record);
+    measurements(&mut page, record);
+    final_checks_section(&mut page, record);
     page.push_str("</body></html>\n");
     page
 }
@@ -75,16 +75,14 @@ fn class(verdict: Verdict) -> &'static str {
     }
 }
 
-fn summary(page: &mut String, record: &Record) {
+fn summary(page: &mut String, record: &RunRecord) {
     let counts = &record.counts;
     let seconds = record.duration_us as f64 / 1e6;
     let _ = write!(
         page,
-        "<p>{} workload{} against {}, for {seconds:.0} s: {} operations succeeded, {} had no effect, of {} it is unknown. \
-         {} faults were injected.</p>\n<pre>{}</pre>\n<p class=\"faint\">Seed {}, stator-chaos {}. The seed decides which \
-         faults come when, and what clients do; when processes do what, it does not.</p>\n",
-        record.judged.len(),
-        if record.judged.len() == 1 { "" } else { "s" },
+        "<p>{} workload{} against {}, for {seconds:.0} s: {} operations succeeded, {} had no effect, {} have an unknown outcome. {} faults were injected.</p>\n<pre>{}</pre>\n<p class=\"faint\">Seed {}, stator-chaos {}. The seed determines the fault schedule and the clients' operations, but not the timing of the processes.</p>\n",
+        record.workload_results.len(),
+        if record.workload_results.len() == 1 { "" } else { "s" },
         escape(&record.cluster),
         counts.succeeded,
         counts.failed,
@@ -119,14 +117,14 @@ fn checks_table(page: &mut String, checks: &[Check]) {
     page.push_str("</table>\n");
 }
 
-fn violations(page: &mut String, record: &Record) {
-    for judged in &record.judged {
-        for violation in &judged.judgement.violations {
+fn violations(page: &mut String, record: &RunRecord) {
+    for workload_result in &record.workload_results {
+        for violation in &workload_result.result.violations {
             let _ = write!(
                 page,
-                "<h2>Broken: {} <span class=\"faint\">(workload {})</span></h2>\n<pre>{}</pre>\n",
-                escape(violation.promise),
-                escape(&judged.workload),
+                "<h2>Violation: {} <span class=\"faint\">(workload {})</span></h2>\n<pre>{}</pre>\n",
+                escape(violation.property),
+                escape(&workload_result.workload),
                 escape(&violation.explanation)
             );
             page.push_str(&chart::operations(&record.events, &violation.witnesses));
@@ -135,20 +133,16 @@ fn violations(page: &mut String, record: &Record) {
     }
 }
 
-fn faults_table(page: &mut String, record: &Record) {
+fn faults_table(page: &mut String, record: &RunRecord) {
     page.push_str(
-        "<h2>Faults, and what clients had meanwhile</h2>\n<p class=\"faint\">From a fault's beginning until five seconds \
-         after it was healed, or the next one began. Available is a tenth of a second in which some operation \
-         succeeded.</p>\n<table><tr><th>fault</th><th class=\"number\">from s</th><th class=\"number\">for s</th>\
-         <th>it took effect</th><th class=\"number\">available</th><th class=\"number\">longest gap</th>\
-         <th class=\"number\">p50</th><th class=\"number\">p99</th></tr>\n",
+        "<h2>Faults and client availability</h2>\n<p class=\"faint\">Measured from the start of a fault until five seconds after it was healed, or until the next fault started. A 100 ms interval counts as available if any operation succeeded in it.</p>\n<table><tr><th>fault</th><th class=\"number\">start (s)</th><th class=\"number\">duration (s)</th><th>effect</th><th class=\"number\">available</th><th class=\"number\">longest gap</th><th class=\"number\">p50</th><th class=\"number\">p99</th></tr>\n",
     );
-    for (place, fault) in record.faults.iter().enumerate() {
-        let found = during(fault, record.faults.get(place + 1), record.duration_us, &record.events);
-        let effect = match (&fault.error, &fault.proof) {
+    for (index, fault) in record.faults.iter().enumerate() {
+        let found = during(fault, record.faults.get(index + 1), record.duration_us, &record.events);
+        let effect = match (&fault.error, &fault.evidence) {
             (Some(error), _) => format!("<span class=\"unknown\">{}</span>", escape(error)),
             (None, Some(proof)) => escape(proof),
-            (None, None) => "<span class=\"unknown\">no</span>".to_owned(),
+            (None, None) => "<span class=\"unknown\">none</span>".to_owned(),
         };
         let _ = writeln!(
             page,
@@ -156,8 +150,8 @@ fn faults_table(page: &mut String, record: &Record) {
              <td>{effect}</td>{}</tr>",
             escape(&fault.name),
             escape(&fault.description),
-            fault.begun_us as f64 / 1e6,
-            fault.healed_us.saturating_sub(fault.begun_us) as f64 / 1e6,
+            fault.started_us as f64 / 1e6,
+            fault.healed_us.saturating_sub(fault.started_us) as f64 / 1e6,
             cells(&found)
         );
     }
@@ -176,12 +170,16 @@ fn cells(found: &Availability) -> String {
     )
 }
 
-fn figures(page: &mut String, record: &Record) {
+fn measurements(page: &mut String, record: &RunRecord) {
     let measured: Vec<String> = record
-        .judged
+        .workload_results
         .iter()
-        .flat_map(|judged| {
-            judged.judgement.figures.iter().map(|(name, value)| format!("{}: {name} {value}", judged.workload))
+        .flat_map(|workload_result| {
+            workload_result
+                .result
+                .stats
+                .iter()
+                .map(|(name, value)| format!("{}: {name} {value}", workload_result.workload))
         })
         .collect();
     let mut resources = std::collections::BTreeMap::<usize, (u64, u64)>::new();
@@ -204,47 +202,47 @@ fn figures(page: &mut String, record: &Record) {
         list(page, &resources);
     }
     if !changes.is_empty() {
-        let _ = write!(page, "<details><summary>{} changes of leaders were seen</summary>", changes.len());
+        let _ = write!(page, "<details><summary>{} leader changes were observed</summary>", changes.len());
         list(page, &changes);
         page.push_str("</details>\n");
     }
 }
 
-fn aftermath(page: &mut String, record: &Record) {
-    let Some(after) = &record.aftermath else { return };
-    page.push_str("<h2>When all was healed</h2>\n");
-    list(page, &after.checks);
-    let _ = write!(page, "<details><summary>{} partitions were compared</summary>", after.replicas.len());
-    list(page, &after.replicas);
+fn final_checks_section(page: &mut String, record: &RunRecord) {
+    let Some(results) = &record.final_checks else { return };
+    page.push_str("<h2>Final checks</h2>\n");
+    list(page, &results.checks);
+    let _ = write!(page, "<details><summary>{} partitions were compared</summary>", results.replicas.len());
+    list(page, &results.replicas);
     page.push_str("</details>\n");
 }
 
-/// What a fault cost, for people who read no HTML.
+/// Formats a fault and its impact on availability as one line of plain text.
 pub fn line(fault: &FaultRecord, found: &Availability) -> String {
     format!(
         "{:>6.1} s  {:<16} available {:>5.1} %, longest gap {:>5.2} s, p99 {:>5.0} ms  {}; {}",
-        fault.begun_us as f64 / 1e6,
+        fault.started_us as f64 / 1e6,
         fault.name,
         found.share * 100.0,
         found.longest_gap_us as f64 / 1e6,
         found.p99_us as f64 / 1e3,
         fault.description,
-        fault.error.as_deref().or(fault.proof.as_deref()).unwrap_or("no effect")
+        fault.error.as_deref().or(fault.evidence.as_deref()).unwrap_or("no effect")
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::tests::sound;
+    use crate::verdict::tests::valid_run;
     use stator_workloads::{
         client::{Answer, Operation},
         history::Event,
     };
 
     #[test]
-    fn a_page_tells_verdict_faults_and_witnesses_and_needs_nothing_else() {
-        let mut record = sound();
+    fn html_report_is_self_contained_and_shows_verdict_faults_and_violating_operations() {
+        let mut record = valid_run();
         let get = |at: u64| Event {
             latest_s: None,
             client: at % 3,
@@ -255,15 +253,15 @@ mod tests {
             outcome: Some(Ok(Answer::NoSuchTable)),
         };
         record.events = (0..2_000).map(get).collect();
-        record.judged[0].judgement.violate("linearizable", "7 < 8 & yet".to_owned(), vec![500, 501]);
+        record.workload_results[0].result.add_violation("linearizable", "7 < 8 & yet".to_owned(), vec![500, 501]);
         let page = html(&record);
         for expected in
             ["INVALID", "kill -9 of node 2", "linearizable", "7 &lt; 8 &amp; yet", "&lt;b&gt;bold&lt;/b&gt;"]
         {
             assert!(page.contains(expected), "{expected}");
         }
-        for foreign in ["<b>", "http:", "https:", "<script", "src="] {
-            assert!(!page.contains(foreign), "{foreign}");
+        for forbidden in ["<b>", "http:", "https:", "<script", "src="] {
+            assert!(!page.contains(forbidden), "{forbidden}");
         }
         let count = |tag: &str| page.matches(tag).count();
         for tag in ["table", "ul", "pre", "svg", "details", "h2", "tr", "td"] {
@@ -272,8 +270,8 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_run_has_a_page_too() {
-        let mut record = sound();
+    fn report_of_a_run_without_operations_has_the_verdict_unknown() {
+        let mut record = valid_run();
         (record.faults, record.duration_us) = (Vec::new(), 0);
         assert!(html(&record).contains("Verdict: <span class=\"unknown\">unknown"));
     }

@@ -1,13 +1,12 @@
-//! A whole run, from the first process to the report.
+//! Executes a complete run, from starting the first process to writing the report.
 
 use crate::{
-    aftermath,
     arguments::{NetworkChoice, RunArgs, workloads},
     cluster::{Cluster, Network, Plan, System},
-    dice::Dice,
-    drive::{Drive, Outside, Pace, Part, judge, session},
+    drive::{Driver, Pace, RealContext, WorkloadInstance, check_workload, session},
     error::Error,
-    fault::{FaultName, Need},
+    fault::{FaultName, Requirement},
+    final_checks,
     history_file::HistoryFile,
     junit,
     leftovers::RunDirectory,
@@ -15,14 +14,15 @@ use crate::{
     nemesis::Nemesis,
     observer::observe,
     process::stator_program,
-    record::{Aftermath, Ending, FaultRecord, Observation, Record, WorkloadJudgement},
+    record::{Ending, FaultRecord, FinalChecks, Observation, RunRecord, WorkloadResult},
     regions::{RegionClients, link},
     report,
+    rng::SharedRng,
     sdk::AccessKey,
     timeline::during,
     verdict::{Verdict, checks, worst},
 };
-use stator_workloads::{Promise, client::Client, history::History, regions, workload::make_tables};
+use stator_workloads::{CacheConsistency, client::Client, history::History, regions, workload::create_tables};
 use std::{
     collections::BTreeSet,
     path::PathBuf,
@@ -32,48 +32,50 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinHandle};
 
-/// How long everything may take to be read once more.
-const LAST_READS_MAX: Duration = Duration::from_secs(90);
-/// Turns of one run: some gigabytes of history.
-const TURNS_MAX: i64 = 2_000_000;
+/// Time allowed for the final reads of all workloads.
+const FINAL_READS_TIMEOUT: Duration = Duration::from_secs(90);
+/// Maximum number of workload steps per run, which amounts to a few gigabytes of history.
+const STEPS_MAX: i64 = 2_000_000;
 
-/// Makes a run and writes what was asked for. The exit code says what it has shown.
+/// Executes a run and writes the requested output files. The exit code reflects the verdict.
 pub fn run(arguments: &RunArgs) -> Result<ExitCode, Error> {
-    let seed = arguments.seed.unwrap_or_else(a_seed);
-    let prepared = Prepared::check(arguments, seed)?;
-    if prepared.network == Network::Namespaces && !namespace::is_inside() {
+    let seed = arguments.seed.unwrap_or_else(seed_from_clock);
+    let config = RunConfig::check(arguments, seed)?;
+    if config.network == Network::Namespaces && !namespace::is_inside() {
         return namespace::run_inside();
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
-    let runtime = runtime.map_err(Error::machine("start the runtime"))?;
-    let record = runtime.block_on(carry_out(arguments, prepared))?;
-    // Blocked threads, as of a question to a node that hangs, are not waited for.
+    let runtime = runtime.map_err(Error::io("start the runtime"))?;
+    let record = runtime.block_on(execute(arguments, config))?;
+    // Do not wait long for blocked threads, such as one that queries a hung node.
     runtime.shutdown_timeout(Duration::from_secs(1));
-    told(arguments, &record)
+    report_results(arguments, &record)
 }
 
-/// Of the clock: another one each time.
-fn a_seed() -> u64 {
+/// Derives a seed from the current time, so that it differs between runs.
+fn seed_from_clock() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(1, |since| since.as_millis() as u64 % 1_000_000_000)
 }
 
-/// What was found out before anything was started.
-struct Prepared {
+/// The configuration of a run, validated before any process is started.
+struct RunConfig {
     seed: u64,
     workloads: Vec<String>,
     network: Network,
     system: Option<System>,
-    needs: BTreeSet<Need>,
-    /// A second cluster is another region of the first.
+    requirements: BTreeSet<Requirement>,
+    /// Whether the run has a second cluster, linked with the first as another region.
     has_regions: bool,
 }
 
-impl Prepared {
-    /// Says what this machine does not permit, and what to do instead, before anything is broken.
-    fn check(arguments: &RunArgs, seed: u64) -> Result<Prepared, Error> {
+impl RunConfig {
+    /// Validates the arguments against this machine's capabilities before anything is started. Errors suggest an
+    /// alternative.
+    fn check(arguments: &RunArgs, seed: u64) -> Result<RunConfig, Error> {
         let workloads = workloads(&arguments.workload).map_err(Error::Usage)?;
-        let needs: BTreeSet<Need> = arguments.faults.iter().flat_map(|fault| fault.needs()).collect();
+        let requirements: BTreeSet<Requirement> =
+            arguments.faults.iter().flat_map(|fault| fault.requirements()).collect();
         let system = match &arguments.system {
             Some(path) => Some(System::read(path)?),
             None if !arguments.endpoint.is_empty() => Some(System::attached(&arguments.endpoint)?),
@@ -84,57 +86,62 @@ impl Prepared {
             NetworkChoice::Auto | NetworkChoice::Proxies => Network::Proxies,
         };
         if let Some(system) = &system {
-            Prepared::check_foreign(system, &arguments.faults)?;
+            RunConfig::check_external(system, &arguments.faults)?;
         }
         let has_regions = workloads.iter().any(|name| name == regions::NAME);
-        Prepared::check_regions(has_regions, system.is_none() && network == Network::Proxies, &needs)?;
+        RunConfig::check_regions(has_regions, system.is_none() && network == Network::Proxies, &requirements)?;
         if network == Network::Namespaces
             && !namespace::is_inside()
-            && let Some(reason) = namespace::forbidden()
+            && let Some(reason) = namespace::unavailable_reason()
         {
             return Err(Error::Usage(format!(
-                "namespaces: {reason}; use --network proxies, which needs no right at all"
+                "network namespaces are unavailable: {reason}; use --network proxies, which needs no privileges"
             )));
         }
-        if network == Network::Namespaces && needs.contains(&Need::ProxiedClients) {
-            return Err(Error::Usage("lost replies need --network proxies".to_owned()));
+        if network == Network::Namespaces && requirements.contains(&Requirement::ProxiedClients) {
+            return Err(Error::Usage("the lost-reply fault needs --network proxies".to_owned()));
         }
         let has =
             |path: &Option<PathBuf>| path.as_ref().map(|path| path.parent().map(PathBuf::from).unwrap_or_default());
         for directory in [&arguments.report, &arguments.history, &arguments.junit].into_iter().filter_map(has) {
             if !directory.as_os_str().is_empty() && !directory.is_dir() {
-                return Err(Error::Usage(format!("there is no directory {}", directory.display())));
+                return Err(Error::Usage(format!("no such directory: {}", directory.display())));
             }
         }
-        Ok(Prepared { seed, workloads, network, system, needs, has_regions })
+        Ok(RunConfig { seed, workloads, network, system, requirements, has_regions })
     }
 
-    fn check_foreign(system: &System, faults: &[FaultName]) -> Result<(), Error> {
+    fn check_external(system: &System, faults: &[FaultName]) -> Result<(), Error> {
         for fault in faults {
-            let may = fault.is_client_side() || (system.is_ours() && fault.is_of_processes());
-            if !may {
-                let why = if system.is_ours() {
-                    "is for clusters of Stator"
+            let is_supported = fault.is_client_side() || (system.is_managed() && fault.is_process_fault());
+            if !is_supported {
+                let why = if system.is_managed() {
+                    "only works with Stator clusters"
                 } else {
-                    "needs nodes that the bench has started"
+                    "needs nodes that stator-chaos has started"
                 };
-                return Err(Error::Usage(format!("{fault} {why}; leave it out")));
+                return Err(Error::Usage(format!("{fault} {why}; remove it from --faults")));
             }
         }
         Ok(())
     }
 
-    /// `may_be_two`: the bench can start a second cluster.
-    fn check_regions(has_regions: bool, may_be_two: bool, needs: &BTreeSet<Need>) -> Result<(), Error> {
+    /// Validates the options that concern regions. `can_start_second_cluster` is true if the harness can start a second
+    /// cluster.
+    fn check_regions(
+        has_regions: bool,
+        can_start_second_cluster: bool,
+        requirements: &BTreeSet<Requirement>,
+    ) -> Result<(), Error> {
         let refused = |why: &str| Err(Error::Usage(why.to_owned()));
-        if !has_regions && needs.contains(&Need::Regions) {
-            return refused("cut-regions and slow-regions need a second region: add the workload regions");
+        if !has_regions && requirements.contains(&Requirement::Regions) {
+            return refused("partition-regions and slow-regions need a second region: add the regions workload");
         }
-        if has_regions && !may_be_two {
-            return refused("the workload regions starts two clusters of Stator, with --network proxies");
+        if has_regions && !can_start_second_cluster {
+            return refused("the regions workload starts two clusters of Stator and needs --network proxies");
         }
-        if has_regions && needs.contains(&Need::Clocks) {
-            return refused("the workload regions needs clocks that are right: of two writes the later one stays");
+        if has_regions && requirements.contains(&Requirement::Clocks) {
+            return refused("the regions workload needs accurate clocks, because the last writer wins");
         }
         Ok(())
     }
@@ -151,22 +158,24 @@ impl Prepared {
             nodes: usize::try_from(arguments.nodes).unwrap_or(3),
             region,
             network: self.network,
-            proxied_clients: self.needs.contains(&Need::ProxiedClients),
-            clocks: self.needs.contains(&Need::Clocks),
-            disks: self.needs.contains(&Need::Disks),
-            power: self.needs.contains(&Need::Power),
+            proxied_clients: self.requirements.contains(&Requirement::ProxiedClients),
+            clocks: self.requirements.contains(&Requirement::Clocks),
+            disks: self.requirements.contains(&Requirement::Disks),
+            power: self.requirements.contains(&Requirement::Power),
             seed: self.seed,
         })
     }
 }
 
-/// A flag that is set by Ctrl-C and by the end. A second Ctrl-C ends everything at once.
-fn stopper() -> watch::Sender<bool> {
+/// Returns a flag that Ctrl-C sets. A second Ctrl-C exits the process immediately.
+fn stop_on_ctrl_c() -> watch::Sender<bool> {
     let stop = watch::Sender::new(false);
     let sender = stop.clone();
     tokio::spawn(async move {
         if tokio::signal::ctrl_c().await.is_ok() {
-            eprintln!("interrupted: healing, then judging what there is; once more to end at once");
+            eprintln!(
+                "interrupted: healing the cluster and checking the history so far; press Ctrl-C again to exit now"
+            );
             sender.send_replace(true);
         }
         if tokio::signal::ctrl_c().await.is_ok() {
@@ -176,40 +185,40 @@ fn stopper() -> watch::Sender<bool> {
     stop
 }
 
-/// One cluster, or two that are linked.
-async fn form_all(arguments: &RunArgs, prepared: &Prepared, notes: &mut Vec<String>) -> Result<Vec<Cluster>, Error> {
+/// Starts one cluster, or two linked clusters if the run needs regions.
+async fn form_all(arguments: &RunArgs, config: &RunConfig, notes: &mut Vec<String>) -> Result<Vec<Cluster>, Error> {
     let mut clusters = Vec::new();
-    let names = if prepared.has_regions { regions::REGIONS.map(Some).to_vec() } else { vec![None] };
+    let names = if config.has_regions { regions::REGIONS.map(Some).to_vec() } else { vec![None] };
     for region in names {
-        clusters.push(form(arguments, prepared, region, notes).await?);
+        clusters.push(form(arguments, config, region, notes).await?);
     }
-    if let [home, away] = &mut clusters[..] {
-        link(home, away)?;
+    if let [home, remote] = &mut clusters[..] {
+        link(home, remote)?;
     }
     Ok(clusters)
 }
 
 async fn form(
     arguments: &RunArgs,
-    prepared: &Prepared,
+    config: &RunConfig,
     region: Option<&'static str>,
     notes: &mut Vec<String>,
 ) -> Result<Cluster, Error> {
-    let (directory, cleaned) = RunDirectory::make()?;
+    let (directory, cleaned) = RunDirectory::create()?;
     notes.extend(cleaned);
     if arguments.keep {
         directory.keep()?;
         notes.push(format!("the nodes' files are kept in {}", directory.path().display()));
     }
-    let plan = prepared.plan(arguments, region)?;
+    let plan = config.plan(arguments, region)?;
     let key = AccessKey { id: arguments.access_key.clone(), secret: arguments.secret_key.clone() };
-    let cluster = match &prepared.system {
+    let cluster = match &config.system {
         Some(system) => Cluster::attach(plan, system.clone(), directory, key).await?,
-        // Nodes take a root key of a certain form.
+        // Stator requires a root key in a specific format, so the command line's key is not used.
         None => Cluster::form(plan, directory, own_key()).await?,
     };
     if let Some(bridge) = &cluster.bridge
-        && prepared.needs.contains(&Need::Delay)
+        && config.requirements.contains(&Requirement::Delay)
         && !bridge.has_netem()
     {
         return Err(Error::Usage("delay: this kernel has no netem; use --network proxies".to_owned()));
@@ -221,73 +230,73 @@ fn own_key() -> AccessKey {
     AccessKey { id: "AKIACHAOSROOT0000001".to_owned(), secret: "chaos-root-secret-0123456789abcdefghijkl".to_owned() }
 }
 
-/// What works on a cluster while it is broken.
+/// The workloads, client and history that put load on the cluster during the faults.
 struct Load {
-    parts: Vec<Part>,
+    instances: Vec<WorkloadInstance>,
     client: Arc<dyn Client>,
-    outside: Arc<Outside>,
+    context: Arc<RealContext>,
     history: Arc<History>,
     file: Option<Arc<HistoryFile>>,
 }
 
-/// Has a table's reads answered from memory.
-fn accelerate(clusters: &[Cluster], table: &str, promise: Promise) -> Result<(), Error> {
-    let promise = format!("{promise:?}").to_lowercase();
+/// Enables the accelerator (in-memory read cache) for a table, with the given consistency level.
+fn accelerate(clusters: &[Cluster], table: &str, consistency: CacheConsistency) -> Result<(), Error> {
+    let consistency = format!("{consistency:?}").to_lowercase();
     let accelerate = ["tables", "accelerate", table];
     for cluster in clusters {
         cluster.administer(0, &accelerate)?;
-        cluster.administer(0, &[&accelerate[..], &["--promise", &promise]].concat())?;
+        cluster.administer(0, &[&accelerate[..], &["--consistency", &consistency]].concat())?;
     }
     Ok(())
 }
 
 impl Load {
-    /// Makes the tables; nothing works on them yet.
+    /// Creates the workloads' tables, without starting the clients.
     async fn prepare(
         arguments: &RunArgs,
-        prepared: &Prepared,
+        config: &RunConfig,
         clusters: &[Cluster],
         started: Instant,
     ) -> Result<Load, Error> {
         let client = RegionClients::of(clusters).await?;
-        let outside = Arc::new(Outside { started, dice: Dice::new(prepared.seed ^ 0xc11e) });
+        let context = Arc::new(RealContext { started, rng: SharedRng::new(config.seed ^ 0xc11e) });
         let file = arguments.history.as_deref().map(HistoryFile::create).transpose();
-        let file = file.map_err(Error::machine("write the history"))?.map(Arc::new);
+        let file = file.map_err(Error::io("write the history"))?.map(Arc::new);
         let history = Arc::new(match file.clone() {
             Some(file) => History::with_listener(move |line| file.write(line)),
             None => History::default(),
         });
-        let parts = parts(prepared, prepared.system.is_some());
-        for part in &parts {
-            let tables = part.workload.tables();
-            make_tables(&client, &*outside, &tables).await.map_err(Error::Cluster)?;
-            for (table, promise) in part.workload.promises() {
-                accelerate(clusters, &table, promise)?;
+        let instances = instances(config, config.system.is_some());
+        for instance in &instances {
+            let tables = instance.workload.tables();
+            create_tables(&client, &*context, &tables).await.map_err(Error::Cluster)?;
+            for (table, consistency) in instance.workload.cached_tables() {
+                accelerate(clusters, &table, consistency)?;
             }
-            if part.name == regions::NAME {
+            if instance.name == regions::NAME {
                 for (table, _) in tables {
                     client.replicate(&table).await?;
                 }
             }
         }
-        Ok(Load { parts, client: Arc::new(client), outside, history, file })
+        Ok(Load { instances, client: Arc::new(client), context, history, file })
     }
 
-    fn begin(&self, arguments: &RunArgs) -> Drive {
-        let pace = Pace { clients: arguments.clients, turns_per_second: arguments.rate, turns_max: TURNS_MAX };
-        Drive::begin(&self.parts, pace, &self.client, &self.outside, &self.history)
+    fn start(&self, arguments: &RunArgs) -> Driver {
+        let pace = Pace { clients: arguments.clients, steps_per_second: arguments.rate, steps_max: STEPS_MAX };
+        Driver::start(&self.instances, pace, &self.client, &self.context, &self.history)
     }
 
-    /// Why not everything could be read. What one workload cannot read does not keep the others from theirs: without their last
-    /// reads they would find acknowledged writes missing.
-    async fn last_reads(&self) -> Option<String> {
-        let deadline = Instant::now() + LAST_READS_MAX;
+    /// Runs the final reads of every workload, and returns the errors, if any. A failure in one workload does not skip
+    /// the others, because without their final reads they would report acknowledged writes as lost.
+    async fn final_reads(&self) -> Option<String> {
+        let deadline = Instant::now() + FINAL_READS_TIMEOUT;
         let mut missing = Vec::new();
-        for part in &self.parts {
-            let session = session(1_000_000, &self.client, &self.outside, &self.history);
-            while let Err(error) = part.workload.last_reads(&session).await {
+        for instance in &self.instances {
+            let session = session(1_000_000, &self.client, &self.context, &self.history);
+            while let Err(error) = instance.workload.final_reads(&session).await {
                 if Instant::now() >= deadline {
-                    missing.push(format!("{}: {error:?}", part.name));
+                    missing.push(format!("{}: {error:?}", instance.name));
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(500)).await;
@@ -297,22 +306,22 @@ impl Load {
     }
 }
 
-/// Looks at the first cluster until it is dropped.
+/// Samples the state of the first cluster until it is dropped.
 struct Observer {
     task: JoinHandle<()>,
     seen: Arc<Mutex<Vec<Observation>>>,
 }
 
 impl Observer {
-    /// `None`: only a cluster of Stator can be looked at.
-    fn begin(clusters: &[Cluster], started: Instant) -> Option<Observer> {
-        let cluster = clusters.first().filter(|cluster| cluster.foreign.is_none())?;
+    /// Starts sampling. Returns `None` for an external database, whose state cannot be inspected.
+    fn start(clusters: &[Cluster], started: Instant) -> Option<Observer> {
+        let cluster = clusters.first().filter(|cluster| cluster.external.is_none())?;
         let seen: Arc<Mutex<Vec<Observation>>> = Arc::default();
-        let tell = {
+        let on_event = {
             let seen = seen.clone();
             move |observation| seen.lock().unwrap_or_else(PoisonError::into_inner).push(observation)
         };
-        let task = tokio::spawn(observe(cluster.plan.program.clone(), cluster.roster.clone(), started, tell));
+        let task = tokio::spawn(observe(cluster.plan.program.clone(), cluster.roster.clone(), started, on_event));
         Some(Observer { task, seen })
     }
 
@@ -328,54 +337,60 @@ impl Drop for Observer {
     }
 }
 
-/// Stops are as orderly as can be, whatever fails on the way.
-async fn carry_out(arguments: &RunArgs, prepared: Prepared) -> Result<Record, Error> {
-    let stop = stopper();
+/// Starts the clusters, runs the workloads and faults, and performs the final checks. Shuts down as cleanly as possible
+/// if a step fails.
+async fn execute(arguments: &RunArgs, config: RunConfig) -> Result<RunRecord, Error> {
+    let stop = stop_on_ctrl_c();
     let mut notes = Vec::new();
-    let mut clusters = form_all(arguments, &prepared, &mut notes).await?;
+    let mut clusters = form_all(arguments, &config, &mut notes).await?;
     let started = Instant::now();
-    let load = Load::prepare(arguments, &prepared, &clusters, started).await?;
-    println!("{}: clients work for {} s, seed {}", described(&clusters), arguments.duration.as_secs(), prepared.seed);
-    let drive = load.begin(arguments);
-    let observer = Observer::begin(&clusters, started);
-    let dice = Dice::new(prepared.seed);
-    let mut nemesis =
-        Nemesis { dice: &dice, started, ends: Instant::now() + arguments.duration, stop: stop.subscribe() };
-    let tell = |fault: &FaultRecord| {
-        println!("{:>6.1} s  {}: {}", fault.begun_us as f64 / 1e6, fault.name, fault.description);
+    let load = Load::prepare(arguments, &config, &clusters, started).await?;
+    println!(
+        "{}: running workloads for {} s, seed {}",
+        describe_clusters(&clusters),
+        arguments.duration.as_secs(),
+        config.seed
+    );
+    let driver = load.start(arguments);
+    let observer = Observer::start(&clusters, started);
+    let rng = SharedRng::new(config.seed);
+    let mut nemesis = Nemesis { rng: &rng, started, ends: Instant::now() + arguments.duration, stop: stop.subscribe() };
+    let on_event = |fault: &FaultRecord| {
+        println!("{:>6.1} s  {}: {}", fault.started_us as f64 / 1e6, fault.name, fault.description);
     };
-    let faults = nemesis.run(&mut clusters, &arguments.faults, tell).await;
+    let faults = nemesis.run(&mut clusters, &arguments.faults, on_event).await;
     let is_interrupted = *stop.borrow();
     if is_interrupted {
-        notes.push("the run was interrupted, and is judged as far as it came".to_owned());
+        notes.push("the run was interrupted; only the history up to that point was checked".to_owned());
     }
     let duration_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-    let mut after = Aftermath::default();
+    let mut results = FinalChecks::default();
     for cluster in &mut clusters {
-        if let Err(error) = aftermath::mend(cluster).await {
-            after.not_whole = Some(cluster.told(error.to_string()));
+        if let Err(error) = final_checks::heal_all(cluster).await {
+            results.not_healthy = Some(cluster.with_region(error.to_string()));
         }
     }
-    let is_full = drive.is_full();
-    drive.end().await;
-    after.not_read = load.last_reads().await;
+    let is_full = driver.is_full();
+    driver.finish().await;
+    results.not_read = load.final_reads().await;
     let observations = observer.map(|observer| observer.end()).unwrap_or_default();
-    let is_ours = prepared.system.is_none();
-    if is_ours {
-        aftermath::inspect(&mut clusters, &mut after).await;
+    let is_stator = config.system.is_none();
+    if is_stator {
+        final_checks::inspect(&mut clusters, &mut results).await;
     }
-    let Load { parts, history, file, .. } = load;
+    let Load { instances, history, file, .. } = load;
     if let Some(Err(error)) = file.map(|file| file.close()) {
-        notes.push(format!("the history could not be written to its end: {error}"));
+        notes.push(format!("the history file is incomplete: {error}"));
     }
     let events = history.events();
-    let judged =
-        parts.iter().map(|part| WorkloadJudgement { workload: part.name.clone(), judgement: judge(part, &events) });
-    Ok(Record {
-        command: command(arguments, prepared.seed),
-        seed: prepared.seed,
+    let workload_results = instances
+        .iter()
+        .map(|instance| WorkloadResult { workload: instance.name.clone(), result: check_workload(instance, &events) });
+    Ok(RunRecord {
+        command: command(arguments, config.seed),
+        seed: config.seed,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        cluster: described(&clusters),
+        cluster: describe_clusters(&clusters),
         duration_us,
         ending: match (is_interrupted, is_full) {
             (true, _) => Ending::Interrupted,
@@ -383,40 +398,40 @@ async fn carry_out(arguments: &RunArgs, prepared: Prepared) -> Result<Record, Er
             (false, false) => Ending::AsPlanned,
         },
         counts: history.counts(),
-        faults_asked: arguments.faults.iter().map(ToString::to_string).collect(),
+        faults_requested: arguments.faults.iter().map(ToString::to_string).collect(),
         faults,
         observations,
-        judged: judged.collect(),
-        aftermath: (is_ours || after != Aftermath::default()).then_some(after),
+        workload_results: workload_results.collect(),
+        final_checks: (is_stator || results != FinalChecks::default()).then_some(results),
         notes,
         events,
     })
 }
 
-fn described(clusters: &[Cluster]) -> String {
-    let described = |cluster: &Cluster| match (&cluster.foreign, cluster.plan.network) {
+fn describe_clusters(clusters: &[Cluster]) -> String {
+    let describe_one = |cluster: &Cluster| match (&cluster.external, cluster.plan.network) {
         (Some(system), _) => system.name.clone(),
-        (None, Network::Proxies) => format!("{} nodes of Stator behind proxies", cluster.members().len()),
-        (None, Network::Namespaces) => format!("{} nodes of Stator in network namespaces", cluster.members().len()),
+        (None, Network::Proxies) => format!("{} Stator nodes behind proxies", cluster.members().len()),
+        (None, Network::Namespaces) => format!("{} Stator nodes in network namespaces", cluster.members().len()),
     };
-    clusters.iter().map(|cluster| cluster.told(described(cluster))).collect::<Vec<_>>().join("; ")
+    clusters.iter().map(|cluster| cluster.with_region(describe_one(cluster))).collect::<Vec<_>>().join("; ")
 }
 
-/// Tables of a database that is not ours get names of this run.
-fn parts(prepared: &Prepared, is_foreign: bool) -> Vec<Part> {
-    let prefix = if is_foreign { format!("chaos-{}-", prepared.seed) } else { String::new() };
-    let part = |name: &String| {
+/// Creates the run's workloads. On an external database, table names get a prefix that is unique to this run.
+fn instances(config: &RunConfig, is_external: bool) -> Vec<WorkloadInstance> {
+    let prefix = if is_external { format!("chaos-{}-", config.seed) } else { String::new() };
+    let instance = |name: &String| {
         let workload = stator_workloads::by_name(name, &prefix)?;
-        // Nobody else has such promises.
-        if is_foreign && !workload.promises().is_empty() {
+        // Skip workloads that test the accelerator's consistency levels, which only Stator has.
+        if is_external && !workload.cached_tables().is_empty() {
             return None;
         }
-        Some(Part { name: name.clone(), prefix: format!("{prefix}{name}"), workload: workload.into() })
+        Some(WorkloadInstance { name: name.clone(), prefix: format!("{prefix}{name}"), workload: workload.into() })
     };
-    prepared.workloads.iter().filter_map(part).collect()
+    config.workloads.iter().filter_map(instance).collect()
 }
 
-/// What to type to do the same again.
+/// Returns the command line that repeats this run.
 fn command(arguments: &RunArgs, seed: u64) -> String {
     let faults: Vec<String> = arguments.faults.iter().map(ToString::to_string).collect();
     let mut command = format!("stator-chaos run --workload {}", arguments.workload.join(","));
@@ -436,16 +451,16 @@ fn command(arguments: &RunArgs, seed: u64) -> String {
     command
 }
 
-/// Writes the files and says what came of it.
-fn told(arguments: &RunArgs, record: &Record) -> Result<ExitCode, Error> {
+/// Writes the report files, prints the results, and returns the exit code.
+fn report_results(arguments: &RunArgs, record: &RunRecord) -> Result<ExitCode, Error> {
     let files = [(&arguments.report, report::html(record)), (&arguments.junit, junit::xml(record))];
     for (path, text) in files {
         if let Some(path) = path {
-            std::fs::write(path, text).map_err(Error::machine(format!("write {}", path.display())))?;
+            std::fs::write(path, text).map_err(Error::io(format!("write {}", path.display())))?;
         }
     }
-    for (place, fault) in record.faults.iter().enumerate() {
-        let found = during(fault, record.faults.get(place + 1), record.duration_us, &record.events);
+    for (index, fault) in record.faults.iter().enumerate() {
+        let found = during(fault, record.faults.get(index + 1), record.duration_us, &record.events);
         println!("{}", report::line(fault, &found));
     }
     let checks = checks(record);
@@ -456,7 +471,7 @@ fn told(arguments: &RunArgs, record: &Record) -> Result<ExitCode, Error> {
     let verdict = worst(&checks);
     let counts = &record.counts;
     println!(
-        "{verdict}: {} operations succeeded, {} had no effect, {} are unknown",
+        "{verdict}: {} operations succeeded, {} had no effect, {} have an unknown outcome",
         counts.succeeded, counts.failed, counts.unknown
     );
     Ok(match verdict {

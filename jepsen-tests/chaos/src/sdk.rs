@@ -1,7 +1,7 @@
-//! The workloads' client over the AWS SDK for Rust: each attempt goes to the next node that is taken to live, and none is
-//! repeated by itself.
+//! The workloads' client, built on the AWS SDK for Rust. Each request goes to the next live node, and SDK retries are
+//! disabled.
 
-use crate::instead::Instead;
+use crate::request_override::RequestOverride;
 use aws_sdk_dynamodb::{
     config::{BehaviorVersion, Credentials, Region, retry::RetryConfig, timeout::TimeoutConfig},
     error::{ProvideErrorMetadata, SdkError},
@@ -14,20 +14,20 @@ use aws_sdk_dynamodb::{
         VectorDistanceFunction, VectorIndex,
     },
 };
-use stator_aws_sdk::Spread;
+use stator_aws_sdk::LoadBalancingClient;
 use stator_client::Endpoints;
 use stator_workloads::{
     client::{
         ADDED_INDEX, Answer, BoxFuture, Client, Consistency, Expression, Failure, GLOBAL_INDEX, Item, LOCAL_INDEX,
-        NEAREST_MAX, Operation, Outcome, PageOf, Shape, TableStatus, TransactItem, VECTOR_INDEX, Value,
+        NEAREST_MAX, Operation, Outcome, PageSource, Shape, TableStatus, TransactItem, VECTOR_INDEX, Value,
     },
     item_wire, stream_wire,
 };
 use std::{collections::HashMap, error::Error as StdError, fmt::Debug, time::Duration};
 
-/// How long a client waits for an answer. Longer than a node tries, so that its own answer is heard.
-pub const ANSWER_MAX: Duration = Duration::from_secs(5);
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// Request timeout. It exceeds a node's own timeout, so that the client receives the node's error response.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An access key of the database under test.
 #[derive(Clone, Debug)]
@@ -36,14 +36,15 @@ pub struct AccessKey {
     pub secret: String,
 }
 
-/// One client's way to the database.
+/// A workload client that talks to the database through the AWS SDK.
 pub struct SdkClient {
     pub(crate) client: aws_sdk_dynamodb::Client,
 }
 
 impl SdkClient {
     pub fn new(endpoints: Endpoints, key: &AccessKey, region: &'static str) -> SdkClient {
-        let timeouts = TimeoutConfig::builder().connect_timeout(CONNECT_MAX).operation_timeout(ANSWER_MAX).build();
+        let timeouts =
+            TimeoutConfig::builder().connect_timeout(CONNECT_TIMEOUT).operation_timeout(REQUEST_TIMEOUT).build();
         let config = aws_sdk_dynamodb::Config::builder()
             .behavior_version(BehaviorVersion::latest())
             .region(Region::new(region))
@@ -51,43 +52,43 @@ impl SdkClient {
             .endpoint_url("http://stator")
             .retry_config(RetryConfig::disabled())
             .timeout_config(timeouts)
-            .http_client(Spread::new(endpoints))
+            .http_client(LoadBalancingClient::new(endpoints))
             .build();
         SdkClient { client: aws_sdk_dynamodb::Client::from_conf(config) }
     }
 
-    async fn carry_out(&self, operation: Operation) -> Outcome {
+    async fn execute(&self, operation: Operation) -> Outcome {
         match operation {
             Operation::Get { table, key, consistency } => {
-                let request = self.client.get_item().table_name(table).set_key(Some(sent(&key)));
+                let request = self.client.get_item().table_name(table).set_key(Some(to_sdk(&key)));
                 let reply = request.consistent_read(consistency == Consistency::Strong).send().await;
-                answered(reply, |reply| reply.item.map(|item| received(&item)).transpose().map(Answer::Item))
+                to_outcome(reply, |reply| reply.item.map(|item| from_sdk(&item)).transpose().map(Answer::Item))
             }
             Operation::Put { table, item, condition } => {
-                let mut request = self.client.put_item().table_name(table).set_item(Some(sent(&item)));
+                let mut request = self.client.put_item().table_name(table).set_item(Some(to_sdk(&item)));
                 if let Some(condition) = condition {
                     request = request.condition_expression(condition.text.clone());
                     request = request.set_expression_attribute_values(values(&[&condition]));
                 }
-                answered(request.send().await, |_| Ok(Answer::Written(None)))
+                to_outcome(request.send().await, |_| Ok(Answer::Written(None)))
             }
             Operation::Update { table, key, update, condition } => {
-                let mut request = self.client.update_item().table_name(table).set_key(Some(sent(&key)));
+                let mut request = self.client.update_item().table_name(table).set_key(Some(to_sdk(&key)));
                 request = request.update_expression(update.text.clone()).return_values(ReturnValue::AllNew);
                 let expressions: Vec<&Expression> = [&update].into_iter().chain(&condition).collect();
                 request = request.set_expression_attribute_values(values(&expressions));
                 request = request.set_condition_expression(condition.as_ref().map(|condition| condition.text.clone()));
-                answered(request.send().await, |reply| {
-                    reply.attributes.map(|item| received(&item)).transpose().map(Answer::Written)
+                to_outcome(request.send().await, |reply| {
+                    reply.attributes.map(|item| from_sdk(&item)).transpose().map(Answer::Written)
                 })
             }
             Operation::Delete { table, key, condition } => {
-                let mut request = self.client.delete_item().table_name(table).set_key(Some(sent(&key)));
+                let mut request = self.client.delete_item().table_name(table).set_key(Some(to_sdk(&key)));
                 if let Some(condition) = condition {
                     request = request.condition_expression(condition.text.clone());
                     request = request.set_expression_attribute_values(values(&[&condition]));
                 }
-                answered(request.send().await, |_| Ok(Answer::Written(None)))
+                to_outcome(request.send().await, |_| Ok(Answer::Written(None)))
             }
             Operation::Page { table, of, consistency, limit, after } => {
                 self.page(table, of, consistency, limit, after).await
@@ -97,7 +98,7 @@ impl SdkClient {
                 let request = request.search_vector(AttributeValue::N("0".to_owned())).top_k(NEAREST_MAX as i32);
                 let request = request.search_condition_expression("grade = :grade");
                 let reply = request.expression_attribute_values(":grade", AttributeValue::N(grade.to_string()));
-                answered(reply.send().await, |reply| {
+                to_outcome(reply.send().await, |reply| {
                     let items = reply.search_results.unwrap_or_default().into_iter().filter_map(|result| result.item);
                     page(Some(items.collect()), None)
                 })
@@ -115,8 +116,8 @@ impl SdkClient {
             }
             Operation::TransactGet { gets } => {
                 let get = |(table, key): (String, Item)| {
-                    let get = Get::builder().table_name(table).set_key(Some(sent(&key)));
-                    TransactGetItem::builder().get(get.build().expect("table and key are there")).build()
+                    let get = Get::builder().table_name(table).set_key(Some(to_sdk(&key)));
+                    TransactGetItem::builder().get(get.build().expect("table and key are set")).build()
                 };
                 let gets = gets.into_iter().map(get).collect();
                 match self.client.transact_get_items().set_transact_items(Some(gets)).send().await {
@@ -125,14 +126,14 @@ impl SdkClient {
                     }
                     Ok(reply) => {
                         let responses = reply.responses.unwrap_or_default();
-                        let items = responses.iter().map(|response| response.item.as_ref().map(received).transpose());
-                        items.collect::<Result<_, _>>().map(Answer::Items).map_err(Failure::Absurd)
+                        let items = responses.iter().map(|response| response.item.as_ref().map(from_sdk).transpose());
+                        items.collect::<Result<_, _>>().map(Answer::Items).map_err(Failure::InvalidResponse)
                     }
                 }
             }
             Operation::CreateTable { table, shape } => self.create_table(table, shape).await,
             Operation::DescribeTable { table } => {
-                answered(self.client.describe_table().table_name(table).send().await, |reply| status(reply.table))
+                to_outcome(self.client.describe_table().table_name(table).send().await, |reply| status(reply.table))
             }
             Operation::AddIndex { table } => {
                 let create = CreateGlobalSecondaryIndexAction::builder()
@@ -141,57 +142,60 @@ impl SdkClient {
                     .key_schema(key_element("sk", KeyType::Hash))
                     .projection(Projection::builder().projection_type(ProjectionType::KeysOnly).build());
                 let update = GlobalSecondaryIndexUpdate::builder()
-                    .create(create.build().expect("name, keys and projection are there"))
+                    .create(create.build().expect("name, keys and projection are set"))
                     .build();
                 let request = self.client.update_table().table_name(table).global_secondary_index_updates(update);
                 let request = request
                     .attribute_definitions(attribute("grade", ScalarAttributeType::N))
                     .attribute_definitions(attribute("sk", ScalarAttributeType::N));
-                of_index(answered(request.send().await, |reply| status(reply.table_description)))
+                index_outcome(to_outcome(request.send().await, |reply| status(reply.table_description)))
             }
             Operation::DropIndex { table } => {
                 let delete = DeleteGlobalSecondaryIndexAction::builder().index_name(ADDED_INDEX);
-                let update = GlobalSecondaryIndexUpdate::builder().delete(delete.build().expect("a name is there"));
+                let update =
+                    GlobalSecondaryIndexUpdate::builder().delete(delete.build().expect("the index name is set"));
                 let request =
                     self.client.update_table().table_name(table).global_secondary_index_updates(update.build());
-                of_index(answered(request.send().await, |reply| status(reply.table_description)))
+                index_outcome(to_outcome(request.send().await, |reply| status(reply.table_description)))
             }
             Operation::EnableTimeToLive { table } => {
                 let specification = TimeToLiveSpecification::builder().enabled(true).attribute_name("expires");
-                let specification = specification.build().expect("both members are there");
+                let specification = specification.build().expect("both required fields are set");
                 let request = self.client.update_time_to_live().table_name(table);
                 let reply = request.time_to_live_specification(specification).send().await;
-                match answered(reply, |_| Ok(Answer::Written(None))) {
-                    Err(Failure::Absurd(said)) if said.contains("already enabled") => Ok(Answer::Written(None)),
+                match to_outcome(reply, |_| Ok(Answer::Written(None))) {
+                    Err(Failure::InvalidResponse(message)) if message.contains("already enabled") => {
+                        Ok(Answer::Written(None))
+                    }
                     outcome => outcome,
                 }
             }
             Operation::StreamOf { .. }
             | Operation::Shards { .. }
             | Operation::ShardIterator { .. }
-            | Operation::Records { .. } => self.of_stream(&operation).await,
+            | Operation::Records { .. } => self.stream_operation(&operation).await,
             Operation::BatchWrite { .. } | Operation::BatchGet { .. } | Operation::Statement(_) => {
                 self.batch_or_statement(&operation).await
             }
-            Operation::Backups { table, call } => self.of_backups(&table, &call).await,
-            Operation::Map { table, mapping } => self.map(&table, mapping).await,
+            Operation::Backups { table, call } => self.backup_operation(&table, &call).await,
+            Operation::Map { table, mapping } => self.put_mapping(&table, mapping).await,
             Operation::Deliveries { table } => self.deliveries(&table).await,
             Operation::DeleteTable { table } => {
                 let reply = self.client.delete_table().table_name(table).send().await;
-                answered(reply, |reply| status(reply.table_description))
+                to_outcome(reply, |reply| status(reply.table_description))
             }
         }
     }
 
-    pub(crate) async fn of_stream(&self, operation: &Operation) -> Outcome {
-        let (target, body) = stream_wire::request(operation).expect("these are the operations on streams");
-        let instead = Instead::of(target, &body);
-        let request = self.client.list_tables().customize().interceptor(instead.clone());
-        match answered(request.send().await, |_| {
-            let reply = instead.reply().ok_or("a reply that is no JSON")?;
+    pub(crate) async fn stream_operation(&self, operation: &Operation) -> Outcome {
+        let (target, body) = stream_wire::request(operation).expect("the operation is a stream operation");
+        let interceptor = RequestOverride::with_target(target, &body);
+        let request = self.client.list_tables().customize().interceptor(interceptor.clone());
+        match to_outcome(request.send().await, |_| {
+            let reply = interceptor.reply().ok_or("the reply is not JSON")?;
             stream_wire::answer(operation, &reply).ok_or_else(|| format!("{operation:?}: {reply}"))
         }) {
-            Err(Failure::Absurd(said)) if is_gone(&said) => Ok(Answer::RecordsGone),
+            Err(Failure::InvalidResponse(message)) if is_gone(&message) => Ok(Answer::RecordsGone),
             outcome => outcome,
         }
     }
@@ -199,33 +203,35 @@ impl SdkClient {
     pub(crate) async fn page(
         &self,
         table: String,
-        of: PageOf,
+        of: PageSource,
         consistency: Consistency,
         limit: Option<u32>,
         after: Option<Item>,
     ) -> Outcome {
         let strong = consistency == Consistency::Strong;
         let limit = limit.and_then(|limit| i32::try_from(limit).ok());
-        let after = after.as_ref().map(sent);
+        let after = after.as_ref().map(to_sdk);
         match of {
-            PageOf::Scan => {
+            PageSource::Scan => {
                 let request = self.client.scan().table_name(table).consistent_read(strong).set_limit(limit);
                 let reply = request.set_exclusive_start_key(after).send().await;
-                answered(reply, |reply| page(reply.items, reply.last_evaluated_key))
+                to_outcome(reply, |reply| page(reply.items, reply.last_evaluated_key))
             }
-            PageOf::Index { .. } if strong => Err(Failure::Definite("the API has no such read".to_owned())),
-            PageOf::Index { index } => {
+            PageSource::Index { .. } if strong => {
+                Err(Failure::Definite("global indexes do not support strongly consistent reads".to_owned()))
+            }
+            PageSource::Index { index } => {
                 let request = self.client.scan().table_name(table).index_name(index).set_limit(limit);
                 let reply = request.set_exclusive_start_key(after).send().await;
-                answered(reply, |reply| page(reply.items, reply.last_evaluated_key))
+                to_outcome(reply, |reply| page(reply.items, reply.last_evaluated_key))
             }
-            PageOf::Query { pk, index, backward } => {
+            PageSource::Query { pk, index, backward } => {
                 let request = self.client.query().table_name(table).consistent_read(strong).set_limit(limit);
                 let request = request.set_index_name(index).scan_index_forward(!backward);
                 let request = request.key_condition_expression("pk = :pk");
                 let request = request.expression_attribute_values(":pk", AttributeValue::S(pk));
                 let reply = request.set_exclusive_start_key(after).send().await;
-                answered(reply, |reply| page(reply.items, reply.last_evaluated_key))
+                to_outcome(reply, |reply| page(reply.items, reply.last_evaluated_key))
             }
         }
     }
@@ -238,7 +244,7 @@ impl SdkClient {
         if shape.has_stream() {
             let view = StreamViewType::NewAndOldImages;
             let stream = StreamSpecification::builder().stream_enabled(true).stream_view_type(view);
-            request = request.stream_specification(stream.build().expect("whether it is enabled is there"));
+            request = request.stream_specification(stream.build().expect("StreamEnabled is set"));
         }
         if shape.has_sort_key() {
             request = request
@@ -254,7 +260,7 @@ impl SdkClient {
                 .key_schema(key_element("pk", KeyType::Hash))
                 .key_schema(key_element("grade", KeyType::Range))
                 .projection(Projection::builder().projection_type(ProjectionType::All).build());
-            request = request.local_secondary_indexes(index.build().expect("name and keys are there"));
+            request = request.local_secondary_indexes(index.build().expect("name and keys are set"));
         }
         if shape.has_global_index() {
             let index = GlobalSecondaryIndex::builder()
@@ -262,12 +268,12 @@ impl SdkClient {
                 .key_schema(key_element("grade", KeyType::Hash))
                 .key_schema(key_element("sk", KeyType::Range))
                 .projection(Projection::builder().projection_type(ProjectionType::All).build());
-            request = request.global_secondary_indexes(index.build().expect("name and keys are there"));
+            request = request.global_secondary_indexes(index.build().expect("name and keys are set"));
         }
         if shape.has_vector_index() {
             request = request.vector_indexes(vector_index());
         }
-        answered(request.send().await, |reply| status(reply.table_description))
+        to_outcome(request.send().await, |reply| status(reply.table_description))
     }
 }
 
@@ -275,55 +281,57 @@ fn vector_index() -> VectorIndex {
     let grade = SearchSchemaElement::builder()
         .attribute_name("grade")
         .search_schema_element_type(SearchSchemaElementType::Hash);
-    let place = VectorAttributeDefinition::builder().attribute_name("place");
+    let definition = VectorAttributeDefinition::builder().attribute_name("place");
     let index = VectorIndex::builder()
         .index_name(VECTOR_INDEX)
-        .vector_attribute(place.build().expect("a name is there"))
-        .search_schema(grade.build().expect("both members are there"))
+        .vector_attribute(definition.build().expect("the attribute name is set"))
+        .search_schema(grade.build().expect("both required fields are set"))
         .dimensions(1)
         .distance_function(VectorDistanceFunction::Euclidean)
         .projection(Projection::builder().projection_type(ProjectionType::All).build());
-    index.build().expect("all that is required is there")
+    index.build().expect("all required fields are set")
 }
 
 impl Client for SdkClient {
     fn call(&self, operation: Operation) -> BoxFuture<'_, Outcome> {
-        Box::pin(self.carry_out(operation))
+        Box::pin(self.execute(operation))
     }
 }
 
 fn transact_item(write: TransactItem) -> TransactWriteItem {
-    let both = "table and key are there";
+    let all_set = "all required fields are set";
     let builder = TransactWriteItem::builder();
     match write {
         TransactItem::Put { table, item, condition } => {
-            let put = Put::builder().table_name(table).set_item(Some(sent(&item)));
+            let put = Put::builder().table_name(table).set_item(Some(to_sdk(&item)));
             let put = put.set_condition_expression(condition.as_ref().map(|condition| condition.text.clone()));
             let put = put.set_expression_attribute_values(values(&condition.iter().collect::<Vec<_>>()));
-            builder.put(put.build().expect(both))
+            builder.put(put.build().expect(all_set))
         }
         TransactItem::Update { table, key, update, condition } => {
-            let change = Update::builder().table_name(table).set_key(Some(sent(&key))).update_expression(&update.text);
+            let change =
+                Update::builder().table_name(table).set_key(Some(to_sdk(&key))).update_expression(&update.text);
             let change = change.set_condition_expression(condition.as_ref().map(|condition| condition.text.clone()));
             let expressions: Vec<&Expression> = [&update].into_iter().chain(&condition).collect();
-            builder.update(change.set_expression_attribute_values(values(&expressions)).build().expect(both))
+            builder.update(change.set_expression_attribute_values(values(&expressions)).build().expect(all_set))
         }
         TransactItem::Delete { table, key, condition } => {
-            let delete = Delete::builder().table_name(table).set_key(Some(sent(&key)));
+            let delete = Delete::builder().table_name(table).set_key(Some(to_sdk(&key)));
             let delete = delete.set_condition_expression(condition.as_ref().map(|condition| condition.text.clone()));
             let delete = delete.set_expression_attribute_values(values(&condition.iter().collect::<Vec<_>>()));
-            builder.delete(delete.build().expect(both))
+            builder.delete(delete.build().expect(all_set))
         }
         TransactItem::Check { table, key, condition } => {
-            let check = ConditionCheck::builder().table_name(table).set_key(Some(sent(&key)));
+            let check = ConditionCheck::builder().table_name(table).set_key(Some(to_sdk(&key)));
             let check = check.condition_expression(&condition.text);
-            builder.condition_check(check.set_expression_attribute_values(values(&[&condition])).build().expect(both))
+            builder
+                .condition_check(check.set_expression_attribute_values(values(&[&condition])).build().expect(all_set))
         }
     }
     .build()
 }
 
-/// The codes of a cancelled transaction's reasons; `None`: it failed otherwise.
+/// Returns the cancellation reason codes of a transaction, or `None` if the error is not a cancellation.
 pub(crate) fn cancelled<E: ProvideErrorMetadata + StdError + Send + Sync + 'static>(
     error: &SdkError<E>,
 ) -> Option<Vec<String>> {
@@ -331,26 +339,30 @@ pub(crate) fn cancelled<E: ProvideErrorMetadata + StdError + Send + Sync + 'stat
     if service.err().code() != Some("TransactionCanceledException") {
         return None;
     }
-    // In the message's brackets, for writes and reads alike.
+    // For both reads and writes, the codes are listed in brackets at the end of the message.
     let (_, codes) = service.err().message()?.rsplit_once('[')?;
     Some(codes.trim_end_matches(']').split(", ").map(str::to_owned).collect())
 }
 
 fn key_element(name: &str, kind: KeyType) -> KeySchemaElement {
-    KeySchemaElement::builder().attribute_name(name).key_type(kind).build().expect("both members are there")
+    KeySchemaElement::builder().attribute_name(name).key_type(kind).build().expect("both required fields are set")
 }
 
 fn attribute(name: &str, kind: ScalarAttributeType) -> AttributeDefinition {
-    AttributeDefinition::builder().attribute_name(name).attribute_type(kind).build().expect("both members are there")
+    AttributeDefinition::builder()
+        .attribute_name(name)
+        .attribute_type(kind)
+        .build()
+        .expect("both required fields are set")
 }
 
-/// What a reply says; what no sound database replies is absurd.
-pub(crate) fn answered<T, E>(reply: Result<T, SdkError<E>>, read: impl FnOnce(T) -> Result<Answer, String>) -> Outcome
+/// Converts an SDK result into a workload outcome. A reply that `read` rejects counts as an invalid response.
+pub(crate) fn to_outcome<T, E>(reply: Result<T, SdkError<E>>, read: impl FnOnce(T) -> Result<Answer, String>) -> Outcome
 where
     E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static,
 {
     match reply {
-        Ok(reply) => read(reply).map_err(Failure::Absurd),
+        Ok(reply) => read(reply).map_err(Failure::InvalidResponse),
         Err(error) => failed(&error),
     }
 }
@@ -358,45 +370,47 @@ where
 fn failed<E: ProvideErrorMetadata + StdError + Debug + Send + Sync + 'static>(error: &SdkError<E>) -> Outcome {
     let SdkError::ServiceError(service) = error else { return Err(transport_failure(error)) };
     let code = service.err().code().unwrap_or_default();
-    let said = format!("{code}: {}", service.err().message().unwrap_or_default());
+    let message = format!("{code}: {}", service.err().message().unwrap_or_default());
     match code {
-        "ValidationException" if item_wire::is_unfit_item(&said) => Ok(Answer::UnfitItem),
+        "ValidationException" if item_wire::is_invalid_item(&message) => Ok(Answer::InvalidItem),
         "ConditionalCheckFailedException" | "DuplicateItemException" => Ok(Answer::ConditionFailed),
         "TransactionConflictException" => Ok(Answer::Conflict),
         "IdempotentParameterMismatchException" => Ok(Answer::TokenMismatch),
-        "TransactionInProgressException" => Err(Failure::Unknown(said)),
+        "TransactionInProgressException" => Err(Failure::Unknown(message)),
         "ResourceNotFoundException" => Ok(Answer::NoSuchTable),
         "ResourceInUseException" => Ok(Answer::TableInUse),
         "ProvisionedThroughputExceededException" | "ThrottlingException" | "RequestLimitExceeded" => {
-            Err(Failure::Definite(said))
+            Err(Failure::Definite(message))
         }
-        "LimitExceededException" => Err(Failure::Definite(said)),
-        _ if said.contains("backfilling global secondary index")
-            || said.contains("does not have the specified index") =>
+        "LimitExceededException" => Err(Failure::Definite(message)),
+        _ if message.contains("backfilling global secondary index")
+            || message.contains("does not have the specified index") =>
         {
             Ok(Answer::NoSuchIndex)
         }
-        // Refused before anything was done: the signature is checked first.
-        _ if service.raw().status().as_u16() < 500 => Err(Failure::Absurd(said)),
-        _ => Err(Failure::Unknown(said)),
+        // Any other 4xx error means a rejection before execution, which a correct database never does here.
+        _ if service.raw().status().as_u16() < 500 => Err(Failure::InvalidResponse(message)),
+        _ => Err(Failure::Unknown(message)),
     }
 }
 
-fn is_gone(said: &str) -> bool {
-    said.starts_with("ExpiredIteratorException") || said.starts_with("TrimmedDataAccessException")
+fn is_gone(message: &str) -> bool {
+    message.starts_with("ExpiredIteratorException") || message.starts_with("TrimmedDataAccessException")
 }
 
-/// An index on its way, or one that is there already, is no news of the table.
-fn of_index(outcome: Outcome) -> Outcome {
+/// Adjusts the outcome of adding or dropping an index: a busy table or a duplicate index is a definite failure.
+fn index_outcome(outcome: Outcome) -> Outcome {
     match outcome {
         Ok(Answer::NoSuchTable) => Ok(Answer::NoSuchIndex),
         Ok(Answer::TableInUse) => Err(Failure::Definite("the table is busy".to_owned())),
-        Err(Failure::Absurd(said)) if said.contains("Duplicate index name") => Err(Failure::Definite(said)),
+        Err(Failure::InvalidResponse(message)) if message.contains("Duplicate index name") => {
+            Err(Failure::Definite(message))
+        }
         other => other,
     }
 }
 
-/// No reply of the service. Nothing was sent exactly if no connection could be made.
+/// Classifies an error without a service reply. The request was definitely not sent only if connecting failed.
 fn transport_failure(error: &(dyn StdError + 'static)) -> Failure {
     let mut text = Vec::new();
     let (mut cause, mut never_connected) = (Some(error), false);
@@ -405,27 +419,27 @@ fn transport_failure(error: &(dyn StdError + 'static)) -> Failure {
         never_connected |= error.downcast_ref::<hyper_util::client::legacy::Error>().is_some_and(|e| e.is_connect());
         cause = error.source();
     }
-    let said = text.join(": ");
-    if never_connected { Failure::Definite(said) } else { Failure::Unknown(said) }
+    let message = text.join(": ");
+    if never_connected { Failure::Definite(message) } else { Failure::Unknown(message) }
 }
 
 fn status(table: Option<TableDescription>) -> Result<Answer, String> {
     use aws_sdk_dynamodb::types::TableStatus as Status;
-    let status = table.and_then(|table| table.table_status).ok_or("a table without a status")?;
+    let status = table.and_then(|table| table.table_status).ok_or("the table description has no status")?;
     Ok(Answer::Table(match status {
         Status::Creating => TableStatus::Creating,
         Status::Updating => TableStatus::Updating,
         Status::Active => TableStatus::Active,
         Status::Deleting => TableStatus::Deleting,
-        other => return Err(format!("a table that is {other:?}")),
+        other => return Err(format!("unexpected table status {other:?}")),
     }))
 }
 
 type Attributes = HashMap<String, AttributeValue>;
 
 fn page(items: Option<Vec<Attributes>>, next: Option<Attributes>) -> Result<Answer, String> {
-    let items = items.unwrap_or_default().iter().map(received).collect::<Result<_, _>>()?;
-    Ok(Answer::Page { items, next: next.as_ref().map(received).transpose()? })
+    let items = items.unwrap_or_default().iter().map(from_sdk).collect::<Result<_, _>>()?;
+    Ok(Answer::Page { items, next: next.as_ref().map(from_sdk).transpose()? })
 }
 
 fn values(expressions: &[&Expression]) -> Option<Attributes> {
@@ -434,7 +448,7 @@ fn values(expressions: &[&Expression]) -> Option<Attributes> {
     (!all.is_empty()).then_some(all)
 }
 
-fn sent(item: &Item) -> Attributes {
+fn to_sdk(item: &Item) -> Attributes {
     item.iter().map(|(name, held)| (name.clone(), value(held))).collect()
 }
 
@@ -447,19 +461,19 @@ fn value(value: &Value) -> AttributeValue {
     }
 }
 
-fn received(item: &Attributes) -> Result<Item, String> {
+fn from_sdk(item: &Attributes) -> Result<Item, String> {
     item.iter().map(|(name, value)| Ok((name.clone(), read(value)?))).collect()
 }
 
 fn read(value: &AttributeValue) -> Result<Value, String> {
-    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("the number {text:?}"));
+    let number = |text: &str| text.parse::<i64>().map_err(|_| format!("unexpected number {text:?}"));
     match value {
         AttributeValue::N(text) => number(text).map(Value::Number),
-        AttributeValue::S(text) => Ok(Value::of_text(text)),
+        AttributeValue::S(text) => Ok(Value::from_text(text)),
         AttributeValue::L(list) => {
             let numbers = list.iter().map(|element| match element {
                 AttributeValue::N(text) => number(text),
-                other => Err(format!("{other:?} in a list")),
+                other => Err(format!("unexpected list element {other:?}")),
             });
             numbers.collect::<Result<_, _>>().map(Value::List)
         }
@@ -472,18 +486,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_come_back_as_they_went() {
+    fn values_round_trip_through_sdk_types() {
         let item: Item = [
             ("n".to_owned(), Value::from(-7)),
             ("s".to_owned(), Value::from("x")),
             ("l".to_owned(), Value::from(vec![1, 2])),
         ]
         .into();
-        assert_eq!(received(&sent(&item)), Ok(item));
+        assert_eq!(from_sdk(&to_sdk(&item)), Ok(item));
     }
 
     #[test]
-    fn what_no_workload_writes_is_refused() {
+    fn values_that_no_workload_writes_are_rejected() {
         let odd = [
             AttributeValue::Bool(true),
             AttributeValue::N("1.5".into()),

@@ -1,21 +1,22 @@
-//! Batches and PartiQL statements, as the JSON that the simulation sends, too.
+//! Batch operations and PartiQL statements, sent with the same JSON that the simulation uses.
 
 use crate::{
-    instead::Instead,
-    sdk::{SdkClient, answered, cancelled},
+    request_override::RequestOverride,
+    sdk::{SdkClient, cancelled, to_outcome},
 };
 use stator_workloads::{Answer, Operation, Outcome, item_wire};
 
 impl SdkClient {
     pub(crate) async fn batch_or_statement(&self, operation: &Operation) -> Outcome {
-        let (target, body) = item_wire::request(operation).expect("workloads ask only what can be said");
-        let instead = Instead::of(target, &body);
-        let sent = self.client.list_tables().customize().interceptor(instead.clone()).send().await;
+        let (target, body) =
+            item_wire::request(operation).expect("workloads only issue operations that can be encoded");
+        let interceptor = RequestOverride::with_target(target, &body);
+        let sent = self.client.list_tables().customize().interceptor(interceptor.clone()).send().await;
         if let Some(codes) = sent.as_ref().err().and_then(cancelled) {
             return Ok(Answer::Cancelled(codes));
         }
-        answered(sent, |_| {
-            let reply = instead.reply().ok_or("a reply that is no JSON")?;
+        to_outcome(sent, |_| {
+            let reply = interceptor.reply().ok_or("the reply is not JSON")?;
             item_wire::answer(operation, &reply).ok_or_else(|| format!("{operation:?}: {reply}"))
         })
     }

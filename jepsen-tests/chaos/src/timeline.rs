@@ -1,21 +1,21 @@
-//! A history by the second, and what clients had of the cluster during each fault.
+//! Per-second statistics of a history, and the availability that clients saw during each fault.
 
 use crate::record::FaultRecord;
 use stator_workloads::history::Event;
 
-/// Availability is looked at in slices of this length: available is one in which an operation succeeded.
+/// Length of the time slices for measuring availability. A slice counts as available if an operation succeeded in it.
 const SLICE_US: u64 = 100_000;
 const SECOND_US: u64 = 1_000_000;
-/// After healing, this belongs to the fault as well.
+/// Time after healing that is still attributed to the fault.
 const AFTER_US: u64 = 5 * SECOND_US;
 
-/// What one second held, by when operations ended; those without an end count where they began.
+/// Statistics of the operations that ended in one second. Operations that never ended are counted at their start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Second {
     pub succeeded: u64,
     pub failed: u64,
     pub unknown: u64,
-    /// Of those that succeeded.
+    /// Median latency of the successful operations, in microseconds.
     pub p50_us: u64,
     pub p99_us: u64,
 }
@@ -27,8 +27,8 @@ pub fn seconds(events: &[Event]) -> Vec<Second> {
     let mut seconds = vec![Second::default(); count];
     let mut latencies: Vec<Vec<u64>> = vec![Vec::new(); count];
     for event in events {
-        let place = usize::try_from(at(event) / SECOND_US).unwrap_or(0);
-        let (Some(second), Some(latencies)) = (seconds.get_mut(place), latencies.get_mut(place)) else { continue };
+        let index = usize::try_from(at(event) / SECOND_US).unwrap_or(0);
+        let (Some(second), Some(latencies)) = (seconds.get_mut(index), latencies.get_mut(index)) else { continue };
         if event.answer().is_some() {
             second.succeeded += 1;
             latencies.push(at(event).saturating_sub(event.started_us));
@@ -45,16 +45,16 @@ pub fn seconds(events: &[Event]) -> Vec<Second> {
     seconds
 }
 
-/// Of sorted values; 0 if there are none.
+/// Returns the given percentile of sorted values, or 0 if there are none.
 fn quantile(sorted: &[u64], percent: usize) -> u64 {
     let rank = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(rank).copied().unwrap_or(0)
 }
 
-/// What clients had of the cluster in one span of time.
+/// Availability and latency as seen by clients during one time span.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Availability {
-    /// Share of the time, from 0 to 1.
+    /// Fraction of the time in which the cluster was available, from 0 to 1.
     pub share: f64,
     pub longest_gap_us: u64,
     pub succeeded: u64,
@@ -62,10 +62,11 @@ pub struct Availability {
     pub p99_us: u64,
 }
 
-/// From when a fault began to some seconds after it was healed, but not into the next one.
+/// Returns the availability from the start of a fault until a few seconds after it was healed, or until the next fault
+/// started.
 pub fn during(fault: &FaultRecord, next: Option<&FaultRecord>, end_us: u64, events: &[Event]) -> Availability {
-    let until = (fault.healed_us + AFTER_US).min(next.map_or(end_us, |next| next.begun_us)).min(end_us);
-    between(fault.begun_us, until.max(fault.healed_us), events)
+    let until = (fault.healed_us + AFTER_US).min(next.map_or(end_us, |next| next.started_us)).min(end_us);
+    between(fault.started_us, until.max(fault.healed_us), events)
 }
 
 pub fn between(from_us: u64, to_us: u64, events: &[Event]) -> Availability {
@@ -78,12 +79,12 @@ pub fn between(from_us: u64, to_us: u64, events: &[Event]) -> Availability {
     filled.dedup();
     let mut latencies: Vec<u64> = ends.iter().map(|(end, start)| end.saturating_sub(*start)).collect();
     latencies.sort_unstable();
-    let moments = ends.iter().map(|(end, _)| *end).chain([to_us]);
+    let times = ends.iter().map(|(end, _)| *end).chain([to_us]);
     let mut before = from_us;
     let mut longest_gap_us = 0;
-    for moment in moments {
-        longest_gap_us = longest_gap_us.max(moment.saturating_sub(before));
-        before = moment;
+    for time in times {
+        longest_gap_us = longest_gap_us.max(time.saturating_sub(before));
+        before = time;
     }
     Availability {
         share: filled.len() as f64 / slices as f64,
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_are_counted() {
+    fn operations_are_counted_per_second_by_outcome() {
         let events = [
             succeeded(0, 10),
             succeeded(0, 30),
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_shares_are_measured() {
+    fn availability_and_longest_gap_are_computed() {
         let events: Vec<Event> = [50_000, 150_000, 850_000].map(|end| succeeded(end - 1_000, end)).to_vec();
         let found = between(0, 1_000_000, &events);
         assert_eq!((found.longest_gap_us, found.succeeded, found.p99_us), (700_000, 3, 1_000));

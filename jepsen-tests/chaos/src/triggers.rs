@@ -1,13 +1,13 @@
-//! Operations on triggers: a real function, which notes what it is called with in a table of its own.
+//! Trigger operations. They use a real function, which records the events it receives in its own table.
 
 use crate::{
-    instead::Instead,
-    sdk::{SdkClient, answered},
+    request_override::RequestOverride,
+    sdk::{SdkClient, to_outcome},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value as Json, json};
 use stator_workloads::client::{
-    Answer, Consistency, Delivery, Failure, MappingShape, Operation, Outcome, PageOf, Shape, TableStatus, Value,
+    Answer, Consistency, Delivery, Failure, MappingOptions, Operation, Outcome, PageSource, Shape, TableStatus, Value,
 };
 use std::{
     io::{Cursor, Write},
@@ -19,13 +19,13 @@ const FUNCTION: &str = include_str!("triggers/function.py");
 const MAPPINGS: &str = "/2015-03-31/event-source-mappings";
 
 impl SdkClient {
-    /// Makes the table's mapping, or changes the one that is there.
-    pub(crate) async fn map(&self, table: &str, shape: MappingShape) -> Outcome {
+    /// Creates the table's event source mapping, or updates the existing one.
+    pub(crate) async fn put_mapping(&self, table: &str, shape: MappingOptions) -> Outcome {
         let function = format!("{table}-function");
         let known = self.lambda("GET", &format!("{MAPPINGS}/?FunctionName={function}"), &Json::Null).await;
         let known = match known {
             Ok(reply) => reply["EventSourceMappings"][0]["UUID"].as_str().map(str::to_owned),
-            Err(failure) if is(&failure, "ResourceNotFoundException") => None,
+            Err(failure) if has_code(&failure, "ResourceNotFoundException") => None,
             Err(failure) => return Err(failure),
         };
         let mut settings = json!({
@@ -33,7 +33,7 @@ impl SdkClient {
             "BisectBatchOnFunctionError": shape.bisects, "Enabled": shape.enabled,
             "FunctionResponseTypes": ["ReportBatchItemFailures"],
         });
-        let made = match known {
+        let result = match known {
             Some(id) => self.lambda("PUT", &format!("{MAPPINGS}/{id}"), &settings).await,
             None => {
                 let Some(stream) = self.prepare(table, &function).await? else { return Ok(Answer::Stream(None)) };
@@ -43,10 +43,12 @@ impl SdkClient {
                 self.lambda("POST", &format!("{MAPPINGS}/"), &settings).await
             }
         };
-        match made {
+        match result {
             Ok(_) => Ok(Answer::Mapped),
             Err(failure)
-                if ["ResourceConflictException", "ResourceInUseException"].iter().any(|code| is(&failure, code)) =>
+                if ["ResourceConflictException", "ResourceInUseException"]
+                    .iter()
+                    .any(|code| has_code(&failure, code)) =>
             {
                 Ok(Answer::MappingInUse)
             }
@@ -54,41 +56,41 @@ impl SdkClient {
         }
     }
 
-    /// Makes the function and its table, unless they are there, and finds the table's stream.
+    /// Creates the function and its table if they do not exist, and returns the ARN of the source table's stream.
     async fn prepare(&self, table: &str, function: &str) -> Result<Option<String>, Failure> {
-        match self.create_table(seen_by(table), Shape::Hash).await? {
+        match self.create_table(deliveries_table(table), Shape::Hash).await? {
             Answer::Table(TableStatus::Active) | Answer::TableInUse => {}
-            other => return Err(Failure::Definite(format!("the function's table is not there yet: {other:?}"))),
+            other => return Err(Failure::Definite(format!("the function's table is not active yet: {other:?}"))),
         }
-        let code = zipped().map_err(|error| Failure::Absurd(error.to_string()))?;
-        let made = json!({
+        let code = zipped().map_err(|error| Failure::InvalidResponse(error.to_string()))?;
+        let request = json!({
             "FunctionName": function, "Runtime": runtime()?, "Handler": "app.handle", "Timeout": 20,
             "Role": "arn:aws:iam::000000000000:role/any", "Code": {"ZipFile": STANDARD.encode(code)},
-            "Environment": {"Variables": {"SEEN": seen_by(table)}},
+            "Environment": {"Variables": {"SEEN": deliveries_table(table)}},
         });
-        match self.lambda("POST", "/2015-03-31/functions", &made).await {
-            Err(failure) if !is(&failure, "ResourceConflictException") => return Err(failure),
+        match self.lambda("POST", "/2015-03-31/functions", &request).await {
+            Err(failure) if !has_code(&failure, "ResourceConflictException") => return Err(failure),
             _ => {}
         }
-        match self.of_stream(&Operation::StreamOf { table: table.to_owned() }).await? {
+        match self.stream_operation(&Operation::StreamOf { table: table.to_owned() }).await? {
             Answer::Stream(stream) => Ok(stream),
-            other => Err(Failure::Absurd(format!("a stream was expected, not {other:?}"))),
+            other => Err(Failure::InvalidResponse(format!("a stream was expected, not {other:?}"))),
         }
     }
 
-    /// What the function has noted, in order for each item.
+    /// Returns the deliveries that the function has recorded, in order for each item.
     pub(crate) async fn deliveries(&self, table: &str) -> Outcome {
         let (mut deliveries, mut after) = (Vec::new(), None);
         loop {
-            let of = PageOf::Scan;
-            let (items, next) = match self.page(seen_by(table), of, Consistency::Strong, None, after).await? {
+            let of = PageSource::Scan;
+            let (items, next) = match self.page(deliveries_table(table), of, Consistency::Strong, None, after).await? {
                 Answer::Page { items, next } => (items, next),
                 Answer::NoSuchTable => return Ok(Answer::Deliveries(Vec::new())),
-                other => return Err(Failure::Absurd(format!("a page was expected, not {other:?}"))),
+                other => return Err(Failure::InvalidResponse(format!("a page was expected, not {other:?}"))),
             };
             for item in &items {
                 let (Some(Value::Text(pk)), Some(Value::List(seen))) = (item.get("pk"), item.get("seen")) else {
-                    return Err(Failure::Absurd(format!("the function has not written {item:?}")));
+                    return Err(Failure::InvalidResponse(format!("unexpected item in the function's table: {item:?}")));
                 };
                 deliveries.extend(seen.iter().map(|v| Delivery { pk: pk.clone(), v: *v }));
             }
@@ -99,37 +101,38 @@ impl SdkClient {
         }
     }
 
-    /// A request of the Lambda API; what a reply says that is no error.
+    /// Sends a Lambda API request, and returns the JSON body of a successful reply.
     async fn lambda(&self, method: &'static str, path: &str, body: &Json) -> Result<Json, Failure> {
-        let instead = Instead::of_path(method, path, body);
+        let interceptor = RequestOverride::with_path(method, path, body);
         let mut reply = Json::Null;
-        let outcome = answered(self.client.list_tables().customize().interceptor(instead.clone()).send().await, |_| {
-            reply = instead.reply().ok_or("a reply that is no JSON")?;
-            Ok(Answer::Mapped)
-        });
+        let outcome =
+            to_outcome(self.client.list_tables().customize().interceptor(interceptor.clone()).send().await, |_| {
+                reply = interceptor.reply().ok_or("the reply is not JSON")?;
+                Ok(Answer::Mapped)
+            });
         match outcome {
             Ok(Answer::Mapped) => Ok(reply),
-            Ok(Answer::NoSuchTable) => Err(Failure::Absurd("ResourceNotFoundException".to_owned())),
-            Ok(Answer::TableInUse) => Err(Failure::Absurd("ResourceInUseException".to_owned())),
-            Ok(other) => Err(Failure::Absurd(format!("{method} {path}: {other:?}"))),
+            Ok(Answer::NoSuchTable) => Err(Failure::InvalidResponse("ResourceNotFoundException".to_owned())),
+            Ok(Answer::TableInUse) => Err(Failure::InvalidResponse("ResourceInUseException".to_owned())),
+            Ok(other) => Err(Failure::InvalidResponse(format!("{method} {path}: {other:?}"))),
             Err(failure) => Err(failure),
         }
     }
 }
 
-fn is(failure: &Failure, code: &str) -> bool {
-    matches!(failure, Failure::Absurd(said) if said.starts_with(code))
+fn has_code(failure: &Failure, code: &str) -> bool {
+    matches!(failure, Failure::InvalidResponse(message) if message.starts_with(code))
 }
 
-fn seen_by(table: &str) -> String {
+fn deliveries_table(table: &str) -> String {
     format!("{table}-seen")
 }
 
-/// Of the Python that is found here.
+/// Returns the Lambda runtime name that matches the locally installed Python.
 fn runtime() -> Result<String, Failure> {
     let print = "import sys; print(f'python3.{sys.version_info.minor}')";
     let found = Command::new("python3").args(["-c", print]).output();
-    let found = found.map_err(|error| Failure::Absurd(format!("functions need python3: {error}")))?;
+    let found = found.map_err(|error| Failure::InvalidResponse(format!("functions need python3: {error}")))?;
     Ok(String::from_utf8_lossy(&found.stdout).trim().to_owned())
 }
 

@@ -1,9 +1,9 @@
-//! What a run has shown. A run that did not test anything is not valid but unknown.
+//! Computes the verdict of a run. A run that did not test anything gets the verdict "unknown", not "valid".
 
-use crate::record::{Aftermath, Ending, Record};
+use crate::record::{Ending, FinalChecks, RunRecord};
 use std::fmt;
 
-/// Below this share of successful operations, in a thousand, a run says nothing.
+/// Minimum share of successful operations, per thousand. Below it, the verdict is unknown.
 const SUCCEEDED_PER_MILLE_MIN: u64 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -23,42 +23,46 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One question that a run answers.
+/// The result of one check of a run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Check {
     pub name: String,
     pub verdict: Verdict,
-    /// What speaks against it.
+    /// The reasons why the check is invalid or unknown.
     pub reasons: Vec<String>,
 }
 
 impl Check {
-    fn of(name: impl Into<String>, broken: Vec<String>, doubts: Vec<String>) -> Check {
-        let verdict = if !broken.is_empty() {
+    fn of(name: impl Into<String>, violations: Vec<String>, unknowns: Vec<String>) -> Check {
+        let verdict = if !violations.is_empty() {
             Verdict::Invalid
-        } else if !doubts.is_empty() {
+        } else if !unknowns.is_empty() {
             Verdict::Unknown
         } else {
             Verdict::Valid
         };
-        Check { name: name.into(), verdict, reasons: [broken, doubts].concat() }
+        Check { name: name.into(), verdict, reasons: [violations, unknowns].concat() }
     }
 }
 
-/// All checks of a run. Its verdict is the worst of them.
-pub fn checks(record: &Record) -> Vec<Check> {
+/// Returns all checks of a run. The run's verdict is the worst of their verdicts.
+pub fn checks(record: &RunRecord) -> Vec<Check> {
     let mut checks: Vec<Check> = record
-        .judged
+        .workload_results
         .iter()
-        .map(|judged| {
-            let broken = judged.judgement.violations.iter();
-            let broken = broken.map(|violation| format!("{}: {}", violation.promise, violation.explanation));
-            Check::of(format!("workload {}", judged.workload), broken.collect(), judged.judgement.undecided.clone())
+        .map(|workload_result| {
+            let violations = workload_result.result.violations.iter();
+            let violations = violations.map(|violation| format!("{}: {}", violation.property, violation.explanation));
+            Check::of(
+                format!("workload {}", workload_result.workload),
+                violations.collect(),
+                workload_result.result.undecided.clone(),
+            )
         })
         .collect();
     checks.push(Check::of("operations succeed", Vec::new(), operations(record)));
     checks.push(faults(record));
-    checks.extend(record.aftermath.as_ref().map(aftermath).into_iter().flatten());
+    checks.extend(record.final_checks.as_ref().map(final_check_verdicts).into_iter().flatten());
     checks
 }
 
@@ -66,48 +70,50 @@ pub fn worst(checks: &[Check]) -> Verdict {
     checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Unknown)
 }
 
-fn operations(record: &Record) -> Vec<String> {
+fn operations(record: &RunRecord) -> Vec<String> {
     let counts = &record.counts;
     let all = counts.succeeded + counts.failed + counts.unknown;
     let too_few = counts.succeeded * 1_000 < all * SUCCEEDED_PER_MILLE_MIN || counts.succeeded == 0;
-    let mut doubts = Vec::new();
+    let mut unknowns = Vec::new();
     if too_few {
-        doubts.push(format!("only {} of {all} operations succeeded, so there is little to judge", counts.succeeded));
+        unknowns
+            .push(format!("only {} of {all} operations succeeded, so there is too little to check", counts.succeeded));
     }
     if record.ending == Ending::HistoryFull {
-        doubts.push("the run was ended early, as its history would not fit into memory".to_owned());
+        unknowns.push("the run ended early because its history would not fit in memory".to_owned());
     }
-    doubts
+    unknowns
 }
 
-fn faults(record: &Record) -> Check {
-    let broken = record.faults.iter().flat_map(|fault| {
+fn faults(record: &RunRecord) -> Check {
+    let violations = record.faults.iter().flat_map(|fault| {
         fault.findings.iter().map(|finding| format!("{} ({}): {finding}", fault.name, fault.description))
     });
-    let mut doubts: Vec<String> = Vec::new();
+    let mut unknowns: Vec<String> = Vec::new();
     for fault in &record.faults {
-        match (&fault.error, &fault.proof) {
-            (Some(error), _) => doubts.push(format!("{} ({}): {error}", fault.name, fault.description)),
-            (None, None) => doubts.push(format!("{} ({}) had no effect", fault.name, fault.description)),
+        match (&fault.error, &fault.evidence) {
+            (Some(error), _) => unknowns.push(format!("{} ({}): {error}", fault.name, fault.description)),
+            (None, None) => unknowns.push(format!("{} ({}) had no effect", fault.name, fault.description)),
             (None, Some(_)) => {}
         }
     }
-    let never = record.faults_asked.iter().filter(|asked| !record.faults.iter().any(|fault| fault.name == **asked));
+    let never =
+        record.faults_requested.iter().filter(|requested| !record.faults.iter().any(|fault| fault.name == **requested));
     let never: Vec<&str> = never.map(String::as_str).collect();
     if !never.is_empty() && record.ending == Ending::AsPlanned {
-        doubts.push(format!("never came to be injected: {}; let the run last longer", never.join(", ")));
+        unknowns.push(format!("these faults were never injected: {}; increase --duration", never.join(", ")));
     }
-    Check::of("faults take effect, and nodes react as they must", broken.collect(), doubts)
+    Check::of("faults take effect, and nodes react correctly", violations.collect(), unknowns)
 }
 
-fn aftermath(after: &Aftermath) -> Vec<Check> {
-    let read: Vec<String> = after.not_read.iter().cloned().collect();
+fn final_check_verdicts(results: &FinalChecks) -> Vec<Check> {
+    let read: Vec<String> = results.not_read.iter().cloned().collect();
     vec![
-        // Nobody hinders them any more: that they do not come back is a fault of theirs.
-        Check::of("the cluster becomes whole again", after.not_whole.iter().cloned().collect(), Vec::new()),
-        Check::of("everything can be read once more", read, Vec::new()),
-        Check::of("replicas are equal", after.differences.clone(), after.not_compared.iter().cloned().collect()),
-        Check::of("stored data is sound", after.findings.clone(), after.not_checked.iter().cloned().collect()),
+        // All faults have been healed by now, so a failure to recover is a violation.
+        Check::of("the cluster becomes healthy again", results.not_healthy.iter().cloned().collect(), Vec::new()),
+        Check::of("the final reads succeed", read, Vec::new()),
+        Check::of("replicas are equal", results.differences.clone(), results.not_compared.iter().cloned().collect()),
+        Check::of("stored data is intact", results.findings.clone(), results.not_checked.iter().cloned().collect()),
     ]
 }
 

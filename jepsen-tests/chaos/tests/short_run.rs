@@ -1,4 +1,4 @@
-//! One short run on real processes, with a kill and a cut, from the command line to the report.
+//! End-to-end tests of `stator-chaos`: short runs on real processes, from the command line to the report.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -9,10 +9,10 @@ use std::{
     process::{Command, Output, Stdio},
 };
 
-/// What `STATOR_BINARY` names, else what the same build has put beside this program.
+/// Returns the path in `STATOR_BINARY`, or else the `stator` binary from the same build.
 fn stator() -> PathBuf {
-    let bench = PathBuf::from(env!("CARGO_BIN_EXE_stator-chaos"));
-    let path = std::env::var_os("STATOR_BINARY").map_or_else(|| bench.with_file_name("stator"), PathBuf::from);
+    let harness = PathBuf::from(env!("CARGO_BIN_EXE_stator-chaos"));
+    let path = std::env::var_os("STATOR_BINARY").map_or_else(|| harness.with_file_name("stator"), PathBuf::from);
     assert!(path.exists(), "{} is missing: run `cargo build --bin stator`, or set STATOR_BINARY", path.display());
     path
 }
@@ -20,17 +20,17 @@ fn stator() -> PathBuf {
 fn chaos(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stator-chaos"));
     command.args(arguments).env_remove("STATOR_BINARY");
-    command.output().expect("the program was just built")
+    command.output().expect("run stator-chaos")
 }
 
 #[test]
-fn three_nodes_survive_a_kill_and_a_cut() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn three_nodes_survive_a_leader_kill_and_a_network_partition() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let file = |name: &str| directory.path().join(name).display().to_string();
     let (report, history, junit) = (file("report.html"), file("history.jsonl"), file("junit.xml"));
     let stator = stator().display().to_string();
     let mut arguments =
-        vec!["run", "--workload", "register,counter", "--faults", "kill-leader,cut", "--duration", "24s"];
+        vec!["run", "--workload", "register,counter", "--faults", "kill-leader,isolate", "--duration", "24s"];
     arguments.extend([
         "--stator",
         &stator,
@@ -44,100 +44,106 @@ fn three_nodes_survive_a_kill_and_a_cut() {
         "7",
     ]);
     let output = chaos(&arguments);
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    let page = fs::read_to_string(&report).expect("it was written");
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    let page = fs::read_to_string(&report).expect("the report was written");
     assert!(page.contains("Verdict: <span class=\"valid\">valid") && page.contains("kill-leader"));
-    assert!(fs::read_to_string(&junit).expect("it was written").contains("failures=\"0\" errors=\"0\""));
+    assert!(fs::read_to_string(&junit).expect("the JUnit file was written").contains("failures=\"0\" errors=\"0\""));
 
-    // The history alone gives the same judgement, also when its last line is cut off.
-    let whole = fs::read(&history).expect("it was written");
+    // Checking only the history file gives the same result, even if its last line is truncated.
+    let whole = fs::read(&history).expect("the history was written");
     fs::write(&history, &whole[..whole.len() - 5]).expect("writable");
-    let judged = chaos(&["judge", &history]);
-    let said = String::from_utf8_lossy(&judged.stdout);
-    assert_eq!(judged.status.code(), Some(0), "{said}");
-    assert!(said.contains("register: 0 violations") && said.contains("counter: 0 violations"), "{said}");
+    let checked = chaos(&["check", &history]);
+    let printed = String::from_utf8_lossy(&checked.stdout);
+    assert_eq!(checked.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("register: 0 violations") && printed.contains("counter: 0 violations"), "{printed}");
 }
 
 #[test]
-fn two_regions_survive_a_cut_between_them_and_a_kill() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn two_regions_survive_a_network_partition_between_them_and_a_node_kill() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let history = directory.path().join("history.jsonl").display().to_string();
     let stator = stator().display().to_string();
-    let mut arguments = vec!["run", "--workload", "regions", "--faults", "kill,cut-regions", "--duration", "16s"];
+    let mut arguments = vec!["run", "--workload", "regions", "--faults", "kill,partition-regions", "--duration", "16s"];
     arguments.extend(["--nodes", "1", "--stator", &stator, "--history", &history, "--seed", "7"]);
     let output = chaos(&arguments);
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    assert!(said.contains("valid    workload regions") && said.contains("eu-west-1: "), "{said}");
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("valid    workload regions") && printed.contains("eu-west-1: "), "{printed}");
 
-    let judged = chaos(&["judge", &history]);
-    let said = String::from_utf8_lossy(&judged.stdout);
-    assert!(said.contains("regions: 0 violations, 0 undecided"), "{said}");
+    let checked = chaos(&["check", &history]);
+    let printed = String::from_utf8_lossy(&checked.stdout);
+    assert!(printed.contains("regions: 0 violations, 0 undecided"), "{printed}");
 }
 
-/// The second of them gets its state from the log, long after the first entries of it.
+/// The second replacement node builds its state from the Raft log, long after the log's first entries were written.
 #[test]
-fn nodes_in_the_place_of_damaged_ones_become_equal_to_the_others() {
+fn replacements_of_corrupted_nodes_converge_with_the_other_replicas() {
     let stator = stator().display().to_string();
     let mut arguments = vec!["run", "--workload", "register", "--faults", "corrupt", "--duration", "22s"];
     arguments.extend(["--rate", "60", "--clients", "2", "--stator", &stator, "--seed", "1"]);
     let output = chaos(&arguments);
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    assert!(said.contains("valid    replicas are equal"), "{said}");
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(0), "{printed}");
+    assert!(printed.contains("valid    replicas are equal"), "{printed}");
 }
 
-/// Ctrl-C heals the cluster and judges what there is, long before the end that was planned; no process and no file stays.
+/// Ctrl-C heals the cluster and checks the history so far, long before the planned end. No process or file is left
+/// behind.
 #[test]
-fn an_interrupted_run_is_judged_and_leaves_nothing_behind() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn interrupted_run_is_checked_and_cleaned_up() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let report = directory.path().join("report.html");
     let mut command = Command::new(env!("CARGO_BIN_EXE_stator-chaos"));
     command.args(["run", "--workload", "register", "--faults", "pause", "--duration", "2m", "--seed", "3"]);
     command.arg("--stator").arg(stator()).arg("--report").arg(&report).env("TMPDIR", directory.path());
-    let mut bench = command.stdout(Stdio::piped()).spawn().expect("the program was just built");
-    let mut lines = BufReader::new(bench.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
-    lines.by_ref().find(|line| line.contains("pause")).expect("a fault is told when it is over");
-    let pid = i32::try_from(bench.id()).ok().and_then(Pid::from_raw).expect("a process");
-    kill_process(pid, Signal::INT).expect("it runs");
-    let said: Vec<String> = lines.collect();
-    assert_eq!(bench.wait().expect("it is ours").code(), Some(0), "{said:#?}");
-    assert!(fs::read_to_string(&report).expect("it was written").contains("the run was interrupted"));
+    let mut harness = command.stdout(Stdio::piped()).spawn().expect("run stator-chaos");
+    let mut lines = BufReader::new(harness.stdout.take().expect("stdout is piped")).lines().map_while(Result::ok);
+    lines.by_ref().find(|line| line.contains("pause")).expect("a fault is printed after it has been healed");
+    let pid = i32::try_from(harness.id()).ok().and_then(Pid::from_raw).expect("valid PID");
+    kill_process(pid, Signal::INT).expect("stator-chaos is running");
+    let printed: Vec<String> = lines.collect();
+    assert_eq!(harness.wait().expect("wait for stator-chaos").code(), Some(0), "{printed:#?}");
+    assert!(fs::read_to_string(&report).expect("the report was written").contains("the run was interrupted"));
     let user = rustix::process::getuid().as_raw();
-    let runs = fs::read_dir(directory.path().join(format!("stator-chaos-{user}"))).expect("the bench made it");
+    let runs = fs::read_dir(directory.path().join(format!("stator-chaos-{user}")))
+        .expect("stator-chaos created its root directory");
     let left: Vec<PathBuf> = runs.flatten().map(|entry| entry.path()).collect();
     assert!(left.is_empty(), "{left:?}");
 }
 
 #[test]
-fn a_cluster_that_does_not_start_ends_the_run_with_its_words() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn node_startup_failure_ends_the_run_and_shows_the_node_log() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let program = directory.path().join("stator");
     fs::write(&program, "#!/bin/sh\necho the disk is on fire >&2\nexit 3\n").expect("writable");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("ours");
     let output = chaos(&["run", "--duration", "5s", "--stator", &program.display().to_string()]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("the disk is on fire"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{printed}");
+    assert!(printed.contains("the disk is on fire"), "{printed}");
 }
 
 #[test]
-fn what_cannot_be_done_is_said_before_the_run() {
+fn invalid_options_are_rejected_before_the_run_starts() {
     let cases: [(&[&str], i32, &str); 8] = [
-        (&["run", "--workload", "nothing"], 1, "there is no workload"),
-        (&["run", "--faults", "earthquake"], 2, "there is no fault"),
-        (&["run", "--report", "/no/such/directory/report.html"], 1, "there is no directory"),
-        (&["run", "--endpoint", "http://127.0.0.1:1", "--faults", "kill"], 1, "needs nodes that the bench has started"),
-        (&["run", "--faults", "cut-regions"], 1, "need a second region"),
+        (&["run", "--workload", "nothing"], 1, "unknown workload"),
+        (&["run", "--faults", "earthquake"], 2, "unknown fault"),
+        (&["run", "--report", "/no/such/directory/report.html"], 1, "no such directory"),
+        (
+            &["run", "--endpoint", "http://127.0.0.1:1", "--faults", "kill"],
+            1,
+            "needs nodes that stator-chaos has started",
+        ),
+        (&["run", "--faults", "partition-regions"], 1, "need a second region"),
         (&["run", "--workload", "regions", "--endpoint", "http://127.0.0.1:1"], 1, "starts two clusters"),
-        (&["run", "--workload", "regions", "--faults", "clock-jump"], 1, "needs clocks that are right"),
-        (&["judge", "/no/such/file"], 1, "/no/such/file"),
+        (&["run", "--workload", "regions", "--faults", "clock-jump"], 1, "needs accurate clocks"),
+        (&["check", "/no/such/file"], 1, "/no/such/file"),
     ];
     for (arguments, code, words) in cases {
         let output = chaos(arguments);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
-        assert!(said.contains(words), "{arguments:?}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {printed}");
+        assert!(printed.contains(words), "{arguments:?}: {printed}");
     }
 }

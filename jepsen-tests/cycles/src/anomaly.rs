@@ -1,65 +1,65 @@
-//! What can be wrong with a history, and which promise it breaks.
+//! Isolation anomalies, and the isolation levels that forbid them.
 
 use crate::graph::Edge;
 use std::fmt;
 
-/// Kinds of anomalies: Adya's, and those that show without any cycle.
+/// Kinds of anomalies: the phenomena defined by Adya, plus invalid reads that need no dependency cycle to be detected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Kind {
-    /// A list has an element twice, or an element that nobody appended.
+    /// A read returned a list with a duplicate element, or with an element that no transaction appended.
     GarbageRead,
-    /// Two reads of one list of which neither begins with the other.
+    /// Two reads of the same list returned values of which neither is a prefix of the other.
     IncompatibleOrder,
-    /// A transaction does not see what it did itself.
+    /// A read is inconsistent with earlier reads or appends of the same transaction.
     Internal,
-    /// Writes in a circle.
+    /// Write cycle: a cycle of write-write dependencies.
     G0,
-    /// A read of what was aborted.
+    /// Aborted read: a transaction read a value written by an aborted transaction.
     G1a,
-    /// A read of what its writer had not finished.
+    /// Intermediate read: a transaction read a version that was not its writer's final version.
     G1b,
-    /// Writes and reads in a circle.
+    /// Circular information flow: a cycle of write-write and write-read dependencies.
     G1c,
-    /// A circle with one read that missed a write: read skew, or a lost update.
+    /// A cycle with exactly one read-write dependency (a read that missed a write), as in read skew or a lost update.
     GSingle,
-    /// A circle with several such reads: write skew.
+    /// A cycle with several read-write dependencies, as in write skew.
     G2,
 }
 
-/// Which order a cycle needs, beside what was read and written.
+/// The ordering edges that are needed, in addition to data dependencies, to close a cycle.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Order {
-    /// None.
+    /// Data dependencies alone are enough.
     Data,
-    /// That a process's transactions follow one another.
+    /// Process order: each process runs its transactions sequentially.
     Process,
-    /// That what ended before another began came before it.
+    /// Real-time order: a transaction precedes all transactions that start after it has ended.
     RealTime,
 }
 
-/// An anomaly, with the transactions that show it.
+/// An anomaly, with the transactions involved in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Anomaly {
     pub kind: Kind,
     pub order: Order,
-    /// Places in the history; for a cycle in its order.
+    /// Indexes into the history of the transactions involved. For a cycle, they are in cycle order.
     pub transactions: Vec<usize>,
-    /// In words.
+    /// Human-readable description of the anomaly.
     pub explanation: String,
 }
 
-/// Promises of isolation, the weakest first.
+/// Isolation levels, ordered from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Isolation {
     ReadCommitted,
     SnapshotIsolation,
     Serializable,
-    /// As if each transaction had happened at one moment between its beginning and its end.
+    /// Each transaction appears to take effect atomically at some point between its start and its end.
     StrictSerializable,
 }
 
 impl Isolation {
-    /// Whether an anomaly breaks this promise.
+    /// Returns whether this isolation level forbids `anomaly`.
     pub fn forbids(self, anomaly: &Anomaly) -> bool {
         let kind_is_forbidden = match anomaly.kind {
             Kind::GarbageRead | Kind::IncompatibleOrder | Kind::Internal => true,
@@ -72,7 +72,7 @@ impl Isolation {
 }
 
 impl Anomaly {
-    pub(crate) fn plain(kind: Kind, transactions: Vec<usize>, explanation: String) -> Anomaly {
+    pub(crate) fn without_cycle(kind: Kind, transactions: Vec<usize>, explanation: String) -> Anomaly {
         Anomaly { kind, order: Order::Data, transactions, explanation }
     }
 
@@ -82,7 +82,7 @@ impl Anomaly {
             kind,
             order,
             transactions: edges.iter().map(|edge| edge.from).collect(),
-            explanation: format!("a circle: {}", steps.join(", ")),
+            explanation: format!("cycle: {}", steps.join(", ")),
         }
     }
 }

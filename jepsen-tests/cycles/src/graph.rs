@@ -1,4 +1,4 @@
-//! A graph of who came before whom, and the search for circles in it.
+//! The transaction dependency graph, and the algorithms used to find cycles in it.
 
 use crate::anomaly::Order;
 use std::{
@@ -6,15 +6,15 @@ use std::{
     fmt,
 };
 
-/// Why one transaction came before another.
+/// The reason why one transaction must be ordered before another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum Because {
-    /// The second appended right behind the first.
-    Wrote,
-    /// The second saw what the first appended.
-    WasRead,
-    /// The first did not see what the second appended.
-    Missed,
+pub(crate) enum Dependency {
+    /// The second transaction appended an element after the first transaction's element.
+    WriteWrite,
+    /// The second transaction read an element that the first transaction appended.
+    WriteRead,
+    /// The first transaction's read missed an element that the second transaction appended.
+    ReadWrite,
     Process,
     RealTime,
 }
@@ -23,50 +23,52 @@ pub(crate) enum Because {
 pub(crate) struct Edge {
     pub from: usize,
     pub to: usize,
-    pub because: Because,
-    /// Key and element, where it is about one.
+    pub dependency: Dependency,
+    /// The list's key and the element that cause a data dependency. `None` for process and real-time edges.
     pub element: Option<(u64, u64)>,
 }
 
 impl fmt::Display for Edge {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (self.from, self.to);
-        match (self.because, self.element) {
-            (Because::Wrote, Some((key, value))) => {
-                write!(formatter, "T{to} appended {value} to list {key} behind T{from}'s element")
+        match (self.dependency, self.element) {
+            (Dependency::WriteWrite, Some((key, value))) => {
+                write!(formatter, "T{to} appended {value} to list {key} after T{from}'s element")
             }
-            (Because::WasRead, Some((key, value))) => write!(formatter, "T{to} saw T{from}'s {value} in list {key}"),
-            (Because::Missed, Some((key, value))) => {
+            (Dependency::WriteRead, Some((key, value))) => {
+                write!(formatter, "T{to} saw T{from}'s {value} in list {key}")
+            }
+            (Dependency::ReadWrite, Some((key, value))) => {
                 write!(formatter, "T{from} did not see T{to}'s {value} in list {key}")
             }
-            (Because::Process, _) => write!(formatter, "T{from} came before T{to} in one process"),
-            (Because::RealTime, _) => write!(formatter, "T{from} had ended before T{to} began"),
-            (because, None) => write!(formatter, "T{from} {because:?} T{to}"),
+            (Dependency::Process, _) => write!(formatter, "T{from} came before T{to} in one process"),
+            (Dependency::RealTime, _) => write!(formatter, "T{from} ended before T{to} started"),
+            (dependency, None) => write!(formatter, "T{from} {dependency:?} T{to}"),
         }
     }
 }
 
-/// All edges, by where they begin.
+/// The dependency graph as adjacency lists, indexed by source transaction.
 pub(crate) struct Graph {
     edges: Vec<Vec<Edge>>,
 }
 
-/// Which edges a search may take.
+/// Selects the kinds of edges that a graph search may follow.
 #[derive(Clone, Copy)]
-pub(crate) struct Allowed {
-    pub was_read: bool,
-    pub missed: bool,
+pub(crate) struct EdgeFilter {
+    pub write_read: bool,
+    pub read_write: bool,
     pub order: Order,
 }
 
-impl Allowed {
-    fn takes(self, because: Because) -> bool {
-        match because {
-            Because::Wrote => true,
-            Because::WasRead => self.was_read,
-            Because::Missed => self.missed,
-            Because::Process => self.order >= Order::Process,
-            Because::RealTime => self.order >= Order::RealTime,
+impl EdgeFilter {
+    fn allows(self, dependency: Dependency) -> bool {
+        match dependency {
+            Dependency::WriteWrite => true,
+            Dependency::WriteRead => self.write_read,
+            Dependency::ReadWrite => self.read_write,
+            Dependency::Process => self.order >= Order::Process,
+            Dependency::RealTime => self.order >= Order::RealTime,
         }
     }
 }
@@ -90,12 +92,13 @@ impl Graph {
         self.edges.iter().flatten()
     }
 
-    fn next(&self, from: usize, allowed: Allowed) -> impl Iterator<Item = &Edge> {
-        self.edges[from].iter().filter(move |edge| allowed.takes(edge.because))
+    fn next(&self, from: usize, allowed: EdgeFilter) -> impl Iterator<Item = &Edge> {
+        self.edges[from].iter().filter(move |edge| allowed.allows(edge.dependency))
     }
 
-    /// Each node's strongly connected component: a circle stays within one. (Tarjan, without recursion.)
-    pub fn components(&self, allowed: Allowed) -> Vec<usize> {
+    /// Returns the strongly connected component of each node, using an iterative version of Tarjan's algorithm. A cycle
+    /// always stays within one component.
+    pub fn components(&self, allowed: EdgeFilter) -> Vec<usize> {
         const NONE: usize = usize::MAX;
         let count = self.edges.len();
         let (mut index, mut low, mut component) = (vec![NONE; count], vec![0; count], vec![NONE; count]);
@@ -105,15 +108,15 @@ impl Graph {
                 continue;
             }
             let mut calls: Vec<(usize, Vec<usize>)> = vec![(root, Vec::new())];
-            while let Some((node, ahead)) = calls.last_mut() {
+            while let Some((node, pending)) = calls.last_mut() {
                 let node = *node;
                 if index[node] == NONE {
                     (index[node], low[node]) = (indexed, indexed);
                     indexed += 1;
                     stack.push(node);
-                    *ahead = self.next(node, allowed).map(|edge| edge.to).collect();
+                    *pending = self.next(node, allowed).map(|edge| edge.to).collect();
                 }
-                if let Some(to) = ahead.pop() {
+                if let Some(to) = pending.pop() {
                     if index[to] == NONE {
                         calls.push((to, Vec::new()));
                     } else if component[to] == NONE {
@@ -139,25 +142,25 @@ impl Graph {
         component
     }
 
-    /// The shortest way between two nodes.
-    pub fn path(&self, from: usize, to: usize, allowed: Allowed) -> Option<Vec<&Edge>> {
+    /// Returns the shortest path between two nodes, found by breadth-first search.
+    pub fn path(&self, from: usize, to: usize, allowed: EdgeFilter) -> Option<Vec<&Edge>> {
         let mut reached: BTreeMap<usize, &Edge> = BTreeMap::new();
-        let mut ahead = VecDeque::from([from]);
-        while let Some(node) = ahead.pop_front() {
+        let mut pending = VecDeque::from([from]);
+        while let Some(node) = pending.pop_front() {
             for edge in self.next(node, allowed) {
                 if edge.to == from || reached.contains_key(&edge.to) {
                     continue;
                 }
                 reached.insert(edge.to, edge);
                 if edge.to == to {
-                    let mut way = vec![edge];
-                    while way[way.len() - 1].from != from {
-                        way.push(reached[&way[way.len() - 1].from]);
+                    let mut path = vec![edge];
+                    while path[path.len() - 1].from != from {
+                        path.push(reached[&path[path.len() - 1].from]);
                     }
-                    way.reverse();
-                    return Some(way);
+                    path.reverse();
+                    return Some(path);
                 }
-                ahead.push_back(edge.to);
+                pending.push_back(edge.to);
             }
         }
         None

@@ -1,33 +1,33 @@
-//! What transactions did and saw.
+//! The checker's input: transactions with their appends and the results of their reads.
 
-/// What became of a transaction.
+/// How a transaction ended, as seen by its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Fate {
+pub enum TransactionOutcome {
     Committed,
     Aborted,
-    /// No answer came. It counts as committed if somebody saw one of its appends.
+    /// The client got no response. The transaction counts as committed if any read saw one of its appends.
     Unknown,
 }
 
 /// One step of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// A value is appended to a key's list. Each value is appended to a key at most once in a history.
+    /// Appends a value to the list under `key`. A history must not append the same value to the same key twice.
     Append { key: u64, value: u64 },
-    /// A key's list as it was seen; empty if the key was not there.
+    /// A read of the list under `key`, with its result. The list is empty if the key did not exist.
     Read { key: u64, list: Vec<u64> },
 }
 
-/// One transaction of one process. Reads of a transaction that did not commit say nothing and are left out of account.
+/// One transaction of one client process. The checker ignores its reads unless it committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Transaction {
-    /// Transactions of one process follow one another.
+    /// The client process that ran the transaction. Each process runs its transactions sequentially.
     pub process: u64,
     pub steps: Vec<Step>,
-    pub fate: Fate,
-    /// When it was sent. Any clock that all clients share.
+    pub outcome: TransactionOutcome,
+    /// Time at which the request was sent, on any clock that all clients share.
     pub started: u64,
-    /// When its answer came; `None`: it may take effect at any time later.
+    /// Time at which the response arrived. If `None`, the transaction may take effect at any later time.
     pub ended: Option<u64>,
 }
 
@@ -40,7 +40,7 @@ impl Transaction {
     }
 
     pub(crate) fn reads(&self) -> impl Iterator<Item = (u64, &[u64])> {
-        let is_known = self.fate == Fate::Committed;
+        let is_known = self.outcome == TransactionOutcome::Committed;
         self.steps.iter().filter(move |_| is_known).filter_map(|step| match step {
             Step::Read { key, list } => Some((*key, &list[..])),
             Step::Append { .. } => None,

@@ -1,11 +1,12 @@
-//! Decides whether a history of transactions over lists that are only appended to shows an anomaly of isolation.
+//! Checks a history of transactions on append-only lists for isolation anomalies.
 //!
-//! The method is Elle's (Kingsbury and Alvaro, 2020) with Adya's names for the anomalies: a list tells in which order its
-//! elements were appended, so from what was read follows who wrote before whom (ww), who read whose write (wr), and who read
-//! what somebody else then overwrote (rw). With the order of one process and of real time, a cycle among these is an anomaly,
-//! and its kind says which promise it breaks.
+//! The method is that of Elle (Kingsbury and Alvaro, 2020), and the anomalies have Adya's names. A list reveals the
+//! order in which its elements were appended, so the reads determine the write-write (ww), write-read (wr) and
+//! read-write (rw) dependencies between transactions. A cycle of these edges, together with process order and real-time
+//! order, is an anomaly. The kind of cycle determines which isolation levels are violated.
 //!
-//! Guarantees: what is found is real, whatever the history. What nobody read cannot be found: end a run with reads of all keys.
+//! The checker reports no false positives. It cannot find anomalies in data that was never read, so end each run by
+//! reading all keys.
 
 mod anomaly;
 mod dependencies;
@@ -17,5 +18,5 @@ mod tests;
 mod versions;
 
 pub use anomaly::{Anomaly, Isolation, Kind, Order};
-pub use history::{Fate, Step, Transaction};
+pub use history::{Step, Transaction, TransactionOutcome};
 pub use search::check;

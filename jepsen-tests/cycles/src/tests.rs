@@ -1,17 +1,17 @@
-use crate::{Anomaly, Fate, Isolation, Kind, Order, Step, Transaction, check};
+use crate::{Anomaly, Isolation, Kind, Order, Step, Transaction, TransactionOutcome, check};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A transaction in a line: `process begin-end steps`, where a step is `a KEY VALUE` or `r KEY VALUES...`, separated by commas.
-/// An end of `x` is an abort, one of `?` is unknown.
+/// Parses a transaction from a line `process start-end steps`. Steps are separated by commas, and each is `a KEY VALUE`
+/// (append) or `r KEY VALUES...` (read). An end of `x` means aborted, and `?` means unknown.
 fn transaction(line: &str) -> Transaction {
     let mut words = line.trim().splitn(3, ' ');
     let process = words.next().unwrap().parse().unwrap();
     let (started, end) = words.next().unwrap().split_once('-').unwrap();
-    let fate = match end {
-        "x" => Fate::Aborted,
-        "?" => Fate::Unknown,
-        _ => Fate::Committed,
+    let outcome = match end {
+        "x" => TransactionOutcome::Aborted,
+        "?" => TransactionOutcome::Unknown,
+        _ => TransactionOutcome::Committed,
     };
     let steps = words.next().unwrap().split(',').map(|step| {
         let mut words = step.split_whitespace();
@@ -22,62 +22,62 @@ fn transaction(line: &str) -> Transaction {
             _ => Step::Read { key, list: numbers.collect() },
         }
     });
-    Transaction { process, steps: steps.collect(), fate, started: started.parse().unwrap(), ended: end.parse().ok() }
+    Transaction { process, steps: steps.collect(), outcome, started: started.parse().unwrap(), ended: end.parse().ok() }
 }
 
 fn history(lines: &str) -> Vec<Transaction> {
     lines.lines().filter(|line| !line.trim().is_empty()).map(transaction).collect()
 }
 
-fn judged(lines: &str) -> Vec<(Kind, Order)> {
+fn anomalies(lines: &str) -> Vec<(Kind, Order)> {
     check(&history(lines)).iter().map(|anomaly| (anomaly.kind, anomaly.order)).collect()
 }
 
 #[track_caller]
-fn shows(kind: Kind, order: Order, lines: &str) {
-    assert!(judged(lines).contains(&(kind, order)), "{:?} in {lines}", check(&history(lines)));
+fn assert_anomaly(kind: Kind, order: Order, lines: &str) {
+    assert!(anomalies(lines).contains(&(kind, order)), "{:?} in {lines}", check(&history(lines)));
 }
 
 #[track_caller]
-fn is_sound(lines: &str) {
+fn assert_valid(lines: &str) {
     assert_eq!(check(&history(lines)), [], "{lines}");
 }
 
 #[test]
-fn sound_histories_pass() {
-    is_sound(
+fn valid_histories_have_no_anomalies() {
+    assert_valid(
         "1 0-10 a 1 1, a 2 1
          2 5-15 r 1 1, r 2 1
          1 20-30 a 1 2, r 1 1 2
          3 20-40 r 1 1",
     );
-    // No answer came, and it took effect much later.
-    is_sound(
+    // An append that got no response may take effect much later.
+    assert_valid(
         "1 0-? a 1 1
          2 10-20 r 1
          2 30-40 r 1 1",
     );
-    // Aborted, and never seen.
-    is_sound(
+    // An aborted append that no read sees is valid.
+    assert_valid(
         "1 0-x a 1 1
          2 10-20 r 1",
     );
 }
 
 #[test]
-fn reads_that_are_wrong_by_themselves_are_found() {
-    shows(Kind::GarbageRead, Order::Data, "1 0-1 r 1 7");
-    shows(Kind::GarbageRead, Order::Data, "1 0-1 a 1 7\n 2 2-3 r 1 7 7");
-    shows(Kind::G1a, Order::Data, "1 0-x a 1 1\n 2 5-6 r 1 1");
-    shows(Kind::G1b, Order::Data, "1 0-9 a 1 1, a 1 2\n 2 0-9 r 1 1\n 3 10-11 r 1 1 2");
-    shows(Kind::Internal, Order::Data, "1 0-9 a 1 1, r 1");
-    shows(Kind::Internal, Order::Data, "1 0-9 r 1, r 1 1\n 2 0-9 a 1 1");
-    shows(Kind::IncompatibleOrder, Order::Data, "1 0-9 a 1 1\n 2 0-9 a 1 2\n 3 0-9 r 1 1 2\n 4 0-9 r 1 2 1");
+fn invalid_reads_are_reported_even_without_a_dependency_cycle() {
+    assert_anomaly(Kind::GarbageRead, Order::Data, "1 0-1 r 1 7");
+    assert_anomaly(Kind::GarbageRead, Order::Data, "1 0-1 a 1 7\n 2 2-3 r 1 7 7");
+    assert_anomaly(Kind::G1a, Order::Data, "1 0-x a 1 1\n 2 5-6 r 1 1");
+    assert_anomaly(Kind::G1b, Order::Data, "1 0-9 a 1 1, a 1 2\n 2 0-9 r 1 1\n 3 10-11 r 1 1 2");
+    assert_anomaly(Kind::Internal, Order::Data, "1 0-9 a 1 1, r 1");
+    assert_anomaly(Kind::Internal, Order::Data, "1 0-9 r 1, r 1 1\n 2 0-9 a 1 1");
+    assert_anomaly(Kind::IncompatibleOrder, Order::Data, "1 0-9 a 1 1\n 2 0-9 a 1 2\n 3 0-9 r 1 1 2\n 4 0-9 r 1 2 1");
 }
 
 #[test]
-fn g0_writes_in_a_circle() {
-    shows(
+fn write_cycle_is_reported_as_g0() {
+    assert_anomaly(
         Kind::G0,
         Order::Data,
         "1 0-9 a 1 1, a 2 1
@@ -87,8 +87,8 @@ fn g0_writes_in_a_circle() {
 }
 
 #[test]
-fn g1c_each_saw_the_others_write() {
-    shows(
+fn transactions_reading_each_others_writes_are_reported_as_g1c() {
+    assert_anomaly(
         Kind::G1c,
         Order::Data,
         "1 0-9 a 1 1, r 2 2
@@ -97,17 +97,17 @@ fn g1c_each_saw_the_others_write() {
 }
 
 #[test]
-fn g_single_read_skew_and_lost_update() {
-    // One half of a transaction is seen.
-    shows(
+fn read_skew_and_lost_update_are_reported_as_g_single() {
+    // Read skew: a reader sees only one of a transaction's two appends.
+    assert_anomaly(
         Kind::GSingle,
         Order::Data,
         "1 0-9 a 1 1, a 2 1
          2 0-9 r 1 1, r 2
          3 20-29 r 1 1, r 2 1",
     );
-    // Both appended to what they had read, and only one could have.
-    shows(
+    // Lost update: both transactions read the empty list and then append to it.
+    assert_anomaly(
         Kind::GSingle,
         Order::Data,
         "1 0-9 r 1, a 1 1
@@ -117,11 +117,11 @@ fn g_single_read_skew_and_lost_update() {
 }
 
 #[test]
-fn g2_write_skew() {
+fn write_skew_is_reported_as_g2() {
     let lines = "1 0-9 r 1, a 2 1
          2 0-9 r 2, a 1 2
          3 20-29 r 1 2, r 2 1";
-    shows(Kind::G2, Order::Data, lines);
+    assert_anomaly(Kind::G2, Order::Data, lines);
     let found = check(&history(lines));
     let breaks = |isolation: Isolation| found.iter().any(|anomaly| isolation.forbids(anomaly));
     assert!(breaks(Isolation::Serializable) && breaks(Isolation::StrictSerializable));
@@ -129,25 +129,25 @@ fn g2_write_skew() {
 }
 
 #[test]
-fn real_time_and_process_order_make_stale_reads_anomalies() {
-    // Acknowledged, then not seen: by another process.
+fn stale_read_is_an_anomaly_if_it_violates_real_time_or_process_order() {
+    // Another process misses an append that was already acknowledged.
     let stale = "1 0-9 a 1 1
          2 10-19 r 1
          3 20-29 r 1 1";
-    shows(Kind::GSingle, Order::RealTime, stale);
+    assert_anomaly(Kind::GSingle, Order::RealTime, stale);
     let found = check(&history(stale));
     assert!(!found.iter().any(|anomaly| Isolation::Serializable.forbids(anomaly)));
     assert!(found.iter().any(|anomaly| Isolation::StrictSerializable.forbids(anomaly)));
-    // By the process itself.
-    shows(
+    // A process misses its own earlier append.
+    assert_anomaly(
         Kind::GSingle,
         Order::Process,
         "1 0-9 a 1 1
          1 10-19 r 1
          3 20-29 r 1 1",
     );
-    // Time runs backwards between two readers.
-    shows(
+    // A later reader misses an append that an earlier reader has seen.
+    assert_anomaly(
         Kind::GSingle,
         Order::RealTime,
         "1 0-? a 1 1
@@ -157,15 +157,15 @@ fn real_time_and_process_order_make_stale_reads_anomalies() {
 }
 
 #[test]
-fn an_acknowledged_append_that_is_never_seen_is_found() {
-    shows(
+fn lost_acknowledged_append_is_detected() {
+    assert_anomaly(
         Kind::GSingle,
         Order::RealTime,
         "1 0-9 a 1 1
          2 10-19 r 1",
     );
-    // Lost between others.
-    shows(
+    // The first append is lost, while the second one survives.
+    assert_anomaly(
         Kind::GSingle,
         Order::RealTime,
         "1 0-9 a 1 1
@@ -175,25 +175,33 @@ fn an_acknowledged_append_that_is_never_seen_is_found() {
 }
 
 #[test]
-fn the_explanation_names_the_circle() {
+fn anomaly_message_lists_the_edges_of_the_cycle() {
     let found = check(&history("1 0-9 a 1 1\n 2 10-19 r 1"));
     let [anomaly] = &found[..] else { panic!("{found:?}") };
     assert_eq!(
         anomaly.to_string(),
-        "GSingle by real time: a circle: T1 did not see T0's 1 in list 1, T0 had ended before T1 began"
+        "GSingle by real time: cycle: T1 did not see T0's 1 in list 1, T0 ended before T1 started"
     );
     assert_eq!(anomaly.transactions, [1, 0]);
 }
 
-/// Whether some order of all transactions explains everything; with `in_time` only orders that real time allows.
-fn can_be_explained(history: &[Transaction], in_time: bool) -> bool {
-    fn go(history: &[Transaction], done: &mut Vec<bool>, lists: &BTreeMap<u64, Vec<u64>>, in_time: bool) -> bool {
+/// Returns whether some serial order of the transactions explains all reads, by brute force. With `respect_real_time`,
+/// only orders that respect real time are tried.
+fn has_serial_order(history: &[Transaction], respect_real_time: bool) -> bool {
+    fn search(
+        history: &[Transaction],
+        done: &mut Vec<bool>,
+        lists: &BTreeMap<u64, Vec<u64>>,
+        respect_real_time: bool,
+    ) -> bool {
         if done.iter().all(|done| *done) {
             return true;
         }
         for at in 0..history.len() {
             let too_early = |before: &Transaction| before.ended.is_some_and(|ended| ended < history[at].started);
-            if done[at] || in_time && (0..history.len()).any(|other| !done[other] && too_early(&history[other])) {
+            if done[at]
+                || respect_real_time && (0..history.len()).any(|other| !done[other] && too_early(&history[other]))
+            {
                 continue;
             }
             let mut lists = lists.clone();
@@ -206,7 +214,7 @@ fn can_be_explained(history: &[Transaction], in_time: bool) -> bool {
             });
             if fits {
                 done[at] = true;
-                if go(history, done, &lists, in_time) {
+                if search(history, done, &lists, respect_real_time) {
                     return true;
                 }
                 done[at] = false;
@@ -214,10 +222,10 @@ fn can_be_explained(history: &[Transaction], in_time: bool) -> bool {
         }
         false
     }
-    go(history, &mut vec![false; history.len()], &BTreeMap::new(), in_time)
+    search(history, &mut vec![false; history.len()], &BTreeMap::new(), respect_real_time)
 }
 
-/// A few transactions, executed step by step in some interleaving, at the end read whole.
+/// Generates a history of a few transactions whose steps are randomly interleaved, followed by a read of all keys.
 fn interleaved() -> impl Strategy<Value = Vec<Transaction>> {
     let steps = prop::collection::vec((prop::bool::ANY, 0..2_u64), 1..3);
     (prop::collection::vec(steps, 2..5), prop::collection::vec(0..100_usize, 40), prop::bool::ANY).prop_map(
@@ -226,8 +234,8 @@ fn interleaved() -> impl Strategy<Value = Vec<Transaction>> {
             let mut history: Vec<Transaction> = Vec::new();
             let mut at: Vec<usize> = vec![0; plans.len()];
             for process in 0..plans.len() as u64 {
-                let fate = Fate::Committed;
-                history.push(Transaction { process, steps: Vec::new(), fate, started: 0, ended: None });
+                let outcome = TransactionOutcome::Committed;
+                history.push(Transaction { process, steps: Vec::new(), outcome, started: 0, ended: None });
             }
             let mut choices = choices.into_iter().cycle();
             while let Some(chosen) = {
@@ -241,7 +249,7 @@ fn interleaved() -> impl Strategy<Value = Vec<Transaction>> {
                 let (appends, key) = plans[chosen][at[chosen]];
                 let step = if appends {
                     values += 1;
-                    // A lost write, now and then.
+                    // Occasionally drop an append to simulate a lost write.
                     if !drops || choices.next().unwrap() % 4 > 0 {
                         lists.entry(key).or_default().push(values);
                     }
@@ -256,7 +264,13 @@ fn interleaved() -> impl Strategy<Value = Vec<Transaction>> {
             }
             let steps = (0..2).map(|key| Step::Read { key, list: lists.get(&key).cloned().unwrap_or_default() });
             let (started, ended) = (clock + 1, Some(clock + 2));
-            let last = Transaction { process: 99, steps: steps.collect(), fate: Fate::Committed, started, ended };
+            let last = Transaction {
+                process: 99,
+                steps: steps.collect(),
+                outcome: TransactionOutcome::Committed,
+                started,
+                ended,
+            };
             history.push(last);
             history
         },
@@ -266,15 +280,16 @@ fn interleaved() -> impl Strategy<Value = Vec<Transaction>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// With everything read at the end, the circles decide exactly.
+    /// If all keys are read at the end, cycle detection finds a violation of strict serializability exactly when brute
+    /// force does.
     #[test]
-    fn as_trying_all_orders(history in interleaved()) {
+    fn checker_agrees_with_brute_force_search(history in interleaved()) {
         let found: Vec<Anomaly> = check(&history);
         let strict = found.iter().any(|anomaly| Isolation::StrictSerializable.forbids(anomaly));
-        prop_assert_eq!(strict, !can_be_explained(&history, true), "{:?} in {:?}", found, history);
+        prop_assert_eq!(strict, !has_serial_order(&history, true), "{:?} in {:?}", found, history);
         let plain = found.iter().any(|anomaly| Isolation::Serializable.forbids(anomaly));
         if plain {
-            prop_assert!(!can_be_explained(&history, false), "{:?} in {:?}", found, history);
+            prop_assert!(!has_serial_order(&history, false), "{:?} in {:?}", found, history);
         }
     }
 }

@@ -1,20 +1,21 @@
-//! In which order each list grew, as far as it was seen, and what is wrong with the reads themselves.
+//! Infers each list's version order from the reads, and detects anomalies that need no cycle search.
 
 use crate::{
     anomaly::{Anomaly, Kind},
-    history::{Fate, Step, Transaction},
+    history::{Step, Transaction, TransactionOutcome},
 };
 use std::collections::BTreeMap;
 
-/// What is known of the lists.
+/// The version order of each list, as far as the reads reveal it.
 pub(crate) struct Versions {
-    /// The longest list that was seen of each key.
+    /// The longest list that any read returned, by key.
     pub longest: BTreeMap<u64, Vec<u64>>,
-    /// Who appended an element.
+    /// Index of the transaction that appended each (key, value).
     pub writers: BTreeMap<(u64, u64), usize>,
-    /// Elements of transactions that had an effect, which nobody saw: they stand behind all that was seen.
+    /// By key, the elements that no read returned although their transaction took effect. They are ordered after all
+    /// observed elements.
     pub unseen: BTreeMap<u64, Vec<u64>>,
-    /// Whether a transaction had an effect: it committed, or somebody saw an append of it.
+    /// For each transaction, whether it took effect: it committed, or a read saw one of its appends.
     pub took_effect: Vec<bool>,
 }
 
@@ -41,12 +42,13 @@ pub(crate) fn versions(history: &[Transaction], found: &mut Vec<Anomaly>) -> Ver
             let Some((of, best)) = longest.get(&key) else { continue };
             if !best.starts_with(list) {
                 let explanation = format!("list {key} was {list:?} for T{at} and {best:?} for T{of}");
-                found.push(Anomaly::plain(Kind::IncompatibleOrder, vec![at, *of], explanation));
+                found.push(Anomaly::without_cycle(Kind::IncompatibleOrder, vec![at, *of], explanation));
             }
         }
     }
     let longest: BTreeMap<u64, Vec<u64>> = longest.into_iter().map(|(key, (_, list))| (key, list.to_vec())).collect();
-    let mut took_effect: Vec<bool> = history.iter().map(|transaction| transaction.fate == Fate::Committed).collect();
+    let mut took_effect: Vec<bool> =
+        history.iter().map(|transaction| transaction.outcome == TransactionOutcome::Committed).collect();
     for (key, list) in &longest {
         for writer in list.iter().filter_map(|value| writers.get(&(*key, *value))) {
             took_effect[*writer] = true;
@@ -62,7 +64,8 @@ pub(crate) fn versions(history: &[Transaction], found: &mut Vec<Anomaly>) -> Ver
     Versions { longest, writers, unseen, took_effect }
 }
 
-/// Elements that nobody appended, that are there twice, that were aborted, or that were not their writer's last.
+/// Reports list elements that were never appended, are duplicated, come from an aborted transaction, or are an
+/// intermediate version.
 fn check_elements(
     history: &[Transaction],
     writers: &BTreeMap<(u64, u64), usize>,
@@ -73,38 +76,40 @@ fn check_elements(
     sorted.sort_unstable();
     if let Some([value, _]) = sorted.array_windows().find(|[one, other]| one == other) {
         let explanation = format!("T{at} saw {value} twice in list {key}: {list:?}");
-        found.push(Anomaly::plain(Kind::GarbageRead, vec![at], explanation));
+        found.push(Anomaly::without_cycle(Kind::GarbageRead, vec![at], explanation));
     }
     for value in list {
         match writers.get(&(key, *value)) {
             None => {
-                let explanation = format!("T{at} saw {value} in list {key}, which nobody appended");
-                found.push(Anomaly::plain(Kind::GarbageRead, vec![at], explanation));
+                let explanation = format!("T{at} saw {value} in list {key}, which no transaction appended");
+                found.push(Anomaly::without_cycle(Kind::GarbageRead, vec![at], explanation));
             }
-            Some(writer) if history[*writer].fate == Fate::Aborted => {
+            Some(writer) if history[*writer].outcome == TransactionOutcome::Aborted => {
                 let explanation = format!("T{at} saw {value} in list {key}, which T{writer} appended and aborted");
-                found.push(Anomaly::plain(Kind::G1a, vec![*writer, at], explanation));
+                found.push(Anomaly::without_cycle(Kind::G1a, vec![*writer, at], explanation));
             }
             Some(_) => {}
         }
     }
-    // The end of the list is the version that was read.
+    // The list's last element identifies the version that was read.
     if let Some(last) = list.last()
         && let Some(writer) = writers.get(&(key, *last)).filter(|writer| **writer != at)
         && let Some((_, newest)) = history[*writer].appends().filter(|(of, _)| *of == key).last()
         && newest != *last
     {
-        let explanation = format!("T{at} saw list {key} end with {last}, but T{writer} appended {newest} behind it");
-        found.push(Anomaly::plain(Kind::G1b, vec![*writer, at], explanation));
+        let explanation = format!("T{at} saw list {key} end with {last}, but T{writer} appended {newest} after it");
+        found.push(Anomaly::without_cycle(Kind::G1b, vec![*writer, at], explanation));
     }
 }
 
-/// A transaction sees its own appends at the list's end, and the same list in two reads without an append between.
+/// Checks a transaction's internal consistency: a read must end with the transaction's own appends, and two reads
+/// without an append between them must be equal.
 fn check_internal(at: usize, transaction: &Transaction, found: &mut Vec<Anomaly>) {
-    if transaction.fate != Fate::Committed {
+    if transaction.outcome != TransactionOutcome::Committed {
         return;
     }
-    // What a read must be (known since an earlier one), or must end with.
+    // For each key, a list and a flag. If `true`, the list comes from an earlier read and the next read must equal it.
+    // If `false`, the next read must end with it.
     let mut known: BTreeMap<u64, (bool, Vec<u64>)> = BTreeMap::new();
     for step in &transaction.steps {
         match step {
@@ -113,8 +118,9 @@ fn check_internal(at: usize, transaction: &Transaction, found: &mut Vec<Anomaly>
                 if let Some((is_whole, expected)) = known.get(key) {
                     let fits = if *is_whole { list == expected } else { list.ends_with(expected) };
                     if !fits {
-                        let explanation = format!("T{at} saw list {key} as {list:?}, though it knew of {expected:?}");
-                        found.push(Anomaly::plain(Kind::Internal, vec![at], explanation));
+                        let explanation =
+                            format!("T{at} saw list {key} as {list:?}, but its own earlier steps imply {expected:?}");
+                        found.push(Anomaly::without_cycle(Kind::Internal, vec![at], explanation));
                     }
                 }
                 known.insert(*key, (true, list.clone()));

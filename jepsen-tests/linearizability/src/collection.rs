@@ -1,38 +1,40 @@
-//! An item collection: a few items under one partition key, read whole in two orders, as a table and its local index show it.
+//! Model of an item collection: a few items with one partition key, read either from the table or from its local
+//! secondary index.
 
 use crate::Model;
 use std::collections::BTreeMap;
 
-/// An item without its keys: its place in the index, if it has one, and its content.
+/// An item without its primary key: its sort key in the index (`rank`), if any, and its value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Content {
     pub rank: Option<i64>,
     pub value: i64,
 }
 
-/// What was done to the collection.
+/// An operation on the item collection, with its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
     Put {
         sort: i64,
         content: Content,
     },
-    /// The rank of an item that is there is set; where there is none, nothing happens. `None`: no answer came.
+    /// Sets the index sort key of an existing item, and does nothing if the item is missing. `existed` is `None` if no
+    /// response arrived.
     Rerank {
         sort: i64,
         rank: Option<i64>,
-        was_there: Option<bool>,
+        existed: Option<bool>,
     },
     Delete {
         sort: i64,
     },
-    /// All items in the order of their sort keys.
+    /// A read from the table, which returned all items ordered by sort key.
     ReadItems(Vec<(i64, Content)>),
-    /// All items that have a rank, in the order of rank and sort key.
+    /// A read from the index, which returned all items that have a rank, ordered by rank and sort key.
     ReadIndex(Vec<(i64, Content)>),
 }
 
-/// The collection, empty at first.
+/// Sequential model of an item collection that is initially empty.
 pub struct Collection;
 
 impl Model for Collection {
@@ -49,9 +51,9 @@ impl Model for Collection {
             Call::Put { sort, content } => {
                 after.insert(*sort, *content);
             }
-            Call::Rerank { sort, rank, was_there } => {
+            Call::Rerank { sort, rank, existed } => {
                 let item = after.get_mut(sort);
-                if was_there.is_some_and(|was_there| was_there != item.is_some()) {
+                if existed.is_some_and(|existed| existed != item.is_some()) {
                     return None;
                 }
                 if let Some(item) = item {
@@ -83,13 +85,13 @@ mod tests {
     use crate::{History, Verdict, check};
 
     #[track_caller]
-    fn judge(calls: &[(Call, u64, u64)], is_sound: bool) {
+    fn assert_verdict(calls: &[(Call, u64, u64)], is_linearizable: bool) {
         let mut history = History::default();
         for (call, started, ended) in calls {
             history.answered(call.clone(), *started, *ended);
         }
         let verdict = check(&Collection, &history, 10_000);
-        assert_eq!(matches!(verdict, Verdict::Linearizable(_)), is_sound, "{verdict:?}");
+        assert_eq!(matches!(verdict, Verdict::Linearizable(_)), is_linearizable, "{verdict:?}");
     }
 
     const ONE: Content = Content { rank: Some(5), value: 1 };
@@ -101,31 +103,34 @@ mod tests {
     }
 
     #[test]
-    fn the_index_has_what_the_items_have() {
+    fn index_read_must_match_the_table_items() {
         let writes = [(put(1, ONE), 0, 1), (put(2, TWO), 2, 3), (put(3, THREE), 4, 5)];
         let with = |call: Call| [&writes[..], &[(call, 6, 7)]].concat();
-        judge(&with(Call::ReadItems(vec![(1, ONE), (2, TWO), (3, THREE)])), true);
-        judge(&with(Call::ReadIndex(vec![(3, THREE), (1, ONE)])), true);
-        // In another order, an entry too few, one of an item without a rank, old content.
-        judge(&with(Call::ReadIndex(vec![(1, ONE), (3, THREE)])), false);
-        judge(&with(Call::ReadIndex(vec![(3, THREE)])), false);
-        judge(&with(Call::ReadIndex(vec![(2, TWO), (3, THREE), (1, ONE)])), false);
-        judge(&with(Call::ReadIndex(vec![(3, Content { value: 1, ..THREE }), (1, ONE)])), false);
+        assert_verdict(&with(Call::ReadItems(vec![(1, ONE), (2, TWO), (3, THREE)])), true);
+        assert_verdict(&with(Call::ReadIndex(vec![(3, THREE), (1, ONE)])), true);
+        // Invalid index reads: wrong order, a missing entry, an entry for an item without a rank, and a stale value.
+        assert_verdict(&with(Call::ReadIndex(vec![(1, ONE), (3, THREE)])), false);
+        assert_verdict(&with(Call::ReadIndex(vec![(3, THREE)])), false);
+        assert_verdict(&with(Call::ReadIndex(vec![(2, TWO), (3, THREE), (1, ONE)])), false);
+        assert_verdict(&with(Call::ReadIndex(vec![(3, Content { value: 1, ..THREE }), (1, ONE)])), false);
     }
 
     #[test]
-    fn a_read_beside_a_write_sees_one_of_two_states() {
-        let beside = |seen: Vec<(i64, Content)>| [(put(1, ONE), 0, 9), (Call::ReadIndex(seen), 1, 8)];
-        judge(&beside(vec![]), true);
-        judge(&beside(vec![(1, ONE)]), true);
+    fn read_concurrent_with_write_sees_old_or_new_state() {
+        let concurrent = |seen: Vec<(i64, Content)>| [(put(1, ONE), 0, 9), (Call::ReadIndex(seen), 1, 8)];
+        assert_verdict(&concurrent(vec![]), true);
+        assert_verdict(&concurrent(vec![(1, ONE)]), true);
     }
 
     #[test]
-    fn an_item_that_is_moved_or_gone_is_so_in_the_index() {
-        let rerank = Call::Rerank { sort: 1, rank: None, was_there: Some(true) };
-        judge(&[(put(1, ONE), 0, 1), (rerank.clone(), 2, 3), (Call::ReadIndex(vec![]), 4, 5)], true);
-        judge(&[(put(1, ONE), 0, 1), (rerank.clone(), 2, 3), (Call::ReadIndex(vec![(1, ONE)]), 4, 5)], false);
-        judge(&[(rerank, 2, 3)], false);
-        judge(&[(put(1, ONE), 0, 1), (Call::Delete { sort: 1 }, 2, 3), (Call::ReadIndex(vec![(1, ONE)]), 4, 5)], false);
+    fn index_read_must_omit_deleted_items_and_items_whose_index_key_was_removed() {
+        let rerank = Call::Rerank { sort: 1, rank: None, existed: Some(true) };
+        assert_verdict(&[(put(1, ONE), 0, 1), (rerank.clone(), 2, 3), (Call::ReadIndex(vec![]), 4, 5)], true);
+        assert_verdict(&[(put(1, ONE), 0, 1), (rerank.clone(), 2, 3), (Call::ReadIndex(vec![(1, ONE)]), 4, 5)], false);
+        assert_verdict(&[(rerank, 2, 3)], false);
+        assert_verdict(
+            &[(put(1, ONE), 0, 1), (Call::Delete { sort: 1 }, 2, 3), (Call::ReadIndex(vec![(1, ONE)]), 4, 5)],
+            false,
+        );
     }
 }

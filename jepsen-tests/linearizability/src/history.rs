@@ -1,6 +1,6 @@
-//! What clients saw.
+//! The checker's input: the operations on one object, as observed by clients.
 
-/// Place of an operation in its history.
+/// Index of an operation in its history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OperationId(pub usize);
 
@@ -8,9 +8,9 @@ pub struct OperationId(pub usize);
 #[derive(Clone, Debug)]
 pub struct Operation<C> {
     pub call: C,
-    /// When it was sent. Any clock that all clients share.
+    /// Time at which the request was sent, on any clock that all clients share.
     pub started: u64,
-    /// When the answer came; `None`: none came, so it may take effect at any time later, or never.
+    /// Time at which the response arrived. If `None`, the operation may take effect at any later time, or never.
     pub ended: Option<u64>,
 }
 
@@ -27,13 +27,13 @@ impl<C> Default for History<C> {
 }
 
 impl<C> History<C> {
-    /// Adds an operation that was answered.
+    /// Adds an operation that got a response.
     pub fn answered(&mut self, call: C, started: u64, ended: u64) {
-        debug_assert!(started <= ended, "an answer before its call");
+        debug_assert!(started <= ended, "an operation cannot end before it starts");
         self.operations.push(Operation { call, started, ended: Some(ended) });
     }
 
-    /// Adds an operation whose answer never came. Leave out reads without an answer: they say nothing.
+    /// Adds an operation that got no response. Do not add such reads, because they carry no information.
     pub fn unanswered(&mut self, call: C, started: u64) {
         self.operations.push(Operation { call, started, ended: None });
     }

@@ -1,8 +1,8 @@
-//! Decides whether a history of concurrent operations on one object could have happened one at a time.
+//! Checks whether a history of concurrent operations on one object is linearizable.
 //!
-//! The method is Wing and Gong's search with Lowe's memo of visited configurations ("Testing for linearizability", 2017):
-//! try every operation that may come next, remember (operations done, state), back out where nothing fits. An operation
-//! whose outcome is unknown may take effect at any time after it began, or never.
+//! The algorithm is Wing and Gong's search with Lowe's memoization ("Testing for linearizability", 2017). It tries
+//! every operation that may come next, caches the visited pairs of (linearized operations, state), and backtracks when
+//! no operation is legal. An operation with an unknown outcome may take effect at any time after it started, or never.
 
 pub mod collection;
 mod history;
@@ -12,16 +12,17 @@ mod search;
 pub use history::{History, Operation, OperationId};
 pub use search::{Verdict, check};
 
-/// An object's sequential behaviour.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What is asked and what was answered.
+    /// An operation together with its observed result.
     type Call;
-    /// The object at one moment.
+    /// The object's state between two operations.
     type State: Clone + Eq + std::hash::Hash;
 
-    /// The object before the first operation.
+    /// Returns the object's state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// The state behind `call` if the answer it got is right in `state`. A call without an answer fits any state.
+    /// Returns the state after `call`, or `None` if the call's observed result is impossible in `state`. A call without
+    /// a result is legal in any state.
     fn step(&self, state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }

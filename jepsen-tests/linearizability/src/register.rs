@@ -1,14 +1,14 @@
-//! A register: one value that is read, written, and written on condition.
+//! Model of a register: a single value with read, write and compare-and-set operations.
 
 use crate::Model;
 
-/// What was done to the register. Values are the workload's; `None` is "not there".
+/// An operation on the register, with its result. A value of `None` means that the register is empty.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Call {
-    /// A read and what it saw.
+    /// A read, with the value that it returned.
     Read(Option<u64>),
     Write(Option<u64>),
-    /// Write `to` if the register holds `from`: whether it did, or `None` if no answer came.
+    /// Writes `to` if the register holds `from`. `succeeded` is `None` if no response arrived.
     CompareAndSet {
         from: Option<u64>,
         to: Option<u64>,
@@ -16,7 +16,7 @@ pub enum Call {
     },
 }
 
-/// The register, empty at first.
+/// Sequential model of a register that is initially empty.
 pub struct Register;
 
 impl Model for Register {

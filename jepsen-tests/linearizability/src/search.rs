@@ -1,25 +1,27 @@
-//! The search. Its cost grows with the number of operations under way at once, not with the history's length.
+//! The search for a linearization. Its cost depends on the number of concurrent operations rather than on the history's
+//! length.
 
 use crate::{History, Model, OperationId};
 use std::collections::HashSet;
 
-/// What a history says.
+/// The result of a linearizability check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// It could have happened in this order.
+    /// The history is linearizable in this order of operations.
     Linearizable(Vec<OperationId>),
-    /// It could not. The longest order that fits, and the operations of which none can come next.
-    Violation { fits: Vec<OperationId>, stuck: Vec<OperationId> },
-    /// The search gave up after so many steps: nothing is known, which a test must count as a failure.
+    /// The history is not linearizable. `prefix` is the longest legal order found. One of the operations in `stuck`
+    /// must come next, but none of them can.
+    Violation { prefix: Vec<OperationId>, stuck: Vec<OperationId> },
+    /// The search reached its step limit without a result. Tests must treat this as a failure.
     Unknown { steps: u64 },
 }
 
-/// Decides about `history`, in at most `steps_max` steps.
+/// Checks whether `history` is linearizable with respect to `model`, using at most `steps_max` search steps.
 pub fn check<M: Model>(model: &M, history: &History<M::Call>, steps_max: u64) -> Verdict {
     Search::new(model, history).run(steps_max)
 }
 
-/// A moment of the history: an operation begins or ends.
+/// The start or the end of an operation.
 #[derive(Clone, Copy)]
 struct Event {
     operation: usize,
@@ -35,7 +37,7 @@ struct Search<'a, M: Model> {
     /// The events that are not linearized yet, as a doubly linked list over `events`; slot 0 is its head.
     next: Vec<usize>,
     previous: Vec<usize>,
-    /// Where an operation's events stand.
+    /// For each operation, the slots of its start and end events in the linked list.
     start_at: Vec<usize>,
     end_at: Vec<usize>,
     answered: usize,
@@ -44,14 +46,14 @@ struct Search<'a, M: Model> {
 impl<'a, M: Model> Search<'a, M> {
     fn new(model: &'a M, history: &'a History<M::Call>) -> Self {
         let count = history.operations.len();
-        // At equal times a beginning goes before an end: the two operations are then concurrent, which forgives more.
-        let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * count);
+        // On a tie, a start sorts before an end, so the two operations count as concurrent. This is the lenient choice.
+        let mut timeline: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * count);
         for (operation, recorded) in history.operations.iter().enumerate() {
-            moments.push((recorded.started, false, operation));
-            moments.push((recorded.ended.unwrap_or(u64::MAX), true, operation));
+            timeline.push((recorded.started, false, operation));
+            timeline.push((recorded.ended.unwrap_or(u64::MAX), true, operation));
         }
-        moments.sort_unstable();
-        let events: Vec<Event> = moments.iter().map(|&(_, is_end, operation)| Event { operation, is_end }).collect();
+        timeline.sort_unstable();
+        let events: Vec<Event> = timeline.iter().map(|&(_, is_end, operation)| Event { operation, is_end }).collect();
         let (mut start_at, mut end_at) = (vec![NONE; count], vec![NONE; count]);
         for (at, event) in events.iter().enumerate() {
             if event.is_end { end_at[event.operation] = at + 1 } else { start_at[event.operation] = at + 1 }
@@ -75,7 +77,8 @@ impl<'a, M: Model> Search<'a, M> {
             if steps > steps_max {
                 return Verdict::Unknown { steps: steps - 1 };
             }
-            // An end is reached, or the list: what began before it must have been linearized first, and nothing fits.
+            // Backtrack on reaching an end event or the end of the list: one of the operations that started earlier
+            // must be linearized next, and all of them have been tried.
             if at == NONE || self.events[at - 1].is_end {
                 if order.len() > best.len() {
                     best = order.iter().map(|(operation, _)| *operation).collect();
@@ -86,7 +89,7 @@ impl<'a, M: Model> Search<'a, M> {
                 state = before;
                 done[operation / 64] &= !(1 << (operation % 64));
                 answered_done -= usize::from(self.history.operations[operation].ended.is_some());
-                self.put_back(operation);
+                self.relink(operation);
                 at = self.next[self.start_at[operation]];
                 continue;
             }
@@ -97,7 +100,7 @@ impl<'a, M: Model> Search<'a, M> {
                 if visited.insert((done.clone(), after.clone())) {
                     order.push((operation, std::mem::replace(&mut state, after)));
                     answered_done += usize::from(self.history.operations[operation].ended.is_some());
-                    self.take_out(operation);
+                    self.unlink(operation);
                     at = self.next[0];
                     continue;
                 }
@@ -108,27 +111,28 @@ impl<'a, M: Model> Search<'a, M> {
         Verdict::Linearizable(order.into_iter().map(|(operation, _)| OperationId(operation)).collect())
     }
 
-    fn take_out(&mut self, operation: usize) {
+    fn unlink(&mut self, operation: usize) {
         for slot in [self.start_at[operation], self.end_at[operation]] {
-            let (before, behind) = (self.previous[slot], self.next[slot]);
-            self.next[before] = behind;
-            if behind != NONE {
-                self.previous[behind] = before;
+            let (before, after) = (self.previous[slot], self.next[slot]);
+            self.next[before] = after;
+            if after != NONE {
+                self.previous[after] = before;
             }
         }
     }
 
-    fn put_back(&mut self, operation: usize) {
+    fn relink(&mut self, operation: usize) {
         for slot in [self.end_at[operation], self.start_at[operation]] {
-            let (before, behind) = (self.previous[slot], self.next[slot]);
+            let (before, after) = (self.previous[slot], self.next[slot]);
             self.next[before] = slot;
-            if behind != NONE {
-                self.previous[behind] = slot;
+            if after != NONE {
+                self.previous[after] = slot;
             }
         }
     }
 
-    /// The operations under way right after the longest order that fits: one of them must come next, and none can.
+    /// Builds the violation for the longest legal order `best`, listing the operations that are in progress right after
+    /// it. One of them must come next, but none can.
     fn violation(&self, best: &[usize]) -> Verdict {
         let mut left: Vec<usize> =
             (0..self.history.operations.len()).filter(|operation| !best.contains(operation)).collect();
@@ -136,7 +140,7 @@ impl<'a, M: Model> Search<'a, M> {
         let first_end = left.iter().map(|&operation| self.end_at[operation]).min().unwrap_or(NONE);
         left.retain(|&operation| self.start_at[operation] < first_end);
         Verdict::Violation {
-            fits: best.iter().map(|&operation| OperationId(operation)).collect(),
+            prefix: best.iter().map(|&operation| OperationId(operation)).collect(),
             stuck: left.into_iter().map(OperationId).collect(),
         }
     }

@@ -1,10 +1,10 @@
-//! A network between nodes, and between clients and nodes, that can be broken without any right on the machine: every node is
-//! reached through a proxy of this process, which knows who speaks and holds back or delays what the rules say.
+//! Injects network faults between nodes, and between clients and nodes, without root privileges. Every node is reached
+//! through a TCP proxy in this process, which identifies the sender and blocks or delays traffic according to rules.
 //!
-//! It differs from a real network in that TCP ends at the proxy: bytes that are cut off are kept and arrive after healing, as
-//! those that TCP repeats would; loss is seen as what it costs TCP, the time until it repeats; nothing is reordered.
+//! Unlike in a real network, TCP terminates at the proxy. Blocked bytes are buffered and delivered after the partition
+//! heals, as TCP retransmissions would be. Packet loss is modelled as a retransmission delay. Data is never reordered.
 //!
-//! `stator-chaos` and `stator demo` break their clusters with it.
+//! Used by `stator-chaos` and `stator demo`.
 
 mod origin;
 mod pump;
@@ -25,54 +25,55 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Who speaks or listens.
+/// The source or destination of proxied traffic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Place {
-    /// By its place among the nodes.
+pub enum Endpoint {
+    /// A node of this cluster, identified by its index.
     Node(usize),
-    /// All clients together.
+    /// All clients, treated as one endpoint.
     Clients,
-    /// All processes that are no nodes of this cluster: those of another region.
-    Elsewhere,
+    /// All processes that are not nodes of this cluster, such as the nodes of another region.
+    External,
 }
 
-/// What happens to bytes on their way from one place to another.
+/// The faults applied to traffic in one direction between two endpoints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Rule {
-    /// Nothing gets through.
-    pub cut: bool,
+    /// Whether all traffic is blocked, as in a network partition.
+    pub blocked: bool,
     pub delay: Duration,
-    /// A random time up to this one is added.
+    /// Upper bound of a random delay that is added to each chunk of forwarded bytes.
     pub jitter: Duration,
-    /// Pieces of a thousand that are lost and sent again by TCP after a while.
+    /// Simulated packet loss, per thousand chunks of forwarded bytes. A lost chunk is delivered after a TCP
+    /// retransmission delay.
     pub lost_per_mille: u32,
 }
 
-/// What a rule did: proves that it took effect.
+/// Counts the traffic affected by the fault rules, as evidence that a fault took effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Effect {
-    /// Bytes that came and were held back by a cut.
+pub struct FaultStats {
+    /// Bytes that were held back because their direction was blocked.
     pub held_bytes: u64,
-    /// Connections that were begun and got nowhere.
-    pub refused_connections: u64,
-    pub delayed_pieces: u64,
-    pub lost_pieces: u64,
+    /// Connection attempts that stalled because traffic was blocked.
+    pub blocked_connections: u64,
+    pub delayed_chunks: u64,
+    pub lost_chunks: u64,
 }
 
-type Pair = (Place, Place);
+type Pair = (Endpoint, Endpoint);
 
-/// Cheap to clone.
+/// Handle for creating proxies and setting their fault rules. Cheap to clone.
 #[derive(Clone)]
 pub struct Links(Arc<Shared>);
 
 pub(crate) struct Shared {
     rules: watch::Sender<BTreeMap<Pair, Rule>>,
-    effect: Mutex<Effect>,
+    stats: Mutex<FaultStats>,
     origins: Origins,
-    dice: Mutex<Rng>,
+    rng: Mutex<Rng>,
 }
 
-/// One node's way in. Dropped, it is closed.
+/// A listening proxy in front of one node. Dropping it closes the listener and its connections.
 #[derive(Debug)]
 pub struct Proxy {
     pub address: SocketAddr,
@@ -85,10 +86,10 @@ impl Drop for Proxy {
     }
 }
 
-/// Who comes through a proxy.
+/// The kind of peers that connect through a proxy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Callers {
-    /// Told apart by their processes.
+    /// Other nodes, each identified by the process that owns the connecting socket.
     Nodes,
     Clients,
 }
@@ -97,13 +98,14 @@ impl Links {
     pub fn new(seed: u64) -> Links {
         Links(Arc::new(Shared {
             rules: watch::Sender::default(),
-            effect: Mutex::default(),
+            stats: Mutex::default(),
             origins: Origins::default(),
-            dice: Mutex::new(Rng::with_seed(seed)),
+            rng: Mutex::new(Rng::with_seed(seed)),
         }))
     }
 
-    /// Listens for those who want to reach `target`, which is the node `to`. Connections are taken from now on.
+    /// Starts a proxy that forwards connections to `target`, the address of node `to`. The proxy accepts connections as
+    /// soon as this returns.
     pub async fn listen(&self, callers: Callers, to: usize, target: String) -> io::Result<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -114,11 +116,13 @@ impl Links {
                 let (shared, target) = (shared.clone(), target.clone());
                 connections.spawn(async move {
                     let from = match callers {
-                        Callers::Clients => Place::Clients,
-                        Callers::Nodes => shared.origins.find(from.port()).await.map_or(Place::Elsewhere, Place::Node),
+                        Callers::Clients => Endpoint::Clients,
+                        Callers::Nodes => {
+                            shared.origins.find(from.port()).await.map_or(Endpoint::External, Endpoint::Node)
+                        }
                     };
-                    // Both sides see how it ended; nobody else wants to know.
-                    let _ = shared.carry(stream, from, Place::Node(to), &target).await;
+                    // Ignore the error, because both peers notice the closed connection themselves.
+                    let _ = shared.forward(stream, from, Endpoint::Node(to), &target).await;
                 });
                 while connections.try_join_next().is_some() {}
             }
@@ -126,12 +130,12 @@ impl Links {
         Ok(Proxy { address, task })
     }
 
-    /// The process of a node, by which its connections are known.
+    /// Sets or clears a node's process ID, which is used to identify the node's outgoing connections.
     pub fn set_process(&self, node: usize, pid: Option<u32>) {
         self.0.origins.set(node, pid);
     }
 
-    /// Takes the place of all rules that were set before.
+    /// Replaces all fault rules.
     pub fn set_rules(&self, rules: BTreeMap<Pair, Rule>) {
         self.0.rules.send_replace(rules);
     }
@@ -140,50 +144,57 @@ impl Links {
         self.set_rules(BTreeMap::new());
     }
 
-    /// What the rules did since the last time that this was asked.
-    pub fn take_effect(&self) -> Effect {
-        std::mem::take(&mut *self.0.effect())
+    /// Returns the fault statistics collected since the previous call, and resets them.
+    pub fn take_stats(&self) -> FaultStats {
+        std::mem::take(&mut *self.0.stats())
     }
 }
 
 impl Shared {
-    fn effect(&self) -> MutexGuard<'_, Effect> {
-        self.effect.lock().unwrap_or_else(PoisonError::into_inner)
+    fn stats(&self) -> MutexGuard<'_, FaultStats> {
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A random number below 1,000.
+    /// Returns a random number below 1,000.
     fn per_mille(&self) -> u32 {
-        self.dice.lock().unwrap_or_else(PoisonError::into_inner).u32(..1_000)
+        self.rng.lock().unwrap_or_else(PoisonError::into_inner).u32(..1_000)
     }
 
     fn rule(&self, pair: Pair) -> Rule {
         self.rules.borrow().get(&pair).copied().unwrap_or_default()
     }
 
-    /// Waits until nothing cuts the way any more; whether there was anything to wait for.
-    async fn passable(&self, pair: Pair) -> bool {
-        let is_cut = |rules: &BTreeMap<Pair, Rule>| rules.get(&pair).is_some_and(|rule| rule.cut);
+    /// Waits until the direction `pair` is not blocked. Returns whether it had to wait.
+    async fn wait_until_unblocked(&self, pair: Pair) -> bool {
+        let is_blocked = |rules: &BTreeMap<Pair, Rule>| rules.get(&pair).is_some_and(|rule| rule.blocked);
         let mut rules = self.rules.subscribe();
-        let waits = is_cut(&rules.borrow_and_update());
-        // The sender lives as long as `self`.
-        let _ = rules.wait_for(|rules| !is_cut(rules)).await;
+        let waits = is_blocked(&rules.borrow_and_update());
+        // Waiting cannot fail, because the watch channel's sender lives as long as `self`.
+        let _ = rules.wait_for(|rules| !is_blocked(rules)).await;
         waits
     }
 
-    async fn carry(self: &Arc<Shared>, stream: TcpStream, from: Place, to: Place, target: &str) -> io::Result<()> {
-        let (there, back) = ((from, to), (to, from));
-        // A handshake needs both directions.
-        if self.rule(there).cut || self.rule(back).cut {
-            self.effect().refused_connections += 1;
-            let ends = async {
-                self.passable(there).await;
-                self.passable(back).await;
+    async fn forward(
+        self: &Arc<Shared>,
+        stream: TcpStream,
+        from: Endpoint,
+        to: Endpoint,
+        target: &str,
+    ) -> io::Result<()> {
+        let (outbound, inbound) = ((from, to), (to, from));
+        // A TCP handshake needs both directions to be open.
+        if self.rule(outbound).blocked || self.rule(inbound).blocked {
+            self.stats().blocked_connections += 1;
+            let unblocked = async {
+                self.wait_until_unblocked(outbound).await;
+                self.wait_until_unblocked(inbound).await;
             };
             let mut byte = [0];
             tokio::select! {
-                () = ends => {}
-                // The caller has given up. Bytes that it sends early stay where they are.
-                gone = hangs_up(&stream, &mut byte) => return gone,
+                () = unblocked => {}
+                // Give up if the connecting peer closes the connection while traffic is blocked. Any bytes that the
+                // peer sends in the meantime stay in the socket buffer.
+                gone = wait_for_close(&stream, &mut byte) => return gone,
             }
         }
         let onward = TcpStream::connect(target).await?;
@@ -191,16 +202,17 @@ impl Shared {
         onward.set_nodelay(true)?;
         let (caller_in, caller_out) = stream.into_split();
         let (target_in, target_out) = onward.into_split();
-        // As soon as one side is gone, the other is told so: a reset, which a cut could not tell, ends both here.
+        // Close both sides as soon as one direction ends. Unlike in a real network partition, a reset reaches the peer
+        // even while traffic is blocked.
         tokio::select! {
-            result = pump(self.clone(), there, caller_in, target_out) => result,
-            result = pump(self.clone(), back, target_in, caller_out) => result,
+            result = pump(self.clone(), outbound, caller_in, target_out) => result,
+            result = pump(self.clone(), inbound, target_in, caller_out) => result,
         }
     }
 }
 
-/// Returns when the other side closes a connection from which nothing is read.
-async fn hangs_up(stream: &TcpStream, byte: &mut [u8; 1]) -> io::Result<()> {
+/// Waits until the peer closes the connection, without consuming any data.
+async fn wait_for_close(stream: &TcpStream, byte: &mut [u8; 1]) -> io::Result<()> {
     loop {
         if stream.peek(byte).await? == 0 {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Who has opened a connection: the process that holds its socket.
+//! Identifies the node that opened a connection by finding the process that owns the socket in `/proc`.
 
 use std::{
     collections::BTreeMap,
@@ -7,9 +7,10 @@ use std::{
     time::Duration,
 };
 
-/// A connection is in the tables before it is accepted; who has it in hand may show a moment later.
-const TRIES: u32 = 20;
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+/// Lookup attempts. A socket is listed in `/proc/net/tcp` before it is accepted, but its owner may become visible
+/// slightly later.
+const LOOKUP_ATTEMPTS: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct Origins {
@@ -25,34 +26,34 @@ impl Origins {
         };
     }
 
-    /// The node whose process has a socket of loopback with this port.
+    /// Returns the node whose process owns the loopback socket with this local port.
     pub async fn find(&self, port: u16) -> Option<usize> {
-        for _ in 0..TRIES {
+        for _ in 0..LOOKUP_ATTEMPTS {
             let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
             if let Some(inode) = inode_of(port)
-                && let Some((node, _)) = nodes.iter().find(|(_, pid)| holds(**pid, inode))
+                && let Some((node, _)) = nodes.iter().find(|(_, pid)| owns_socket(**pid, inode))
             {
                 return Some(*node);
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         None
     }
 }
 
-/// The socket behind a local port of 127.0.0.1 that is connected.
+/// Returns the inode of the connected socket with this local port on 127.0.0.1.
 fn inode_of(port: u16) -> Option<u64> {
     let local = format!("0100007F:{port:04X}");
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     table.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_it = fields.get(1) == Some(&local.as_str());
+        let is_match = fields.get(1) == Some(&local.as_str());
         let inode = fields.get(9)?.parse().ok().filter(|inode| *inode != 0);
-        inode.filter(|_| is_it)
+        inode.filter(|_| is_match)
     })
 }
 
-fn holds(pid: u32, inode: u64) -> bool {
+fn owns_socket(pid: u32, inode: u64) -> bool {
     let socket = format!("socket:[{inode}]");
     let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
     files.filter_map(|file| fs::read_link(file.path()).ok()).any(|link| link.as_os_str() == socket.as_str())
@@ -64,9 +65,10 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     #[tokio::test]
-    async fn the_holder_of_a_socket_is_found() {
+    async fn find_returns_the_node_that_owns_the_socket() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let stream =
+            TcpStream::connect(listener.local_addr().expect("bound")).expect("the listener accepts connections");
         let port = stream.local_addr().expect("connected").port();
         let origins = Origins::default();
         origins.set(4, Some(std::process::id()));

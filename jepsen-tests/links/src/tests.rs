@@ -7,7 +7,7 @@ use tokio::{
 const WAIT: Duration = Duration::from_secs(20);
 const SHORT: Duration = Duration::from_millis(150);
 
-/// A server that sends back what it gets.
+/// Starts a TCP echo server and returns its address.
 async fn echo() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback");
     let address = listener.local_addr().expect("bound").to_string();
@@ -22,82 +22,100 @@ async fn echo() -> String {
     address
 }
 
-async fn linked() -> (Links, Proxy, TcpStream) {
+async fn connect_through_proxy() -> (Links, Proxy, TcpStream) {
     let links = Links::new(1);
     let proxy = links.listen(Callers::Clients, 0, echo().await).await.expect("loopback");
-    let stream = TcpStream::connect(proxy.address).await.expect("it listens");
+    let stream = TcpStream::connect(proxy.address).await.expect("the proxy accepts connections");
     (links, proxy, stream)
 }
 
-async fn round(stream: &mut TcpStream) {
+async fn round_trip(stream: &mut TcpStream) {
     stream.write_all(b"x").await.expect("connected");
-    timeout(WAIT, stream.read_exact(&mut [0])).await.expect("in time").expect("it comes back");
+    timeout(WAIT, stream.read_exact(&mut [0]))
+        .await
+        .expect("the echo arrives before the timeout")
+        .expect("the echo can be read");
 }
 
 fn rule(pair: Pair, rule: Rule) -> BTreeMap<Pair, Rule> {
     BTreeMap::from([(pair, rule)])
 }
 
-const THERE: Pair = (Place::Clients, Place::Node(0));
-const BACK: Pair = (Place::Node(0), Place::Clients);
+const TO_NODE: Pair = (Endpoint::Clients, Endpoint::Node(0));
+const TO_CLIENTS: Pair = (Endpoint::Node(0), Endpoint::Clients);
 
 #[tokio::test]
-async fn a_cut_in_either_direction_holds_bytes_until_it_heals() {
-    let (links, _proxy, mut stream) = linked().await;
-    for pair in [THERE, BACK] {
-        round(&mut stream).await;
-        links.set_rules(rule(pair, Rule { cut: true, ..Rule::default() }));
+async fn proxy_buffers_bytes_while_either_direction_is_blocked_and_then_delivers_them() {
+    let (links, _proxy, mut stream) = connect_through_proxy().await;
+    for pair in [TO_NODE, TO_CLIENTS] {
+        round_trip(&mut stream).await;
+        links.set_rules(rule(pair, Rule { blocked: true, ..Rule::default() }));
         stream.write_all(b"y").await.expect("connected");
-        assert!(timeout(SHORT, stream.read_exact(&mut [0])).await.is_err(), "it is cut");
+        assert!(
+            timeout(SHORT, stream.read_exact(&mut [0])).await.is_err(),
+            "no echo should arrive while traffic is blocked"
+        );
         links.heal();
-        timeout(WAIT, stream.read_exact(&mut [0])).await.expect("in time").expect("it was only held back");
-        assert_eq!(links.take_effect().held_bytes, 1);
+        timeout(WAIT, stream.read_exact(&mut [0]))
+            .await
+            .expect("the echo arrives before the timeout")
+            .expect("blocked bytes are delivered after healing");
+        assert_eq!(links.take_stats().held_bytes, 1);
     }
 }
 
 #[tokio::test]
-async fn who_is_no_node_of_the_cluster_comes_from_elsewhere() {
+async fn connection_from_an_unknown_process_is_treated_as_coming_from_outside_the_cluster() {
     let links = Links::new(1);
     let proxy = links.listen(Callers::Nodes, 0, echo().await).await.expect("loopback");
-    let mut stream = TcpStream::connect(proxy.address).await.expect("it listens");
-    round(&mut stream).await;
-    links.set_rules(rule((Place::Elsewhere, Place::Node(0)), Rule { cut: true, ..Rule::default() }));
+    let mut stream = TcpStream::connect(proxy.address).await.expect("the proxy accepts connections");
+    round_trip(&mut stream).await;
+    links.set_rules(rule((Endpoint::External, Endpoint::Node(0)), Rule { blocked: true, ..Rule::default() }));
     stream.write_all(b"y").await.expect("connected");
-    assert!(timeout(SHORT, stream.read_exact(&mut [0])).await.is_err(), "it is cut");
+    assert!(
+        timeout(SHORT, stream.read_exact(&mut [0])).await.is_err(),
+        "no echo should arrive while traffic is blocked"
+    );
 }
 
 #[tokio::test]
-async fn a_connection_begun_in_a_cut_stands_when_it_heals() {
-    let (links, proxy, mut early) = linked().await;
-    // That one stands before the cut.
-    round(&mut early).await;
-    links.set_rules(rule(BACK, Rule { cut: true, ..Rule::default() }));
-    let mut late = TcpStream::connect(proxy.address).await.expect("it listens");
+async fn connection_opened_during_a_network_partition_works_after_healing() {
+    let (links, proxy, mut early) = connect_through_proxy().await;
+    // Establish the first connection before blocking traffic, so that only the second one counts as blocked.
+    round_trip(&mut early).await;
+    links.set_rules(rule(TO_CLIENTS, Rule { blocked: true, ..Rule::default() }));
+    let mut late = TcpStream::connect(proxy.address).await.expect("the proxy accepts connections");
     late.write_all(b"z").await.expect("accepted");
-    assert!(timeout(SHORT, late.read_exact(&mut [0])).await.is_err(), "it is cut");
+    assert!(timeout(SHORT, late.read_exact(&mut [0])).await.is_err(), "no echo should arrive while traffic is blocked");
     links.heal();
-    timeout(WAIT, late.read_exact(&mut [0])).await.expect("in time").expect("it comes back");
-    assert_eq!(links.take_effect().refused_connections, 1);
+    timeout(WAIT, late.read_exact(&mut [0]))
+        .await
+        .expect("the echo arrives before the timeout")
+        .expect("the echo can be read");
+    assert_eq!(links.take_stats().blocked_connections, 1);
 }
 
 #[tokio::test]
-async fn delay_and_loss_make_it_slow() {
-    let (links, _proxy, mut stream) = linked().await;
+async fn delay_and_loss_rules_slow_down_traffic() {
+    let (links, _proxy, mut stream) = connect_through_proxy().await;
     let cases =
         [Rule { delay: Duration::from_millis(80), ..Rule::default() }, Rule { lost_per_mille: 900, ..Rule::default() }];
     for case in cases {
-        links.set_rules(rule(THERE, case));
+        links.set_rules(rule(TO_NODE, case));
         let start = Instant::now();
         for _ in 0..3 {
-            links.set_rules(rule(THERE, case));
+            links.set_rules(rule(TO_NODE, case));
             stream.write_all(b"x").await.expect("connected");
             if case.lost_per_mille == 0 {
-                timeout(WAIT, stream.read_exact(&mut [0])).await.expect("in time").expect("it comes back");
+                timeout(WAIT, stream.read_exact(&mut [0]))
+                    .await
+                    .expect("the echo arrives before the timeout")
+                    .expect("the echo can be read");
             }
         }
         assert!(case.lost_per_mille > 0 || start.elapsed() >= Duration::from_millis(240));
     }
     tokio::time::sleep(SHORT).await;
-    let effect = links.take_effect();
-    assert!(effect.delayed_pieces >= 3 && effect.lost_pieces >= 1, "{effect:?}");
+    let effect = links.take_stats();
+    assert!(effect.delayed_chunks >= 3 && effect.lost_chunks >= 1, "{effect:?}");
 }

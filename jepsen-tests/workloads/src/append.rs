@@ -1,13 +1,14 @@
-//! Lists that are appended to, each append answered with the whole list: strictly serializable.
+//! The `append` workload: clients append to lists, and each append returns the whole list. The history must be strictly
+//! serializable.
 
 use crate::{
+    checking::{item, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape, Value},
     history::Event,
-    judging::{item, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
-use stator_cycles::{Fate, Isolation, Step, Transaction, check};
+use stator_cycles::{Isolation, Step, Transaction, TransactionOutcome, check};
 use std::collections::BTreeMap;
 
 pub struct Appends {
@@ -44,37 +45,37 @@ impl Workload for Appends {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
             let operation = if session.below(3) == 0 { self.read(key) } else { self.append(key, value) };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.keys.read_used(session, |key| vec![self.read(key)]).await })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        let (mut transactions, mut places, mut keys) = (Vec::new(), Vec::new(), BTreeMap::new());
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        let (mut transactions, mut event_indexes, mut keys) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (at, event) in history.iter().enumerate() {
             if let Some(transaction) = transaction(event, &mut keys) {
                 transactions.push(transaction);
-                places.push(at);
+                event_indexes.push(at);
             }
         }
         for anomaly in check(&transactions).iter().filter(|anomaly| Isolation::StrictSerializable.forbids(anomaly)) {
-            let witnesses = anomaly.transactions.iter().map(|place| places[*place]).collect();
-            judgement.violate("appends are strictly serializable", anomaly.to_string(), witnesses);
+            let witnesses = anomaly.transactions.iter().map(|index| event_indexes[*index]).collect();
+            result.add_violation("appends are strictly serializable", anomaly.to_string(), witnesses);
         }
-        judgement
+        result
     }
 }
 
-/// An event as a transaction. Lists get numbers as they come.
+/// Converts an event to a transaction for the cycle checker. `keys` numbers the lists in order of first appearance.
 fn transaction(event: &Event, keys: &mut BTreeMap<String, u64>) -> Option<Transaction> {
     let (Operation::Get { key, .. } | Operation::Update { key, .. }) = &event.operation else { return None };
     let fresh = keys.len() as u64;
@@ -84,59 +85,59 @@ fn transaction(event: &Event, keys: &mut BTreeMap<String, u64>) -> Option<Transa
         let new = update.values.get(":new").and_then(Value::list)?;
         steps.extend(new.iter().map(|value| Step::Append { key, value: *value as u64 }));
     }
-    let fate = match event.answer() {
+    let outcome = match event.answer() {
         Some(Answer::Item(seen) | Answer::Written(seen)) => {
             let list = seen.as_ref().and_then(|item| item.get("l")?.list()).unwrap_or_default();
             steps.push(Step::Read { key, list: list.iter().map(|value| *value as u64).collect() });
-            Fate::Committed
+            TransactionOutcome::Committed
         }
-        _ if event.is_unknown() => Fate::Unknown,
-        _ => Fate::Aborted,
+        _ if event.is_unknown() => TransactionOutcome::Unknown,
+        _ => TransactionOutcome::Aborted,
     };
     let (started, ended) = (event.started_us, event.effective_by_us());
-    Some(Transaction { process: event.client, steps, fate, started, ended })
+    Some(Transaction { process: event.client, steps, outcome, started, ended })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, failed, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, failed, unknown};
 
     fn appends() -> Appends {
         Appends::new("t".to_owned())
     }
 
-    fn saw(list: &[i64]) -> Option<crate::Item> {
+    fn list_item(list: &[i64]) -> Option<crate::Item> {
         Some(item([("pk", "list 1".into()), ("l", list.to_vec().into())]))
     }
 
     fn append(value: i64, list: &[i64]) -> (Operation, Answer) {
-        (appends().append(1, value), Answer::Written(saw(list)))
+        (appends().append(1, value), Answer::Written(list_item(list)))
     }
 
     fn read(list: &[i64]) -> (Operation, Answer) {
-        (appends().read(1), Answer::Item(saw(list)))
+        (appends().read(1), Answer::Item(list_item(list)))
     }
 
     #[test]
-    fn one_order_of_appends_is_accepted() {
-        sound(
+    fn strictly_serializable_appends_are_accepted() {
+        assert_valid(
             &appends(),
             &[event(0, 9, append(1, &[1])), event(5, 15, append(2, &[1, 2])), event(20, 29, read(&[1, 2]))],
         );
-        sound(&appends(), &[unknown(0, append(1, &[]).0), event(10, 19, read(&[])), event(20, 29, read(&[1]))]);
-        sound(&appends(), &[failed(0, 9, append(1, &[]).0), event(10, 19, read(&[]))]);
+        assert_valid(&appends(), &[unknown(0, append(1, &[]).0), event(10, 19, read(&[])), event(20, 29, read(&[1]))]);
+        assert_valid(&appends(), &[failed(0, 9, append(1, &[]).0), event(10, 19, read(&[]))]);
     }
 
     #[test]
-    fn lost_doubled_reordered_and_stale_ones_are_refused() {
-        refused(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, append(2, &[2]))]);
-        refused(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, read(&[1, 1]))]);
-        refused(
+    fn lost_duplicated_or_reordered_appends_and_stale_reads_are_violations() {
+        assert_violation(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, append(2, &[2]))]);
+        assert_violation(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, read(&[1, 1]))]);
+        assert_violation(
             &appends(),
             &[event(0, 9, append(1, &[1])), event(0, 9, append(2, &[2, 1])), event(10, 19, read(&[1, 2]))],
         );
-        refused(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, read(&[]))]);
-        refused(&appends(), &[failed(0, 9, append(1, &[]).0), event(10, 19, read(&[1]))]);
+        assert_violation(&appends(), &[event(0, 9, append(1, &[1])), event(10, 19, read(&[]))]);
+        assert_violation(&appends(), &[failed(0, 9, append(1, &[]).0), event(10, 19, read(&[1]))]);
     }
 }

@@ -1,17 +1,18 @@
-//! Backups, point-in-time recovery and restores as plain data, and as the JSON that both instruments send.
+//! Backup, point-in-time recovery and restore operations as plain data, and their JSON encoding, which both test
+//! harnesses use.
 
 use crate::client::{Answer, Failure, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-/// What is asked about a table's backups.
+/// A backup or restore request for a table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupCall {
-    /// UpdateContinuousBackups.
+    /// UpdateContinuousBackups, which enables or disables point-in-time recovery.
     Recovery {
         enabled: bool,
     },
-    /// DescribeContinuousBackups.
+    /// DescribeContinuousBackups, which returns the range of restorable times.
     Window,
     Create,
     Describe {
@@ -20,32 +21,33 @@ pub enum BackupCall {
     Delete {
         arn: String,
     },
-    /// ListBackups of the table, one page.
+    /// ListBackups for the table. Only the first page is requested.
     List,
     Restore {
-        source: Source,
+        source: RestoreSource,
         target: String,
     },
 }
 
-/// What is restored.
+/// The backup or point in time from which a table is restored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Source {
-    /// By its ARN.
+pub enum RestoreSource {
+    /// The backup with this ARN.
     Backup(String),
-    /// In milliseconds since 1970.
+    /// A point in time, in milliseconds since the Unix epoch.
     Time(u64),
-    /// `UseLatestRestorableTime`.
+    /// The latest restorable time (`UseLatestRestorableTime`).
     Latest,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupAnswer {
-    /// The earliest and the latest time that can be restored, in milliseconds since 1970; `None`: point-in-time recovery is off.
+    /// The earliest and latest restorable times in milliseconds since the Unix epoch, or `None` if point-in-time
+    /// recovery is disabled.
     Window(Option<(u64, u64)>),
-    /// One, or all of a list: ARN and status.
+    /// The ARN and status of a single backup, or of each listed backup.
     Backups(Vec<(String, BackupStatus)>),
-    /// `RestoreDateTime`, in milliseconds since 1970.
+    /// The restore was accepted. `at_ms` is `RestoreDateTime` in milliseconds since the Unix epoch.
     Restoring { at_ms: u64 },
     /// `BackupNotFoundException`.
     NoSuchBackup,
@@ -53,7 +55,7 @@ pub enum BackupAnswer {
     InUse,
     /// `InvalidRestoreTimeException` and `PointInTimeRecoveryUnavailableException`.
     OutsideOfWindow,
-    /// `InvalidRestoreTimeException` for a time inside the window at which a clock was wrong.
+    /// `InvalidRestoreTimeException` for a time inside the recovery window at which a node's clock was wrong.
     ClockSkew,
 }
 
@@ -69,7 +71,7 @@ impl BackupCall {
         !matches!(self, BackupCall::Window | BackupCall::Describe { .. } | BackupCall::List)
     }
 
-    /// `X-Amz-Target` and body.
+    /// Returns the `X-Amz-Target` header and the JSON body of the request.
     pub fn request(&self, table: &str) -> (&'static str, Json) {
         const TO_TIME: &str = "DynamoDB_20120810.RestoreTableToPointInTime";
         match self {
@@ -83,28 +85,28 @@ impl BackupCall {
             BackupCall::Describe { arn } => ("DynamoDB_20120810.DescribeBackup", json!({"BackupArn": arn})),
             BackupCall::Delete { arn } => ("DynamoDB_20120810.DeleteBackup", json!({"BackupArn": arn})),
             BackupCall::List => ("DynamoDB_20120810.ListBackups", json!({"TableName": table, "BackupType": "ALL"})),
-            BackupCall::Restore { source: Source::Backup(arn), target } => {
+            BackupCall::Restore { source: RestoreSource::Backup(arn), target } => {
                 ("DynamoDB_20120810.RestoreTableFromBackup", json!({"BackupArn": arn, "TargetTableName": target}))
             }
-            BackupCall::Restore { source: Source::Time(at_ms), target } => {
+            BackupCall::Restore { source: RestoreSource::Time(at_ms), target } => {
                 let at = *at_ms as f64 / 1_000.0;
                 (TO_TIME, json!({"SourceTableName": table, "TargetTableName": target, "RestoreDateTime": at}))
             }
-            BackupCall::Restore { source: Source::Latest, target } => {
+            BackupCall::Restore { source: RestoreSource::Latest, target } => {
                 (TO_TIME, json!({"SourceTableName": table, "TargetTableName": target, "UseLatestRestorableTime": true}))
             }
         }
     }
 
-    /// What a reply says; `None`: no sound database says that.
+    /// Parses a successful response. Returns `None` if the response is malformed.
     pub fn answer(&self, reply: &Json) -> Option<Answer> {
         Some(Answer::Backups(match self {
             BackupCall::Recovery { .. } | BackupCall::Window => {
-                let told = &reply["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
-                BackupAnswer::Window(match told["PointInTimeRecoveryStatus"].as_str()? {
+                let description = &reply["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
+                BackupAnswer::Window(match description["PointInTimeRecoveryStatus"].as_str()? {
                     "ENABLED" => Some((
-                        time_ms(&told["EarliestRestorableDateTime"])?,
-                        time_ms(&told["LatestRestorableDateTime"])?,
+                        time_ms(&description["EarliestRestorableDateTime"])?,
+                        time_ms(&description["LatestRestorableDateTime"])?,
                     )),
                     _ => None,
                 })
@@ -124,14 +126,14 @@ impl BackupCall {
     }
 }
 
-/// What an exception of these operations says, by its name; `None`: it is another one.
-pub fn refusal(name: &str, said: &str) -> Option<Outcome> {
+/// Maps a backup-related exception to an outcome. Returns `None` for any other exception.
+pub fn refusal(name: &str, message: &str) -> Option<Outcome> {
     Some(Ok(Answer::Backups(match name {
         "BackupNotFoundException" => BackupAnswer::NoSuchBackup,
         "BackupInUseException" => BackupAnswer::InUse,
-        "InvalidRestoreTimeException" if said.starts_with("A clock was wrong") => BackupAnswer::ClockSkew,
+        "InvalidRestoreTimeException" if message.starts_with("A clock was wrong") => BackupAnswer::ClockSkew,
         "InvalidRestoreTimeException" | "PointInTimeRecoveryUnavailableException" => BackupAnswer::OutsideOfWindow,
-        "ContinuousBackupsUnavailableException" => return Some(Err(Failure::Definite(said.to_owned()))),
+        "ContinuousBackupsUnavailableException" => return Some(Err(Failure::Definite(message.to_owned()))),
         _ => return None,
     })))
 }

@@ -1,21 +1,22 @@
-//! A bank: money moves between accounts of several partitions and tables, a baton goes from hand to hand, and who looks at all of it
-//! at once sees all the money, one baton, and every transfer that was acknowledged.
+//! The `bank` workload: transactions transfer money between accounts in several partitions and tables, and move a
+//! single marker item (the "baton") between keys. A transactional read of all items must see the full total, exactly
+//! one baton, and every acknowledged transfer.
 
 use crate::{
+    checking::{item, number, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape, TransactItem},
     history::Event,
-    judging::{item, number, text},
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 const ACCOUNTS: u64 = 8;
 const BATONS: u64 = 4;
-/// What each account begins with.
+/// Initial balance of each account.
 const BALANCE: i64 = 100;
-/// Attempts to find another transfer than the one that a request token was used for.
-const OTHERS_MAX: u32 = 8;
-/// Attempts at one transfer with one request token.
+/// Attempts to generate a different transfer with which to reuse a request token.
+const TOKEN_REUSE_ATTEMPTS: u32 = 8;
+/// Maximum attempts to send a transfer with the same request token.
 const TRIES_MAX: u32 = 3;
 
 pub struct Bank {
@@ -39,7 +40,7 @@ impl Bank {
         (self.table(number), item([("pk", format!("baton {number}").into())]))
     }
 
-    /// All accounts and a baton, if nothing is there yet.
+    /// Builds a transaction that creates all accounts and the marker item (the baton), unless they exist already.
     fn open(&self) -> Operation {
         let missing = || Some(Expression::new("attribute_not_exists(pk)", []));
         let accounts = (0..ACCOUNTS).map(|number| {
@@ -77,14 +78,15 @@ impl Bank {
         Operation::TransactWrite { writes, token }
     }
 
-    /// Another transfer under the same request token, that begins at another account: in another table or partition, often.
-    fn other_under_token(&self, session: &Session, operation: &Operation) -> Option<Operation> {
+    /// Builds a different transfer that reuses the request token of `operation`. Its first write is to another account,
+    /// which is often in another table or partition.
+    fn reuse_token(&self, session: &Session, operation: &Operation) -> Option<Operation> {
         let Operation::TransactWrite { writes, token: Some(token) } = operation else { return None };
         let begins_at = |writes: &[TransactItem]| match writes.first() {
             Some(TransactItem::Update { table, key, .. }) => Some((table.clone(), key.clone())),
             _ => None,
         };
-        (0..OTHERS_MAX).find_map(|_| match self.transfer(session) {
+        (0..TOKEN_REUSE_ATTEMPTS).find_map(|_| match self.transfer(session) {
             Operation::TransactWrite { writes: others, .. } if begins_at(&others) != begins_at(writes) => {
                 Some(Operation::TransactWrite { writes: others, token: Some(token.clone()) })
             }
@@ -92,8 +94,9 @@ impl Bank {
         })
     }
 
-    /// The baton goes on, if it is where the client guesses, while an account is not in debt.
-    fn pass(&self, session: &Session) -> Operation {
+    /// Builds a transaction that moves the marker item (the baton) between two random keys. It succeeds only if the
+    /// marker is at the source key and a random account is not overdrawn.
+    fn move_baton(&self, session: &Session) -> Operation {
         let (from, to) = two_of(session, BATONS);
         let (table, key) = self.baton(from);
         let there = Some(Expression::new("attribute_exists(pk)", []));
@@ -112,15 +115,15 @@ impl Bank {
         Operation::TransactGet { gets: accounts.chain(batons).collect() }
     }
 
-    /// A single write meets transactions.
-    fn note(&self, session: &Session) -> Operation {
+    /// Builds a non-transactional update of an account, which may conflict with transactions.
+    fn update_note(&self, session: &Session) -> Operation {
         let (table, key) = self.account(session.below(ACCOUNTS));
         let update = Expression::new("SET note = :note", [(":note", (session.below(1_000) as i64).into())]);
         let condition = Some(Expression::new("attribute_exists(pk)", []));
         Operation::Update { table, key, update, condition }
     }
 
-    fn look(&self, session: &Session) -> Operation {
+    fn read_account(&self, session: &Session) -> Operation {
         let (table, key) = self.account(session.below(ACCOUNTS));
         Operation::Get { table, key, consistency: Consistency::Strong }
     }
@@ -140,22 +143,23 @@ impl Workload for Bank {
         self.tables.iter().map(|table| (table.clone(), Shape::Hash)).collect()
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = match session.below(20) {
                 0 => self.open(),
                 1..=8 => self.transfer(session),
-                9..=11 => self.pass(session),
+                9..=11 => self.move_baton(session),
                 12..=16 => self.audit(),
-                17 | 18 => self.note(session),
-                _ => self.look(session),
+                17 | 18 => self.update_note(session),
+                _ => self.read_account(session),
             };
-            let other = self.other_under_token(session, &operation);
+            let other = self.reuse_token(session, &operation);
             for _ in 0..TRIES_MAX {
                 let outcome = session.call(operation.clone()).await;
                 let Some(other) = &other else { return };
                 if session.below(4) == 0 {
-                    // One of the two is refused, whichever was first.
+                    // Reuse the token for a different transfer. Of the two requests, the one that arrives second must
+                    // be rejected.
                     let _ = session.call(other.clone()).await;
                 }
                 if !matches!(outcome, Err(Failure::Unknown(_))) {
@@ -165,44 +169,46 @@ impl Workload for Bank {
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             match session.call(self.audit()).await? {
                 Answer::Items(_) => Ok(()),
-                other => Err(Failure::Definite(format!("the last audit was answered {other:?}"))),
+                other => {
+                    Err(Failure::Definite(format!("unexpected response to the final read of all accounts: {other:?}")))
+                }
             }
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        check_tokens(history, &mut judgement);
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        check_tokens(history, &mut result);
         let transfers = Transfers::of(history);
         for (at, event) in history.iter().enumerate() {
             match (&event.operation, event.answer()) {
                 (Operation::TransactGet { .. }, Some(Answer::Items(items))) => {
-                    audit(at, event, items, &transfers, &mut judgement);
+                    audit(at, event, items, &transfers, &mut result);
                 }
                 (
                     Operation::Get { .. } | Operation::Update { .. },
                     Some(Answer::Item(Some(seen)) | Answer::Written(Some(seen))),
                 ) if number(seen, "n").is_some_and(|balance| balance < 0) => {
-                    judgement.violate("no account is in debt", format!("{seen:?}"), vec![at]);
+                    result.add_violation("no balance is negative", format!("{seen:?}"), vec![at]);
                 }
                 _ => {}
             }
         }
-        judgement
+        result
     }
 }
 
-/// A request with a token: its place in the history, and what it asks for.
-type UnderToken<'h> = (usize, &'h Event, &'h [TransactItem]);
+/// A request that has a request token: its index in the history, its event and its writes.
+type TokenRequest<'h> = (usize, &'h Event, &'h [TransactItem]);
 
-/// A request token belongs to the first request that came with it: whoever asks for something else under it is refused, and nobody
-/// else is.
-fn check_tokens(history: &[Event], judgement: &mut Judgement) {
-    let mut by_token: BTreeMap<&str, Vec<UnderToken<'_>>> = BTreeMap::new();
+/// Checks that a request token is bound to the first request that used it. Different requests with that token must fail
+/// with a token mismatch, and no other request may.
+fn check_tokens(history: &[Event], result: &mut CheckResult) {
+    let mut by_token: BTreeMap<&str, Vec<TokenRequest<'_>>> = BTreeMap::new();
     for (at, event) in history.iter().enumerate() {
         if let Operation::TransactWrite { writes, token: Some(token) } = &event.operation {
             by_token.entry(token).or_default().push((at, event, writes));
@@ -218,14 +224,14 @@ fn check_tokens(history: &[Event], judgement: &mut Judgement) {
             match (event.answer(), done) {
                 (Some(Answer::TokenMismatch) | None, Some(_)) => {}
                 (Some(answer), Some((done, ..))) => {
-                    let explanation = format!("{token} was used, and another request under it was answered {answer:?}");
-                    judgement.violate("a request token belongs to one request", explanation, vec![*done, *at]);
+                    let explanation = format!("token {token} was already used, but a different request got {answer:?}");
+                    result.add_violation("a request token is bound to one request", explanation, vec![*done, *at]);
                 }
                 (Some(Answer::TokenMismatch), None) => {
                     let ended_us = event.ended_us.unwrap_or(u64::MAX);
                     if !of_others().any(|(_, other, _)| other.started_us <= ended_us) {
-                        let explanation = format!("nothing else was asked for under {token}");
-                        judgement.violate("a new request token is taken", explanation, vec![*at]);
+                        let explanation = format!("mismatch reported for token {token}, but no other request used it");
+                        result.add_violation("an unused request token is accepted", explanation, vec![*at]);
                     }
                 }
                 _ => {}
@@ -234,16 +240,16 @@ fn check_tokens(history: &[Event], judgement: &mut Judgement) {
     }
 }
 
-/// When transfers began, and when they were acknowledged: each once, however often it was tried.
+/// Start and acknowledgement times of all transfers. A retried transfer is counted once.
 struct Transfers {
-    begun_us: Vec<u64>,
+    started_us: Vec<u64>,
     acknowledged_us: Vec<u64>,
 }
 
 impl Transfers {
     fn of(history: &[Event]) -> Transfers {
-        let (mut begun, mut done) = (BTreeSet::new(), BTreeSet::new());
-        let mut transfers = Transfers { begun_us: Vec::new(), acknowledged_us: Vec::new() };
+        let (mut started, mut done) = (BTreeSet::new(), BTreeSet::new());
+        let mut transfers = Transfers { started_us: Vec::new(), acknowledged_us: Vec::new() };
         for (at, event) in history.iter().enumerate() {
             let Operation::TransactWrite { writes, token } = &event.operation else { continue };
             let counts = |write: &TransactItem| matches!(write, TransactItem::Update { update, .. } if update.text.contains("c + :one"));
@@ -252,8 +258,8 @@ impl Transfers {
             }
             let name = token.clone().unwrap_or_else(|| format!("event {at}"));
             let acknowledged = matches!(event.answer(), Some(Answer::Written(_)));
-            if (acknowledged || event.is_unknown()) && begun.insert(name.clone()) {
-                transfers.begun_us.push(event.started_us);
+            if (acknowledged || event.is_unknown()) && started.insert(name.clone()) {
+                transfers.started_us.push(event.started_us);
             }
             if let Some(ended_us) = event.ended_us.filter(|_| acknowledged)
                 && done.insert(name)
@@ -265,7 +271,7 @@ impl Transfers {
     }
 }
 
-fn audit(at: usize, event: &Event, items: &[Option<crate::Item>], transfers: &Transfers, judgement: &mut Judgement) {
+fn audit(at: usize, event: &Event, items: &[Option<crate::Item>], transfers: &Transfers, result: &mut CheckResult) {
     let (accounts, batons) = items.split_at(items.len().min(ACCOUNTS as usize));
     let there: Vec<&crate::Item> = accounts.iter().flatten().collect();
     let batons: Vec<&crate::Item> = batons.iter().flatten().collect();
@@ -275,31 +281,30 @@ fn audit(at: usize, event: &Event, items: &[Option<crate::Item>], transfers: &Tr
     };
     let total: i64 = there.iter().filter_map(|account| number(account, "n")).sum();
     if (there.len(), total) != (accounts_expected, total_expected) {
-        let explanation = format!("{} accounts have {total} together, and not {total_expected}", there.len());
-        judgement.violate("money neither comes nor goes", explanation, vec![at]);
+        let explanation = format!("{} accounts hold a total of {total}, expected {total_expected}", there.len());
+        result.add_violation("the total balance is constant", explanation, vec![at]);
     }
     if let Some(debtor) = there.iter().find(|account| number(account, "n").is_some_and(|balance| balance < 0)) {
-        judgement.violate("no account is in debt", format!("{debtor:?}"), vec![at]);
+        result.add_violation("no balance is negative", format!("{debtor:?}"), vec![at]);
     }
     if batons.len() != batons_expected {
         let names: Vec<&str> = batons.iter().filter_map(|baton| text(baton, "pk")).collect();
-        judgement.violate("there is one baton", format!("there were {names:?}"), vec![at]);
+        result.add_violation("exactly one baton item exists", format!("found baton items {names:?}"), vec![at]);
     }
     let counted: i64 = there.iter().filter_map(|account| number(account, "c")).sum();
     let least = transfers.acknowledged_us.iter().filter(|ended| **ended < event.started_us).count() as i64;
     let ended_us = event.ended_us.unwrap_or(u64::MAX);
-    let most = transfers.begun_us.iter().filter(|begun| **begun <= ended_us).count() as i64;
+    let most = transfers.started_us.iter().filter(|started| **started <= ended_us).count() as i64;
     if !there.is_empty() && !(least..=most).contains(&counted) {
-        let explanation =
-            format!("{counted} transfers were counted, of {least} that were acknowledged and {most} begun");
-        judgement.violate("a transfer counts once, from its reply on", explanation, vec![at]);
+        let explanation = format!("{counted} transfers were applied, but {least} were acknowledged and {most} started");
+        result.add_violation("a transfer is applied once and is visible once acknowledged", explanation, vec![at]);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, unknown};
 
     fn bank() -> Bank {
         Bank::new("t")
@@ -315,10 +320,10 @@ mod tests {
         (transfer(token), Answer::Written(None))
     }
 
-    fn saw(balances: [i64; 8], counted: i64, batons: usize) -> (Operation, Answer) {
+    fn audit_result(balances: [i64; 8], counted: i64, batons: usize) -> (Operation, Answer) {
         let account = |balance: i64| Some(item([("n", balance.into()), ("c", 0.into())]));
         let mut items: Vec<_> = balances.into_iter().map(account).collect();
-        items[0].as_mut().expect("it is there").insert("c".to_owned(), counted.into());
+        items[0].as_mut().expect("the first account exists").insert("c".to_owned(), counted.into());
         items.extend((0..BATONS as usize).map(|number| (number < batons).then(|| item([("pk", "baton".into())]))));
         (bank().audit(), Answer::Items(items))
     }
@@ -326,11 +331,24 @@ mod tests {
     const ALL: [i64; 8] = [100; 8];
 
     #[test]
-    fn sound_audits_are_accepted() {
-        sound(&bank(), &[event(0, 9, (bank().audit(), Answer::Items(vec![None; 12])))]);
-        sound(&bank(), &[event(0, 9, done("a")), event(10, 19, saw([90, 110, 100, 100, 100, 100, 100, 100], 1, 1))]);
-        sound(&bank(), &[unknown(0, transfer("a")), event(10, 19, saw(ALL, 0, 1)), event(20, 29, saw(ALL, 1, 1))]);
-        sound(&bank(), &[unknown(0, transfer("a")), event(10, 19, done("a")), event(20, 29, saw(ALL, 1, 1))]);
+    fn consistent_reads_of_all_accounts_are_accepted() {
+        assert_valid(&bank(), &[event(0, 9, (bank().audit(), Answer::Items(vec![None; 12])))]);
+        assert_valid(
+            &bank(),
+            &[event(0, 9, done("a")), event(10, 19, audit_result([90, 110, 100, 100, 100, 100, 100, 100], 1, 1))],
+        );
+        assert_valid(
+            &bank(),
+            &[
+                unknown(0, transfer("a")),
+                event(10, 19, audit_result(ALL, 0, 1)),
+                event(20, 29, audit_result(ALL, 1, 1)),
+            ],
+        );
+        assert_valid(
+            &bank(),
+            &[unknown(0, transfer("a")), event(10, 19, done("a")), event(20, 29, audit_result(ALL, 1, 1))],
+        );
     }
 
     fn begins_at(account: &str, token: &str) -> Operation {
@@ -341,28 +359,34 @@ mod tests {
     }
 
     #[test]
-    fn a_token_belongs_to_one_request() {
+    fn different_transfer_with_a_reused_request_token_must_fail_with_a_token_mismatch() {
         let [one, other] = ["account 1", "account 2"].map(|account| move |token| begins_at(account, token));
         let written = |operation| (operation, Answer::Written(None));
         let mismatch = |operation| (operation, Answer::TokenMismatch);
-        sound(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, mismatch(other("a")))]);
-        sound(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, written(one("a")))]);
-        sound(&bank(), &[event(0, 9, written(one("a"))), unknown(10, other("a"))]);
-        sound(&bank(), &[unknown(0, one("a")), event(10, 19, written(other("a"))), event(20, 29, mismatch(one("a")))]);
-        sound(&bank(), &[event(0, 15, mismatch(one("a"))), event(10, 19, written(other("a")))]);
-        refused(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, written(other("a")))]);
+        assert_valid(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, mismatch(other("a")))]);
+        assert_valid(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, written(one("a")))]);
+        assert_valid(&bank(), &[event(0, 9, written(one("a"))), unknown(10, other("a"))]);
+        assert_valid(
+            &bank(),
+            &[unknown(0, one("a")), event(10, 19, written(other("a"))), event(20, 29, mismatch(one("a")))],
+        );
+        assert_valid(&bank(), &[event(0, 15, mismatch(one("a"))), event(10, 19, written(other("a")))]);
+        assert_violation(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, written(other("a")))]);
         let cancelled = (other("a"), Answer::Cancelled(vec!["ConditionalCheckFailed".to_owned()]));
-        refused(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, cancelled)]);
-        refused(&bank(), &[event(0, 9, mismatch(one("a")))]);
+        assert_violation(&bank(), &[event(0, 9, written(one("a"))), event(10, 19, cancelled)]);
+        assert_violation(&bank(), &[event(0, 9, mismatch(one("a")))]);
     }
 
     #[test]
-    fn halves_and_doubles_are_refused() {
-        refused(&bank(), &[event(0, 9, saw([90, 100, 100, 100, 100, 100, 100, 100], 0, 1))]);
-        refused(&bank(), &[event(0, 9, saw([-1, 201, 100, 100, 100, 100, 100, 100], 0, 1))]);
-        refused(&bank(), &[event(0, 9, saw(ALL, 0, 2))]);
-        refused(&bank(), &[event(0, 9, saw(ALL, 0, 0))]);
-        refused(&bank(), &[event(0, 9, done("a")), event(10, 19, saw(ALL, 0, 1))]);
-        refused(&bank(), &[unknown(0, transfer("a")), event(10, 19, done("a")), event(20, 29, saw(ALL, 2, 1))]);
+    fn partial_lost_or_duplicated_transactions_are_violations() {
+        assert_violation(&bank(), &[event(0, 9, audit_result([90, 100, 100, 100, 100, 100, 100, 100], 0, 1))]);
+        assert_violation(&bank(), &[event(0, 9, audit_result([-1, 201, 100, 100, 100, 100, 100, 100], 0, 1))]);
+        assert_violation(&bank(), &[event(0, 9, audit_result(ALL, 0, 2))]);
+        assert_violation(&bank(), &[event(0, 9, audit_result(ALL, 0, 0))]);
+        assert_violation(&bank(), &[event(0, 9, done("a")), event(10, 19, audit_result(ALL, 0, 1))]);
+        assert_violation(
+            &bank(),
+            &[unknown(0, transfer("a")), event(10, 19, done("a")), event(20, 29, audit_result(ALL, 2, 1))],
+        );
     }
 }

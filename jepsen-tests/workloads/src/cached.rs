@@ -1,31 +1,32 @@
-//! Reads that are answered from memory: a table for each promise, and each promise is held to.
+//! The `cached` workload: reads are served from the accelerator's cache. There is one table per cache consistency
+//! level, and each is checked against its level.
 
 use crate::{
     client::{BoxFuture, Failure, Operation, Shape},
     eventual::Eventual,
     history::Event,
     registers::Registers,
-    workload::{Judgement, Promise, Session, Workload},
+    workload::{CacheConsistency, CheckResult, Session, Workload},
 };
 
-/// How old a bounded read may be.
-const AGE_MS_MAX: f64 = 300.0;
+/// Maximum staleness of a read at the `Bounded` consistency level, in milliseconds.
+const STALENESS_MS_MAX: f64 = 300.0;
 
 pub struct Cached {
-    parts: Vec<(String, Promise, Box<dyn Workload>)>,
+    parts: Vec<(String, CacheConsistency, Box<dyn Workload>)>,
 }
 
 impl Cached {
     pub fn new(table: &str) -> Cached {
-        let part = |promise, make: fn(String) -> Box<dyn Workload>| {
-            let table = format!("{table}-{promise:?}").to_lowercase();
-            (table.clone(), promise, make(table))
+        let part = |level, make: fn(String) -> Box<dyn Workload>| {
+            let table = format!("{table}-{level:?}").to_lowercase();
+            (table.clone(), level, make(table))
         };
         Cached {
             parts: vec![
-                part(Promise::Strong, |table| Box::new(Registers::new(table))),
-                part(Promise::Fresh, |table| Box::new(Eventual::bounded(table, 0.0))),
-                part(Promise::Bounded, |table| Box::new(Eventual::bounded(table, AGE_MS_MAX))),
+                part(CacheConsistency::Strong, |table| Box::new(Registers::new(table))),
+                part(CacheConsistency::Fresh, |table| Box::new(Eventual::bounded(table, 0.0))),
+                part(CacheConsistency::Bounded, |table| Box::new(Eventual::bounded(table, STALENESS_MS_MAX))),
             ],
         }
     }
@@ -40,39 +41,40 @@ impl Workload for Cached {
         self.parts.iter().flat_map(|(_, _, part)| part.tables()).collect()
     }
 
-    fn promises(&self) -> Vec<(String, Promise)> {
-        self.parts.iter().map(|(table, promise, _)| (table.clone(), *promise)).collect()
+    fn cached_tables(&self) -> Vec<(String, CacheConsistency)> {
+        self.parts.iter().map(|(table, level, _)| (table.clone(), *level)).collect()
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
-        self.parts[session.below(self.parts.len() as u64) as usize].2.turn(session)
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+        self.parts[session.below(self.parts.len() as u64) as usize].2.run_step(session)
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             for (_, _, part) in &self.parts {
-                part.last_reads(session).await?;
+                part.final_reads(session).await?;
             }
             Ok(())
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        for (table, promise, part) in &self.parts {
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        for (table, level, part) in &self.parts {
             let of_table = history.iter().enumerate().filter(|(_, event)| table_of(&event.operation) == Some(table));
-            let (places, events): (Vec<usize>, Vec<Event>) = of_table.map(|(at, event)| (at, event.clone())).unzip();
-            let Judgement { violations, undecided, figures } = part.check(&events);
-            judgement.violations.extend(violations.into_iter().map(|mut violation| {
-                violation.witnesses.iter_mut().for_each(|at| *at = places[*at]);
+            let (event_indexes, events): (Vec<usize>, Vec<Event>) =
+                of_table.map(|(at, event)| (at, event.clone())).unzip();
+            let CheckResult { violations, undecided, stats } = part.check(&events);
+            result.violations.extend(violations.into_iter().map(|mut violation| {
+                violation.witnesses.iter_mut().for_each(|at| *at = event_indexes[*at]);
                 violation
             }));
-            judgement.undecided.extend(undecided);
-            judgement
-                .figures
-                .extend(figures.into_iter().map(|(name, value)| (format!("{promise:?} {name}").to_lowercase(), value)));
+            result.undecided.extend(undecided);
+            result
+                .stats
+                .extend(stats.into_iter().map(|(name, value)| (format!("{level:?} {name}").to_lowercase(), value)));
         }
-        judgement
+        result
     }
 }
 
@@ -87,9 +89,9 @@ fn table_of(operation: &Operation) -> Option<&String> {
 mod tests {
     use super::*;
     use crate::{
+        checking::item,
         client::{Answer, Consistency},
-        judging::item,
-        testing::{event, refused, sound},
+        testing::{assert_valid, assert_violation, event},
     };
 
     fn write(table: &str, value: i64) -> (Operation, Answer) {
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn each_table_is_held_to_its_promise() {
+    fn each_table_is_checked_against_its_cache_consistency_level() {
         let cached = Cached::new("t");
         let stale = |table: &str, after_us| {
             [
@@ -112,8 +114,8 @@ mod tests {
                 event(after_us, after_us + 9, read(table, 1)),
             ]
         };
-        refused(&cached, &stale("t-fresh", 20));
-        sound(&cached, &stale("t-bounded", 200_000));
-        refused(&cached, &stale("t-bounded", 400_000));
+        assert_violation(&cached, &stale("t-fresh", 20));
+        assert_valid(&cached, &stale("t-bounded", 200_000));
+        assert_violation(&cached, &stale("t-bounded", 400_000));
     }
 }

@@ -1,8 +1,8 @@
-//! What a workload asks of a database: a few of DynamoDB's operations as plain data, so that the simulation and the bench on
-//! real processes carry out the same, and a history can be kept as lines of JSON.
+//! The DynamoDB operations that workloads use, as plain data. This lets the simulation and the real-process harness run
+//! the same operations, and lets a history be stored as JSON lines.
 //!
-//! An instrument implements [`Client`] and nothing else. It must not retry by itself (switch the SDK's retries off): a
-//! workload decides what is tried again.
+//! A test harness only has to implement [`Client`]. It must not retry requests (disable the SDK's retries), because the
+//! workload decides which requests are retried.
 
 mod value;
 
@@ -14,34 +14,34 @@ pub use value::{Padding, Value};
 
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// One client's way to the database.
+/// One client's connection to the database under test.
 pub trait Client: Send + Sync {
-    /// Carries one operation out, and returns within some seconds, whatever happens.
+    /// Executes one operation. Must return within a few seconds, even if the database does not respond.
     fn call(&self, operation: Operation) -> BoxFuture<'_, Outcome>;
 }
 
 pub type Outcome = Result<Answer, Failure>;
 
-/// Attributes by their names. Workloads use no reserved words, so expressions need no placeholders for names.
+/// An item's attributes by name. Workloads avoid reserved words, so expressions need no name placeholders.
 pub type Item = BTreeMap<String, Value>;
 
-/// A table's keys and indexes. The names of attributes are the same in all tables: `pk` (S), `sk` (N), `grade` (N).
+/// A table's key schema and features. All tables use the attribute names `pk` (S), `sk` (N) and `grade` (N).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Shape {
     /// Partition key `pk`.
     Hash,
     /// Partition key `pk`, sort key `sk`.
     HashAndRange,
-    /// As before, with the local index [`LOCAL_INDEX`] on `grade`, which has all attributes.
+    /// Keys `pk` and `sk`, with the local index [`LOCAL_INDEX`] on `grade`, which projects all attributes.
     LocallyIndexed,
-    /// Keys as before, with the global index [`GLOBAL_INDEX`] on `grade` and `sk` and the vector index [`VECTOR_INDEX`], which have all
-    /// attributes.
+    /// Keys `pk` and `sk`, with the global index [`GLOBAL_INDEX`] on `grade` and `sk`, and the vector index
+    /// [`VECTOR_INDEX`]. Both indexes project all attributes.
     GloballyIndexed,
     /// Partition key `pk`; with a stream of new and old images.
     Streamed,
-    /// Partition key `pk`; once it is active, time to live is enabled on `expires` (N).
+    /// Partition key `pk`. Time to live is enabled on `expires` (N) once the table is active.
     Expiring,
-    /// All of the above at once, but for the vector index.
+    /// A sort key, a local index, a global index, a stream and time to live, but no vector index.
     Everything,
 }
 
@@ -71,25 +71,25 @@ impl Shape {
     }
 }
 
-/// The local index, hash key `pk`, sort key `grade`.
+/// Name of the local secondary index, with partition key `pk` and sort key `grade`.
 pub const LOCAL_INDEX: &str = "by_grade";
-/// The global index: hash key `grade`, sort key `sk`.
+/// Name of the global secondary index, with partition key `grade` and sort key `sk`.
 pub const GLOBAL_INDEX: &str = "by_grade_anywhere";
-/// The vector index of [`Shape::GloballyIndexed`]: of `place`, a list of one number, under `grade`.
+/// Name of the vector index on `place` (a list of one number), partitioned by `grade`.
 pub const VECTOR_INDEX: &str = "near";
-/// Items that an [`Operation::Search`] finds at most.
+/// Maximum number of items that an [`Operation::Search`] returns.
 pub const NEAREST_MAX: usize = 100;
-/// The global index of [`Operation::AddIndex`]: hash key `grade` and `sk` together, keys only.
+/// Name of the keys-only global index that [`Operation::AddIndex`] creates. Its partition key is (`grade`, `sk`).
 pub const ADDED_INDEX: &str = "added";
 
-/// `ConsistentRead`.
+/// The consistency of a read (`ConsistentRead`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Consistency {
     Strong,
     Eventual,
 }
 
-/// An expression in DynamoDB's language, and the values behind its placeholders.
+/// A DynamoDB expression with the values of its placeholders.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expression {
     pub text: String,
@@ -103,7 +103,7 @@ impl Expression {
         Expression { text: text.to_owned(), values }
     }
 
-    /// What an update of the form `SET a = :a, b = :b`, with `REMOVE c, d` behind it or not, sets and removes.
+    /// Parses `SET a = :a, b = :b [REMOVE c, d]` into the attributes that are set and the names that are removed.
     pub(crate) fn sets_and_removes(&self) -> (Item, Vec<&str>) {
         let (sets, removes) = self.text.split_once(" REMOVE ").unwrap_or((&self.text, ""));
         let set = |term: &str| {
@@ -117,18 +117,18 @@ impl Expression {
     }
 }
 
-/// What one page is a page of.
+/// The Scan or Query from which a page is requested.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum PageOf {
+pub enum PageSource {
     /// A Scan of the whole table.
     Scan,
     /// A Query of one partition key: in the table, or in its local index.
     Query { pk: String, index: Option<String>, backward: bool },
-    /// A Scan of a global index. The API has no strong one: only the simulation carries that out, by asking leaders.
+    /// A Scan of a global index. Only the simulation can make it strongly consistent, by reading from the leaders.
     Index { index: String },
 }
 
-/// One item of a transaction. Placeholders of a condition must differ from the update's.
+/// One action of a transaction. The condition and the update must use different placeholders.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TransactItem {
     Put { table: String, item: Item, condition: Option<Expression> },
@@ -162,7 +162,7 @@ pub enum Operation {
         item: Item,
         condition: Option<Expression>,
     },
-    /// UpdateItem with `ReturnValues=ALL_NEW`. Placeholders of the condition must differ from the update's.
+    /// UpdateItem with `ReturnValues=ALL_NEW`. The condition and the update must use different placeholders.
     Update {
         table: String,
         key: Item,
@@ -175,29 +175,29 @@ pub enum Operation {
         key: Item,
         condition: Option<Expression>,
     },
-    /// One request of a Query or Scan; `after` is the last page's `next`.
+    /// One request of a Query or Scan. `after` is the previous page's `LastEvaluatedKey`.
     Page {
         table: String,
-        of: PageOf,
+        of: PageSource,
         consistency: Consistency,
         limit: Option<u32>,
         after: Option<Item>,
     },
-    /// SearchVectors of [`VECTOR_INDEX`]: the items of a grade that are nearest to 0, answered as a page.
+    /// SearchVectors on [`VECTOR_INDEX`]. Returns a page of the items with this `grade` whose vectors are nearest to 0.
     Search {
         table: String,
         grade: i64,
     },
-    /// TransactWriteItems. With a request token it can be tried again.
+    /// TransactWriteItems. It is safe to retry if it has a request token.
     TransactWrite {
         writes: Vec<TransactItem>,
         token: Option<String>,
     },
-    /// TransactGetItems: tables and keys.
+    /// TransactGetItems, with a table name and a key for each item.
     TransactGet {
         gets: Vec<(String, Item)>,
     },
-    /// BatchWriteItem: items, and keys.
+    /// BatchWriteItem, with the items to put and the keys to delete.
     BatchWrite {
         table: String,
         puts: Vec<Item>,
@@ -208,9 +208,9 @@ pub enum Operation {
         table: String,
         keys: Vec<Item>,
     },
-    /// An operation said in PartiQL, and answered as that one is. [`item_wire`](crate::item_wire) tells which can be.
+    /// The inner operation, sent as PartiQL. See [`item_wire`](crate::item_wire) for the supported operations.
     Statement(Box<Operation>),
-    /// CreateTable, on demand.
+    /// CreateTable with on-demand capacity.
     CreateTable {
         table: String,
         shape: Shape,
@@ -221,28 +221,28 @@ pub enum Operation {
     DeleteTable {
         table: String,
     },
-    /// UpdateTable that adds [`ADDED_INDEX`], and one that takes it away.
+    /// UpdateTable that creates the index [`ADDED_INDEX`]. `DropIndex` deletes it again.
     AddIndex {
         table: String,
     },
     DropIndex {
         table: String,
     },
-    /// UpdateTimeToLive, on `expires`. That it is enabled already is no error.
+    /// UpdateTimeToLive on the attribute `expires`. Also succeeds if time to live is already enabled.
     EnableTimeToLive {
         table: String,
     },
-    /// The ARN of a table's stream, by DescribeTable.
+    /// DescribeTable, to get the ARN of the table's stream.
     StreamOf {
         table: String,
     },
-    /// A page of DescribeStream, behind a shard.
+    /// One page of DescribeStream, starting after the shard `after`.
     Shards {
         table: String,
         stream: String,
         after: Option<String>,
     },
-    /// GetShardIterator: behind a sequence number, or TRIM_HORIZON.
+    /// GetShardIterator, after the given sequence number or else from TRIM_HORIZON.
     ShardIterator {
         table: String,
         stream: String,
@@ -255,13 +255,13 @@ pub enum Operation {
         iterator: String,
         limit: u32,
     },
-    /// CreateEventSourceMapping of the table's stream with a function that notes what it is called with, from TRIM_HORIZON; or
-    /// UpdateEventSourceMapping, if there is one.
+    /// CreateEventSourceMapping from the table's stream (at TRIM_HORIZON) to a function that logs the records it
+    /// receives, or UpdateEventSourceMapping if the mapping exists.
     Map {
         table: String,
-        mapping: MappingShape,
+        mapping: MappingOptions,
     },
-    /// What the function has noted.
+    /// Fetches the stream records that the trigger's function has received so far.
     Deliveries {
         table: String,
     },
@@ -272,9 +272,9 @@ pub enum Operation {
     },
 }
 
-/// An event source mapping.
+/// The settings of an event source mapping.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct MappingShape {
+pub struct MappingOptions {
     pub enabled: bool,
     pub batch_size: u32,
     /// `ParallelizationFactor`.
@@ -282,21 +282,21 @@ pub struct MappingShape {
     pub bisects: bool,
 }
 
-/// A record that a function was called with, as far as workloads look at it.
+/// A stream record delivered to the trigger's function, reduced to the fields that workloads check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     pub pk: String,
-    /// `v` of the new image; 0 if there is none.
+    /// The attribute `v` of the record's new image, or 0 if there is none.
     pub v: i64,
 }
 
-/// A shard as DescribeStream shows it.
+/// A stream shard, as returned by DescribeStream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shard {
     pub id: String,
     pub parent: Option<String>,
     pub starting: String,
-    /// `None`: it is open.
+    /// The shard's ending sequence number, or `None` if the shard is still open.
     pub ending: Option<String>,
 }
 
@@ -304,7 +304,7 @@ pub struct Shard {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Record {
     pub sequence: String,
-    /// `eventName`.
+    /// The record's `eventName`: INSERT, MODIFY or REMOVE.
     pub kind: String,
     pub keys: Item,
     pub old: Option<Item>,
@@ -314,12 +314,12 @@ pub struct Record {
 }
 
 impl Operation {
-    /// What it does, be it said in PartiQL or not.
+    /// Returns the operation inside a PartiQL `Statement`, or `self` for any other operation.
     pub fn plain(&self) -> &Operation {
         if let Operation::Statement(plain) = self { plain } else { self }
     }
 
-    /// Whether it can change anything.
+    /// Returns whether the operation can modify the database.
     pub fn is_write(&self) -> bool {
         if let Operation::Backups { call, .. } = self {
             return call.is_write();
@@ -340,13 +340,13 @@ impl Operation {
         )
     }
 
-    /// The table's name, also where its ARN stands. Of a transaction the first item's.
+    /// Returns the table's name, extracting it from an ARN if needed. For a transaction, uses the first item's table.
     pub fn table(&self) -> &str {
         let given = self.name_or_arn();
         given.rsplit_once('/').map_or(given, |(_, name)| name)
     }
 
-    /// The region that the table's ARN names; `None`: its name alone stands there.
+    /// Returns the region in the table's ARN, or `None` if the table is given by name.
     pub fn region(&self) -> Option<&str> {
         self.name_or_arn().strip_prefix("arn:aws:dynamodb:")?.split(':').next()
     }
@@ -390,25 +390,26 @@ pub enum TableStatus {
     Deleting,
 }
 
-/// What the database said. A refusal that speaks of the data is an answer, too.
+/// A response from the database. Errors that describe the data, such as a failed condition, count as answers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Answer {
-    /// A Get.
+    /// The result of a `Get`: the item, if it exists.
     Item(Option<Item>),
-    /// A write; an Update with the item as it is now.
+    /// A write succeeded. For an `Update`, holds the updated item.
     Written(Option<Item>),
-    /// `ConditionalCheckFailedException`; of an INSERT `DuplicateItemException`.
+    /// `ConditionalCheckFailedException`, or `DuplicateItemException` for a PartiQL INSERT.
     ConditionFailed,
-    /// `ValidationException` for an item that is too large, or has an index's key of another type.
-    UnfitItem,
-    /// A batch: the items that were read, and the items and keys that were left unprocessed.
+    /// `ValidationException` for an item that is too large or has an index key of the wrong type.
+    #[serde(rename = "UnfitItem")]
+    InvalidItem,
+    /// The result of a batch: the items that were read, and the items or keys that were left unprocessed.
     Batch {
         items: Vec<Item>,
         unprocessed: Vec<Item>,
     },
-    /// A TransactGet.
+    /// The result of a `TransactGet`, with one entry per requested key.
     Items(Vec<Option<Item>>),
-    /// `TransactionCanceledException`, with the code of each reason.
+    /// `TransactionCanceledException`, with the code of each cancellation reason.
     Cancelled(Vec<String>),
     /// `TransactionConflictException`.
     Conflict,
@@ -419,15 +420,15 @@ pub enum Answer {
         /// `LastEvaluatedKey`.
         next: Option<Item>,
     },
-    /// DescribeTable, and what CreateTable and DeleteTable reply.
+    /// The table status returned by DescribeTable, CreateTable or DeleteTable.
     Table(TableStatus),
     /// `ResourceNotFoundException`.
     NoSuchTable,
     /// `ResourceInUseException`.
     TableInUse,
-    /// The index is not there, or not yet to be read.
+    /// The index does not exist or is not readable yet.
     NoSuchIndex,
-    /// A `StreamOf`.
+    /// The result of `StreamOf`: the stream's ARN, if the table has a stream.
     Stream(Option<String>),
     Shards {
         shards: Vec<Shard>,
@@ -440,31 +441,33 @@ pub enum Answer {
         /// `NextShardIterator`.
         next: Option<String>,
     },
-    /// A `Map`.
+    /// The event source mapping was created or updated.
     Mapped,
-    /// `ResourceInUseException` of a mapping.
+    /// `ResourceInUseException` for an event source mapping.
     MappingInUse,
-    /// In the order in which they were noted.
+    /// The records that the trigger's function has received, in order of arrival.
     Deliveries(Vec<Delivery>),
     /// `ExpiredIteratorException` and `TrimmedDataAccessException`.
     RecordsGone,
     Backups(BackupAnswer),
 }
 
-/// How an operation failed, with what was heard.
+/// The way in which an operation failed, with the error message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Failure {
-    /// It had no effect, and never will: the connection was refused, or it was throttled.
+    /// The operation had no effect and never will, for example because the connection was refused or it was throttled.
     Definite(String),
-    /// It may have had its effect, or may have it later: no answer in time, a broken connection, any 5xx.
+    /// The operation may have taken effect or may do so later, as after a timeout, a broken connection or any 5xx.
     Unknown(String),
-    /// An answer that no sound database gives to such a request, as a validation error or a reply that cannot be read.
-    /// A violation by itself.
-    Absurd(String),
+    /// A response that a correct database never gives to this request, such as a validation error or a malformed body.
+    /// It always counts as a violation.
+    #[serde(rename = "Absurd")]
+    InvalidResponse(String),
 }
 
 impl Failure {
-    /// Of a write to another region, whatever that one answers: it may have its effect here at any later time, or lose.
+    /// Returns the outcome recorded for every write sent to another region: unknown, because such a write may be
+    /// replicated to this region at any later time, or lose to a conflicting write.
     pub fn remote() -> Failure {
         Failure::Unknown("it was sent to another region".to_owned())
     }
@@ -475,7 +478,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_known_by_its_name_and_by_its_arn() {
+    fn table_name_and_region_are_parsed_from_name_or_arn() {
         let describe = |table: &str| Operation::DescribeTable { table: table.to_owned() };
         let (named, of_region) = (describe("music"), describe("arn:aws:dynamodb:eu-west-1:000000000000:table/music"));
         assert_eq!((named.table(), named.region()), ("music", None));

@@ -1,16 +1,16 @@
-//! Counters: `ADD n 1`, tried again after definite failures only. Counts exactly what was acknowledged, and of what nobody
-//! answered at most all.
+//! The `counter` workload: clients increment counters with `ADD n 1` and retry only after definite failures. A counter
+//! must include each acknowledged increment exactly once, and each increment with an unknown outcome at most once.
 
 use crate::{
+    checking::{item, number, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape},
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::collections::BTreeMap;
 
-/// Attempts at one addition.
+/// Maximum attempts per increment.
 const TRIES_MAX: u32 = 5;
 
 pub struct Counters {
@@ -46,11 +46,11 @@ impl Workload for Counters {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, _) = self.keys.choose(session);
             if session.below(4) == 0 {
-                // Its outcome is in the history.
+                // Ignore the result, because the session records it in the history.
                 let _ = session.call(self.read(key)).await;
                 return;
             }
@@ -62,36 +62,36 @@ impl Workload for Counters {
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.keys.read_used(session, |key| vec![self.read(key)]).await })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         for (name, counter) in counters(history) {
-            counter.check(&name, &mut judgement);
+            counter.check(&name, &mut result);
         }
-        judgement
+        result
     }
 }
 
-/// A count that somebody saw.
+/// A counter value returned by a read or an increment.
 #[derive(Clone, Copy)]
-struct Sight {
+struct Observation {
     at: usize,
     started_us: u64,
     ended_us: u64,
     count: i64,
-    /// Whether it is the reply to an addition, which it includes.
-    adds: bool,
+    /// Whether the value was returned by an increment, and therefore includes that increment.
+    is_increment: bool,
 }
 
-/// What is known of one counter.
+/// The observed values and attempted increments of one counter.
 #[derive(Default)]
 struct Counter {
-    sights: Vec<Sight>,
-    /// When each addition began that may have had an effect.
-    begun_us: Vec<u64>,
+    observations: Vec<Observation>,
+    /// Start times of all increments that may have taken effect.
+    increment_starts_us: Vec<u64>,
 }
 
 fn counters(history: &[Event]) -> BTreeMap<String, Counter> {
@@ -99,59 +99,64 @@ fn counters(history: &[Event]) -> BTreeMap<String, Counter> {
     for (at, event) in history.iter().enumerate() {
         let (Operation::Get { key, .. } | Operation::Update { key, .. }) = &event.operation else { continue };
         let counter = counters.entry(text(key, "pk").unwrap_or_default().to_owned()).or_default();
-        let adds = event.operation.is_write();
-        if adds && (event.answer().is_some() || event.is_unknown()) {
-            counter.begun_us.push(event.started_us);
+        let is_increment = event.operation.is_write();
+        if is_increment && (event.answer().is_some() || event.is_unknown()) {
+            counter.increment_starts_us.push(event.started_us);
         }
         if let (Some(Answer::Item(seen) | Answer::Written(seen)), Some(ended_us)) = (event.answer(), event.ended_us) {
             let count = seen.as_ref().and_then(|item| number(item, "n")).unwrap_or(0);
-            counter.sights.push(Sight { at, started_us: event.started_us, ended_us, count, adds });
+            counter.observations.push(Observation { at, started_us: event.started_us, ended_us, count, is_increment });
         }
     }
     counters
 }
 
 impl Counter {
-    fn check(mut self, name: &str, judgement: &mut Judgement) {
-        self.check_once(name, judgement);
-        self.check_order(name, judgement);
-        self.begun_us.sort_unstable();
-        for sight in &self.sights {
-            let begun = self.begun_us.partition_point(|begun| *begun <= sight.ended_us) as i64;
-            if sight.count > begun {
-                let explanation = format!("{name} was {} when only {begun} additions had begun", sight.count);
-                judgement.violate("an addition counts once", explanation, vec![sight.at]);
+    fn check(mut self, name: &str, result: &mut CheckResult) {
+        self.check_once(name, result);
+        self.check_order(name, result);
+        self.increment_starts_us.sort_unstable();
+        for observation in &self.observations {
+            let started = self.increment_starts_us.partition_point(|started| *started <= observation.ended_us) as i64;
+            if observation.count > started {
+                let explanation =
+                    format!("{name} was {} when only {started} increments had started", observation.count);
+                result.add_violation("an increment is applied at most once", explanation, vec![observation.at]);
             }
         }
     }
 
-    /// Every addition makes another number.
-    fn check_once(&self, name: &str, judgement: &mut Judgement) {
-        let mut made: BTreeMap<i64, usize> = BTreeMap::new();
-        for sight in self.sights.iter().filter(|sight| sight.adds) {
-            if let Some(other) = made.insert(sight.count, sight.at) {
-                let explanation = format!("two additions made {name} {}", sight.count);
-                judgement.violate("an acknowledged addition counts", explanation, vec![other, sight.at]);
+    /// Checks that no two increments returned the same counter value.
+    fn check_once(&self, name: &str, result: &mut CheckResult) {
+        let mut returned: BTreeMap<i64, usize> = BTreeMap::new();
+        for observation in self.observations.iter().filter(|observation| observation.is_increment) {
+            if let Some(other) = returned.insert(observation.count, observation.at) {
+                let explanation = format!("two increments of {name} both returned {}", observation.count);
+                result.add_violation("an acknowledged increment is not lost", explanation, vec![other, observation.at]);
             }
         }
     }
 
-    /// What ended before another began saw no more than it, and less if the other is an addition. With the above this means
-    /// that every read sees all acknowledged additions.
-    fn check_order(&self, name: &str, judgement: &mut Judgement) {
-        let (mut by_start, mut by_end) = (self.sights.clone(), self.sights.clone());
-        by_start.sort_by_key(|sight| sight.started_us);
-        by_end.sort_by_key(|sight| sight.ended_us);
-        let (mut ended, mut most): (usize, Option<Sight>) = (0, None);
-        for sight in by_start {
-            while let Some(before) = by_end.get(ended).filter(|before| before.ended_us < sight.started_us) {
+    /// Checks that the counter never decreases in real-time order, and that an increment returns more than any earlier
+    /// operation. Together with `check_once`, this implies that every read sees all acknowledged increments.
+    fn check_order(&self, name: &str, result: &mut CheckResult) {
+        let (mut by_start, mut by_end) = (self.observations.clone(), self.observations.clone());
+        by_start.sort_by_key(|observation| observation.started_us);
+        by_end.sort_by_key(|observation| observation.ended_us);
+        let (mut ended, mut most): (usize, Option<Observation>) = (0, None);
+        for observation in by_start {
+            while let Some(before) = by_end.get(ended).filter(|before| before.ended_us < observation.started_us) {
                 most = most.filter(|most| most.count >= before.count).or(Some(*before));
                 ended += 1;
             }
             let Some(most) = most else { continue };
-            if sight.count < most.count || sight.adds && sight.count == most.count {
-                let explanation = format!("{name} was {}, and later {}", most.count, sight.count);
-                judgement.violate("an acknowledged addition counts", explanation, vec![most.at, sight.at]);
+            if observation.count < most.count || observation.is_increment && observation.count == most.count {
+                let explanation = format!("{name} was {}, and later {}", most.count, observation.count);
+                result.add_violation(
+                    "an acknowledged increment is not lost",
+                    explanation,
+                    vec![most.at, observation.at],
+                );
             }
         }
     }
@@ -160,43 +165,46 @@ impl Counter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, failed, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, failed, unknown};
 
     fn counters() -> Counters {
         Counters::new("t".to_owned())
     }
 
-    fn saw(count: i64) -> Option<crate::Item> {
+    fn counter_item(count: i64) -> Option<crate::Item> {
         Some(item([("pk", "counter 1".into()), ("n", count.into())]))
     }
 
     fn add(count: i64) -> (Operation, Answer) {
-        (counters().add(1), Answer::Written(saw(count)))
+        (counters().add(1), Answer::Written(counter_item(count)))
     }
 
     fn read(count: i64) -> (Operation, Answer) {
-        (counters().read(1), Answer::Item(if count == 0 { None } else { saw(count) }))
+        (counters().read(1), Answer::Item(if count == 0 { None } else { counter_item(count) }))
     }
 
     #[test]
-    fn exact_counts_are_accepted() {
-        sound(&counters(), &[event(0, 9, read(0)), event(0, 9, add(1)), event(0, 9, add(2)), event(10, 19, read(2))]);
-        // One without an answer may count, or not, or later.
+    fn correct_counter_values_are_accepted() {
+        assert_valid(
+            &counters(),
+            &[event(0, 9, read(0)), event(0, 9, add(1)), event(0, 9, add(2)), event(10, 19, read(2))],
+        );
+        // An increment without a response may take effect immediately, later, or never.
         let lost = unknown(0, counters().add(1));
-        sound(&counters(), &[lost.clone(), event(10, 19, add(2)), event(20, 29, read(2))]);
-        sound(&counters(), &[lost.clone(), event(10, 19, add(1)), event(20, 29, read(1))]);
-        sound(&counters(), &[lost, event(10, 19, add(1)), event(20, 29, read(1)), event(30, 39, read(2))]);
+        assert_valid(&counters(), &[lost.clone(), event(10, 19, add(2)), event(20, 29, read(2))]);
+        assert_valid(&counters(), &[lost.clone(), event(10, 19, add(1)), event(20, 29, read(1))]);
+        assert_valid(&counters(), &[lost, event(10, 19, add(1)), event(20, 29, read(1)), event(30, 39, read(2))]);
     }
 
     #[test]
-    fn lost_and_doubled_additions_are_refused() {
-        refused(&counters(), &[event(0, 9, add(1)), event(10, 19, add(1))]);
-        refused(&counters(), &[event(0, 9, add(1)), event(10, 19, read(0))]);
-        refused(&counters(), &[event(0, 9, add(1)), event(10, 19, read(2))]);
-        refused(&counters(), &[event(0, 9, add(2))]);
-        refused(&counters(), &[failed(0, 9, counters().add(1)), event(10, 19, read(1))]);
-        refused(&counters(), &[unknown(0, counters().add(1)), event(10, 19, read(2))]);
-        refused(
+    fn lost_or_duplicated_increments_are_violations() {
+        assert_violation(&counters(), &[event(0, 9, add(1)), event(10, 19, add(1))]);
+        assert_violation(&counters(), &[event(0, 9, add(1)), event(10, 19, read(0))]);
+        assert_violation(&counters(), &[event(0, 9, add(1)), event(10, 19, read(2))]);
+        assert_violation(&counters(), &[event(0, 9, add(2))]);
+        assert_violation(&counters(), &[failed(0, 9, counters().add(1)), event(10, 19, read(1))]);
+        assert_violation(&counters(), &[unknown(0, counters().add(1)), event(10, 19, read(2))]);
+        assert_violation(
             &counters(),
             &[event(0, 9, add(1)), event(0, 9, add(2)), event(10, 19, read(2)), event(20, 29, read(1))],
         );

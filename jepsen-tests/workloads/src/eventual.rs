@@ -1,30 +1,30 @@
-//! Eventually consistent reads: they see only what was written, and how old it was is measured. After some quiet seconds they are not
-//! old at all.
+//! The `eventual` workload: eventually consistent reads must return values that were written, and their staleness is
+//! measured. After a few seconds without writes or faults, they must not be stale at all.
 
 use crate::{
+    checking::{item, number, text},
     client::{Answer, BoxFuture, Consistency, Failure, Operation, Shape},
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::collections::BTreeMap;
 
 pub struct Eventual {
     table: String,
     keys: Keys,
-    /// How old a read may be, in milliseconds. `None`: that is only measured.
-    age_ms_max: Option<f64>,
+    /// Maximum staleness of a read in milliseconds. If `None`, staleness is only measured.
+    staleness_ms_max: Option<f64>,
 }
 
 impl Eventual {
     pub fn new(table: String) -> Eventual {
-        Eventual { table, keys: Keys::new(3, 200), age_ms_max: None }
+        Eventual { table, keys: Keys::new(3, 200), staleness_ms_max: None }
     }
 
-    /// The same where reads may not be older than that.
-    pub fn bounded(table: String, age_ms_max: f64) -> Eventual {
-        Eventual { age_ms_max: Some(age_ms_max), ..Eventual::new(table) }
+    /// Creates the workload with a limit on the staleness of reads, in milliseconds.
+    pub fn bounded(table: String, staleness_ms_max: f64) -> Eventual {
+        Eventual { staleness_ms_max: Some(staleness_ms_max), ..Eventual::new(table) }
     }
 
     fn write(&self, key: u64, value: i64) -> Operation {
@@ -51,32 +51,32 @@ impl Workload for Eventual {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
             let operation = match session.below(3) {
                 0 => self.write(key, value),
                 _ => self.read(key, Consistency::Eventual),
             };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn quiet_reads(&self) -> Vec<Operation> {
+    fn convergence_reads(&self) -> Vec<Operation> {
         self.keys.used().into_iter().map(|key| self.read(key, Consistency::Eventual)).collect()
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            // The strong one wakes a partition that sleeps, so that replicas which were down hear what they missed.
+            // The strong read wakes a quiescent partition, so that replicas that were down catch up.
             let reads = |key| vec![self.read(key, Consistency::Strong), self.read(key, Consistency::Eventual)];
             self.keys.read_used(session, reads).await
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let (mut judgement, mut ages_ms) = (Judgement::default(), Vec::new());
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let (mut result, mut ages_ms) = (CheckResult::default(), Vec::new());
         let writes = writes(history);
         for (at, event) in history.iter().enumerate() {
             let (Operation::Get { key, .. }, Some(Answer::Item(seen))) = (&event.operation, event.answer()) else {
@@ -84,38 +84,42 @@ impl Workload for Eventual {
             };
             let of_key = text(key, "pk").and_then(|key| writes.get(key));
             let writes = of_key.map_or(&[][..], Vec::as_slice);
-            // The item was not there at first: as old as the first write that was surely done.
+            // A read that finds no item is stale from the time at which the first write was acknowledged.
             let age = match seen.as_ref().map(|item| number(item, "v").unwrap_or(-1)) {
-                None => age_ms(writes, None, event),
+                None => staleness_ms(writes, None, event),
                 Some(value) => {
                     let write = writes.iter().find(|write| write.value == value);
-                    match write.filter(|write| event.ended_us.is_none_or(|ended| write.began_us <= ended)) {
-                        Some(write) => age_ms(writes, Some(write), event),
+                    match write.filter(|write| event.ended_us.is_none_or(|ended| write.started_us <= ended)) {
+                        Some(write) => staleness_ms(writes, Some(write), event),
                         None => {
-                            let explanation = format!("{value} was read, which nobody had written");
-                            judgement.violate("an eventual read sees what was written", explanation, vec![at]);
+                            let explanation = format!("read the value {value}, which was never written");
+                            result.add_violation(
+                                "an eventually consistent read returns a written value",
+                                explanation,
+                                vec![at],
+                            );
                             continue;
                         }
                     }
                 }
             };
-            // Only the quiet reads are a group.
-            let age_ms_max = if event.group > 0 { Some(0.0) } else { self.age_ms_max };
-            if let Some(most) = age_ms_max.filter(|most| age > *most) {
-                let explanation = format!("{seen:?} was read, which had been overwritten for {age} ms, at most {most}");
-                judgement.violate("a read is as new as was promised", explanation, vec![at]);
+            // Only the reads from `convergence_reads` have a group number, and they must not be stale.
+            let staleness_ms_max = if event.group > 0 { Some(0.0) } else { self.staleness_ms_max };
+            if let Some(most) = staleness_ms_max.filter(|most| age > *most) {
+                let explanation = format!("read {seen:?}, which was stale by {age} ms (the limit is {most} ms)");
+                result.add_violation("reads stay within the staleness limit", explanation, vec![at]);
             }
             ages_ms.push(age);
         }
-        measure(ages_ms, &mut judgement);
-        judgement
+        measure(ages_ms, &mut result);
+        result
     }
 }
 
 struct Write {
     value: i64,
-    began_us: u64,
-    /// `None`: nobody was told that it was done.
+    started_us: u64,
+    /// Time at which the write was acknowledged, or `None` if it never was.
     ended_us: Option<u64>,
 }
 
@@ -125,34 +129,35 @@ fn writes(history: &[Event]) -> BTreeMap<&str, Vec<Write>> {
         let Operation::Put { item, .. } = &event.operation else { continue };
         let (Some(key), Some(value)) = (text(item, "pk"), number(item, "v")) else { continue };
         let ended_us = event.effective_by_us();
-        writes.entry(key).or_default().push(Write { value, began_us: event.started_us, ended_us });
+        writes.entry(key).or_default().push(Write { value, started_us: event.started_us, ended_us });
     }
     writes
 }
 
-/// For how long, at least, what was read had been overwritten when the reading began.
-fn age_ms(writes: &[Write], seen: Option<&Write>, read: &Event) -> f64 {
-    let is_later = |write: &&Write| seen.is_none_or(|seen| seen.ended_us.is_some_and(|ended| write.began_us > ended));
+/// Returns a lower bound on a read's staleness: the milliseconds between the overwrite of the returned value and the
+/// start of the read.
+fn staleness_ms(writes: &[Write], seen: Option<&Write>, read: &Event) -> f64 {
+    let is_later = |write: &&Write| seen.is_none_or(|seen| seen.ended_us.is_some_and(|ended| write.started_us > ended));
     let overwritten_us = writes.iter().filter(is_later).filter_map(|write| write.ended_us).min();
     let age_us = overwritten_us.map_or(0, |overwritten| read.started_us.saturating_sub(overwritten));
     age_us as f64 / 1_000.0
 }
 
-fn measure(mut ages_ms: Vec<f64>, judgement: &mut Judgement) {
+fn measure(mut ages_ms: Vec<f64>, result: &mut CheckResult) {
     ages_ms.sort_by(f64::total_cmp);
     let stale = ages_ms.iter().filter(|age| **age > 0.0).count();
     let at =
         |per_mille: usize| ages_ms.get(ages_ms.len().saturating_sub(1) * per_mille / 1_000).copied().unwrap_or(0.0);
-    judgement.figures.insert("eventual_reads".to_owned(), ages_ms.len() as f64);
-    judgement.figures.insert("stale_reads".to_owned(), stale as f64);
-    judgement.figures.insert("staleness_p99_ms".to_owned(), at(990));
-    judgement.figures.insert("staleness_max_ms".to_owned(), at(1_000));
+    result.stats.insert("eventual_reads".to_owned(), ages_ms.len() as f64);
+    result.stats.insert("stale_reads".to_owned(), stale as f64);
+    result.stats.insert("staleness_p99_ms".to_owned(), at(990));
+    result.stats.insert("staleness_max_ms".to_owned(), at(1_000));
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, failed, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, failed, unknown};
 
     fn eventual() -> Eventual {
         Eventual::new("t".to_owned())
@@ -169,28 +174,28 @@ mod tests {
     }
 
     #[test]
-    fn old_values_are_accepted_and_measured() {
+    fn stale_reads_are_accepted_and_measured() {
         let history = [event(0, 9, write(1)), event(10, 19, write(2)), event(5_019, 5_029, read(1))];
-        sound(&eventual(), &history);
-        let judgement = eventual().check(&history);
-        assert_eq!(judgement.figures["stale_reads"], 1.0);
-        assert_eq!(judgement.figures["staleness_max_ms"], 5.0);
-        sound(&eventual(), &[unknown(0, write(1).0), event(10, 19, read(1))]);
+        assert_valid(&eventual(), &history);
+        let result = eventual().check(&history);
+        assert_eq!(result.stats["stale_reads"], 1.0);
+        assert_eq!(result.stats["staleness_max_ms"], 5.0);
+        assert_valid(&eventual(), &[unknown(0, write(1).0), event(10, 19, read(1))]);
     }
 
     #[test]
-    fn an_old_value_is_refused_when_all_was_quiet() {
+    fn stale_read_after_a_quiet_period_is_a_violation() {
         let quiet = |value| Event { group: 1, ..event(30, 39, read(value)) };
         let history = |value| [event(0, 9, write(1)), event(10, 19, write(2)), unknown(20, write(3).0), quiet(value)];
-        refused(&eventual(), &history(1));
-        sound(&eventual(), &history(2));
-        sound(&eventual(), &history(3));
+        assert_violation(&eventual(), &history(1));
+        assert_valid(&eventual(), &history(2));
+        assert_valid(&eventual(), &history(3));
     }
 
     #[test]
-    fn what_nobody_wrote_is_refused() {
-        refused(&eventual(), &[event(0, 9, read(1))]);
-        refused(&eventual(), &[event(0, 9, read(1)), event(10, 19, write(1))]);
-        refused(&eventual(), &[failed(0, 9, write(1).0), event(10, 19, read(1))]);
+    fn read_of_a_value_never_written_is_a_violation() {
+        assert_violation(&eventual(), &[event(0, 9, read(1))]);
+        assert_violation(&eventual(), &[event(0, 9, read(1)), event(10, 19, write(1))]);
+        assert_violation(&eventual(), &[failed(0, 9, write(1).0), event(10, 19, read(1))]);
     }
 }

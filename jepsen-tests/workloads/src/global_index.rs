@@ -1,28 +1,29 @@
-//! Items under global indexes: at any moment an index has nothing that nobody wrote, and when all is quiet it is exactly the
-//! projection of the items. One index is there from the beginning, and a vector index; another one is added and dropped meanwhile.
+//! The `global-index` workload: a global index must only ever contain values that were written, and must converge to
+//! the projection of the table's items. One global index and a vector index exist from the start. Another global index
+//! is added and dropped during the run.
 
 mod added;
 
 use crate::{
+    checking::{item, number, text},
     client::{
         ADDED_INDEX, Answer, BoxFuture, Consistency, Expression, Failure, GLOBAL_INDEX, Item, NEAREST_MAX, Operation,
-        PageOf, Shape, VECTOR_INDEX,
+        PageSource, Shape, VECTOR_INDEX,
     },
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
 };
 
-pub(crate) use added::{add_and_look, check_added};
+pub(crate) use added::{add_and_read_index, check_added};
 
-/// Items in a collection at most.
-const SORTS: u64 = 4;
-/// Few grades, so that items meet in the index.
+/// Number of sort keys per item collection.
+const SORT_KEYS: u64 = 4;
+/// Number of distinct `grade` values. It is small so that items share partition keys in the index.
 const GRADES: u64 = 3;
 
 pub struct GlobalIndexes {
@@ -30,7 +31,7 @@ pub struct GlobalIndexes {
     keys: Keys,
 }
 
-/// An item as it stands in an index: `v` only where the index has it.
+/// An index entry as (`pk`, `sk`, `grade`, `v`). `v` is `None` if the index does not project it.
 pub(crate) type Entry = (String, i64, i64, Option<i64>);
 
 impl GlobalIndexes {
@@ -62,11 +63,11 @@ impl GlobalIndexes {
     }
 
     fn read(&self, key: u64) -> Operation {
-        let of = PageOf::Query { pk: collection_name(key), index: None, backward: false };
+        let of = PageSource::Query { pk: collection_name(key), index: None, backward: false };
         Operation::Page { table: self.table.clone(), of, consistency: Consistency::Strong, limit: None, after: None }
     }
 
-    /// What the items of the table leave in an index that has `v`, read strongly.
+    /// Reads the table with strong consistency and returns the entries expected in an index that projects `v`.
     async fn items(&self, session: &Session) -> Result<BTreeSet<Entry>, Failure> {
         let mut found = BTreeSet::new();
         for key in self.keys.used() {
@@ -78,21 +79,21 @@ impl GlobalIndexes {
     }
 }
 
-/// A page of a global index.
+/// Builds a request for one page of a global index.
 pub(crate) fn read_index(table: &str, index: &str, limit: Option<u32>, after: Option<Item>) -> Operation {
-    let of = PageOf::Index { index: index.to_owned() };
+    let of = PageSource::Index { index: index.to_owned() };
     Operation::Page { table: table.to_owned(), of, consistency: Consistency::Eventual, limit, after }
 }
 
-/// All entries of a global index.
+/// Reads all entries of a global index.
 pub(crate) async fn entries(session: &Session, table: &str, index: &str) -> Result<BTreeSet<Entry>, Failure> {
-    let found = session.read_pages(table, PageOf::Index { index: index.to_owned() }).await?;
+    let found = session.read_pages(table, PageSource::Index { index: index.to_owned() }).await?;
     Ok(found.iter().filter_map(entry).collect())
 }
 
-/// Compares [`ADDED_INDEX`] with the items of its table, and adds it first if it is not there.
+/// Compares [`ADDED_INDEX`] with the table's items, creating the index first if it does not exist.
 pub(crate) async fn compare_added(session: &Session, table: &str, items: BTreeSet<Entry>) -> Result<(), Failure> {
-    add_and_look(session, table).await?;
+    add_and_read_index(session, table).await?;
     let keys = items.into_iter().map(|(pk, sk, grade, _)| (pk, sk, grade, None)).collect();
     compare(ADDED_INDEX, &keys, &entries(session, table, ADDED_INDEX).await?)
 }
@@ -105,12 +106,13 @@ fn key_item(key: u64, sort: i64) -> Item {
     item([("pk", collection_name(key).into()), ("sk", sort.into())])
 }
 
-/// `None`: the item is not in an index on `grade`.
+/// Returns the item's entry in an index on `grade`, or `None` if the item lacks a key attribute of that index.
 pub(crate) fn entry(item: &Item) -> Option<Entry> {
     Some((text(item, "pk")?.to_owned(), number(item, "sk")?, number(item, "grade")?, number(item, "v")))
 }
 
-/// What a search must find: of the items of that grade those with the lowest values, in their order.
+/// Returns the expected result of a vector search: the items with this `grade` and the lowest values, in ascending
+/// order.
 fn nearest(items: &BTreeSet<Entry>, grade: i64) -> Vec<&Entry> {
     let mut found: Vec<&Entry> = items.iter().filter(|(_, _, of, value)| *of == grade && value.is_some()).collect();
     found.sort_by_key(|(.., value)| *value);
@@ -118,12 +120,12 @@ fn nearest(items: &BTreeSet<Entry>, grade: i64) -> Vec<&Entry> {
     found
 }
 
-/// Says where an index differs from the items.
+/// Returns an error that names the first missing and the first extra entry if the index differs from the table's items.
 pub(crate) fn compare<E: Ord + Debug>(index: &str, items: &BTreeSet<E>, entries: &BTreeSet<E>) -> Result<(), Failure> {
     match (items.difference(entries).next(), entries.difference(items).next()) {
         (None, None) => Ok(()),
-        (lacks, has) => {
-            Err(Failure::Unknown(format!("index {index} lacks {lacks:?} and has {has:?} beyond the items")))
+        (missing, extra) => {
+            Err(Failure::Unknown(format!("index {index} differs from the table: missing {missing:?}, extra {extra:?}")))
         }
     }
 }
@@ -137,13 +139,13 @@ impl Workload for GlobalIndexes {
         vec![(self.table.clone(), Shape::GloballyIndexed)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            let sort = session.below(SORTS) as i64;
+            let sort = session.below(SORT_KEYS) as i64;
             let grade = Some(session.below(GRADES) as i64).filter(|_| session.below(4) > 0);
             let operation = match session.below(80) {
-                0 => return add_and_look(session, &self.table).await.unwrap_or_default(),
+                0 => return add_and_read_index(session, &self.table).await.unwrap_or_default(),
                 1 => Operation::DropIndex { table: self.table.clone() },
                 2..40 => self.put(key, sort, grade, value),
                 40..60 => self.regrade(key, sort, grade),
@@ -151,12 +153,12 @@ impl Workload for GlobalIndexes {
                 70..74 => Operation::Search { table: self.table.clone(), grade: session.below(GRADES) as i64 },
                 _ => read_index(&self.table, GLOBAL_INDEX, Some(1 + session.below(5) as u32), None),
             };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let items = self.items(session).await?;
             compare(GLOBAL_INDEX, &items, &entries(session, &self.table, GLOBAL_INDEX).await?)?;
@@ -168,17 +170,18 @@ impl Workload for GlobalIndexes {
                 let found: Vec<Entry> = found.iter().filter_map(entry).collect();
                 let expected = nearest(&items, grade);
                 if !found.iter().eq(expected.iter().copied()) {
-                    let said = format!("index {VECTOR_INDEX} finds {found:?} of grade {grade}, not {expected:?}");
-                    return Err(Failure::Unknown(said));
+                    let message =
+                        format!("index {VECTOR_INDEX} returned {found:?} for grade {grade}, expected {expected:?}");
+                    return Err(Failure::Unknown(message));
                 }
             }
             compare_added(session, &self.table, items).await
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        let mut written = Written::new();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        let mut written = WrittenValues::new();
         for event in history {
             if let Operation::Put { item, .. } = &event.operation
                 && let (Some(pk), Some(sk), Some(value)) = (text(item, "pk"), number(item, "sk"), number(item, "v"))
@@ -186,20 +189,20 @@ impl Workload for GlobalIndexes {
                 written.entry(value).or_insert((pk, sk, event.started_us));
             }
         }
-        check_entries(history, &written, &mut judgement);
-        check_added(history, &mut judgement);
-        judgement
+        check_entries(history, &written, &mut result);
+        check_added(history, &mut result);
+        result
     }
 }
 
-/// When each value was first sent, and of which item.
-pub(crate) type Written<'a> = BTreeMap<i64, (&'a str, i64, u64)>;
+/// Maps each written value to its item's `pk` and `sk`, and to the time in microseconds at which it was first sent.
+pub(crate) type WrittenValues<'a> = BTreeMap<i64, (&'a str, i64, u64)>;
 
-/// Whatever anybody saw in a global index was written, and to that item.
-pub(crate) fn check_entries(history: &[Event], written: &Written<'_>, judgement: &mut Judgement) {
+/// Checks that every value read from a global or vector index had been written to that same item.
+pub(crate) fn check_entries(history: &[Event], written: &WrittenValues<'_>, result: &mut CheckResult) {
     for (at, event) in history.iter().enumerate() {
         let index = match &event.operation {
-            Operation::Page { of: PageOf::Index { index }, .. } => index,
+            Operation::Page { of: PageSource::Index { index }, .. } => index,
             Operation::Search { .. } => VECTOR_INDEX,
             _ => continue,
         };
@@ -208,8 +211,8 @@ pub(crate) fn check_entries(history: &[Event], written: &Written<'_>, judgement:
             let Some(value) = value else { continue };
             let write = written.get(&value).filter(|(of, sort, _)| *of == pk && *sort == sk);
             if write.is_none_or(|(_, _, began)| event.ended_us.is_some_and(|ended| *began > ended)) {
-                let explanation = format!("index {index} has {value} of {pk} {sk}, grade {grade}, which nobody wrote");
-                judgement.violate("an index has what was written", explanation, vec![at]);
+                let explanation = format!("index {index} has unwritten value {value} for {pk} {sk}, grade {grade}");
+                result.add_violation("an index contains only written values", explanation, vec![at]);
             }
         }
     }
@@ -220,7 +223,7 @@ mod tests {
     use super::*;
     use crate::{
         client::TableStatus,
-        testing::{event, refused, sound, unknown},
+        testing::{assert_valid, assert_violation, event, unknown},
     };
 
     fn indexes() -> GlobalIndexes {
@@ -234,7 +237,7 @@ mod tests {
     fn read(seen: &[(i64, i64, i64)]) -> (Operation, Answer) {
         let items = seen.iter().map(|(sort, grade, value)| {
             let Operation::Put { item, .. } = indexes().put(1, *sort, Some(*grade), *value) else {
-                unreachable!("a put")
+                unreachable!("`put` returns a Put operation")
             };
             item
         });
@@ -242,8 +245,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_accepted_however_old() {
-        sound(
+    fn stale_index_entries_are_accepted() {
+        assert_valid(
             &indexes(),
             &[
                 event(0, 9, put(1, Some(2), 10)),
@@ -255,38 +258,38 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_wrote_is_refused() {
-        refused(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(1, 2, 11)]))]);
-        refused(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(2, 2, 10)]))]);
-        refused(&indexes(), &[event(0, 9, read(&[(1, 2, 10)])), event(10, 19, put(1, Some(2), 10))]);
+    fn index_entry_with_a_value_that_was_never_written_is_a_violation() {
+        assert_violation(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(1, 2, 11)]))]);
+        assert_violation(&indexes(), &[event(0, 9, put(1, Some(2), 10)), event(10, 19, read(&[(2, 2, 10)]))]);
+        assert_violation(&indexes(), &[event(0, 9, read(&[(1, 2, 10)])), event(10, 19, put(1, Some(2), 10))]);
     }
 
     #[test]
-    fn an_index_that_can_be_read_has_what_was_there_before() {
+    fn added_index_must_contain_existing_items_once_readable() {
         let history = |between: Option<Event>, items: Vec<Item>| {
             let add = (Operation::AddIndex { table: "t".to_owned() }, Answer::Table(TableStatus::Updating));
-            let look = (added::look("t"), Answer::Page { items, next: None });
-            let looked = [event(20, 29, add), event(30, 39, look)].map(|event| Event { group: 1, ..event });
-            [event(1, 9, put(1, Some(2), 10))].into_iter().chain(between).chain(looked).collect::<Vec<_>>()
+            let index_read = (added::scan_added_index("t"), Answer::Page { items, next: None });
+            let grouped = [event(20, 29, add), event(30, 39, index_read)].map(|event| Event { group: 1, ..event });
+            [event(1, 9, put(1, Some(2), 10))].into_iter().chain(between).chain(grouped).collect::<Vec<_>>()
         };
         let entry = |grade: i64| item([("pk", "collection 1".into()), ("sk", 1.into()), ("grade", grade.into())]);
-        sound(&indexes(), &history(None, vec![entry(2)]));
-        refused(&indexes(), &history(None, vec![entry(1)]));
-        refused(&indexes(), &history(None, Vec::new()));
-        sound(&indexes(), &history(Some(unknown(10, indexes().delete(1, 1))), Vec::new()));
-        sound(&indexes(), &history(Some(event(10, 25, put(1, Some(1), 11))), Vec::new()));
+        assert_valid(&indexes(), &history(None, vec![entry(2)]));
+        assert_violation(&indexes(), &history(None, vec![entry(1)]));
+        assert_violation(&indexes(), &history(None, Vec::new()));
+        assert_valid(&indexes(), &history(Some(unknown(10, indexes().delete(1, 1))), Vec::new()));
+        assert_valid(&indexes(), &history(Some(event(10, 25, put(1, Some(1), 11))), Vec::new()));
     }
 
     #[test]
-    fn a_search_finds_the_lowest_values_of_a_grade() {
+    fn expected_vector_search_result_is_the_lowest_values_with_the_given_partition_key() {
         let items: BTreeSet<Entry> =
             (0..200).map(|value| ("c".to_owned(), value, value % 2, Some(300 - value))).collect();
         let values: Vec<i64> = nearest(&items, 1).into_iter().filter_map(|(.., value)| *value).collect();
-        assert_eq!(values, (0..100).map(|place| 101 + 2 * place).collect::<Vec<i64>>());
+        assert_eq!(values, (0..100).map(|index| 101 + 2 * index).collect::<Vec<i64>>());
     }
 
     #[test]
-    fn a_difference_is_told() {
+    fn comparing_index_with_table_reports_missing_and_extra_entries() {
         let entry = |sort| ("collection 1".to_owned(), sort, 2, Some(5));
         let items = BTreeSet::from([entry(1), entry(2)]);
         assert_eq!(compare("i", &items, &items), Ok(()));

@@ -1,5 +1,6 @@
-//! What clients did and saw, in the order in which they began. Kept in memory, and as lines of JSON if somebody listens: a
-//! line when an operation begins and one when it ends, so that the history of a run that was broken off can be judged.
+//! Records the clients' operations and their outcomes, ordered by start time. The history is kept in memory and can
+//! also be streamed as JSON lines. The start and the end of an operation are separate lines, so that an interrupted run
+//! can still be checked.
 
 use crate::client::{Answer, Failure, Operation, Outcome};
 use serde::{Deserialize, Serialize};
@@ -9,21 +10,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
     pub client: u64,
-    /// Operations that belong together, as the pages of one Scan, have the same number.
+    /// Number shared by related operations, such as the pages of one Scan. 0 means that the operation is in no group.
     pub group: u64,
     pub operation: Operation,
-    /// When it was sent, in microseconds of a clock that all clients share.
+    /// Time at which the request was sent, in microseconds on a clock that all clients share.
     pub started_us: u64,
-    /// When its outcome came. `None`: the run ended before.
+    /// Time at which the operation ended, in microseconds. `None` if the run ended first.
     pub ended_us: Option<u64>,
-    /// `None`: the run ended before.
+    /// The operation's outcome, or `None` if the run ended first.
     pub outcome: Option<Outcome>,
-    /// The [latest second](crate::Surroundings::latest_s) that the database may have believed in when the outcome came.
+    /// [Upper bound](crate::ClientContext::latest_s) on the database's clocks when the operation ended, in Unix
+    /// seconds.
     pub latest_s: Option<i64>,
 }
 
 impl Event {
-    /// Whether it was sent to another region.
+    /// Returns whether the operation was sent to another region.
     pub fn is_remote(&self) -> bool {
         self.outcome == Some(Err(Failure::remote()))
     }
@@ -32,18 +34,18 @@ impl Event {
         self.outcome.as_ref()?.as_ref().ok()
     }
 
-    /// When an effect must have happened, if it has: at the answer. An operation without an answer may take effect at any time
-    /// later.
+    /// Returns the time by which the operation took effect, if it did at all, which is the time of its response.
+    /// Returns `None` without a response, because the operation may then take effect at any later time.
     pub fn effective_by_us(&self) -> Option<u64> {
         self.ended_us.filter(|_| self.answer().is_some())
     }
 
-    /// Whether it was over before that second can have come, by any clock that the database may go by.
+    /// Returns whether the operation ended before any database clock could have reached the Unix time `second`.
     pub fn is_before(&self, second: i64) -> bool {
         self.latest_s.is_some_and(|latest_s| latest_s < second)
     }
 
-    /// Whether it may have had an effect without anybody having been told.
+    /// Returns whether the outcome is indeterminate, meaning that the operation may or may not take effect.
     pub fn is_unknown(&self) -> bool {
         use crate::client::Failure;
         !matches!(&self.outcome, Some(Ok(_) | Err(Failure::Definite(_))))
@@ -60,7 +62,7 @@ pub enum Line {
 
 type Listener = Box<dyn Fn(&Line) + Send + Sync>;
 
-/// A history that grows.
+/// A thread-safe history to which clients append during a run.
 #[derive(Default)]
 pub struct History {
     state: Mutex<State>,
@@ -74,7 +76,7 @@ struct State {
 }
 
 impl History {
-    /// `listener` is told every line as it comes: it writes them to a file.
+    /// Creates a history that passes each new line to `listener`, which typically writes it to a file.
     pub fn with_listener(listener: impl Fn(&Line) + Send + Sync + 'static) -> History {
         History { state: Mutex::default(), listener: Some(Box::new(listener)) }
     }
@@ -83,20 +85,20 @@ impl History {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self, line: &Line) {
+    fn notify_listener(&self, line: &Line) {
         if let Some(listener) = &self.listener {
             listener(line);
         }
     }
 
-    /// A number for operations that belong together.
+    /// Allocates a new group number for a set of related operations.
     pub fn new_group(&self) -> u64 {
         let mut state = self.state();
         state.groups += 1;
         state.groups
     }
 
-    /// An operation is sent. Gives its number.
+    /// Records the start of an operation and returns its ID.
     pub fn begin(&self, client: u64, group: u64, at_us: u64, operation: Operation) -> usize {
         let event = Event {
             client,
@@ -112,11 +114,11 @@ impl History {
             state.events.push(event);
             state.events.len() - 1
         };
-        self.tell(&Line::Begin { id, client, group, at_us, operation });
+        self.notify_listener(&Line::Begin { id, client, group, at_us, operation });
         id
     }
 
-    /// Its outcome is there.
+    /// Records the outcome of the operation with this ID.
     pub fn end(&self, id: usize, at_us: u64, latest_s: i64, outcome: Outcome) {
         let latest_s = Some(latest_s);
         if let Some(event) = self.state().events.get_mut(id) {
@@ -124,10 +126,10 @@ impl History {
             event.outcome = Some(outcome.clone());
             event.latest_s = latest_s;
         }
-        self.tell(&Line::End { id, at_us, latest_s, outcome });
+        self.notify_listener(&Line::End { id, at_us, latest_s, outcome });
     }
 
-    /// Everything so far. An event's place is its number.
+    /// Returns all events so far, indexed by operation ID.
     pub fn events(&self) -> Vec<Event> {
         self.state().events.clone()
     }
@@ -145,7 +147,7 @@ impl History {
     }
 }
 
-/// How many operations had which end.
+/// Numbers of operations by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counts {
     pub succeeded: u64,
@@ -153,7 +155,8 @@ pub struct Counts {
     pub unknown: u64,
 }
 
-/// The events of a file's lines. Ends without a beginning, as a damaged file has them, say nothing and are left out.
+/// Rebuilds the events from the lines of a history file. `End` lines without a matching `Begin`, as in a damaged file,
+/// are ignored.
 pub fn events_of(lines: impl IntoIterator<Item = Line>) -> Vec<Event> {
     let mut events = std::collections::BTreeMap::new();
     for line in lines {
@@ -186,13 +189,13 @@ pub fn events_of(lines: impl IntoIterator<Item = Line>) -> Vec<Event> {
 mod tests {
     use super::*;
     use crate::{
+        checking::item,
         client::{Consistency, Expression, Failure, Shape, Value},
-        judging::item,
     };
     use std::sync::Arc;
 
     #[test]
-    fn a_history_comes_back_from_its_lines() {
+    fn history_round_trips_through_json_lines() {
         let lines: Arc<Mutex<Vec<String>>> = Arc::default();
         let kept = lines.clone();
         let history =
@@ -212,8 +215,8 @@ mod tests {
         let read = events_of(lines.iter().map(|line| serde_json::from_str(line).unwrap()));
         assert_eq!(read, history.events());
         assert_eq!(history.counts(), Counts { succeeded: 1, failed: 0, unknown: 2 });
-        // The end of the file is missing: what was under way is unknown.
-        let cut = events_of(lines[..4].iter().map(|line| serde_json::from_str(line).unwrap()));
-        assert!(cut[1].is_unknown() && cut[1].outcome.is_none());
+        // If the file is truncated, operations that were still in progress have an unknown outcome.
+        let truncated = events_of(lines[..4].iter().map(|line| serde_json::from_str(line).unwrap()));
+        assert!(truncated[1].is_unknown() && truncated[1].outcome.is_none());
     }
 }

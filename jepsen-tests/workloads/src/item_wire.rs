@@ -1,4 +1,4 @@
-//! Batches and PartiQL statements as requests, and the replies as their answers: JSON, so that both instruments send the same.
+//! JSON encoding of batch and PartiQL requests and decoding of their responses, shared by both test harnesses.
 
 use crate::{
     client::{Answer, Consistency, Expression, Item, Operation, TransactItem, Value},
@@ -6,12 +6,13 @@ use crate::{
 };
 use serde_json::{Value as Json, json};
 
-const MISSING: &str = "attribute_not_exists(pk)";
-const THERE: &str = "attribute_exists(pk)";
+const ITEM_NOT_EXISTS: &str = "attribute_not_exists(pk)";
+const ITEM_EXISTS: &str = "attribute_exists(pk)";
 
-/// `X-Amz-Target` and body of a batch or a statement; `None`: it is another operation, or one that PartiQL cannot say.
+/// Returns the `X-Amz-Target` header and the JSON body for a batch or a PartiQL statement. Returns `None` for other
+/// operations, and for those that PartiQL cannot express.
 ///
-/// A statement is a Get, a write that `sayable` has made, or a transaction of such writes.
+/// A statement must wrap a `Get`, a write returned by `adapt_to_partiql`, or a transaction of such writes.
 pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
     Some(match operation {
         Operation::BatchWrite { table, puts, deletes } => {
@@ -38,7 +39,7 @@ pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
                 ("DynamoDB_20120810.ExecuteStatement", body)
             }
             write => {
-                let write = crate::writes::asked(write).pop()?;
+                let write = crate::writes::requested(write).pop()?;
                 ("DynamoDB_20120810.ExecuteStatement", statement(&write, " RETURNING ALL NEW *")?)
             }
         },
@@ -46,14 +47,15 @@ pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
     })
 }
 
-/// The write with the condition that its statement has: INSERT replaces no item, and UPDATE makes none.
-pub(crate) fn sayable(write: TransactItem) -> TransactItem {
+/// Adapts a write so that PartiQL can express it, by adding the statement's implicit condition: INSERT never replaces
+/// an item, and UPDATE never creates one.
+pub(crate) fn adapt_to_partiql(write: TransactItem) -> TransactItem {
     let only_if = |text| Some(Expression::new(text, []));
     match write {
-        TransactItem::Put { table, item, .. } => TransactItem::Put { table, item, condition: only_if(MISSING) },
+        TransactItem::Put { table, item, .. } => TransactItem::Put { table, item, condition: only_if(ITEM_NOT_EXISTS) },
         TransactItem::Update { table, key, update, condition } => {
-            // Comparisons have values, and hold only of an item that is there.
-            let condition = condition.filter(|condition| !condition.values.is_empty()).or(only_if(THERE));
+            // Keep only comparisons (the conditions that have values), because they already imply that the item exists.
+            let condition = condition.filter(|condition| !condition.values.is_empty()).or(only_if(ITEM_EXISTS));
             TransactItem::Update { table, key, update, condition }
         }
         TransactItem::Delete { table, key, .. } | TransactItem::Check { table, key, .. } => {
@@ -62,10 +64,10 @@ pub(crate) fn sayable(write: TransactItem) -> TransactItem {
     }
 }
 
-/// `returning` is for an UPDATE.
+/// Encodes a write as a PartiQL statement. `returning` is a clause that is appended to an UPDATE.
 fn statement(write: &TransactItem, returning: &str) -> Option<Json> {
     Some(match write {
-        TransactItem::Put { table, item, condition: Some(condition) } if condition.text == MISSING => {
+        TransactItem::Put { table, item, condition: Some(condition) } if condition.text == ITEM_NOT_EXISTS => {
             let members: Vec<String> = item.keys().map(|name| format!("'{name}': ?")).collect();
             with_parameters(&format!(r#"INSERT INTO "{table}" VALUE {{{}}}"#, members.join(", ")), item.values())
         }
@@ -73,7 +75,7 @@ fn statement(write: &TransactItem, returning: &str) -> Option<Json> {
             let (sets, removes) = update.sets_and_removes();
             let removes: String = removes.iter().map(|name| format!(r#" REMOVE "{name}""#)).collect();
             let mut equal = key.clone();
-            if condition.text != THERE {
+            if condition.text != ITEM_EXISTS {
                 let (name, placeholder) = condition.text.split_once(" = ")?;
                 equal.insert(name.to_owned(), condition.values.get(placeholder)?.clone());
             }
@@ -88,16 +90,16 @@ fn statement(write: &TransactItem, returning: &str) -> Option<Json> {
     })
 }
 
-/// `"a" = ?` of each attribute.
-fn equations(attributes: &Item, between: &str) -> String {
-    attributes.keys().map(|name| format!(r#""{name}" = ?"#)).collect::<Vec<_>>().join(between)
+/// Returns `"name" = ?` for each attribute, joined by `separator`.
+fn equations(attributes: &Item, separator: &str) -> String {
+    attributes.keys().map(|name| format!(r#""{name}" = ?"#)).collect::<Vec<_>>().join(separator)
 }
 
 fn with_parameters<'a>(text: &str, parameters: impl Iterator<Item = &'a Value>) -> Json {
     json!({"Statement": text, "Parameters": parameters.map(value).collect::<Json>()})
 }
 
-/// What a reply to such a request says; `None`: no sound database says that.
+/// Parses the response to a batch or a PartiQL statement. Returns `None` if the response is malformed.
 pub fn answer(operation: &Operation, reply: &Json) -> Option<Answer> {
     let table = operation.table();
     Some(match operation.plain() {
@@ -118,17 +120,17 @@ pub fn answer(operation: &Operation, reply: &Json) -> Option<Answer> {
     })
 }
 
-/// A list that is missing is empty.
+/// Parses a JSON array of items. A missing array counts as empty.
 fn read_list(list: &Json, read: impl Fn(&Json) -> Option<Item>) -> Option<Vec<Item>> {
     list.as_array().into_iter().flatten().map(read).collect()
 }
 
-/// Whether the message of a `ValidationException` stands for [`Answer::UnfitItem`].
-pub fn is_unfit_item(message: &str) -> bool {
+/// Returns whether a `ValidationException` with this message corresponds to [`Answer::InvalidItem`].
+pub fn is_invalid_item(message: &str) -> bool {
     ["has exceeded the maximum allowed size", "Type mismatch for Index Key"].iter().any(|words| message.contains(words))
 }
 
-/// An item in DynamoDB's JSON.
+/// Encodes an item as DynamoDB JSON.
 pub fn item(item: &Item) -> Json {
     Json::Object(item.iter().map(|(name, given)| (name.clone(), value(given))).collect())
 }

@@ -1,4 +1,5 @@
-//! Which keys a workload uses: a few at a time, each for a bounded number of operations.
+//! Chooses keys for a workload. A few keys are active at a time, and each is retired after a fixed number of
+//! operations.
 
 use crate::{
     client::{Failure, Operation},
@@ -14,8 +15,8 @@ pub(crate) struct Keys {
 
 #[derive(Default)]
 struct State {
-    /// How often each key was chosen. A key's slot is its number modulo the number of keys in use at once.
-    begun: std::collections::BTreeMap<u64, u64>,
+    /// Number of times each key was chosen. A key occupies the slot `key % at_once`.
+    uses: std::collections::BTreeMap<u64, u64>,
     generation: std::collections::BTreeMap<u64, u64>,
     values: i64,
 }
@@ -29,27 +30,28 @@ impl Keys {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A key, and a value that was never used before. A worn-out key is replaced by a fresh one.
+    /// Returns a random active key and a value that has never been used. A key that reaches its operation limit is
+    /// replaced by a new one.
     pub fn choose(&self, session: &Session) -> (u64, i64) {
         let slot = session.below(self.at_once);
         let mut state = self.state();
         let generation = state.generation.get(&slot).copied().unwrap_or_default();
         let key = slot + generation * self.at_once;
-        let begun = state.begun.entry(key).or_default();
-        *begun += 1;
-        if *begun >= self.operations_per_key {
+        let uses = state.uses.entry(key).or_default();
+        *uses += 1;
+        if *uses >= self.operations_per_key {
             state.generation.insert(slot, generation + 1);
         }
         state.values += 1;
         (key, state.values)
     }
 
-    /// Every key that was ever chosen.
+    /// Returns every key that has been chosen so far.
     pub fn used(&self) -> Vec<u64> {
-        self.state().begun.keys().copied().collect()
+        self.state().uses.keys().copied().collect()
     }
 
-    /// Carries out the reads of every key that was ever chosen.
+    /// Executes the operations that `reads` returns for every key chosen so far.
     pub async fn read_used(&self, session: &Session, reads: impl Fn(u64) -> Vec<Operation>) -> Result<(), Failure> {
         for read in self.used().into_iter().flat_map(reads) {
             session.call(read).await?;

@@ -1,12 +1,13 @@
-//! What clients do while a cluster is being broken, and how their histories are judged. Written against one client trait, so
-//! that the simulation and the bench on real processes run the same.
+//! Client workloads that run while faults are injected into a cluster, and the checkers for their histories. They use a
+//! single client trait, so that the simulation and the real-process harness run the same code.
 //!
-//! [`workload`] tells how an instrument runs them.
+//! See [`workload`] for how a test harness runs them.
 
 pub mod append;
 pub mod backup_wire;
 pub mod bank;
 pub mod cached;
+mod checking;
 pub mod client;
 pub mod counter;
 pub mod eventual;
@@ -14,7 +15,6 @@ pub mod everything;
 pub mod global_index;
 pub mod history;
 pub mod item_wire;
-mod judging;
 mod keys;
 pub mod local_index;
 pub mod regions;
@@ -33,15 +33,15 @@ pub mod ttl;
 pub mod workload;
 mod writes;
 
+pub use checking::check_history;
 pub use client::{
-    Answer, BoxFuture, Client, Consistency, Delivery, Expression, Failure, Item, MappingShape, Operation, Outcome,
-    Padding, PageOf, Record, Shape, Shard, TransactItem, Value,
+    Answer, BoxFuture, Client, Consistency, Delivery, Expression, Failure, Item, MappingOptions, Operation, Outcome,
+    Padding, PageSource, Record, Shape, Shard, TransactItem, Value,
 };
 pub use history::{Counts, Event, History, Line};
-pub use judging::judge;
-pub use workload::{Judgement, Promise, Session, Surroundings, Violation, Workload, make_tables};
+pub use workload::{CacheConsistency, CheckResult, ClientContext, Session, Violation, Workload, create_tables};
 
-/// Names of all workloads that need one cluster. [`regions::NAME`] needs two.
+/// Names of all workloads that need only one cluster. The workload [`regions::NAME`] needs two and is not listed.
 pub const NAMES: [&str; 17] = [
     "register",
     "counter",
@@ -62,7 +62,8 @@ pub const NAMES: [&str; 17] = [
     restore::NAME,
 ];
 
-/// A workload by its name. Its tables' names begin with `prefix`, so that several runs can share an endpoint.
+/// Creates the workload with this name. Its table names start with `prefix`, so that several runs can share an
+/// endpoint.
 pub fn by_name(name: &str, prefix: &str) -> Option<Box<dyn Workload>> {
     let table = format!("{prefix}{name}");
     Some(match name {

@@ -1,19 +1,21 @@
-//! Item collections under a local index: at any moment the index has exactly what the items have.
+//! The `local-index` workload: a local secondary index must match the items of its collection at all times.
 //!
-//! A page of a few items is read at one moment, so collections of items and index are linearizable together.
+//! A small page is read atomically, so a collection and its index must be linearizable as one object.
 
 use crate::{
-    client::{Answer, BoxFuture, Consistency, Expression, Failure, Item, LOCAL_INDEX, Operation, PageOf, Shape, Value},
+    checking::{PerObject, item, number, text},
+    client::{
+        Answer, BoxFuture, Consistency, Expression, Failure, Item, LOCAL_INDEX, Operation, PageSource, Shape, Value,
+    },
     history::Event,
-    judging::{PerObject, item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use stator_linearizability::collection::{Call, Collection, Content};
 
-/// Items in a collection at most.
-const SORTS: u64 = 4;
-/// Few ranks, so that some are equal.
+/// Number of sort keys per item collection.
+const SORT_KEYS: u64 = 4;
+/// Number of distinct index sort keys. It is small so that some items have equal ones.
 const RANKS: u64 = 3;
 
 pub struct LocalIndexes {
@@ -49,7 +51,7 @@ impl LocalIndexes {
     }
 
     fn read(&self, key: u64, index: Option<&str>) -> Operation {
-        let of = PageOf::Query { pk: collection_name(key), index: index.map(str::to_owned), backward: false };
+        let of = PageSource::Query { pk: collection_name(key), index: index.map(str::to_owned), backward: false };
         Operation::Page { table: self.table.clone(), of, consistency: Consistency::Strong, limit: None, after: None }
     }
 }
@@ -71,10 +73,10 @@ impl Workload for LocalIndexes {
         vec![(self.table.clone(), Shape::LocallyIndexed)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            let sort = session.below(SORTS) as i64;
+            let sort = session.below(SORT_KEYS) as i64;
             let rank = Some(session.below(RANKS) as i64).filter(|_| session.below(4) > 0);
             let operation = match session.below(10) {
                 0..3 => self.put(key, sort, Content { rank, value }),
@@ -83,28 +85,28 @@ impl Workload for LocalIndexes {
                 6 | 7 => self.read(key, None),
                 _ => self.read(key, Some(LOCAL_INDEX)),
             };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             let reads = |key| vec![self.read(key, None), self.read(key, Some(LOCAL_INDEX))];
             self.keys.read_used(session, reads).await
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         let mut collections = PerObject::new();
         for (at, event) in history.iter().enumerate() {
             if let Some((object, call)) = call(event) {
                 collections.add(&object, at, event, call);
             }
         }
-        collections.check(&Collection, "a local index equals its items", &mut judgement);
-        judgement
+        collections.check(&Collection, "a local index matches the table's items", &mut result);
+        result
     }
 }
 
@@ -119,11 +121,11 @@ fn call(event: &Event) -> Option<(String, Call)> {
         }
         (Operation::Update { key, update, .. }, answer) => {
             let rank = update.values.get(":grade").and_then(Value::number);
-            let was_there = answer.map(|answer| matches!(answer, Answer::Written(_)));
-            Some((object(key)?, Call::Rerank { sort: number(key, "sk")?, rank, was_there }))
+            let existed = answer.map(|answer| matches!(answer, Answer::Written(_)));
+            Some((object(key)?, Call::Rerank { sort: number(key, "sk")?, rank, existed }))
         }
         (Operation::Delete { key, .. }, _) => Some((object(key)?, Call::Delete { sort: number(key, "sk")? })),
-        (Operation::Page { of: PageOf::Query { pk, index, .. }, .. }, Some(Answer::Page { items, .. })) => {
+        (Operation::Page { of: PageSource::Query { pk, index, .. }, .. }, Some(Answer::Page { items, .. })) => {
             let seen = items.iter().filter_map(|item| Some((number(item, "sk")?, content(item)?))).collect();
             Some((pk.clone(), if index.is_some() { Call::ReadIndex(seen) } else { Call::ReadItems(seen) }))
         }
@@ -138,7 +140,7 @@ fn content(item: &Item) -> Option<Content> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, unknown};
 
     fn indexes() -> LocalIndexes {
         LocalIndexes::new("t".to_owned())
@@ -155,7 +157,7 @@ mod tests {
     fn read(index: Option<&str>, seen: &[(i64, Option<i64>, i64)]) -> (Operation, Answer) {
         let items = seen.iter().map(|(sort, rank, value)| {
             let Operation::Put { item, .. } = indexes().put(1, *sort, Content { rank: *rank, value: *value }) else {
-                unreachable!("a put")
+                unreachable!("`put` returns a Put operation")
             };
             item
         });
@@ -163,9 +165,9 @@ mod tests {
     }
 
     #[test]
-    fn an_index_that_follows_is_accepted() {
+    fn local_index_matching_the_table_is_accepted() {
         let index = Some(LOCAL_INDEX);
-        sound(
+        assert_valid(
             &indexes(),
             &[
                 event(0, 9, put(1, Some(2), 10)),
@@ -177,19 +179,19 @@ mod tests {
                 event(60, 69, rerank(3, Some(1), Answer::ConditionFailed)),
             ],
         );
-        sound(&indexes(), &[unknown(0, put(1, Some(1), 1).0), event(10, 19, read(index, &[]))]);
+        assert_valid(&indexes(), &[unknown(0, put(1, Some(1), 1).0), event(10, 19, read(index, &[]))]);
     }
 
     #[test]
-    fn an_index_that_does_not_is_refused() {
+    fn local_index_differing_from_the_table_is_a_violation() {
         let index = Some(LOCAL_INDEX);
         let one = event(0, 9, put(1, Some(2), 10));
-        refused(&indexes(), &[one.clone(), event(10, 19, read(index, &[]))]);
-        refused(&indexes(), &[one.clone(), event(10, 19, read(index, &[(1, Some(2), 9)]))]);
+        assert_violation(&indexes(), &[one.clone(), event(10, 19, read(index, &[]))]);
+        assert_violation(&indexes(), &[one.clone(), event(10, 19, read(index, &[(1, Some(2), 9)]))]);
         let removed = event(10, 19, rerank(1, None, Answer::Written(None)));
-        refused(&indexes(), &[one.clone(), removed, event(20, 29, read(index, &[(1, Some(2), 10)]))]);
+        assert_violation(&indexes(), &[one.clone(), removed, event(20, 29, read(index, &[(1, Some(2), 10)]))]);
         let deleted = event(10, 19, (indexes().delete(1, 1), Answer::Written(None)));
-        refused(&indexes(), &[one.clone(), deleted, event(20, 29, read(index, &[(1, Some(2), 10)]))]);
-        refused(&indexes(), &[event(0, 9, rerank(1, Some(1), Answer::Written(None)))]);
+        assert_violation(&indexes(), &[one.clone(), deleted, event(20, 29, read(index, &[(1, Some(2), 10)]))]);
+        assert_violation(&indexes(), &[event(0, 9, rerank(1, Some(1), Answer::Written(None)))]);
     }
 }

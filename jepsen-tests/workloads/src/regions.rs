@@ -1,14 +1,14 @@
-//! A table in two linked clusters, each a region, written in both: in the end both have the same items, and each item is as a write
-//! left it that no later one has replaced.
+//! The `regions` workload writes to a global table in two linked clusters, each of which is a region. Both regions must
+//! converge to the same items, and each item must be the result of a write that no later write superseded.
 //!
-//! Some keys are written in one region alone, others in both. Operations name the table by its ARN: that tells their region.
+//! Some keys are written in only one region, others in both. Operations select their region through the table's ARN.
 
 use crate::{
-    client::{Answer, BoxFuture, Consistency, Failure, Item, Operation, PageOf, Shape},
+    checking::{item, number, text},
+    client::{Answer, BoxFuture, Consistency, Failure, Item, Operation, PageSource, Shape},
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,19 +16,21 @@ use std::{
 };
 
 pub const NAME: &str = "regions";
-/// The table is made in the first one, and has a replica in the other.
+/// The two regions. The table is created in the first and has a replica in the second.
 pub const REGIONS: [&str; 2] = ["us-east-1", "eu-west-1"];
 
-/// Each third of the keys is written in the first region alone, in the second one alone, and in both. There are many, so that seconds lie
-/// between two writes of one: only then is it certain which must win.
+/// Number of active keys. A third is written only in the first region, a third only in the second, and a third in both.
+/// The number is large so that writes to a key are seconds apart, because only then can the checker tell which write
+/// must win a conflict.
 const KEYS_AT_ONCE: u64 = 150;
-/// Few, as a key that is written no more keeps what a fault has done to it.
+/// Kept small, so that keys are retired early and later writes do not hide the damage done by a fault.
 const OPERATIONS_PER_KEY: u64 = 12;
-/// What is on its way when regions are equal for the first time has come after this.
-const QUIET: Duration = Duration::from_secs(3);
-/// Of writes in different regions the later one stays, if they are as far apart as their clocks may be.
-const CLOCKS_APART_US: u64 = 2_000_000;
-/// Items of which a judgement tells how they differ.
+/// Time to wait for in-flight replication after the regions are first seen to be equal.
+const SETTLE_DELAY: Duration = Duration::from_secs(3);
+/// Maximum clock skew between regions. Of two writes in different regions, the later one must win if they are further
+/// apart than this.
+const CLOCK_SKEW_US: u64 = 2_000_000;
+/// Maximum number of differing items listed in a violation message.
 const SHOWN_MAX: usize = 5;
 
 pub struct Regions {
@@ -64,7 +66,7 @@ fn key_item(key: u64) -> Item {
     item([("pk", format!("key {key}").into())])
 }
 
-/// The regions in which a key is written.
+/// Returns the regions in which `key` is written.
 fn writers(key: u64) -> &'static [&'static str] {
     match key % 3 {
         0 => &REGIONS[..1],
@@ -86,7 +88,7 @@ impl Workload for Regions {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
             let operation = match session.below(10) {
@@ -94,32 +96,34 @@ impl Workload for Regions {
                 4..8 => self.put(one_of(writers(key), session), key, value),
                 _ => self.delete(one_of(writers(key), session), key),
             };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    /// Succeeds when both regions have the same items, and still have them after a while.
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    /// Succeeds if both regions have the same items, both now and after a short delay.
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            for wait in [Duration::ZERO, QUIET] {
-                session.surroundings.sleep(wait).await;
+            for wait in [Duration::ZERO, SETTLE_DELAY] {
+                session.context.sleep(wait).await;
                 let [home, away] = REGIONS.map(|region| self.arn(region));
-                if session.read_pages(&home, PageOf::Scan).await? != session.read_pages(&away, PageOf::Scan).await? {
-                    return Err(Failure::Unknown("the regions are not equal".to_owned()));
+                if session.read_pages(&home, PageSource::Scan).await?
+                    != session.read_pages(&away, PageSource::Scan).await?
+                {
+                    return Err(Failure::Unknown("the regions have not converged yet".to_owned()));
                 }
             }
             Ok(())
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         let writes = writes(history);
-        measure_arrivals(history, &writes, &mut judgement);
+        count_replicated_reads(history, &writes, &mut result);
         let [Some(home), Some(away)] = REGIONS.map(|region| last_scan(history, region)) else {
-            judgement.undecided.push("not all items of both regions were read in the end".to_owned());
-            return judgement;
+            result.undecided.push("the final scan did not complete in both regions".to_owned());
+            return result;
         };
         let mut different = Vec::new();
         let found = home.items.keys().chain(away.items.keys());
@@ -129,36 +133,36 @@ impl Workload for Regions {
             if here == there {
                 let value = here.map(|item| number(item, "v").unwrap_or(-1));
                 let writes = writes.get(key).map(Vec::as_slice).unwrap_or_default();
-                judge_standing((key, value), home.at, writes, &mut judgement);
+                check_final_value((key, value), home.at, writes, &mut result);
             } else {
                 different.push(format!("{here:?} in {}, {there:?} in {}", REGIONS[0], REGIONS[1]));
             }
         }
         if !different.is_empty() {
             let shown = different[..different.len().min(SHOWN_MAX)].join("; ");
-            let explanation = format!("{} items differ, as {shown}", different.len());
-            judgement.violate("regions become equal", explanation, vec![home.at, away.at]);
+            let explanation = format!("{} items differ, for example {shown}", different.len());
+            result.add_violation("the regions converge", explanation, vec![home.at, away.at]);
         }
-        judgement
+        result
     }
 }
 
-/// A write of a key that had an effect, or may have had one.
+/// A write that took effect or may have taken effect.
 struct Write<'a> {
     at: usize,
     region: &'a str,
-    /// `None`: it deleted the item.
+    /// The value that was written, or `None` for a delete.
     value: Option<i64>,
-    began_us: u64,
-    /// `None`: nobody was told that it was done, and it may be done at any time later.
+    started_us: u64,
+    /// Time of the acknowledgement. If `None`, the write may take effect at any later time.
     acknowledged_us: Option<u64>,
 }
 
 impl Write<'_> {
-    /// Whether it must win over the other one.
-    fn replaces(&self, other: &Write) -> bool {
-        let apart_us = if self.region == other.region { 0 } else { CLOCKS_APART_US };
-        let is_later = other.acknowledged_us.is_some_and(|acknowledged| self.began_us > acknowledged + apart_us);
+    /// Returns whether this write must win over `other` in conflict resolution.
+    fn supersedes(&self, other: &Write) -> bool {
+        let skew_us = if self.region == other.region { 0 } else { CLOCK_SKEW_US };
+        let is_later = other.acknowledged_us.is_some_and(|acknowledged| self.started_us > acknowledged + skew_us);
         self.acknowledged_us.is_some() && is_later
     }
 }
@@ -175,79 +179,84 @@ fn writes(history: &[Event]) -> BTreeMap<&str, Vec<Write<'_>>> {
         if let (Some(key), Some(region)) = (text(item, "pk"), event.operation.region())
             && (is_done || event.is_unknown())
         {
-            let (began_us, acknowledged_us) = (event.started_us, event.effective_by_us());
-            writes.entry(key).or_default().push(Write { at, region, value, began_us, acknowledged_us });
+            let (started_us, acknowledged_us) = (event.started_us, event.effective_by_us());
+            writes.entry(key).or_default().push(Write { at, region, value, started_us, acknowledged_us });
         }
     }
     writes
 }
 
-/// Judges what both regions have in the end under a key: the value, or nothing.
-fn judge_standing((key, standing): (&str, Option<i64>), scan: usize, writes: &[Write], judgement: &mut Judgement) {
-    let left_it: Vec<&Write> = writes.iter().filter(|write| write.value == standing).collect();
-    let told = standing.map_or_else(|| format!("{key} is not there"), |value| format!("{key} is {value}"));
-    let Some(last) = left_it.last() else {
+/// Checks that a key's final value (or absence) in both regions comes from a write that was not superseded.
+fn check_final_value((key, final_value): (&str, Option<i64>), scan: usize, writes: &[Write], result: &mut CheckResult) {
+    let candidates: Vec<&Write> = writes.iter().filter(|write| write.value == final_value).collect();
+    let description = final_value.map_or_else(|| format!("{key} is absent"), |value| format!("{key} is {value}"));
+    let Some(last) = candidates.last() else {
         let lost = writes.iter().find(|write| write.acknowledged_us.is_some());
-        // At first there was nothing.
-        if standing.is_some() || lost.is_some() {
+        // Keys start out absent, so an absent key is valid if no write to it was acknowledged.
+        if final_value.is_some() || lost.is_some() {
             let witnesses = lost.map(|write| write.at).into_iter().chain([scan]).collect();
-            judgement.violate("what stands was written", format!("{told}, and no write left it so"), witnesses);
+            result.add_violation(
+                "every final value comes from a write",
+                format!("{description}, but no write produced this state"),
+                witnesses,
+            );
         }
         return;
     };
-    let replaced = |write: &&Write| writes.iter().rev().find(|other| other.replaces(write));
-    if let Some(later) = replaced(last).filter(|_| left_it.iter().all(|write| replaced(write).is_some())) {
-        let (promise, what) = match later.value {
-            None => ("what was deleted does not come back", "deleted".to_owned()),
-            Some(value) => ("the later write stays", format!("{value}")),
+    let replaced = |write: &&Write| writes.iter().rev().find(|other| other.supersedes(write));
+    if let Some(later) = replaced(last).filter(|_| candidates.iter().all(|write| replaced(write).is_some())) {
+        let (property, change) = match later.value {
+            None => ("a deleted item does not reappear", "deleted".to_owned()),
+            Some(value) => ("the last write wins", format!("{value}")),
         };
-        let explanation = format!("{told}, as {} left it, and was {what} later in {}", last.region, later.region);
-        judgement.violate(promise, explanation, vec![last.at, later.at, scan]);
+        let explanation =
+            format!("{description} as written in {}, but was {change} later in {}", last.region, later.region);
+        result.add_violation(property, explanation, vec![last.at, later.at, scan]);
     }
 }
 
-/// Counts reads that saw what the other region had written. Without any, nothing was tested.
-fn measure_arrivals(history: &[Event], writes: &BTreeMap<&str, Vec<Write>>, judgement: &mut Judgement) {
+/// Counts the reads that saw a write from the other region. Without such reads, the run did not test replication.
+fn count_replicated_reads(history: &[Event], writes: &BTreeMap<&str, Vec<Write>>, result: &mut CheckResult) {
     let writers: BTreeMap<i64, &str> =
         writes.values().flatten().filter_map(|write| Some((write.value?, write.region))).collect();
     for region in REGIONS {
-        let is_arrival = |event: &&Event| match (&event.operation, event.answer()) {
+        let is_replicated_read = |event: &&Event| match (&event.operation, event.answer()) {
             (Operation::Get { .. }, Some(Answer::Item(Some(seen)))) => {
                 let writer = number(seen, "v").and_then(|value| writers.get(&value));
                 writer == Some(&region) && event.operation.region() != Some(region)
             }
             _ => false,
         };
-        let count = history.iter().filter(is_arrival).count();
+        let count = history.iter().filter(is_replicated_read).count();
         if count == 0 {
-            judgement.undecided.push(format!("no write of {region} was seen in the other region during the run"));
+            result.undecided.push(format!("no write to {region} was read in the other region during the run"));
         }
-        judgement.figures.insert(format!("reads elsewhere of writes in {region}"), count as f64);
+        result.stats.insert(format!("remote reads of writes in {region}"), count as f64);
     }
 }
 
-/// All items of a region, by their keys.
+/// The result of a full Scan of one region, by partition key.
 struct Scan<'a> {
-    /// The event that brought the last of them.
+    /// Index of the event that returned the last page.
     at: usize,
     items: BTreeMap<&'a str, &'a Item>,
 }
 
-/// `None`: it was not read to its end.
+/// Returns the region's last Scan, or `None` if that Scan did not complete.
 fn last_scan<'a>(history: &'a [Event], region: &str) -> Option<Scan<'a>> {
-    let (mut scan, mut is_whole) = (Scan { at: 0, items: BTreeMap::new() }, false);
+    let (mut scan, mut is_complete) = (Scan { at: 0, items: BTreeMap::new() }, false);
     for (at, event) in history.iter().enumerate().filter(|(_, event)| event.operation.region() == Some(region)) {
         let Operation::Page { after, .. } = &event.operation else { continue };
         if after.is_none() {
             scan.items.clear();
         }
-        (scan.at, is_whole) = (at, false);
+        (scan.at, is_complete) = (at, false);
         if let Some(Answer::Page { items, next }) = event.answer() {
             scan.items.extend(items.iter().filter_map(|item| Some((text(item, "pk")?, item))));
-            is_whole = next.is_none();
+            is_complete = next.is_none();
         }
     }
-    is_whole.then_some(scan)
+    is_complete.then_some(scan)
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
-//! Registers: reads, writes, deletes, and writes on condition of single items, which must be linearizable key by key.
+//! The `register` workload: reads, writes, conditional writes and deletes of single items, which must be linearizable
+//! per key.
 //!
-//! A key is used for a bounded number of operations, then a fresh one: what the checker pays grows with what overlaps.
+//! Each key is retired after a bounded number of operations, because the checker's cost grows with the number of
+//! overlapping operations.
 
 use crate::{
+    checking::{PerObject, item, number, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape, Value},
     history::Event,
-    judging::{PerObject, item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use stator_linearizability::register::{Call, Register};
 use std::{
@@ -18,13 +20,13 @@ use std::{
 pub struct Registers {
     table: String,
     keys: Keys,
-    /// Values that were seen last: likely ones for a condition.
-    likely: Mutex<BTreeMap<u64, Option<i64>>>,
+    /// The last value seen for each key. Conditional writes expect this value, so that they often succeed.
+    last_seen: Mutex<BTreeMap<u64, Option<i64>>>,
 }
 
 impl Registers {
     pub fn new(table: String) -> Registers {
-        Registers { table, keys: Keys::new(4, 60), likely: Mutex::default() }
+        Registers { table, keys: Keys::new(4, 60), last_seen: Mutex::default() }
     }
 
     fn read(&self, key: u64) -> Operation {
@@ -42,7 +44,7 @@ fn key_item(key: u64) -> crate::Item {
     item([("pk", format!("register {key}").into())])
 }
 
-/// "The register holds this".
+/// Returns the condition that the item has `value`, or that it does not exist if `value` is `None`.
 fn holds(value: Option<i64>) -> Expression {
     match value {
         None => Expression::new("attribute_not_exists(pk)", []),
@@ -59,10 +61,10 @@ impl Workload for Registers {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            let likely = self.likely.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied().flatten();
+            let likely = self.last_seen.lock().unwrap_or_else(PoisonError::into_inner).get(&key).copied().flatten();
             let table = self.table.clone();
             let (operation, then) = match session.below(20) {
                 0..10 => (self.read(key), None),
@@ -75,28 +77,29 @@ impl Workload for Registers {
                 Ok(Answer::Written(_)) => then,
                 _ => return,
             };
-            self.likely.lock().unwrap_or_else(PoisonError::into_inner).insert(key, now);
+            self.last_seen.lock().unwrap_or_else(PoisonError::into_inner).insert(key, now);
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.keys.read_used(session, |key| vec![self.read(key)]).await })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         let mut registers = PerObject::new();
         for (at, event) in history.iter().enumerate() {
             if let Some((object, call)) = call(event) {
                 registers.add(object, at, event, call);
             }
         }
-        registers.check(&Register, "an item is linearizable", &mut judgement);
-        judgement
+        registers.check(&Register, "an item is linearizable", &mut result);
+        result
     }
 }
 
-/// What an event says of its register; `None`: nothing.
+/// Converts an event to a register's name and an operation on that register. Returns `None` if the event carries no
+/// information.
 pub(crate) fn call(event: &Event) -> Option<(&str, Call)> {
     if event.answer().is_none() && !event.is_unknown() {
         return None;
@@ -122,7 +125,7 @@ pub(crate) fn call(event: &Event) -> Option<(&str, Call)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, unknown};
 
     fn registers() -> Registers {
         Registers::new("t".to_owned())
@@ -138,9 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_one_order_is_accepted() {
+    fn linearizable_history_is_accepted() {
         let swap = registers().put(1, 8, Some(holds(Some(7))));
-        sound(
+        assert_valid(
             &registers(),
             &[
                 event(0, 9, read(None)),
@@ -150,23 +153,23 @@ mod tests {
                 event(40, 49, read(Some(8))),
             ],
         );
-        // A write without an answer may come late, or never.
-        sound(&registers(), &[unknown(0, write(7).0), event(10, 19, read(None)), event(20, 29, read(Some(7)))]);
+        // A write without a response may take effect late, or never.
+        assert_valid(&registers(), &[unknown(0, write(7).0), event(10, 19, read(None)), event(20, 29, read(Some(7)))]);
     }
 
     #[test]
-    fn stale_reads_and_lost_writes_are_refused() {
-        refused(&registers(), &[event(0, 9, write(7)), event(10, 19, read(None))]);
-        refused(&registers(), &[event(0, 9, write(7)), event(10, 19, write(8)), event(20, 29, read(Some(7)))]);
+    fn stale_reads_and_lost_writes_are_violations() {
+        assert_violation(&registers(), &[event(0, 9, write(7)), event(10, 19, read(None))]);
+        assert_violation(&registers(), &[event(0, 9, write(7)), event(10, 19, write(8)), event(20, 29, read(Some(7)))]);
         let swap = registers().put(1, 8, Some(holds(Some(7))));
-        refused(&registers(), &[event(0, 9, write(6)), event(10, 19, (swap, Answer::Written(None)))]);
+        assert_violation(&registers(), &[event(0, 9, write(6)), event(10, 19, (swap, Answer::Written(None)))]);
     }
 
     #[test]
-    fn odd_answers_are_refused() {
-        refused(&registers(), &[event(0, 9, (registers().read(1), Answer::NoSuchTable))]);
-        let mut absurd = unknown(0, registers().read(1));
-        absurd.outcome = Some(Err(Failure::Absurd("400".to_owned())));
-        refused(&registers(), &[absurd]);
+    fn missing_table_and_invalid_response_are_violations() {
+        assert_violation(&registers(), &[event(0, 9, (registers().read(1), Answer::NoSuchTable))]);
+        let mut invalid = unknown(0, registers().read(1));
+        invalid.outcome = Some(Err(Failure::InvalidResponse("400".to_owned())));
+        assert_violation(&registers(), &[invalid]);
     }
 }

@@ -1,24 +1,24 @@
-//! A set whose members come and go while it is read page by page: what is there during a whole reading is in it exactly once,
-//! what is not there is not.
+//! The `set` workload adds and removes members while paginated reads are running. A member that exists throughout a
+//! read must be returned exactly once, and a member that does not exist must not be returned.
 
 use crate::{
-    client::{Answer, BoxFuture, Consistency, Failure, Item, Operation, PageOf, Shape},
+    checking::{item, number, text},
+    client::{Answer, BoxFuture, Consistency, Failure, Item, Operation, PageSource, Shape},
     history::Event,
-    judging::{item, number, text},
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Partition keys among which members are spread.
+/// Number of partition keys over which the set's members are spread.
 const COLLECTIONS: u64 = 3;
-/// Members at once, about.
+/// Soft limit on the size of the set. Removals become more frequent once it is reached.
 const MEMBERS_MAX: usize = 40;
-/// Pages after which a reading counts as endless.
+/// Number of pages after which a paginated read is considered endless.
 const PAGES_MAX: usize = 500;
-/// Attempts at one page. A page can be asked for again: its place is in the request.
+/// Maximum attempts per page. A retry is safe because the request contains the start key.
 const PAGE_TRIES_MAX: u32 = 5;
 
 pub struct Set {
@@ -29,13 +29,13 @@ pub struct Set {
 #[derive(Default)]
 struct State {
     members: i64,
-    /// Members that nobody is removing yet.
+    /// Set members that were added and that no client has started to remove.
     present: Vec<i64>,
 }
 
-/// Which pages a reading asks for.
+/// The kind of paginated read to perform.
 #[derive(Clone, Copy)]
-enum Reading {
+enum ReadKind {
     Scan,
     Query { collection: u64, backward: bool },
 }
@@ -59,18 +59,18 @@ impl Set {
         Operation::Delete { table: self.table.clone(), key: key_item(member), condition: None }
     }
 
-    fn page(&self, reading: Reading, limit: Option<u32>, after: Option<Item>) -> Operation {
+    fn page(&self, reading: ReadKind, limit: Option<u32>, after: Option<Item>) -> Operation {
         let of = match reading {
-            Reading::Scan => PageOf::Scan,
-            Reading::Query { collection, backward } => {
-                PageOf::Query { pk: collection_name(collection), index: None, backward }
+            ReadKind::Scan => PageSource::Scan,
+            ReadKind::Query { collection, backward } => {
+                PageSource::Query { pk: collection_name(collection), index: None, backward }
             }
         };
         Operation::Page { table: self.table.clone(), of, consistency: Consistency::Strong, limit, after }
     }
 
-    /// Reads everything, page by page. An error: some page did not come.
-    async fn read(&self, session: &Session, reading: Reading, limit: Option<u32>) -> Result<(), Failure> {
+    /// Performs a paginated read to its end. Returns an error if a page fails on every attempt.
+    async fn read(&self, session: &Session, reading: ReadKind, limit: Option<u32>) -> Result<(), Failure> {
         let group = session.history.new_group();
         let mut after = None;
         for _ in 0..PAGES_MAX {
@@ -91,7 +91,7 @@ impl Set {
         Ok(())
     }
 
-    /// A member to remove.
+    /// Randomly decides whether to remove a member, and if so, returns that member.
     fn choose_present(&self, session: &Session) -> Option<i64> {
         let mut state = self.state();
         let count = state.present.len();
@@ -116,7 +116,7 @@ fn key_item(member: i64) -> Item {
     item([("pk", collection_name(collection).into()), ("sk", member.into())])
 }
 
-/// What a member's item holds, so that a mixture of two items shows.
+/// Returns the member's unique payload, which lets the checker detect attributes mixed up between items.
 fn content(member: i64) -> String {
     format!("member {member}")
 }
@@ -130,15 +130,15 @@ impl Workload for Set {
         vec![(self.table.clone(), Shape::HashAndRange)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if session.below(8) == 0 {
                 let reading = match session.below(3) {
-                    0 => Reading::Scan,
-                    way => Reading::Query { collection: session.below(COLLECTIONS), backward: way == 1 },
+                    0 => ReadKind::Scan,
+                    direction => ReadKind::Query { collection: session.below(COLLECTIONS), backward: direction == 1 },
                 };
                 let limit = [None, Some(1 + session.below(7) as u32)][session.below(2) as usize];
-                // Its outcome is in the history.
+                // Ignore the result, because the session records it in the history.
                 let _ = self.read(session, reading, limit).await;
             } else if let Some(member) = self.choose_present(session) {
                 let _ = session.call(self.delete(member)).await;
@@ -151,36 +151,36 @@ impl Workload for Set {
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            self.read(session, Reading::Scan, Some(5)).await?;
-            self.read(session, Reading::Scan, None).await?;
+            self.read(session, ReadKind::Scan, Some(5)).await?;
+            self.read(session, ReadKind::Scan, None).await?;
             for collection in 0..COLLECTIONS {
-                self.read(session, Reading::Query { collection, backward: false }, Some(4)).await?;
+                self.read(session, ReadKind::Query { collection, backward: false }, Some(4)).await?;
             }
             Ok(())
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         let members = members(history);
-        for reading in readings(history) {
-            reading.check(history, &members, &mut judgement);
+        for reading in paginated_reads(history) {
+            reading.check(history, &members, &mut result);
         }
-        judgement
+        result
     }
 }
 
-/// When a member may have come and gone.
+/// The time intervals in which a member was added and removed.
 #[derive(Default, Debug)]
 struct Member {
-    place: usize,
-    put_began_us: Option<u64>,
-    /// `None`: not known to have been put.
+    put_index: usize,
+    put_started_us: Option<u64>,
+    /// Time at which the put was acknowledged, or `None` if it never was.
     put_ended_us: Option<u64>,
-    delete_began_us: Option<u64>,
-    /// `None`: not known to have been deleted.
+    delete_started_us: Option<u64>,
+    /// Time at which the delete was acknowledged, or `None` if it never was.
     delete_ended_us: Option<u64>,
 }
 
@@ -191,13 +191,13 @@ fn members(history: &[Event]) -> BTreeMap<i64, Member> {
         match &event.operation {
             Operation::Put { item, .. } if may_have_effect => {
                 let member = members.entry(number(item, "sk").unwrap_or_default()).or_default();
-                member.place = at;
-                member.put_began_us = Some(event.started_us);
+                member.put_index = at;
+                member.put_started_us = Some(event.started_us);
                 member.put_ended_us = event.effective_by_us();
             }
             Operation::Delete { key, .. } if may_have_effect => {
                 let member = members.entry(number(key, "sk").unwrap_or_default()).or_default();
-                member.delete_began_us = Some(event.started_us);
+                member.delete_started_us = Some(event.started_us);
                 member.delete_ended_us = event.effective_by_us();
             }
             _ => {}
@@ -206,101 +206,106 @@ fn members(history: &[Event]) -> BTreeMap<i64, Member> {
     members
 }
 
-/// All pages of one reading that came.
-struct OneReading<'a> {
-    of: &'a PageOf,
+/// The pages received by one paginated read.
+struct PaginatedRead<'a> {
+    of: &'a PageSource,
     limit: Option<u32>,
     pages: Vec<(usize, &'a [Item])>,
-    /// Whether the last page came.
-    is_whole: bool,
+    /// Whether the last page was received.
+    is_complete: bool,
 }
 
-fn readings(history: &[Event]) -> Vec<OneReading<'_>> {
-    let mut readings: BTreeMap<u64, OneReading<'_>> = BTreeMap::new();
+fn paginated_reads(history: &[Event]) -> Vec<PaginatedRead<'_>> {
+    let mut paginated_reads: BTreeMap<u64, PaginatedRead<'_>> = BTreeMap::new();
     for (at, event) in history.iter().enumerate() {
         let Operation::Page { of, limit, .. } = &event.operation else { continue };
-        let reading = readings.entry(event.group);
-        let reading = reading.or_insert(OneReading { of, limit: *limit, pages: Vec::new(), is_whole: false });
+        let reading = paginated_reads.entry(event.group);
+        let reading = reading.or_insert(PaginatedRead { of, limit: *limit, pages: Vec::new(), is_complete: false });
         if let Some(Answer::Page { items, next }) = event.answer() {
             reading.pages.push((at, items));
-            reading.is_whole = next.is_none();
+            reading.is_complete = next.is_none();
         }
     }
-    readings.into_values().collect()
+    paginated_reads.into_values().collect()
 }
 
-const NOTHING_LOST: &str = "a reading has all that is there from its beginning to its end";
-const NO_PHANTOM: &str = "a reading has nothing that is not there";
-const ORDERED: &str = "a reading has each item once, a Query in the order of sort keys";
+const NOTHING_LOST: &str = "a paginated read returns every item that exists throughout the read";
+const NO_PHANTOM: &str = "a paginated read returns only items that exist";
+const ORDERED: &str = "a paginated read returns each item once, and a Query in sort key order";
 
-impl OneReading<'_> {
-    fn check(&self, history: &[Event], members: &BTreeMap<i64, Member>, judgement: &mut Judgement) {
+impl PaginatedRead<'_> {
+    fn check(&self, history: &[Event], members: &BTreeMap<i64, Member>, result: &mut CheckResult) {
         let (Some((first, _)), Some((last, _))) = (self.pages.first(), self.pages.last()) else { return };
-        let began_us = history[*first].started_us;
+        let started_us = history[*first].started_us;
         let ended_us = history[*last].ended_us.unwrap_or(u64::MAX);
         let mut seen: Vec<(i64, usize)> = Vec::new();
         for (at, items) in &self.pages {
             if self.limit.is_some_and(|limit| items.len() > limit as usize) {
-                judgement.violate("a page has at most Limit items", format!("{} items", items.len()), vec![*at]);
+                result.add_violation("a page has at most Limit items", format!("{} items", items.len()), vec![*at]);
             }
             for item in *items {
                 let member = number(item, "sk").unwrap_or_default();
-                self.check_item(item, member, *at, judgement);
+                self.check_item(item, member, *at, result);
                 let page = &history[*at];
                 let record = members.get(&member);
-                let came = record.and_then(|member| member.put_began_us).filter(|began| Some(*began) <= page.ended_us);
+                let added =
+                    record.and_then(|member| member.put_started_us).filter(|started| Some(*started) <= page.ended_us);
                 let gone =
                     record.and_then(|member| member.delete_ended_us).is_some_and(|ended| ended < page.started_us);
-                if came.is_none() || gone {
-                    judgement.violate(NO_PHANTOM, format!("member {member} was seen: {record:?}"), vec![*at]);
+                if added.is_none() || gone {
+                    result.add_violation(NO_PHANTOM, format!("member {member} was returned: {record:?}"), vec![*at]);
                 }
                 seen.push((member, *at));
             }
         }
-        self.check_order(&seen, judgement);
-        if !self.is_whole {
+        self.check_order(&seen, result);
+        if !self.is_complete {
             if self.pages.len() >= PAGES_MAX {
-                judgement.violate("a reading ends", format!("not after {PAGES_MAX} pages"), vec![*first, *last]);
+                result.add_violation(
+                    "a paginated read terminates",
+                    format!("still not finished after {PAGES_MAX} pages"),
+                    vec![*first, *last],
+                );
             }
             return;
         }
         let seen: BTreeSet<i64> = seen.iter().map(|(member, _)| *member).collect();
         for (member, record) in members.iter().filter(|(member, _)| self.covers(**member)) {
-            let was_there = record.put_ended_us.is_some_and(|ended| ended < began_us)
-                && record.delete_began_us.is_none_or(|began| began > ended_us);
+            let was_there = record.put_ended_us.is_some_and(|ended| ended < started_us)
+                && record.delete_started_us.is_none_or(|started| started > ended_us);
             if was_there && !seen.contains(member) {
-                let explanation = format!("member {member} was not seen: {record:?}");
-                judgement.violate(NOTHING_LOST, explanation, vec![record.place, *first, *last]);
+                let explanation = format!("member {member} was not returned: {record:?}");
+                result.add_violation(NOTHING_LOST, explanation, vec![record.put_index, *first, *last]);
             }
         }
     }
 
     fn covers(&self, member: i64) -> bool {
         match self.of {
-            PageOf::Scan => true,
-            PageOf::Index { .. } => false,
-            PageOf::Query { pk, .. } => text(&key_item(member), "pk") == Some(pk),
+            PageSource::Scan => true,
+            PageSource::Index { .. } => false,
+            PageSource::Query { pk, .. } => text(&key_item(member), "pk") == Some(pk),
         }
     }
 
-    fn check_item(&self, item: &Item, member: i64, at: usize, judgement: &mut Judgement) {
+    fn check_item(&self, item: &Item, member: i64, at: usize, result: &mut CheckResult) {
         let is_own = text(item, "pk") == text(&key_item(member), "pk") && text(item, "v") == Some(&content(member));
         if !is_own || !self.covers(member) {
-            judgement.violate("items are whole and asked for", format!("{item:?}"), vec![at]);
+            result.add_violation("returned items are intact and match the request", format!("{item:?}"), vec![at]);
         }
     }
 
-    fn check_order(&self, seen: &[(i64, usize)], judgement: &mut Judgement) {
-        let mut places: BTreeMap<i64, usize> = BTreeMap::new();
+    fn check_order(&self, seen: &[(i64, usize)], result: &mut CheckResult) {
+        let mut seen_at: BTreeMap<i64, usize> = BTreeMap::new();
         for (member, at) in seen {
-            if let Some(other) = places.insert(*member, *at) {
-                judgement.violate(ORDERED, format!("member {member} came twice"), vec![other, *at]);
+            if let Some(other) = seen_at.insert(*member, *at) {
+                result.add_violation(ORDERED, format!("member {member} was returned twice"), vec![other, *at]);
             }
         }
-        let PageOf::Query { backward, .. } = self.of else { return };
+        let PageSource::Query { backward, .. } = self.of else { return };
         for [(one, one_at), (other, other_at)] in seen.array_windows() {
             if (one > other) != *backward {
-                judgement.violate(ORDERED, format!("{other} came behind {one}"), vec![*one_at, *other_at]);
+                result.add_violation(ORDERED, format!("{other} was returned after {one}"), vec![*one_at, *other_at]);
             }
         }
     }

@@ -1,12 +1,12 @@
-//! Sign-up: many want one name, `attribute_not_exists` lets one have it.
+//! The `unique` workload: clients race to claim a name with `attribute_not_exists`, and only one of them may succeed.
 
 use crate::{
+    checking::{PerObject, item},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape},
     history::Event,
-    judging::{PerObject, item},
     keys::Keys,
     registers::call,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use stator_linearizability::register::Register;
 use std::collections::BTreeMap;
@@ -46,40 +46,44 @@ impl Workload for SignUps {
         vec![(self.table.clone(), Shape::Hash)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (name, owner) = self.names.choose(session);
             let operation = if session.below(4) == 0 { self.read(name) } else { self.claim(name, owner) };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.names.read_used(session, |name| vec![self.read(name)]).await })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         let (mut names, mut winners) = (PerObject::new(), BTreeMap::new());
         for (at, event) in history.iter().enumerate() {
             let Some((name, call)) = call(event) else { continue };
             if let (Operation::Put { .. }, Some(Answer::Written(_))) = (&event.operation, event.answer())
                 && let Some(other) = winners.insert(name.to_owned(), at)
             {
-                judgement.violate("one gets the name", format!("two were given {name}"), vec![other, at]);
+                result.add_violation(
+                    "only one claim of a name succeeds",
+                    format!("two claims of {name} succeeded"),
+                    vec![other, at],
+                );
             }
             names.add(name, at, event, call);
         }
-        names.check(&Register, "who has the name keeps it, and only who was refused has not", &mut judgement);
-        judgement
+        names.check(&Register, "claims and reads of a name are linearizable", &mut result);
+        result
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, unknown};
 
     fn names() -> SignUps {
         SignUps::new("t".to_owned())
@@ -100,17 +104,17 @@ mod tests {
     }
 
     #[test]
-    fn one_winner_is_accepted() {
-        sound(&names(), &[event(0, 9, won(1)), event(5, 15, lost(2)), event(20, 29, read(1))]);
-        sound(&names(), &[unknown(0, won(1).0), event(5, 15, lost(2)), event(20, 29, read(1))]);
-        sound(&names(), &[unknown(0, won(1).0), event(5, 15, won(2)), event(20, 29, read(2))]);
+    fn race_for_a_unique_name_with_exactly_one_winner_is_accepted() {
+        assert_valid(&names(), &[event(0, 9, won(1)), event(5, 15, lost(2)), event(20, 29, read(1))]);
+        assert_valid(&names(), &[unknown(0, won(1).0), event(5, 15, lost(2)), event(20, 29, read(1))]);
+        assert_valid(&names(), &[unknown(0, won(1).0), event(5, 15, won(2)), event(20, 29, read(2))]);
     }
 
     #[test]
-    fn two_winners_none_and_another_owner_are_refused() {
-        refused(&names(), &[event(0, 9, won(1)), event(10, 19, won(2))]);
-        refused(&names(), &[event(0, 9, lost(1))]);
-        refused(&names(), &[event(0, 9, won(1)), event(10, 19, read(2))]);
-        refused(&names(), &[event(0, 9, won(1)), event(10, 19, (names().read(1), Answer::Item(None)))]);
+    fn race_for_a_unique_name_with_two_winners_none_or_a_wrong_owner_is_a_violation() {
+        assert_violation(&names(), &[event(0, 9, won(1)), event(10, 19, won(2))]);
+        assert_violation(&names(), &[event(0, 9, lost(1))]);
+        assert_violation(&names(), &[event(0, 9, won(1)), event(10, 19, read(2))]);
+        assert_violation(&names(), &[event(0, 9, won(1)), event(10, 19, (names().read(1), Answer::Item(None)))]);
     }
 }

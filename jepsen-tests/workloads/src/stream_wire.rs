@@ -1,14 +1,15 @@
-//! Operations on streams as requests of the Streams API, and its replies as their answers: JSON, as no instrument's SDK has that API.
+//! JSON encoding of Streams API requests and decoding of their responses. Needed because neither test harness has an
+//! SDK for that API.
 
 use crate::client::{Answer, Item, Operation, Record, Shard, Value};
 use serde_json::{Value as Json, json};
 
-/// `X-Amz-Target` and body of an operation on streams; `None`: it is another one.
+/// Returns the `X-Amz-Target` header and the JSON body for a stream operation, or `None` for any other operation.
 pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
     Some(match operation {
         Operation::StreamOf { table } => ("DynamoDB_20120810.DescribeTable", json!({"TableName": table})),
         Operation::Shards { stream, after, .. } => {
-            // Small pages, so that there are several.
+            // Use a small limit to exercise pagination.
             let body = json!({"StreamArn": stream, "ExclusiveStartShardId": after, "Limit": 5});
             ("DynamoDBStreams_20120810.DescribeStream", body)
         }
@@ -26,7 +27,7 @@ pub fn request(operation: &Operation) -> Option<(&'static str, Json)> {
     })
 }
 
-/// What a reply to such a request says; `None`: no sound database says that.
+/// Parses the response to a stream operation. Returns `None` if the response is malformed.
 pub fn answer(operation: &Operation, reply: &Json) -> Option<Answer> {
     Some(match operation {
         Operation::StreamOf { .. } => Answer::Stream(text(&reply["Table"]["LatestStreamArn"])),
@@ -73,12 +74,12 @@ fn read_record(json: &Json) -> Option<Record> {
     })
 }
 
-/// An item, if there is one. `None`: it is there and cannot be read.
+/// Parses an optional item. Returns `Some(None)` if it is absent, and `None` if it is present but invalid.
 pub fn read_optional(json: &Json) -> Option<Option<Item>> {
     if json.is_null() { Some(None) } else { read_item(json).map(Some) }
 }
 
-/// An item in DynamoDB's JSON; `None`: no workload writes such values.
+/// Parses an item from DynamoDB JSON. Returns `None` if it has values that no workload writes.
 pub fn read_item(json: &Json) -> Option<Item> {
     json.as_object()?.iter().map(|(name, value)| Some((name.clone(), read_value(value)?))).collect()
 }
@@ -88,7 +89,7 @@ fn read_value(json: &Json) -> Option<Value> {
     let number = |json: &Json| json.as_str()?.parse::<i64>().ok();
     Some(match kind.as_str() {
         "N" => Value::Number(number(value)?),
-        "S" => Value::of_text(value.as_str()?),
+        "S" => Value::from_text(value.as_str()?),
         "L" => Value::List(value.as_array()?.iter().map(|element| number(&element["N"])).collect::<Option<_>>()?),
         _ => return None,
     })

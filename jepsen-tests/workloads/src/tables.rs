@@ -1,16 +1,18 @@
-//! Tables that are made, used, deleted and made again: a table that is active is there until somebody deletes it, and one that
-//! was made again has nothing of the one before.
+//! The `tables` workload creates, uses, deletes and recreates tables. An active table must exist until it is deleted,
+//! and a recreated table must not contain items of its predecessor.
 //!
-//! DescribeTable is eventually consistent: just after a table was made again it may show the one before. So only in a name's
-//! first life does a look that shows it as active prove anything; later lives are checked for what is in them.
+//! DescribeTable is eventually consistent, so right after a table is recreated it may still describe the previous one.
+//! An ACTIVE status is therefore trusted only for the first incarnation of a name. Later incarnations are checked by
+//! their contents.
 //!
-//! A name belongs to one client, and is given up once an outcome of its making or deletion is unknown: that could still happen.
+//! Each name belongs to one client. A name is abandoned once a CreateTable or DeleteTable has an unknown outcome,
+//! because that request could still take effect.
 
 use crate::{
-    client::{Answer, BoxFuture, Consistency, Failure, Operation, Outcome, PageOf, Shape, TableStatus},
+    checking::{item, number},
+    client::{Answer, BoxFuture, Consistency, Failure, Operation, Outcome, PageSource, Shape, TableStatus},
     history::Event,
-    judging::{item, number},
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::{
     collections::BTreeMap,
@@ -18,16 +20,16 @@ use std::{
     time::Duration,
 };
 
-/// Lives of one name.
-const LIVES_MAX: u64 = 3;
-/// Looks at a table on its way, a quarter of a second apart.
-const LOOKS_MAX: u32 = 40;
-/// How long a table may be on its way when nothing is broken any more.
-const WAY_MAX: Duration = Duration::from_secs(60);
+/// Maximum number of times that a table is created under the same name.
+const INCARNATIONS_MAX: u64 = 3;
+/// Maximum number of DescribeTable polls, 250 ms apart, while waiting for a status change.
+const POLLS_MAX: u32 = 40;
+/// Time that a table may remain in a transitional status after all faults are healed.
+const TRANSITION_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Tables {
     prefix: String,
-    /// Per client: how many names it has used, and lives of the present one.
+    /// For each client, the number of its current table name and how often that table has been created.
     names: Mutex<BTreeMap<u64, (u64, u64)>>,
 }
 
@@ -36,22 +38,23 @@ impl Tables {
         Tables { prefix, names: Mutex::default() }
     }
 
-    /// The client's table, and the number of the life that begins now.
-    fn begin_life(&self, client: u64) -> (String, u64) {
+    /// Starts a new incarnation of the client's table. Returns the table's name and the incarnation number.
+    fn next_incarnation(&self, client: u64) -> (String, u64) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let (name, lives) = names.entry(client).or_default();
-        *lives += 1;
-        (format!("{}-{client}-{name}", self.prefix), *lives)
+        let (name, incarnations) = names.entry(client).or_default();
+        *incarnations += 1;
+        (format!("{}-{client}-{name}", self.prefix), *incarnations)
     }
 
-    fn give_up_name(&self, client: u64) {
-        if let Some((name, lives)) = self.names.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&client) {
-            (*name, *lives) = (*name + 1, 0);
+    fn abandon_name(&self, client: u64) {
+        if let Some((name, incarnations)) = self.names.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&client) {
+            (*name, *incarnations) = (*name + 1, 0);
         }
     }
 
-    /// One life of a table. `None`: how it stands is not known.
-    async fn live(&self, session: &Session, table: &str, life: u64) -> Option<()> {
+    /// Creates a table, writes to it, scans it and deletes it. Returns `None` if the table's state is unknown
+    /// afterwards.
+    async fn run_lifecycle(&self, session: &Session, table: &str, incarnation: u64) -> Option<()> {
         let group = session.history.new_group();
         let call = async |operation: Operation| session.call_in(group, operation).await;
         let named = || table.to_owned();
@@ -62,14 +65,14 @@ impl Tables {
         self.wait(session, group, table, |outcome| *outcome == Ok(Answer::Table(TableStatus::Active))).await?;
         for number in 0..1 + session.below(4) {
             let item = item([
-                ("pk", format!("life {life}").into()),
+                ("pk", format!("life {incarnation}").into()),
                 ("sk", (number as i64).into()),
-                ("v", (life as i64).into()),
+                ("v", (incarnation as i64).into()),
             ]);
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = call(Operation::Put { table: named(), item, condition: None }).await;
         }
-        let (of, consistency) = (PageOf::Scan, Consistency::Strong);
+        let (of, consistency) = (PageSource::Scan, Consistency::Strong);
         let scan = Operation::Page { table: named(), of, consistency, limit: None, after: None };
         let _ = call(scan.clone()).await;
         match call(Operation::DeleteTable { table: named() }).await {
@@ -77,25 +80,25 @@ impl Tables {
             _ => return None,
         }
         self.wait(session, group, table, |outcome| *outcome == Ok(Answer::NoSuchTable)).await?;
-        // One look, at once: whichever node gets it may not have heard of the deletion.
+        // Scan once, immediately, because the node that gets the request may not know of the deletion yet.
         let _ = call(scan).await;
         Some(())
     }
 
-    /// Looks at a table until it is so; `None`: it was not for long.
+    /// Polls DescribeTable until `is_expected` accepts the outcome. Returns `None` on timeout.
     async fn wait(
         &self,
         session: &Session,
         group: u64,
         table: &str,
-        is_so: impl Fn(&Outcome) -> bool + Send,
+        is_expected: impl Fn(&Outcome) -> bool + Send,
     ) -> Option<()> {
-        for _ in 0..LOOKS_MAX {
-            let look = session.call_in(group, Operation::DescribeTable { table: table.to_owned() }).await;
-            if is_so(&look) {
+        for _ in 0..POLLS_MAX {
+            let described = session.call_in(group, Operation::DescribeTable { table: table.to_owned() }).await;
+            if is_expected(&described) {
                 return Some(());
             }
-            session.surroundings.sleep(Duration::from_millis(250)).await;
+            session.context.sleep(Duration::from_millis(250)).await;
         }
         None
     }
@@ -114,56 +117,58 @@ impl Workload for Tables {
         true
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let (table, life) = self.begin_life(session.number);
-            if self.live(session, &table, life).await.is_none() || life >= LIVES_MAX {
-                self.give_up_name(session.number);
+            let (table, incarnation) = self.next_incarnation(session.number);
+            if self.run_lifecycle(session, &table, incarnation).await.is_none() || incarnation >= INCARNATIONS_MAX {
+                self.abandon_name(session.number);
             }
         })
     }
 
-    /// When all is healed, a table can be made and deleted, and none is on its way for ever.
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    /// Verifies that, after all faults are healed, a table can be created and deleted and no table is stuck in a
+    /// transitional status.
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let (table, life) = self.begin_life(session.number);
-            let by_us = session.surroundings.now_us() + WAY_MAX.as_micros() as u64;
-            if self.live(session, &table, life).await.is_none() {
-                self.give_up_name(session.number);
-                return Err(Failure::Unknown(format!("table {table} was not made and deleted")));
+            let (table, incarnation) = self.next_incarnation(session.number);
+            let by_us = session.context.now_us() + TRANSITION_TIMEOUT.as_micros() as u64;
+            if self.run_lifecycle(session, &table, incarnation).await.is_none() {
+                self.abandon_name(session.number);
+                return Err(Failure::Unknown(format!("could not create and delete table {table}")));
             }
             loop {
-                let mut on_its_way = None;
-                for table in self.names_of_all() {
-                    let look = session.call(Operation::DescribeTable { table: table.clone() }).await?;
-                    if matches!(look, Answer::Table(status) if status != TableStatus::Active) {
-                        on_its_way = Some(table);
+                let mut in_transition = None;
+                for table in self.all_table_names() {
+                    let described = session.call(Operation::DescribeTable { table: table.clone() }).await?;
+                    if matches!(described, Answer::Table(status) if status != TableStatus::Active) {
+                        in_transition = Some(table);
                     }
                 }
-                let Some(table) = on_its_way else { return Ok(()) };
-                if session.surroundings.now_us() > by_us {
-                    return Err(Failure::Unknown(format!("table {table} is on its way for too long")));
+                let Some(table) = in_transition else { return Ok(()) };
+                if session.context.now_us() > by_us {
+                    return Err(Failure::Unknown(format!("table {table} is stuck in a transitional status")));
                 }
-                session.surroundings.sleep(Duration::from_millis(500)).await;
+                session.context.sleep(Duration::from_millis(500)).await;
             }
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        let mut names: BTreeMap<&str, Name> = BTreeMap::new();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        let mut names: BTreeMap<&str, TableTracker> = BTreeMap::new();
         for (at, event) in history.iter().enumerate() {
-            // Only the name's own client: it does one thing after the other. Group 0 are looks of anybody.
+            // Check only the operations of the client that owns the name, which are sequential. Group 0 holds
+            // DescribeTable calls by any client.
             if event.group > 0 {
-                names.entry(event.operation.table()).or_default().step(at, event, &mut judgement);
+                names.entry(event.operation.table()).or_default().step(at, event, &mut result);
             }
         }
-        judgement
+        result
     }
 }
 
 impl Tables {
-    fn names_of_all(&self) -> Vec<String> {
+    fn all_table_names(&self) -> Vec<String> {
         let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         let of = |(client, (last, _)): (&u64, &(u64, u64))| {
             let client = *client;
@@ -173,133 +178,136 @@ impl Tables {
     }
 }
 
-/// What is known of a name.
+/// The state of a table, as inferred by the checker from the history.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-enum Known {
-    /// Never made, or deleted to the end.
+enum TableState {
+    /// The table was never created, or its deletion has completed.
     #[default]
     Absent,
-    /// Made, or being made.
-    Made,
+    /// CreateTable succeeded, but the table has not been seen as active yet.
+    Creating,
     Active,
-    /// Being deleted.
-    Deleted,
-    /// Its making or deletion may or may not happen.
-    Open,
+    /// DeleteTable succeeded, but the table has not been seen as absent yet.
+    Deleting,
+    /// A CreateTable or DeleteTable may or may not take effect.
+    Unknown,
 }
 
 #[derive(Default)]
-struct Name {
-    known: Known,
+struct TableTracker {
+    state: TableState,
     since: usize,
-    lives: u64,
-    /// Items that must, and may, be there.
+    incarnations: u64,
+    /// Keys written to the table. `true` means that the item must exist, and `false` that it may exist.
     written: BTreeMap<(String, i64), bool>,
 }
 
-impl Name {
-    fn become_known(&mut self, known: Known, at: usize) {
-        (self.known, self.since) = (known, at);
+impl TableTracker {
+    fn set_state(&mut self, state: TableState, at: usize) {
+        (self.state, self.since) = (state, at);
     }
 
-    /// Whether what a look shows may be of an earlier table.
-    fn looks_may_be_old(&self) -> bool {
-        self.lives > 1
+    /// Returns whether a response may still refer to an earlier table with the same name.
+    fn responses_may_be_stale(&self) -> bool {
+        self.incarnations > 1
     }
 
-    fn step(&mut self, at: usize, event: &Event, judgement: &mut Judgement) {
+    fn step(&mut self, at: usize, event: &Event, result: &mut CheckResult) {
         let witnesses = vec![self.since, at];
         match (&event.operation, &event.outcome) {
             (_, Some(Err(Failure::Definite(_)))) => {}
-            (Operation::CreateTable { .. }, Some(Ok(answer))) => match (self.known, answer) {
-                (Known::Absent, Answer::Table(_)) => {
-                    // A write without an answer may still happen, and goes to the table that has the name then.
+            (Operation::CreateTable { .. }, Some(Ok(answer))) => match (self.state, answer) {
+                (TableState::Absent, Answer::Table(_)) => {
+                    // Keep writes with an unknown outcome, because they may still be applied to the new table with this
+                    // name.
                     self.written.retain(|_, is_done| !*is_done);
-                    self.lives += 1;
-                    self.become_known(Known::Made, at);
+                    self.incarnations += 1;
+                    self.set_state(TableState::Creating, at);
                 }
-                (Known::Open, _) => {}
-                (known, answer) => judgement.violate(
-                    "a free name can be had",
-                    format!("CreateTable of a name that is {known:?} said {answer:?}"),
+                (TableState::Unknown, _) => {}
+                (state, answer) => result.add_violation(
+                    "a table can be created under an unused name",
+                    format!("CreateTable in state {state:?} returned {answer:?}"),
                     witnesses,
                 ),
             },
-            (Operation::DeleteTable { .. }, Some(Ok(answer))) => match (self.known, answer) {
-                (Known::Active, Answer::Table(_)) => self.become_known(Known::Deleted, at),
-                (Known::Open, _) => {}
-                (Known::Active, _) if self.looks_may_be_old() => self.become_known(Known::Open, at),
-                (known, answer) => judgement.violate(
+            (Operation::DeleteTable { .. }, Some(Ok(answer))) => match (self.state, answer) {
+                (TableState::Active, Answer::Table(_)) => self.set_state(TableState::Deleting, at),
+                (TableState::Unknown, _) => {}
+                (TableState::Active, _) if self.responses_may_be_stale() => self.set_state(TableState::Unknown, at),
+                (state, answer) => result.add_violation(
                     "an active table can be deleted",
-                    format!("DeleteTable of a table that is {known:?} said {answer:?}"),
+                    format!("DeleteTable in state {state:?} returned {answer:?}"),
                     witnesses,
                 ),
             },
-            (Operation::CreateTable { .. } | Operation::DeleteTable { .. }, _) => self.become_known(Known::Open, at),
-            (Operation::DescribeTable { .. }, Some(Ok(answer))) => self.see(at, answer, judgement),
+            (Operation::CreateTable { .. } | Operation::DeleteTable { .. }, _) => {
+                self.set_state(TableState::Unknown, at)
+            }
+            (Operation::DescribeTable { .. }, Some(Ok(answer))) => self.check_description(at, answer, result),
             (Operation::Put { item, .. }, outcome) => {
                 let is_done = matches!(outcome, Some(Ok(Answer::Written(_))));
                 let key = (format!("{:?}", item.get("pk")), number(item, "sk").unwrap_or_default());
                 if is_done || event.is_unknown() {
                     self.written.insert(key, is_done);
                 }
-                self.must_be_there(outcome.as_ref(), witnesses, judgement);
+                self.check_exists(outcome.as_ref(), witnesses, result);
             }
-            (Operation::Page { .. }, Some(Ok(Answer::Page { .. }))) if self.known == Known::Absent => {
-                let explanation = "a table was read after it was said to be gone".to_owned();
-                judgement.violate("a table that is deleted is gone", explanation, witnesses);
+            (Operation::Page { .. }, Some(Ok(Answer::Page { .. }))) if self.state == TableState::Absent => {
+                let explanation = "a Scan succeeded after the table was reported as deleted".to_owned();
+                result.add_violation("a deleted table cannot be read", explanation, witnesses);
             }
             (Operation::Page { .. }, outcome) => {
-                self.must_be_there(outcome.as_ref(), witnesses, judgement);
+                self.check_exists(outcome.as_ref(), witnesses, result);
                 if let Some(Ok(Answer::Page { items, next: None })) = outcome {
-                    self.compare(at, items, judgement);
+                    self.compare(at, items, result);
                 }
             }
             _ => {}
         }
     }
 
-    /// A look at the table.
-    fn see(&mut self, at: usize, answer: &Answer, judgement: &mut Judgement) {
+    /// Checks a DescribeTable response against the inferred table state, and advances that state.
+    fn check_description(&mut self, at: usize, answer: &Answer, result: &mut CheckResult) {
         let (Answer::Table(_) | Answer::NoSuchTable) = answer else { return };
         let status = if let Answer::Table(status) = answer { Some(*status) } else { None };
-        match (self.known, status) {
-            (Known::Made, Some(TableStatus::Active)) => self.become_known(Known::Active, at),
-            (Known::Deleted, None) => self.become_known(Known::Absent, at),
-            (Known::Made, Some(TableStatus::Creating))
-            | (Known::Active, Some(TableStatus::Active))
-            | (Known::Deleted, Some(TableStatus::Deleting))
-            | (Known::Absent, None)
-            | (Known::Open, _) => {}
-            _ if self.looks_may_be_old() => {}
-            // DescribeTable is eventually consistent: just after a change another node may not know of it.
-            (Known::Made, None) | (Known::Deleted, Some(TableStatus::Active)) => {}
-            (known, status) => judgement.violate(
-                "a table's status goes one way",
-                format!("a table that is {known:?} was seen as {status:?}"),
+        match (self.state, status) {
+            (TableState::Creating, Some(TableStatus::Active)) => self.set_state(TableState::Active, at),
+            (TableState::Deleting, None) => self.set_state(TableState::Absent, at),
+            (TableState::Creating, Some(TableStatus::Creating))
+            | (TableState::Active, Some(TableStatus::Active))
+            | (TableState::Deleting, Some(TableStatus::Deleting))
+            | (TableState::Absent, None)
+            | (TableState::Unknown, _) => {}
+            _ if self.responses_may_be_stale() => {}
+            // DescribeTable is eventually consistent, so another node may not know of a recent change yet.
+            (TableState::Creating, None) | (TableState::Deleting, Some(TableStatus::Active)) => {}
+            (state, status) => result.add_violation(
+                "a table's status follows the lifecycle order",
+                format!("DescribeTable in state {state:?} returned {status:?}"),
                 vec![self.since, at],
             ),
         }
     }
 
-    fn must_be_there(&self, outcome: Option<&Outcome>, witnesses: Vec<usize>, judgement: &mut Judgement) {
+    fn check_exists(&self, outcome: Option<&Outcome>, witnesses: Vec<usize>, result: &mut CheckResult) {
         let is_gone = outcome == Some(&Ok(Answer::NoSuchTable));
-        if self.known == Known::Active && is_gone && !self.looks_may_be_old() {
+        if self.state == TableState::Active && is_gone && !self.responses_may_be_stale() {
             let explanation = "an active table was not found".to_owned();
-            judgement.violate("an active table is there", explanation, witnesses);
+            result.add_violation("an active table exists", explanation, witnesses);
         }
     }
 
-    fn compare(&self, at: usize, items: &[crate::Item], judgement: &mut Judgement) {
+    fn compare(&self, at: usize, items: &[crate::Item], result: &mut CheckResult) {
         let key = |item: &crate::Item| (format!("{:?}", item.get("pk")), number(item, "sk").unwrap_or_default());
         for item in items.iter().filter(|item| !self.written.contains_key(&key(item))) {
             let explanation = format!("{item:?} was never written to this table");
-            judgement.violate("a new table is empty", explanation, vec![self.since, at]);
+            result.add_violation("a new table is empty", explanation, vec![self.since, at]);
         }
         for (missing, _) in self.written.iter().filter(|(_, is_done)| **is_done) {
             if !items.iter().any(|item| key(item) == *missing) {
-                let explanation = format!("{missing:?} is gone");
-                judgement.violate("a table keeps its items", explanation, vec![self.since, at]);
+                let explanation = format!("item {missing:?} is missing");
+                result.add_violation("a table keeps its items", explanation, vec![self.since, at]);
             }
         }
     }

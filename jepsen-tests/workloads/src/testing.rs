@@ -1,15 +1,15 @@
-//! Histories by hand, for the tests of the checks.
+//! Helpers for building histories by hand in the checkers' tests.
 
 use crate::{
+    checking::check_history,
     client::{Answer, Failure, Operation},
     history::Event,
-    judging::judge,
     workload::Workload,
 };
 
-/// An answered operation.
+/// Builds the event of an operation that got a response.
 pub(crate) fn event(started_us: u64, ended_us: u64, (operation, answer): (Operation, Answer)) -> Event {
-    // Each is a client's of its own: only time orders them.
+    // Use the start time as the client ID, so that events are ordered only by real time and not by process order.
     Event {
         client: started_us,
         group: 0,
@@ -21,7 +21,7 @@ pub(crate) fn event(started_us: u64, ended_us: u64, (operation, answer): (Operat
     }
 }
 
-/// One whose outcome nobody knows.
+/// Builds the event of an operation with an unknown outcome.
 pub(crate) fn unknown(started_us: u64, operation: Operation) -> Event {
     let outcome = Some(Err(Failure::Unknown("no answer".to_owned())));
     Event {
@@ -35,28 +35,28 @@ pub(crate) fn unknown(started_us: u64, operation: Operation) -> Event {
     }
 }
 
-/// One that had no effect.
+/// Builds the event of an operation that definitely failed.
 pub(crate) fn failed(started_us: u64, ended_us: u64, operation: Operation) -> Event {
     let outcome = Some(Err(Failure::Definite("throttled".to_owned())));
     Event { client: started_us, group: 0, operation, started_us, ended_us: Some(ended_us), outcome, latest_s: None }
 }
 
-/// The same event, when the database's clocks showed that second at most.
-pub(crate) fn by_second(latest_s: i64, event: Event) -> Event {
+/// Returns `event` with `latest_s` as the upper bound on the database's clocks, in Unix seconds.
+pub(crate) fn with_latest_s(latest_s: i64, event: Event) -> Event {
     Event { latest_s: Some(latest_s), ..event }
 }
 
 #[track_caller]
-pub(crate) fn sound(workload: &dyn Workload, history: &[Event]) {
-    let judgement = judge(workload, history);
-    assert!(judgement.holds(), "{judgement:#?}");
+pub(crate) fn assert_valid(workload: &dyn Workload, history: &[Event]) {
+    let result = check_history(workload, history);
+    assert!(result.is_valid(), "{result:#?}");
 }
 
 #[track_caller]
-pub(crate) fn refused(workload: &dyn Workload, history: &[Event]) {
-    let judgement = judge(workload, history);
-    assert!(!judgement.violations.is_empty(), "{history:#?}");
-    for violation in &judgement.violations {
+pub(crate) fn assert_violation(workload: &dyn Workload, history: &[Event]) {
+    let result = check_history(workload, history);
+    assert!(!result.violations.is_empty(), "{history:#?}");
+    for violation in &result.violations {
         assert!(violation.witnesses.iter().all(|at| *at < history.len()), "{violation:?}");
     }
 }

@@ -1,14 +1,14 @@
-//! Lists of several partitions and tables that transactions append to and read together, beside single appends and reads: strictly
-//! serializable, all of them.
+//! The `transact-append` workload: transactions append to and read lists in several partitions and tables, mixed with
+//! single-item appends and reads. The whole history must be strictly serializable.
 
 use crate::{
+    checking::{item, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Operation, Shape, TransactItem, Value},
     history::Event,
-    judging::{item, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
-use stator_cycles::{Fate, Isolation, Step, Transaction, check};
+use stator_cycles::{Isolation, Step, Transaction, TransactionOutcome, check};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub struct TransactAppends {
@@ -21,7 +21,7 @@ impl TransactAppends {
         TransactAppends { tables: [format!("{table}-a"), format!("{table}-b")], keys: Keys::new(5, 100) }
     }
 
-    fn place(&self, key: u64) -> (String, crate::Item) {
+    fn locate(&self, key: u64) -> (String, crate::Item) {
         (self.tables[(key % 2) as usize].clone(), item([("pk", format!("list {key}").into())]))
     }
 
@@ -30,14 +30,14 @@ impl TransactAppends {
         Expression::new("SET l = list_append(if_not_exists(l, :none), :new)", values)
     }
 
-    /// Up to three keys, each with a value of its own.
+    /// Picks up to three keys, each with a unique value to append.
     fn choose(&self, session: &Session) -> BTreeMap<u64, i64> {
         (0..1 + session.below(3)).map(|_| self.keys.choose(session)).collect()
     }
 
     fn transact_append(&self, session: &Session) -> Operation {
         let write = |(key, value)| {
-            let (table, key) = self.place(key);
+            let (table, key) = self.locate(key);
             TransactItem::Update { table, key, update: TransactAppends::append(value), condition: None }
         };
         Operation::TransactWrite { writes: self.choose(session).into_iter().map(write).collect(), token: None }
@@ -45,11 +45,11 @@ impl TransactAppends {
 
     fn transact_read(&self, session: &Session) -> Operation {
         let keys: BTreeSet<u64> = self.choose(session).into_keys().collect();
-        Operation::TransactGet { gets: keys.into_iter().map(|key| self.place(key)).collect() }
+        Operation::TransactGet { gets: keys.into_iter().map(|key| self.locate(key)).collect() }
     }
 
     fn read(&self, key: u64) -> Operation {
-        let (table, key) = self.place(key);
+        let (table, key) = self.locate(key);
         Operation::Get { table, key, consistency: Consistency::Strong }
     }
 }
@@ -63,45 +63,45 @@ impl Workload for TransactAppends {
         self.tables.iter().map(|table| (table.clone(), Shape::Hash)).collect()
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let operation = match session.below(10) {
                 0..=3 => self.transact_append(session),
                 4..=6 => self.transact_read(session),
                 7 => {
                     let (key, value) = self.keys.choose(session);
-                    let (table, key) = self.place(key);
+                    let (table, key) = self.locate(key);
                     Operation::Update { table, key, update: TransactAppends::append(value), condition: None }
                 }
                 _ => self.read(self.keys.choose(session).0),
             };
-            // Its outcome is in the history.
+            // Ignore the result, because the session records it in the history.
             let _ = session.call(operation).await;
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move { self.keys.read_used(session, |key| vec![self.read(key)]).await })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        let (mut transactions, mut places) = (Vec::new(), Vec::new());
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        let (mut transactions, mut event_indexes) = (Vec::new(), Vec::new());
         for (at, event) in history.iter().enumerate() {
             if let Some(transaction) = transaction(event) {
                 transactions.push(transaction);
-                places.push(at);
+                event_indexes.push(at);
             }
         }
         for anomaly in check(&transactions).iter().filter(|anomaly| Isolation::StrictSerializable.forbids(anomaly)) {
-            let witnesses = anomaly.transactions.iter().map(|place| places[*place]).collect();
-            judgement.violate("transactions are strictly serializable", anomaly.to_string(), witnesses);
+            let witnesses = anomaly.transactions.iter().map(|index| event_indexes[*index]).collect();
+            result.add_violation("transactions are strictly serializable", anomaly.to_string(), witnesses);
         }
-        judgement
+        result
     }
 }
 
-/// The number in a list's name.
+/// Parses the list's number from a partition key of the form `list N`.
 fn key_of(item: &crate::Item) -> Option<u64> {
     text(item, "pk")?.strip_prefix("list ")?.parse().ok()
 }
@@ -117,7 +117,7 @@ fn appends(key: &crate::Item, update: &Expression) -> Option<Vec<Step>> {
     Some(new.iter().map(|value| Step::Append { key, value: *value as u64 }).collect())
 }
 
-/// An event as a transaction.
+/// Converts an event to a transaction for the cycle checker.
 fn transaction(event: &Event) -> Option<Transaction> {
     let mut steps = Vec::new();
     let mut keys = Vec::new();
@@ -142,22 +142,28 @@ fn transaction(event: &Event) -> Option<Transaction> {
         Some(Answer::Written(seen)) => Some(seen.iter().map(Some).collect()),
         _ => None,
     };
-    let fate = match seen {
+    let outcome = match seen {
         Some(seen) => {
             let read = |(key, item): (u64, Option<&crate::Item>)| Step::Read { key, list: list_of(item) };
             steps.extend(keys.into_iter().zip(seen).map(read));
-            Fate::Committed
+            TransactionOutcome::Committed
         }
-        None if event.is_unknown() => Fate::Unknown,
-        None => Fate::Aborted,
+        None if event.is_unknown() => TransactionOutcome::Unknown,
+        None => TransactionOutcome::Aborted,
     };
-    Some(Transaction { process: event.client, steps, fate, started: event.started_us, ended: event.effective_by_us() })
+    Some(Transaction {
+        process: event.client,
+        steps,
+        outcome,
+        started: event.started_us,
+        ended: event.effective_by_us(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{event, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, unknown};
 
     fn appends() -> TransactAppends {
         TransactAppends::new("t")
@@ -169,7 +175,7 @@ mod tests {
 
     fn write(values: &[(u64, i64)]) -> Operation {
         let write = |(key, value): &(u64, i64)| {
-            let (table, key) = appends().place(*key);
+            let (table, key) = appends().locate(*key);
             TransactItem::Update { table, key, update: TransactAppends::append(*value), condition: None }
         };
         Operation::TransactWrite { writes: values.iter().map(write).collect(), token: None }
@@ -180,13 +186,13 @@ mod tests {
     }
 
     fn read(lists: &[(u64, &[i64])]) -> (Operation, Answer) {
-        let gets = lists.iter().map(|(key, _)| appends().place(*key)).collect();
+        let gets = lists.iter().map(|(key, _)| appends().locate(*key)).collect();
         (Operation::TransactGet { gets }, Answer::Items(lists.iter().map(|(key, seen)| list(*key, seen)).collect()))
     }
 
     #[test]
-    fn one_order_is_accepted() {
-        sound(
+    fn strictly_serializable_transactions_are_accepted() {
+        assert_valid(
             &appends(),
             &[
                 event(0, 9, wrote(&[(1, 1), (2, 2)])),
@@ -194,14 +200,14 @@ mod tests {
                 event(20, 29, read(&[(1, &[1, 3]), (2, &[2])])),
             ],
         );
-        sound(&appends(), &[unknown(0, write(&[(1, 1), (2, 2)])), event(10, 19, read(&[(1, &[]), (2, &[])]))]);
+        assert_valid(&appends(), &[unknown(0, write(&[(1, 1), (2, 2)])), event(10, 19, read(&[(1, &[]), (2, &[])]))]);
         let cancelled = (write(&[(1, 1)]), Answer::Cancelled(vec!["TransactionConflict".to_owned()]));
-        sound(&appends(), &[event(0, 9, cancelled), event(10, 19, read(&[(1, &[])]))]);
+        assert_valid(&appends(), &[event(0, 9, cancelled), event(10, 19, read(&[(1, &[])]))]);
     }
 
     #[test]
-    fn halves_of_transactions_are_refused() {
-        refused(
+    fn partially_visible_or_cancelled_but_visible_transactions_are_violations() {
+        assert_violation(
             &appends(),
             &[
                 event(0, 29, wrote(&[(1, 1), (2, 2)])),
@@ -209,8 +215,11 @@ mod tests {
                 event(30, 39, read(&[(1, &[1]), (2, &[2])])),
             ],
         );
-        refused(&appends(), &[event(0, 9, wrote(&[(1, 1), (2, 2)])), event(10, 19, read(&[(1, &[1]), (2, &[])]))]);
+        assert_violation(
+            &appends(),
+            &[event(0, 9, wrote(&[(1, 1), (2, 2)])), event(10, 19, read(&[(1, &[1]), (2, &[])]))],
+        );
         let cancelled = (write(&[(1, 1)]), Answer::Cancelled(vec!["TransactionConflict".to_owned()]));
-        refused(&appends(), &[event(0, 9, cancelled), event(10, 19, read(&[(1, &[1])]))]);
+        assert_violation(&appends(), &[event(0, 9, cancelled), event(10, 19, read(&[(1, &[1])]))]);
     }
 }

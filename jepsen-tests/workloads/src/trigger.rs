@@ -1,12 +1,13 @@
-//! Items that count, and a function that is called with every count: it sees all of them, each for the first time in its order,
-//! however often the function fails, the leader dies or the mapping is changed.
+//! The `trigger` workload increments counters in a table whose stream triggers a function. The function must receive
+//! every value, with first deliveries in order, despite function errors, leader crashes and changes to the event source
+//! mapping.
 
 use crate::{
-    client::{Answer, BoxFuture, Consistency, Delivery, Expression, Failure, MappingShape, Operation, Shape},
+    checking::{item, number, text},
+    client::{Answer, BoxFuture, Consistency, Delivery, Expression, Failure, MappingOptions, Operation, Shape},
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ impl Triggers {
         Triggers { table, keys: Keys::new(6, 100) }
     }
 
-    fn count(&self, key: u64) -> Operation {
+    fn increment(&self, key: u64) -> Operation {
         let update = Expression::new("ADD v :one", [(":one", 1.into())]);
         Operation::Update { table: self.table.clone(), key: key_item(key), update, condition: None }
     }
@@ -30,9 +31,9 @@ impl Triggers {
     }
 }
 
-/// Makes or changes a table's mapping, with settings by chance.
-pub(crate) fn map(session: &Session, table: &str, enabled: bool) -> Operation {
-    let mapping = MappingShape {
+/// Builds a request that creates or updates the table's event source mapping with random settings.
+pub(crate) fn configure_mapping(session: &Session, table: &str, enabled: bool) -> Operation {
+    let mapping = MappingOptions {
         enabled,
         batch_size: 1 + session.below(12) as u32,
         parallelization: 1 + session.below(4) as u32,
@@ -42,26 +43,27 @@ pub(crate) fn map(session: &Session, table: &str, enabled: bool) -> Operation {
 }
 
 pub(crate) async fn enable(session: &Session, table: &str) -> Result<(), Failure> {
-    match session.call(map(session, table, true)).await? {
+    match session.call(configure_mapping(session, table, true)).await? {
         Answer::Mapped => Ok(()),
-        other => Err(Failure::Unknown(format!("the mapping is not enabled: {other:?}"))),
+        other => Err(Failure::Unknown(format!("could not enable the event source mapping: {other:?}"))),
     }
 }
 
-/// Waits until the function has seen all. It is called as fast as it answers, and sometimes it fails.
+/// Polls the function's deliveries until `is_complete` accepts them. This can take a while, because the function's
+/// speed limits delivery and it sometimes fails.
 pub(crate) async fn await_deliveries(
     session: &Session,
     table: &str,
-    are_all: impl Fn(&[Delivery]) -> bool,
+    is_complete: impl Fn(&[Delivery]) -> bool,
 ) -> Result<(), Failure> {
     for _ in 0..40 {
         match session.call(Operation::Deliveries { table: table.to_owned() }).await? {
-            Answer::Deliveries(deliveries) if are_all(&deliveries) => return Ok(()),
-            Answer::Deliveries(_) => session.surroundings.sleep(std::time::Duration::from_millis(500)).await,
-            other => return Err(Failure::Unknown(format!("deliveries were expected, not {other:?}"))),
+            Answer::Deliveries(deliveries) if is_complete(&deliveries) => return Ok(()),
+            Answer::Deliveries(_) => session.context.sleep(std::time::Duration::from_millis(500)).await,
+            other => return Err(Failure::Unknown(format!("expected a list of deliveries, got {other:?}"))),
         }
     }
-    Err(Failure::Unknown("the function was not called with everything".to_owned()))
+    Err(Failure::Unknown("the function did not receive all records in time".to_owned()))
 }
 
 fn key_item(key: u64) -> crate::Item {
@@ -77,51 +79,52 @@ impl Workload for Triggers {
         vec![(self.table.clone(), Shape::Streamed)]
     }
 
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, value) = self.keys.choose(session);
-            // Outcomes are in the history. The mapping is made early, and changed now and then.
+            // The session records the results in the history. The event source mapping is created in the first few
+            // steps and updated occasionally.
             let _ = match session.below(60) {
-                0 => session.call(map(session, &self.table, session.below(3) > 0)).await,
-                _ if value <= 5 => session.call(map(session, &self.table, true)).await,
-                _ => session.call(self.count(key)).await,
+                0 => session.call(configure_mapping(session, &self.table, session.below(3) > 0)).await,
+                _ if value <= 5 => session.call(configure_mapping(session, &self.table, true)).await,
+                _ => session.call(self.increment(key)).await,
             };
         })
     }
 
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             enable(session, &self.table).await?;
-            let mut wanted = BTreeMap::new();
+            let mut expected = BTreeMap::new();
             for key in self.keys.used() {
                 if let Answer::Item(Some(found)) = session.call(self.read(key)).await? {
-                    wanted.insert(format!("item {key}"), number(&found, "v").unwrap_or_default());
+                    expected.insert(format!("item {key}"), number(&found, "v").unwrap_or_default());
                 }
             }
-            let are_all = |deliveries: &[Delivery]| {
+            let is_complete = |deliveries: &[Delivery]| {
                 let last = last_counts(deliveries);
-                wanted.iter().all(|(pk, count)| last.get(pk).is_some_and(|last| last >= count))
+                expected.iter().all(|(pk, count)| last.get(pk).is_some_and(|last| last >= count))
             };
-            await_deliveries(session, &self.table, are_all).await
+            await_deliveries(session, &self.table, is_complete).await
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
         for (at, event) in history.iter().enumerate() {
             if let Some(Answer::Deliveries(deliveries)) = event.answer() {
-                check_order(at, deliveries, &mut judgement);
+                check_order(at, deliveries, &mut result);
             }
         }
-        check_counts(history, &mut judgement);
-        judgement
+        check_counts(history, &mut result);
+        result
     }
 }
 
-const ORDER: &str = "a function sees an item's records for the first time in their order, and leaves none out";
-const WRITTEN: &str = "a function sees what was written";
+const ORDER: &str = "the first deliveries of an item's records to a function are in order and without gaps";
+const WRITTEN: &str = "a function receives only written values";
 
-/// The highest count of each item.
+/// Returns the highest delivered counter value of each item.
 fn last_counts(deliveries: &[Delivery]) -> BTreeMap<String, i64> {
     let mut last = BTreeMap::new();
     for delivery in deliveries {
@@ -131,25 +134,25 @@ fn last_counts(deliveries: &[Delivery]) -> BTreeMap<String, i64> {
     last
 }
 
-fn check_order(at: usize, deliveries: &[Delivery], judgement: &mut Judgement) {
+fn check_order(at: usize, deliveries: &[Delivery], result: &mut CheckResult) {
     let mut last: BTreeMap<&str, i64> = BTreeMap::new();
     for Delivery { pk, v } in deliveries {
         let known = last.entry(pk).or_default();
         if *v > *known + 1 {
-            judgement.violate(ORDER, format!("{pk} was {known}, and then {v}"), vec![at]);
+            result.add_violation(ORDER, format!("{pk} jumped from {known} to {v}"), vec![at]);
         }
         *known = (*v).max(*known);
     }
 }
 
-/// No delivery shows more than there are writes.
-fn check_counts(history: &[Event], judgement: &mut Judgement) {
-    let mut begun: BTreeMap<&str, i64> = BTreeMap::new();
+/// Checks that no delivered counter value exceeds the number of increments that may have taken effect.
+fn check_counts(history: &[Event], result: &mut CheckResult) {
+    let mut started: BTreeMap<&str, i64> = BTreeMap::new();
     for event in history {
         if let Operation::Update { key, .. } = &event.operation
             && (event.answer().is_some() || event.is_unknown())
         {
-            *begun.entry(text(key, "pk").unwrap_or_default()).or_default() += 1;
+            *started.entry(text(key, "pk").unwrap_or_default()).or_default() += 1;
         }
     }
     let mut all = history.iter().enumerate().filter_map(|(at, event)| match event.answer() {
@@ -158,9 +161,9 @@ fn check_counts(history: &[Event], judgement: &mut Judgement) {
     });
     if let Some((at, last)) = all.next_back() {
         for (pk, count) in last {
-            let most = begun.get(pk.as_str()).copied().unwrap_or_default();
+            let most = started.get(pk.as_str()).copied().unwrap_or_default();
             if count > most {
-                judgement.violate(WRITTEN, format!("{pk} was {count}, with {most} writes"), vec![at]);
+                result.add_violation(WRITTEN, format!("{pk} reached {count} after only {most} writes"), vec![at]);
             }
         }
     }
@@ -170,18 +173,18 @@ fn check_counts(history: &[Event], judgement: &mut Judgement) {
 mod tests {
     use super::*;
 
-    fn broken(deliveries: &[(&str, i64)]) -> bool {
+    fn is_violation(deliveries: &[(&str, i64)]) -> bool {
         let deliveries: Vec<Delivery> =
             deliveries.iter().map(|(pk, v)| Delivery { pk: (*pk).to_owned(), v: *v }).collect();
-        let mut judgement = Judgement::default();
-        check_order(0, &deliveries, &mut judgement);
-        !judgement.holds()
+        let mut result = CheckResult::default();
+        check_order(0, &deliveries, &mut result);
+        !result.is_valid()
     }
 
     #[test]
-    fn repeats_are_allowed_and_gaps_are_not() {
-        assert!(!broken(&[("a", 1), ("b", 1), ("a", 2), ("a", 1), ("a", 2), ("a", 3)]));
-        assert!(broken(&[("a", 1), ("a", 3), ("a", 2)]), "out of order");
-        assert!(broken(&[("a", 2)]), "the first is missing");
+    fn duplicate_deliveries_are_allowed_but_gaps_are_violations() {
+        assert!(!is_violation(&[("a", 1), ("b", 1), ("a", 2), ("a", 1), ("a", 2), ("a", 3)]));
+        assert!(is_violation(&[("a", 1), ("a", 3), ("a", 2)]), "out-of-order deliveries should be a violation");
+        assert!(is_violation(&[("a", 2)]), "a missing first record should be a violation");
     }
 }

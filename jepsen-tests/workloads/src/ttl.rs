@@ -1,28 +1,30 @@
-//! Items that expire: each is written with a few seconds to live and renewed for a day at about the moment in which it expires.
-//! Either it had left by then, or it stays. None leaves before its second.
+//! The `ttl` workload writes items that expire within a few seconds, and renews most of them for a day at about their
+//! expiry time. An item must either be deleted before the renewal or survive. No item may be deleted before its expiry
+//! time.
 //!
-//! A day is longer than clocks are set forward here, so that no clock excuses an item that left early.
+//! A day is longer than any injected clock jump, so clock faults cannot explain the deletion of a renewed item.
 
 use crate::{
+    checking::{item, number, text},
     client::{Answer, BoxFuture, Consistency, Expression, Failure, Item, Operation, Shape},
     history::Event,
-    judging::{item, number, text},
     keys::Keys,
-    workload::{Judgement, Session, Workload},
+    workload::{CheckResult, Session, Workload},
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// What an item is renewed for, in seconds.
+/// Time to live of a renewed item, in seconds.
 const DAY_S: i64 = 24 * 60 * 60;
-/// From when on an expiry counts as that of an item that was renewed, in seconds from the moment of looking.
-const LONG_S: i64 = DAY_S / 2;
-/// Of a deletion that is due: looks, and the time between them. Clocks that were set back make it late.
-const LOOKS_MAX: u32 = 150;
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// An item counts as renewed if its expiry time is more than this number of seconds in the future.
+const RENEWED_THRESHOLD_S: i64 = DAY_S / 2;
+/// Maximum number of polls while waiting for an expired item to be deleted. Clocks that were set back delay the
+/// deletion.
+const POLLS_MAX: u32 = 150;
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Expiries {
     table: String,
-    /// Each for one turn: nobody else writes the item.
+    /// Each key is used for a single workload step, so only one client writes the item.
     keys: Keys,
 }
 
@@ -61,125 +63,140 @@ impl Workload for Expiries {
         vec![(self.table.clone(), Shape::Expiring)]
     }
 
-    /// Outcomes are in the history.
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
+    /// Puts an item that expires soon, and usually reads and renews it around its expiry time. All outcomes are
+    /// recorded in the history.
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (key, _) = self.keys.choose(session);
-            let expires = session.surroundings.wall_s() + 1 + session.below(2) as i64;
+            let expires = session.context.wall_s() + 1 + session.below(2) as i64;
             if session.call(self.put(key, expires)).await.is_err() {
                 return;
             }
             if session.below(4) == 0 {
                 return;
             }
-            // One look comes about before its second. Deletion comes within a second or so of that, and so does the renewal.
-            let left_ms = (expires - session.surroundings.wall_s()).max(0) as u64 * 1_000;
-            let look_ms = left_ms.saturating_sub(session.below(1_500));
-            session.surroundings.sleep(Duration::from_millis(look_ms)).await;
+            // Read the item shortly before it expires. The renewal then races with the deletion, as both happen within
+            // about a second of the expiry time.
+            let left_ms = (expires - session.context.wall_s()).max(0) as u64 * 1_000;
+            let read_delay_ms = left_ms.saturating_sub(session.below(1_500));
+            session.context.sleep(Duration::from_millis(read_delay_ms)).await;
             let _ = session.call(self.read(key)).await;
-            session.surroundings.sleep(Duration::from_millis(left_ms - look_ms + session.below(1_200))).await;
-            let _ = session.call(self.renew(key, session.surroundings.wall_s() + DAY_S)).await;
+            session.context.sleep(Duration::from_millis(left_ms - read_delay_ms + session.below(1_200))).await;
+            let _ = session.call(self.renew(key, session.context.wall_s() + DAY_S)).await;
             for _ in 0..3 {
-                session.surroundings.sleep(Duration::from_millis(session.below(600))).await;
+                session.context.sleep(Duration::from_millis(session.below(600))).await;
                 let _ = session.call(self.read(key)).await;
             }
         })
     }
 
-    /// Every item once more. Those that were not renewed must have left.
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
+    /// Reads every item again, and waits until those that were not renewed have been deleted.
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
             for key in self.keys.used() {
-                for look in 0..=LOOKS_MAX {
+                for poll in 0..=POLLS_MAX {
                     let Answer::Item(Some(found)) = session.call(self.read(key)).await? else { break };
-                    let now_s = session.surroundings.wall_s();
-                    if number(&found, "expires").is_some_and(|expires| expires > now_s + LONG_S) {
+                    let now_s = session.context.wall_s();
+                    if number(&found, "expires").is_some_and(|expires| expires > now_s + RENEWED_THRESHOLD_S) {
                         break;
                     }
-                    if look == LOOKS_MAX {
-                        return Err(Failure::Unknown(format!("at second {now_s}, {found:?} has not left")));
+                    if poll == POLLS_MAX {
+                        return Err(Failure::Unknown(format!(
+                            "expired item {found:?} still exists at Unix time {now_s}"
+                        )));
                     }
-                    session.surroundings.sleep(LOOK_EVERY).await;
+                    session.context.sleep(POLL_INTERVAL).await;
                 }
             }
             Ok(())
         })
     }
 
-    fn check(&self, history: &[Event]) -> Judgement {
-        let mut judgement = Judgement::default();
-        let mut items: BTreeMap<&str, Life> = BTreeMap::new();
+    fn check(&self, history: &[Event]) -> CheckResult {
+        let mut result = CheckResult::default();
+        let mut items: BTreeMap<&str, ItemTracker> = BTreeMap::new();
         for (at, event) in history.iter().enumerate() {
             let (Operation::Get { key, .. } | Operation::Update { key, .. } | Operation::Put { item: key, .. }) =
                 &event.operation
             else {
                 continue;
             };
-            items.entry(text(key, "pk").unwrap_or_default()).or_default().live(at, event, &mut judgement);
+            items.entry(text(key, "pk").unwrap_or_default()).or_default().observe(at, event, &mut result);
         }
-        let count = |is_so: fn(&Life) -> bool| items.values().filter(|life| is_so(life)).count() as f64;
-        judgement.figures.insert("items renewed".to_owned(), count(|life| life.renewed.is_some()));
-        judgement.figures.insert("items left".to_owned(), count(|life| life.left.is_some()));
-        judgement
+        let count =
+            |predicate: fn(&ItemTracker) -> bool| items.values().filter(|tracker| predicate(tracker)).count() as f64;
+        result.stats.insert("items renewed".to_owned(), count(|tracker| tracker.renewed.is_some()));
+        result.stats.insert("items expired".to_owned(), count(|tracker| tracker.deleted_at.is_some()));
+        result
     }
 }
 
-const STAYS: &str = "an item that was renewed stays";
-const EARLY: &str = "no item leaves before its second";
-const LEAVES: &str = "an item that has left does not come back";
+const RENEWED_SURVIVES: &str = "a renewed item is not deleted";
+const NO_EARLY_EXPIRY: &str = "no item is deleted before its expiry time";
+const NO_RESURRECTION: &str = "an expired item does not reappear";
 
-/// What is known of an item, which one client alone writes and reads, one operation after the other.
+/// The checker's state for one item, which a single client writes and reads sequentially.
 #[derive(Default)]
-struct Life {
-    /// When it was to expire at first.
+struct ItemTracker {
+    /// The item's original expiry time in Unix seconds.
     expires: i64,
-    /// The event that put it.
-    made: Option<usize>,
-    /// The event that showed it to be renewed.
+    /// Index of the event that put the item.
+    put_at: Option<usize>,
+    /// Index of the first event that showed the item as renewed.
     renewed: Option<usize>,
-    /// The event that showed that it is not there any more.
-    left: Option<usize>,
+    /// Index of the first event that showed the item as deleted.
+    deleted_at: Option<usize>,
 }
 
-impl Life {
-    fn live(&mut self, at: usize, event: &Event, judgement: &mut Judgement) {
+impl ItemTracker {
+    fn observe(&mut self, at: usize, event: &Event, result: &mut CheckResult) {
         if let Operation::Put { item, .. } = &event.operation {
             self.expires = number(item, "expires").unwrap_or_default();
         }
         match (&event.operation, event.answer()) {
-            (Operation::Put { .. }, Some(Answer::Written(_))) => self.made = Some(at),
-            (Operation::Update { .. }, Some(Answer::Written(_))) => self.is_there(true, at, judgement),
-            (Operation::Update { .. }, Some(Answer::ConditionFailed)) => self.is_gone(at, event, judgement),
+            (Operation::Put { .. }, Some(Answer::Written(_))) => self.put_at = Some(at),
+            (Operation::Update { .. }, Some(Answer::Written(_))) => self.observe_present(true, at, result),
+            (Operation::Update { .. }, Some(Answer::ConditionFailed)) => self.observe_absent(at, event, result),
             (Operation::Get { .. }, Some(Answer::Item(found))) => match found {
                 Some(found) => {
                     let expires = number(found, "expires").unwrap_or_default();
-                    self.is_there(expires > self.expires + LONG_S, at, judgement);
+                    self.observe_present(expires > self.expires + RENEWED_THRESHOLD_S, at, result);
                 }
-                None => self.is_gone(at, event, judgement),
+                None => self.observe_absent(at, event, result),
             },
             _ => {}
         }
     }
 
-    fn is_there(&mut self, is_renewed: bool, at: usize, judgement: &mut Judgement) {
-        if let Some(left) = self.left {
-            judgement.violate(LEAVES, "it left and came back".to_owned(), vec![left, at]);
+    fn observe_present(&mut self, is_renewed: bool, at: usize, result: &mut CheckResult) {
+        if let Some(deleted_at) = self.deleted_at {
+            result.add_violation(
+                NO_RESURRECTION,
+                "the item was deleted and then reappeared".to_owned(),
+                vec![deleted_at, at],
+            );
         }
         if is_renewed {
             self.renewed.get_or_insert(at);
         }
     }
 
-    fn is_gone(&mut self, at: usize, event: &Event, judgement: &mut Judgement) {
+    fn observe_absent(&mut self, at: usize, event: &Event, result: &mut CheckResult) {
         if let Some(renewed) = self.renewed {
-            judgement.violate(STAYS, "it was renewed for a day, and is gone".to_owned(), vec![renewed, at]);
-        } else if let Some(made) = self.made {
+            result.add_violation(
+                RENEWED_SURVIVES,
+                "the item was renewed for a day, but is missing".to_owned(),
+                vec![renewed, at],
+            );
+        } else if let Some(put_at) = self.put_at {
             if event.is_before(self.expires) {
-                let explanation = format!("it expires at {}, and is gone by {:?}", self.expires, event.latest_s);
-                judgement.violate(EARLY, explanation, vec![made, at]);
+                let explanation =
+                    format!("the item expires at {}, but was already missing at {:?}", self.expires, event.latest_s);
+                result.add_violation(NO_EARLY_EXPIRY, explanation, vec![put_at, at]);
             }
-            // One that may come late has not left.
-            self.left.get_or_insert(at);
+            // Record a deletion only after an acknowledged put. Otherwise the item may be missing because its put is
+            // still in flight.
+            self.deleted_at.get_or_insert(at);
         }
     }
 }
@@ -187,7 +204,7 @@ impl Life {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{by_second, event, failed, refused, sound, unknown};
+    use crate::testing::{assert_valid, assert_violation, event, failed, unknown, with_latest_s};
 
     fn expiries() -> Expiries {
         Expiries::new("t".to_owned())
@@ -207,39 +224,39 @@ mod tests {
     }
 
     #[test]
-    fn items_that_stay_or_leave_are_accepted() {
+    fn items_that_expire_or_survive_after_a_ttl_extension_are_accepted() {
         let written = || renewed(Answer::Written(None));
         let stays = [event(0, 9, put()), event(10, 19, written()), event(20, 29, read(Some(100 + DAY_S)))];
-        sound(&expiries(), &stays);
+        assert_valid(&expiries(), &stays);
         let gone = || event(20, 29, read(None));
-        sound(&expiries(), &[event(0, 9, put()), event(10, 19, renewed(Answer::ConditionFailed)), gone()]);
-        // A renewal without an answer may not have happened, and neither has one that was refused.
-        sound(&expiries(), &[event(0, 9, put()), unknown(10, expiries().renew(1, 9)), gone()]);
-        sound(&expiries(), &[event(0, 9, put()), failed(10, 19, expiries().renew(1, 9)), gone()]);
-        // A put without an answer may come late.
-        sound(&expiries(), &[unknown(0, expiries().put(1, 100)), gone(), event(30, 39, read(Some(100)))]);
+        assert_valid(&expiries(), &[event(0, 9, put()), event(10, 19, renewed(Answer::ConditionFailed)), gone()]);
+        // The item may expire if its renewal has an unknown outcome or definitely failed.
+        assert_valid(&expiries(), &[event(0, 9, put()), unknown(10, expiries().renew(1, 9)), gone()]);
+        assert_valid(&expiries(), &[event(0, 9, put()), failed(10, 19, expiries().renew(1, 9)), gone()]);
+        // A put without a response may take effect late.
+        assert_valid(&expiries(), &[unknown(0, expiries().put(1, 100)), gone(), event(30, 39, read(Some(100)))]);
     }
 
     #[test]
-    fn what_was_renewed_and_is_gone_is_refused() {
+    fn deletion_of_an_item_whose_ttl_was_extended_is_a_violation() {
         let written = || renewed(Answer::Written(None));
-        refused(&expiries(), &[event(0, 9, put()), event(10, 19, written()), event(20, 29, read(None))]);
+        assert_violation(&expiries(), &[event(0, 9, put()), event(10, 19, written()), event(20, 29, read(None))]);
         let lost = unknown(10, expiries().renew(1, 100 + DAY_S));
         let seen = event(20, 29, read(Some(100 + DAY_S)));
-        refused(&expiries(), &[event(0, 9, put()), lost, seen, event(30, 39, read(None))]);
+        assert_violation(&expiries(), &[event(0, 9, put()), lost, seen, event(30, 39, read(None))]);
     }
 
     #[test]
-    fn what_leaves_before_its_second_is_refused() {
-        let gone_by = |second| [event(0, 9, put()), by_second(second, event(10, 19, read(None)))];
-        sound(&expiries(), &gone_by(100));
-        refused(&expiries(), &gone_by(99));
+    fn deletion_before_expiry_time_is_a_violation() {
+        let gone_by = |second| [event(0, 9, put()), with_latest_s(second, event(10, 19, read(None)))];
+        assert_valid(&expiries(), &gone_by(100));
+        assert_violation(&expiries(), &gone_by(99));
     }
 
     #[test]
-    fn what_comes_back_is_refused() {
-        refused(&expiries(), &[event(0, 9, put()), event(10, 19, read(None)), event(20, 29, read(Some(100)))]);
+    fn expired_item_reappearing_is_a_violation() {
+        assert_violation(&expiries(), &[event(0, 9, put()), event(10, 19, read(None)), event(20, 29, read(Some(100)))]);
         let back = renewed(Answer::Written(None));
-        refused(&expiries(), &[event(0, 9, put()), event(10, 19, read(None)), event(20, 29, back)]);
+        assert_violation(&expiries(), &[event(0, 9, put()), event(10, 19, read(None)), event(20, 29, back)]);
     }
 }

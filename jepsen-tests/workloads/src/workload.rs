@@ -1,12 +1,15 @@
-//! What a workload is, and what an instrument does with it:
+//! The [`Workload`] trait. A test harness runs a workload in four phases:
 //!
-//! 1. [`make_tables`],
-//! 2. several clients, each with a [`Session`] of its own, take [`Workload::turn`]s while faults come and go,
-//! 3. everything heals; [`Workload::last_reads`] until it succeeds,
-//! 4. [`Workload::check`] judges the history. It needs the history only, so one from a file can be judged as well.
+//! 1. Create the tables with [`create_tables`].
+//! 2. Let several clients, each with its own [`Session`], call [`Workload::run_step`] repeatedly while faults are
+//!    injected.
+//! 3. Heal all faults, and call [`Workload::final_reads`] until it succeeds.
+//! 4. Call [`Workload::check`]. It needs only the history, so it also works on a history loaded from a file.
 
 use crate::{
-    client::{Answer, BoxFuture, Client, Consistency, Failure, Item, Operation, Outcome, PageOf, Shape, TableStatus},
+    client::{
+        Answer, BoxFuture, Client, Consistency, Failure, Item, Operation, Outcome, PageSource, Shape, TableStatus,
+    },
     history::{Event, History},
 };
 use std::{
@@ -15,116 +18,121 @@ use std::{
     time::Duration,
 };
 
-/// Pages that are read at most, one after the other.
+/// Maximum number of pages in one paginated read.
 const PAGES_MAX: usize = 1_000;
 
-/// How old an answer from memory may be.
+/// The consistency level of reads that are served from the accelerator's cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Promise {
-    /// At most 300 ms.
+pub enum CacheConsistency {
+    /// Cached reads are at most 300 ms stale.
     Bounded,
-    /// No older than the last write that was acknowledged.
+    /// Cached reads reflect every acknowledged write.
     Fresh,
-    /// Strongly consistent reads are answered, too.
+    /// Strongly consistent reads are served from the cache too.
     Strong,
 }
 
 pub trait Workload: Send + Sync {
     fn name(&self) -> &'static str;
 
-    /// The tables that must be there before the first turn.
+    /// Returns the tables that must be created before the workload starts.
     fn tables(&self) -> Vec<(String, Shape)>;
 
-    /// Which of them are answered from memory, and what is promised of that.
-    fn promises(&self) -> Vec<(String, Promise)> {
+    /// Returns the tables whose reads are served from the accelerator's cache, each with its consistency level.
+    fn cached_tables(&self) -> Vec<(String, CacheConsistency)> {
         Vec::new()
     }
 
-    /// Whether it makes and deletes tables: then one that is not there is not odd.
+    /// Returns whether the workload creates and deletes tables. If so, a missing table is not automatically a
+    /// violation.
     fn changes_tables(&self) -> bool {
         false
     }
 
-    /// Whether it writes items that must be refused: then [`Answer::UnfitItem`] is not odd.
-    fn writes_unfit_items(&self) -> bool {
+    /// Returns whether the workload writes invalid items on purpose. If so, [`Answer::InvalidItem`] is not
+    /// automatically a violation.
+    fn writes_invalid_items(&self) -> bool {
         false
     }
 
-    /// One turn of one client: an operation, or a few that belong together. Failures are in the history.
-    fn turn<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
+    /// Runs one step of one client: a single operation or a few related ones. Failures are recorded in the history.
+    fn run_step<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, ()>;
 
-    /// The table that may have a replica in another region.
+    /// Returns the table, if any, that the harness may replicate to another region.
     fn global_table(&self) -> Option<String> {
         None
     }
 
-    /// A write to that table, for a client of the other region. Its outcome is [`Failure::remote`].
+    /// Returns a write to the global table for a client in the other region. Its outcome is recorded as
+    /// [`Failure::remote`].
     fn remote_write(&self, _: &Session) -> Option<Operation> {
         None
     }
 
-    /// The table that has point-in-time recovery most of the time, and so may be exported. The last reads restore it several times.
+    /// Returns the table, if any, that usually has point-in-time recovery enabled and can therefore be exported.
+    /// [`Workload::final_reads`] restores this table several times.
     fn archived_table(&self) -> Option<String> {
         None
     }
 
-    /// Eventual reads that must see the last values when all has been healed and quiet for some seconds. An instrument that can sends
-    /// them to each node, as a group, before the last reads.
-    fn quiet_reads(&self) -> Vec<Operation> {
+    /// Returns eventually consistent reads that must see the latest values once the cluster has been healthy and idle
+    /// for a few seconds. If possible, the harness sends them to every node, as one group, before the final reads.
+    fn convergence_reads(&self) -> Vec<Operation> {
         Vec::new()
     }
 
-    /// Reads everything once more when all faults are healed. An error: not everything could be read, so try again later.
-    fn last_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>>;
+    /// Reads all data once more after all faults are healed. An error means that the reads are incomplete and should be
+    /// retried later.
+    fn final_reads<'a>(&'a self, session: &'a Session) -> BoxFuture<'a, Result<(), Failure>>;
 
-    /// Judges a history of this workload alone.
-    fn check(&self, history: &[Event]) -> Judgement;
+    /// Checks a history that contains only this workload's operations.
+    fn check(&self, history: &[Event]) -> CheckResult;
 }
 
-/// What is asked of a client's surroundings.
-pub trait Surroundings: Send + Sync {
-    /// A random number below `end`; 0 if that is 0.
+/// The clocks, timers and randomness that a test harness provides to a client.
+pub trait ClientContext: Send + Sync {
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     fn random_below(&self, end: u64) -> u64;
-    /// Time since some fixed moment, the same clock for all clients.
+    /// Returns the microseconds since an arbitrary fixed point, on a clock that all clients share.
     fn now_us(&self) -> u64;
-    /// Seconds since 1970, as a clock has them that is right.
+    /// Returns the true Unix time in seconds, unaffected by injected clock faults.
     fn wall_s(&self) -> i64;
-    /// The latest second that the database may believe in by now. Unless an instrument knows better, half a day ahead: further than
-    /// any sets most clocks.
+    /// Returns an upper bound on the database's clocks, in Unix seconds. The default is 12 hours ahead of the true
+    /// time, which exceeds most injected clock jumps.
     fn latest_s(&self) -> i64 {
         self.wall_s() + 12 * 60 * 60
     }
     fn sleep(&self, duration: Duration) -> BoxFuture<'_, ()>;
 }
 
-/// One client at work.
+/// One client of a workload. Executes operations and records them in the shared history.
 #[derive(Clone)]
 pub struct Session {
     pub number: u64,
     pub client: Arc<dyn Client>,
-    pub surroundings: Arc<dyn Surroundings>,
+    pub context: Arc<dyn ClientContext>,
     pub history: Arc<History>,
 }
 
 impl Session {
-    /// Carries out one operation that belongs to no others, recorded.
+    /// Executes an operation that belongs to no group, and records it in the history.
     pub async fn call(&self, operation: Operation) -> Outcome {
         self.call_in(0, operation).await
     }
 
-    /// Carries out one operation of a group, recorded.
+    /// Executes an operation as part of `group`, and records it in the history.
     pub async fn call_in(&self, group: u64, operation: Operation) -> Outcome {
-        let id = self.history.begin(self.number, group, self.surroundings.now_us(), operation.clone());
+        let id = self.history.begin(self.number, group, self.context.now_us(), operation.clone());
         let outcome = self.client.call(operation).await;
-        self.history.end(id, self.surroundings.now_us(), self.surroundings.latest_s(), outcome.clone());
+        self.history.end(id, self.context.now_us(), self.context.latest_s(), outcome.clone());
         outcome
     }
 
-    /// All items of a part of a table, page by page: strongly, where that can be had.
-    pub(crate) async fn read_pages(&self, table: &str, of: PageOf) -> Result<BTreeSet<Item>, Failure> {
+    /// Reads all pages of a Scan or Query. Reads are strongly consistent, except on a global index.
+    pub(crate) async fn read_pages(&self, table: &str, of: PageSource) -> Result<BTreeSet<Item>, Failure> {
         let consistency = match of {
-            PageOf::Index { .. } => Consistency::Eventual,
-            PageOf::Scan | PageOf::Query { .. } => Consistency::Strong,
+            PageSource::Index { .. } => Consistency::Eventual,
+            PageSource::Scan | PageSource::Query { .. } => Consistency::Strong,
         };
         let (mut found, mut after) = (BTreeSet::new(), None);
         for _ in 0..PAGES_MAX {
@@ -134,59 +142,59 @@ impl Session {
                     found.extend(items);
                     after = next;
                 }
-                other => return Err(Failure::Unknown(format!("a page was expected, not {other:?}"))),
+                other => return Err(Failure::Unknown(format!("expected a page, got {other:?}"))),
             }
             if after.is_none() {
                 return Ok(found);
             }
         }
-        Err(Failure::Unknown(format!("{of:?} has no end")))
+        Err(Failure::Unknown(format!("{of:?} did not finish within the page limit")))
     }
 
     pub fn below(&self, end: u64) -> u64 {
-        self.surroundings.random_below(end)
+        self.context.random_below(end)
     }
 }
 
-/// What a history says.
+/// The result of checking a history.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Judgement {
-    /// Promises that were broken.
+pub struct CheckResult {
+    /// The violations of consistency properties that were found.
     pub violations: Vec<Violation>,
-    /// What could not be decided, and why. Must count as a failure.
+    /// Descriptions of the checks that reached no verdict. They must be treated as failures.
     pub undecided: Vec<String>,
-    /// What was measured, by name with unit.
-    pub figures: BTreeMap<String, f64>,
+    /// Measurements by name. The name includes the unit.
+    pub stats: BTreeMap<String, f64>,
 }
 
-/// A broken promise.
+/// A violation of a property that the database must guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// What is promised.
-    pub promise: &'static str,
-    /// What happened instead.
+    /// The property that was violated, as a short statement.
+    pub property: &'static str,
+    /// Description of the observed behaviour that violates the property.
     pub explanation: String,
-    /// The few events that contradict it or one another, by their places in the history.
+    /// History indexes of the few events that demonstrate the violation.
     pub witnesses: Vec<usize>,
 }
 
-impl Judgement {
-    pub fn violate(&mut self, promise: &'static str, explanation: String, witnesses: Vec<usize>) {
-        self.violations.push(Violation { promise, explanation, witnesses });
+impl CheckResult {
+    pub fn add_violation(&mut self, property: &'static str, explanation: String, witnesses: Vec<usize>) {
+        self.violations.push(Violation { property, explanation, witnesses });
     }
 
-    pub fn holds(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         self.violations.is_empty() && self.undecided.is_empty()
     }
 }
 
-/// Attempts to make a table, or to see it active, half a second apart.
+/// Maximum attempts, 500 ms apart, to create a table and see it become active.
 const TABLE_TRIES_MAX: u32 = 120;
 
-/// Makes tables and waits until they are active. Not recorded.
-pub async fn make_tables(
+/// Creates the tables and waits until they are active. These requests are not recorded in the history.
+pub async fn create_tables(
     client: &dyn Client,
-    surroundings: &dyn Surroundings,
+    context: &dyn ClientContext,
     tables: &[(String, Shape)],
 ) -> Result<(), String> {
     for (table, shape) in tables {
@@ -211,10 +219,10 @@ pub async fn make_tables(
                 }
                 other => last = Some(other),
             }
-            surroundings.sleep(Duration::from_millis(500)).await;
+            context.sleep(Duration::from_millis(500)).await;
         }
         if let Some(outcome) = last {
-            return Err(format!("table {table} did not become active; the last answer was {outcome:?}"));
+            return Err(format!("table {table} did not become active; the last response was {outcome:?}"));
         }
     }
     Ok(())

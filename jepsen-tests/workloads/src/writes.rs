@@ -1,55 +1,56 @@
-//! What a history says of each write of an item, whichever operation carried it.
+//! Extracts the individual item writes and their outcomes from any kind of write operation.
 
 use crate::{
+    checking::number,
     client::{Answer, Item, Operation, TransactItem},
     history::Event,
-    judging::number,
 };
 
-/// What became of a write.
+/// The outcome of a write to one item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     Done,
-    /// It may have had its effect, or may have it later.
+    /// The write may have taken effect, or may do so later.
     Unknown,
     ConditionFailed,
-    /// The item would have been too large, or unfit for an index.
-    Unfit,
-    /// It had no effect, for a reason that says nothing of its item.
+    /// The write was rejected because the item would be too large or have an index key of the wrong type.
+    InvalidItem,
+    /// The write had no effect, for a reason unrelated to the item's state.
     Refused,
 }
 
-impl Fate {
+impl WriteOutcome {
     pub fn may_have_effect(self) -> bool {
-        matches!(self, Fate::Done | Fate::Unknown)
+        matches!(self, WriteOutcome::Done | WriteOutcome::Unknown)
     }
 }
 
-/// What an event writes and checks.
-pub(crate) fn of(event: &Event) -> Vec<(TransactItem, Fate)> {
-    let fate = |place: usize, write: &TransactItem| match event.answer() {
-        Some(Answer::Written(_)) => Fate::Done,
-        Some(Answer::ConditionFailed) => Fate::ConditionFailed,
-        Some(Answer::UnfitItem) => Fate::Unfit,
+/// Returns the writes and condition checks of an event, each with its outcome.
+pub(crate) fn of(event: &Event) -> Vec<(TransactItem, WriteOutcome)> {
+    let outcome_of = |index: usize, write: &TransactItem| match event.answer() {
+        Some(Answer::Written(_)) => WriteOutcome::Done,
+        Some(Answer::ConditionFailed) => WriteOutcome::ConditionFailed,
+        Some(Answer::InvalidItem) => WriteOutcome::InvalidItem,
         Some(Answer::Batch { unprocessed, .. }) if unprocessed.iter().any(|left| key_of(left) == key(write)) => {
-            Fate::Refused
+            WriteOutcome::Refused
         }
-        Some(Answer::Batch { .. }) => Fate::Done,
-        Some(Answer::Cancelled(codes)) => match codes.get(place).map(String::as_str) {
-            Some("ConditionalCheckFailed" | "DuplicateItem") => Fate::ConditionFailed,
-            Some("ValidationError") => Fate::Unfit,
-            _ => Fate::Refused,
+        Some(Answer::Batch { .. }) => WriteOutcome::Done,
+        Some(Answer::Cancelled(codes)) => match codes.get(index).map(String::as_str) {
+            Some("ConditionalCheckFailed" | "DuplicateItem") => WriteOutcome::ConditionFailed,
+            Some("ValidationError") => WriteOutcome::InvalidItem,
+            _ => WriteOutcome::Refused,
         },
-        None if event.is_unknown() => Fate::Unknown,
-        _ => Fate::Refused,
+        None if event.is_unknown() => WriteOutcome::Unknown,
+        _ => WriteOutcome::Refused,
     };
-    let writes = asked(&event.operation);
-    let fates: Vec<Fate> = writes.iter().enumerate().map(|(place, write)| fate(place, write)).collect();
-    writes.into_iter().zip(fates).collect()
+    let writes = requested(&event.operation);
+    let outcomes: Vec<WriteOutcome> =
+        writes.iter().enumerate().map(|(index, write)| outcome_of(index, write)).collect();
+    writes.into_iter().zip(outcomes).collect()
 }
 
-/// What an operation is to write and check.
-pub(crate) fn asked(operation: &Operation) -> Vec<TransactItem> {
+/// Returns the writes and condition checks that an operation requests.
+pub(crate) fn requested(operation: &Operation) -> Vec<TransactItem> {
     match operation.plain().clone() {
         Operation::Put { table, item, condition } => vec![TransactItem::Put { table, item, condition }],
         Operation::Update { table, key, update, condition } => {
@@ -67,7 +68,7 @@ pub(crate) fn asked(operation: &Operation) -> Vec<TransactItem> {
     }
 }
 
-/// The key of the item that is written.
+/// Returns the key of the item that `write` targets.
 pub(crate) fn key(write: &TransactItem) -> Item {
     match write {
         TransactItem::Put { item, .. } => key_of(item),
@@ -82,7 +83,8 @@ pub(crate) fn key_of(item: &Item) -> Item {
     parts.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
-/// The number that a write gives an attribute. In an update its placeholder has the attribute's name.
+/// Returns the number that `write` assigns to `attribute`. In an update, the placeholder must be named after the
+/// attribute.
 pub(crate) fn sets(write: &TransactItem, attribute: &str) -> Option<i64> {
     match write {
         TransactItem::Put { item, .. } => number(item, attribute),

@@ -1,12 +1,14 @@
-//! Stores the partitions that are led here in the archive: for each open chain a copy of the items, and segments of the changes.
+//! Archives the partitions that this node leads. For each open backup chain, it uploads a base snapshot of the items
+//! and then segments of the change log.
 //!
-//! Guarantees: a chain's cursor moves only after the store has said yes. A segment says that a time is settled only if the partition was cut
-//! there, and every transaction that had intents then has ended. Both are read from applied state, so they are true even if this replica
-//! does not lead any more.
+//! Guarantees: a chain's cursor advances only after the object store has acknowledged the upload. A segment declares a
+//! timestamp resolved only if the partition has applied a backup barrier (a command after which all writes get later
+//! timestamps) at that timestamp, and every transaction that had intents then has finished. Both facts come from
+//! applied state, so they hold even if this replica is no longer the leader.
 
 mod session;
 
-use crate::runner::{Consumer, Led};
+use crate::runner::{Consumer, PartitionLeader};
 use session::Session;
 use stator_backups::{Archive, ArchiveError};
 use stator_catalog::{
@@ -20,13 +22,17 @@ use std::{collections::BTreeMap, sync::Arc};
 pub(crate) struct Archiver {
     node: Arc<Node>,
     archive: Arc<Archive>,
-    /// Held while a file of a copy is made: so a node's copies take the memory of one file, and the time of one core at most.
-    copying: tokio::sync::Mutex<()>,
+    /// Held while a base snapshot file is built, so that a node's snapshots use at most one file's memory and one core.
+    snapshot_lock: tokio::sync::Mutex<()>,
 }
 
 impl Archiver {
     pub fn new(node: &Arc<Node>, archive: &Arc<Archive>) -> Arc<Archiver> {
-        Arc::new(Archiver { node: node.clone(), archive: archive.clone(), copying: tokio::sync::Mutex::default() })
+        Arc::new(Archiver {
+            node: node.clone(),
+            archive: archive.clone(),
+            snapshot_lock: tokio::sync::Mutex::default(),
+        })
     }
 }
 
@@ -35,7 +41,7 @@ impl Consumer for Archiver {
     type Unit = ChainId;
     type Error = ArchiveError;
 
-    fn number(chain: ChainId) -> u128 {
+    fn unit_id(chain: ChainId) -> u128 {
         chain.0.into()
     }
 
@@ -47,9 +53,9 @@ impl Consumer for Archiver {
         units
     }
 
-    async fn serve(self: &Arc<Archiver>, led: &mut Led, chain: ChainId) -> Result<(), ArchiveError> {
-        let chain = self.node.catalog().archive.chain(led.replica.table_id(), chain).cloned();
-        let chain = chain.ok_or(ArchiveError::NotYet("the chain has just ended"))?;
-        Session::new(self, led, chain).run().await.inspect_err(|error| self.archive.note(error))
+    async fn serve(self: &Arc<Archiver>, leader: &mut PartitionLeader, chain: ChainId) -> Result<(), ArchiveError> {
+        let chain = self.node.catalog().archive.chain(leader.replica.table_id(), chain).cloned();
+        let chain = chain.ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
+        Session::new(self, leader, chain).run().await.inspect_err(|error| self.archive.record_failure(error))
     }
 }

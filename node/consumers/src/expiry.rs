@@ -1,12 +1,12 @@
-//! Deletes expired items in the partitions that this node leads. When time to live is enabled, also indexes the existing items by expiry.
+//! Deletes expired items in the partitions that this node leads. When TTL is enabled, also backfills the expiry index.
 //!
-//! Guarantees: this node decides once which seconds have expired, and the partition's leader checks each item again when it evaluates the
-//! command. A partition without expired items costs nothing, and its group may be quiescent. The number of partitions worked on at once,
-//! of items in a command and of items in a pass is bounded.
+//! Guarantees: this node picks the window of expired timestamps, and the partition's leader checks each item again when
+//! it evaluates the command. A partition without expired items costs nothing, and its Raft group may stay quiescent.
+//! The numbers of concurrent partitions, of items per command and of items per pass are bounded.
 //!
-//! All items of a second expire together. Deleted at once, they would keep every core and the disk busy for a moment. A node with a quota
-//! of processor time (in a container, in a virtual machine) would use it up and stop until the next period. So all passes of a node share
-//! one pacer, and usually keep at most one core busy.
+//! All items with the same expiry second become due together. Deleting them at once would briefly saturate every core
+//! and the disk, and a node with a CPU quota (in a container or virtual machine) would be throttled until the next
+//! period. So all passes of a node share one pacer and usually keep at most one core busy.
 
 mod leases;
 
@@ -18,7 +18,7 @@ use stator_cluster::{
     Node,
     progress::{WorkId, WorkKind},
 };
-use stator_environment::{Age, InFlight, Register, agreed_ms};
+use stator_environment::{AgeClock, InFlight, Register, agreed_ms};
 use stator_item::PartitionId;
 use stator_partition::{
     PartitionState, Refusal,
@@ -31,32 +31,34 @@ use tokio::sync::Notify;
 
 /// The consumer's name in metrics and `stator status`.
 pub const NAME: &str = "expiry";
-/// Partitions in which items are deleted at once, and partitions in which they are indexed at once.
-const AT_ONCE_MAX: usize = 8;
-/// About how many items one pass deletes. Usually all of a second: if some are left, the next pass has to read the tombstones of the
-/// deleted ones.
+/// Maximum number of partitions with a concurrent expiry pass. The same limit applies separately to index backfills.
+const CONCURRENCY_MAX: usize = 8;
+/// Approximate maximum number of items that one expiry pass deletes. The limit usually covers all items that expire in
+/// one second, which saves the next pass from scanning over the tombstones of the deleted items.
 const PASS_ITEMS_MAX: usize = 10_000;
-/// The pacer's time for a look at a partition. Without it, items that are already expired when they are written would cause endless looks.
-const LOOK: Duration = Duration::from_millis(2);
-/// The pacer's time for an item, unless the pass is late. So 5,000 items that expire in a second are deleted within a second.
-const ITEM: Duration = Duration::from_micros(190);
-/// A command deletes this many items on a node that is often idle. On a busy one it deletes up to [`EXPIRE_ITEMS_MAX`], which costs less
-/// for each.
-const ITEMS_LEAST: usize = 8;
-/// A pass is late if its oldest item expired this many seconds ago. It then ignores the pacer.
+/// Time charged to the rate limiter for scanning a partition. Without this charge, writing already expired items would
+/// cause nonstop scans.
+const SCAN_COST: Duration = Duration::from_millis(2);
+/// Time charged to the rate limiter per deleted item, which allows about 5,000 deletions per second. Not charged while
+/// expiry is lagging.
+const ITEM_COST: Duration = Duration::from_micros(190);
+/// Items per delete command on a mostly idle node. A busy node deletes up to [`EXPIRE_ITEMS_MAX`] per command, which
+/// costs less per item.
+const BATCH_ITEMS_MIN: usize = 8;
+/// An expiry pass is late, and ignores the rate limit, if its oldest item expired this many seconds ago.
 const LAG_LATE_S: u64 = 4;
 
 pub(crate) struct Expiry {
     node: Arc<Node>,
-    look_every: Duration,
-    age: Age,
+    poll_interval: Duration,
+    age: AgeClock,
     leases: Arc<ExpiryLeases>,
     sweeping: Arc<InFlight<PartitionId>>,
-    filling: Arc<InFlight<PartitionId>>,
-    /// Shared by the passes over all partitions.
+    backfilling: Arc<InFlight<PartitionId>>,
+    /// Paces the expiry passes of all partitions together.
     pacer: Pacer,
-    /// Notified when a pass is over and more items are due.
-    passed: Notify,
+    /// Notified when an expiry pass has finished and more expired items remain.
+    pass_finished: Notify,
     items_expired: Counter,
 }
 
@@ -65,56 +67,59 @@ impl Expiry {
         let registry = registry.sub_registry_with_prefix("stator_expiry");
         Arc::new(Expiry {
             node: node.clone(),
-            look_every: settings.expiries_look_every,
-            age: Age::new(node.environment().clock.clone()),
+            poll_interval: settings.expiry_poll_interval,
+            age: AgeClock::new(node.environment().clock.clone()),
             leases: ExpiryLeases::new(node),
-            sweeping: InFlight::new(AT_ONCE_MAX),
-            filling: InFlight::new(AT_ONCE_MAX),
+            sweeping: InFlight::new(CONCURRENCY_MAX),
+            backfilling: InFlight::new(CONCURRENCY_MAX),
             pacer: Pacer::default(),
-            passed: Notify::new(),
-            items_expired: registry.metric("items_expired", "Items deleted as their time to live was over"),
+            pass_finished: Notify::new(),
+            items_expired: registry.metric("items_expired", "Items deleted because their time to live expired"),
         })
     }
 
-    /// Runs for as long as the node does.
+    /// Runs expiry passes until the node stops.
     pub async fn run(self: Arc<Expiry>) {
         let mut last = None;
         loop {
-            let _ = self.node.environment().timeout(self.look_every, self.passed.notified()).await;
-            last = self.look(last);
+            let _ = self.node.environment().timeout(self.poll_interval, self.pass_finished.notified()).await;
+            last = self.start_passes(last);
         }
     }
 
-    /// Starts passes over partitions with expired items. Begins after `last`, the last partition of the look before, so that none starves.
-    fn look(self: &Arc<Expiry>, last: Option<PartitionId>) -> Option<PartitionId> {
+    /// Starts expiry passes on partitions with expired items. Goes round-robin from the partition after `last`, so that
+    /// none starves, and returns the last partition started.
+    fn start_passes(self: &Arc<Expiry>, last: Option<PartitionId>) -> Option<PartitionId> {
         let Some(window) = self.window() else { return last };
-        let mut led = Vec::new();
+        let mut led_replicas = Vec::new();
         for replica in self.node.replicas() {
             if replica.leadership().leads && replica.applied(PartitionState::has_expiries) == Some(true) {
-                replica.backlogs.begin(NAME, 0);
-                led.push(replica);
+                replica.backlogs.register(NAME, 0);
+                led_replicas.push(replica);
             } else {
-                replica.backlogs.forget(NAME, 0);
+                replica.backlogs.remove(NAME, 0);
             }
         }
-        let behind = led.partition_point(|replica| Some(replica.description().id) <= last);
-        led.rotate_left(behind);
-        let mut begun = last;
-        for replica in led {
+        let first = led_replicas.partition_point(|replica| Some(replica.description().id) <= last);
+        led_replicas.rotate_left(first);
+        let mut started = last;
+        for replica in led_replicas {
             let partition = replica.description().id;
             if replica.applied(PartitionState::is_filling_expiries) == Some(true) {
-                self.begin_filling(partition, replica.clone());
+                self.start_backfill(partition, replica.clone());
             }
-            // Leases are renewed for all due partitions, because one could end before its partition's next turn.
-            let is_ready = replica.may_be_due(window) && self.leases.is_ready(&replica, window);
-            if is_ready && self.begin_sweeping(partition, replica) {
-                begun = Some(partition);
+            // Renew the expiry lease for every partition with expired items, because the lease could run out before
+            // that partition's next turn.
+            let is_ready = replica.may_have_expired_items(window) && self.leases.is_ready(&replica, window);
+            if is_ready && self.start_sweep(partition, replica) {
+                started = Some(partition);
             }
         }
-        begun
+        started
     }
 
-    /// The seconds that have expired by the clocks of this node and others; `None` if too few clocks are known.
+    /// Returns the range of TTL timestamps that the nodes' clocks agree have expired, or `None` if too few clocks are
+    /// known.
     fn window(&self) -> Option<Window> {
         let nodes_count = self.node.catalog().joined_nodes().count();
         let mut clocks = self.node.clocks();
@@ -122,35 +127,36 @@ impl Expiry {
         agreed_ms(clocks, nodes_count).map(Window::at)
     }
 
-    /// `false` if a pass over the partition is running, or too many others are.
-    fn begin_sweeping(self: &Arc<Expiry>, partition: PartitionId, replica: Arc<Replica>) -> bool {
+    /// Starts an expiry pass. Returns `false` if the partition already has one, or the concurrency limit is reached.
+    fn start_sweep(self: &Arc<Expiry>, partition: PartitionId, replica: Arc<Replica>) -> bool {
         let expiry = self.clone();
         let sweep = async move {
             match expiry.sweep(&replica).await {
-                Ok(true) => expiry.passed.notify_one(),
+                Ok(true) => expiry.pass_finished.notify_one(),
                 Ok(false) => {}
-                Err(refusal) => tracing::debug!(%partition, %refusal, "expired items are not deleted yet"),
+                Err(refusal) => tracing::debug!(%partition, %refusal, "could not delete expired items; will retry"),
             }
         };
         self.sweeping.spawn(&*self.node.environment().tasks, "expiry sweep", partition, sweep)
     }
 
-    /// One pass over a partition. `true` if more items are due, here or in a partition that had to wait for a free pass.
+    /// Runs one expiry pass on a partition. Returns `true` if more items are due, in this partition or in one that was
+    /// waiting for a free slot.
     async fn sweep(&self, replica: &Arc<Replica>) -> Result<bool, Refusal> {
-        self.turn(LOOK, LOOK).await;
+        self.pace(SCAN_COST, SCAN_COST).await;
         let Some(window) = self.window() else { return Ok(false) };
         let (window, may_delete) = match self.leases.permission(replica, window) {
             Permission::Delete(window) => (window, true),
             Permission::Count => (window, false),
             Permission::Wait => return Ok(false),
         };
-        let looked_at = replica.clone();
-        let look = move || looked_at.due(window, PASS_ITEMS_MAX);
-        let Some(pass) = self.node.environment().blocking(look).await.flatten() else { return Ok(false) };
+        let scanned = replica.clone();
+        let scan = move || scanned.start_expiry_pass(window, PASS_ITEMS_MAX);
+        let Some(pass) = self.node.environment().blocking(scan).await.flatten() else { return Ok(false) };
         let due = &pass.due;
         let oldest_s = due.soonest_s.filter(|_| due.count > 0);
         let oldest_ms = oldest_s.map(|oldest_s| oldest_s.saturating_mul(1_000));
-        replica.backlogs.note(NAME, 0, Backlog { count: due.count, oldest_ms });
+        replica.backlogs.update(NAME, 0, Backlog { count: due.count, oldest_ms });
         if !may_delete {
             return Ok(false);
         }
@@ -166,23 +172,23 @@ impl Expiry {
             left = others;
         }
         let is_more_due = (due.row_keys.len() as u64) < due.count;
-        // Otherwise the backlog would stay until the next pass, which may be long in coming if the clock is set back.
+        // Clear the reported backlog now, because the next expiry pass may be far off if the clock is set back.
         if deleted == due.count {
-            replica.backlogs.note(NAME, 0, Backlog::default());
+            replica.backlogs.update(NAME, 0, Backlog::default());
         }
         pass.end(deleted);
-        // If no item could be deleted, transactions hold them: then the next regular look is early enough.
+        // If no item could be deleted, transactions have locked them, so wait for the next regular poll.
         Ok(deleted > 0 && (is_more_due || self.sweeping.is_full()))
     }
 
     /// Waits until the next command may be sent, and returns how many of the `left` items it may delete.
     async fn next_items(&self, left: usize) -> usize {
-        let time = self.turn(ITEM * left.min(ITEMS_LEAST) as u32, ITEM * EXPIRE_ITEMS_MAX as u32).await;
-        (time.as_micros() / ITEM.as_micros()) as usize
+        let time = self.pace(ITEM_COST * left.min(BATCH_ITEMS_MIN) as u32, ITEM_COST * EXPIRE_ITEMS_MAX as u32).await;
+        (time.as_micros() / ITEM_COST.as_micros()) as usize
     }
 
-    async fn turn(&self, least: Duration, most: Duration) -> Duration {
-        self.pacer.next(self.node.environment(), self.node.requests(), least, most).await
+    async fn pace(&self, min: Duration, max: Duration) -> Duration {
+        self.pacer.next(self.node.environment(), self.node.requests(), min, max).await
     }
 
     async fn expire(&self, replica: &Replica, row_keys: &[Bytes], window: Window) -> Result<u64, Refusal> {
@@ -195,29 +201,29 @@ impl Expiry {
         Ok(items)
     }
 
-    fn begin_filling(self: &Arc<Expiry>, partition: PartitionId, replica: Arc<Replica>) {
+    fn start_backfill(self: &Arc<Expiry>, partition: PartitionId, replica: Arc<Replica>) {
         let expiry = self.clone();
-        let fill = async move {
-            if let Err(refusal) = expiry.fill(&replica).await {
-                tracing::debug!(%partition, %refusal, "items are not in the order of their expiry yet");
+        let backfill = async move {
+            if let Err(refusal) = expiry.backfill(&replica).await {
+                tracing::debug!(%partition, %refusal, "could not backfill the expiry index; will retry");
             }
         };
-        self.filling.spawn(&*self.node.environment().tasks, "expiry backfill", partition, fill);
+        self.backfilling.spawn(&*self.node.environment().tasks, "expiry backfill", partition, backfill);
     }
 
-    /// Indexes existing items by expiry, page by page. The partition's state says where to continue.
-    async fn fill(&self, replica: &Replica) -> Result<(), Refusal> {
+    /// Backfills the expiry index page by page, resuming from the position saved in the partition.
+    async fn backfill(&self, replica: &Replica) -> Result<(), Refusal> {
         let environment = self.node.environment();
         loop {
-            let begun = environment.clock.elapsed();
+            let started = environment.clock.elapsed();
             let page = replica.ask(ReadUnindexed).await?;
             let is_last = page.backfill == Backfill::Done;
             replica.ask(IndexExpiries(*page)).await?;
             if is_last {
                 return Ok(());
             }
-            // Pauses for as long as the page took, to leave half of the time to clients.
-            environment.sleep(environment.clock.elapsed().saturating_sub(begun)).await;
+            // Pause for as long as the page took, to leave half of the time to clients.
+            environment.sleep(environment.clock.elapsed().saturating_sub(started)).await;
         }
     }
 }

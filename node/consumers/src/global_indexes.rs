@@ -1,31 +1,32 @@
-//! Brings changes of tables to their global indexes: for each partition that this node leads, and each index that it feeds, a session.
-//! [`stator_partition::global_indexes::Session`] decides which partition of the index gets which changes; this module has tasks and I/O.
+//! Propagates table changes to global indexes, with one session per index for each partition that this node leads.
+//! [`stator_partition::global_indexes::Session`] routes the changes to index partitions; this module adds tasks and
+//! I/O.
 
-mod carrier;
+mod writer;
 
-use crate::runner::{Consumer, Led};
-use carrier::{CarryError, carry};
+use crate::runner::{Consumer, PartitionLeader};
 use prometheus_client::{
     metrics::{counter::Counter, histogram::Histogram},
     registry::Registry,
 };
 use stator_catalog::{Catalog, GlobalIndex};
-use stator_cluster::{Door, Node};
+use stator_cluster::{Node, PartitionClient};
 use stator_environment::Register;
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::sync::Semaphore;
+use writer::{IndexWriteError, write_index};
 
-/// Sessions of one node that may carry a batch above the usual size at once. Bounds their memory.
+/// Maximum number of sessions per node that may send an oversized batch concurrently. This bounds their memory use.
 const LARGE_BATCHES_MAX: usize = 4;
 
 pub(crate) struct GlobalIndexes {
     node: Arc<Node>,
-    door: Arc<dyn Door>,
+    partition_client: Arc<dyn PartitionClient>,
     large_batches: Semaphore,
     deliveries: Counter,
     delivery_seconds: Histogram,
-    items_unfit: Counter,
+    key_violations: Counter,
 }
 
 impl GlobalIndexes {
@@ -33,17 +34,17 @@ impl GlobalIndexes {
         let registry = registry.sub_registry_with_prefix("stator_indexes");
         Arc::new(GlobalIndexes {
             node: node.clone(),
-            door: node.door(),
+            partition_client: node.partition_client(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
-            deliveries: registry.metric("deliveries", "Deliveries that partitions of indexes answered"),
+            deliveries: registry.metric("deliveries", "Batches of changes acknowledged by index partitions"),
             delivery_seconds: registry.metric_of(
                 "delivery_seconds",
-                "Time from the oldest write of a batch to its row in the index",
+                "Time from the oldest write in a batch until it was applied to the index",
                 Histogram::new([0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0, 30.0]),
             ),
-            items_unfit: registry.metric(
-                "items_unfit",
-                "Items left out as an index was filled: an attribute of its key has another type or size",
+            key_violations: registry.metric(
+                "key_violations",
+                "Items skipped during an index backfill because an index key attribute has the wrong type or size",
             ),
         })
     }
@@ -52,26 +53,32 @@ impl GlobalIndexes {
 impl Consumer for GlobalIndexes {
     const NAME: &'static str = "indexes";
     type Unit = TableId;
-    type Error = CarryError;
+    type Error = IndexWriteError;
 
-    fn number(index: TableId) -> u128 {
+    fn unit_id(index: TableId) -> u128 {
         index.0.into()
     }
 
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<TableId>> {
-        let indexed = catalog.tables().filter(|table| table.global_indexes.iter().any(GlobalIndex::is_fed));
-        let fed =
-            |indexes: &[GlobalIndex]| indexes.iter().filter(|index| index.is_fed()).map(|index| index.id).collect();
-        indexed.map(|table| (table.id, fed(&table.global_indexes))).collect()
+        let indexed = catalog.tables().filter(|table| table.global_indexes.iter().any(GlobalIndex::is_maintained));
+        let maintained = |indexes: &[GlobalIndex]| {
+            indexes.iter().filter(|index| index.is_maintained()).map(|index| index.id).collect()
+        };
+        indexed.map(|table| (table.id, maintained(&table.global_indexes))).collect()
     }
 
-    async fn serve(self: &Arc<GlobalIndexes>, led: &mut Led, index: TableId) -> Result<(), CarryError> {
-        while led.is_led() {
-            // The catalog has a new index before the partition knows it, and may still have one that the partition has dropped.
-            if led.feeds(index) {
-                carry(self, led, index).await?;
+    async fn serve(
+        self: &Arc<GlobalIndexes>,
+        leader: &mut PartitionLeader,
+        index: TableId,
+    ) -> Result<(), IndexWriteError> {
+        while leader.is_leader() {
+            // The catalog lists a new index before the partition knows it, and may still list an index that the
+            // partition has dropped.
+            if leader.feeds(index) {
+                write_index(self, leader, index).await?;
             } else {
-                led.changed().await;
+                leader.changed().await;
             }
         }
         Ok(())

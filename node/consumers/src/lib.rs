@@ -1,16 +1,16 @@
-//! Background work on the changes of the partitions that a node leads. Each consumer has a folder of its own:
+//! Background consumers of the change logs of the partitions that a node leads. Each has its own module:
 //!
-//! - `global_indexes`: changes are brought to global indexes,
-//! - `regions`: items of global tables are sent to other regions,
-//! - `archive`: items and changes are stored in the archive,
-//! - `triggers`: records of streams are brought to functions,
-//! - `streams`: shards are rolled and dropped; tails of whole streams,
-//! - `expiry`: items whose time to live is over are deleted.
+//! - `global_indexes` propagates changes to global indexes.
+//! - `regions` replicates the items of global tables to other regions.
+//! - `archive` uploads items and changes to the archive.
+//! - `triggers` invokes functions with stream records.
+//! - `streams` rolls over and drops shards, and tails whole streams.
+//! - `expiry` deletes items whose time to live has expired.
 //!
-//! `runner` is shared by them: it has a session for each partition that is led here, retries after failures, paces work that can wait, and
-//! reports how far each consumer is behind.
+//! The shared `runner` starts a session for each partition that this node leads, retries after failures, paces
+//! low-priority work and reports each consumer's lag.
 //!
-//! Not here: decisions (`node/core`) and routing (`stator_cluster`).
+//! The decision logic is in `node/core`, and routing is in `stator_cluster`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -34,7 +34,7 @@ use stator_cluster::Node;
 use stator_invocation::Invoker;
 use std::sync::Arc;
 
-/// Starts all consumers of a node. They run for as long as it does.
+/// Starts all consumers of a node. They run until the node stops.
 pub fn start(
     node: &Arc<Node>,
     settings: &Settings,
@@ -43,12 +43,12 @@ pub fn start(
     registry: &mut Registry,
 ) {
     let runner = runner::Runner::new(node.clone(), registry);
-    node.run("lags", runner.clone().tell_lags());
+    node.run("lags", runner.clone().report_lags());
     node.run("indexes", runner.clone().run(global_indexes::GlobalIndexes::new(node, registry)));
     node.run("regions", runner.clone().run(regions::Regions::new(node, settings, registry)));
     node.run("archive", runner.clone().run(archive::Archiver::new(node, archive)));
-    node.run("tombstones", regions::drop_tombstones(node.clone(), settings.tombstones_look_every));
+    node.run("tombstones", regions::drop_tombstones(node.clone(), settings.tombstones_poll_interval));
     node.run("triggers", runner.run(triggers::Triggers::new(node, settings, invoker, registry)));
-    node.run("streams", streams::Shards::new(node, settings, registry).run());
+    node.run("streams", streams::ShardMaintenance::new(node, settings, registry).run());
     node.run("expiry", expiry::Expiry::new(node, settings, registry).run());
 }

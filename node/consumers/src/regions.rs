@@ -1,4 +1,5 @@
-//! Sends what is written in global tables to the other regions: for each partition that this node leads, and each region, a session.
+//! Replicates writes on global tables to other regions, with one session per region for each partition that this node
+//! leads.
 
 mod delivery;
 mod sender;
@@ -9,7 +10,7 @@ pub(crate) use tombstones::drop_tombstones;
 
 use crate::{
     Settings,
-    runner::{Consumer, Led},
+    runner::{Consumer, PartitionLeader},
 };
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -27,7 +28,7 @@ use window::SendWindow;
 pub(crate) struct Regions {
     node: Arc<Node>,
     batch_bytes: u64,
-    /// One for each region, shared by all sessions of this node.
+    /// The congestion window for each remote region, shared by all sessions of this node.
     windows: Mutex<BTreeMap<RegionId, Arc<SendWindow>>>,
     items_sent: Counter,
     replication_seconds: Histogram,
@@ -40,10 +41,10 @@ impl Regions {
             node: node.clone(),
             batch_bytes: settings.region_batch_bytes,
             windows: Mutex::default(),
-            items_sent: registry.metric("items_sent", "Items of global tables that other regions have taken"),
+            items_sent: registry.metric("items_sent", "Items of global tables acknowledged by other regions"),
             replication_seconds: registry.metric_of(
                 "replication_seconds",
-                "Time from the oldest write of a batch until the other region had it",
+                "Time from the oldest write in a batch until the other region acknowledged it",
                 Histogram::new([0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0, 300.0]),
             ),
         })
@@ -55,7 +56,7 @@ impl Consumer for Regions {
     type Unit = RegionId;
     type Error = SendError;
 
-    fn number(region: RegionId) -> u128 {
+    fn unit_id(region: RegionId) -> u128 {
         region.0.into()
     }
 
@@ -64,13 +65,13 @@ impl Consumer for Regions {
         catalog.regions().tables().map(|(table, global)| (table, global.partners(own).collect())).collect()
     }
 
-    async fn serve(self: &Arc<Regions>, led: &mut Led, region: RegionId) -> Result<(), SendError> {
-        while led.is_led() {
-            // The catalog has a new replica before the partition knows it.
-            if led.sends_to(region) {
-                send(self, led, region).await?;
+    async fn serve(self: &Arc<Regions>, leader: &mut PartitionLeader, region: RegionId) -> Result<(), SendError> {
+        while leader.is_leader() {
+            // The catalog lists a new replica region before the partition knows about it.
+            if leader.sends_to(region) {
+                send(self, leader, region).await?;
             } else {
-                led.changed().await;
+                leader.changed().await;
             }
         }
         Ok(())

@@ -1,13 +1,14 @@
-//! Runs consumers of changes: one task for each partition here and each unit that its changes feed (an index, an event source mapping).
+//! Runs change log consumers, with one task for each pair of a local replica and a *unit*. A unit is a destination of
+//! changes, such as an index or an event source mapping.
 //!
-//! Guarantees: a session works only while its replica leads, in one term. The task of a unit ends when the catalog does not have the unit
-//! any more, or its replica is closed. After a failure a new session begins, after waits that grow.
+//! Guarantees: a session runs only while its replica is the leader, and within one Raft term. A task ends when its unit
+//! is removed from the catalog or its replica is closed. A failed session is restarted with exponential backoff.
 
 mod lags;
-mod led;
+mod leader;
 mod pacer;
 
-pub(crate) use led::Led;
+pub(crate) use leader::PartitionLeader;
 pub(crate) use pacer::Pacer;
 
 use lags::LagMetrics;
@@ -23,27 +24,31 @@ use stator_item::{ReplicaId, TableId};
 use stator_replica::Replica;
 use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
-/// How long to wait after a session that failed: at first, and at most.
-const RETRY_LEAST: Duration = Duration::from_millis(20);
-const RETRY_MOST: Duration = Duration::from_secs(2);
+/// Initial backoff after a failed session. It doubles up to [`RETRY_DELAY_MAX`].
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 
-/// Serves units of work, each for one partition at a time.
+/// A consumer of partition change logs. It delivers changes to *units*, such as indexes, regions or event source
+/// mappings.
 pub(crate) trait Consumer: Send + Sync + 'static {
     /// The consumer's name in logs, metrics and `stator status`.
     const NAME: &'static str;
     type Unit: Copy + Ord + Send + Sync + 'static;
     type Error: Display + Send;
 
-    /// The number that names a unit in backlogs.
-    fn number(unit: Self::Unit) -> u128;
+    /// Returns the numeric id under which the backlog of a unit (a destination, such as an index) is reported.
+    fn unit_id(unit: Self::Unit) -> u128;
 
-    /// The units that the partitions of each table feed.
+    /// Returns, for each table, the destinations of its changes, such as its indexes.
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<Self::Unit>>;
 
-    /// Serves a unit until the partition is not led here any more in this term, or until a change needs a new session. After an error the
-    /// next session begins later.
-    fn serve(self: &Arc<Self>, led: &mut Led, unit: Self::Unit)
-    -> impl Future<Output = Result<(), Self::Error>> + Send;
+    /// Delivers one partition's changes to the destination `unit` until the leadership term ends or a new session is
+    /// needed. After an error, the runner starts the next session with backoff.
+    fn serve(
+        self: &Arc<Self>,
+        leader: &mut PartitionLeader,
+        unit: Self::Unit,
+    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
@@ -54,28 +59,28 @@ struct ConsumerLabel {
 /// Runs the consumers of a node.
 pub(crate) struct Runner {
     node: Arc<Node>,
-    sessions_begun: Family<ConsumerLabel, Counter>,
+    sessions_started: Family<ConsumerLabel, Counter>,
     lags: LagMetrics,
 }
 
 impl Runner {
     pub fn new(node: Arc<Node>, registry: &mut Registry) -> Arc<Runner> {
         let registry = registry.sub_registry_with_prefix("stator_consumers");
-        let sessions_begun = registry.metric(
-            "sessions_begun",
-            "Sessions begun between a partition led here and a unit of the consumer, those after failures too",
+        let sessions_started = registry.metric(
+            "sessions_started",
+            "Consumer sessions started on partitions that this node leads, including restarts after failures",
         );
-        Arc::new(Runner { node, sessions_begun, lags: LagMetrics::new(registry) })
+        Arc::new(Runner { node, sessions_started, lags: LagMetrics::new(registry) })
     }
 
-    /// Has a consumer serve all its units at the partitions that are led here, for as long as the node runs.
+    /// Keeps one task running for each local replica and each of the consumer's destinations, until the node stops.
     pub async fn run<C: Consumer>(self: Arc<Runner>, consumer: Arc<C>) {
-        let (mut replicas, mut catalog) = (self.node.places().changes(), self.node.catalog_changes());
+        let (mut replicas, mut catalog) = (self.node.locator().changes(), self.node.catalog_changes());
         let mut tasks: BTreeMap<(ReplicaId, C::Unit), ScopedTask> = BTreeMap::new();
         loop {
-            let wanted = self.wanted(&*consumer);
-            tasks.retain(|key, _| wanted.contains_key(key));
-            for (key, replica) in wanted {
+            let desired = self.desired_tasks(&*consumer);
+            tasks.retain(|key, _| desired.contains_key(key));
+            for (key, replica) in desired {
                 tasks.entry(key).or_insert_with(|| {
                     let serve = self.clone().serve(consumer.clone(), replica, key.1);
                     self.node.environment().tasks.spawn(C::NAME, Box::pin(serve)).scoped()
@@ -91,51 +96,52 @@ impl Runner {
         }
     }
 
-    /// Each unit with each replica here that may have to feed it.
-    fn wanted<C: Consumer>(&self, consumer: &C) -> BTreeMap<(ReplicaId, C::Unit), Arc<Replica>> {
+    /// Returns the pairs of local replica and destination (such as an index) that need a task.
+    fn desired_tasks<C: Consumer>(&self, consumer: &C) -> BTreeMap<(ReplicaId, C::Unit), Arc<Replica>> {
         let units = consumer.units(&self.node.catalog());
         if units.is_empty() {
             return BTreeMap::new();
         }
         let replicas = self.node.replicas().into_iter();
-        let fed = replicas.filter_map(|replica| Some((units.get(&replica.table_id())?, replica)));
-        fed.flat_map(|(units, replica)| {
-            units.iter().map(move |unit| ((replica.group().replica(), *unit), replica.clone()))
-        })
-        .collect()
+        let with_units = replicas.filter_map(|replica| Some((units.get(&replica.table_id())?, replica)));
+        with_units
+            .flat_map(|(units, replica)| {
+                units.iter().map(move |unit| ((replica.group().replica(), *unit), replica.clone()))
+            })
+            .collect()
     }
 
-    /// Serves one unit of one partition, a session after the other, whenever the partition is led here.
+    /// Runs consecutive delivery sessions for one destination and one partition whenever this node leads the partition.
     async fn serve<C: Consumer>(self: Arc<Runner>, consumer: Arc<C>, replica: Arc<Replica>, unit: C::Unit) {
         let environment = self.node.environment();
-        let number = C::number(unit);
-        let _noted = Noted { consumer: C::NAME, number, replica: &replica };
-        let mut wait = RETRY_LEAST;
+        let unit_id = C::unit_id(unit);
+        let _backlog_guard = BacklogGuard { consumer: C::NAME, unit_id, replica: &replica };
+        let mut wait = RETRY_DELAY_MIN;
         loop {
-            let mut led = Led::wait(replica.clone(), (C::NAME, number)).await;
-            self.sessions_begun.get_or_create(&ConsumerLabel { consumer: C::NAME }).inc();
-            let begun = environment.clock.elapsed();
-            // Boxed, so that the task is small while another node leads.
-            if let Err(error) = Box::pin(consumer.serve(&mut led, unit)).await {
-                tracing::debug!(consumer = C::NAME, partition = %replica.description().id, number, %error, "a session failed");
-                // The waits begin anew after a session that worked for a while.
-                let has_worked = environment.clock.elapsed() >= begun + RETRY_MOST;
-                wait = if has_worked { RETRY_LEAST } else { (wait * 2).min(RETRY_MOST) };
+            let mut leader = PartitionLeader::wait(replica.clone(), (C::NAME, unit_id)).await;
+            self.sessions_started.get_or_create(&ConsumerLabel { consumer: C::NAME }).inc();
+            let started = environment.clock.elapsed();
+            // Box the session's future, so that the task uses little memory while another node is the leader.
+            if let Err(error) = Box::pin(consumer.serve(&mut leader, unit)).await {
+                tracing::debug!(consumer = C::NAME, partition = %replica.description().id, unit_id, %error, "consumer session failed");
+                // Reset the backoff after a session that ran for a while.
+                let has_worked = environment.clock.elapsed() >= started + RETRY_DELAY_MAX;
+                wait = if has_worked { RETRY_DELAY_MIN } else { (wait * 2).min(RETRY_DELAY_MAX) };
                 environment.sleep(wait).await;
             }
         }
     }
 }
 
-/// Removes a unit's backlog when its task ends.
-struct Noted<'a> {
+/// Removes a destination's reported backlog when the task that delivers to the destination ends.
+struct BacklogGuard<'a> {
     consumer: &'static str,
-    number: u128,
+    unit_id: u128,
     replica: &'a Replica,
 }
 
-impl Drop for Noted<'_> {
+impl Drop for BacklogGuard<'_> {
     fn drop(&mut self) {
-        self.replica.backlogs.forget(self.consumer, self.number);
+        self.replica.backlogs.remove(self.consumer, self.unit_id);
     }
 }

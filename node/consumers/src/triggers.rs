@@ -1,28 +1,29 @@
-//! Brings the records of streams to functions: for each partition that this node leads, and each event source mapping of its table's
-//! streams, a session. [`stator_trigger::Batches`] decides which batch is due when; this module has tasks and I/O.
+//! Invokes functions with stream records, with one session per event source mapping for each partition that this node
+//! leads. [`stator_trigger::Batches`] decides when each batch is due; this module adds tasks and I/O.
 //!
-//! Guarantees: the partition accepts positions only from the newest session, by its number. So a slow former session changes nothing.
+//! Guarantee: a partition accepts position updates only from the newest session, identified by its number, so a delayed
+//! update from an earlier session has no effect.
 
 mod calls;
+mod destination;
 mod expired;
 mod mapped;
 mod metrics;
 mod permission;
 mod session;
-mod telling;
 
 use crate::{
-    runner::{Consumer, Led},
+    runner::{Consumer, PartitionLeader},
     settings::Settings,
 };
 use calls::CallLimit;
 use mapped::MappedPartition;
-use metrics::{TriggerMetrics, tell_ages};
+use metrics::{TriggerMetrics, report_ages};
 use prometheus_client::registry::Registry;
 use session::SessionError;
 use stator_catalog::{Catalog, MappingId};
-use stator_cluster::{Door, Node};
-use stator_environment::Age;
+use stator_cluster::{Node, PartitionClient};
+use stator_environment::AgeClock;
 use stator_invocation::Invoker;
 use stator_item::TableId;
 use std::{
@@ -33,19 +34,20 @@ use std::{
     },
 };
 
-/// Bytes of records that the sessions of a node keep in memory. Above it, a session reads on only when it has none left.
-const KEPT_BYTES_MAX: usize = 256 << 20;
+/// Budget in bytes for the records that all sessions of a node buffer. Above it, only sessions with an empty buffer
+/// read more.
+const BUFFERED_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) struct Triggers {
     node: Arc<Node>,
-    door: Arc<dyn Door>,
+    partition_client: Arc<dyn PartitionClient>,
     invoker: Arc<dyn Invoker>,
     metrics: TriggerMetrics,
     policies_are_enforced: bool,
-    /// The clock for the age of records. It ignores sudden changes of the wall clock, which would discard records.
-    age: Age,
+    /// The clock for record ages. It ignores jumps of the wall clock, which would otherwise discard records as too old.
+    age: AgeClock,
     calls: CallLimit,
-    kept_bytes: AtomicUsize,
+    buffered_bytes: AtomicUsize,
 }
 
 impl Triggers {
@@ -56,22 +58,22 @@ impl Triggers {
         registry: &mut Registry,
     ) -> Arc<Triggers> {
         let metrics = TriggerMetrics::new(registry);
-        node.run("trigger ages", tell_ages(node.clone(), metrics.clone()));
+        node.run("trigger ages", report_ages(node.clone(), metrics.clone()));
         Arc::new(Triggers {
             node: node.clone(),
-            door: node.door(),
+            partition_client: node.partition_client(),
             invoker,
             metrics,
             policies_are_enforced: settings.policies_are_enforced,
-            age: Age::new(node.environment().clock.clone()),
+            age: AgeClock::new(node.environment().clock.clone()),
             calls: CallLimit::default(),
-            kept_bytes: AtomicUsize::new(0),
+            buffered_bytes: AtomicUsize::new(0),
         })
     }
 
-    /// Counts the bytes of records that a session keeps.
-    fn keep(self: &Arc<Triggers>) -> Kept {
-        Kept { triggers: self.clone(), bytes: 0 }
+    /// Returns a tracker that counts one session's buffered records against the node's budget.
+    fn track_buffer(self: &Arc<Triggers>) -> BufferUsage {
+        BufferUsage { triggers: self.clone(), bytes: 0 }
     }
 }
 
@@ -80,48 +82,48 @@ impl Consumer for Triggers {
     type Unit = MappingId;
     type Error = SessionError;
 
-    fn number(mapping: MappingId) -> u128 {
+    fn unit_id(mapping: MappingId) -> u128 {
         mapping.0
     }
 
     fn units(&self, catalog: &Catalog) -> BTreeMap<TableId, Vec<MappingId>> {
         let mut by_table: BTreeMap<TableId, Vec<MappingId>> = BTreeMap::new();
-        for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_begun()) {
+        for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
             by_table.entry(mapping.table).or_default().push(mapping.id);
         }
         by_table
     }
 
-    async fn serve(self: &Arc<Triggers>, led: &mut Led, mapping: MappingId) -> Result<(), SessionError> {
-        MappedPartition::new(self, led, mapping).serve().await
+    async fn serve(self: &Arc<Triggers>, leader: &mut PartitionLeader, mapping: MappingId) -> Result<(), SessionError> {
+        MappedPartition::new(self, leader, mapping).serve().await
     }
 }
 
-/// `NAME` of `arn:aws:lambda:REGION:ACCOUNT:function:NAME`, with or without a qualifier.
+/// Extracts `NAME` from `arn:aws:lambda:REGION:ACCOUNT:function:NAME`, with or without a qualifier.
 pub fn function_name(arn: &str) -> &str {
     arn.split(':').nth(6).unwrap_or(arn)
 }
 
-/// Counts the bytes of records that one session keeps, until it is dropped.
-struct Kept {
+/// Counts one session's buffered bytes against the node's budget until it is dropped.
+struct BufferUsage {
     triggers: Arc<Triggers>,
     bytes: usize,
 }
 
-impl Kept {
+impl BufferUsage {
     pub fn set(&mut self, bytes: usize) {
-        self.triggers.kept_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.triggers.kept_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.triggers.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.triggers.buffered_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         self.bytes = bytes;
     }
 
-    /// Whether the session may read more records. Always, if it has none.
+    /// Returns whether the session may read more records. A session with an empty buffer always may.
     pub fn may_grow(&self) -> bool {
-        self.bytes == 0 || self.triggers.kept_bytes.load(Ordering::Relaxed) < KEPT_BYTES_MAX
+        self.bytes == 0 || self.triggers.buffered_bytes.load(Ordering::Relaxed) < BUFFERED_BYTES_MAX
     }
 }
 
-impl Drop for Kept {
+impl Drop for BufferUsage {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -1,4 +1,4 @@
-//! Tails over partitions that a test fills: what is read ahead, what comes, and where it goes on.
+//! Tests stream tails against fake partitions: read-ahead, record order and resumption.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -7,14 +7,14 @@ use stator_catalog::{
     BillingSpec, Catalog, Change, ClusterIdentity, NodeInfo, Outcome, Secret, Stamp, StreamUpdate, StreamView,
     TableDescription, TableSpec, TableUpdate, TokenRange,
 };
-use stator_changelog::{ChangeKind, ChangedBy, Closed, SequenceNumber, Shard, ShardId};
-use stator_cluster::{CatalogTest, ChangeError, Consistency, Deadline, Door, Tables};
-use stator_consumers::tail::{READS_MAX, TAILS_MAX, Tail, TailError, TailFrom, TailParts};
+use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardClose, ShardId};
+use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, Tables};
+use stator_consumers::tail::{READS_MAX, TAILS_MAX, Tail, TailDeps, TailError, TailFrom};
 use stator_environment::{BoxFuture, Environment};
 use stator_item::{PartitionId, TableId, Timestamp, Token};
 use stator_partition::{
     Command, Refusal, Reply,
-    streams::{FindRecord, RecordPlace, ShardRecords, StreamRecord},
+    streams::{FindRecord, ShardPosition, ShardRecords, StreamRecord},
 };
 use std::{
     collections::BTreeMap,
@@ -26,21 +26,21 @@ use std::{
 };
 
 const PARTITIONS: u64 = 3;
-/// Of each partition. Those before the first one were dropped.
+/// The first retained sequence number in each partition. Earlier records were dropped.
 const FIRST: u64 = 11;
 const LAST: u64 = 25_010;
 
-/// The records of a partition.
+/// The stream records of a fake partition.
 #[derive(Clone)]
 struct Log {
-    /// The first record of each shard. All but the last one are closed.
+    /// The first sequence number of each shard. All shards but the last are closed.
     starts: Vec<u64>,
     last: u64,
-    /// The last shard is closed, too.
+    /// Whether the last shard is closed too.
     has_ended: bool,
-    /// The answer to the next read.
+    /// If set, the next read fails with this error.
     refusal: Option<Refusal>,
-    /// Whether a read may wait for records.
+    /// Whether reads long-poll for new records.
     waits: bool,
 }
 
@@ -56,14 +56,14 @@ impl Log {
             id: ShardId { created_ms: *start, tail: partition.0 as u32 },
             parent: None,
             starting: SequenceNumber(*start),
-            closed: ending.map(|ending| Closed { ending: SequenceNumber(ending), at_ms: 1_000 }),
+            closed: ending.map(|ending| ShardClose { ending: SequenceNumber(ending), at_ms: 1_000 }),
         };
         self.starts.iter().zip(endings).map(shard).collect()
     }
 }
 
-/// A table with a stream, and what its partitions have.
-struct Full {
+/// A fake cluster with a table that has a stream, and the records of its partitions.
+struct FakeCluster {
     catalog: Mutex<Arc<Catalog>>,
     logs: Mutex<BTreeMap<PartitionId, Log>>,
     commands: AtomicU64,
@@ -76,37 +76,39 @@ fn create(name: &str, partitions: u64) -> Change {
     Change::CreateTable { table, partitions: Some(partitions), tables_max: None, avoid: Vec::new() }
 }
 
-/// Each partition has one open shard, full of records.
-fn full() -> (Arc<Full>, TailParts) {
-    table_of(&vec![Log::of(&[FIRST], LAST); PARTITIONS as usize])
+/// Returns a cluster in which each partition has one open shard with many records.
+fn full_cluster() -> (Arc<FakeCluster>, TailDeps) {
+    cluster_with(&vec![Log::of(&[FIRST], LAST); PARTITIONS as usize])
 }
 
-fn table_of(logs: &[Log]) -> (Arc<Full>, TailParts) {
+fn cluster_with(logs: &[Log]) -> (Arc<FakeCluster>, TailDeps) {
     let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
     let authority = Secret(Bytes::new());
     let identity = ClusterIdentity { cluster_id: 7, region: String::new(), account_id: String::new(), authority };
-    let (catalog, of_partitions, commands, records_read) = Default::default();
-    let full = Arc::new(Full { catalog, logs: of_partitions, commands, records_read });
-    full.step(Change::InitCluster { identity, node });
-    full.step(create("others", 1));
-    full.step(create("things", logs.len() as u64));
-    full.logs.lock().extend(full.partitions_of("things").into_iter().zip(logs.iter().cloned()));
-    let parts = TailParts {
-        door: full.clone(),
-        tables: full.clone(),
+    let (catalog, partition_logs, commands, records_read) = Default::default();
+    let cluster = Arc::new(FakeCluster { catalog, logs: partition_logs, commands, records_read });
+    cluster.step(Change::InitCluster { identity, node });
+    cluster.step(create("others", 1));
+    cluster.step(create("things", logs.len() as u64));
+    cluster.logs.lock().extend(cluster.partitions_of("things").into_iter().zip(logs.iter().cloned()));
+    let deps = TailDeps {
+        partition_client: cluster.clone(),
+        tables: cluster.clone(),
         environment: Environment::system(),
         tails: Gauge::default(),
     };
-    (full, parts)
+    (cluster, deps)
 }
 
-impl Full {
-    /// Changes the catalog, now, and has the table be ready.
+impl FakeCluster {
+    /// Applies a catalog change at the current time and marks the affected table as ready.
     fn step(&self, change: Change) {
         let (mut catalog, now) = (self.catalog.lock(), Stamp { now_ms: Environment::system().clock.wall_ms() });
         let catalog = Arc::make_mut(&mut catalog);
-        if let Outcome::Table(table) = catalog.step(change, &now).expect("the change is made") {
-            catalog.step(Change::TableReady { id: table.id, version: table.version }, &now).expect("it is ready");
+        if let Outcome::Table(table) = catalog.step(change, &now).expect("the change should be applied") {
+            catalog
+                .step(Change::TableReady { id: table.id, version: table.version }, &now)
+                .expect("the table should become ready");
         }
     }
 
@@ -119,18 +121,21 @@ impl Full {
         let catalog = self.catalog();
         catalog
             .routing()
-            .partitions(catalog.table(name).expect("it was made").id)
+            .partitions(catalog.table(name).expect("the table should exist").id)
             .map(|partition| partition.id)
             .collect()
     }
 
     /// Changes the log of the last partition.
     fn last_log(&self, change: impl FnOnce(&mut Log)) {
-        change(self.logs.lock().values_mut().next_back().expect("there is one"));
+        change(self.logs.lock().values_mut().next_back().expect("the table should have a partition"));
     }
 
     async fn answer(&self, partition: PartitionId, command: Command) -> Result<Reply, Refusal> {
-        assert!(self.commands.fetch_add(1, Ordering::Relaxed) < 100_000, "commands have no end");
+        assert!(
+            self.commands.fetch_add(1, Ordering::Relaxed) < 100_000,
+            "too many commands: the tail is in a busy loop"
+        );
         let log = || self.logs.lock()[&partition].clone();
         let ending = |id: ShardId| {
             let shard = log().shards(partition).into_iter().find(|shard| shard.id == id).ok_or(Refusal::NoSuchShard)?;
@@ -140,8 +145,8 @@ impl Full {
             Command::ShowShards(show) => {
                 Ok(Reply::Shards(log().shards(partition).into_iter().take(show.shards_max as usize).collect()))
             }
-            Command::FindRecord(FindRecord { shard, place: RecordPlace::End, .. }) => {
-                Ok(Reply::Place(SequenceNumber(ending(shard)?.unwrap_or(log().last) + 1)))
+            Command::FindRecord(FindRecord { shard, position: ShardPosition::End, .. }) => {
+                Ok(Reply::RecordPosition(SequenceNumber(ending(shard)?.unwrap_or(log().last) + 1)))
             }
             Command::ReadShard(read) => {
                 self.logs.lock().get_mut(&partition).and_then(|log| log.refusal.take()).map_or(Ok(()), Err)?;
@@ -149,8 +154,8 @@ impl Full {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
                 let ending = ending(read.shard)?;
-                let there = read.from.0..=ending.unwrap_or(log().last);
-                let records: Vec<_> = there.take(read.records_max as usize).map(record).collect();
+                let available = read.from.0..=ending.unwrap_or(log().last);
+                let records: Vec<_> = available.take(read.records_max as usize).map(record).collect();
                 self.records_read.fetch_add(records.len() as u64, Ordering::Relaxed);
                 let next = read.from.0 + records.len() as u64;
                 let next = ending.is_none_or(|ending| next <= ending).then_some(SequenceNumber(next));
@@ -174,13 +179,13 @@ fn record(sequence: u64) -> StreamRecord {
     }
 }
 
-impl Door for Full {
+impl PartitionClient for FakeCluster {
     fn table<'a>(
         &'a self,
         _name: &'a str,
         _deadline: Deadline,
     ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
-        panic!("a tail asks the catalog")
+        panic!("a tail should look up tables in the catalog")
     }
 
     fn submit(
@@ -191,23 +196,24 @@ impl Door for Full {
         _consistency: Consistency,
         _deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let partition = self.catalog().routing().partition(table, token).expect("a partition of the table").id;
+        let partition =
+            self.catalog().routing().partition(table, token).expect("the token should belong to a partition").id;
         Box::pin(self.answer(partition, command))
     }
 
-    fn birth(&self) -> Timestamp {
-        panic!("a tail has no transactions")
+    fn new_start_ts(&self) -> Timestamp {
+        panic!("a tail should not use transactions")
     }
 
-    fn submit_born(
+    fn submit_with_start_ts(
         &self,
         _table: TableId,
         _token: Token,
         _command: Command,
-        _birth: Timestamp,
+        _start_ts: Timestamp,
         _deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        panic!("a tail has no transactions")
+        panic!("a tail should not use transactions")
     }
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
@@ -215,7 +221,7 @@ impl Door for Full {
     }
 }
 
-impl Tables for Full {
+impl Tables for FakeCluster {
     fn catalog(&self) -> Arc<Catalog> {
         self.catalog.lock().clone()
     }
@@ -225,15 +231,15 @@ impl Tables for Full {
     }
 
     fn change(&self, _change: Change, _deadline: Deadline) -> BoxFuture<'_, Result<Outcome, ChangeError>> {
-        panic!("a tail changes nothing")
+        panic!("a tail should not change the catalog")
     }
 
-    fn becomes<'a>(&'a self, _is_so: CatalogTest<'a>, _deadline: Deadline) -> BoxFuture<'a, bool> {
-        panic!("a tail waits for no change")
+    fn wait_until_catalog<'a>(&'a self, _predicate: CatalogPredicate<'a>, _deadline: Deadline) -> BoxFuture<'a, bool> {
+        panic!("a tail should not wait for catalog changes")
     }
 
     fn fresh(&self, _deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>> {
-        panic!("a tail takes an older catalog, too")
+        panic!("a tail should not require an up-to-date catalog")
     }
 
     fn leads(&self, _table: TableId, _token: Token) -> bool {
@@ -241,11 +247,11 @@ impl Tables for Full {
     }
 }
 
-/// Takes so many records; each must come behind the one before it of its shard.
+/// Reads `count` records and checks that the sequence numbers of each shard are consecutive.
 async fn take(tail: &mut Tail, count: u64, next: &mut BTreeMap<ShardId, u64>) {
     let mut taken = 0;
     while taken < count {
-        let read = tail.next().await.expect("there are more").expect("they can be read");
+        let read = tail.next().await.expect("more records should follow").expect("the read should succeed");
         for record in &read.records {
             let next = next.entry(read.shard).or_insert(FIRST);
             assert_eq!(record.sequence.0, *next);
@@ -257,66 +263,70 @@ async fn take(tail: &mut Tail, count: u64, next: &mut BTreeMap<ShardId, u64>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_takes_nothing_has_little_read_ahead() {
-    let (full, parts) = full();
-    let mut tail = Tail::begin(&parts, "things", TailFrom::Beginning, u64::MAX).await.expect("a tail");
-    // Paused time passes when nothing else is left to do.
+async fn read_ahead_is_bounded_while_the_client_does_not_read() {
+    let (cluster, deps) = full_cluster();
+    let mut tail = Tail::start(&deps, "things", TailFrom::Beginning, u64::MAX).await.expect("the tail should start");
+    // Tokio's paused clock advances only when all tasks are idle, so the readers have finished reading ahead.
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(full.records_read.load(Ordering::Relaxed), READS_MAX as u64 * 1_000);
+    assert_eq!(cluster.records_read.load(Ordering::Relaxed), READS_MAX as u64 * 1_000);
     let mut next = BTreeMap::new();
     take(&mut tail, PARTITIONS * (LAST + 1 - FIRST), &mut next).await;
     assert!(next.len() as u64 == PARTITIONS && next.values().all(|next| *next == LAST + 1));
-    assert_eq!(parts.tails.get(), 1);
+    assert_eq!(deps.tails.get(), 1);
     drop(tail);
-    assert_eq!(parts.tails.get(), 0);
+    assert_eq!(deps.tails.get(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tail_goes_on_where_another_ended() {
-    let (_, parts) = full();
+async fn tail_resumes_from_the_position_of_an_earlier_tail() {
+    let (_, deps) = full_cluster();
     let (mut from, mut next) = (TailFrom::Beginning, BTreeMap::new());
     for count in [1, 999, 1_000, 1_001, 7_777] {
-        let mut tail = Tail::begin(&parts, "things", from, count).await.expect("a tail");
+        let mut tail = Tail::start(&deps, "things", from, count).await.expect("the tail should start");
         take(&mut tail, count, &mut next).await;
-        assert!(tail.next().await.is_none(), "it was to have {count}");
-        from = TailFrom::Place(tail.place().to_string().parse().expect("a token"));
+        assert!(tail.next().await.is_none(), "the tail should end after {count} records");
+        from = TailFrom::Position(tail.position().to_string().parse().expect("the resume token should parse"));
     }
-    let mut latest = Tail::begin(&parts, "things", TailFrom::Latest, u64::MAX).await.expect("a tail");
-    assert!(latest.place().next.values().all(|next| next.0 == LAST + 1));
-    assert!(tokio::time::timeout(Duration::from_secs(60), latest.next()).await.is_err(), "nothing is new");
+    let mut latest = Tail::start(&deps, "things", TailFrom::Latest, u64::MAX).await.expect("the tail should start");
+    assert!(latest.position().next.values().all(|next| next.0 == LAST + 1));
+    assert!(
+        tokio::time::timeout(Duration::from_secs(60), latest.next()).await.is_err(),
+        "there should be no new records"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_cannot_be_followed_is_named() {
-    let (full, parts) = full();
-    let begin = async |table, from| Tail::begin(&parts, table, from, u64::MAX).await;
-    assert!(matches!(begin("thing", TailFrom::Latest).await, Err(TailError::NoStream(_))));
-    let mut place = begin("things", TailFrom::Beginning).await.expect("a tail").place().clone();
-    assert!(matches!(begin("thing", TailFrom::Place(place.clone())).await, Err(TailError::OtherStream)));
-    let (partition, other) = (*place.next.keys().next().expect("one"), PartitionId(u64::MAX));
-    place.next.insert(partition, SequenceNumber(FIRST - 1));
-    let mut trimmed = begin("things", TailFrom::Place(place.clone())).await.expect("a tail");
+async fn tail_fails_on_missing_stream_invalid_token_expired_records_or_too_many_tails() {
+    let (cluster, deps) = full_cluster();
+    let start = async |table, from| Tail::start(&deps, table, from, u64::MAX).await;
+    assert!(matches!(start("thing", TailFrom::Latest).await, Err(TailError::NoStream(_))));
+    let mut position = start("things", TailFrom::Beginning).await.expect("the tail should start").position().clone();
+    assert!(matches!(start("thing", TailFrom::Position(position.clone())).await, Err(TailError::OtherStream)));
+    let (partition, other) = (*position.next.keys().next().expect("one"), PartitionId(u64::MAX));
+    position.next.insert(partition, SequenceNumber(FIRST - 1));
+    let mut trimmed = start("things", TailFrom::Position(position.clone())).await.expect("the tail should start");
     let ended = async { while !matches!(trimmed.next().await, Some(Err(TailError::Trimmed))) {} };
-    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("it ends with an error");
-    for other in [other, full.partitions_of("others")[0]] {
-        let mut place = place.clone();
-        place.next.insert(other, SequenceNumber(0));
-        assert!(matches!(begin("things", TailFrom::Place(place)).await, Err(TailError::OtherStream)));
+    tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the tail should end with an error");
+    for other in [other, cluster.partitions_of("others")[0]] {
+        let mut position = position.clone();
+        position.next.insert(other, SequenceNumber(0));
+        assert!(matches!(start("things", TailFrom::Position(position)).await, Err(TailError::OtherStream)));
     }
     drop(trimmed);
-    let many: Vec<_> = futures::future::join_all((0..TAILS_MAX).map(|_| begin("things", TailFrom::Latest))).await;
+    let many: Vec<_> = futures::future::join_all((0..TAILS_MAX).map(|_| start("things", TailFrom::Latest))).await;
     assert!(
-        matches!(begin("things", TailFrom::Latest).await, Err(TailError::TooMany)) && many.iter().all(Result::is_ok)
+        matches!(start("things", TailFrom::Latest).await, Err(TailError::TooMany)) && many.iter().all(Result::is_ok)
     );
-    assert_eq!(parts.tails.get(), TAILS_MAX, "one that is refused does not count");
+    assert_eq!(deps.tails.get(), TAILS_MAX, "a rejected tail should not count as open");
 }
 
-async fn begin(parts: &TailParts, from: TailFrom) -> Tail {
-    Tail::begin(parts, "things", from, u64::MAX).await.expect("a tail")
+async fn start_consumer(deps: &TailDeps, from: TailFrom) -> Tail {
+    Tail::start(deps, "things", from, u64::MAX).await.expect("the tail should start")
 }
 
-/// What comes until nothing has for a second: each record with the first one of its shard, and how the tail has ended, if it has.
-async fn rest(tail: &mut Tail) -> (Vec<(u64, u64)>, Option<Result<(), TailError>>) {
+/// Reads until the tail ends or is idle for one second. Returns each record as (shard start, sequence number), and the
+/// tail's result if it has ended.
+async fn drain(tail: &mut Tail) -> (Vec<(u64, u64)>, Option<Result<(), TailError>>) {
     let mut records = Vec::new();
     loop {
         match tokio::time::timeout(Duration::from_secs(1), tail.next()).await {
@@ -326,84 +336,87 @@ async fn rest(tail: &mut Tail) -> (Vec<(u64, u64)>, Option<Result<(), TailError>
             Ok(end) => return (records, Some(end.transpose().map(drop))),
             Err(_) => return (records, None),
         }
-        assert!(records.len() < 100, "records have no end");
+        assert!(records.len() < 100, "the tail returned too many records");
     }
 }
 
-/// The same of a tail that goes on.
-async fn news(tail: &mut Tail) -> Vec<(u64, u64)> {
-    let (records, end) = rest(tail).await;
-    assert!(end.is_none(), "it has ended: {end:?}");
+/// Returns the records that arrive until the tail is idle, and asserts that it is still open.
+async fn new_records(tail: &mut Tail) -> Vec<(u64, u64)> {
+    let (records, end) = drain(tail).await;
+    assert!(end.is_none(), "the tail ended unexpectedly: {end:?}");
     records
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tail_follows_one_shard_after_the_other_and_ends_with_its_stream() {
-    // The partition learns of the stream after the catalog.
-    let (full, parts) = table_of(&[Log::of(&[], 0)]);
-    let (mut tail, mut early) = (begin(&parts, TailFrom::Beginning).await, begin(&parts, TailFrom::Latest).await);
-    assert_eq!(news(&mut tail).await, []);
-    full.last_log(|log| *log = Log::of(&[3, 5, 6], 6));
+async fn tail_reads_shards_in_order_and_ends_with_the_stream() {
+    // The catalog already has the stream, but the partition has no shard yet.
+    let (cluster, deps) = cluster_with(&[Log::of(&[], 0)]);
+    let (mut tail, mut early) =
+        (start_consumer(&deps, TailFrom::Beginning).await, start_consumer(&deps, TailFrom::Latest).await);
+    assert_eq!(new_records(&mut tail).await, []);
+    cluster.last_log(|log| *log = Log::of(&[3, 5, 6], 6));
     for tail in [&mut tail, &mut early] {
-        assert_eq!(news(tail).await, [(3, 3), (3, 4), (5, 5), (6, 6)]);
+        assert_eq!(new_records(tail).await, [(3, 3), (3, 4), (5, 5), (6, 6)]);
     }
-    let mut late = begin(&parts, TailFrom::Latest).await;
-    full.last_log(|log| *log = Log { has_ended: true, ..Log::of(&[3, 5, 6, 9], 9) });
+    let mut late = start_consumer(&deps, TailFrom::Latest).await;
+    cluster.last_log(|log| *log = Log { has_ended: true, ..Log::of(&[3, 5, 6, 9], 9) });
     for tail in [&mut tail, &mut late] {
-        assert_eq!(news(tail).await, [(6, 7), (6, 8), (9, 9)]);
+        assert_eq!(new_records(tail).await, [(6, 7), (6, 8), (9, 9)]);
     }
-    assert!(full.commands.load(Ordering::Relaxed) < 1_000, "who hears nothing new pauses");
-    full.update_stream(StreamUpdate::Disable);
-    assert!(matches!(rest(&mut tail).await, (records, Some(Ok(()))) if records.is_empty()));
+    assert!(cluster.commands.load(Ordering::Relaxed) < 1_000, "a reader should pause when there are no new records");
+    cluster.update_stream(StreamUpdate::Disable);
+    assert!(matches!(drain(&mut tail).await, (records, Some(Ok(()))) if records.is_empty()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_that_is_dropped_ends_a_tail_only_if_it_had_unread_records() {
+async fn tail_fails_on_an_expired_shard_only_if_the_shard_had_unread_records() {
     for (refusal, next_start) in [(None, 3), (None, 4), (Some(Refusal::Trimmed), 3), (Some(Refusal::Trimmed), 4)] {
-        let (full, parts) = table_of(&[Log::of(&[1], 2)]);
-        let mut tail = begin(&parts, TailFrom::Beginning).await;
-        assert_eq!(news(&mut tail).await, [(1, 1), (1, 2)]);
-        full.last_log(|log| *log = Log { refusal, ..Log::of(&[next_start], next_start) });
+        let (cluster, deps) = cluster_with(&[Log::of(&[1], 2)]);
+        let mut tail = start_consumer(&deps, TailFrom::Beginning).await;
+        assert_eq!(new_records(&mut tail).await, [(1, 1), (1, 2)]);
+        cluster.last_log(|log| *log = Log { refusal, ..Log::of(&[next_start], next_start) });
         match next_start {
-            3 => assert_eq!(news(&mut tail).await, [(3, 3)]),
-            _ => assert!(matches!(rest(&mut tail).await.1, Some(Err(TailError::Trimmed)))),
+            3 => assert_eq!(new_records(&mut tail).await, [(3, 3)]),
+            _ => assert!(matches!(drain(&mut tail).await.1, Some(Err(TailError::Trimmed)))),
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_that_does_not_answer_is_named() {
-    let (full, parts) =
-        table_of(&[Log::of(&[1], 0), Log { refusal: Some(Refusal::DeadlinePassed), ..Log::of(&[1], 0) }]);
-    let (silent, end) = (full.partitions_of("things")[1], rest(&mut begin(&parts, TailFrom::Beginning).await).await.1);
-    assert!(matches!(end, Some(Err(TailError::Unavailable(named, Refusal::DeadlinePassed))) if named == silent));
+async fn tail_error_names_the_unavailable_partition() {
+    let (cluster, deps) =
+        cluster_with(&[Log::of(&[1], 0), Log { refusal: Some(Refusal::DeadlinePassed), ..Log::of(&[1], 0) }]);
+    let (unavailable, end) =
+        (cluster.partitions_of("things")[1], drain(&mut start_consumer(&deps, TailFrom::Beginning).await).await.1);
+    assert!(matches!(end, Some(Err(TailError::Unavailable(named, Refusal::DeadlinePassed))) if named == unavailable));
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_that_wait_delay_no_other_and_end_with_their_tail() {
-    let (full, parts) = table_of(&vec![Log { waits: true, ..Log::of(&[1], 0) }; 2 * READS_MAX]);
-    let mut tail = begin(&parts, TailFrom::Beginning).await;
+async fn long_polling_readers_do_not_block_others_and_stop_when_tail_is_dropped() {
+    let (cluster, deps) = cluster_with(&vec![Log { waits: true, ..Log::of(&[1], 0) }; 2 * READS_MAX]);
+    let mut tail = start_consumer(&deps, TailFrom::Beginning).await;
     for last in 1..=3 {
         tokio::time::sleep(Duration::from_millis(330)).await;
-        full.last_log(|log| log.last = last);
+        cluster.last_log(|log| log.last = last);
         assert!(matches!(tokio::time::timeout(Duration::from_millis(5), tail.next()).await, Ok(Some(Ok(_)))));
     }
-    // Nobody takes these. A reader that has waited holds one record, and those before it have their room.
-    full.logs.lock().values_mut().for_each(|log| log.last = LAST);
+    // The client does not read these records. Each long-polling reader holds one record, and only readers with a queue
+    // slot read a full batch.
+    cluster.logs.lock().values_mut().for_each(|log| log.last = LAST);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(full.records_read.load(Ordering::Relaxed) <= READS_MAX as u64 * 1_000 + 11);
+    assert!(cluster.records_read.load(Ordering::Relaxed) <= READS_MAX as u64 * 1_000 + 11);
     drop(tail);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(Arc::strong_count(&full), 3, "only the test has the table");
+    assert_eq!(Arc::strong_count(&cluster), 3, "the readers should have released the cluster");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tail_is_of_the_latest_stream_unless_it_goes_on_in_an_older_one() {
-    let (full, parts) = table_of(&[Log::of(&[1], 0)]);
-    let old = begin(&parts, TailFrom::Beginning).await.place().clone();
-    full.update_stream(StreamUpdate::Disable);
-    assert_eq!(begin(&parts, TailFrom::Beginning).await.stream.label, old.stream);
-    full.update_stream(StreamUpdate::Enable(StreamView::NewImage));
-    assert_eq!(begin(&parts, TailFrom::Beginning).await.stream.view, StreamView::NewImage);
-    assert_eq!(begin(&parts, TailFrom::Place(old)).await.stream.view, StreamView::KeysOnly);
+async fn tail_reads_the_latest_stream_unless_given_a_position_in_an_older_stream() {
+    let (cluster, deps) = cluster_with(&[Log::of(&[1], 0)]);
+    let old = start_consumer(&deps, TailFrom::Beginning).await.position().clone();
+    cluster.update_stream(StreamUpdate::Disable);
+    assert_eq!(start_consumer(&deps, TailFrom::Beginning).await.stream.label, old.stream);
+    cluster.update_stream(StreamUpdate::Enable(StreamView::NewImage));
+    assert_eq!(start_consumer(&deps, TailFrom::Beginning).await.stream.view, StreamView::NewImage);
+    assert_eq!(start_consumer(&deps, TailFrom::Position(old)).await.stream.view, StreamView::KeysOnly);
 }

@@ -21,27 +21,29 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Passes that work at the same time, which bounds their memory. They take turns at every checkpoint, so a large
-/// table or a stalled pass does not hold up the others.
-const WORKING_MAX: usize = 4;
-const CHANGE_MAX: Duration = Duration::from_secs(5);
-/// The longest wait between two attempts at a stalled pass.
-const RETRY_MAX: Duration = Duration::from_secs(300);
-/// A node that leads the catalog within this time of first reaching its leader assumes that the cluster has restarted.
+/// Maximum number of concurrently active anti-entropy passes, which bounds their memory use. Passes take turns at every
+/// checkpoint, so a large table or a stalled pass does not block the others.
+const ACTIVE_PASSES_MAX: usize = 4;
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest wait between two attempts at a stalled anti-entropy pass.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+/// A node that becomes the catalog leader within this time after its first catalog sync assumes that the whole cluster
+/// has restarted.
 const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
-/// For each table, the number of the first pass that begins after this node has started.
+/// For each table, the number of the first anti-entropy pass that begins after this node has started.
 type StartupPasses = OnceLock<BTreeMap<TableId, u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AntiEntropySettings {
-    /// From the start of one pass over a table to the start of the next.
+    /// The time between the starts of two consecutive anti-entropy passes over a table.
     pub interval: Duration,
-    /// Bytes of rows that this region's passes read in each region.
+    /// Rate limit, per region, for the row bytes read by the anti-entropy passes that this region runs.
     pub bytes_per_second: u64,
     /// Bytes of rows that one digest covers, at most 1 MiB.
     pub page_bytes: u64,
-    /// Whether every table gets a pass after the cluster has started, because its disks may have been rolled back.
+    /// Whether every table gets an anti-entropy pass after the cluster has started, because the cluster's disks may
+    /// have been rolled back.
     pub pass_at_startup: bool,
 }
 
@@ -62,22 +64,26 @@ pub(crate) fn start(node: &Arc<Node>, settings: &Settings, registry: &mut Regist
     let limits = Limits { page_bytes, rate: RateLimit::new(bytes_per_second) };
     let startup = Arc::new(StartupPasses::new());
     if pass_at_startup {
-        node.run("anti-entropy startup", schedule_startup_passes(node.clone(), settings.look_every, startup.clone()));
+        node.run(
+            "anti-entropy startup",
+            schedule_startup_passes(node.clone(), settings.poll_interval, startup.clone()),
+        );
     }
-    let passes = Passes { node: node.clone(), interval, startup, limits, working: Semaphore::new(WORKING_MAX) };
-    job::start(node, settings.look_every, passes);
+    let passes = Passes { node: node.clone(), interval, startup, limits, working: Semaphore::new(ACTIVE_PASSES_MAX) };
+    job::start(node, settings.poll_interval, passes);
 }
 
-/// Sets `startup` if this node leads the catalog within [`STARTUP_WINDOW`]. Passes are identified by number and not by
-/// start time, because the clock of a restored machine may be wrong.
-async fn schedule_startup_passes(node: Arc<Node>, poll_every: Duration, startup: Arc<StartupPasses>) {
+/// If this node leads the catalog within [`STARTUP_WINDOW`], records in `startup` that every table needs a new
+/// anti-entropy pass. Passes are identified by number and not by start time, because the clock of a restored machine
+/// may be wrong.
+async fn schedule_startup_passes(node: Arc<Node>, poll_interval: Duration, startup: Arc<StartupPasses>) {
     let environment = node.environment();
-    // The local copy may lack the latest passes until the log is replayed.
+    // This node's copy of the catalog may lack the latest anti-entropy passes until the Raft log is replayed.
     let catalog = loop {
-        if let Some(catalog) = node.fresh_catalog(node.deadline(CHANGE_MAX)).await {
+        if let Some(catalog) = node.fresh_catalog(node.deadline(CHANGE_TIMEOUT)).await {
             break catalog;
         }
-        environment.sleep(poll_every).await;
+        environment.sleep(poll_interval).await;
     };
     let numbers: BTreeMap<TableId, u64> =
         catalog.anti_entropy.tables.iter().map(|(table, passes)| (*table, passes.next_number())).collect();
@@ -89,7 +95,7 @@ async fn schedule_startup_passes(node: Arc<Node>, poll_every: Duration, startup:
             startup.get_or_init(|| numbers);
             return;
         }
-        environment.sleep(poll_every).await;
+        environment.sleep(poll_interval).await;
     }
 }
 
@@ -101,8 +107,9 @@ struct Passes {
     working: Semaphore,
 }
 
-/// The number of the pass that should be running, if any. A pass below `number_min` is followed by another at once. It
-/// is not replaced, because frequent restarts would then keep a large table from ever being compared to its end.
+/// Returns the number of the anti-entropy pass that should be running, if any. A running pass numbered below
+/// `number_min` is completed and then immediately followed by another. Aborting it instead would let frequent restarts
+/// keep a large table from ever being fully compared.
 fn due_pass(
     passes: &TablePasses,
     replicas_version: u64,
@@ -113,7 +120,7 @@ fn due_pass(
     let is_due = match (&passes.running, &passes.finished) {
         (Some(running), _) if running.replicas_version == replicas_version => return Some(running.number),
         (None, Some(finished)) if finished.replicas_version == replicas_version && finished.number >= number_min => {
-            // Also if the start lies in the future, because a clock was ahead.
+            // Use the absolute difference, because the start time is in the future if a clock was ahead.
             u128::from(now_ms.abs_diff(finished.started_ms)) >= interval.as_millis()
         }
         _ => true,
@@ -134,7 +141,7 @@ impl Passes {
         due_pass(passes, global.version(), number_min, self.node.environment().clock.wall_ms(), self.interval)
     }
 
-    /// Logs the differences that were found since `before`, and the end of the pass.
+    /// Logs the differences between regions that were found since `before`, and the end of the anti-entropy pass.
     fn log(&self, table: TableId, before: &Pass) {
         let catalog = self.node.catalog();
         let Some((passes, table)) = catalog.anti_entropy.tables.get(&table).zip(catalog.table_by_id(table)) else {
@@ -162,8 +169,8 @@ impl Passes {
 
 impl Job for Passes {
     const NAME: &'static str = "anti-entropy";
-    const AT_ONCE: usize = usize::MAX;
-    /// A table and the number of its pass.
+    const CONCURRENCY: usize = usize::MAX;
+    /// The table's id and the number of the anti-entropy pass.
     type Id = (TableId, u64);
     type Error = PassError;
 
@@ -179,7 +186,7 @@ impl Job for Passes {
         }
         let Some(pass) = self.running((table, number)) else {
             let start = PassChange::Start { number, resolution: None };
-            self.node.change(start.of(table), self.node.deadline(CHANGE_MAX)).await?;
+            self.node.change(start.of(table), self.node.deadline(CHANGE_TIMEOUT)).await?;
             return Ok(());
         };
         continue_pass(&self.node, table, &pass, &self.limits).await?;
@@ -193,14 +200,14 @@ impl Job for Passes {
 
     async fn failed(&self, &(table, number): &(TableId, u64), error: PassError, stalled: Duration) {
         let problem = error.to_string();
-        tracing::debug!(%table, problem, "an anti-entropy pass cannot continue now");
+        tracing::debug!(%table, problem, "anti-entropy pass is blocked; will retry");
         let pass = self.running((table, number)).filter(|_| !matches!(error, PassError::Superseded));
         if let Some(pass) = pass.filter(|pass| pass.problem.as_ref() != Some(&problem)) {
             // If this fails, the next attempt reports the problem again.
             let fail = PassChange::Fail { number, step: pass.step, problem };
-            let _ = self.node.change(fail.of(table), self.node.deadline(CHANGE_MAX)).await;
+            let _ = self.node.change(fail.of(table), self.node.deadline(CHANGE_TIMEOUT)).await;
         }
-        self.node.environment().sleep((stalled / 10).min(RETRY_MAX)).await;
+        self.node.environment().sleep((stalled / 10).min(RETRY_DELAY_MAX)).await;
     }
 }
 
@@ -209,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pass_is_due_after_the_interval_or_when_the_replicas_have_changed() {
+    fn anti_entropy_is_due_after_the_interval_or_when_the_replica_regions_have_changed() {
         let pass = Some(Pass { number: 4, started_ms: 50_000, replicas_version: 7, ..Pass::default() });
         let finished = TablePasses { finished: pass.clone(), ..TablePasses::default() };
         let running = TablePasses { running: pass, ..TablePasses::default() };
@@ -226,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn pass_from_before_startup_is_completed_and_followed_by_exactly_one_more() {
+    fn anti_entropy_run_interrupted_by_a_restart_is_completed_and_followed_by_one_more() {
         let pass = |number| Some(Pass { number, ..Pass::default() });
         let due =
             |running, finished| due_pass(&TablePasses { running, finished, progress_ms: 0 }, 0, 5, 0, Duration::MAX);

@@ -1,4 +1,5 @@
-//! Leads chains, backups and restores to their ends, and deletes what nothing needs: `docs/backups.md`.
+//! Drives backup chains, backups and restores to completion, and deletes files that are no longer needed
+//! (`docs/backups.md`).
 
 mod backups;
 mod chains;
@@ -15,46 +16,46 @@ use prometheus_client::registry::Registry;
 use stator_backups::{Archive, ArchiveError};
 use stator_catalog::archive::RetentionClock;
 use stator_cluster::Node;
-use stator_environment::Age;
+use stator_environment::AgeClock;
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// What the jobs of the archive share.
+/// State shared by the archive's background jobs.
 struct Shared {
     node: Arc<Node>,
     archive: Arc<Archive>,
-    /// Stands in for the retention clock until the catalog has one.
-    age: Age,
-    /// The catalog's retention clock, and when this node first saw it in that state, on the elapsed clock.
+    /// The clock that decides when backups expire, until the catalog stores its own retention clock.
+    age: AgeClock,
+    /// The catalog's retention clock, and the monotonic time at which this node first saw its current value.
     retention_seen: Mutex<(RetentionClock, Duration)>,
-    /// A permit for each file that some backup reads: that bounds the memory of all together.
-    reading: Semaphore,
+    /// Limits concurrent file reads across all backups, which bounds their total memory use.
+    read_permits: Semaphore,
     metrics: Metrics,
 }
 
 impl Shared {
-    fn note(&self, what: &dyn Debug, error: &ArchiveError) {
-        tracing::debug!(?what, %error, "it is not there yet");
-        self.archive.note(error);
+    fn record_failure(&self, subject: &dyn Debug, error: &ArchiveError) {
+        tracing::debug!(?subject, %error, "archive job failed; will retry");
+        self.archive.record_failure(error);
     }
 }
 
 pub(crate) fn start(node: &Arc<Node>, settings: &Settings, archive: &Arc<Archive>, registry: &mut Registry) {
-    let (age, metrics) = (Age::new(node.environment().clock.clone()), Metrics::new(node, registry));
+    let (age, metrics) = (AgeClock::new(node.environment().clock.clone()), Metrics::new(node, registry));
     let shared = Arc::new(Shared {
         node: node.clone(),
         archive: archive.clone(),
         age,
         retention_seen: Mutex::default(),
-        reading: Semaphore::new(backups::READS_AT_ONCE),
+        read_permits: Semaphore::new(backups::CONCURRENT_READS_MAX),
         metrics,
     });
     node.run("archive lease", lease::run(shared.clone()));
     node.run("skew detection", skews::detect(shared.clone()));
-    job::start(node, settings.look_every, skews::Skews(shared.clone()));
-    job::start(node, settings.look_every, retention::Retention(shared.clone()));
-    job::start(node, settings.look_every, chains::Chains(shared.clone()));
-    job::start(node, settings.look_every, backups::Backups(shared.clone()));
-    job::start(node, settings.look_every, backups::Schedules(shared.clone()));
-    job::start(node, settings.look_every, restores::Restores(shared));
+    job::start(node, settings.poll_interval, skews::Skews(shared.clone()));
+    job::start(node, settings.poll_interval, retention::Retention(shared.clone()));
+    job::start(node, settings.poll_interval, chains::Chains(shared.clone()));
+    job::start(node, settings.poll_interval, backups::Backups(shared.clone()));
+    job::start(node, settings.poll_interval, backups::Schedules(shared.clone()));
+    job::start(node, settings.poll_interval, restores::Restores(shared));
 }

@@ -1,9 +1,10 @@
-//! Bounds the number of deleted tables that keep their streams, because each keeps its partitions in memory for a day.
+//! Limits the number of deleted tables whose streams are retained, because each keeps its partitions in memory for a
+//! day.
 //!
-//! Above the limit, tables whose streams have no records go first, then those that were deleted longest ago. A table
-//! with an event source mapping always stays.
+//! Above the limit, tables with empty streams are evicted first, then those that were deleted earliest. A table with an
+//! event source mapping is never evicted.
 
-use crate::{lifecycle::tell_all, settings::Settings};
+use crate::{lifecycle::broadcast, settings::Settings};
 use futures::future::join_all;
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
@@ -21,15 +22,15 @@ use std::{
     time::Duration,
 };
 
-/// Tables that are asked, or removed, at once.
+/// Maximum number of tables that are queried or removed concurrently.
 const CONCURRENCY: usize = 64;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct DeletedTables {
     node: Arc<Node>,
-    look_every: Duration,
+    poll_interval: Duration,
     limit: usize,
-    /// Whether a table's streams have records. Each is asked only once, as a deleted table gets no new ones.
+    /// Caches whether each table's streams have records. A deleted table gets no new records, so one query is enough.
     has_records: BTreeMap<TableId, bool>,
     kept: Gauge,
     evicted: Counter,
@@ -40,7 +41,7 @@ impl DeletedTables {
         let registry = registry.sub_registry_with_prefix("stator_streams");
         DeletedTables {
             node: node.clone(),
-            look_every: settings.look_every,
+            poll_interval: settings.poll_interval,
             limit: usize::try_from(settings.deleted_tables_max).unwrap_or(usize::MAX),
             has_records: BTreeMap::new(),
             kept: registry.metric("deleted_tables", "Deleted tables whose streams can still be read"),
@@ -51,10 +52,10 @@ impl DeletedTables {
         }
     }
 
-    /// Runs for as long as the node does; removes tables only while this node leads the catalog.
+    /// Evicts excess deleted tables while this node is the catalog leader. Runs until the node stops.
     pub async fn run(mut self) {
         loop {
-            self.node.environment().sleep(self.look_every).await;
+            self.node.environment().sleep(self.poll_interval).await;
             let catalog = self.node.catalog();
             self.kept.set(i64::try_from(catalog.deleted_tables.len()).unwrap_or(i64::MAX));
             self.has_records.retain(|table, _| catalog.deleted_tables.contains_key(table));
@@ -68,7 +69,7 @@ impl DeletedTables {
         }
     }
 
-    /// At most `count` tables to remove.
+    /// Chooses up to `count` deleted tables to evict.
     async fn choose(&mut self, catalog: &Catalog, count: usize) -> Vec<Arc<TableDescription>> {
         let mut tables = removable(catalog);
         let unknown: Vec<Arc<TableDescription>> =
@@ -79,14 +80,14 @@ impl DeletedTables {
                 self.has_records.extend(answer.ok().map(|has_records| (table.id, has_records)));
             }
         }
-        // A table that did not answer may have records. The sort is stable, so the oldest stay first among equals.
+        // Assume that a table has records if its query failed. The sort is stable, so older tables stay first.
         tables.sort_by_key(|table| self.has_records.get(&table.id).copied().unwrap_or(true));
         tables.truncate(count);
         tables
     }
 
     async fn remove(&self, table: &TableDescription) {
-        // Reported first, because a change that times out may still be made.
+        // Log before proposing the change, because a change that times out may still be applied.
         if self.has_records.get(&table.id) == Some(&false) {
             tracing::info!(table = %table.name, limit = self.limit,
                 "removing the empty streams of a deleted table early, because too many deleted tables have streams");
@@ -97,13 +98,13 @@ impl DeletedTables {
         }
         let change = Change::ForgetStreams { table: table.id, now_ms: u64::MAX };
         if let Err(error) = self.node.change(change, self.node.deadline(CHANGE_TIMEOUT)).await {
-            tracing::debug!(table = %table.name, %error, "the streams of a deleted table are not removed yet");
+            tracing::debug!(table = %table.name, %error, "could not remove the streams of a deleted table; will retry");
         }
     }
 }
 
-/// The deleted tables without event source mappings, in the order of their deletion. They cannot get a mapping any
-/// more.
+/// Returns the deleted tables that have no event source mapping, in order of deletion. A deleted table cannot get a new
+/// mapping.
 fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
     let mapped: BTreeSet<TableId> = catalog.mappings().iter().map(|mapping| mapping.table).collect();
     let mut tables: Vec<&DeletedTable> =
@@ -115,7 +116,7 @@ fn removable(catalog: &Catalog) -> Vec<Arc<TableDescription>> {
 async fn has_records(node: &Node, table: &TableDescription) -> Result<bool, Refusal> {
     for stream in &table.streams {
         let show = ShowShards { stream: stream.label, after: None, shards_max: u64::MAX };
-        let shards: Vec<Shard> = tell_all(node, table.id, &show).await?.into_iter().flatten().flatten().collect();
+        let shards: Vec<Shard> = broadcast(node, table.id, &show).await?.into_iter().flatten().flatten().collect();
         if shards.iter().any(|shard| shard.closed.is_none_or(|closed| shard.starting <= closed.ending)) {
             return Ok(true);
         }
@@ -131,7 +132,7 @@ mod tests {
         StartingPosition, StreamView, TableSpec, Throughput,
     };
 
-    fn make(catalog: &mut Catalog, now_ms: u64, change: Change) {
+    fn apply(catalog: &mut Catalog, now_ms: u64, change: Change) {
         catalog.step(change, &Stamp { now_ms }).unwrap();
     }
 
@@ -140,14 +141,18 @@ mod tests {
         let (mut catalog, authority) = (Catalog::default(), Secret("ca".into()));
         let identity = ClusterIdentity { cluster_id: 7, region: "here".into(), account_id: "0".into(), authority };
         let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
-        make(&mut catalog, 1, Change::InitCluster { identity, node });
+        apply(&mut catalog, 1, Change::InitCluster { identity, node });
         for (name, deleted_ms) in [("newer", 30), ("mapped", 10), ("older", 20)] {
             let billing = BillingSpec::Provisioned { throughput: Throughput { read_units: 5, write_units: 5 } };
             let table =
                 Box::new(TableSpec { stream: Some(StreamView::KeysOnly), ..TableSpec::plain(name, "pk", billing) });
-            make(&mut catalog, 1, Change::CreateTable { table, partitions: None, tables_max: None, avoid: Vec::new() });
+            apply(
+                &mut catalog,
+                1,
+                Change::CreateTable { table, partitions: None, tables_max: None, avoid: Vec::new() },
+            );
             let table = catalog.table(name).unwrap().clone();
-            make(&mut catalog, 1, Change::TableReady { id: table.id, version: table.version });
+            apply(&mut catalog, 1, Change::TableReady { id: table.id, version: table.version });
             if name == "mapped" {
                 let mapping = MappingChange::Create {
                     id: MappingId(1),
@@ -158,10 +163,10 @@ mod tests {
                     enabled: false,
                     tags: BTreeMap::new(),
                 };
-                make(&mut catalog, 1, Change::Mapping(Box::new(mapping)));
+                apply(&mut catalog, 1, Change::Mapping(Box::new(mapping)));
             }
-            make(&mut catalog, deleted_ms, Change::DeleteTable { name: name.to_owned() });
-            make(&mut catalog, deleted_ms, Change::TableDeleted { id: table.id });
+            apply(&mut catalog, deleted_ms, Change::DeleteTable { name: name.to_owned() });
+            apply(&mut catalog, deleted_ms, Change::TableDeleted { id: table.id });
         }
         let names: Vec<String> = removable(&catalog).iter().map(|table| table.name.clone()).collect();
         assert_eq!(names, ["older", "newer"]);

@@ -1,12 +1,13 @@
-//! Leads exports to their ends: `docs/export.md`. The catalog is told of each data file, so at most one is made twice after a crash.
+//! Drives table exports to completion (`docs/export.md`). Each data file is recorded in the catalog, so at most one is
+//! written again after a crash.
 //!
-//! Guarantee: an export is COMPLETED only if every upload has succeeded and a listing has shown all files.
+//! Guarantee: an export is COMPLETED only if every upload has succeeded and a bucket listing has confirmed all files.
 
 mod exporter;
-mod reading;
+mod reader;
 
-pub use exporter::{Batch, Batches, Exporter, Failure, Next};
-pub use reading::batches;
+pub use exporter::{Batch, Batches, Continuation, ExportStepError, Exporter};
+pub use reader::batches;
 
 use crate::{
     Settings,
@@ -24,11 +25,11 @@ use stator_catalog::{
 };
 use stator_cluster::Node;
 use stator_environment::{Bucket, ObjectError, Register};
-use stator_export::Lines;
+use stator_export::LinesEncoder;
 use std::{sync::Arc, time::Duration};
 
-const CHANGE_MAX: Duration = Duration::from_secs(5);
-/// Of a store's own words, which the catalog keeps.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of the failure message stored in the catalog, which may quote the object store's error.
 const MESSAGE_CHARS_MAX: usize = 1_024;
 
 pub(crate) fn start(node: &Arc<Node>, settings: &Settings, archive: &Arc<Archive>, registry: &mut Registry) {
@@ -37,11 +38,11 @@ pub(crate) fn start(node: &Arc<Node>, settings: &Settings, archive: &Arc<Archive
         node: node.clone(),
         archive: archive.clone(),
         running: registry.metric("exports_running", "Exports that this node is writing"),
-        completed: registry.metric("exports_made", "Exports that ended with all files"),
-        failed: registry.metric("exports_failed", "Exports that were given up"),
-        bytes: registry.metric("exported_bytes", "Bytes of the data files of exports"),
+        completed: registry.metric("exports_completed", "Exports that completed successfully"),
+        failed: registry.metric("exports_failed", "Exports that failed"),
+        bytes: registry.metric("exported_bytes", "Bytes of data files written by exports"),
     };
-    job::start(node, settings.look_every, exports);
+    job::start(node, settings.poll_interval, exports);
 }
 
 struct Exports {
@@ -53,10 +54,10 @@ struct Exports {
     bytes: Counter,
 }
 
-/// An attempt may be stopped at any await.
-struct Running<'a>(&'a Gauge);
+/// Decrements the gauge of running exports on drop, because an attempt can be cancelled at any await point.
+struct RunningGuard<'a>(&'a Gauge);
 
-impl Drop for Running<'_> {
+impl Drop for RunningGuard<'_> {
     fn drop(&mut self) {
         self.0.dec();
     }
@@ -67,50 +68,53 @@ fn in_progress(catalog: &Catalog, id: JobId) -> Option<Arc<Export>> {
 }
 
 impl Exports {
-    fn exporter(&self, export: &Export) -> Result<Exporter, Failure> {
+    fn exporter(&self, export: &Export) -> Result<Exporter, ExportStepError> {
         let ExportRequest { bucket, bucket_owner, kms, .. } = export.request.clone();
         let bucket = self.archive.buckets.open(&Bucket { name: bucket, owner: bucket_owner, kms })?;
         let catalog = self.node.catalog();
-        let identity = catalog.identity().ok_or_else(|| Failure::Unavailable("the cluster is not made".to_owned()))?;
+        let identity = catalog
+            .identity()
+            .ok_or_else(|| ExportStepError::Unavailable("the cluster is not bootstrapped yet".to_owned()))?;
         let (owner, batches) = (Owner::from(identity), batches(&self.node, &self.archive, export));
         let exporter = Exporter::new(self.node.environment().clone(), bucket, owner, batches);
         Ok(exporter.with_file_bytes(self.archive.settings.export_file_bytes))
     }
 
-    /// `false`: the catalog knew it, or more, already.
-    async fn tell(&self, id: JobId, progress: ExportProgress) -> Result<bool, Failure> {
+    /// Saves the export's progress in the catalog. Returns `false` if the catalog already had this or later progress.
+    async fn save_progress(&self, id: JobId, progress: ExportProgress) -> Result<bool, ExportStepError> {
         let change = Change::Export(Box::new(ExportChange::Advance { id, progress }));
-        let outcome = self.node.change(change, self.node.deadline(CHANGE_MAX)).await;
-        Ok(outcome.map_err(|error| Failure::Unavailable(error.to_string()))? != Outcome::Unchanged)
+        let outcome = self.node.change(change, self.node.deadline(CHANGE_TIMEOUT)).await;
+        Ok(outcome.map_err(|error| ExportStepError::Unavailable(error.to_string()))? != Outcome::Unchanged)
     }
 }
 
 impl Job for Exports {
     const NAME: &'static str = "exports";
-    /// Each holds a fold of changes and a data file in memory.
-    const AT_ONCE: usize = stator_cluster::progress::EXPORTS_AT_ONCE;
+    /// Limited because each export holds a buffer of change log records and a data file in memory.
+    const CONCURRENCY: usize = stator_cluster::progress::CONCURRENT_EXPORTS_MAX;
     type Id = JobId;
-    type Error = Failure;
+    type Error = ExportStepError;
 
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
         catalog.exports.in_progress().map(|export| export.id).collect()
     }
 
-    async fn work(&self, &id: &JobId) -> Result<(), Failure> {
+    async fn work(&self, &id: &JobId) -> Result<(), ExportStepError> {
         let Some(mut export) = in_progress(&self.node.catalog(), id) else { return Ok(()) };
         self.running.inc();
-        let (_running, mut exporter) = (Running(&self.running), self.exporter(&export)?);
+        let (_running, mut exporter) = (RunningGuard(&self.running), self.exporter(&export)?);
         loop {
-            let progress = exporter.step(&export, Box::new(Lines::new(&export)?)).await?;
-            let is_news = self.tell(id, progress.clone()).await?;
+            let progress = exporter.step(&export, Box::new(LinesEncoder::new(&export)?)).await?;
+            let is_new = self.save_progress(id, progress.clone()).await?;
             let ExportProgress::Step(step) = progress else {
-                self.completed.inc_by(is_news.into());
+                self.completed.inc_by(is_new.into());
                 let (table, bucket) = (&export.request.table, &export.request.bucket);
-                tracing::info!(table, bucket, %id, items = export.items, "a table is exported");
+                tracing::info!(table, bucket, %id, items = export.items, "table exported");
                 return Ok(());
             };
             self.bytes.inc_by(step.file.map_or(0, |file| file.bytes));
-            // The exporter has read up to there. If the catalog says otherwise, the next attempt begins where it says.
+            // Continue only if the export position saved in the catalog matches the exporter's. Otherwise the next
+            // attempt resumes from the saved position.
             let follows = |now: &Arc<Export>| match &now.state {
                 ExportState::Data(position) => step.to.as_ref() == Some(position),
                 _ => true,
@@ -120,34 +124,35 @@ impl Job for Exports {
         }
     }
 
-    /// While the table is still being copied, no time counts.
+    /// Returns a number that grows as the export advances. While a base snapshot is incomplete, returns the current
+    /// time instead, so that the wait does not count as a stall.
     fn progress(&self, catalog: &Catalog, &id: &JobId) -> u64 {
         let Some(export) = in_progress(catalog, id) else { return 0 };
         let mut chains = export.chains.iter().filter_map(|(chain, _)| catalog.archive.chain(export.table, *chain));
-        if chains.any(|chain| !chain.is_copied()) {
+        if chains.any(|chain| !chain.has_base_snapshot()) {
             return self.node.environment().clock.wall_ms();
         }
         export.read_bytes.saturating_add(export.files.len() as u64)
     }
 
-    async fn failed(&self, &id: &JobId, error: Failure, stalled: Duration) {
+    async fn failed(&self, &id: &JobId, error: ExportStepError, stalled: Duration) {
         let Some(export) = in_progress(&self.node.catalog(), id) else { return };
         let (table, bucket) = (&export.request.table, &export.request.bucket);
-        if !error.is_lasting() && stalled < self.archive.settings.stalled_max {
-            return tracing::warn!(table, bucket, %id, %error, "an export is held up, and will be tried again");
+        if !error.is_permanent() && stalled < self.archive.settings.stall_timeout {
+            return tracing::warn!(table, bucket, %id, %error, "export attempt failed; will retry");
         }
         let code = match &error {
-            Failure::Bucket(ObjectError::NoSuchBucket(_)) => "S3NoSuchBucket",
-            Failure::Bucket(ObjectError::Denied(text)) if text.contains("KMS.NotFoundException") => {
+            ExportStepError::Bucket(ObjectError::NoSuchBucket(_)) => "S3NoSuchBucket",
+            ExportStepError::Bucket(ObjectError::Denied(text)) if text.contains("KMS.NotFoundException") => {
                 "KmsNotFoundException"
             }
-            Failure::Bucket(ObjectError::Denied(_)) => "S3AccessDenied",
+            ExportStepError::Bucket(ObjectError::Denied(_)) => "S3AccessDenied",
             _ => "InternalServerError",
         };
         let message = error.to_string().chars().take(MESSAGE_CHARS_MAX).collect();
-        if self.tell(id, ExportProgress::Failed { code: code.to_owned(), message }).await == Ok(true) {
+        if self.save_progress(id, ExportProgress::Failed { code: code.to_owned(), message }).await == Ok(true) {
             self.failed.inc();
-            tracing::error!(table, bucket, %id, code, %error, "an export has failed");
+            tracing::error!(table, bucket, %id, code, %error, "export failed");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Imports and bulk puts: the catalog's leader reads their files, a batch at a time, and notes checkpoints in the catalog.
+//! Runs imports and bulk puts. The catalog leader reads their input files in batches and saves checkpoints in the
+//! catalog.
 //!
-//! Guarantees: all that a checkpoint counts is written. A new leader goes on from the last one, so counts are exact, and the records
-//! behind it may be written twice, in their order.
+//! Guarantees: every record that a checkpoint counts has been written. A new leader resumes from the last checkpoint,
+//! so counts are exact. Records after the checkpoint may be written twice, in their original order.
 
 mod bulk;
 mod input;
@@ -19,11 +20,11 @@ use stator_catalog::{Catalog, JobId, import::bulk::BULK_OPERATIONS_MAX};
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Register};
 use std::{sync::Arc, time::Duration};
-use worker::Stop;
+use worker::StopReason;
 
-/// Where clients read the errors of imports.
+/// The log from which clients read the errors of imports.
 pub trait ErrorLog: Send + Sync + 'static {
-    /// Returns when the lines are stored, or after a few seconds.
+    /// Appends lines to a log stream. Returns once they are stored, or after a timeout of a few seconds.
     fn write<'a>(&'a self, group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()>;
 }
 
@@ -51,34 +52,34 @@ pub(crate) fn start(
     let registry = registry.sub_registry_with_prefix("stator_imports");
     let metrics = Metrics {
         items: registry.metric("items", "Valid records that imports and bulk puts on this node have processed"),
-        errors: registry.metric("errors", "Invalid records, and objects whose rest was unreadable"),
+        errors: registry.metric("errors", "Invalid records, plus objects that could not be read to the end"),
         read_bytes: registry.metric("read_bytes", "Bytes that were read from buckets"),
         failed: registry.metric("failed", "Imports and bulk operations that ended as FAILED on this node"),
     };
     let shared = Arc::new(Shared { node: node.clone(), archive: archive.clone(), log, metrics });
-    job::start(node, settings.look_every, Imports(shared.clone()));
-    job::start(node, settings.look_every, BulkOperations(shared));
+    job::start(node, settings.poll_interval, Imports(shared.clone()));
+    job::start(node, settings.poll_interval, BulkOperations(shared));
 }
 
 struct Imports(Arc<Shared>);
 
 impl Job for Imports {
     const NAME: &'static str = "imports";
-    /// Each holds some 20 MB, and the window of zstd.
-    const AT_ONCE: usize = 4;
+    /// Limited because each import uses about 20 MB of memory plus the zstd window.
+    const CONCURRENCY: usize = 4;
     type Id = JobId;
-    type Error = Stop;
+    type Error = StopReason;
 
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
         catalog.imports.in_progress().map(|import| import.id).collect()
     }
 
-    async fn work(&self, id: &JobId) -> Result<(), Stop> {
+    async fn work(&self, id: &JobId) -> Result<(), StopReason> {
         new_table::attempt(self.0.clone(), *id).await
     }
 
-    async fn failed(&self, id: &JobId, stop: Stop, _: Duration) {
-        tracing::debug!(%id, ?stop, "an attempt at an import has ended");
+    async fn failed(&self, id: &JobId, stop: StopReason, _: Duration) {
+        tracing::debug!(%id, ?stop, "import attempt stopped");
     }
 }
 
@@ -86,20 +87,21 @@ struct BulkOperations(Arc<Shared>);
 
 impl Job for BulkOperations {
     const NAME: &'static str = "bulk operations";
-    /// All, of both tiers: one that waited could not be cancelled.
-    const AT_ONCE: usize = 2 * BULK_OPERATIONS_MAX;
+    /// High enough to run the quota of bulk operations of both performance tiers at once, because a queued operation
+    /// could not be cancelled.
+    const CONCURRENCY: usize = 2 * BULK_OPERATIONS_MAX;
     type Id = JobId;
-    type Error = Stop;
+    type Error = StopReason;
 
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
         catalog.bulk_operations.in_progress().map(|operation| operation.id).collect()
     }
 
-    async fn work(&self, id: &JobId) -> Result<(), Stop> {
+    async fn work(&self, id: &JobId) -> Result<(), StopReason> {
         bulk::attempt(self.0.clone(), *id).await
     }
 
-    async fn failed(&self, id: &JobId, stop: Stop, _: Duration) {
-        tracing::debug!(%id, ?stop, "an attempt at a bulk operation has ended");
+    async fn failed(&self, id: &JobId, stop: StopReason, _: Duration) {
+        tracing::debug!(%id, ?stop, "bulk operation attempt stopped");
     }
 }

@@ -1,59 +1,61 @@
-//! Runs work that takes long on the node that leads the catalog: a task for each piece that is due.
+//! Runs long-running jobs on the catalog leader, with one task for each work item that is due.
 //!
-//! Guarantees: a task is stopped soon after its piece is not due any more, or the node does not lead. Until then two nodes may work on one
-//! piece, so each step must bear being done twice, and late.
+//! Guarantee: a task is cancelled soon after its work item is no longer due or the node loses leadership. Until then,
+//! two nodes may work on the same item, so every step must be safe to run twice or late.
 
 use stator_catalog::Catalog;
 use stator_cluster::Node;
 use stator_environment::ScopedTask;
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
-/// How long to wait after an attempt: at first, and at most.
-const RETRY_LEAST: Duration = Duration::from_millis(50);
-const RETRY_MOST: Duration = Duration::from_secs(5);
+/// Initial delay between attempts. It doubles up to [`RETRY_DELAY_MAX`] while attempts fail without progress.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) trait Job: Send + Sync + 'static {
     const NAME: &'static str;
-    /// Most pieces that are worked on at once.
-    const AT_ONCE: usize;
+    /// Maximum number of work items that are processed concurrently.
+    const CONCURRENCY: usize;
     type Id: Clone + Ord + Debug + Send + Sync + 'static;
     type Error: Send;
 
-    /// The pieces that are to be worked on, the most urgent first.
+    /// Returns the ids of the work items that are due, most urgent first.
     fn due(&self, catalog: &Catalog) -> Vec<Self::Id>;
 
-    /// One attempt, from where the catalog says that the piece stands. It may be stopped at any await.
+    /// Makes one attempt at a work item, resuming from its state in the catalog. It may be cancelled at any await
+    /// point.
     fn work(&self, id: &Self::Id) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// A number that changes when a piece gets further.
+    /// Returns a number that changes whenever the work item makes progress. Used to detect stalls.
     fn progress(&self, _catalog: &Catalog, _id: &Self::Id) -> u64 {
         0
     }
 
-    /// An attempt has failed; another follows while the piece is due. `stalled`: for how long attempts have failed without any progress.
+    /// Called after a failed attempt, which is retried while the work item is due. `stalled` is how long attempts have
+    /// been failing without progress.
     fn failed(&self, id: &Self::Id, error: Self::Error, stalled: Duration) -> impl Future<Output = ()> + Send;
 }
 
-/// Has a job's pieces worked on, for as long as the node runs.
-pub(crate) fn start<J: Job>(node: &Arc<Node>, look_every: Duration, job: J) {
-    node.run(J::NAME, run(node.clone(), look_every, Arc::new(job)));
+/// Starts a background task that processes the job's work items until the node stops.
+pub(crate) fn start<J: Job>(node: &Arc<Node>, poll_interval: Duration, job: J) {
+    node.run(J::NAME, run(node.clone(), poll_interval, Arc::new(job)));
 }
 
-async fn run<J: Job>(node: Arc<Node>, look_every: Duration, job: Arc<J>) {
+async fn run<J: Job>(node: Arc<Node>, poll_interval: Duration, job: Arc<J>) {
     let (environment, mut changes) = (node.environment(), node.catalog_changes());
-    // Each with when its piece was last due.
+    // The running tasks, each with the time at which its work item was last due.
     let mut tasks: BTreeMap<J::Id, (ScopedTask, Duration)> = BTreeMap::new();
     loop {
         let now = environment.clock.elapsed();
         let mut due = if node.leads_catalog() { job.due(&node.catalog()) } else { Vec::new() };
         due.sort_by_key(|id| !tasks.contains_key(id));
-        for id in due.into_iter().take(J::AT_ONCE) {
+        for id in due.into_iter().take(J::CONCURRENCY) {
             let spawn = || environment.tasks.spawn(J::NAME, Box::pin(attempt(node.clone(), job.clone(), id.clone())));
             tasks.entry(id.clone()).or_insert_with(|| (spawn().scoped(), now)).1 = now;
         }
-        // Not at once: a task that has just ended its piece still tells log and metrics.
-        tasks.retain(|_, (_, last_due)| now <= *last_due + 2 * look_every);
-        if let Some(Err(_)) = environment.timeout(look_every, changes.changed()).await {
+        // Cancel after a grace period, so that a task that has just finished can still update logs and metrics.
+        tasks.retain(|_, (_, last_due)| now <= *last_due + 2 * poll_interval);
+        if let Some(Err(_)) = environment.timeout(poll_interval, changes.changed()).await {
             return;
         }
     }
@@ -61,14 +63,14 @@ async fn run<J: Job>(node: Arc<Node>, look_every: Duration, job: Arc<J>) {
 
 async fn attempt<J: Job>(node: Arc<Node>, job: Arc<J>, id: J::Id) {
     let environment = node.environment();
-    let (mut wait, mut stalled) = (RETRY_LEAST, None);
+    let (mut wait, mut stalled) = (RETRY_DELAY_MIN, None);
     loop {
         match job.work(&id).await {
-            Ok(()) => (wait, stalled) = (RETRY_LEAST, None),
+            Ok(()) => (wait, stalled) = (RETRY_DELAY_MIN, None),
             Err(error) => {
                 let (now, progress) = (environment.clock.elapsed(), job.progress(&node.catalog(), &id));
                 let (_, since) = *stalled.insert(stalled.filter(|(at, _)| *at == progress).unwrap_or((progress, now)));
-                wait = if since == now { RETRY_LEAST } else { (wait * 2).min(RETRY_MOST) };
+                wait = if since == now { RETRY_DELAY_MIN } else { (wait * 2).min(RETRY_DELAY_MAX) };
                 job.failed(&id, error, now - since).await;
             }
         }

@@ -1,19 +1,18 @@
-//! What one node does for the whole cluster: the one that leads the catalog.
+//! Cluster-wide controllers, which run on the catalog leader:
 //!
-//! - `lifecycle`: tables, indexes, time to live and event source mappings on their way,
-//! - `deleted_tables`: bounds the number of deleted tables that keep their streams,
-//! - `placement`: replicas and leaders move,
-//! - `scaling`: Application Auto Scaling,
-//! - `replicas`: tables in several regions,
-//! - `anti_entropy`: these tables are compared between their regions,
-//! - `archive`: chains, backups and restores,
-//! - `exports`: tables become files in buckets,
-//! - `imports`: files of buckets into tables.
+//! - `lifecycle` completes pending changes to tables, indexes, TTL and event source mappings.
+//! - `deleted_tables` limits the number of deleted tables whose streams are retained.
+//! - `placement` moves replicas and leaders.
+//! - `scaling` implements Application Auto Scaling.
+//! - `replicas` manages the replicas of global tables in other regions.
+//! - `anti_entropy` compares global tables between regions.
+//! - `archive` manages backup chains, backups and restores.
+//! - `exports` writes tables to files in buckets.
+//! - `imports` loads files from buckets into tables.
 //!
-//! `job` runs those whose work takes long.
+//! `job` runs the controllers that have long-running work.
 //!
-//! Every step may be done again, so a new leader of the catalog begins where it likes. Not here: what is decided
-//! (`stator_catalog`).
+//! Every step is idempotent, so a new catalog leader can safely repeat it. The decision logic is in `stator_catalog`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -38,7 +37,7 @@ use stator_backups::Archive;
 use stator_cluster::Node;
 use std::sync::Arc;
 
-/// Starts all controllers on a node. They run for as long as it does, and work only while it leads the catalog.
+/// Starts all controllers on a node. They run until the node stops, but act only while it is the catalog leader.
 pub fn start(
     node: &Arc<Node>,
     settings: &Settings,

@@ -1,8 +1,8 @@
-//! Tables on their way: the catalog's leader brings descriptions to partitions, closes them, and tells the catalog; and has it
-//! forget old streams; and so with event source mappings.
+//! Completes pending changes to tables and event source mappings. The catalog leader sends table descriptions to
+//! partitions, closes the partitions of deleted tables, records the results in the catalog and removes expired streams.
 //!
-//! Every step may be done again: a description of a version that is known, a closing of what is closed and a change that is
-//! made already change nothing. So a new leader of the catalog begins where it likes.
+//! Every step is idempotent: resending a known description, closing a closed partition or repeating a catalog change
+//! has no effect. So a new catalog leader can safely repeat any step.
 
 use crate::settings::Settings;
 use futures::future::join;
@@ -11,7 +11,7 @@ use stator_catalog::{
     TimeToLive, loading::is_loading,
 };
 use stator_cluster::Node;
-use stator_environment::{Age, InFlight};
+use stator_environment::{AgeClock, InFlight};
 use stator_item::TableId;
 use stator_partition::{
     Ask, Close, Refusal,
@@ -21,12 +21,12 @@ use stator_partition::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// How long one round with one table may take.
-const ROUND_MAX: Duration = Duration::from_secs(5);
+/// Timeout for a command to all partitions of a table, or for a catalog change.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a task works on.
+/// The resource that a lifecycle task reconciles.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum OnItsWay {
+enum PendingResource {
     Table(TableId),
     Mapping(MappingId),
     OldStreams(TableId),
@@ -34,96 +34,98 @@ enum OnItsWay {
 
 pub(crate) struct Lifecycle {
     node: Arc<Node>,
-    look_every: Duration,
-    in_flight: Arc<InFlight<OnItsWay>>,
-    /// Of streams that were disabled.
-    age: Age,
+    poll_interval: Duration,
+    in_flight: Arc<InFlight<PendingResource>>,
+    /// The clock that determines when disabled streams expire.
+    age: AgeClock,
 }
 
 impl Lifecycle {
     pub fn new(node: &Arc<Node>, settings: &Settings) -> Arc<Lifecycle> {
         Arc::new(Lifecycle {
             node: node.clone(),
-            look_every: settings.look_every,
-            // Each table may be on its way: AWS, too, works on 500 at once.
+            poll_interval: settings.poll_interval,
+            // No concurrency limit, because all tables may be changing at once. AWS also allows 500 concurrent table
+            // operations.
             in_flight: InFlight::new(usize::MAX),
-            age: Age::new(node.environment().clock.clone()),
+            age: AgeClock::new(node.environment().clock.clone()),
         })
     }
 
-    /// Runs for as long as the node does; works only while this node leads the catalog.
+    /// Reconciles pending changes while this node is the catalog leader. Runs until the node stops.
     pub async fn run(self: Arc<Lifecycle>) {
         let mut changes = self.node.catalog_changes();
         loop {
             if self.node.leads_catalog() {
-                self.begin_all();
+                self.start_all();
             }
-            // A change, a table that failed before, or leadership: each is worth a look.
-            if let Some(Err(_)) = self.node.environment().timeout(self.look_every, changes.changed()).await {
+            // Wake on catalog changes, and also periodically to retry failures and to notice gained leadership.
+            if let Some(Err(_)) = self.node.environment().timeout(self.poll_interval, changes.changed()).await {
                 return;
             }
         }
     }
 
-    fn begin_all(self: &Arc<Lifecycle>) {
+    fn start_all(self: &Arc<Lifecycle>) {
         let catalog = self.node.catalog();
-        let is_settled = |table: &TableDescription| {
+        let is_stable = |table: &TableDescription| {
             let is_changing = table.time_to_live.as_ref().is_some_and(TimeToLive::is_changing);
             table.status == TableStatus::Active
                 && table.global_indexes.iter().all(GlobalIndex::is_queryable)
                 && !is_changing
         };
-        // A restore or import brings its table's description itself; and the archive still reads a table that is being deleted.
+        // Skip tables that a restore or import is loading, because that job sends the table description to the
+        // partitions itself. Also skip deleted tables that are still being archived.
         let waits = |table: &TableDescription| {
             is_loading(&catalog, table.id)
-                || (table.status == TableStatus::Deleting && catalog.archive.is_writing(table.id))
+                || (table.status == TableStatus::Deleting && catalog.archive.has_active_chain(table.id))
         };
-        for table in catalog.tables().filter(|table| !is_settled(table) && !waits(table)).cloned() {
-            self.begin(OnItsWay::Table(table.id), |lifecycle| async move {
+        for table in catalog.tables().filter(|table| !is_stable(table) && !waits(table)).cloned() {
+            self.start_round(PendingResource::Table(table.id), |lifecycle| async move {
                 match table.status {
                     TableStatus::Active => lifecycle.advance_active(&table).await,
                     _ => lifecycle.advance(&table).await,
                 }
             });
         }
-        let is_settled = |mapping: &Mapping| matches!(mapping.state, MappingState::Enabled | MappingState::Disabled);
-        for mapping in catalog.mappings().iter().filter(|mapping| !is_settled(mapping)).cloned() {
-            self.begin(
-                OnItsWay::Mapping(mapping.id),
-                |lifecycle| async move { lifecycle.advance_mapping(&mapping).await },
-            );
+        let is_stable = |mapping: &Mapping| matches!(mapping.state, MappingState::Enabled | MappingState::Disabled);
+        for mapping in catalog.mappings().iter().filter(|mapping| !is_stable(mapping)).cloned() {
+            self.start_round(PendingResource::Mapping(mapping.id), |lifecycle| async move {
+                lifecycle.advance_mapping(&mapping).await
+            });
         }
         let now_ms = self.age.now_ms();
         for table in catalog.tables_with_expired_streams(now_ms) {
-            self.begin(OnItsWay::OldStreams(table), |lifecycle| async move {
+            self.start_round(PendingResource::OldStreams(table), |lifecycle| async move {
                 lifecycle.change(Change::ForgetStreams { table, now_ms }).await
             });
         }
     }
 
-    /// Does one round with something, unless one is under way.
-    fn begin<F>(self: &Arc<Lifecycle>, what: OnItsWay, round: impl FnOnce(Arc<Lifecycle>) -> F)
+    /// Starts a reconciliation round for the resource, unless one is already running.
+    fn start_round<F>(self: &Arc<Lifecycle>, resource: PendingResource, round: impl FnOnce(Arc<Lifecycle>) -> F)
     where
         F: Future<Output = Result<(), Refusal>> + Send + 'static,
     {
         let round = round(self.clone());
         let work = async move {
             if let Err(refusal) = round.await {
-                tracing::debug!(?what, %refusal, "it is not there yet");
+                tracing::debug!(?resource, %refusal, "could not complete a pending change; will retry");
             }
         };
-        self.in_flight.spawn(&*self.node.environment().tasks, "lifecycle", what, work);
+        self.in_flight.spawn(&*self.node.environment().tasks, "lifecycle", resource, work);
     }
 
-    /// One round: all partitions, those of indexes too, then the catalog.
+    /// Applies a table's creation, update or deletion to all partitions of the table and its indexes, then records
+    /// completion in the catalog.
     async fn advance(&self, table: &Arc<TableDescription>) -> Result<(), Refusal> {
-        // Indexes first: then whatever the table's partitions send them finds them ready.
+        // Update the indexes first, so that they are ready when the table's partitions send them changes.
         let indexes =
-            table.global_indexes.iter().filter(|index| index.is_fed() || table.status == TableStatus::Deleting);
+            table.global_indexes.iter().filter(|index| index.is_maintained() || table.status == TableStatus::Deleting);
         for table_id in indexes.map(|index| index.id).chain([table.id]) {
             match table.status {
-                TableStatus::Deleting => tell_all(&self.node, table_id, &Close).await?,
-                _ => tell_all(&self.node, table_id, &**table).await?,
+                TableStatus::Deleting => broadcast(&self.node, table_id, &Close).await?,
+                _ => broadcast(&self.node, table_id, &**table).await?,
             };
         }
         self.change(match table.status {
@@ -133,40 +135,41 @@ impl Lifecycle {
         .await
     }
 
-    /// One round with what of an ACTIVE table is on its way.
+    /// Advances the pending TTL and index changes of an ACTIVE table.
     async fn advance_active(&self, table: &Arc<TableDescription>) -> Result<(), Refusal> {
         let (time_to_live, indexes) = join(self.advance_time_to_live(table), self.advance_indexes(table)).await;
         time_to_live.and(indexes)
     }
 
-    /// Has all partitions follow a change of time to live; they have when all items, or none, are in the order of expiry.
+    /// Applies a TTL change to all partitions. The change is complete once every expiry index is backfilled or removed.
     async fn advance_time_to_live(&self, table: &Arc<TableDescription>) -> Result<(), Refusal> {
         let Some(changing) = table.time_to_live.as_ref().filter(|time_to_live| time_to_live.is_changing()) else {
             return Ok(());
         };
-        tell_all(&self.node, table.id, &**table).await?;
+        broadcast(&self.node, table.id, &**table).await?;
         let wanted = table.expiry_attribute();
         let follows = |status: &Option<ExpiriesStatus>| {
             let attribute = status.as_ref().map(|status| status.attribute.as_deref());
-            attribute == Some(wanted) && (wanted.is_none() || status.as_ref().is_some_and(|status| status.is_filled))
+            attribute == Some(wanted)
+                && (wanted.is_none() || status.as_ref().is_some_and(|status| status.is_backfilled))
         };
-        if !tell_all(&self.node, table.id, &ShowExpiries).await?.iter().all(follows) {
+        if !broadcast(&self.node, table.id, &ShowExpiries).await?.iter().all(follows) {
             return Ok(());
         }
         self.change(Change::TimeToLiveReady { table: table.id, changed_ms: changing.changed_ms }).await
     }
 
-    /// One round with the indexes of an ACTIVE table that are being filled or taken away.
+    /// Advances the indexes of an ACTIVE table that are being backfilled or deleted.
     async fn advance_indexes(&self, table: &Arc<TableDescription>) -> Result<(), Refusal> {
         for index in &table.global_indexes {
             let (table, index_id) = (table.id, index.id);
             match index.status {
-                IndexStatus::Backfilling if self.is_filled(table, index_id).await? => {
+                IndexStatus::Backfilling if self.is_backfilled(table, index_id).await? => {
                     self.change(Change::IndexBackfilled { table, index: index_id }).await?;
                 }
-                // All partitions of the table have forgotten it, or the table would not be ACTIVE.
+                // The table is ACTIVE, so all its partitions have already stopped writing to this index.
                 IndexStatus::Deleting => {
-                    tell_all(&self.node, index_id, &Close).await?;
+                    broadcast(&self.node, index_id, &Close).await?;
                     self.change(Change::IndexDeleted { table, index: index_id }).await?;
                 }
                 _ => {}
@@ -175,29 +178,31 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Whether all partitions of the table have brought the index what was there before it.
-    async fn is_filled(&self, table: TableId, index: TableId) -> Result<bool, Refusal> {
+    /// Returns whether all partitions of the table have finished backfilling the index.
+    async fn is_backfilled(&self, table: TableId, index: TableId) -> Result<bool, Refusal> {
         let is_done = |feed: &FeedStatus| feed.index == index && feed.backfill == Backfill::Done;
-        let feeds = tell_all(&self.node, table, &ShowFeeds).await?;
+        let feeds = broadcast(&self.node, table, &ShowFeeds).await?;
         Ok(feeds.iter().all(|feeds| feeds.as_ref().is_some_and(|feeds| feeds.iter().any(is_done))))
     }
 
-    /// One round with a mapping: all partitions of its stream, then the catalog.
+    /// Applies an event source mapping's pending state to all partitions of its table, then records completion in the
+    /// catalog.
     async fn advance_mapping(&self, mapping: &Mapping) -> Result<(), Refusal> {
         let (id, stream, starting) = (mapping.id, mapping.stream, mapping.starting);
         match mapping.state {
             MappingState::Creating => {
-                let is_resting = !mapping.enabled;
-                let begin = BeginTrigger { mapping: id, stream, starting, is_resting };
-                tell_all(&self.node, mapping.table, &begin).await?;
+                let is_disabled = !mapping.enabled;
+                let start_round = BeginTrigger { mapping: id, stream, starting, is_disabled };
+                broadcast(&self.node, mapping.table, &start_round).await?;
             }
             MappingState::Deleting => {
-                tell_all(&self.node, mapping.table, &TriggerChange::End { mapping: id }).await?;
+                broadcast(&self.node, mapping.table, &TriggerChange::End { mapping: id }).await?;
             }
-            // Whoever works on it hears of it by the catalog, finishes what it has begun, and says so.
+            // Each trigger session sees the change in the catalog, finishes its invocations and then marks itself as
+            // disabled.
             MappingState::Disabling => {
-                let triggers = tell_all(&self.node, mapping.table, &ShowTrigger { mapping: id }).await?;
-                if !triggers.into_iter().flatten().flatten().all(|trigger| trigger.is_resting) {
+                let triggers = broadcast(&self.node, mapping.table, &ShowTrigger { mapping: id }).await?;
+                if !triggers.into_iter().flatten().flatten().all(|trigger| trigger.is_disabled) {
                     return Ok(());
                 }
             }
@@ -208,19 +213,22 @@ impl Lifecycle {
     }
 
     async fn change(&self, change: Change) -> Result<(), Refusal> {
-        let changed = self.node.change(change, self.node.deadline(ROUND_MAX)).await;
+        let changed = self.node.change(change, self.node.deadline(REQUEST_TIMEOUT)).await;
         changed.map(|_| ()).map_err(|error| Refusal::Unavailable(error.to_string()))
     }
 }
 
-/// Sends all partitions of a table or index the same. `None`: it was closed before and has nothing more to hear.
-pub(crate) async fn tell_all<A: Ask + Clone>(
+/// Sends a command to all partitions of a table or index and returns their responses. A response is `None` if the
+/// partition is already closed.
+pub(crate) async fn broadcast<A: Ask + Clone>(
     node: &Node,
     rows: TableId,
     command: &A,
 ) -> Result<Vec<Option<A::Answer>>, Refusal> {
     let mut answers = Vec::new();
-    for outcome in node.door().ask_all((&node.catalog(), rows), command, node.deadline(ROUND_MAX)).await {
+    for outcome in
+        node.partition_client().ask_all((&node.catalog(), rows), command, node.deadline(REQUEST_TIMEOUT)).await
+    {
         match outcome {
             Ok(answer) => answers.push(Some(answer)),
             Err(Refusal::NoSuchTable) => answers.push(None),

@@ -1,4 +1,5 @@
-//! Replicas and leaders move: the catalog's leader thinks (in `stator_catalog::placement`) and has it carried out.
+//! Moves replicas and leaders. The catalog leader computes the moves with `stator_catalog::placement` and executes
+//! them.
 
 mod progress;
 
@@ -22,34 +23,36 @@ use std::{
     time::Duration,
 };
 
-/// How long the catalog may take for a plan.
-const PLAN_MAX: Duration = Duration::from_secs(2);
-/// How long the catalog may take for the end of a plan.
-const TELL_MAX: Duration = Duration::from_secs(60);
-/// Between two reversals of a plan that gets nowhere either way. Each is a change of the catalog, which all nodes fetch.
-const REVERSE_EVERY: Duration = Duration::from_secs(5);
+/// Timeout for recording a new membership change plan in the catalog.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for recording the completion or reversal of a membership change in the catalog.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum time between two reversals of a membership change that can neither complete nor be undone. Each reversal is
+/// a catalog change that all nodes must fetch.
+const REVERSE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Placement {
     node: Arc<Node>,
     settings: Settings,
-    /// Partitions whose plan a task carries out or reverses.
+    /// Partitions whose membership change is being executed or reversed by a task.
     in_flight: Arc<InFlight<PartitionId>>,
-    /// Plans on their way, since this node leads the catalog.
-    watched: Mutex<BTreeMap<PartitionId, Watched>>,
-    /// The catalog's revision and what was seen when everything was as it should be.
-    settled: Mutex<Option<(u64, ClusterView)>>,
-    moves_begun: Counter,
+    /// The pending membership changes seen since this node became the catalog leader.
+    watched: Mutex<BTreeMap<PartitionId, WatchedPlan>>,
+    /// The catalog revision and cluster view of the last check, if that check found no moves to make.
+    balanced: Mutex<Option<(u64, ClusterView)>>,
+    moves_started: Counter,
     moves_failed: Counter,
 }
 
-/// A plan that is on its way.
-struct Watched {
+/// The tracked state of a pending membership change.
+struct WatchedPlan {
     members: Vec<Member>,
     progress: PlanProgress,
-    /// On this node's elapsed clock.
+    /// The earliest time at which the membership change may be reversed, on this node's monotonic clock.
     reversible_at: Duration,
-    /// The plan's epoch at the last attempt to carry it out. If the plan still has it, that came to nothing.
-    tried: Option<u64>,
+    /// The epoch of the membership change plan at the last attempt to execute it. If the plan still has this epoch, the
+    /// attempt has not succeeded.
+    tried_epoch: Option<u64>,
 }
 
 impl Placement {
@@ -60,58 +63,61 @@ impl Placement {
             settings: settings.clone(),
             in_flight: InFlight::new(usize::MAX),
             watched: Mutex::default(),
-            settled: Mutex::default(),
-            moves_begun: registry.metric("moves_begun", "Changes of members or leaders begun by this node"),
-            moves_failed: registry.metric("moves_failed", "Changes of members or leaders that failed"),
+            balanced: Mutex::default(),
+            moves_started: registry
+                .metric("moves_started", "Membership changes and leadership transfers started by this node"),
+            moves_failed: registry.metric("moves_failed", "Membership changes and leadership transfers that failed"),
         })
     }
 
-    /// Runs for as long as the node does; works only while this node leads the catalog.
+    /// Rebalances replicas and leaders while this node is the catalog leader. Runs until the node stops.
     pub async fn run(self: Arc<Placement>) {
         loop {
-            self.node.environment().sleep(self.settings.look_every).await;
+            self.node.environment().sleep(self.settings.poll_interval).await;
             let catalog = self.node.catalog();
-            // One node alone has nowhere to move anything.
+            // A single-node cluster has nothing to rebalance.
             if self.node.leads_catalog() && catalog.joined_nodes().count() > 1 {
-                self.look(&catalog).await;
+                self.rebalance(&catalog).await;
             } else {
                 self.watched.lock().clear();
             }
         }
     }
 
-    async fn look(self: &Arc<Placement>, catalog: &Catalog) {
+    async fn rebalance(self: &Arc<Placement>, catalog: &Catalog) {
         let alive = self.node.alive();
         let leaders = self.node.leaders_on(&alive).await;
         let impaired = alive.iter().copied().filter(|node| !self.node.impairments.of(*node).is_empty()).collect();
         let stalled_for = self.watch_plans(catalog, &self.snapshot_progress(catalog, &leaders).await);
         let stall_timeout = self.settings.move_stall_timeout;
-        let view = ClusterView { alive, impaired, given_up: BTreeSet::new(), leaders, stalled_for, stall_timeout };
+        let view = ClusterView { alive, impaired, presumed_lost: BTreeSet::new(), leaders, stalled_for, stall_timeout };
         let revision = catalog.revision();
-        // Thinking about thousands of partitions twice a second would be most of what an idle cluster does.
-        if self.settled.lock().as_ref().is_some_and(|settled| (settled.0, &settled.1) == (revision, &view)) {
+        // Skip planning if nothing has changed. Planning thousands of partitions twice a second would dominate an idle
+        // cluster's CPU use.
+        if self.balanced.lock().as_ref().is_some_and(|balanced| (balanced.0, &balanced.1) == (revision, &view)) {
             return;
         }
         let moves = moves(catalog, &view, self.settings.moves_max);
         for (partition, plan) in catalog.plans() {
             let Some(description) = catalog.partition(partition) else { continue };
             if !(moves.contains(&Move::Reverse { partition }) && self.reverse(partition, plan)) {
-                self.carry_out(partition, plan.epoch, target(catalog, description).to_vec());
+                self.execute(partition, plan.epoch, target(catalog, description).to_vec());
             }
         }
-        let is_settled = moves.is_empty() && view.stalled_for.is_empty();
-        *self.settled.lock() = is_settled.then(|| (revision, view.clone()));
+        let is_balanced = moves.is_empty() && view.stalled_for.is_empty();
+        *self.balanced.lock() = is_balanced.then(|| (revision, view.clone()));
         for step in moves {
             match step {
                 Move::Reverse { .. } => continue,
                 Move::Members(plan) => self.plan(plan).await,
-                Move::Leader { partition, to } => self.hand_over(&view, partition, to).await,
+                Move::Leader { partition, to } => self.transfer_leadership(&view, partition, to).await,
             }
-            self.moves_begun.inc();
+            self.moves_started.inc();
         }
     }
 
-    /// Asks the leaders of the partitions that have a plan how many bytes of snapshot each replica has received.
+    /// For each partition with a pending membership change, asks its leader how many snapshot bytes each replica has
+    /// received.
     async fn snapshot_progress(
         &self,
         catalog: &Catalog,
@@ -121,7 +127,8 @@ impl Placement {
         stator_cluster::snapshot_progress(&self.node, senders).await
     }
 
-    /// How long each plan has gone without progress. `received`: see [`Placement::snapshot_progress`].
+    /// Updates the progress of each pending membership change and returns how long each has been stalled. `received` is
+    /// the result of [`Placement::snapshot_progress`].
     fn watch_plans(&self, catalog: &Catalog, received: &BTreeMap<ReplicaId, u64>) -> BTreeMap<PartitionId, Duration> {
         let now = self.node.environment().clock.elapsed();
         let mut watched = self.watched.lock();
@@ -129,7 +136,7 @@ impl Placement {
             .retain(|partition, watched| catalog.plan(*partition).is_some_and(|plan| plan.members == watched.members));
         for (partition, plan) in catalog.plans() {
             let progress = PlanProgress::new(now);
-            let new = || Watched { members: plan.members.clone(), progress, reversible_at: now, tried: None };
+            let new = || WatchedPlan { members: plan.members.clone(), progress, reversible_at: now, tried_epoch: None };
             let progress = &mut watched.entry(partition).or_insert_with(new).progress;
             for Member { replica, .. } in &plan.members {
                 progress.observe(*replica, received.get(replica).copied().unwrap_or_default(), now);
@@ -143,64 +150,75 @@ impl Placement {
 
     async fn plan(self: &Arc<Placement>, plan: MembershipProposal) {
         let partition = plan.partition;
-        match self.node.change(Change::PlanMembers(plan), self.node.deadline(PLAN_MAX)).await {
-            Ok(Outcome::Planned(plan)) => self.carry_out(partition, plan.epoch, plan.members),
+        match self.node.change(Change::PlanMembers(plan), self.node.deadline(PLAN_TIMEOUT)).await {
+            Ok(Outcome::Planned(plan)) => self.execute(partition, plan.epoch, plan.members),
             Ok(_) => {}
-            Err(error) => tracing::info!(%partition, %error, "other members could not be planned now"),
+            Err(error) => tracing::info!(%partition, %error, "could not record a membership plan; will retry"),
         }
     }
 
-    /// Has the partition's leader change its members to the target of the plan's epoch, then tells the catalog.
-    fn carry_out(self: &Arc<Placement>, partition: PartitionId, epoch: u64, members: Vec<Member>) {
+    /// Asks the partition's leader to change its membership to `members`, then records the result in the catalog.
+    fn execute(self: &Arc<Placement>, partition: PartitionId, epoch: u64, members: Vec<Member>) {
         let placement = self.clone();
         let work = async move {
             placement.node.change_members(partition, &members).await?;
-            placement.tell(Change::MembersChanged { partition, epoch: epoch + 1, members }).await
+            placement.record(Change::MembersChanged { partition, epoch: epoch + 1, members }).await
         };
-        if self.begin(partition, work)
+        if self.spawn_move(partition, work)
             && let Some(watched) = self.watched.lock().get_mut(&partition)
         {
-            watched.tried = Some(epoch);
+            watched.tried_epoch = Some(epoch);
         }
     }
 
-    /// Reverses a plan whose direction has been tried. `false`: not now.
+    /// Reverses a membership change plan, provided that it has been attempted in its current direction. Returns `false`
+    /// if it cannot be reversed yet.
     ///
-    /// The plan stays until the group is back: a member by the plan may be voting already, and without a plan its node would remove it.
+    /// The plan stays in the catalog until the Raft group has its old members again. A newly added replica may already
+    /// be a voter, and without a plan its node would delete that replica.
     fn reverse(self: &Arc<Placement>, partition: PartitionId, plan: &MembershipPlan) -> bool {
         let (placement, epoch, now) = (self.clone(), plan.epoch, self.node.environment().clock.elapsed());
         let work = async move {
-            placement.tell(Change::ReversePlan { partition, epoch }).await?;
-            tracing::info!(%partition, epoch, "a plan for the partition's members gets nowhere, and is reversed");
+            placement.record(Change::ReversePlan { partition, epoch }).await?;
+            tracing::info!(%partition, epoch, "reversed a stalled membership change");
             Ok(())
         };
         let mut watched = self.watched.lock();
         let Some(watched) = watched.get_mut(&partition) else { return false };
-        let has_begun = watched.tried == Some(epoch) && now >= watched.reversible_at && self.begin(partition, work);
-        if has_begun {
-            watched.reversible_at = now + REVERSE_EVERY;
+        let has_started =
+            watched.tried_epoch == Some(epoch) && now >= watched.reversible_at && self.spawn_move(partition, work);
+        if has_started {
+            watched.reversible_at = now + REVERSE_INTERVAL;
         }
-        has_begun
+        has_started
     }
 
-    /// Works on a plan. `false`: a task does so already.
-    fn begin(&self, partition: PartitionId, work: impl Future<Output = Result<(), String>> + Send + 'static) -> bool {
+    /// Spawns a task for the partition's membership change. Returns `false` if one is already running.
+    fn spawn_move(
+        &self,
+        partition: PartitionId,
+        work: impl Future<Output = Result<(), String>> + Send + 'static,
+    ) -> bool {
         let failed = self.moves_failed.clone();
         self.in_flight.spawn(&*self.node.environment().tasks, "move", partition, async move {
             if let Err(reason) = work.await {
                 failed.inc();
-                tracing::info!(%partition, %reason, "a plan for the partition's members stays for now");
+                tracing::info!(%partition, %reason, "membership change failed; will retry");
             }
         })
     }
 
-    async fn tell(&self, change: Change) -> Result<(), String> {
-        self.node.change(change, self.node.deadline(TELL_MAX)).await.map(|_| ()).map_err(|error| error.to_string())
+    async fn record(&self, change: Change) -> Result<(), String> {
+        self.node
+            .change(change, self.node.deadline(RECORD_TIMEOUT))
+            .await
+            .map(|_| ())
+            .map_err(|error| error.to_string())
     }
 
-    async fn hand_over(&self, view: &ClusterView, partition: PartitionId, to: NodeId) {
+    async fn transfer_leadership(&self, view: &ClusterView, partition: PartitionId, to: NodeId) {
         let Some(from) = view.leaders.get(&partition) else { return };
-        if !self.node.hand_over(partition, *from, to).await {
+        if !self.node.transfer_leadership(partition, *from, to).await {
             self.moves_failed.inc();
         }
     }

@@ -1,4 +1,4 @@
-//! The numbers of this crate that tests and operators change.
+//! Tunable settings of the controllers.
 
 use crate::AntiEntropySettings;
 use stator_catalog::placement::ClusterView;
@@ -6,15 +6,15 @@ use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// How often placement, and tables on their way, are looked at.
-    pub look_every: Duration,
-    /// How often it is looked at what was consumed of scalable targets.
-    pub scaling_look_every: Duration,
-    /// Changes of members, and of leaders, that are on their way at once.
+    /// How often the controllers check for pending work, such as replica placement and table changes.
+    pub poll_interval: Duration,
+    /// How often auto scaling samples the consumed capacity of scalable targets.
+    pub scaling_interval: Duration,
+    /// Maximum number of concurrent membership changes, and of concurrent leadership transfers.
     pub moves_max: usize,
-    /// How long a change of members may go without progress before it is reversed. Default one hour.
+    /// How long a membership change may go without progress before it is reversed. Defaults to one hour.
     pub move_stall_timeout: Duration,
-    /// How many deleted tables may keep their streams.
+    /// Maximum number of deleted tables whose streams are retained.
     pub deleted_tables_max: u64,
     pub anti_entropy: AntiEntropySettings,
 }
@@ -22,8 +22,8 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
-            look_every: Duration::from_millis(500),
-            scaling_look_every: Duration::from_secs(60),
+            poll_interval: Duration::from_millis(500),
+            scaling_interval: Duration::from_secs(60),
             moves_max: 8,
             move_stall_timeout: ClusterView::default().stall_timeout,
             deleted_tables_max: 1_000,

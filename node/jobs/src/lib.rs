@@ -1,4 +1,5 @@
-//! All that a node does by itself, as one list: the binary and the simulation start it here, so neither leaves anything out.
+//! Starts all background jobs of a node. The server binary and the simulation both use this list, so neither can miss a
+//! job.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 pub use monitor::MONITOR_INTERVAL;
 pub use stator_controllers::ErrorLog;
 
-/// The numbers of all crates that make a node and its jobs.
+/// The settings of all crates that make up a node and its background jobs.
 #[derive(Clone, Debug)]
 pub struct AllSettings {
     pub consensus: stator_consensus::Settings,
@@ -28,7 +29,7 @@ pub struct AllSettings {
 impl Default for AllSettings {
     fn default() -> AllSettings {
         let consensus = stator_consensus::Settings {
-            // The largest effects of one command fit an entry.
+            // A Raft log entry must be able to hold the largest set of writes (effects) that one command can produce.
             entry_bytes_max: stator_partition::pack::ENTRY_BYTES_MAX,
             ..stator_consensus::Settings::default()
         };
@@ -43,7 +44,7 @@ impl Default for AllSettings {
     }
 }
 
-/// Starts a node's jobs. They end when it closes.
+/// Starts a node's background jobs. They stop when the node closes.
 pub fn start(
     node: &Arc<Node>,
     settings: &AllSettings,

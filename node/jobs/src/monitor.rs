@@ -55,7 +55,7 @@ fn log_changes(node: &Node, before: &BTreeSet<(WorkKind, String)>) -> BTreeSet<(
     stalled
 }
 
-/// "table NAME" or "index TABLE/NAME".
+/// Returns "table NAME" or "index TABLE/NAME" for use in work names, or "deleted table ID" if the id is unknown.
 fn describe(catalog: &Catalog, id: TableId) -> String {
     let Some(table) = catalog.owning_table(id) else { return format!("deleted table {id}") };
     match table.global_index_by_id(id) {

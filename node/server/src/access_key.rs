@@ -1,4 +1,4 @@
-//! New access keys, and the first one of a cluster.
+//! Generates access keys, including the root key of a new cluster.
 
 use crate::{error::ServerError, identity, logging, show};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -12,18 +12,18 @@ use std::{
     time::Duration,
 };
 
-/// As long as AWS's, and as AWS's it begins with four letters that say what it is.
-const ID_BEGINS: &str = "STTR";
-const ID_LETTERS: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
+/// Access key ids imitate those of AWS: 20 characters, starting with a four-letter type prefix.
+const ID_PREFIX: &str = "STTR";
+const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const ID_RANDOM_LENGTH: usize = 16;
 const SECRET_RANDOM_BYTES: usize = 30;
 
-/// Its name in the data directory.
+/// Name of the file in the data directory that receives the root access key.
 const ROOT_FILE: &str = "root-access-key";
-const ROOT_DESCRIPTION: &str = "made by the first start";
-const CREATE_MAX: Duration = Duration::from_secs(10);
+const ROOT_DESCRIPTION: &str = "created at first start";
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A key and its secret.
+/// An access key id and its secret.
 #[derive(Clone)]
 pub struct KeyPair {
     pub id: String,
@@ -31,32 +31,34 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// A new one: 80 random bits of id, 240 of secret.
+    /// Generates a key pair with 80 random bits in the id and 240 in the secret.
     pub fn generate(random: &dyn Random) -> KeyPair {
         let mut bytes = [0; ID_RANDOM_LENGTH];
         random.fill(&mut bytes);
-        let letters = bytes.iter().map(|byte| char::from(ID_LETTERS[usize::from(byte % 32)]));
-        let id = ID_BEGINS.chars().chain(letters).collect();
+        let letters = bytes.iter().map(|byte| char::from(ID_ALPHABET[usize::from(byte % 32)]));
+        let id = ID_PREFIX.chars().chain(letters).collect();
         let mut bytes = [0; SECRET_RANDOM_BYTES];
         random.fill(&mut bytes);
         KeyPair { id, secret: Secret(STANDARD.encode(bytes).into()) }
     }
 }
 
-/// Where the root key is.
+/// How the operator gets the root access key.
 pub enum RootKey {
-    /// The cluster has its keys already.
+    /// No root key was created, because the cluster already has access keys or authentication is off.
     NotNeeded,
-    /// The operator has chosen it.
+    /// The operator supplied the root key.
     Given,
-    /// Made now; to be shown once.
-    Shown(KeyPair),
-    /// Made now, and written to this file.
+    /// The root key was just generated and must be printed once.
+    Generated(KeyPair),
+    /// The root key was just generated and written to this file.
     Written(PathBuf),
 }
 
-/// Gives a cluster without any access key its first one. A new one is for the terminal; without one, what is printed is kept as a log,
-/// which others may read: then it goes into a file in `data`, as the lines that `shell` makes of it.
+/// Creates the root access key if the cluster has no access keys.
+///
+/// A generated key is returned for printing only if the output is a terminal and logs are not JSON. Otherwise the
+/// output may end up in logs that others can read, so the key is written to a file in `data`, formatted by `shell`.
 pub async fn ensure_root(
     node: &Node,
     random: &dyn Random,
@@ -69,7 +71,7 @@ pub async fn ensure_root(
         if let Some(given) = given.filter(|given| catalog.access_keys().get(&given.id).is_none()) {
             tracing::warn!(
                 id = given.id,
-                "--root-access-key is ignored: the cluster has its access keys already; {} makes another one",
+                "--root-access-key is ignored because the cluster already has access keys; to create another, run {}",
                 show::command("keys create", data)
             );
         }
@@ -80,12 +82,13 @@ pub async fn ensure_root(
         None => {
             let pair = KeyPair::generate(random);
             let root = if io::stdout().is_terminal() && !logging::is_json() {
-                RootKey::Shown(pair.clone())
+                RootKey::Generated(pair.clone())
             } else {
-                // Before the cluster takes it: a key that nobody knows would be of no use.
+                // Write the file before adding the key to the catalog, so that a crash cannot leave a root key that is
+                // unknown to the operator.
                 let path = data.join(ROOT_FILE);
                 let written = identity::replace(&path, format!("{}\n", shell(&pair)).as_bytes());
-                written.map_err(ServerError::io(format!("write {}", path.display())))?;
+                written.map_err(ServerError::io(format!("cannot write {}", path.display())))?;
                 RootKey::Written(path)
             };
             (pair, root)
@@ -95,10 +98,10 @@ pub async fn ensure_root(
     Ok(root)
 }
 
-/// Has the catalog take a key in.
+/// Adds an access key to the catalog.
 pub async fn create(node: &Node, pair: &KeyPair, description: String, is_root: bool) -> Result<(), ChangeError> {
     let change = Change::CreateAccessKey { id: pair.id.clone(), secret: pair.secret.clone(), description, is_root };
-    node.change(change, node.deadline(CREATE_MAX)).await.map(|_| ())
+    node.change(change, node.deadline(CREATE_TIMEOUT)).await.map(|_| ())
 }
 
 #[cfg(test)]
@@ -108,7 +111,7 @@ mod tests {
     use stator_environment::SystemRandom;
 
     #[test]
-    fn keys_look_like_those_of_aws_and_differ() {
+    fn generated_keys_have_aws_format_and_are_unique() {
         let (one, two) = (KeyPair::generate(&SystemRandom), KeyPair::generate(&SystemRandom));
         assert_eq!((one.id.len(), one.secret.0.len()), (20, 40));
         assert!(access_key_id(&one.id).is_ok() && one.id != two.id && one.secret != two.secret);

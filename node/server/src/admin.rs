@@ -1,10 +1,10 @@
-//! Administration over the Unix socket in the data directory: whoever may open it and read the [`Token`] beside it administers the
-//! cluster. Some of the calls come through the clients' port, too: [`RemoteCalls`].
+//! The admin API, served on a Unix socket in the data directory. Any process that can open the socket and read the
+//! [`Token`] file can administer the cluster. [`RemoteCalls`] serves some of the calls on the client port as well.
 
 mod anti_entropy;
 mod audit;
-mod authority;
 mod backups;
+mod ca;
 mod conflicts;
 mod export;
 mod health;
@@ -25,28 +25,28 @@ pub use backups::kind_name;
 pub use health::serve_health;
 pub use remote::RemoteCalls;
 pub use socket::{Socket, socket_path};
-pub use status::SILENCE_MAX;
+pub use status::NODE_DOWN_TIMEOUT;
 pub use token::Token;
 
 use crate::{access_key, access_key::KeyPair};
 use stator_accelerator::Accelerator;
-use stator_catalog::{Accelerated, AccessKey, CatalogRefusal, Change, decommission::groups_count};
+use stator_catalog::{AcceleratorView, AccessKey, CatalogRefusal, Change, decommission::groups_count};
 use stator_cluster::{ChangeError, NoMajority, Node, decommission};
-use stator_consumers::tail::TailParts;
+use stator_consumers::tail::TailDeps;
 use stator_environment::Environment;
 use stator_functions::Runner;
 use stator_invocation::Logs;
 use stator_item::NodeId;
 use stator_proto::admin::{
-    AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, AuthorityReply, AuthorityRequest,
-    CreateKeyReply, CreateKeyRequest, DeleteKeyReply, DeleteKeyRequest, Digest, DigestsReply, DigestsRequest,
+    AccelerateTableReply, AccelerateTableRequest, AddRegionReply, AddRegionRequest, CreateKeyReply, CreateKeyRequest,
+    DeleteKeyReply, DeleteKeyRequest, DescribeCaReply, DescribeCaRequest, Digest, DigestsReply, DigestsRequest,
     DisableKeyReply, DisableKeyRequest, DiscoverReply, DiscoverRequest, FindLogsReply, FindLogsRequest, InsightsReply,
     InsightsRequest, JoinSecretReply, JoinSecretRequest, Key, ListConflictsReply, ListConflictsRequest,
     ListJoinSecretsReply, ListJoinSecretsRequest, ListKeysReply, ListKeysRequest, ListNodesReply, ListNodesRequest,
     ListRegionsReply, ListRegionsRequest, ListTablesReply, ListTablesRequest, RegionSecretReply, RegionSecretRequest,
-    RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RenewAuthorityReply,
-    RenewAuthorityRequest, RevokeJoinSecretReply, RevokeJoinSecretRequest, StatusReply, StatusRequest, TailRequest,
-    admin_server, key,
+    RemoveNodeReply, RemoveNodeRequest, RemoveRegionReply, RemoveRegionRequest, RevokeJoinSecretReply,
+    RevokeJoinSecretRequest, RotateCaReply, RotateCaRequest, StatusReply, StatusRequest, TailRequest, admin_server,
+    key,
 };
 use stator_regions::Links;
 use stator_storage::RocksRows;
@@ -54,19 +54,19 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Most characters of an access key's description.
+/// Maximum length of an access key's description, in characters.
 const KEY_DESCRIPTION_MAX: usize = 256;
 
-/// The service.
+/// The admin gRPC service of a node.
 pub struct Administration {
     pub node: Arc<Node>,
     pub links: Arc<Links>,
     pub archive: Arc<stator_backups::Archive>,
     pub accelerator: Arc<Accelerator>,
-    /// What tails of streams stand on.
-    pub tails: TailParts,
+    /// Dependencies for tailing streams (`stator tail`).
+    pub tails: TailDeps,
     pub logs: Arc<Logs>,
     pub audit: Arc<stator_audit::Audit>,
     pub runner: Arc<Runner>,
@@ -75,17 +75,17 @@ pub struct Administration {
     pub rows: Arc<RocksRows>,
     pub memory_bytes: u64,
     pub is_tls: bool,
-    /// On this node's elapsed clock.
+    /// When the node started, on its monotonic clock.
     pub started: Duration,
-    /// Ends the calls that would go on for ever.
+    /// Cancelled at shutdown, to end streaming calls that would otherwise never finish.
     pub stopping: CancellationToken,
 }
 
 impl Administration {
     async fn change(&self, change: Change) -> Result<(), Status> {
-        self.node.change(change, self.node.deadline(CHANGE_MAX)).await.map(|_| ()).map_err(|error| match error {
+        self.node.change(change, self.node.deadline(CATALOG_TIMEOUT)).await.map(|_| ()).map_err(|error| match error {
             ChangeError::DeadlinePassed => unavailable(&self.node, error.to_string()),
-            error => refused(&error),
+            error => change_error_status(&error),
         })
     }
 }
@@ -107,11 +107,11 @@ impl admin_server::Admin for Administration {
     type TailStream = tail::TailReplies;
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<tail::TailReplies>, Status> {
-        self.tail_of(request.into_inner()).await.map(|following| Response::new(following.replies()))
+        self.open_tail(request.into_inner()).await.map(|session| Response::new(session.replies()))
     }
 
     async fn begin_export(&self, request: Request<export::Begin>) -> Result<Response<export::Begun>, Status> {
-        export::begin(self, request.into_inner()).await.map(Response::new)
+        export::start(self, request.into_inner()).await.map(Response::new)
     }
 
     type ReadExportStream = export::Replies;
@@ -121,7 +121,7 @@ impl admin_server::Admin for Administration {
     }
 
     async fn list_keys(&self, _request: Request<ListKeysRequest>) -> Result<Response<ListKeysReply>, Status> {
-        let keys = self.node.catalog().access_keys().iter().map(shown).collect();
+        let keys = self.node.catalog().access_keys().iter().map(key_to_proto).collect();
         Ok(Response::new(ListKeysReply { keys }))
     }
 
@@ -130,13 +130,13 @@ impl admin_server::Admin for Administration {
         let description = request.into_inner().description;
         if description.chars().count() > KEY_DESCRIPTION_MAX {
             return Err(Status::invalid_argument(format!(
-                "a description has at most {KEY_DESCRIPTION_MAX} characters"
+                "the description must not exceed {KEY_DESCRIPTION_MAX} characters"
             )));
         }
-        access_key::create(&self.node, &pair, description, false).await.map_err(|error| refused(&error))?;
-        let key = self.node.catalog().access_keys().get(&pair.id).map(shown);
+        access_key::create(&self.node, &pair, description, false).await.map_err(|error| change_error_status(&error))?;
+        let key = self.node.catalog().access_keys().get(&pair.id).map(key_to_proto);
         let mut reply = Response::new(CreateKeyReply { key, secret_access_key: pair.secret.0.to_string() });
-        reply.extensions_mut().insert(audit::Made(serde_json::json!({ "accessKeyId": pair.id })));
+        reply.extensions_mut().insert(audit::ResponseElements(serde_json::json!({ "accessKeyId": pair.id })));
         Ok(reply)
     }
 
@@ -158,12 +158,14 @@ impl admin_server::Admin for Administration {
     async fn remove_node(&self, request: Request<RemoveNodeRequest>) -> Result<Response<RemoveNodeReply>, Status> {
         let id = NodeId(request.into_inner().id);
         let replicas_lost = groups_count(&self.node.catalog(), id) as u64;
-        decommission(&self.node, id, self.node.deadline(CHANGE_MAX)).await.map_err(|error| refused(&error))?;
-        Ok(Response::new(RemoveNodeReply { replicas_lost, is_own: id == self.node.id() }))
+        decommission(&self.node, id, self.node.deadline(CATALOG_TIMEOUT))
+            .await
+            .map_err(|error| change_error_status(&error))?;
+        Ok(Response::new(RemoveNodeReply { replicas_lost, is_self: id == self.node.id() }))
     }
 
     async fn join_secret(&self, request: Request<JoinSecretRequest>) -> Result<Response<JoinSecretReply>, Status> {
-        self.make_join_secret(request.into_inner()).await.map(Response::new)
+        self.create_join_secret(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_join_secrets(
@@ -181,23 +183,20 @@ impl admin_server::Admin for Administration {
         Ok(Response::new(RevokeJoinSecretReply {}))
     }
 
-    async fn authority(&self, _request: Request<AuthorityRequest>) -> Result<Response<AuthorityReply>, Status> {
-        authority::shown(&self.node.catalog()).map(Response::new)
+    async fn authority(&self, _request: Request<DescribeCaRequest>) -> Result<Response<DescribeCaReply>, Status> {
+        ca::describe(&self.node.catalog()).map(Response::new)
     }
 
-    async fn renew_authority(
-        &self,
-        _request: Request<RenewAuthorityRequest>,
-    ) -> Result<Response<RenewAuthorityReply>, Status> {
-        authority::renew(self).await?;
-        Ok(Response::new(RenewAuthorityReply {}))
+    async fn renew_authority(&self, _request: Request<RotateCaRequest>) -> Result<Response<RotateCaReply>, Status> {
+        ca::start_rotation(self).await?;
+        Ok(Response::new(RotateCaReply {}))
     }
 
     async fn region_secret(
         &self,
         request: Request<RegionSecretRequest>,
     ) -> Result<Response<RegionSecretReply>, Status> {
-        self.make_region_secret(request.into_inner()).await.map(Response::new)
+        self.create_region_secret(request.into_inner()).await.map(Response::new)
     }
 
     async fn add_region(&self, request: Request<AddRegionRequest>) -> Result<Response<AddRegionReply>, Status> {
@@ -208,7 +207,7 @@ impl admin_server::Admin for Administration {
         &self,
         request: Request<ListConflictsRequest>,
     ) -> Result<Response<ListConflictsReply>, Status> {
-        conflicts::of(self, request.into_inner()).await.map(Response::new)
+        conflicts::list(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_tables(&self, _request: Request<ListTablesRequest>) -> Result<Response<ListTablesReply>, Status> {
@@ -259,8 +258,9 @@ impl admin_server::Admin for Administration {
         let catalog = self.node.catalog();
         let alive = self.node.alive();
         let nodes = catalog.joined_nodes().filter(|node| alive.contains(&node.id));
-        // Others than the one that was asked are there for everybody only if they store.
-        let nodes = nodes.filter(|node| node.id == self.node.id() || Accelerated(&catalog).stores(node.id));
+        // Omit other nodes that are accelerator-only, because they are not meant for general client traffic.
+        let nodes =
+            nodes.filter(|node| node.id == self.node.id() || AcceleratorView(&catalog).is_storage_node(node.id));
         let (own, others): (Vec<_>, Vec<_>) = nodes.partition(|node| node.id == self.node.id());
         Ok(Response::new(DiscoverReply {
             addresses: own.into_iter().chain(others).map(|node| node.info.client_address.clone()).collect(),
@@ -270,7 +270,7 @@ impl admin_server::Admin for Administration {
     }
 }
 
-fn shown(access_key: &AccessKey) -> Key {
+fn key_to_proto(access_key: &AccessKey) -> Key {
     let status = if access_key.disabled { key::Status::Disabled } else { key::Status::Active };
     Key {
         access_key_id: access_key.id.clone(),
@@ -281,7 +281,7 @@ fn shown(access_key: &AccessKey) -> Key {
     }
 }
 
-fn refused(error: &ChangeError) -> Status {
+fn change_error_status(error: &ChangeError) -> Status {
     match error {
         ChangeError::Refused(reason @ (CatalogRefusal::NoSuchAccessKey(_) | CatalogRefusal::NoSuchNode(_))) => {
             Status::not_found(reason.to_string())
@@ -291,7 +291,8 @@ fn refused(error: &ChangeError) -> Status {
     }
 }
 
-/// For what was not answered in time: names the nodes that are missing, if some are.
+/// Returns the status for a timed-out request. It names the unreachable nodes if a majority is lost, and uses the text
+/// `otherwise` if not.
 fn unavailable(node: &Node, otherwise: String) -> Status {
     Status::unavailable(NoMajority::seen_by(node).map_or(otherwise, |missing| missing.to_string()))
 }

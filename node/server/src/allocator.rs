@@ -9,7 +9,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const PURGE_DELAY: c_int = 15;
 /// mimalloc keeps freed pages for a second. Large requests free over 100 MiB in that time.
 const SHORT_PURGE_DELAY_MS: c_long = 10;
-/// From this `--memory` on, the headroom covers the pages of one second, and reusing them saves page faults.
+/// With at least this much `--memory`, the headroom can hold one second of freed pages, and reusing them saves page
+/// faults.
 const AMPLE_MEMORY_BYTES: u64 = 4 << 30;
 
 // SAFETY: these are the signatures in `mimalloc.h`. Both functions check the option and access one word of a static
@@ -32,9 +33,9 @@ pub fn configure(memory_bytes: u64) {
 mod tests {
     use super::*;
 
-    /// The default of one second also shows that a new release of mimalloc has not renumbered the option.
+    /// Checking for the default of one second also detects a mimalloc release that renumbers the option.
     #[test]
-    fn configure_shortens_the_purge_delay_only_for_a_small_memory_limit() {
+    fn allocator_returns_freed_pages_sooner_only_under_a_small_memory_limit() {
         configure(AMPLE_MEMORY_BYTES);
         assert_eq!(mi_option_get(PURGE_DELAY), 1_000);
         configure(512 << 20);

@@ -1,22 +1,22 @@
-//! A node as a process: everything opened in order, and closed in the other.
+//! Starts and stops a node process: opens its components in order, and closes them in reverse order.
 
 use crate::{
     access_key::{self, KeyPair, RootKey},
     admin::{self, Administration, Socket},
     admission::JoinPolicy,
-    audit,
+    audit, ca_rotation,
     commands::connection::{connect, endpoint},
     edge::{Edge, serve},
     error::ServerError,
     functions::{self, NodeFunctions},
     incarnations::RollbackGuard,
-    membership::Standing,
+    membership::MembershipState,
     memory::{MemoryBudget, as_usize},
     objects::ObjectStores,
     open_files::OpenFiles,
-    reload, renewal,
+    reload,
     settings::{
-        Place, Target, TtlChanges,
+        ArnSettings, Target, TtlChanges,
         accelerator::{AcceleratorSettings, start_cache},
         audit::AuditSettings,
         functions::FunctionSettings,
@@ -25,14 +25,14 @@ use crate::{
     show,
     shutdown::{Signals, failed, removal},
     sockets::{Sockets, accelerator},
-    waiting::Waiting,
+    waiting::StartupResponder,
 };
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use serde_json::json;
 use stator_audit::{Audit, Event};
-use stator_cluster::{Node, NodeParts};
-use stator_consumers::tail::TailParts;
+use stator_cluster::{Node, NodeDeps};
+use stator_consumers::tail::TailDeps;
 use stator_environment::{Environment, Rows};
 use stator_gateway::{Authentication, Tls, TlsSettings};
 use stator_jobs::AllSettings;
@@ -51,27 +51,27 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The log can be purged, and a restart is short, only by what is durable in the rows.
-const FLUSH_EVERY: Duration = Duration::from_secs(30);
-/// How long other nodes' last calls may take when this one goes.
-const NETWORK_STOP_MAX: Duration = Duration::from_secs(2);
+/// Interval between flushes of the row store. Flushing lets the Raft log be purged and keeps restarts short.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
+/// How long shutdown waits for in-flight calls from other nodes.
+const NETWORK_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What `stator dev` and `stator start` differ in.
+/// The settings of a node, built by `stator dev` or `stator start`.
 pub struct NodeSettings {
     pub data: PathBuf,
     pub listen: SocketAddr,
     pub advertise: Option<String>,
     pub accelerator: AcceleratorSettings,
-    /// `None`: `/metrics` is beside the API.
+    /// A separate address for `/metrics`. With `None`, metrics are served on the API port.
     pub metrics_listen: Option<SocketAddr>,
-    /// `None`: the node stays alone and listens to no others.
-    pub peers: Option<Peers>,
+    /// Peer networking settings. With `None`, the node runs standalone and accepts no peer connections.
+    pub peers: Option<PeerSettings>,
     pub zone: String,
-    /// The node joins to answer reads from memory, and gets no replicas.
-    pub stores_nothing: bool,
-    /// The newest format that the node says it reads.
+    /// Whether the node is accelerator-only: it serves reads from memory and holds no replicas.
+    pub is_accelerator: bool,
+    /// The newest format version that the node advertises as readable.
     pub format: u32,
-    pub place: Place,
+    pub arn: ArnSettings,
     pub audit: AuditSettings,
     pub memory: Size,
     pub storage: stator_storage::Settings,
@@ -82,11 +82,11 @@ pub struct NodeSettings {
     pub ttl_changes: TtlChanges,
     pub anti_entropy: stator_controllers::AntiEntropySettings,
     pub authentication: Authentication,
-    /// The first access key of a new cluster, if the operator chose it.
+    /// The root access key of a new cluster, if the operator supplied one.
     pub root_key: Option<KeyPair>,
     pub allowed_origins: Vec<String>,
     pub allowed_hosts: Vec<String>,
-    /// Whether `/localnodes` is answered.
+    /// Whether the `/localnodes` endpoint is served.
     pub localnodes: bool,
     pub tls: Option<TlsSettings>,
     pub functions: FunctionSettings,
@@ -96,7 +96,7 @@ pub struct NodeSettings {
 impl NodeSettings {
     fn memory_budget(&self) -> MemoryBudget {
         let accelerator = self.accelerator.accelerator_memory.map(|size| size.0);
-        MemoryBudget::divide(self.memory.0, accelerator, self.stores_nothing)
+        MemoryBudget::divide(self.memory.0, accelerator, self.is_accelerator)
     }
 
     fn all_settings(&self) -> AllSettings {
@@ -115,7 +115,7 @@ impl NodeSettings {
         settings
     }
 
-    /// Addresses at which a node of the cluster may be found, beside those that the data directory has.
+    /// Returns addresses of cluster nodes to contact in addition to those stored in the data directory.
     fn seeds(&self) -> Vec<String> {
         self.peers.iter().flat_map(|peers| &peers.join).map(|joining| joining.address.clone()).collect()
     }
@@ -128,7 +128,7 @@ impl NodeSettings {
     fn gateway(&self) -> stator_gateway::Settings {
         let memory = self.memory_budget();
         stator_gateway::Settings {
-            strangers_bytes_max: as_usize(memory.unauthenticated),
+            unauthenticated_bytes_max: as_usize(memory.unauthenticated),
             bodies_bytes_max: as_usize(memory.requests),
             replies_bytes_max: as_usize(memory.replies),
             authentication: self.authentication,
@@ -141,30 +141,30 @@ impl NodeSettings {
     }
 }
 
-/// How a node speaks with others.
-pub struct Peers {
+/// Settings for communication with other nodes.
+pub struct PeerSettings {
     pub listen: SocketAddr,
     pub advertise: Option<String>,
-    pub join: Option<Joining>,
+    pub join: Option<JoinSettings>,
 }
 
-/// Through whom a new node joins, and with what.
-pub struct Joining {
+/// The node to contact and the secret to use when joining a cluster.
+pub struct JoinSettings {
     pub address: String,
-    /// `None`: one is found where that node runs on this machine for the same user.
+    /// With `None`, a secret is obtained automatically if the contacted node runs on this machine as the same user.
     pub secret: Option<JoinSecret>,
 }
 
-/// A node that serves.
-pub struct Running {
-    /// Where it listens for clients.
+/// A node that has started and is serving requests.
+pub struct RunningNode {
+    /// The URL on which the node listens for clients.
     pub url: String,
-    /// Where clients find it, which may have another name for it.
+    /// The URL advertised to clients, which may differ from the listen address.
     pub endpoint_url: String,
     pub region: String,
-    /// Where clients of the accelerator find it, if it serves them.
+    /// The URL for DAX clients, if the node serves them.
     pub accelerator_url: Option<String>,
-    /// As other nodes know it; `None` if this one stays alone.
+    /// The address advertised to other nodes, or `None` for a standalone node.
     pub peer_address: Option<String>,
     pub root_key: RootKey,
     node: Arc<Node>,
@@ -177,12 +177,12 @@ pub struct Running {
     failure: Arc<watch::Sender<Option<String>>>,
     background: Vec<JoinHandle<()>>,
     rollback_guard: RollbackGuard,
-    /// Dropped last: nobody else may open the data before all of it is closed.
+    /// Declared last so that it is dropped last: the directory lock must be held until everything else is closed.
     pub directory: DataDirectory,
 }
 
-/// What is open before the node can start.
-struct OpenedParts {
+/// The resources that must be opened before the node can start.
+struct NodeResources {
     environment: Environment,
     registry: Registry,
     directory: DataDirectory,
@@ -191,13 +191,13 @@ struct OpenedParts {
     rows: Arc<RocksRows>,
 }
 
-impl OpenedParts {
+impl NodeResources {
     fn open(
         node_settings: &NodeSettings,
         directory: DataDirectory,
         environment: Environment,
-    ) -> Result<OpenedParts, ServerError> {
-        node_settings.stores.make_folders();
+    ) -> Result<NodeResources, ServerError> {
+        node_settings.stores.create_folders();
         let mut registry = Registry::default();
         let failure = Arc::new(watch::Sender::new(None));
         let metrics = LogMetrics::new(&mut registry);
@@ -205,18 +205,18 @@ impl OpenedParts {
         let storage = stator_storage::Settings { memory_bytes, ..node_settings.storage.clone() };
         let storage = storage.for_disk(directory.path());
         let log = FileLog::open(&directory.log_path(), &storage, metrics)?;
-        let told = failure.clone();
+        let log_failure = failure.clone();
         log.on_failure(Box::new(move |error| {
-            told.send_replace(Some(format!("the Raft log cannot be written any more: {error}")));
+            log_failure.send_replace(Some(format!("cannot write the Raft log: {error}")));
         }));
         let rows = RocksRows::open(&directory.rows_path(), &storage)?;
         rows.register(&mut registry);
-        Ok(OpenedParts { environment, registry, directory, failure, log: Arc::new(log), rows: Arc::new(rows) })
+        Ok(NodeResources { environment, registry, directory, failure, log: Arc::new(log), rows: Arc::new(rows) })
     }
 }
 
-/// Runs a node until it is told to stop, which it may be while it still starts. `greet` is called once it serves.
-pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&Running)) -> Result<(), ServerError> {
+/// Runs a node until a signal stops it, which may happen during startup. Calls `greet` once the node is serving.
+pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&RunningNode)) -> Result<(), ServerError> {
     crate::allocator::configure(node_settings.memory.0);
     let mut signals = Signals::listen()?;
     let tls = node_settings.tls.as_ref().map(Tls::load).transpose()?;
@@ -227,7 +227,7 @@ pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&Running)) -> R
     }
     let running = tokio::select! {
         biased;
-        // As after a crash, the next start begins anew.
+        // Abandoning startup is safe, because the next start recovers as it would after a crash.
         () = signals.next() => return Ok(()),
         running = start(node_settings, tls) => running?,
     };
@@ -235,13 +235,14 @@ pub async fn run(node_settings: NodeSettings, greet: impl FnOnce(&Running)) -> R
     running.until_stopped(signals).await
 }
 
-/// Starts a node. When this returns, it serves.
-async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Running, ServerError> {
-    // What a node writes is for its user only, also where a library makes the file.
+/// Starts a node and returns once it is serving requests.
+async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<RunningNode, ServerError> {
+    // Make all files private to this user, including those that libraries create.
     umask(Mode::RWXG | Mode::RWXO);
-    let files = OpenFiles::claim(node_settings.storage.table_files_max);
+    let files = OpenFiles::raise_limit(node_settings.storage.table_files_max);
     node_settings.storage.table_files_max = files.tables;
-    // Before anything is written: a path that is too long, or a port that is taken, leaves no trace.
+    // Run these checks before writing anything, so that a path that is too long or a port in use leaves no files
+    // behind.
     let admin_path = admin::socket_path(&node_settings.data)?;
     check_free(&node_settings.data).await?;
     let mut sockets = Sockets::bind(&node_settings)?;
@@ -249,29 +250,30 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let environment = Environment::system();
     let addresses = sockets.addresses(&node_settings)?;
     let (accelerator, accelerator_url) = accelerator(sockets.accelerator.take(), &node_settings, &addresses).await?;
-    let mut standing = Standing::reach(&node_settings, &directory, &addresses, &environment).await?;
-    let mut opened = OpenedParts::open(&node_settings, directory, environment)?;
+    let mut membership = MembershipState::establish(&node_settings, &directory, &addresses, &environment).await?;
+    let mut opened = NodeResources::open(&node_settings, directory, environment)?;
 
     let (client_address, is_tls) = (sockets.client_address()?, tls.is_some());
     let peer_address = node_settings.peers.is_some().then(|| addresses.peer.clone());
-    let (network, rollback_guard) = standing.network(&node_settings, &opened.environment, &mut opened.registry)?;
+    let (network, rollback_guard) = membership.network(&node_settings, &opened.environment, &mut opened.registry)?;
     let mut gateway = node_settings.gateway();
-    files.bound(&mut gateway);
-    let waiting = Waiting::new(&node_settings.data, (&sockets, &tls), &gateway, &standing.member)?;
-    let audit = audit::open(&node_settings, &standing.member, &opened.environment, &mut opened.registry)?;
+    files.limit_connections(&mut gateway);
+    let waiting = StartupResponder::new(&node_settings.data, (&sockets, &tls), &gateway, &membership.member)?;
+    let audit = audit::open(&node_settings, &membership.member, &opened.environment, &mut opened.registry)?;
     let join_policy = Arc::new(JoinPolicy::new(audit.clone()));
     if let Some(listener) = sockets.peers {
-        // Before the node starts: a majority of a cluster that starts anew has to hear each other for that.
+        // Listen before starting the node: after a full cluster restart, no node can start until a majority can
+        // communicate.
         network.listen(listener, join_policy.clone());
     }
     let url_of = |address: &str| format!("{}://{address}", if is_tls { "https" } else { "http" });
     let (url, endpoint_url) = (url_of(&client_address.to_string()), url_of(&addresses.client));
     let settings = node_settings.all_settings();
-    let parts = NodeParts {
-        node: standing.member.node(),
-        start: standing.node_start(addresses, &node_settings),
-        founder: standing.founder()?,
-        contacts: standing.member.contacts().map(|(node, _)| node).collect(),
+    let parts = NodeDeps {
+        node: membership.member.node(),
+        start: membership.node_start(addresses, &node_settings),
+        bootstrap_identity: membership.bootstrap_identity()?,
+        contacts: membership.member.contacts().map(|(node, _)| node).collect(),
         environment: opened.environment.clone(),
         network: network.clone(),
         regions: network.clone(),
@@ -284,29 +286,31 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     };
     let starting = start_node(parts, &mut opened, &network, (waiting, audit.clone()));
     let node = rollback_guard.admit(&node_settings.seeds(), starting).await?;
-    standing.joined()?;
-    node.run("renewal", renewal::take_part(node.clone(), network.clone(), standing.credentials.clone()));
+    membership.mark_joined()?;
+    node.run("ca rotation", ca_rotation::run(node.clone(), network.clone(), membership.credentials.clone()));
     let links = Links::start(&node, network.clone(), &mut opened.registry);
-    join_policy.begin(links.clone());
-    let region = standing.member.region.clone();
+    join_policy.enable(links.clone());
+    let region = membership.member.region.clone();
     let root_key = root_key(&mut node_settings, &node, &audit, &endpoint_url, &region).await?;
-    let following = standing.follow(node.clone(), network.clone());
-    let mut background =
-        vec![tokio::spawn(following), tokio::spawn(flush_often(opened.rows.clone(), opened.failure.clone()))];
-    background.extend(sockets.signpost.map(|signpost| tokio::spawn(signpost.keep())));
-    let (plain, plain_address) = Sockets::plain(is_tls, client_address).await?;
+    let member_tracker = membership.follow(node.clone(), network.clone());
+    let mut background = vec![
+        tokio::spawn(member_tracker),
+        tokio::spawn(flush_periodically(opened.rows.clone(), opened.failure.clone())),
+    ];
+    background.extend(sockets.discovery_link.map(|signpost| tokio::spawn(signpost.refresh_periodically())));
+    let (plain, plain_address) = Sockets::plain_listener(is_tls, client_address).await?;
     let opened_parts = (&opened.environment, &mut opened.registry);
     let function_settings = (&node_settings.functions, node_settings.invocation(is_tls));
     let functions = functions::open(function_settings, &node_settings.data, plain_address, &node, opened_parts)?;
     let archive = node_settings.stores.open(&node, &mut opened.registry);
     stator_jobs::start(&node, &settings, functions.for_jobs(), &archive, &mut opened.registry);
-    let memory = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
+    let cache = start_cache(&node, network.clone(), node_settings.memory_budget().accelerator, &mut opened.registry);
     let administration = Arc::new(Administration {
         node: node.clone(),
         links: links.clone(),
         archive,
-        accelerator: memory.clone(),
-        tails: TailParts::new(&node, &mut opened.registry),
+        accelerator: cache.clone(),
+        tails: TailDeps::new(&node, &mut opened.registry),
         logs: functions.logs.clone(),
         audit: audit.clone(),
         runner: functions.runner.clone(),
@@ -322,7 +326,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     let others = (plain, sockets.operators, accelerator);
     let gateway = (gateway, node_settings.localnodes);
     let edge = serve(gateway, (sockets.clients, tls), others, &administration, &functions.functions, opened.registry);
-    Ok(Running {
+    Ok(RunningNode {
         url,
         endpoint_url,
         region,
@@ -343,7 +347,7 @@ async fn start(mut node_settings: NodeSettings, tls: Option<Tls>) -> Result<Runn
     })
 }
 
-/// The cluster's first access key, made if there is none.
+/// Creates the cluster's root access key if it needs one, and records that in the audit log.
 async fn root_key(
     node_settings: &mut NodeSettings,
     node: &Node,
@@ -354,23 +358,24 @@ async fn root_key(
     if node_settings.authentication == Authentication::Anyone {
         return Ok(RootKey::NotNeeded);
     }
-    let shell = |key: &KeyPair| show::access(endpoint_url, region, &key.id, &key.secret.0);
+    let shell = |key: &KeyPair| show::aws_env_commands(endpoint_url, region, &key.id, &key.secret.0);
     let (random, given) = (&*node.environment().random, node_settings.root_key.take());
     let root_key = access_key::ensure_root(node, random, given, &node_settings.data, shell).await?;
     if !matches!(root_key, RootKey::NotNeeded) {
         let id = node.catalog().access_keys().iter().find(|key| key.is_root).map(|key| key.id.clone());
         let response = json!({ "accessKeyId": id });
-        audit.record(Event { response, ..Event::own("CreateKey", json!({ "root": true })) });
+        audit.record(Event { response, ..Event::internal("CreateKey", json!({ "root": true })) });
     }
     Ok(root_key)
 }
 
-/// Who starts a node twice finds its port taken as well, and would not be helped by another one.
+/// Fails if another process is using the data directory. This runs before ports are bound, because "port in use" would
+/// mislead a user who started the same node twice.
 async fn check_free(data: &Path) -> Result<(), ServerError> {
     match DataDirectory::check_free(data) {
         Err(DirectoryError::InUse { path, by }) => {
             let serving = async { endpoint(&mut connect(&Target { data: Some(data.to_owned()) }).await?).await };
-            // It may be starting still.
+            // The other process may still be starting, in which case its URL is unknown.
             let at = serving.await.map_or_else(|_| String::new(), |(url, _)| format!(", which serves {url}"));
             Err(DirectoryError::InUse { path, by: by + &at }.into())
         }
@@ -378,33 +383,33 @@ async fn check_free(data: &Path) -> Result<(), ServerError> {
     }
 }
 
-/// Whatever is told to end the node ends its start, too.
+/// Starts the `Node`. A fatal error that would stop a running node also aborts the startup.
 async fn start_node(
-    parts: NodeParts,
-    opened: &mut OpenedParts,
+    parts: NodeDeps,
+    opened: &mut NodeResources,
     network: &TonicNetwork,
-    (waiting, audit): (Waiting, Arc<Audit>),
+    (waiting, audit): (StartupResponder, Arc<Audit>),
 ) -> Result<Arc<Node>, ServerError> {
     let mut failure = opened.failure.subscribe();
-    let (show, shown) = oneshot::channel();
-    let answering = async { waiting.answer(shown.await.ok()?, audit).await.err() };
+    let (node_sender, node_receiver) = oneshot::channel();
+    let answering = async { waiting.serve(node_receiver.await.ok()?, audit).await.err() };
     let node = tokio::select! {
         biased;
         reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
-        reason = network.outcast() => Err(ServerError::Stopped(reason)),
-        node = Node::start(parts, &mut opened.registry, |node| drop(show.send(node.clone()))) => Ok(node?),
+        reason = network.wait_for_fatal_refusal() => Err(ServerError::Stopped(reason)),
+        node = Node::start(parts, &mut opened.registry, |node| drop(node_sender.send(node.clone()))) => Ok(node?),
         Some(error) = answering => Err(error),
     }?;
-    // From here on the wall clock is the cluster's.
+    // From here on, use the node's environment, whose wall clock follows cluster time.
     opened.environment = node.environment().clone();
     Ok(node)
 }
 
-async fn flush_often(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {
+async fn flush_periodically(rows: Arc<RocksRows>, failure: Arc<watch::Sender<Option<String>>>) {
     loop {
-        tokio::time::sleep(FLUSH_EVERY).await;
+        tokio::time::sleep(FLUSH_INTERVAL).await;
         if let Err(error) = flush(&rows).await {
-            failure.send_replace(Some(format!("the rows cannot be flushed: {error}")));
+            failure.send_replace(Some(format!("cannot flush the row store: {error}")));
             return;
         }
     }
@@ -418,14 +423,16 @@ async fn flush(rows: &Arc<RocksRows>) -> Result<(), String> {
     }
 }
 
-impl Running {
-    /// Where its data is, and whether it began there now: who mistakes the folder gets a new node.
+impl RunningNode {
+    /// Returns the startup line that names the data directory. A new directory is marked, because a mistyped path
+    /// silently creates a new node.
     pub fn data(&self) -> String {
         let new = if self.directory.is_new() { " (new)" } else { "" };
         format!("data: {}{new}", show::path(self.directory.path()))
     }
 
-    /// Serves until a signal comes or the node is removed, then stops in order; or until the node must not go on, which is an error.
+    /// Serves until a signal arrives or the node is removed from the cluster, then shuts down gracefully. Returns an
+    /// error at once on a fatal failure.
     async fn until_stopped(self, mut signals: Signals) -> Result<(), ServerError> {
         let mut failure = self.failure.subscribe();
         tokio::select! {
@@ -433,7 +440,7 @@ impl Running {
             reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
             removed = removal(&self.node, &self.network) => {
                 removed.map_err(|error| self.rollback_guard.classify(error))?;
-                tracing::info!("this node was removed from the cluster; to come back it has to join with an empty directory");
+                tracing::info!("this node was removed from the cluster; to rejoin, start it with an empty data directory");
             }
             () = signals.next() => {}
         }
@@ -441,7 +448,7 @@ impl Running {
         signals.exit_at_next();
         tokio::select! {
             biased;
-            // What cannot be trusted is not closed with care.
+            // After a fatal failure the node's state cannot be trusted, so skip the graceful shutdown.
             reason = failed(&mut failure) => Err(ServerError::Stopped(reason)),
             closed = self.close() => closed,
         }
@@ -455,7 +462,7 @@ impl Running {
             task.abort();
         }
         self.node.close().await;
-        self.network.stop(NETWORK_STOP_MAX).await;
+        self.network.stop(NETWORK_STOP_TIMEOUT).await;
         tokio::task::block_in_place(|| self.audit.close());
         flush(&self.rows).await.map_err(ServerError::Stopped)?;
         tracing::info!("stopped");

@@ -1,4 +1,4 @@
-//! The audit log's place in the data directory, and events of what does not pass the gateway.
+//! Opens the audit log in the data directory, and records calls that do not pass through the gateway.
 
 use crate::{
     assembly::NodeSettings,
@@ -12,11 +12,12 @@ use stator_environment::Environment;
 use std::{fs, io, mem, path::Path, sync::Arc};
 
 pub const FOLDER: &str = "audit";
-/// Beside the folder, so that it is not copied with it.
+/// The file with the audit log's sealing key. It is outside the log folder, so that copies of the log do not include
+/// it.
 const KEY_FILE: &str = "audit.key";
 
 pub fn open(
-    NodeSettings { data, audit: chosen, .. }: &NodeSettings,
+    NodeSettings { data, audit: options, .. }: &NodeSettings,
     member: &Membership,
     environment: &Environment,
     registry: &mut Registry,
@@ -25,48 +26,52 @@ pub fn open(
     if !path.exists() {
         let mut seed = [0; 32];
         environment.random.fill(&mut seed);
-        replace(&path, &seed).map_err(ServerError::io(format!("write {}", path.display())))?;
+        replace(&path, &seed).map_err(ServerError::io(format!("cannot write {}", path.display())))?;
     }
     let names = |tables: &[String]| tables.iter().map(|name| name.trim().to_owned()).collect();
     let settings = Settings {
         folder: data.join(FOLDER),
-        bytes_max: chosen.audit_size.0,
-        reads: names(&chosen.audit_reads),
-        writes: names(&chosen.audit_writes),
-        is_required: chosen.audit == AuditMode::Required,
+        bytes_max: options.audit_size.0,
+        reads: names(&options.audit_reads),
+        writes: names(&options.audit_writes),
+        is_required: options.audit == AuditMode::Required,
         region: member.region.clone(),
         account_id: member.account_id.clone(),
         node: member.node().0,
     };
     Audit::start(settings, read_key(data)?, environment.clone(), registry)
-        .map_err(ServerError::io("start the audit log"))
+        .map_err(ServerError::io("cannot start the audit log"))
 }
 
 pub fn read_key(data: &Path) -> Result<SealKey, ServerError> {
     let path = data.join(KEY_FILE);
-    let damaged = || io::Error::other("it is damaged: move it and the audit log away, and the next start begins anew");
-    let key = fs::read(&path).and_then(|seed| SealKey::of(&seed).ok_or_else(damaged));
-    key.map_err(ServerError::io(format!("read {}", path.display())))
+    let damaged = || {
+        io::Error::other(
+            "the file is corrupt: move it and the audit log elsewhere, and the next start creates new ones",
+        )
+    };
+    let key = fs::read(&path).and_then(|seed| SealKey::from_seed(&seed).ok_or_else(damaged));
+    key.map_err(ServerError::io(format!("cannot read {}", path.display())))
 }
 
-/// A call that is recorded when this is dropped, also where its caller hangs up before the end.
-pub struct Recorded {
+/// Records an audit event when dropped, so that a call is logged even if the caller disconnects before it finishes.
+pub struct AuditGuard {
     audit: Arc<Audit>,
     pub event: Event,
 }
 
-impl Recorded {
-    pub fn begin(audit: &Arc<Audit>, event: Event) -> Recorded {
-        Recorded { audit: audit.clone(), event: Event { error_code: Some(OUTCOME_UNKNOWN.to_owned()), ..event } }
+impl AuditGuard {
+    pub fn begin(audit: &Arc<Audit>, event: Event) -> AuditGuard {
+        AuditGuard { audit: audit.clone(), event: Event { error_code: Some(OUTCOME_UNKNOWN.to_owned()), ..event } }
     }
 
-    /// `error`: its name, if the call failed.
+    /// Records the call's outcome. `error` is the error code if the call failed.
     pub fn end(mut self, error: Option<String>) {
         self.event.error_code = error;
     }
 }
 
-impl Drop for Recorded {
+impl Drop for AuditGuard {
     fn drop(&mut self) {
         self.audit.record(mem::take(&mut self.event));
     }

@@ -1,9 +1,9 @@
-//! The subcommands: two run a node, the others ask one, or load it.
+//! The `stator` subcommands. Some run a node, and the others query, administer or benchmark one.
 
 mod anti_entropy;
 mod audit;
-mod authority;
 mod backups;
+mod ca;
 pub mod check;
 mod clone;
 pub mod connection;
@@ -32,9 +32,9 @@ use crate::{
 };
 use std::{future::Future, process::ExitCode};
 
-/// Does what the command line says, and returns when it is done. A command whose output was lost has failed.
+/// Runs the subcommand to completion. Fails if the command's output could not be written.
 pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
-    // A node outlives its terminal, and its output is only a greeting.
+    // Ignore output errors for a node: it may outlive its terminal, and it prints only a startup banner.
     let is_node = matches!(cli.command, Command::Dev(_) | Command::Start(_) | Command::Accelerator(_));
     let code = dispatch(cli.command)?;
     if !is_node {
@@ -45,46 +45,50 @@ pub fn run(cli: Cli) -> Result<ExitCode, ServerError> {
 
 fn dispatch(command: Command) -> Result<ExitCode, ServerError> {
     match command {
-        Command::Demo(arguments) => return ask(demo::run(arguments)),
+        Command::Demo(arguments) => return run_client(demo::run(arguments)),
         Command::Dev(settings) => dev::run(*settings),
         Command::Start(settings) => start::run(*settings, false),
         Command::Accelerator(settings) => start::run(*settings, true),
-        Command::Keys { command, target } => ask(keys::run(command, target)),
-        Command::Nodes { command, target } => ask(nodes::run(command, target)),
-        Command::Recover(settings) => ask(recover::run(settings)),
+        Command::Keys { command, target } => run_client(keys::run(command, target)),
+        Command::Nodes { command, target } => run_client(nodes::run(command, target)),
+        Command::Recover(settings) => run_client(recover::run(settings)),
         Command::Clone(settings) => clone::run(&settings),
-        Command::Regions { command, target } => return ask(regions::run(command, target)),
-        Command::JoinSecret { command, wanted, target } => ask(join_secret::run(command, wanted, target)),
-        Command::Authority { command, target, json } => ask(authority::run(command, target, json)),
-        Command::Status(settings) => return ask(status::run(settings)),
-        Command::Backups(command) => ask(backups::run(command)),
+        Command::Regions { command, target } => return run_client(regions::run(command, target)),
+        Command::JoinSecret { command, options, target } => run_client(join_secret::run(command, options, target)),
+        Command::Ca { command, target, json } => run_client(ca::run(command, target, json)),
+        Command::Status(settings) => return run_client(status::run(settings)),
+        Command::Backups(command) => run_client(backups::run(command)),
         Command::Audit(command) => audit::run(command),
-        Command::Insights { table, index, target, top, json } => ask(insights::run(target, table, index, top, json)),
-        Command::Logs { function, target, follow, since, filter } => {
-            ask(logs::run(target, logs::Wanted { function, filter, since: since.0, follow }))
+        Command::Insights { table, index, target, top, json } => {
+            run_client(insights::run(target, table, index, top, json))
         }
-        Command::Export(arguments) => ask(export::run(*arguments)),
-        Command::Tables { command, target } => ask(tables::run(command, target)),
-        Command::Tail { table, target, from, limit } => ask(tail::run(target, tail::Wanted { table, from, limit })),
-        Command::Import(arguments) => return ask(import::run(arguments)),
+        Command::Logs { function, target, follow, since, filter } => {
+            run_client(logs::run(target, logs::LogsOptions { function, filter, since: since.0, follow }))
+        }
+        Command::Export(arguments) => run_client(export::run(*arguments)),
+        Command::Tables { command, target } => run_client(tables::run(command, target)),
+        Command::Tail { table, target, from, limit } => {
+            run_client(tail::run(target, tail::TailOptions { table, from, limit }))
+        }
+        Command::Import(arguments) => return run_client(import::run(arguments)),
         Command::Check(arguments) => return check::run(&arguments),
         Command::Bench(arguments) => return Ok(stator_client::bench::run(*arguments)),
     }?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// One question to a running node needs one thread.
-fn ask<T>(question: impl Future<Output = Result<T, ServerError>>) -> Result<T, ServerError> {
+/// Runs a client command on a single-threaded runtime, which is enough for calls to a running node.
+fn run_client<T>(command: impl Future<Output = Result<T, ServerError>>) -> Result<T, ServerError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(ServerError::io("start the runtime"))?.block_on(question)
+    runtime.map_err(ServerError::io("cannot start the runtime"))?.block_on(command)
 }
 
-/// Reads that wait for the disk go on side by side in as many threads.
+/// Maximum number of blocking threads, which limits how many disk reads run concurrently.
 const BLOCKING_THREADS_MAX: usize = 64;
 
-/// The runtime of a node.
+/// Builds the multi-threaded runtime of a node.
 fn serving_runtime(threads: usize) -> Result<tokio::runtime::Runtime, ServerError> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.worker_threads(threads).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("stator").enable_all();
-    builder.build().map_err(ServerError::io("start the runtime"))
+    builder.build().map_err(ServerError::io("cannot start the runtime"))
 }

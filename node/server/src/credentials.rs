@@ -1,13 +1,13 @@
-//! What a node proves itself with: certificates and keys in the data directory, readable by its owner only.
+//! The node's TLS certificates and keys, stored in the data directory and readable only by their owner.
 
 use crate::{
     error::ServerError,
     identity::{cluster_name, replace},
 };
 use bytes::Bytes;
-use stator_catalog::{Authorities, Catalog, Secret};
+use stator_catalog::{Catalog, Secret, TrustedAuthorities};
 use stator_item::NodeId;
-use stator_transport::{Authority, Credentials, NodeKey, TransportError};
+use stator_transport::{CertificateAuthority, Credentials, NodeKey, TransportError};
 use std::{
     fs::{self, DirBuilder},
     io,
@@ -15,16 +15,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const AUTHORITY: &str = "ca.pem";
-/// The certificate, then its key: they are replaced together.
-const NODE: &str = "node.pem";
-/// Where the release before this one has the key.
-const FORMER_KEY: &str = "node-key.pem";
-/// Only until the catalog has it.
-const AUTHORITY_KEY: &str = "ca-key.pem";
-const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
+const CA_CERT_FILE: &str = "ca.pem";
+/// Holds the node's certificate followed by its private key, so that both are replaced atomically.
+const NODE_CERT_FILE: &str = "node.pem";
+/// The separate file in which the previous release stored the node's private key.
+const LEGACY_KEY_FILE: &str = "node-key.pem";
+/// Holds the CA's private key during bootstrap, until the catalog has stored it.
+const CA_KEY_FILE: &str = "ca-key.pem";
+const KEY_PEM_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
 
-/// The files of one data directory.
+/// The certificate and key files of one data directory.
 #[derive(Clone)]
 pub struct CredentialFiles {
     directory: PathBuf,
@@ -35,80 +35,84 @@ impl CredentialFiles {
         CredentialFiles { directory: data.join("tls") }
     }
 
-    /// Makes the authority of a new cluster, and the first node's certificate.
-    pub fn found(&self, cluster: &str, node: NodeId) -> Result<(), ServerError> {
-        let authority = Authority::create(cluster)?;
+    /// Creates the CA of a new cluster and the certificate of its first node.
+    pub fn bootstrap(&self, cluster: &str, node: NodeId) -> Result<(), ServerError> {
+        let authority = CertificateAuthority::create(cluster)?;
         let key = NodeKey::generate()?;
         let certificate_pem = authority.sign(node, &key.public_key)?;
         let ca_pem = authority.certificate_pem().to_owned();
         self.save(&Credentials { ca_pem, certificate_pem, key_pem: key.key_pem })?;
-        self.write(AUTHORITY_KEY, &authority.key_pem())
+        self.write(CA_KEY_FILE, &authority.key_pem())
     }
 
-    /// Keeps what the node shows and believes from now on. Only files that change are written.
+    /// Saves the node's certificate, its key and the trusted CA certificates. Only files whose content changes are
+    /// written.
     pub fn save(&self, credentials: &Credentials) -> Result<(), ServerError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).map_err(self.failed("create", ""))?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory).map_err(self.io_error("create", ""))?;
         let node = format!("{}{}", credentials.certificate_pem, credentials.key_pem);
-        for (name, text) in [(AUTHORITY, &credentials.ca_pem), (NODE, &node)] {
+        for (name, text) in [(CA_CERT_FILE, &credentials.ca_pem), (NODE_CERT_FILE, &node)] {
             if self.text(name).ok().as_ref() != Some(text) {
                 self.write(name, text)?;
             }
         }
-        self.remove(FORMER_KEY)
+        self.remove(LEGACY_KEY_FILE)
     }
 
-    /// The authority with its key, as the catalog keeps it. There until [`CredentialFiles::hand_over`].
-    pub fn authority(&self) -> Result<Secret<Bytes>, ServerError> {
-        Ok(Secret(Bytes::from(self.text(AUTHORITY)? + &self.text(AUTHORITY_KEY)?)))
+    /// Returns the CA certificate and private key in the form that the catalog stores. Fails after
+    /// [`CredentialFiles::remove_ca_key`].
+    pub fn read_ca(&self) -> Result<Secret<Bytes>, ServerError> {
+        Ok(Secret(Bytes::from(self.text(CA_CERT_FILE)? + &self.text(CA_KEY_FILE)?)))
     }
 
-    /// The catalog has the authority's key now: no second copy is left lying about.
-    pub fn hand_over(&self) -> Result<(), ServerError> {
-        self.remove(AUTHORITY_KEY)
+    /// Deletes the local copy of the CA's private key. Call it once the catalog has stored the key.
+    pub fn remove_ca_key(&self) -> Result<(), ServerError> {
+        self.remove(CA_KEY_FILE)
     }
 
-    /// What the node shows to others.
+    /// Reads the node's certificate, its key and the trusted CA certificates.
     pub fn read(&self) -> Result<Credentials, ServerError> {
-        let (ca_pem, mut certificate_pem) = (self.text(AUTHORITY)?, self.text(NODE)?);
-        let key_pem = match certificate_pem.find(KEY_BEGINS) {
+        let (ca_pem, mut certificate_pem) = (self.text(CA_CERT_FILE)?, self.text(NODE_CERT_FILE)?);
+        let key_pem = match certificate_pem.find(KEY_PEM_HEADER) {
             Some(key) => certificate_pem.split_off(key),
-            None => self.text(FORMER_KEY)?,
+            None => self.text(LEGACY_KEY_FILE)?,
         };
         Ok(Credentials { ca_pem, certificate_pem, key_pem })
     }
 
     fn remove(&self, name: &str) -> Result<(), ServerError> {
         match fs::remove_file(self.directory.join(name)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed("remove", name)(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.io_error("remove", name)(error)),
             _ => Ok(()),
         }
     }
 
     fn text(&self, name: &str) -> Result<String, ServerError> {
-        fs::read_to_string(self.directory.join(name)).map_err(self.failed("read", name))
+        fs::read_to_string(self.directory.join(name)).map_err(self.io_error("read", name))
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), ServerError> {
-        replace(&self.directory.join(name), text.as_bytes()).map_err(self.failed("write", name))
+        replace(&self.directory.join(name), text.as_bytes()).map_err(self.io_error("write", name))
     }
 
-    fn failed(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> ServerError {
-        ServerError::io(format!("{action} {}", self.directory.join(name).display()))
+    fn io_error(&self, action: &str, name: &str) -> impl FnOnce(io::Error) -> ServerError {
+        ServerError::io(format!("cannot {action} {}", self.directory.join(name).display()))
     }
 }
 
-/// The authority that signs certificates of nodes now, out of the catalog.
-pub fn signing_authority(catalog: &Catalog) -> Result<Authority, TransportError> {
-    let signing = catalog.identity().zip(Authorities::of(catalog).signing());
+/// Loads from the catalog the CA that currently signs node certificates.
+pub fn signing_authority(catalog: &Catalog) -> Result<CertificateAuthority, TransportError> {
+    let signing = catalog.identity().zip(TrustedAuthorities::of(catalog).signing());
     let (cluster, (certificate, key)) = signing.ok_or_else(|| {
-        TransportError::Credentials("the cluster's authority in the catalog is missing or unreadable".to_owned())
+        TransportError::Credentials(
+            "the cluster's certificate authority in the catalog is missing or unreadable".to_owned(),
+        )
     })?;
-    Authority::open(&cluster_name(cluster.cluster_id), certificate, key.0)
+    CertificateAuthority::open(&cluster_name(cluster.cluster_id), certificate, key.0)
 }
 
-/// A new authority for the cluster, as the catalog keeps it.
+/// Generates a new CA for the cluster, in the form that the catalog stores.
 pub fn new_authority(cluster_id: u128) -> Result<Secret<Bytes>, TransportError> {
-    let authority = Authority::create(&cluster_name(cluster_id))?;
+    let authority = CertificateAuthority::create(&cluster_name(cluster_id))?;
     Ok(Secret(Bytes::from(format!("{}{}", authority.certificate_pem(), authority.key_pem()))))
 }
 
@@ -122,44 +126,45 @@ mod tests {
         let (region, account_id) = (String::new(), String::new());
         let identity = ClusterIdentity { cluster_id, region, account_id, authority };
         let mut catalog = Catalog::default();
-        let made = Change::InitCluster { identity, node: NodeInfo::default() };
-        catalog.step(made, &Stamp { now_ms: 0 }).expect("the first start");
+        let init = Change::InitCluster { identity, node: NodeInfo::default() };
+        catalog.step(init, &Stamp { now_ms: 0 }).expect("initialize the cluster");
         catalog
     }
 
     #[test]
-    fn the_authority_goes_into_the_catalog_whole_and_leaves_no_key_behind() {
-        let data = tempfile::tempdir().expect("a directory");
+    fn new_cluster_ca_can_sign_once_loaded_from_the_catalog_and_its_key_file_can_be_removed() {
+        let data = tempfile::tempdir().expect("create a temporary directory");
         let files = CredentialFiles::of(data.path());
-        files.found(&cluster_name(5), FIRST_NODE).expect("made");
-        for entry in fs::read_dir(data.path().join("tls")).expect("it is there") {
-            let mode = entry.and_then(|entry| entry.metadata()).expect("readable").permissions().mode();
+        files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");
+        for entry in fs::read_dir(data.path().join("tls")).expect("the file exists") {
+            let mode = entry.and_then(|entry| entry.metadata()).expect("the read succeeds").permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
         }
-        let opened = signing_authority(&catalog(5, files.authority().expect("it is there"))).expect("whole");
-        let key = NodeKey::generate().expect("a key");
+        let opened = signing_authority(&catalog(5, files.read_ca().expect("the file exists")))
+            .expect("load the CA from the catalog");
+        let key = NodeKey::generate().expect("generate a node key");
         assert!(opened.sign(FIRST_NODE, &key.public_key).is_ok());
-        files.hand_over().expect("removed");
-        files.hand_over().expect("again");
-        assert!(files.authority().is_err());
+        files.remove_ca_key().expect("remove the file");
+        files.remove_ca_key().expect("a repeated removal succeeds");
+        assert!(files.read_ca().is_err());
         assert!(files.read().is_ok());
         assert!(signing_authority(&catalog(5, Secret(Bytes::from_static(b"x")))).is_err());
-        assert!(signing_authority(&catalog(5, new_authority(5).expect("made"))).is_ok());
+        assert!(signing_authority(&catalog(5, new_authority(5).expect("create the CA"))).is_ok());
     }
 
     #[test]
-    fn certificate_and_key_are_one_file_and_a_former_release_had_two() {
-        let data = tempfile::tempdir().expect("a directory");
+    fn legacy_key_file_is_read_and_saving_moves_the_key_into_the_certificate_file() {
+        let data = tempfile::tempdir().expect("create a temporary directory");
         let files = CredentialFiles::of(data.path());
-        files.found(&cluster_name(5), FIRST_NODE).expect("made");
-        let made = files.read().expect("readable");
-        assert!(made.key_pem.starts_with(KEY_BEGINS) && !made.certificate_pem.contains(KEY_BEGINS));
-        files.write(NODE, &made.certificate_pem).expect("written");
-        files.write(FORMER_KEY, &made.key_pem).expect("written");
-        let read = files.read().expect("readable");
-        assert_eq!((&read.certificate_pem, &read.key_pem), (&made.certificate_pem, &made.key_pem));
-        files.save(&read).expect("written");
-        assert!(!data.path().join("tls").join(FORMER_KEY).exists());
-        assert_eq!(files.read().expect("readable").key_pem, made.key_pem);
+        files.bootstrap(&cluster_name(5), FIRST_NODE).expect("create the CA");
+        let original = files.read().expect("the read succeeds");
+        assert!(original.key_pem.starts_with(KEY_PEM_HEADER) && !original.certificate_pem.contains(KEY_PEM_HEADER));
+        files.write(NODE_CERT_FILE, &original.certificate_pem).expect("write the file");
+        files.write(LEGACY_KEY_FILE, &original.key_pem).expect("write the file");
+        let read = files.read().expect("the read succeeds");
+        assert_eq!((&read.certificate_pem, &read.key_pem), (&original.certificate_pem, &original.key_pem));
+        files.save(&read).expect("write the file");
+        assert!(!data.path().join("tls").join(LEGACY_KEY_FILE).exists());
+        assert_eq!(files.read().expect("the read succeeds").key_pem, original.key_pem);
     }
 }

@@ -1,4 +1,4 @@
-//! The HTTP edge over this node, and its end.
+//! Starts and stops the node's client-facing servers (HTTP and DAX).
 
 use crate::{
     admin::{Administration, RemoteCalls, serve_health},
@@ -6,23 +6,24 @@ use crate::{
 };
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use stator_accelerator::Audience;
-use stator_gateway::{Alive, Gateway, GatewayParts, Port, Ready, Settings, Tls};
+use stator_accelerator::RequestSource;
+use stator_gateway::{Gateway, GatewayDeps, LiveNodes, Port, ReadinessCheck, Settings, Tls};
 use stator_invocation::Functions;
 use std::{net::SocketAddr, sync::Arc};
 use tokio::{net::TcpListener, task::JoinHandle};
 use tokio_util::sync::CancellationToken;
 
-/// Where clients of the accelerator come, and what they are told to come to.
+/// The listener for DAX clients, and the address advertised to them.
 pub type DaxPort = (TcpListener, SocketAddr);
 
-/// Serves until it is closed.
+/// Handle to the running client-facing servers, which serve until [`Edge::close`] is called.
 pub struct Edge {
     shutdown: CancellationToken,
     serving: Vec<JoinHandle<()>>,
 }
 
-/// Begins to serve clients. `plain`: without TLS, for functions on this machine; `operators`: what is not for clients.
+/// Starts serving clients. `plain` is a listener without TLS for functions on this machine. `operators` is the separate
+/// listener for metrics.
 pub fn serve(
     (settings, has_local_nodes): (Settings, bool),
     (listener, tls): (TcpListener, Option<Tls>),
@@ -31,18 +32,18 @@ pub fn serve(
     functions: &Arc<Functions>,
     mut registry: Registry,
 ) -> Edge {
-    let Administration { node, links, accelerator: memory, logs, environment, data, .. } = &**administration;
-    let asked = node.clone();
-    let ready: Ready = Arc::new(move || readiness(&asked));
-    let asked = node.clone();
-    let alive: Alive = Arc::new(move || asked.alive());
+    let Administration { node, links, accelerator: cache, logs, environment, data, .. } = &**administration;
+    let probed_node = node.clone();
+    let ready: ReadinessCheck = Arc::new(move || readiness(&probed_node));
+    let probed_node = node.clone();
+    let alive: LiveNodes = Arc::new(move || probed_node.alive());
     let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
     registry.register_collector(Box::new(metrics));
-    let gateway = Gateway::new(GatewayParts {
+    let gateway = Gateway::new(GatewayDeps {
         environment: environment.clone(),
-        door: memory.door(Audience::Http),
-        dax_door: memory.door(Audience::Dax),
-        statement_door: memory.door(Audience::Statements),
+        partition_client: cache.partition_client(RequestSource::Http),
+        dax_partition_client: cache.partition_client(RequestSource::Dax),
+        statement_partition_client: cache.partition_client(RequestSource::Statements),
         accelerators: node.accelerators.clone(),
         tables: node.clone(),
         ready,
@@ -60,25 +61,25 @@ pub fn serve(
     links.serve_clients(gateway.clone());
     let shutdown = CancellationToken::new();
     if let Some(tls) = tls.clone() {
-        tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.follow()));
+        tokio::spawn(shutdown.clone().run_until_cancelled_owned(tls.reload_periodically()));
     }
-    let accelerating =
+    let dax_server =
         accelerator.map(|accelerator| gateway.clone().serve_dax(accelerator, tls.clone(), shutdown.clone()));
     let ports = [(Some(listener), Port::Clients(tls)), (plain, Port::Clients(None)), (operators, Port::Operators)];
     let serving = ports
         .into_iter()
         .filter_map(|(listener, port)| Some(tokio::spawn(gateway.clone().serve(listener?, port, shutdown.clone()))));
-    let serving = accelerating.map(tokio::spawn).into_iter().chain(serving).collect();
+    let serving = dax_server.map(tokio::spawn).into_iter().chain(serving).collect();
     Edge { shutdown, serving }
 }
 
 impl Edge {
-    /// Takes no more requests, and waits for those under way.
+    /// Stops accepting requests and waits for in-flight requests to finish.
     pub async fn close(self) {
         self.shutdown.cancel();
         for serving in self.serving {
             if serving.await.is_err() {
-                tracing::error!("the HTTP edge panicked");
+                tracing::error!("a client-facing server task panicked");
             }
         }
     }

@@ -1,11 +1,11 @@
-//! The functions of this node: what runs them, over this node's way in for commands and requests.
+//! Sets up function execution on this node: the runner, the invocation service and the function logs.
 
 use crate::{error::ServerError, settings::functions::FunctionSettings};
 use prometheus_client::registry::Registry;
 use stator_cluster::Node;
 use stator_environment::{BoxFuture, Environment, Task};
-use stator_functions::{Forward, Runner, RunnerSettings};
-use stator_invocation::{FunctionCredentials, Functions, FunctionsParts, Invoker, Logs, StoredCode};
+use stator_functions::{ForwardingEndpoint, Runner, RunnerSettings};
+use stator_invocation::{FunctionCredentials, Functions, FunctionsDeps, Invoker, Logs, StoredCode};
 use stator_jobs::ErrorLog;
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-/// Functions that are served and run, until they are closed.
+/// The node's function services and their background tasks, which run until they are closed.
 pub struct NodeFunctions {
     pub functions: Arc<Functions>,
     pub logs: Arc<Logs>,
@@ -22,7 +22,7 @@ pub struct NodeFunctions {
     log_tasks: Vec<Task>,
 }
 
-/// The errors of imports are kept with what functions print.
+/// Writes import errors to the same log store as function output.
 struct ImportLog(Arc<Logs>);
 
 impl ErrorLog for ImportLog {
@@ -31,21 +31,21 @@ impl ErrorLog for ImportLog {
     }
 }
 
-/// Makes them; nothing runs before the first event.
+/// Creates the function services. No function runs until the first event arrives.
 pub fn open(
-    (chosen, settings): (&FunctionSettings, stator_invocation::Settings),
+    (function_settings, settings): (&FunctionSettings, stator_invocation::Settings),
     data: &Path,
     plain_address: SocketAddr,
     node: &Arc<Node>,
     (environment, registry): (&Environment, &mut Registry),
 ) -> Result<NodeFunctions, ServerError> {
     let mut runner_settings = RunnerSettings::new(data.to_path_buf());
-    chosen.adjust(&mut runner_settings);
+    function_settings.apply_to(&mut runner_settings);
     if let Some(identity) = node.catalog().identity() {
         runner_settings.region = identity.region.clone();
     }
-    let code = StoredCode::new(node.door(), node.clone(), environment.clone());
-    let logs = Logs::new(node.door(), node.clone(), environment.clone(), settings.clone(), registry);
+    let code = StoredCode::new(node.partition_client(), node.clone(), environment.clone());
+    let logs = Logs::new(node.partition_client(), node.clone(), environment.clone(), settings.clone(), registry);
     let credentials = FunctionCredentials::new(node.clone(), environment.clone());
     let runner = Runner::new(
         runner_settings,
@@ -54,19 +54,19 @@ pub fn open(
         Arc::new(code),
         Arc::new(credentials),
         logs.clone(),
-        Arc::new(Forward(on_this_machine(plain_address))),
+        Arc::new(ForwardingEndpoint(local_address(plain_address))),
     );
-    let runner = Arc::new(runner.map_err(ServerError::io("make the folder of functions"))?);
-    let parts = FunctionsParts {
+    let runner = Arc::new(runner.map_err(ServerError::io("cannot create the directory for functions"))?);
+    let parts = FunctionsDeps {
         environment: environment.clone(),
-        door: node.door(),
+        partition_client: node.partition_client(),
         tables: node.clone(),
         runner: runner.clone(),
         settings,
     };
     let functions = Functions::new(parts, registry);
-    let tasks = functions.begin();
-    let log_tasks = logs.begin();
+    let tasks = functions.start();
+    let log_tasks = logs.start();
     Ok(NodeFunctions { functions, logs, runner, tasks, log_tasks })
 }
 
@@ -75,13 +75,13 @@ impl NodeFunctions {
         (self.functions.clone(), Arc::new(ImportLog(self.logs.clone())))
     }
 
-    /// Ends what runs. Events that were accepted are worked on again later, here or elsewhere.
+    /// Stops all running functions. Accepted events are processed again later, on this node or another.
     pub async fn close(self) {
         for task in &self.tasks {
             task.stop();
         }
         self.runner.close().await;
-        // Their last lines.
+        // Flush the last log lines of the stopped functions.
         self.logs.flush().await;
         for task in &self.log_tasks {
             task.stop();
@@ -89,8 +89,8 @@ impl NodeFunctions {
     }
 }
 
-/// An address that a listener is bound to, as this machine itself reaches it.
-fn on_this_machine(address: SocketAddr) -> SocketAddr {
+/// Returns the address at which this machine can reach a listener: a wildcard IP is replaced with loopback.
+fn local_address(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         IpAddr::V6(ip) if ip.is_unspecified() => IpAddr::V6(Ipv6Addr::LOCALHOST),

@@ -1,7 +1,7 @@
-//! Who the node is: a small file in its data directory, replaced whole or not at all.
+//! The node's identity: a small file in the data directory that is replaced atomically.
 //!
-//! Guarantees: a start has its number, one above the last one, on disk before it speaks to anyone; a changed byte in the
-//! file is noticed. Read by a person too: a heading with a checksum, then TOML.
+//! The start counter is incremented and made durable before the node contacts any other node. A checksum detects any
+//! changed byte. The file is human-readable: a header line with the checksum, followed by TOML.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use stator_item::NodeId;
@@ -18,36 +18,37 @@ const FILE: &str = "identity";
 const FORMAT: u32 = 1;
 const HEADING: &str = "stator node identity, format ";
 
-/// Why the file cannot be used. Each text says what to do.
+/// Errors from reading or writing the identity file. The messages include advice for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{path} has format {found}, this program reads up to {FORMAT}: start the newer stator that wrote it")]
+    #[error(
+        "{path} has format {found}, but this program reads up to format {FORMAT}: run the newer stator that wrote it"
+    )]
     Newer { path: String, found: u32 },
     #[error(
-        "{path} is damaged: {reason}. Restore it, or remove this node from the cluster and let it join anew with an empty \
-         directory"
+        "{path} is damaged: {reason}. Restore it, or remove this node from the cluster and join it again with an empty directory"
     )]
     Damaged { path: String, reason: String },
-    #[error("the data directory holds data of a node, but {path} is missing: is it the right directory?")]
+    #[error("the data directory holds data from a node, but {path} is missing: is it the right directory?")]
     Missing { path: String },
-    #[error("{action} {path}")]
+    #[error("cannot {action} {path}")]
     Failed { action: &'static str, path: String, source: io::Error },
 }
 
-/// The content of the file.
+/// The contents of the identity file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// Random, made with the directory, hexadecimal.
+    /// Random ID generated when the data directory is created. Stored in hexadecimal.
     #[serde(with = "hexadecimal")]
     pub directory: u128,
-    /// How often a node was started from it.
+    /// Number of times a node has been started from this data directory.
     pub starts: u64,
-    /// Once it belongs to a cluster.
+    /// The node's cluster membership, or `None` until it bootstraps or joins a cluster.
     pub member: Option<Membership>,
 }
 
-/// What the node knows of its cluster before it has heard from it.
+/// Cluster information that the node stores locally, so that it is available before any other node is reached.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Membership {
@@ -57,17 +58,18 @@ pub struct Membership {
     pub region: String,
     pub account_id: String,
     pub state: State,
-    /// Addresses of other nodes by id, as they were known last.
+    /// Last known addresses of the other nodes, by node ID.
     pub contacts: BTreeMap<String, String>,
 }
 
-/// How far the node has come.
+/// Whether the node is still bootstrapping its cluster or is a full member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It is making the cluster; the catalog may not know it yet.
-    Founding,
-    /// The cluster knows it.
+    /// The node is bootstrapping a new cluster, and may not be registered in the catalog yet.
+    #[serde(rename = "founding")]
+    Bootstrapping,
+    /// The node is registered in the cluster's catalog.
     Joined,
 }
 
@@ -76,23 +78,23 @@ impl Membership {
         NodeId(self.node)
     }
 
-    /// The cluster's id in certificates and greetings.
+    /// Returns the cluster ID as it appears in certificates and handshakes.
     pub fn cluster_name(&self) -> String {
         cluster_name(self.cluster)
     }
 
-    /// Contacts whose ids are numbers; nobody writes others.
+    /// Returns the ID and address of each known peer. Skips non-numeric IDs, which Stator never writes.
     pub fn contacts(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.contacts.iter().filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.as_str())))
     }
 }
 
-/// A cluster's id in certificates and greetings.
+/// Formats a cluster ID as it appears in certificates and handshakes.
 pub fn cluster_name(cluster: u128) -> String {
     format!("{cluster:032x}")
 }
 
-/// The identity file of one data directory, or another file of the same form with content `T`.
+/// The identity file of a data directory, or another file in the same checksummed format that contains a `T`.
 pub struct IdentityFile<T = Identity> {
     path: PathBuf,
     content: PhantomData<T>,
@@ -109,37 +111,37 @@ impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
         IdentityFile { path, content: PhantomData }
     }
 
-    /// `None`: there is none yet.
+    /// Reads the file. Returns `None` if it does not exist yet.
     pub fn load(&self) -> Result<Option<T>, IdentityError> {
         match fs::read(&self.path) {
             Ok(bytes) => self.decode(&bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(source) => Err(self.failed("read")(source)),
+            Err(source) => Err(self.io_error("read")(source)),
         }
     }
 
-    /// On disk, whole, when this returns.
+    /// Replaces the file atomically. The new contents are durable when this returns.
     pub fn save(&self, identity: &T) -> Result<(), IdentityError> {
-        replace(&self.path, encode(identity).as_bytes()).map_err(self.failed("write"))
+        replace(&self.path, encode(identity).as_bytes()).map_err(self.io_error("write"))
     }
 
-    /// For a directory with data but without this file.
+    /// Returns the error for a data directory that contains data but lacks this file.
     pub fn missing(&self) -> IdentityError {
-        IdentityError::Missing { path: self.show() }
+        IdentityError::Missing { path: self.display_path() }
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, IdentityError> {
-        let damaged = |reason: &str| IdentityError::Damaged { path: self.show(), reason: reason.to_owned() };
-        let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is no text"))?;
-        let (heading, body) = text.split_once('\n').ok_or_else(|| damaged("it is cut short"))?;
-        let heading = heading.strip_prefix(HEADING).ok_or_else(|| damaged("it has another heading"))?;
+        let damaged = |reason: &str| IdentityError::Damaged { path: self.display_path(), reason: reason.to_owned() };
+        let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not valid UTF-8"))?;
+        let (heading, body) = text.split_once('\n').ok_or_else(|| damaged("it is truncated"))?;
+        let heading = heading.strip_prefix(HEADING).ok_or_else(|| damaged("its header is not recognized"))?;
         let (format, checksum) = heading.split_once(", checksum ").ok_or_else(|| damaged("it has no checksum"))?;
-        let format: u32 = format.parse().map_err(|_| damaged("its format is no number"))?;
+        let format: u32 = format.parse().map_err(|_| damaged("its format version is not a number"))?;
         if format == 0 {
-            return Err(damaged("its format is no format"));
+            return Err(damaged("its format version 0 is invalid"));
         }
         if format > FORMAT {
-            return Err(IdentityError::Newer { path: self.show(), found: format });
+            return Err(IdentityError::Newer { path: self.display_path(), found: format });
         }
         if checksum != checksum_of(body) {
             return Err(damaged("its checksum is wrong"));
@@ -147,18 +149,18 @@ impl<T: Serialize + DeserializeOwned> IdentityFile<T> {
         toml::from_str(body).map_err(|error| damaged(error.message()))
     }
 
-    fn failed(&self, action: &'static str) -> impl FnOnce(io::Error) -> IdentityError + use<T> {
-        let path = self.show();
+    fn io_error(&self, action: &'static str) -> impl FnOnce(io::Error) -> IdentityError + use<T> {
+        let path = self.display_path();
         move |source| IdentityError::Failed { action, path, source }
     }
 
-    fn show(&self) -> String {
+    fn display_path(&self) -> String {
         self.path.display().to_string()
     }
 }
 
 fn encode(identity: &impl Serialize) -> String {
-    let body = toml::to_string(identity).expect("numbers and texts can be written as TOML");
+    let body = toml::to_string(identity).expect("numbers and strings always serialize to TOML");
     format!("{HEADING}{FORMAT}, checksum {}\n{body}", checksum_of(&body))
 }
 
@@ -166,7 +168,7 @@ fn checksum_of(body: &str) -> String {
     format!("{:08x}", crc32fast::hash(body.as_bytes()))
 }
 
-/// Writes a file that only its owner may read: whole, and durable when this returns.
+/// Atomically replaces a file, making it readable only by its owner. The contents are durable when this returns.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let new = path.with_extension("new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
@@ -210,41 +212,42 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_back_as_it_was() {
-        let directory = tempfile::tempdir().expect("a directory");
+    fn identity_round_trips_through_save_and_load() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
         let file = IdentityFile::of(directory.path());
-        assert_eq!(file.load().expect("readable"), None);
+        assert_eq!(file.load().expect("the read succeeds"), None);
         for identity in [Identity { directory: 0, starts: 0, member: None }, example()] {
-            file.save(&identity).expect("written");
-            assert_eq!(file.load().expect("readable"), Some(identity));
+            file.save(&identity).expect("write the file");
+            assert_eq!(file.load().expect("the read succeeds"), Some(identity));
         }
-        let mode = fs::metadata(directory.path().join(FILE)).expect("it is there").permissions().mode();
+        let mode = fs::metadata(directory.path().join(FILE)).expect("the file exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let contacts: Vec<_> = example().member.iter().flat_map(|member| member.contacts()).map(|(id, _)| id).collect();
         assert_eq!(contacts, [NodeId(1)]);
     }
 
     #[test]
-    fn every_changed_byte_is_noticed() {
-        let directory = tempfile::tempdir().expect("a directory");
+    fn load_detects_any_changed_byte_or_truncation() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
         let file = IdentityFile::of(directory.path());
         let good = encode(&example()).into_bytes();
-        for place in 0..good.len() {
+        for offset in 0..good.len() {
             let mut bad = good.clone();
-            bad[place] ^= 1;
-            fs::write(directory.path().join(FILE), bad).expect("written");
-            assert!(file.load().is_err(), "byte {place}");
+            bad[offset] ^= 1;
+            fs::write(directory.path().join(FILE), bad).expect("write the file");
+            assert!(file.load().is_err(), "a change at byte {offset} was not detected");
         }
         for length in 0..good.len() {
-            fs::write(directory.path().join(FILE), &good[..length]).expect("written");
-            assert!(file.load().is_err(), "cut at {length}");
+            fs::write(directory.path().join(FILE), &good[..length]).expect("write the file");
+            assert!(file.load().is_err(), "truncation to {length} bytes was not detected");
         }
     }
 
     #[test]
-    fn a_newer_format_is_named() {
-        let directory = tempfile::tempdir().expect("a directory");
-        fs::write(directory.path().join(FILE), format!("{HEADING}2, checksum 00000000\nx = 1\n")).expect("written");
+    fn load_of_newer_format_fails_and_reports_the_version() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
+        fs::write(directory.path().join(FILE), format!("{HEADING}2, checksum 00000000\nx = 1\n"))
+            .expect("write the file");
         let error = IdentityFile::of(directory.path()).load().expect_err("newer").to_string();
         assert!(error.contains("format 2") && error.contains("newer stator"), "{error}");
     }

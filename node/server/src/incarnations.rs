@@ -1,8 +1,9 @@
-//! Keeps a copied or rolled-back data directory out of its cluster. The rule is in `transport/src/processes.rs`.
+//! Prevents a copied or rolled-back data directory from rejoining its cluster. The transport crate implements the
+//! check.
 //!
-//! The file `incarnations` holds the processes that have run on this directory, the latest process that was heard of
-//! each other node, and the cluster's refusal of this directory, if there was one. It is separate from the file
-//! `identity` so that the previous release can still read that.
+//! The `incarnations` file records the processes that have run on this directory, the latest process seen for each
+//! other node, and whether the cluster has rejected this directory. It is separate from the `identity` file so that the
+//! previous release can still read that file.
 
 use crate::{error::ServerError, identity::IdentityFile, show};
 use parking_lot::Mutex;
@@ -24,25 +25,27 @@ use tokio::{
 };
 
 const FILE: &str = "incarnations";
-/// Incarnations that a directory remembers and sends with every hello.
+/// Maximum number of past incarnations (process starts) that a node stores and sends in each handshake.
 const HISTORY_MAX: usize = 256;
-/// How often the generation rises. A snapshot that is older than this is recognized as one.
-const GENERATION_EVERY: Duration = Duration::from_secs(2);
-/// How often a node that waits for its cluster looks for nodes at new addresses.
-const DISCOVER_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which the generation, a durable counter that peers remember, is incremented. A rollback to a disk
+/// snapshot older than this interval is detected.
+const GENERATION_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which a node that is waiting for its cluster searches for peers at new addresses.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The content of the file.
+/// The contents of the `incarnations` file.
 #[derive(Default, Serialize, Deserialize)]
-struct Stored {
-    /// Why the cluster has refused this directory.
+struct IncarnationsFile {
+    /// The reason why the cluster rejected this data directory, if it did.
     refusal: Option<String>,
-    /// The oldest first. The last one is the running process.
+    /// This node's incarnations, oldest first. The last entry is the running process.
     own: Vec<Entry>,
-    /// By node id.
+    /// The latest known incarnation (process start) of each other node, by node ID.
     peers: BTreeMap<String, Entry>,
 }
 
-/// An [`Incarnation`]. TOML has no unsigned integers, so the random id is stored as a signed one.
+/// The stored form of an [`Incarnation`]. TOML has no unsigned integers, so the random process ID is stored as a signed
+/// one.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Entry {
     start: u64,
@@ -62,23 +65,25 @@ impl From<Entry> for Incarnation {
     }
 }
 
-/// The file of a running node.
+/// A running node's handle to its `incarnations` file.
 pub struct Incarnations {
     data: PathBuf,
     node: NodeId,
-    file: IdentityFile<Stored>,
-    /// Locked while the file is written. `None` once the node has stopped, as another process may own the file then.
-    stored: Mutex<Option<Stored>>,
+    file: IdentityFile<IncarnationsFile>,
+    /// The file's contents, locked during writes. `None` once the node has stopped, because another process may then
+    /// own the file.
+    stored: Mutex<Option<IncarnationsFile>>,
 }
 
 impl Incarnations {
-    /// Records a new process durably, and returns the processes before it. Fails if the directory was ever refused.
-    pub fn begin(
+    /// Durably records a new process start and returns the earlier incarnations. Fails if the cluster ever rejected
+    /// this directory.
+    pub fn record_start(
         data: &Path,
         node: NodeId,
         (start, process): (u64, u64),
     ) -> Result<(Incarnations, Vec<Incarnation>), ServerError> {
-        let file = IdentityFile::<Stored>::at(data.join(FILE));
+        let file = IdentityFile::<IncarnationsFile>::at(data.join(FILE));
         let mut stored = file.load()?.unwrap_or_default();
         if let Some(reason) = stored.refusal {
             return Err(ServerError::StaleDirectory { path: show::path(data), node: node.0, reason });
@@ -91,7 +96,8 @@ impl Incarnations {
         Ok((Incarnations { data: data.to_owned(), node, file, stored: Mutex::new(Some(stored)) }, history))
     }
 
-    /// Stores the next generation with the incarnations of the other nodes. Returns it once it is durable.
+    /// Increments the generation (the counter that reveals disk rollbacks) and saves it with the peers' incarnations.
+    /// Returns the new generation once it is durable, or `None` if the node has stopped.
     fn advance(&self, peers: BTreeMap<NodeId, Incarnation>) -> Result<Option<u64>, ServerError> {
         let mut stored = self.stored.lock();
         let Some(stored) = stored.as_mut() else { return Ok(None) };
@@ -103,7 +109,8 @@ impl Incarnations {
         Ok(Some(generation))
     }
 
-    /// Records a refusal, so that later starts fail even if they reach only nodes that know no better.
+    /// Records that the cluster rejected this directory, so that later starts fail even if they reach only nodes that
+    /// are unaware of the rollback.
     fn refuse(&self, reason: String) -> ServerError {
         if let Some(stored) = self.stored.lock().as_mut() {
             stored.refusal = Some(reason.clone());
@@ -115,7 +122,8 @@ impl Incarnations {
     }
 }
 
-/// Keeps the file and the network in step until it is dropped. Drop it before the data directory is unlocked.
+/// Keeps the `incarnations` file in sync with the network layer until dropped. Drop it before unlocking the data
+/// directory.
 pub struct RollbackGuard {
     incarnations: Arc<Incarnations>,
     network: Arc<TonicNetwork>,
@@ -123,21 +131,21 @@ pub struct RollbackGuard {
 }
 
 impl RollbackGuard {
-    /// Call it before the network listens. A node that `stores_nothing` is no witness across restarts, so that it
-    /// need not be rolled back together with its cluster.
-    pub fn new(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>, stores_nothing: bool) -> RollbackGuard {
+    /// Creates the guard, which must happen before the network starts listening. An accelerator node does not
+    /// persist its peers' incarnations, so it need not be rolled back together with its cluster.
+    pub fn new(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>, is_accelerator: bool) -> RollbackGuard {
         network.suspend_links();
         for (node, entry) in incarnations.stored.lock().iter().flat_map(|stored| &stored.peers) {
             if let Ok(node) = node.parse() {
                 network.restore_incarnation(NodeId(node), (*entry).into());
             }
         }
-        let task = (!stores_nothing).then(|| tokio::spawn(advance_often(incarnations.clone(), network.clone())));
+        let task = (!is_accelerator).then(|| tokio::spawn(advance_periodically(incarnations.clone(), network.clone())));
         RollbackGuard { incarnations, network, task }
     }
 
-    /// Runs `start` once no reachable node objects to this process, and meanwhile looks for nodes that have moved.
-    /// `seeds` are addresses to try beside the known ones.
+    /// Checks that no reachable node rejects this process as outdated, then runs `start`. Meanwhile searches for nodes
+    /// whose addresses have changed. `seeds` are addresses to try in addition to the known ones.
     pub async fn admit<T>(
         &self,
         seeds: &[String],
@@ -148,23 +156,24 @@ impl RollbackGuard {
         tokio::select! {
             biased;
             started = start => started.map_err(|error| self.classify(error)),
-            never = self.discover_often(seeds) => match never {},
+            never = self.discover_periodically(seeds) => match never {},
         }
     }
 
-    async fn discover_often(&self, seeds: &[String]) -> Infallible {
+    async fn discover_periodically(&self, seeds: &[String]) -> Infallible {
         loop {
-            sleep(DISCOVER_EVERY).await;
+            sleep(DISCOVERY_INTERVAL).await;
             self.network.discover(seeds).await;
         }
     }
 
-    /// Makes the error that ends the node permanent, if its cause is an outdated data directory.
+    /// If the error was caused by an outdated data directory, saves the rejection on disk, so that later starts fail
+    /// too. Returns other errors unchanged.
     pub fn classify(&self, error: ServerError) -> ServerError {
         match error {
             ServerError::Stopped(reason) if self.network.is_stale() => self.incarnations.refuse(reason),
             ServerError::Cluster(ClusterError::Change(ChangeError::Refused(
-                refusal @ CatalogRefusal::DirectorySetBack { .. },
+                refusal @ CatalogRefusal::DirectoryRolledBack { .. },
             ))) => self.incarnations.refuse(refusal.to_string()),
             error => error,
         }
@@ -178,12 +187,12 @@ impl Drop for RollbackGuard {
     }
 }
 
-async fn advance_often(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>) {
+async fn advance_periodically(incarnations: Arc<Incarnations>, network: Arc<TonicNetwork>) {
     loop {
-        // Either outcome is a reason to write.
-        let _ = timeout(GENERATION_EVERY, network.new_incarnation()).await;
+        // Write the file when a peer has restarted or when the interval elapses.
+        let _ = timeout(GENERATION_INTERVAL, network.new_incarnation()).await;
         let (incarnations, peers) = (incarnations.clone(), network.incarnations());
-        // A single node has no witness, so it need not write.
+        // A single node has no peer that could detect a rollback, so skip the write.
         if peers.is_empty() {
             continue;
         }
@@ -199,30 +208,33 @@ async fn advance_often(incarnations: Arc<Incarnations>, network: Arc<TonicNetwor
 mod tests {
     use super::*;
 
-    fn begin(data: &Path, start: u64) -> Result<(Incarnations, Vec<Incarnation>), ServerError> {
-        Incarnations::begin(data, NodeId(2), (start, u64::MAX - start))
+    fn record_start(data: &Path, start: u64) -> Result<(Incarnations, Vec<Incarnation>), ServerError> {
+        Incarnations::record_start(data, NodeId(2), (start, u64::MAX - start))
     }
 
     #[test]
-    fn begin_returns_the_earlier_starts_with_their_last_generation() {
-        let data = tempfile::tempdir().expect("a directory");
-        let (first, history) = begin(data.path(), 1).expect("a new directory");
+    fn recording_a_start_returns_earlier_starts_with_their_last_saved_generation_counter() {
+        let data = tempfile::tempdir().expect("create a temporary directory");
+        let (first, history) = record_start(data.path(), 1).expect("first start in a new directory");
         assert!(history.is_empty());
         let peer = Incarnation { start_counter: 3, process_id: u64::MAX, generation: 9 };
-        assert_eq!(first.advance([(NodeId(1), peer)].into()).expect("written"), Some(1));
+        assert_eq!(first.advance([(NodeId(1), peer)].into()).expect("write the file"), Some(1));
 
-        let (second, history) = begin(data.path(), 2).expect("a restart");
+        let (second, history) = record_start(data.path(), 2).expect("second start");
         assert_eq!(history, [Incarnation { start_counter: 1, process_id: u64::MAX - 1, generation: 1 }]);
         assert_eq!(second.stored.lock().as_ref().map(|stored| stored.peers["1"].into()), Some(peer));
     }
 
     #[test]
-    fn begin_after_a_refusal_fails_with_the_same_advice() {
-        let data = tempfile::tempdir().expect("a directory");
-        let refusal = begin(data.path(), 1).expect("a new directory").0.refuse("node 1 knows better".to_owned());
+    fn start_fails_with_the_same_error_once_the_cluster_has_rejected_the_data_directory() {
+        let data = tempfile::tempdir().expect("create a temporary directory");
+        let refusal = record_start(data.path(), 1)
+            .expect("first start in a new directory")
+            .0
+            .refuse("node 1 knows better".to_owned());
         assert!(refusal.to_string().contains("`stator nodes remove 2`"), "{refusal}");
         for start in 2..4 {
-            let error = begin(data.path(), start).map(drop).expect_err("refused");
+            let error = record_start(data.path(), start).map(drop).expect_err("refused");
             assert_eq!((error.to_string(), error.exit_code()), (refusal.to_string(), 78));
         }
     }

@@ -1,4 +1,4 @@
-//! The program `stator`: settings, wiring, subcommands, order of shutdown. What decides anything lives in other crates.
+//! The `stator` binary: settings, wiring, subcommands and shutdown order. The core logic lives in other crates.
 
 mod access_key;
 mod admin;
@@ -6,6 +6,7 @@ mod admission;
 mod allocator;
 mod assembly;
 mod audit;
+mod ca_rotation;
 mod commands;
 mod credentials;
 mod edge;
@@ -14,15 +15,14 @@ mod functions;
 mod health;
 mod identity;
 mod incarnations;
+mod local_discovery;
 mod logging;
 mod membership;
 mod memory;
-mod neighbours;
 mod objects;
 mod open_files;
 mod regions;
 mod reload;
-mod renewal;
 mod settings;
 mod show;
 mod shutdown;
@@ -36,21 +36,23 @@ use std::{
 };
 
 fn main() -> ExitCode {
-    // Called by a server for one of its functions, this program is the sandbox's helper. First of all, while there is one thread.
+    // A server re-executes this binary as the sandbox helper for a function. Check for that first, while the process
+    // has only one thread.
     if let Some(code) = stator_functions::sandbox::entry() {
         return code;
     }
-    // Raft's cores reserve queues of which they touch little. With huge pages each touch would cost 2 MiB: four fifths of the memory
-    // of a node with many partitions. Where the kernel refuses, it is only memory that is lost.
+    // Raft groups allocate large queues and touch little of them. With huge pages each touch would cost 2 MiB, adding
+    // up to 80% of the memory of a node with many partitions. If the kernel refuses, the only cost is higher memory
+    // use.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let error = match settings::read(std::env::args_os()).and_then(commands::run) {
         Ok(code) => return code,
         Err(error) => error,
     };
     match &error {
-        // Help and version go to the standard output and are no error.
-        ServerError::CommandLine(told) => {
-            if told.print().is_err() && !told.use_stderr() {
+        // clap also reports `--help` and `--version` this way. They go to stdout and are not failures.
+        ServerError::CommandLine(clap_error) => {
+            if clap_error.print().is_err() && !clap_error.use_stderr() {
                 return ExitCode::FAILURE;
             }
         }

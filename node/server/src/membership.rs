@@ -1,13 +1,14 @@
-//! How a node comes to its cluster: it makes one, joins one, or is in one already. And how it keeps what it knows of it.
+//! Establishes the node's cluster membership (bootstrap, join or restart), and keeps the stored membership data up to
+//! date.
 
 use crate::{
-    assembly::{Joining, NodeSettings},
+    assembly::{JoinSettings, NodeSettings},
     credentials::CredentialFiles,
     error::ServerError,
     identity::{Identity, IdentityFile, Membership, State, cluster_name},
     incarnations::{Incarnations, RollbackGuard},
-    neighbours,
-    settings::Place,
+    local_discovery,
+    settings::ArnSettings,
 };
 use prometheus_client::registry::Registry;
 use stator_catalog::{ClusterIdentity, FIRST_NODE, NodeInfo, NodeState};
@@ -19,19 +20,19 @@ use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 const REGION_DEFAULT: &str = "us-east-1";
 const ACCOUNT_DEFAULT: &str = "000000000000";
-/// For so long a node tries to join through one that does not answer: it may be starting, too.
-const JOIN_MAX: Duration = Duration::from_secs(60);
-const JOIN_ATTEMPT_MAX: Duration = Duration::from_secs(10);
-const JOIN_PAUSE: Duration = Duration::from_millis(500);
+/// How long a node keeps retrying to join through an unresponsive peer, which may still be starting.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+const JOIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// `host:port` of this node, for others.
+/// The `host:port` addresses that this node advertises to peers and clients.
 pub struct Addresses {
     pub peer: String,
     pub client: String,
 }
 
-/// A node that knows its cluster, and whose start is counted on disk.
-pub struct Standing {
+/// The membership state of a node that knows its cluster and has recorded this start on disk.
+pub struct MembershipState {
     file: IdentityFile,
     pub credentials: CredentialFiles,
     identity: Identity,
@@ -40,14 +41,15 @@ pub struct Standing {
     transport_identity: stator_transport::Identity,
 }
 
-impl Standing {
-    /// Finds out, or makes, what this node is.
-    pub async fn reach(
+impl MembershipState {
+    /// Loads the node's identity, bootstrapping or joining a cluster if it has none yet, and records this start on
+    /// disk.
+    pub async fn establish(
         node_settings: &NodeSettings,
         directory: &DataDirectory,
         addresses: &Addresses,
         environment: &Environment,
-    ) -> Result<Standing, ServerError> {
+    ) -> Result<MembershipState, ServerError> {
         let file = IdentityFile::of(directory.path());
         let credentials = CredentialFiles::of(directory.path());
         let mut identity = match file.load()? {
@@ -62,14 +64,13 @@ impl Standing {
         let joining = node_settings.peers.as_ref().and_then(|peers| peers.join.as_ref());
         let member = match (identity.member.take(), joining) {
             (Some(member), _) => member,
-            (None, None) if node_settings.stores_nothing => {
+            (None, None) if node_settings.is_accelerator => {
                 return Err(ServerError::Usage(
-                    "a node that stores nothing needs a cluster: give `stator accelerator` --join HOST:PORT, the --peer-listen of one \
-                     of its nodes"
+                    "an accelerator node must join an existing cluster: pass --join HOST:PORT to `stator accelerator`, using the --peer-listen address of one of the cluster's nodes"
                         .to_owned(),
                 ));
             }
-            (None, None) => found(&node_settings.place, &credentials, environment)?,
+            (None, None) => bootstrap_cluster(&node_settings.arn, &credentials, environment)?,
             (None, Some(joining)) => {
                 let request = JoinRequest {
                     advertised_address: addresses.peer.clone(),
@@ -77,17 +78,17 @@ impl Standing {
                     zone: node_settings.zone.clone(),
                     version: env!("CARGO_PKG_VERSION").to_owned(),
                     format: node_settings.format,
-                    stores_nothing: node_settings.stores_nothing,
+                    is_accelerator: node_settings.is_accelerator,
                     attempt_id: identity.directory.to_be_bytes().to_vec().into(),
                     ..JoinRequest::default()
                 };
                 join_through((joining, &node_settings.data), request, &credentials, environment).await?
             }
         };
-        check_place(&member, &node_settings.place)?;
+        check_arn_settings(&member, &node_settings.arn)?;
         if node_settings.peers.is_none() && !(member.node() == FIRST_NODE && member.contacts.is_empty()) {
             return Err(ServerError::Usage(format!(
-                "{} holds a node of a cluster of several nodes: start it with `stator start`",
+                "{} belongs to a multi-node cluster: start it with `stator start`",
                 directory.path().display()
             )));
         }
@@ -95,13 +96,20 @@ impl Standing {
         identity.member = Some(member.clone());
         file.save(&identity)?;
         let (node, start, process) = (member.node(), identity.starts, environment.random.next_u64());
-        let (incarnations, history) = Incarnations::begin(directory.path(), node, (start, process))?;
+        let (incarnations, history) = Incarnations::record_start(directory.path(), node, (start, process))?;
         let (cluster, address) = (member.cluster_name(), addresses.peer.clone());
         let transport_identity = stator_transport::Identity { cluster, node, start, process, history, address };
-        Ok(Standing { file, credentials, identity, member, incarnations: Arc::new(incarnations), transport_identity })
+        Ok(MembershipState {
+            file,
+            credentials,
+            identity,
+            member,
+            incarnations: Arc::new(incarnations),
+            transport_identity,
+        })
     }
 
-    /// Creates the node's network, with the addresses and incarnations of other nodes that were known last.
+    /// Creates the node's network layer, initialized with the last known addresses and incarnations of the other nodes.
     pub fn network(
         &self,
         node_settings: &NodeSettings,
@@ -111,14 +119,14 @@ impl Standing {
         let (identity, credentials) = (self.transport_identity.clone(), self.credentials.read()?);
         let network = Arc::new(TonicNetwork::new(identity, environment.clone(), credentials, registry)?);
         for (node, address) in self.member.contacts() {
-            network.introduce(node, address);
+            network.register_peer(node, address);
         }
-        let guard = RollbackGuard::new(self.incarnations.clone(), network.clone(), node_settings.stores_nothing);
+        let guard = RollbackGuard::new(self.incarnations.clone(), network.clone(), node_settings.is_accelerator);
         Ok((network, guard))
     }
 
-    /// What makes the cluster, as long as it may not be made.
-    pub fn founder(&self) -> Result<Option<ClusterIdentity>, ServerError> {
+    /// Returns the identity with which to initialize the cluster, or `None` if this node is not bootstrapping it.
+    pub fn bootstrap_identity(&self) -> Result<Option<ClusterIdentity>, ServerError> {
         if self.member.state == State::Joined {
             return Ok(None);
         }
@@ -126,11 +134,11 @@ impl Standing {
             cluster_id: self.member.cluster,
             region: self.member.region.clone(),
             account_id: self.member.account_id.clone(),
-            authority: self.credentials.authority()?,
+            authority: self.credentials.read_ca()?,
         }))
     }
 
-    /// What the node says of itself at this start.
+    /// Returns the information that the node registers in the catalog for this start.
     pub fn node_start(&self, addresses: Addresses, node_settings: &NodeSettings) -> NodeInfo {
         NodeInfo {
             directory: self.identity.directory,
@@ -143,21 +151,22 @@ impl Standing {
         }
     }
 
-    /// The cluster knows the node.
-    pub fn joined(&mut self) -> Result<(), ServerError> {
-        if self.member.state == State::Founding {
+    /// Records that the node is registered in the catalog, and deletes the local copy of the CA key.
+    pub fn mark_joined(&mut self) -> Result<(), ServerError> {
+        if self.member.state == State::Bootstrapping {
             self.member.state = State::Joined;
-            self.keep()?;
+            self.save()?;
         }
-        self.credentials.hand_over()
+        self.credentials.remove_ca_key()
     }
 
-    fn keep(&mut self) -> Result<(), ServerError> {
+    fn save(&mut self) -> Result<(), ServerError> {
         self.identity.member = Some(self.member.clone());
         Ok(self.file.save(&self.identity)?)
     }
 
-    /// Runs for as long as the node does: keeps addresses for the next start, and shuts out who was removed.
+    /// Watches the catalog for the lifetime of the node. Saves peer addresses for the next start, and blocks nodes that
+    /// were removed.
     pub async fn follow(mut self, node: Arc<Node>, network: Arc<TonicNetwork>) {
         loop {
             let catalog = node.catalog();
@@ -175,62 +184,66 @@ impl Standing {
             }
             if contacts != self.member.contacts {
                 self.member.contacts = contacts;
-                if let Err(error) = self.keep() {
+                if let Err(error) = self.save() {
                     tracing::error!("{}", error.explain());
                 }
             }
             let seen = catalog.revision();
-            node.catalog_becomes(|catalog| catalog.revision() > seen, Deadline(Duration::MAX)).await;
+            node.wait_for_catalog(|catalog| catalog.revision() > seen, Deadline(Duration::MAX)).await;
         }
     }
 }
 
-fn found(place: &Place, credentials: &CredentialFiles, environment: &Environment) -> Result<Membership, ServerError> {
-    if place.region.is_none() {
+fn bootstrap_cluster(
+    arn: &ArnSettings,
+    credentials: &CredentialFiles,
+    environment: &Environment,
+) -> Result<Membership, ServerError> {
+    if arn.region.is_none() {
         tracing::info!(
-            "the new cluster's region is {REGION_DEFAULT} and cannot change. Linked clusters need different regions: if you plan several, \
-             start anew with an empty directory and --region"
+            "the new cluster's region is {REGION_DEFAULT} and cannot be changed later. Linked clusters need different regions: if you plan several, start again with an empty directory and --region"
         );
     }
     let cluster = environment.random.next_u128();
-    credentials.found(&cluster_name(cluster), FIRST_NODE)?;
+    credentials.bootstrap(&cluster_name(cluster), FIRST_NODE)?;
     Ok(Membership {
         cluster,
         node: FIRST_NODE.0,
-        region: place.region.clone().unwrap_or_else(|| REGION_DEFAULT.to_owned()),
-        account_id: place.account_id.clone().unwrap_or_else(|| ACCOUNT_DEFAULT.to_owned()),
-        state: State::Founding,
+        region: arn.region.clone().unwrap_or_else(|| REGION_DEFAULT.to_owned()),
+        account_id: arn.account_id.clone().unwrap_or_else(|| ACCOUNT_DEFAULT.to_owned()),
+        state: State::Bootstrapping,
         contacts: BTreeMap::new(),
     })
 }
 
 async fn join_through(
-    (joining, data): (&Joining, &Path),
+    (joining, data): (&JoinSettings, &Path),
     mut request: JoinRequest,
     credentials: &CredentialFiles,
     environment: &Environment,
 ) -> Result<Membership, ServerError> {
     let key = NodeKey::generate()?;
     request.public_key = key.public_key.clone().into();
-    let until = environment.clock.elapsed() + JOIN_MAX;
+    let until = environment.clock.elapsed() + JOIN_TIMEOUT;
     let mut secret = joining.secret.clone();
     let mut failures = 0_u32;
     let reply = loop {
-        match attempt((&joining.address, data), &mut secret, request.clone(), environment).await {
+        match try_join((&joining.address, data), &mut secret, request.clone(), environment).await {
             Ok(reply) => break reply,
             Err(ServerError::Transport(error @ TransportError::JoinUnreachable { .. }))
                 if environment.clock.elapsed() < until =>
             {
                 failures += 1;
-                // Ever more rarely: it is mostly the same.
+                // Log with exponential backoff, because the error is usually the same each time.
                 if failures.is_power_of_two() {
                     tracing::warn!("{error}; trying again");
                 }
-                environment.sleep(JOIN_PAUSE).await;
+                environment.sleep(JOIN_RETRY_DELAY).await;
             }
-            // The node on this machine that is joined at that port is not the one that was meant.
+            // Local discovery got the secret from a node on this machine that uses the same port, but the join address
+            // refers to a different node.
             Err(ServerError::Transport(TransportError::SecretWrong { .. })) if joining.secret.is_none() => {
-                return Err(neighbours::secret_needed(&joining.address));
+                return Err(local_discovery::secret_needed(&joining.address));
             }
             Err(error) => return Err(error),
         }
@@ -240,8 +253,9 @@ async fn join_through(
     membership(reply)
 }
 
-/// Keeps the secret that it finds: a reply may get lost, and the secret is good for one node.
-async fn attempt(
+/// Makes one join attempt. A secret obtained through local discovery is kept for retries, because the reply may be lost
+/// and the secret admits only one node.
+async fn try_join(
     (address, data): (&str, &Path),
     secret: &mut Option<JoinSecret>,
     request: JoinRequest,
@@ -250,13 +264,13 @@ async fn attempt(
     let secret = match secret {
         Some(secret) => secret,
         None => {
-            let found = environment.timeout(JOIN_ATTEMPT_MAX, neighbours::join_secret(address, data)).await;
-            let reason = "no answer in time".to_owned();
+            let found = environment.timeout(JOIN_ATTEMPT_TIMEOUT, local_discovery::join_secret(address, data)).await;
+            let reason = "timed out".to_owned();
             let found = found.ok_or_else(|| TransportError::JoinUnreachable { address: address.to_owned(), reason })?;
             secret.insert(found?)
         }
     };
-    Ok(join(environment, address, secret, request, JOIN_ATTEMPT_MAX).await?)
+    Ok(join(environment, address, secret, request, JOIN_ATTEMPT_TIMEOUT).await?)
 }
 
 fn membership(reply: JoinReply) -> Result<Membership, ServerError> {
@@ -273,14 +287,13 @@ fn membership(reply: JoinReply) -> Result<Membership, ServerError> {
     })
 }
 
-fn check_place(member: &Membership, place: &Place) -> Result<(), ServerError> {
-    let check = |flag: &str, asked: &Option<String>, fixed: &str| match asked {
-        Some(asked) if asked != fixed => Err(ServerError::Usage(format!(
-            "{flag} {asked}: the cluster's first start fixed it as {fixed}; leave the setting out, or begin a new cluster in \
-             another data directory"
+fn check_arn_settings(member: &Membership, arn: &ArnSettings) -> Result<(), ServerError> {
+    let check = |flag: &str, requested: &Option<String>, fixed: &str| match requested {
+        Some(requested) if requested != fixed => Err(ServerError::Usage(format!(
+            "{flag} {requested}: this was fixed as {fixed} when the cluster was created; omit the setting, or create a new cluster in another data directory"
         ))),
         _ => Ok(()),
     };
-    check("--region", &place.region, &member.region)?;
-    check("--account-id", &place.account_id, &member.account_id)
+    check("--region", &arn.region, &member.region)?;
+    check("--account-id", &arn.account_id, &member.account_id)
 }

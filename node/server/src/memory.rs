@@ -5,29 +5,31 @@ use stator_gateway::CODE_BODY_BYTES_MAX;
 const MIB: u64 = 1 << 20;
 /// The program's code, its threads and other fixed costs.
 const PROGRAM_BYTES: u64 = 64 * MIB;
-/// The largest request, an upload of a function's code, with some room for others.
+/// Size of the largest request (a function code upload), plus a margin for other requests.
 const LARGEST_REQUEST_BYTES: u64 = CODE_BODY_BYTES_MAX as u64 + 2 * MIB;
-/// Half of it holds the items of the largest BatchGetItem and the reply built from them.
+/// Minimum budget for replies. Half of it fits the items of the largest BatchGetItem and the reply built from them.
 const REPLIES_BYTES_MIN: u64 = 64 * MIB;
-/// Several of the largest transactions.
+/// Minimum budget for commands forwarded by other nodes. It fits several transactions of the maximum size.
 const FORWARDED_BYTES_MIN: u64 = 16 * MIB;
-/// Three quarters of it hold the effects of the largest command.
+/// Minimum budget for write effects (row changes that are computed but not yet applied). Three quarters of this budget
+/// fit the effects of the largest command.
 const EFFECTS_BYTES_MIN: u64 = 32 * MIB;
 
-/// The most that each part may use, in bytes.
+/// The memory limit of each node component, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MemoryBudget {
-    /// Not given to any part: the program, connections, Raft groups, temporary copies and the allocator's free pages.
+    /// Memory not assigned to any component. It covers the program, connections, Raft groups, temporary copies and the
+    /// allocator's free pages.
     pub headroom: u64,
     /// Request bodies whose signatures are not yet verified.
     pub unauthenticated: u64,
     pub requests: u64,
     pub replies: u64,
-    /// Commands from other nodes. The replies to them get as much again.
+    /// Budget for commands forwarded by other nodes. Their replies have a separate budget of the same size.
     pub forwarded: u64,
     /// Idempotency tokens of transactions.
     pub request_tokens: u64,
-    /// Effects of writes that are evaluated and not yet applied.
+    /// Row changes (effects) of writes that have been evaluated but not yet applied.
     pub effects: u64,
     pub accelerator: u64,
     /// Block cache, write buffers and recent log entries.
@@ -35,12 +37,12 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// `accelerator`: the value of `--accelerator-memory`. A node that `stores_nothing` gives the storage's share to
-    /// the accelerator.
+    /// Splits `memory` bytes among the components. `accelerator` is the value of `--accelerator-memory`. An accelerator
+    /// node gives the remainder to the accelerator instead of the storage.
     ///
-    /// From 512 MiB on the parts add up to at most `memory`, unless `accelerator` is too large for that. Below, some
-    /// parts keep the minimum that the largest request or reply needs.
-    pub fn divide(memory: u64, accelerator: Option<u64>, stores_nothing: bool) -> MemoryBudget {
+    /// For 512 MiB or more, the budgets add up to at most `memory`, unless `accelerator` is too large. Below 512 MiB
+    /// the total can be higher, because some components keep the minimum that the largest request or reply needs.
+    pub fn divide(memory: u64, accelerator: Option<u64>, is_accelerator: bool) -> MemoryBudget {
         let mut budget = MemoryBudget {
             headroom: PROGRAM_BYTES + memory / 32,
             unauthenticated: LARGEST_REQUEST_BYTES,
@@ -53,7 +55,7 @@ impl MemoryBudget {
             storage: memory / 8,
         };
         let rest = memory.saturating_sub(budget.total());
-        if !stores_nothing {
+        if !is_accelerator {
             budget.storage += rest;
         } else if accelerator.is_none() {
             budget.accelerator += rest;
@@ -68,7 +70,7 @@ impl MemoryBudget {
     }
 }
 
-/// A part of the budget as a length.
+/// Converts a byte budget to `usize`, saturating on overflow.
 pub fn as_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
@@ -78,23 +80,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parts_add_up_to_the_limit_from_512_mib_on() {
+    fn component_budgets_add_up_to_the_memory_limit_if_it_is_at_least_512_mib() {
         for memory in (512..2_048).chain([8 << 10, 1 << 20]).map(|mib| mib * MIB) {
-            for (accelerator, stores_nothing) in [(None, false), (None, true), (Some(memory / 8), false)] {
-                assert_eq!(MemoryBudget::divide(memory, accelerator, stores_nothing).total(), memory);
+            for (accelerator, is_accelerator) in [(None, false), (None, true), (Some(memory / 8), false)] {
+                assert_eq!(MemoryBudget::divide(memory, accelerator, is_accelerator).total(), memory);
             }
         }
     }
 
     #[test]
-    fn the_total_shows_when_the_parts_do_not_fit() {
+    fn budgets_exceed_the_memory_limit_if_it_is_tiny_or_the_cache_size_is_too_large() {
         assert!(MemoryBudget::divide(128 * MIB, None, false).total() > 128 * MIB);
         assert!(MemoryBudget::divide(512 * MIB, Some(512 * MIB), false).total() > 512 * MIB);
         assert_eq!(MemoryBudget::divide(512 * MIB, Some(u64::MAX), false).total(), u64::MAX);
     }
 
     #[test]
-    fn the_rest_goes_to_the_storage_or_on_an_accelerator_node_to_the_accelerator() {
+    fn remaining_memory_goes_to_storage_or_to_cache_on_accelerator_node() {
         assert!(MemoryBudget::divide(8_192 * MIB, None, false).storage > 4_096 * MIB);
         assert!(MemoryBudget::divide(8_192 * MIB, None, true).accelerator > 3_584 * MIB);
     }

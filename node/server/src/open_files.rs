@@ -1,45 +1,45 @@
-//! Open files: as many as the system allows, shared out so that connections leave enough to the storage.
+//! Raises the open file limit and divides it so that connections leave enough file descriptors for storage.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use stator_transport::STRANGERS_MAX;
+use stator_transport::UNAUTHENTICATED_PEERS_MAX;
 
-/// Log segments, links to other nodes and functions need no more, all together.
+/// Maximum number of file descriptors reserved for log segments, peer connections and functions combined.
 const OTHERS_MAX: usize = 1_024;
 
-/// How many files this process may have open, and for what.
+/// The process's open file limit, and how it is divided.
 pub struct OpenFiles {
     all: usize,
-    /// Of them for the storage's table files.
+    /// File descriptors reserved for the storage engine's table files.
     pub tables: usize,
-    /// Of them for connections of clients.
+    /// File descriptors available for client connections.
     clients: usize,
 }
 
 impl OpenFiles {
-    /// Raises the limit as far as this process may. Many systems begin with 1,024, for programs of long ago, and allow far more.
-    pub fn claim(tables_max: usize) -> OpenFiles {
+    /// Raises the soft open file limit to the hard limit, and divides it. Many systems default to 1,024 for legacy
+    /// programs but allow far more.
+    pub fn raise_limit(tables_max: usize) -> OpenFiles {
         let found = getrlimit(Resource::Nofile);
         let raised = setrlimit(Resource::Nofile, Rlimit { current: found.maximum, maximum: found.maximum });
         let limit = if raised.is_ok() { found.maximum } else { found.current };
         let all = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        OpenFiles::share(all, tables_max)
+        OpenFiles::divide(all, tables_max)
     }
 
-    fn share(all: usize, tables_max: usize) -> OpenFiles {
-        // Whoever reaches the port for other nodes can take so many.
-        let left = all.saturating_sub(STRANGERS_MAX);
+    fn divide(all: usize, tables_max: usize) -> OpenFiles {
+        // Reserve descriptors for unauthenticated connections, which anyone who can reach the peer port can open.
+        let left = all.saturating_sub(UNAUTHENTICATED_PEERS_MAX);
         let (tables, others) = ((left / 4).min(tables_max), (left / 4).min(OTHERS_MAX));
         OpenFiles { all, tables, clients: left - tables - others }
     }
 
-    /// Keeps clients within their share.
-    pub fn bound(&self, gateway: &mut stator_gateway::Settings) {
-        gateway.strangers_max = gateway.strangers_max.min(self.clients / 4);
-        gateway.connections_max = gateway.connections_max.min(self.clients - gateway.strangers_max);
+    /// Lowers the gateway's connection limits to fit the file descriptors available for clients.
+    pub fn limit_connections(&self, gateway: &mut stator_gateway::Settings) {
+        gateway.unauthenticated_connections_max = gateway.unauthenticated_connections_max.min(self.clients / 4);
+        gateway.connections_max = gateway.connections_max.min(self.clients - gateway.unauthenticated_connections_max);
         if gateway.connections_max < gateway.requests_max {
             tracing::warn!(
-                "clients get only {} connections, as this process may open only {} files: allow it 65536 \
-                 (`ulimit -Hn`, systemd's LimitNOFILE=, a container's --ulimit nofile=)",
+                "client connections are limited to {}, because this process may open only {} files: raise the limit to 65536 (`ulimit -Hn`, systemd's LimitNOFILE=, or a container's --ulimit nofile=)",
                 gateway.connections_max,
                 self.all
             );
@@ -53,15 +53,15 @@ mod tests {
     use stator_gateway::Settings;
 
     #[test]
-    fn connections_leave_files_to_the_storage() {
+    fn connection_limits_leave_file_descriptors_for_storage() {
         let bounded = |all: usize| {
-            let (files, mut gateway) = (OpenFiles::share(all, 512), Settings::default());
-            files.bound(&mut gateway);
-            (files.tables, gateway.strangers_max, gateway.connections_max)
+            let (files, mut gateway) = (OpenFiles::divide(all, 512), Settings::default());
+            files.limit_connections(&mut gateway);
+            (files.tables, gateway.unauthenticated_connections_max, gateway.connections_max)
         };
-        let most = Settings::default();
-        assert_eq!(bounded(usize::MAX), (512, most.strangers_max, most.connections_max));
-        assert_eq!(bounded(65_536), (512, most.strangers_max, most.connections_max));
+        let defaults = Settings::default();
+        assert_eq!(bounded(usize::MAX), (512, defaults.unauthenticated_connections_max, defaults.connections_max));
+        assert_eq!(bounded(65_536), (512, defaults.unauthenticated_connections_max, defaults.connections_max));
         assert_eq!(bounded(1_024), (128, 64, 192));
         assert_eq!(bounded(100), (0, 0, 0));
     }

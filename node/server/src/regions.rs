@@ -1,76 +1,83 @@
-//! The first meeting of two clusters, as the one that is asked sees it; and how they describe themselves.
+//! The receiving side of the handshake that links two clusters, and conversions of the cluster descriptions that they
+//! exchange.
 
-use crate::admission::{ADMIT_MAX, refusal};
+use crate::admission::{ADMIT_TIMEOUT, refusal};
 use sha2::{Digest, Sha256};
 use stator_audit::Identity;
-use stator_catalog::{Catalog, Change, Introduction, LinkedRegion, RegionChange, RegionTokenHash};
+use stator_catalog::{Catalog, Change, LinkOrigin, LinkedRegion, RegionChange, RegionTokenHash};
 use stator_item::RegionId;
 use stator_regions::Links;
-use stator_transport::{Cluster, MeetReply, MeetRequest, Refusal};
+use stator_transport::{Cluster, LinkRegionReply, LinkRegionRequest, Refusal};
 
-/// Links with a cluster that comes with a region secret. `caller` is set once that is found good.
-pub async fn meet(links: &Links, request: MeetRequest, caller: &mut Identity) -> Result<MeetReply, Refusal> {
+/// Links this cluster to a cluster that presents a region secret. Sets `caller` once the secret is verified.
+pub async fn accept_link(
+    links: &Links,
+    request: LinkRegionRequest,
+    caller: &mut Identity,
+) -> Result<LinkRegionReply, Refusal> {
     let (node, token) = (links.node(), hash(&request.token));
-    let regions = read(request.clusters).ok_or_else(|| Refusal::Impossible("it does not say who it is".to_owned()))?;
+    let regions = from_proto(request.clusters)
+        .ok_or_else(|| Refusal::Rejected("the request contains an invalid cluster ID".to_owned()))?;
     let first = regions.first().map_or(0, |region| region.cluster_id);
-    let deadline = node.deadline(ADMIT_MAX);
-    // Anybody may ask: who has no good secret must not have the cluster write. One just made may not be known here yet.
+    let deadline = node.deadline(ADMIT_TIMEOUT);
+    // The caller is unauthenticated, so verify the secret before writing to the catalog. This node's copy of the
+    // catalog may lack a new secret, so on failure check again against the latest catalog.
     let admits = |catalog: &Catalog| token.admits(catalog, first, node.environment().clock.wall_ms());
     if !admits(&node.catalog()) && !node.fresh_catalog(deadline).await.is_some_and(|newest| admits(&newest)) {
         return Err(Refusal::WrongToken);
     }
-    *caller = Identity::Invited;
-    // Both operators have to want it. The keys themselves come later, over the link.
+    *caller = Identity::SecretHolder;
+    // Both operators must opt in to copying access keys. The keys are transferred later, over the link.
     let disagreement = match (token.copies_keys(&node.catalog()), request.with_keys) {
         (true, false) => {
-            "its secret is for clusters that copy each other's access keys: add --with-keys, or have a secret made without it"
+            "the region secret was created with --with-keys: add --with-keys here, or create a secret without it"
         }
         (false, true) => {
-            "its secret was made without --with-keys: have another one made with it, or leave --with-keys out here"
+            "the region secret was created without --with-keys: create another one with it, or omit --with-keys here"
         }
         (true, true) | (false, false) => "",
     };
     if !disagreement.is_empty() {
-        return Err(Refusal::Impossible(disagreement.to_owned()));
+        return Err(Refusal::Rejected(disagreement.to_owned()));
     }
-    let link = RegionChange::Link { regions, account_id: request.account_id, by: Introduction::Token(token) };
+    let link = RegionChange::Link { regions, account_id: request.account_id, by: LinkOrigin::Token(token) };
     node.change(Change::Region(Box::new(link)), deadline).await.map_err(refusal)?;
     let catalog = node.catalog();
-    Ok(MeetReply { account_id: account_id(&catalog), clusters: described(Links::known(&catalog)) })
+    Ok(LinkRegionReply { account_id: account_id(&catalog), clusters: to_proto(Links::known_regions(&catalog)) })
 }
 
 pub fn account_id(catalog: &Catalog) -> String {
     catalog.identity().map(|cluster| cluster.account_id.clone()).unwrap_or_default()
 }
 
-/// How the catalog knows a region token.
+/// Returns the SHA-256 hash under which the catalog stores the token of a region secret.
 pub fn hash(token: &str) -> RegionTokenHash {
     RegionTokenHash(Sha256::digest(token.as_bytes()).into())
 }
 
-pub fn described(regions: Vec<LinkedRegion>) -> Vec<Cluster> {
+pub fn to_proto(regions: Vec<LinkedRegion>) -> Vec<Cluster> {
     let clusters = regions.into_iter().map(|region| Cluster {
         id: region.cluster_id.to_be_bytes().to_vec().into(),
         region: region.name,
-        ca_pem: region.authority_pem,
-        contacts: region.contacts,
+        ca_pem: region.ca_pem,
+        addresses: region.contacts,
     });
     clusters.collect()
 }
 
-/// `None`: an id is none.
-pub fn read(clusters: Vec<Cluster>) -> Option<Vec<LinkedRegion>> {
+/// Converts cluster descriptions from the wire format. Returns `None` if a cluster ID is malformed.
+pub fn from_proto(clusters: Vec<Cluster>) -> Option<Vec<LinkedRegion>> {
     let regions = clusters.into_iter().map(|cluster| {
         let cluster_id = u128::from_be_bytes(cluster.id[..].try_into().ok()?);
         Some(LinkedRegion {
             id: RegionId::of_cluster(cluster_id),
             cluster_id,
             name: cluster.region,
-            authority_pem: cluster.ca_pem,
-            // It tells that itself, when it is linked.
-            authority_version: 0,
-            contacts: cluster.contacts,
-            // The catalog says when.
+            ca_pem: cluster.ca_pem,
+            // The region reports its CA version itself once it is linked.
+            ca_version: 0,
+            contacts: cluster.addresses,
+            // The catalog sets the link time.
             linked_ms: 0,
         })
     });

@@ -1,6 +1,6 @@
-//! What the commands print on the standard output.
+//! Formatting and printing of command output on stdout.
 
-use crate::{admin::SILENCE_MAX, error::ServerError, logging::announce};
+use crate::{admin::NODE_DOWN_TIMEOUT, error::ServerError, logging::announce};
 use stator_proto::admin::Node;
 use std::{
     io::{self, Write},
@@ -13,10 +13,10 @@ use time::{
     macros::format_description,
 };
 
-const MOMENT: &[BorrowedFormatItem<'static>] =
+const TIMESTAMP_FORMAT: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
-/// The first error in writing to the standard output.
+/// The first error that occurred while writing to stdout.
 static OUTPUT_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// Prints one line. An error does not interrupt the command's work: [`check_output`] reports it later.
@@ -32,7 +32,7 @@ pub fn record(written: io::Result<()>) {
     }
 }
 
-/// Fails if any output of this process was lost. Commands that print without end must call it to stop.
+/// Fails if any write to stdout has failed. Commands that print indefinitely must call it to know when to stop.
 pub fn check_output() -> Result<(), ServerError> {
     match OUTPUT_ERROR.get() {
         None => Ok(()),
@@ -44,12 +44,13 @@ pub fn check_output() -> Result<(), ServerError> {
     }
 }
 
-/// A path that is right in every folder.
+/// Formats a path as an absolute path, so that it is valid from any working directory.
 pub fn path(path: &Path) -> String {
     path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string()
 }
 
-/// `stator ...` for the node of that data directory, as a shell takes it in every folder.
+/// Formats a shell-quoted `stator` command for the node with this data directory. The command works from any working
+/// directory.
 pub fn command(words: &str, data: &Path) -> String {
     let data = path(data);
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+@:,".contains(c);
@@ -57,7 +58,7 @@ pub fn command(words: &str, data: &Path) -> String {
     format!("`stator {words} --data {data}`")
 }
 
-/// Columns as wide as their widest cell, two spaces apart.
+/// Prints a table. Each column is as wide as its widest cell, and columns are two spaces apart.
 pub fn table(heads: &[&str], rows: Vec<Vec<String>>) {
     let widths: Vec<usize> = heads
         .iter()
@@ -80,7 +81,7 @@ pub fn table(heads: &[&str], rows: Vec<Vec<String>>) {
 
 pub fn nodes(nodes: &[Node]) {
     let rows = nodes.iter().map(|node| {
-        // Only a node that answers says what it has.
+        // Replica and leader counts are known only for nodes that respond.
         let counted = |count: u64| if node.alive && !node.accelerator { count.to_string() } else { "-".to_owned() };
         vec![
             node.id.to_string(),
@@ -101,16 +102,16 @@ fn state(node: &Node) -> &'static str {
         "leaving"
     } else if node.alive {
         "up"
-    } else if u128::from(node.heard_ms_ago) > SILENCE_MAX.as_millis() {
+    } else if u128::from(node.last_seen_ms_ago) > NODE_DOWN_TIMEOUT.as_millis() {
         "DOWN"
     } else {
-        "silent"
+        "unresponsive"
     }
 }
 
-/// Lines for a shell, after which every AWS tool calls this endpoint. What is unset would lead some of them elsewhere, or to other
-/// credentials. Many shells keep lines that begin with a space out of their history.
-pub fn access(endpoint_url: &str, region: &str, key_id: &str, secret: &str) -> String {
+/// Returns shell commands that point all AWS tools at this endpoint. They also unset variables that could override the
+/// endpoint or the credentials. The lines start with a space, which keeps them out of many shells' history.
+pub fn aws_env_commands(endpoint_url: &str, region: &str, key_id: &str, secret: &str) -> String {
     format!(
         "  export AWS_ENDPOINT_URL={endpoint_url}
   export AWS_REGION={region} AWS_DEFAULT_REGION={region}
@@ -122,7 +123,7 @@ pub fn access(endpoint_url: &str, region: &str, key_id: &str, secret: &str) -> S
     )
 }
 
-/// What a node says first, its address in the first line.
+/// Prints the node's startup message, with its URL on the first line.
 pub fn welcome(url: &str) {
     announce(&format!("Stator {} serves DynamoDB's API at {url}", env!("CARGO_PKG_VERSION")));
     if cfg!(debug_assertions) {
@@ -130,19 +131,20 @@ pub fn welcome(url: &str) {
     }
 }
 
-/// Where clients of the accelerator find a node.
+/// Prints the URL at which the node serves DAX clients.
 pub fn accelerator(url: &str) {
-    announce(&format!("Clients of DynamoDB Accelerator (DAX) reach it at {url}"));
+    announce(&format!("Serving DynamoDB Accelerator (DAX) clients at {url}"));
 }
 
-/// A count with a comma between thousands.
+/// Formats a number with commas as thousands separators.
 pub fn count(number: u64) -> String {
     let digits = number.to_string();
     let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
     groups.collect::<Vec<_>>().join(",")
 }
 
-/// A count with its noun, as `1 item` or `2,000 items`. `plural` ends in `s`, or in `ies` for a noun that ends in `y`.
+/// Formats a count with its noun, such as `1 item` or `2,000 items`. `plural` must end in `s`, or in `ies` for a noun
+/// that ends in `y`.
 pub fn counted(number: u64, plural: &str) -> String {
     match (number, plural.strip_suffix("ies")) {
         (1, Some(stem)) => format!("1 {stem}y"),
@@ -151,7 +153,7 @@ pub fn counted(number: u64, plural: &str) -> String {
     }
 }
 
-/// A time in its two largest units, as `5m 44s`. The second is left out if it is 0.
+/// Formats a duration in its two largest units, such as `5m 44s`. The smaller unit is omitted if it is 0.
 pub fn duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     let ((large, large_unit), (small, small_unit)) = match seconds {
@@ -164,25 +166,33 @@ pub fn duration(ms: u64) -> String {
     if small == 0 { format!("{large}{large_unit}") } else { format!("{large}{large_unit} {small}{small_unit}") }
 }
 
-/// Milliseconds since 1970 as a moment of UTC.
-pub fn moment(ms: u64) -> String {
-    let moment = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();
-    moment.and_then(|moment| moment.format(MOMENT).ok()).unwrap_or_else(|| "unknown".to_owned())
+/// Formats milliseconds since the Unix epoch as a UTC timestamp with millisecond precision.
+pub fn timestamp(ms: u64) -> String {
+    let timestamp = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();
+    timestamp.and_then(|timestamp| timestamp.format(TIMESTAMP_FORMAT).ok()).unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// Explains that a table has several histories, and lists the options that choose among `chains`.
+/// Returns the message for an archive that holds several histories of a table, with the options that select one of the
+/// backup `chains`.
 pub fn histories(table: &str, chains: &[stator_backups::ChainSpan]) -> String {
-    // The text has to fit into a gRPC header.
+    // Limit the list, because the text must fit into a gRPC header.
     const SHOWN_MAX: usize = 5;
     let mut lines = vec![format!(
         "the archive has more than one history of the table {table}: a cluster has run on older data, or a clock was \
          wrong. Choose one by adding its option to `stator archive restore`:"
     )];
-    for (is_diverged, note) in [(true, ", diverged: the cluster on older data did not have all of it"), (false, "")] {
+    for (is_diverged, note) in
+        [(true, ", diverged: the cluster that ran on older data lacked part of this chain"), (false, "")]
+    {
         let mut group: Vec<_> = chains.iter().filter(|span| span.is_diverged == is_diverged).collect();
         group.sort_by_key(|span| std::cmp::Reverse(span.until_ms));
         lines.extend(group.iter().take(SHOWN_MAX).map(|span| {
-            format!("  --chain {}  from {} until {}{note}", span.chain, moment(span.from_ms), moment(span.until_ms))
+            format!(
+                "  --chain {}  from {} until {}{note}",
+                span.chain,
+                timestamp(span.from_ms),
+                timestamp(span.until_ms)
+            )
         }));
         if group.len() > SHOWN_MAX {
             lines.push(format!("  and {} earlier ones, which `stator archive list` shows", group.len() - SHOWN_MAX));
@@ -192,7 +202,7 @@ pub fn histories(table: &str, chains: &[stator_backups::ChainSpan]) -> String {
     lines.join("\n")
 }
 
-/// Milliseconds since 1970 as a date of UTC, to the second.
+/// Formats milliseconds since the Unix epoch as a UTC timestamp with second precision.
 pub fn date(ms: u64) -> String {
     let date = i64::try_from(ms / 1_000).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
     date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| "unknown".to_owned())
@@ -203,24 +213,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_can_be_pasted_anywhere() {
+    fn suggested_commands_use_absolute_shell_quoted_paths() {
         assert_eq!(command("status", Path::new("/srv/a")), "`stator status --data /srv/a`");
         assert_eq!(command("keys list", Path::new("/my data/it's")), r"`stator keys list --data '/my data/it'\''s'`");
-        let here = std::env::current_dir().expect("there is one");
+        let here = std::env::current_dir().expect("get the working directory");
         assert_eq!(path(Path::new("one")), here.join("one").display().to_string());
     }
 
     #[test]
-    fn figures_are_for_people() {
-        for (number, shown) in [(0, "0"), (999, "999"), (20_000, "20,000"), (1_234_567, "1,234,567")] {
-            assert_eq!(count(number), shown);
+    fn counts_and_durations_are_formatted_readably() {
+        for (number, expected) in [(0, "0"), (999, "999"), (20_000, "20,000"), (1_234_567, "1,234,567")] {
+            assert_eq!(count(number), expected);
         }
         let nouns = [(0, "items"), (1, "items"), (1, "entries"), (2_000, "entries")];
         assert_eq!(
             nouns.map(|(number, noun)| counted(number, noun)),
             ["0 items", "1 item", "1 entry", "2,000 entries"]
         );
-        for (ms, shown) in [
+        for (ms, expected) in [
             (0, "0 ms"),
             (999, "999 ms"),
             (59_999, "59s"),
@@ -229,7 +239,7 @@ mod tests {
             (86_400_000, "1d"),
             (90_000_000, "1d 1h"),
         ] {
-            assert_eq!(duration(ms), shown);
+            assert_eq!(duration(ms), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What ends a node: a signal, or the word that it must not go on.
+//! Events that stop a node: signals, removal from the cluster, and fatal errors.
 
 use crate::error::ServerError;
 use rustix::process;
@@ -11,22 +11,22 @@ use tokio::{
     sync::watch,
 };
 
-/// SIGTERM, SIGINT and SIGHUP of this process.
+/// Listeners for SIGTERM, SIGINT and SIGHUP.
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// The terminal was closed. `None`: that is nothing to this process.
+    /// Listener for SIGHUP (terminal closed), or `None` if SIGHUP should not stop this process.
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// From now on the signals no longer end the process by themselves.
+    /// Installs the signal handlers. From then on, these signals no longer terminate the process by default.
     pub fn listen() -> Result<Signals, ServerError> {
-        let listen = |kind| signal(kind).map_err(ServerError::io("listen to signals"));
+        let listen = |kind| signal(kind).map_err(ServerError::io("cannot install the signal handlers"));
         Ok(Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
-            hangup: minds_hangup().then(|| listen(SignalKind::hangup())).transpose()?,
+            hangup: should_handle_hangup().then(|| listen(SignalKind::hangup())).transpose()?,
         })
     }
 
@@ -35,7 +35,7 @@ impl Signals {
         Signals { hangup: None, ..self }
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal.
     pub async fn next(&mut self) {
         let Signals { terminate, interrupt, hangup } = self;
         let hung_up = async {
@@ -52,9 +52,9 @@ impl Signals {
         }
     }
 
-    /// A second signal ends the process at once, whatever is still to be done.
+    /// Makes the next signal exit the process immediately, without finishing the graceful shutdown.
     pub fn exit_at_next(mut self) {
-        // Both the shell and the kernel may tell that one terminal was closed.
+        // Ignore further SIGHUPs, because both the shell and the kernel may send one for the same closed terminal.
         self.hangup = None;
         tokio::spawn(async move {
             self.next().await;
@@ -63,8 +63,9 @@ impl Signals {
     }
 }
 
-/// Whoever has a process ignore SIGHUP, as `nohup` does, wants it to outlive the terminal; listening would end that.
-fn minds_hangup() -> bool {
+/// Returns whether to install a SIGHUP handler. If SIGHUP is ignored (as under `nohup`), the process should outlive its
+/// terminal, and a handler would defeat that.
+fn should_handle_hangup() -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let ignored = ignored.and_then(|signals| u64::from_str_radix(signals.trim(), 16).ok());
@@ -72,36 +73,37 @@ fn minds_hangup() -> bool {
     ignored.is_some_and(|signals| signals & 1 == 0)
 }
 
-/// Has the kernel kill this process when its parent ends, however that comes about.
+/// Asks the kernel to kill this process when its parent exits for any reason.
 pub fn end_with_parent(parent: i32) -> Result<(), ServerError> {
-    let asked = process::set_parent_process_death_signal(Some(process::Signal::KILL));
-    asked.map_err(|error| ServerError::io("ask to end with the parent")(error.into()))?;
-    // It may have ended before the kernel was asked.
+    let result = process::set_parent_process_death_signal(Some(process::Signal::KILL));
+    result.map_err(|error| ServerError::io("cannot set the parent-death signal")(error.into()))?;
+    // The parent may have exited before the parent-death signal was set.
     match process::getppid() == process::Pid::from_raw(parent.max(0)) {
         true => Ok(()),
-        false => Err(ServerError::Stopped(format!("process {parent} is not its parent"))),
+        false => Err(ServerError::Stopped(format!("process {parent} is not the parent of this process"))),
     }
 }
 
-/// Waits until the node has left its cluster as it was asked to. An error: the others refuse it, and it did not know why.
+/// Waits until the node has been removed from its cluster. Returns an error if peers reject the node although no
+/// removal was known to be in progress.
 pub async fn removal(node: &Node, network: &TonicNetwork) -> Result<(), ServerError> {
     let is_removed = |catalog: &Catalog| catalog.node(node.id()).is_some_and(|own| own.state == NodeState::Removed);
     tokio::select! {
         biased;
-        true = node.catalog_becomes(is_removed, Deadline(Duration::MAX)) => Ok(()),
-        // The others may shut it out before it has the catalog that says so.
-        reason = network.outcast() => match is_leaving(&node.catalog(), node.id()) {
+        true = node.wait_for_catalog(is_removed, Deadline(Duration::MAX)) => Ok(()),
+        // Peers may reject this node before it receives the catalog update that records its removal.
+        reason = network.wait_for_fatal_refusal() => match is_leaving(&node.catalog(), node.id()) {
             true => Ok(()),
             false => Err(ServerError::Stopped(reason)),
         },
     }
 }
 
-/// Waits until something that cannot be mended is told.
+/// Waits until an unrecoverable failure is reported, and returns the reason.
 pub async fn failed(failure: &mut watch::Receiver<Option<String>>) -> String {
     match failure.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone().unwrap_or_default(),
-        // Nobody is left who could tell; the node is closing.
+        // All senders were dropped because the node is shutting down, so no failure can be reported any more.
         Err(_) => pending().await,
     }
 }

@@ -1,4 +1,5 @@
-//! A node whose cluster has not accepted its start yet serves nobody, and tells everybody why: at its ports and at its socket.
+//! Until its cluster accepts a starting node, the node rejects all requests with an explanation, on its ports and its
+//! admin socket.
 
 use crate::{
     admin::{self, Socket},
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_audit::Audit;
 use stator_cluster::{NoMajority, Node};
-use stator_gateway::{Gateway, GatewayParts, Port, Ready, Settings, Tls};
+use stator_gateway::{Gateway, GatewayDeps, Port, ReadinessCheck, Settings, Tls};
 use stator_item::NodeId;
 use std::{
     collections::BTreeMap,
@@ -26,53 +27,56 @@ use std::{
 use tokio::{net::TcpListener, sync::watch, time::sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Most starts take less. Who connects meanwhile is better served by a short wait than by a refusal.
-const SILENT_FOR: Duration = Duration::from_secs(2);
-const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Delay before a starting node begins rejecting requests. Most starts finish sooner, and a short wait is better for
+/// clients than an error.
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub struct Waiting {
+pub struct StartupResponder {
     ports: Vec<(TcpListener, Port)>,
     settings: Settings,
     data: PathBuf,
-    /// The other nodes as they were before this start: without a majority the catalog may not be known.
+    /// Peer addresses saved before this start. They are needed because the catalog may be unavailable without a
+    /// majority.
     contacts: BTreeMap<NodeId, String>,
 }
 
-impl Waiting {
+impl StartupResponder {
     pub fn new(
         data: &Path,
         (sockets, tls): (&Sockets, &Option<Tls>),
         settings: &Settings,
         member: &Membership,
-    ) -> Result<Waiting, ServerError> {
+    ) -> Result<StartupResponder, ServerError> {
         let ports =
             [(Some(&sockets.clients), Port::Clients(tls.clone())), (sockets.operators.as_ref(), Port::Operators)];
-        let ports =
-            ports.into_iter().filter_map(|(listener, port)| Some(share(listener?).map(|shared| (shared, port))));
-        Ok(Waiting {
-            ports: ports.collect::<Result<_, _>>().map_err(ServerError::io("listen for clients"))?,
+        let ports = ports
+            .into_iter()
+            .filter_map(|(listener, port)| Some(duplicate_listener(listener?).map(|shared| (shared, port))));
+        Ok(StartupResponder {
+            ports: ports.collect::<Result<_, _>>().map_err(ServerError::io("cannot listen for clients"))?,
             settings: Settings { is_starting: true, ..settings.clone() },
             data: data.to_owned(),
             contacts: member.contacts().map(|(node, address)| (node, address.to_owned())).collect(),
         })
     }
 
-    /// Answers until it is dropped.
-    pub async fn answer(self, node: Arc<Node>, audit: Arc<Audit>) -> Result<Infallible, ServerError> {
-        sleep(SILENT_FOR).await;
-        let Waiting { ports, settings, data, contacts } = self;
-        let (told, silent) = watch::channel(silent_among(&contacts, &node).await);
-        let (for_all, started) = (silent.clone(), CancellationToken::new());
-        let _ends_all = started.clone().drop_guard();
-        let ready: Ready = Arc::new(move || Err(reason(&for_all.borrow())));
+    /// Rejects requests with the reason why the node is still waiting, until the future is dropped.
+    pub async fn serve(self, node: Arc<Node>, audit: Arc<Audit>) -> Result<Infallible, ServerError> {
+        sleep(GRACE_PERIOD).await;
+        let StartupResponder { ports, settings, data, contacts } = self;
+        let (unresponsive_sender, unresponsive) = watch::channel(unresponsive_peers(&contacts, &node).await);
+        let (for_readiness, started) = (unresponsive.clone(), CancellationToken::new());
+        let _cancel_on_drop = started.clone().drop_guard();
+        let ready: ReadinessCheck = Arc::new(move || Err(reason(&for_readiness.borrow())));
         let mut registry = Registry::default();
         let metrics = HealthMetrics { node: node.clone(), ready: ready.clone(), data: data.clone() };
         registry.register_collector(Box::new(metrics));
-        let gateway = Gateway::new(GatewayParts {
+        let gateway = Gateway::new(GatewayDeps {
             environment: node.environment().clone(),
-            door: node.door(),
-            dax_door: node.door(),
-            statement_door: node.door(),
+            partition_client: node.partition_client(),
+            dax_partition_client: node.partition_client(),
+            statement_partition_client: node.partition_client(),
             accelerators: node.accelerators.clone(),
             tables: node.clone(),
             ready,
@@ -89,33 +93,41 @@ impl Waiting {
         for (listener, port) in ports {
             tokio::spawn(gateway.clone().serve(listener, port, started.clone()));
         }
-        Socket::refuse(admin::socket_path(&data)?, (node.clone(), audit), started, move || {
-            let silent = silent.borrow();
-            silent.iter().fold(reason(&silent), |text, (node, address)| format!("{text}; node {node} was at {address}"))
+        Socket::serve_during_startup(admin::socket_path(&data)?, (node.clone(), audit), started, move || {
+            let unresponsive = unresponsive.borrow();
+            unresponsive
+                .iter()
+                .fold(reason(&unresponsive), |text, (node, address)| format!("{text}; node {node} was at {address}"))
         })?;
         loop {
-            sleep(ASK_EVERY).await;
-            told.send_replace(silent_among(&contacts, &node).await);
+            sleep(PROBE_INTERVAL).await;
+            unresponsive_sender.send_replace(unresponsive_peers(&contacts, &node).await);
         }
     }
 }
 
-/// The same port once more, so that it stays open when this one is closed.
-fn share(listener: &TcpListener) -> io::Result<TcpListener> {
+/// Duplicates a listener, so that the port stays open when the duplicate is closed.
+fn duplicate_listener(listener: &TcpListener) -> io::Result<TcpListener> {
     TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into())
 }
 
-async fn silent_among(contacts: &BTreeMap<NodeId, String>, node: &Node) -> BTreeMap<NodeId, String> {
+async fn unresponsive_peers(contacts: &BTreeMap<NodeId, String>, node: &Node) -> BTreeMap<NodeId, String> {
     let reports = join_all(contacts.keys().map(|other| node.report_of(*other))).await;
-    contacts.clone().into_iter().zip(reports).filter(|(_, report)| report.is_none()).map(|(silent, _)| silent).collect()
+    contacts
+        .clone()
+        .into_iter()
+        .zip(reports)
+        .filter(|(_, report)| report.is_none())
+        .map(|(unresponsive, _)| unresponsive)
+        .collect()
 }
 
-fn reason(silent: &BTreeMap<NodeId, String>) -> String {
-    if silent.is_empty() {
-        return "the node starts, and waits for the catalog's leader".to_owned();
+fn reason(unresponsive: &BTreeMap<NodeId, String>) -> String {
+    if unresponsive.is_empty() {
+        return "the node is starting and is waiting for the catalog's leader".to_owned();
     }
     format!(
-        "the node starts, and has found {}",
-        NoMajority { silent: silent.keys().copied().collect(), ..NoMajority::default() }
+        "the node is starting and has found {}",
+        NoMajority { unresponsive: unresponsive.keys().copied().collect(), ..NoMajority::default() }
     )
 }

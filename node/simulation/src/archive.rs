@@ -1,4 +1,5 @@
-//! What clients cannot see of the archive: why chains and restores fail, and what is left over when all has healed.
+//! Checks of the archive's internal state, which clients cannot see: the reasons why backup chains and restores fail,
+//! and anything left over after all faults have healed.
 
 use crate::cluster::Cluster;
 use parking_lot::Mutex;
@@ -13,35 +14,43 @@ use stator_catalog::{
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// More often than chains are forgotten.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Of the reason for which a chain breaks at its quota.
+/// Polling interval, short enough to see every backup chain before the catalog removes it.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Substring of the failure reason of a backup chain that exceeded its quota of changes waiting for upload.
 pub(crate) const FELL_BEHIND: &str = "behind the changes of a partition";
 
-/// Notes, for ever, what fails for no good reason. The simulated store loses and changes nothing, so a chain may break only at its quota,
-/// and a restore may fail only with its chain. With `is_time_steady` no clock is ever wrong, so no time may be refused.
-pub async fn note_failures(cluster: Arc<Cluster>, is_time_steady: bool, noted: Arc<Mutex<BTreeSet<String>>>) {
+/// Runs forever and adds unexpected archive failures to `failures`. The simulated store never loses or corrupts data,
+/// so a backup chain may break only by exceeding its quota, and a restore may fail only if its chain breaks. If
+/// `is_time_steady`, all clocks are correct, so a recorded clock skew is a failure too.
+pub async fn record_failures(cluster: Arc<Cluster>, is_time_steady: bool, failures: Arc<Mutex<BTreeSet<String>>>) {
     let mut revision = 0;
     loop {
         if let Some(catalog) = cluster.newest_catalog().filter(|catalog| catalog.revision() > revision) {
             revision = catalog.revision();
-            noted.lock().extend(broken_chains(&catalog));
+            failures.lock().extend(broken_chains(&catalog));
             let skewed = catalog.archive_clocks.skews.keys().filter(|_| is_time_steady);
-            noted.lock().extend(skewed.map(|table| format!("table {table:?} has a skew, though all clocks are right")));
+            failures
+                .lock()
+                .extend(skewed.map(|table| {
+                    format!("table {table:?} has a recorded clock skew, although all clocks are correct")
+                }));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The chains that have broken otherwise than at their quota.
+/// Returns a message for each backup chain that broke for a reason other than exceeding its quota.
 pub fn broken_chains(catalog: &Catalog) -> Vec<String> {
     let failed = catalog.archive.chains.values().filter_map(|chain| Some((chain.id, chain.failure.as_ref()?)));
     let failed = failed.filter(|(_, reason)| !reason.contains(FELL_BEHIND));
-    failed.map(|(chain, reason)| format!("chain {chain} broke, though the store had lost nothing: {reason}")).collect()
+    failed
+        .map(|(chain, reason)| format!("backup chain {chain} broke, although the store lost no data: {reason}"))
+        .collect()
 }
 
-/// What is still on its way, or stays though nothing needs it. `is_time_steady`: no clock was ever wrong; else a chain may have been
-/// dropped at a time that is still to come.
+/// Describes the archive work that is still in progress, and the archive data that is kept although nothing needs it.
+/// `is_time_steady` means that no clock was ever wrong. Otherwise a dropped backup chain may remain, because its drop
+/// time may be in the future.
 pub fn leftovers(cluster: &Cluster, is_time_steady: bool) -> Vec<String> {
     let Some(catalog) = cluster.newest_catalog() else { return vec!["no node is up".to_owned()] };
     let inventory = &catalog.archive;
@@ -59,39 +68,43 @@ pub fn leftovers(cluster: &Cluster, is_time_steady: bool) -> Vec<String> {
         }
     }
     for chain in inventory.chains.values() {
-        let is_at_rest = match chain.state {
-            ChainState::Beginning => false,
-            ChainState::Open => chain.is_copied() && inventory.is_current(chain),
+        let is_idle = match chain.state {
+            ChainState::Starting => false,
+            ChainState::Open => chain.has_base_snapshot() && inventory.is_current(chain),
             ChainState::Ended { .. } => {
                 chain.is_released && (chain.is_continuous || inventory.backups_of(chain.id).any(|one| one.is_kept()))
             }
             ChainState::Dropped { .. } => chain.is_released && !is_time_steady,
         };
-        found.extend((!is_at_rest).then(|| format!("{chain:?}")));
+        found.extend((!is_idle).then(|| format!("{chain:?}")));
     }
-    [found, cursors_of_ended_chains(cluster, &catalog), files_of_forgotten_chains(cluster, &catalog)].concat()
+    [found, cursors_of_ended_chains(cluster, &catalog), orphaned_files(cluster, &catalog)].concat()
 }
 
 fn cursors_of_ended_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let mut found = Vec::new();
-    // A follower that sleeps may not have heard yet: replicas are compared elsewhere.
+    // Check only leaders, because a quiescent follower may lag behind. Replicas are compared by a separate check.
     let replicas = cluster.nodes().into_iter().filter_map(|id| cluster.node(id)).flat_map(|node| node.replicas());
     for replica in replicas.filter(|replica| replica.leadership().leads) {
         let kept = replica.applied(|state| state.archive().chains.keys().copied().collect::<Vec<_>>());
         for chain in kept.into_iter().flatten() {
-            if !catalog.archive.chain(replica.table_id(), chain).is_some_and(|chain| chain.is_written()) {
-                found.push(format!("partition {} keeps its changes for chain {chain}", replica.description().id));
+            if !catalog.archive.chain(replica.table_id(), chain).is_some_and(|chain| chain.is_active()) {
+                found.push(format!(
+                    "partition {} still keeps changes for inactive backup chain {chain}",
+                    replica.description().id
+                ));
             }
         }
     }
     found
 }
 
-fn files_of_forgotten_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
+fn orphaned_files(cluster: &Cluster, catalog: &Catalog) -> Vec<String> {
     let folders = catalog.archive.chains.values().map(|chain| Folder::from(&**chain));
     let mut prefixes: Vec<String> = folders.flat_map(|folder| [folder.data(), folder.manifests()]).collect();
     prefixes.push(stator_backups::DIVERGED_MARKERS.to_owned());
-    // A chain that broke at its quota keeps its files if a backup's manifest was stored, but not recorded, before that.
+    // A backup chain that exceeded its quota keeps its files if a backup's manifest had been uploaded but not yet
+    // recorded in the catalog.
     if cluster.stores.setup.lock().settings.unstored_bytes_max < Settings::default().unstored_bytes_max {
         for key in cluster.stores.listed_keys() {
             if let Some((folder, _)) = key.strip_prefix(MANIFESTS).and_then(|key| key.split_once("backup-")) {
@@ -101,5 +114,5 @@ fn files_of_forgotten_chains(cluster: &Cluster, catalog: &Catalog) -> Vec<String
     }
     let is_known = |key: &String| key == CLAIM || key == LEASE || prefixes.iter().any(|prefix| key.starts_with(prefix));
     let unknown = cluster.stores.listed_keys().into_iter().filter(|key| !is_known(key));
-    unknown.map(|key| format!("{key} belongs to no chain")).collect()
+    unknown.map(|key| format!("archive file {key} belongs to no backup chain")).collect()
 }

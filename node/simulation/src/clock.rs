@@ -5,66 +5,67 @@ use stator_environment::Clock;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// 2026-01-01: where simulated wall clocks begin.
+/// The Unix time at which simulated wall clocks start: 2026-01-01.
 const WALL_MS_AT_START: u64 = 1_767_225_600_000;
 
-/// What clocks show at first as elapsed: code may look back from the start.
+/// Initial reading of the monotonic clocks. It is not zero, because code may subtract a duration from it right after
+/// the start.
 const ELAPSED_AT_START: Duration = Duration::from_secs(3_600);
 
-/// What a wall clock shows that is right, so long after the start.
-pub fn right_wall_ms(since_start: Duration) -> u64 {
+/// Returns the Unix time in milliseconds that a correct wall clock shows at `since_start` into the simulation.
+pub fn true_wall_ms(since_start: Duration) -> u64 {
     WALL_MS_AT_START + (ELAPSED_AT_START + since_start).as_millis() as u64
 }
 
-/// Ticks `rate` times as fast as simulated time.
+/// A node's clock, which ticks `rate` times as fast as simulated time.
 pub struct SimulatedClock {
     pace: Mutex<Pace>,
     wall_offset_ms: Mutex<i64>,
-    /// An error that the clock shares with the others of its cluster.
+    /// Wall clock offset in milliseconds that is shared by all nodes of the cluster.
     shift_ms: Mutex<i64>,
 }
 
-/// What a clock showed at a moment, and how fast it ticks since.
+/// A clock's reading at one instant, and the rate at which the clock has ticked since.
 #[derive(Clone, Copy)]
 struct Pace {
     at: Instant,
-    shown: Duration,
+    reading: Duration,
     rate: f64,
 }
 
 impl Pace {
     fn elapsed(self) -> Duration {
         let since = self.at.elapsed();
-        self.shown + if self.rate == 1.0 { since } else { since.mul_f64(self.rate) }
+        self.reading + if self.rate == 1.0 { since } else { since.mul_f64(self.rate) }
     }
 }
 
 impl SimulatedClock {
-    /// One that is right now, so long after the world's start.
+    /// Creates a clock that shows the correct time, given that the simulation started `since_start` ago.
     pub fn new(since_start: Duration, rate: f64) -> SimulatedClock {
-        let shown = ELAPSED_AT_START + since_start;
-        let pace = Mutex::new(Pace { at: Instant::now(), shown, rate });
+        let reading = ELAPSED_AT_START + since_start;
+        let pace = Mutex::new(Pace { at: Instant::now(), reading, rate });
         SimulatedClock { pace, wall_offset_ms: Mutex::new(0), shift_ms: Mutex::new(0) }
     }
 
-    /// From now on it ticks so fast. Sleeps that have begun end when the former speed has it.
+    /// Changes the clock's rate. Sleeps already in progress still end according to the previous rate.
     pub fn set_rate(&self, rate: f64) {
         let mut pace = self.pace.lock();
-        *pace = Pace { at: Instant::now(), shown: pace.elapsed(), rate };
+        *pace = Pace { at: Instant::now(), reading: pace.elapsed(), rate };
     }
 
-    /// Moves the wall clock, as an operator or a time daemon may do at any moment.
+    /// Moves the wall clock, as an operator or a time daemon may do at any time.
     pub fn jump(&self, by_ms: i64) {
         *self.wall_offset_ms.lock() += by_ms;
     }
 
-    /// Replaces the shared error.
+    /// Sets the wall clock offset that all nodes of the cluster share.
     pub fn shift(&self, by_ms: i64) {
         *self.shift_ms.lock() = by_ms;
     }
 
-    /// Undoes all jumps.
-    pub fn set_right(&self) {
+    /// Undoes all jumps of the wall clock.
+    pub fn undo_jumps(&self) {
         *self.wall_offset_ms.lock() = 0;
     }
 }
@@ -81,7 +82,7 @@ impl Clock for SimulatedClock {
 
     fn real_duration(&self, duration: Duration) -> Duration {
         let rate = self.pace.lock().rate;
-        // On a slow clock the longest wait there is would become longer still.
+        // On a slow clock, scaling the maximum duration would overflow, so the result saturates.
         if rate == 1.0 {
             duration
         } else {

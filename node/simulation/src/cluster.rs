@@ -1,26 +1,26 @@
-//! A cluster of simulated nodes: the product's own code between a simulated network and simulated disks.
+//! A cluster of simulated nodes, which run Stator's production code on a simulated network and simulated disks.
 
 use crate::{
-    client::NODE_WAIT,
+    client::NODE_TIMEOUT,
     clock::SimulatedClock,
-    disk::{Disk, Loss},
+    disk::{CrashKind, Disk},
     functions::Functions,
-    lines::Lines,
-    network::{Weather, Wires},
-    regions::place,
+    links::RegionLinks,
+    network::{NetworkConditions, SimulatedNetwork},
+    regions::region_site,
     stores::Stores,
-    tasks::Life,
+    tasks::Incarnation,
     world::World,
 };
 use parking_lot::Mutex;
 use prometheus_client::{encoding::text, registry::Registry};
-use stator_accelerator::{Accelerator, Audience};
+use stator_accelerator::{Accelerator, RequestSource};
 use stator_backups::Archive;
 use stator_catalog::{Catalog, Change, ClusterIdentity, FIRST_NODE, NodeInfo, NodeState, Outcome, Secret};
-use stator_cluster::{Door, Node, NodeParts};
+use stator_cluster::{Node, NodeDeps, PartitionClient};
 use stator_environment::{DiskError, Environment};
 use stator_format::CLUSTER_FORMAT;
-use stator_gateway::{Authentication, Gateway, GatewayParts};
+use stator_gateway::{Authentication, Gateway, GatewayDeps};
 use stator_item::{NodeId, RegionId};
 use stator_jobs::AllSettings;
 use stator_regions::Links;
@@ -34,7 +34,7 @@ use std::{
 };
 use tokio::sync::{oneshot, watch};
 
-/// One machine: what outlives its processes.
+/// A simulated machine, with the state that survives process restarts.
 struct Machine {
     disk: Disk,
     clock: Arc<SimulatedClock>,
@@ -43,31 +43,31 @@ struct Machine {
     process: Option<Process>,
 }
 
-/// One process on it.
+/// A node process running on a simulated machine.
 #[derive(Clone)]
 struct Process {
-    life: Arc<Life>,
+    life: Arc<Incarnation>,
     environment: Environment,
     /// Set once the node has started.
-    node: Arc<Mutex<Option<Started>>>,
+    node: Arc<Mutex<Option<RunningNode>>>,
 }
 
 #[derive(Clone)]
-struct Started {
+struct RunningNode {
     node: Arc<Node>,
     gateway: Arc<Gateway>,
     job_metrics: Arc<Registry>,
 }
 
-/// Which region a cluster is, and its lines to others.
+/// A cluster's region, and its network links to other regions.
 #[derive(Clone)]
-pub struct Place {
+pub struct Site {
     pub cluster_id: u128,
     pub region: &'static str,
-    pub lines: Arc<Lines>,
+    pub links: Arc<RegionLinks>,
 }
 
-impl Place {
+impl Site {
     pub fn region_id(&self) -> RegionId {
         RegionId::of_cluster(self.cluster_id)
     }
@@ -75,57 +75,58 @@ impl Place {
 
 pub struct Cluster {
     pub world: Arc<World>,
-    pub wires: Arc<Wires>,
-    pub place: Place,
+    pub network: Arc<SimulatedNetwork>,
+    pub site: Site,
     pub stores: Arc<Stores>,
     settings: AllSettings,
-    /// The newest cluster format that nodes announce when they start.
+    /// The newest cluster format version that starting nodes report as supported.
     format: AtomicU32,
-    /// How long rows stay unflushed at most.
-    flush_most: Duration,
-    /// Whether any node may have been taken out.
+    /// Maximum time that rows stay in memory before they are flushed.
+    flush_max: Duration,
+    /// Whether the removal of any node has been requested.
     removes: AtomicBool,
-    /// Whether the catalog may have admitted a node that has no machine.
+    /// Whether a join is in progress or was interrupted, so that the catalog may list a node that has no simulated
+    /// machine.
     is_admitting: AtomicBool,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
 }
 
 impl Cluster {
-    pub fn new(world: Arc<World>, wires: Arc<Wires>, settings: AllSettings) -> Arc<Cluster> {
-        Cluster::with_flushes(world, wires, settings, Duration::from_secs(5))
+    pub fn new(world: Arc<World>, network: Arc<SimulatedNetwork>, settings: AllSettings) -> Arc<Cluster> {
+        Cluster::with_flushes(world, network, settings, Duration::from_secs(5))
     }
 
-    /// One whose network loses nothing and is never very late: what breaks is somebody else's business.
-    pub fn calm(seed: u64, settings: AllSettings) -> Arc<Cluster> {
+    /// Creates a cluster whose network has no message loss or latency spikes. The caller injects any faults.
+    pub fn reliable(seed: u64, settings: AllSettings) -> Arc<Cluster> {
         let world = World::new(seed, false);
-        let weather = Weather { loss_per_mille: 0, has_stragglers: false, ..Weather::default() };
-        Cluster::new(world.clone(), Wires::new(world, weather), settings)
+        let conditions = NetworkConditions { loss_per_mille: 0, has_stragglers: false, ..NetworkConditions::default() };
+        Cluster::new(world.clone(), SimulatedNetwork::new(world, conditions), settings)
     }
 
-    /// One whose nodes keep rows in memory for `flush_most` at most.
+    /// Creates a cluster whose nodes flush rows to disk after at most `flush_max`.
     pub fn with_flushes(
         world: Arc<World>,
-        wires: Arc<Wires>,
+        network: Arc<SimulatedNetwork>,
         settings: AllSettings,
-        flush_most: Duration,
+        flush_max: Duration,
     ) -> Arc<Cluster> {
-        let place = place(0, &Lines::new(world.clone()));
-        Cluster::at(place, world, wires, settings, flush_most)
+        let site = region_site(0, &RegionLinks::new(world.clone()));
+        Cluster::at_site(site, world, network, settings, flush_max)
     }
 
-    /// One of several, each a region.
-    pub fn at(
-        place: Place,
+    /// Creates a cluster that is one region of a multi-region simulation.
+    pub fn at_site(
+        site: Site,
         world: Arc<World>,
-        wires: Arc<Wires>,
+        network: Arc<SimulatedNetwork>,
         settings: AllSettings,
-        flush_most: Duration,
+        flush_max: Duration,
     ) -> Arc<Cluster> {
         let (removes, is_admitting, machines) = Default::default();
         let stores = Stores::new(world.clone());
         let settings = crate::regions::anti_entropy::with_frequent_passes(settings);
         let format = AtomicU32::new(CLUSTER_FORMAT);
-        Arc::new(Cluster { world, wires, place, stores, settings, format, flush_most, removes, is_admitting, machines })
+        Arc::new(Cluster { world, network, site, stores, settings, format, flush_max, removes, is_admitting, machines })
     }
 
     /// Nodes that start from now on announce this cluster format, as the nodes of an older release do.
@@ -133,11 +134,12 @@ impl Cluster {
         self.format.store(format, Ordering::Relaxed);
     }
 
-    /// Adds a machine and starts a node on it: the first makes the cluster, the others join through it. `rate` is its clock's speed.
+    /// Adds a machine whose clock runs at `rate`, and starts a node on it. The first node bootstraps the cluster, and
+    /// later nodes join it.
     pub async fn add(self: &Arc<Cluster>, rate: f64) -> Result<NodeId, String> {
-        let directory = u128::from(self.world.throw(crate::world::Dice::throw));
+        let directory = u128::from(self.world.with_rng(crate::world::Rng::next_u64));
         let machine = Machine {
-            disk: Disk::new(self.world.clone(), self.flush_most),
+            disk: Disk::new(self.world.clone(), self.flush_max),
             clock: Arc::new(SimulatedClock::new(self.world.now(), rate)),
             directory,
             starts: 0,
@@ -155,9 +157,10 @@ impl Cluster {
 
     async fn admit(&self, through: NodeId, directory: u128) -> Result<NodeId, String> {
         let node = self.node(through).ok_or("the node to join through is down")?;
-        // A joining that is broken off leaves a node that is dead for good. Two of them could be the majority of a new partition.
+        // An interrupted join leaves a permanently dead node in the catalog. Allow only one, because two could form the
+        // majority of a new partition's replicas.
         if self.is_admitting.swap(true, Ordering::Relaxed) {
-            return Err("the joining of another node was broken off".to_owned());
+            return Err("an earlier node's join was interrupted".to_owned());
         }
         let start = node_start(directory, 0, self.format.load(Ordering::Relaxed));
         let change = Change::AddNode { node: start, token: None };
@@ -166,7 +169,7 @@ impl Cluster {
                 self.is_admitting.store(false, Ordering::Relaxed);
                 Ok(id)
             }
-            other => Err(format!("the catalog answered a node with {other:?}")),
+            other => Err(format!("unexpected catalog response to AddNode: {other:?}")),
         }
     }
 
@@ -174,24 +177,24 @@ impl Cluster {
         self.machines.lock().keys().copied().collect()
     }
 
-    /// The node, if its process runs and has started.
+    /// Returns the node, if its process is running and has finished starting.
     pub fn node(&self, id: NodeId) -> Option<Arc<Node>> {
         self.started(id).map(|started| started.node)
     }
 
-    /// Where the node takes requests, if its process runs and has started.
+    /// Returns the node's request gateway, if its process is running and has finished starting.
     pub fn gateway(&self, id: NodeId) -> Option<Arc<Gateway>> {
         self.started(id).map(|started| started.gateway)
     }
 
-    /// A metric of the node's background jobs, such as `name{label="value"}`. `None`: it is missing.
+    /// Returns a metric of the node's background jobs, such as `name{label="value"}`, or `None` if it is missing.
     pub fn metric(&self, id: NodeId, series: &str) -> Option<f64> {
         let mut page = String::new();
         text::encode(&mut page, &self.started(id)?.job_metrics).ok()?;
         page.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
     }
 
-    fn started(&self, id: NodeId) -> Option<Started> {
+    fn started(&self, id: NodeId) -> Option<RunningNode> {
         let process = self.machines.lock().get(&id)?.process.clone()?;
         let started = process.node.lock().clone();
         started.filter(|_| process.life.is_alive())
@@ -202,33 +205,33 @@ impl Cluster {
         Some(self.machines.lock().get(&id)?.process.as_ref()?.environment.clone())
     }
 
-    /// Starts a process on a machine that has none, and waits until it serves, for a minute at most.
+    /// Starts a process on a machine that has none, and waits up to two minutes until it serves requests.
     pub async fn start(self: &Arc<Cluster>, id: NodeId) -> Result<(), String> {
         let started = self.launch(id)?;
         match tokio::time::timeout(Duration::from_secs(120), started).await {
             Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err("the process died while it started".to_owned()),
+            Ok(Err(_)) => Err("the process died during startup".to_owned()),
             Err(_) => Err(format!("node {id} did not start within two minutes")),
         }
     }
 
-    /// Starts a process and lets it come up by itself.
+    /// Starts a node process without waiting for it to finish starting.
     pub fn launch(self: &Arc<Cluster>, id: NodeId) -> Result<oneshot::Receiver<Result<(), String>>, String> {
         let mut machines = self.machines.lock();
         let others: Vec<NodeId> = machines.keys().copied().filter(|other| *other != id).collect();
         let machine = machines.get_mut(&id).ok_or("there is no such machine")?;
-        let (life, environment) = self.world.begin_life(id, machine.clock.clone());
+        let (life, environment) = self.world.start_incarnation(id, machine.clock.clone());
         machine.starts += 1;
         machine.disk.attach(environment.clone());
-        let network = self.wires.plug(id, environment.clone());
-        let regions = self.place.lines.plug(self.place.region_id(), id, environment.clone());
-        let founder = (id == FIRST_NODE).then(|| identity(&self.place));
+        let network = self.network.connect(id, environment.clone());
+        let regions = self.site.links.connect(self.site.region_id(), id, environment.clone());
+        let bootstrap_identity = (id == FIRST_NODE).then(|| identity(&self.site));
         let failure = Arc::new(watch::Sender::new(None));
-        self.stop_on(id, life.clone(), failure.subscribe());
-        let parts = NodeParts {
+        self.stop_on_failure(id, life.clone(), failure.subscribe());
+        let parts = NodeDeps {
             node: id,
             start: node_start(machine.directory, machine.starts, self.format.load(Ordering::Relaxed)),
-            founder: founder.filter(|_| machine.starts == 1),
+            bootstrap_identity: bootstrap_identity.filter(|_| machine.starts == 1),
             contacts: others,
             environment: environment.clone(),
             network,
@@ -250,100 +253,105 @@ impl Cluster {
                 let result = start(parts, &settings, &stores, world.clone())
                     .await
                     .map(|started| *process.node.lock() = Some(started));
-                world.note(|| format!("node {id} has started: {result:?}"));
+                world.trace_event(|| format!("node {id} has started: {result:?}"));
                 if let Err(reason) = &result {
                     failure.send_replace(Some(reason.clone()));
                 }
-                // Nobody waits for a process that comes up by itself.
+                // The caller may have dropped the receiver, because it need not wait for the startup.
                 let _ = sender.send(result);
             }),
         );
         Ok(receiver)
     }
 
-    /// The machine loses power.
+    /// Simulates a power loss on the node's machine.
     pub fn crash(&self, id: NodeId) {
-        self.end(id, Loss::Power);
+        self.end_process(id, CrashKind::Power);
     }
 
-    /// kill -9.
+    /// Kills the node's process, like `kill -9`.
     pub fn kill(&self, id: NodeId) {
-        self.end(id, Loss::Process);
+        self.end_process(id, CrashKind::Process);
     }
 
-    fn end(&self, id: NodeId, loss: Loss) {
+    fn end_process(&self, id: NodeId, loss: CrashKind) {
         let mut machines = self.machines.lock();
         let Some(machine) = machines.get_mut(&id) else { return };
         self.world.kill(id);
-        self.wires.unplug(id);
-        self.place.lines.unplug(self.place.region_id(), id);
+        self.network.disconnect(id);
+        self.site.links.disconnect(self.site.region_id(), id);
         machine.process = None;
         machine.disk.crash(loss);
     }
 
-    /// A process that cannot trust its disk ends, as the binary's does.
-    fn stop_on(self: &Arc<Cluster>, id: NodeId, life: Arc<Life>, mut failure: watch::Receiver<Option<String>>) {
+    /// Kills the process when it reports a fatal failure, such as a disk error. The real binary exits then too.
+    fn stop_on_failure(
+        self: &Arc<Cluster>,
+        id: NodeId,
+        life: Arc<Incarnation>,
+        mut failure: watch::Receiver<Option<String>>,
+    ) {
         let cluster = Arc::downgrade(self);
         tokio::spawn(async move {
             let failed = failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
             let (Some(reason), Some(cluster)) = (failed, cluster.upgrade()) else { return };
             if life.is_alive() {
-                cluster.world.note(|| format!("node {id} stops: {reason}"));
+                cluster.world.trace_event(|| format!("node {id} stops: {reason}"));
                 cluster.kill(id);
             }
         });
     }
 
-    /// Stops a process as SIGTERM does: leaderships are handed over first. It is down afterwards.
+    /// Stops a process gracefully, as SIGTERM does: the node first transfers its leaderships.
     pub async fn stop(&self, id: NodeId) {
         if let Some(node) = self.node(id) {
-            let life = self.world.life(id);
-            // One that hangs is killed, as an operator would.
+            let life = self.world.incarnation(id);
+            // If the shutdown hangs, the process is killed, as an operator would do.
             let _ = tokio::time::timeout(Duration::from_secs(5), node.close()).await;
-            if self.world.life(id).is_some_and(|now| life.is_some_and(|then| Arc::ptr_eq(&now, &then))) {
+            if self.world.incarnation(id).is_some_and(|now| life.is_some_and(|then| Arc::ptr_eq(&now, &then))) {
                 self.kill(id);
             }
         }
     }
 
-    /// The newest catalog that a node knows; `None`: no node is up.
+    /// Returns the newest catalog among the running nodes, or `None` if no node is up.
     pub fn newest_catalog(&self) -> Option<Arc<Catalog>> {
         let catalogs = self.nodes().into_iter().filter_map(|id| self.node(id)).map(|node| node.catalog());
         catalogs.max_by_key(|catalog| catalog.revision())
     }
 
-    /// Takes a node out of the cluster, as `stator nodes remove` does. Its process ends when it is removed.
+    /// Decommissions a node, as `stator nodes remove` does. Its process ends once the removal is complete.
     pub async fn remove(self: &Arc<Cluster>, id: NodeId) -> Result<(), String> {
         let through = self.nodes().into_iter().find(|node| *node != id && self.node(*node).is_some());
         let node = through.and_then(|through| self.node(through)).ok_or("no node is up")?;
         if !self.removes.swap(true, Ordering::Relaxed) {
-            tokio::spawn(end_removed(Arc::downgrade(self)));
+            tokio::spawn(destroy_removed_nodes(Arc::downgrade(self)));
         }
         stator_cluster::decommission(&node, id, node.deadline(Duration::from_secs(10)))
             .await
             .map_err(|error| error.to_string())
     }
 
-    /// A machine is gone for good, with its disk.
+    /// Permanently destroys a machine and its disk.
     pub fn destroy(&self, id: NodeId) {
         self.kill(id);
         self.machines.lock().remove(&id);
     }
 
-    /// A node's disk answers with an error until its process ends.
+    /// Makes all operations on a node's disk fail until the node's process ends.
     pub fn fail_disk(&self, id: NodeId, failure: &DiskError) {
         if let Some(machine) = self.machines.lock().get(&id) {
             machine.disk.fail(failure);
         }
     }
 
-    /// Whether its disk answers with an error.
+    /// Returns whether the node's disk is currently failing.
     pub fn has_failed_disk(&self, id: NodeId) -> bool {
         self.machines.lock().get(&id).is_some_and(|machine| machine.disk.has_failed())
     }
 
-    /// Ends everything, so that the memory of a run goes with it.
-    pub fn dissolve(&self) {
+    /// Kills all nodes and drops their machines, to free the memory of the run.
+    pub fn shut_down(&self) {
         for id in self.nodes() {
             self.kill(id);
         }
@@ -355,13 +363,13 @@ impl Cluster {
     }
 
     pub fn pause(&self, id: NodeId) {
-        if let Some(life) = self.world.life(id) {
+        if let Some(life) = self.world.incarnation(id) {
             life.pause();
         }
     }
 
     pub fn resume(&self, id: NodeId) {
-        if let Some(life) = self.world.life(id) {
+        if let Some(life) = self.world.incarnation(id) {
             life.resume();
         }
     }
@@ -378,44 +386,44 @@ impl Cluster {
         self.machines.lock().values().for_each(|machine| machine.clock.shift(by_ms));
     }
 
-    /// Sets all wall clocks right.
-    pub fn set_clocks_right(&self) {
-        self.machines.lock().values().for_each(|machine| machine.clock.set_right());
+    /// Undoes the individual jumps of all wall clocks.
+    pub fn reset_clocks(&self) {
+        self.machines.lock().values().for_each(|machine| machine.clock.undo_jumps());
     }
 
-    /// From now on a node's clock ticks so many times as fast as simulated time.
+    /// Makes a node's clock tick `rate` times as fast as simulated time.
     pub fn set_clock_rate(&self, id: NodeId, rate: f64) {
         if let Some(machine) = self.machines.lock().get(&id) {
             machine.clock.set_rate(rate);
         }
     }
 
-    pub fn set_disk_speed(&self, id: NodeId, most: Duration) {
+    pub fn set_disk_speed(&self, id: NodeId, sync_max: Duration) {
         if let Some(machine) = self.machines.lock().get(&id) {
-            machine.disk.set_speed(most);
+            machine.disk.set_speed(sync_max);
         }
     }
 
-    /// Looks at a node's disk, or does something to it.
-    pub fn disk<T>(&self, id: NodeId, touch: impl FnOnce(&Disk) -> T) -> Option<T> {
-        self.machines.lock().get(&id).map(|machine| touch(&machine.disk))
+    /// Calls `access` with a node's disk, to inspect or modify it. Returns `None` if there is no such machine.
+    pub fn disk<T>(&self, id: NodeId, access: impl FnOnce(&Disk) -> T) -> Option<T> {
+        self.machines.lock().get(&id).map(|machine| access(&machine.disk))
     }
 
-    /// Somebody removes the files of a node's Raft log. The node must be down.
+    /// Deletes the files of a node's Raft log. The node must be down.
     pub fn remove_log(&self, id: NodeId) {
         if let Some(machine) = self.machines.lock().get(&id) {
             machine.disk.log.wipe();
         }
     }
 
-    /// The rows on a node's disk.
+    /// Returns the row store on a node's disk.
     pub fn rows(&self, id: NodeId) -> Option<Arc<dyn stator_environment::Rows>> {
         Some(self.machines.lock().get(&id)?.disk.rows.clone())
     }
 }
 
-/// Nobody speaks with a removed node any more, so its process ends and cannot be started again.
-async fn end_removed(cluster: Weak<Cluster>) {
+/// Destroys the machines of removed nodes, because their peers no longer talk to them.
+async fn destroy_removed_nodes(cluster: Weak<Cluster>) {
     while let Some(cluster) = cluster.upgrade() {
         let catalog = cluster.newest_catalog().unwrap_or_default();
         catalog.nodes().filter(|node| node.state == NodeState::Removed).for_each(|node| cluster.destroy(node.id));
@@ -423,13 +431,13 @@ async fn end_removed(cluster: Weak<Cluster>) {
     }
 }
 
-/// A node with its way in.
+/// Starts a node with its background jobs, cache and gateway.
 async fn start(
-    parts: NodeParts,
+    parts: NodeDeps,
     settings: &AllSettings,
     stores: &Arc<Stores>,
     world: Arc<World>,
-) -> Result<Started, String> {
+) -> Result<RunningNode, String> {
     let (id, network) = (parts.node, parts.network.clone());
     let functions = Arc::new(Functions::new(world));
     let node = Node::start(parts, &mut Registry::default(), |_| ()).await.map_err(|error| error.to_string())?;
@@ -437,29 +445,33 @@ async fn start(
     let archive = stores.open(id, &node);
     let mut job_metrics = Registry::default();
     stator_jobs::start(&node, settings, (functions.clone(), functions), &archive, &mut job_metrics);
-    stator_accelerator::tell_caches(&node, &*network);
+    stator_accelerator::serve_cache_watches(&node, &*network);
     let accelerator =
         Accelerator::start(&node, &network, stator_accelerator::Settings::default(), &mut Registry::default());
-    let gateway = gateway_of(&node, accelerator.door(Audience::Http), Some(archive));
-    Ok(Started { node, gateway, job_metrics: Arc::new(job_metrics) })
+    let gateway = gateway_of(&node, accelerator.partition_client(RequestSource::Http), Some(archive));
+    Ok(RunningNode { node, gateway, job_metrics: Arc::new(job_metrics) })
 }
 
-/// A way into a node, whose commands go through this door.
-pub(crate) fn gateway_of(node: &Arc<Node>, door: Arc<dyn Door>, archive: Option<Arc<Archive>>) -> Arc<Gateway> {
+/// Creates a gateway for a node that sends its commands through the given partition client.
+pub(crate) fn gateway_of(
+    node: &Arc<Node>,
+    client: Arc<dyn PartitionClient>,
+    archive: Option<Arc<Archive>>,
+) -> Arc<Gateway> {
     let settings = stator_gateway::Settings {
         authentication: Authentication::Anyone,
-        request_time_max: NODE_WAIT,
+        request_timeout: NODE_TIMEOUT,
         ..stator_gateway::Settings::default()
     };
-    let ready: stator_gateway::Ready = Arc::new(|| Ok(()));
+    let ready: stator_gateway::ReadinessCheck = Arc::new(|| Ok(()));
     let registry = Arc::new(Mutex::new(Registry::default()));
     let tables = node.clone();
-    Gateway::new(GatewayParts {
+    Gateway::new(GatewayDeps {
         environment: node.environment().clone(),
-        dax_door: door.clone(),
-        statement_door: node.door(),
+        dax_partition_client: client.clone(),
+        statement_partition_client: node.partition_client(),
         accelerators: node.accelerators.clone(),
-        door,
+        partition_client: client,
         tables,
         ready,
         registry,
@@ -474,10 +486,10 @@ pub(crate) fn gateway_of(node: &Arc<Node>, door: Arc<dyn Door>, archive: Option<
     })
 }
 
-fn identity(place: &Place) -> ClusterIdentity {
+fn identity(site: &Site) -> ClusterIdentity {
     ClusterIdentity {
-        cluster_id: place.cluster_id,
-        region: place.region.to_owned(),
+        cluster_id: site.cluster_id,
+        region: site.region.to_owned(),
         account_id: "000000000000".to_owned(),
         authority: Secret(bytes::Bytes::from_static(b"a certificate")),
     }

@@ -5,7 +5,8 @@
 //! regions fail, and the table is restored and exported. Every read, restore, export and replica is compared with
 //! a model of the writes (`cross_feature/model.rs`).
 //!
-//! It is not among `stator_workloads`, because it needs several clusters and looks at the catalogs of single nodes.
+//! This workload is not in `stator_workloads`, because it needs several clusters and inspects the catalogs of
+//! individual nodes.
 
 mod clients;
 mod model;
@@ -14,14 +15,14 @@ mod restores;
 mod settings;
 
 use crate::{
-    client::{LOOK_EVERY, LOOKS_MAX, done, scan},
+    client::{POLL_INTERVAL, POLLS_MAX, retry_until_ok, scan},
+    client_context::RunClientContext,
     cluster::Cluster,
     faults::{heal, while_healing},
-    network::{Weather, Wires},
-    regions::{Regions, anti_entropy, place},
-    replicas::damage,
-    round_trip::is_made,
-    surroundings::RunSurroundings,
+    network::{NetworkConditions, SimulatedNetwork},
+    regions::{Regions, anti_entropy, region_site},
+    replicas::integrity_errors,
+    round_trip::await_active,
     swarm::Mix,
     wire::create_table,
     world::World,
@@ -46,11 +47,11 @@ use tokio::time::sleep;
 pub const NAME: &str = "cross-feature";
 const TABLE: &str = NAME;
 
-/// The region of the run's own cluster, which has the run's faults.
+/// Index of the home region: the run's main cluster, into which the run's faults are injected.
 const HOME: usize = 0;
 
 pub(crate) struct CrossFeature {
-    /// The home region, and two regions of one node each unless the table has no replicas.
+    /// The home region and, if the table has replicas, two more regions of one node each.
     regions: Regions,
     membership: Membership,
     clocks: Clocks,
@@ -59,31 +60,40 @@ pub(crate) struct CrossFeature {
     clients: Mutex<clients::Activity>,
     /// Set when the run's faults have ended.
     is_over: AtomicBool,
-    /// Set when the leaving region is asked to disassociate. Its later writes may not replicate.
+    /// Set when the leaving region is asked to turn its replica into a standalone table (disassociate). That region's
+    /// later writes may not replicate.
     is_disassociating: AtomicBool,
 }
 
 impl CrossFeature {
     /// Call this at the start of a run, so that the clocks of all regions agree.
-    pub fn new(home: &Arc<Cluster>, mix: &Mix, surroundings: Arc<RunSurroundings>) -> CrossFeature {
-        let (lines, membership) = (home.place.lines.clone(), home.world.throw(Membership::choose));
+    pub fn new(home: &Arc<Cluster>, mix: &Mix, context: Arc<RunClientContext>) -> CrossFeature {
+        let (links, membership) = (home.site.links.clone(), home.world.with_rng(Membership::choose));
         let mut clusters = vec![home.clone()];
         for region in 1..membership.regions() {
-            let world = World::new(home.world.throw(|dice| dice.throw()), false);
+            let world = World::new(home.world.with_rng(|rng| rng.next_u64()), false);
             let mut settings = mix.cluster.clone();
-            // A message is split among the receiver's partitions only if their boundaries differ from the sender's.
-            settings.cluster.partitions_of_new_table = Some(2 + world.throw(|dice| dice.below(2)));
-            let wires = Wires::new(world.clone(), Weather::default());
-            clusters.push(Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5)));
+            // Vary the partition count, because a replication message is split among the receiver's partitions only if
+            // their boundaries differ from the sender's.
+            settings.cluster.partitions_of_new_table = Some(2 + world.with_rng(|rng| rng.below(2)));
+            let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
+            clusters.push(Cluster::at_site(
+                region_site(region, &links),
+                world,
+                network,
+                settings,
+                Duration::from_secs(5),
+            ));
         }
-        home.world.note(|| format!("{NAME}: {membership:?}"));
-        // A restore of a global table may tear a transaction if the regions' clocks differ: `docs/backups.md`.
+        home.world.trace_event(|| format!("{NAME}: {membership:?}"));
+        // A restore of a global table may contain only part of a transaction if the regions' clocks differ. See
+        // `docs/backups.md`.
         let is_atomic = mix.is_time_steady() || clusters.len() == 1;
         CrossFeature {
-            regions: Regions { clusters, lines },
+            regions: Regions { clusters, links },
             membership,
             clocks: Clocks::of(mix),
-            model: Mutex::new(Model::new(surroundings, is_atomic)),
+            model: Mutex::new(Model::new(context, is_atomic)),
             settings: Mutex::default(),
             clients: Mutex::default(),
             is_over: AtomicBool::new(false),
@@ -91,8 +101,9 @@ impl CrossFeature {
         }
     }
 
-    /// Creates the table, works on it until `faults` ends, and checks the result. The home region needs a node.
-    pub async fn run_beside(&self, faults: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    /// Creates the table, runs the workload until `faults` completes, and checks the result. The home region must
+    /// already have a node.
+    pub async fn run_during(&self, faults: impl Future<Output = Result<(), String>>) -> Result<(), String> {
         let named = |error| format!("{NAME}: {error}");
         self.prepare().await.map_err(named)?;
         let (end, ended) = tokio::sync::oneshot::channel();
@@ -119,10 +130,10 @@ impl CrossFeature {
         self.clients.lock().counts
     }
 
-    /// Ends the other regions, and returns the panics of their nodes.
-    pub fn dissolve(&self) -> Vec<String> {
+    /// Shuts down the other regions, and returns the panics of their nodes.
+    pub fn shut_down(&self) -> Vec<String> {
         let others = &self.regions.clusters[1..];
-        others.iter().for_each(|cluster| cluster.dissolve());
+        others.iter().for_each(|cluster| cluster.shut_down());
         others.iter().flat_map(|cluster| cluster.world.panics()).collect()
     }
 
@@ -134,25 +145,26 @@ impl CrossFeature {
         self.home().world.now()
     }
 
-    fn below(&self, end: u64) -> u64 {
-        self.home().world.throw(|dice| dice.below(end))
+    fn random_below(&self, end: u64) -> u64 {
+        self.home().world.with_rng(|rng| rng.below(end))
     }
 
-    /// Sleeps for 1 to `max_ms` milliseconds. Returns whether the run goes on.
+    /// Sleeps for 1 to `max_ms` milliseconds. Returns `false` once the run's faults have ended.
     async fn pause(&self, max_ms: u64) -> bool {
-        sleep(Duration::from_millis(1 + self.below(max_ms))).await;
+        sleep(Duration::from_millis(1 + self.random_below(max_ms))).await;
         !self.is_over.load(Ordering::Relaxed)
     }
 
     async fn prepare(&self) -> Result<(), String> {
-        crate::round_trip::answer(self.home(), Operation::CreateTable, create_table(TABLE, Shape::Everything)).await?;
-        is_made(self.home(), TABLE).await?;
+        crate::round_trip::final_response(self.home(), Operation::CreateTable, create_table(TABLE, Shape::Everything))
+            .await?;
+        await_active(self.home(), TABLE).await?;
         self.write_initial_items().await?;
         self.put_policy().await?;
         self.map_function().await?;
         let recovery = json!({"PointInTimeRecoveryEnabled": true});
         let enable = json!({"TableName": TABLE, "PointInTimeRecoverySpecification": recovery});
-        done(self.home(), Operation::UpdateContinuousBackups, enable).await?;
+        retry_until_ok(self.home(), Operation::UpdateContinuousBackups, enable).await?;
         Replicas(self).create_replicas().await
     }
 
@@ -169,12 +181,12 @@ impl CrossFeature {
         .map(drop)
     }
 
-    /// All replicas end up with the same items and settings, and have every acknowledged write.
+    /// Checks that all replicas converge to the same items and settings, and have every acknowledged write.
     async fn check(&self) -> Result<(), String> {
         let remaining = Replicas(self).remaining_regions();
-        let items = equal_items(&remaining).await?;
+        let items = await_equal_items(&remaining).await?;
         let view = View { has_all_regions: true, ..View::between(self.now(), self.now()) };
-        self.model.lock().check_items(&items, view).map_err(|error| format!("in the end, {error}"))?;
+        self.model.lock().check_items(&items, view).map_err(|error| format!("in the final state, {error}"))?;
         self.check_settings(&remaining).await?;
         self.check_trigger().await?;
         if remaining.clusters.len() > 1 {
@@ -182,8 +194,8 @@ impl CrossFeature {
         }
         anti_entropy::check_no_differences(&self.regions)?;
         for cluster in &remaining.clusters[1..] {
-            // Global indexes follow a little later.
-            eventually(async || damage(cluster).pop().map_or(Ok(()), Err)).await?;
+            // Global indexes are updated asynchronously, so retry the check.
+            eventually(async || integrity_errors(cluster).pop().map_or(Ok(()), Err)).await?;
         }
         Ok(())
     }
@@ -191,21 +203,21 @@ impl CrossFeature {
 
 /// Repeats `check` until it succeeds, or returns its last error.
 async fn eventually<T>(check: impl AsyncFn() -> Result<T, String>) -> Result<T, String> {
-    for _ in 1..LOOKS_MAX / 4 {
+    for _ in 1..POLLS_MAX / 4 {
         if let Ok(found) = check().await {
             return Ok(found);
         }
-        sleep(4 * LOOK_EVERY).await;
+        sleep(4 * POLL_INTERVAL).await;
     }
     check().await
 }
 
-async fn equal_items(regions: &Regions) -> Result<Items, String> {
+async fn await_equal_items(regions: &Regions) -> Result<Items, String> {
     eventually(async || {
         let items = read_items(&regions.clusters[HOME], TABLE).await?;
         for cluster in &regions.clusters[1..] {
             heal(cluster);
-            compare((&items, "the home region"), (&read_items(cluster, TABLE).await?, cluster.place.region))?;
+            compare((&items, "the home region"), (&read_items(cluster, TABLE).await?, cluster.site.region))?;
         }
         Ok(items)
     })

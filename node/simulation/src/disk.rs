@@ -1,9 +1,9 @@
-//! A simulated node's disk: syncs take time, and a crash loses what was not synced.
+//! A simulated node's disk. Syncs take time, and a crash loses unsynced data.
 
 use crate::world::World;
 use parking_lot::Mutex;
 use stator_environment::{DiskError, Environment};
-use stator_storage::memory::{MemoryLog, MemoryRows, Syncing};
+use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
 use std::{
     sync::{
         Arc, OnceLock, Weak,
@@ -12,71 +12,72 @@ use std::{
     time::Duration,
 };
 
-/// The speed of a disk that syncs nothing until it is given another.
+/// Special sync duration that makes all syncs hang until another duration is set.
 pub const HANGS: Duration = Duration::MAX;
 
-/// Rows and log of one node, which outlive its processes.
+/// The row store and Raft log of one node. Both survive process restarts.
 pub struct Disk {
     world: Arc<World>,
     pub rows: Arc<MemoryRows>,
     pub log: Arc<MemoryLog>,
-    /// The environment of the process that uses the disk now.
+    /// The environment of the process that currently uses the disk.
     user: Arc<Mutex<Option<Environment>>>,
-    /// How long a sync takes at most; a slow disk takes longer.
-    sync_most: Arc<Mutex<Duration>>,
-    /// How long rows stay unflushed at most.
-    flush_most: Duration,
+    /// Maximum duration of a sync. It is raised to simulate a slow disk.
+    sync_max: Arc<Mutex<Duration>>,
+    /// Maximum time that rows stay in memory before they are flushed.
+    flush_max: Duration,
     has_failed: AtomicBool,
 }
 
-/// What is left when a process ends.
+/// How a process ended, which determines how much unsynced data survives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Loss {
-    /// The process was killed: the operating system still has all that was written to the log, but rows that were not flushed
-    /// were in the process's memory.
+pub enum CrashKind {
+    /// The process was killed. The operating system still has all writes to the log, but unflushed rows were in the
+    /// process's memory.
     Process,
-    /// The machine lost power: of what was not synced a random part survives, always the oldest.
+    /// The machine lost power. Only a random prefix of the unsynced writes survives.
     Power,
 }
 
 impl Disk {
-    pub fn new(world: Arc<World>, flush_most: Duration) -> Disk {
+    pub fn new(world: Arc<World>, flush_max: Duration) -> Disk {
         let user: Arc<Mutex<Option<Environment>>> = Arc::default();
-        let sync_most = Arc::new(Mutex::new(Duration::from_millis(5)));
+        let sync_max = Arc::new(Mutex::new(Duration::from_millis(5)));
         let own: Arc<OnceLock<Weak<MemoryLog>>> = Arc::default();
         let hook = {
-            let (world, user, sync_most, own) = (world.clone(), user.clone(), sync_most.clone(), own.clone());
+            let (world, user, sync_max, own) = (world.clone(), user.clone(), sync_max.clone(), own.clone());
             move || {
                 let (Some(environment), Some(log)) = (user.lock().clone(), own.get().and_then(Weak::upgrade)) else {
                     return;
                 };
-                let (world, sync_most) = (world.clone(), sync_most.clone());
-                environment.tasks.spawn("sync", Box::pin(sync_all(world, log, sync_most)));
+                let (world, sync_max) = (world.clone(), sync_max.clone());
+                environment.tasks.spawn("sync", Box::pin(sync_all(world, log, sync_max)));
             }
         };
-        let log = Arc::new(MemoryLog::new(Syncing::OnDemand(Box::new(hook))));
-        // The hook was made before the log and needs it; nobody else sets it.
+        let log = Arc::new(MemoryLog::new(SyncMode::OnDemand(Box::new(hook))));
+        // The sync hook needs a reference to the log, but had to be created first. This is the only call of `set`, so
+        // it cannot fail.
         let _ = own.set(Arc::downgrade(&log));
         Disk {
             world,
             rows: Arc::new(MemoryRows::new()),
             log,
             user,
-            sync_most,
-            flush_most,
+            sync_max,
+            flush_max,
             has_failed: AtomicBool::new(false),
         }
     }
 
-    /// A new process uses the disk. Its rows are flushed now and then, as by a timer.
+    /// Attaches the disk to a new process, and starts a task that flushes its rows at random intervals.
     pub fn attach(&self, environment: Environment) {
-        let (rows, world, most) = (self.rows.clone(), self.world.clone(), self.flush_most);
+        let (rows, world, max) = (self.rows.clone(), self.world.clone(), self.flush_max);
         let flushing = environment.clone();
         environment.tasks.spawn(
             "flush",
             Box::pin(async move {
                 loop {
-                    let wait = world.throw(|dice| dice.between(Duration::from_millis(200), most));
+                    let wait = world.with_rng(|rng| rng.between(Duration::from_millis(200), max));
                     flushing.sleep(wait).await;
                     if stator_environment::Rows::flush(&*rows).is_err() {
                         return;
@@ -87,16 +88,16 @@ impl Disk {
         *self.user.lock() = Some(environment);
     }
 
-    /// The process ends, and what it had not made durable is lost.
-    pub fn crash(&self, loss: Loss) {
+    /// Detaches the disk from its process, and discards data that was not durable, according to `kind`.
+    pub fn crash(&self, kind: CrashKind) {
         *self.user.lock() = None;
         self.has_failed.store(false, Ordering::Relaxed);
-        let keep = |waiting: u64| self.world.throw(|dice| dice.below(waiting + 1));
-        self.log.crash(|waiting| if loss == Loss::Process { waiting } else { keep(waiting as u64) as usize });
+        let keep = |waiting: u64| self.world.with_rng(|rng| rng.below(waiting + 1));
+        self.log.crash(|waiting| if kind == CrashKind::Process { waiting } else { keep(waiting as u64) as usize });
         self.rows.crash(keep);
     }
 
-    /// From now on the disk answers with an error, until the process ends.
+    /// Makes all disk operations fail with `failure` until the process ends.
     pub fn fail(&self, failure: &DiskError) {
         self.rows.fail(failure.clone());
         self.log.fail(failure.clone());
@@ -107,26 +108,26 @@ impl Disk {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Syncs take up to `most` from now on.
-    pub fn set_speed(&self, most: Duration) {
-        *self.sync_most.lock() = most;
+    /// Sets the maximum duration of a sync.
+    pub fn set_speed(&self, max: Duration) {
+        *self.sync_max.lock() = max;
     }
 }
 
-/// Syncs until nothing waits: each sync covers what waited when it began.
-async fn sync_all(world: Arc<World>, log: Arc<MemoryLog>, sync_most: Arc<Mutex<Duration>>) {
+/// Syncs the log until no write is pending. Each sync covers the writes that were pending when it started.
+async fn sync_all(world: Arc<World>, log: Arc<MemoryLog>, sync_max: Arc<Mutex<Duration>>) {
     loop {
         let waiting = log.waiting();
         if waiting == 0 {
             return;
         }
-        let most = *sync_most.lock();
-        if most == HANGS {
+        let max = *sync_max.lock();
+        if max == HANGS {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         }
-        let takes = world.throw(|dice| dice.between(Duration::from_micros(50), most));
-        tokio::time::sleep(takes).await;
+        let duration = world.with_rng(|rng| rng.between(Duration::from_micros(50), max));
+        tokio::time::sleep(duration).await;
         log.sync(waiting);
     }
 }

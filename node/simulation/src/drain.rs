@@ -1,28 +1,28 @@
-//! Checks that all background work finishes once the faults have ended, by the reports that `stator status` shows.
+//! Checks that all background work finishes once the faults have ended, using the reports that `stator status` shows.
 
 use crate::{cluster::Cluster, faults::heal};
 use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
 use stator_jobs::MONITOR_INTERVAL;
 use std::{sync::Arc, time::Duration};
 
-/// Generous, because simulated functions keep failing at random and their retries back off. A run that passes does not
-/// wait for it.
-const DRAINED_WITHIN: Duration = Duration::from_secs(600);
+/// Timeout for background work to finish. It is generous, because simulated functions keep failing at random and their
+/// retries back off. A passing run does not wait this long.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The unfinished work of all running nodes.
+/// Returns the reports of unfinished background work from all running nodes.
 pub fn reports(cluster: &Cluster) -> Vec<WorkReport> {
     let nodes = cluster.nodes().into_iter().filter_map(|id| cluster.node(id));
     merge(nodes.flat_map(|node| node.progress.reports()))
 }
 
-/// Waits until no node reports unfinished work, except for paused work and anti-entropy passes. Those run all the time
+/// Waits until no node reports unfinished work, except for paused work and anti-entropy passes. Passes run continuously
 /// in the simulation, and `regions::anti_entropy` checks that they complete.
-pub async fn drained(cluster: &Arc<Cluster>) -> Result<(), String> {
-    let deadline = cluster.world.now() + DRAINED_WITHIN;
+pub async fn await_drained(cluster: &Arc<Cluster>) -> Result<(), String> {
+    let deadline = cluster.world.now() + DRAIN_TIMEOUT;
     loop {
-        // A node whose disk failed last may have stopped only now.
+        // Heal again, because a node whose disk failed in the last fault may have stopped only now.
         heal(cluster);
-        // Long enough for a new report from a node with a slow clock.
+        // Wait long enough that even a node with a slow clock produces a new report.
         tokio::time::sleep(2 * MONITOR_INTERVAL).await;
         let mut left = reports(cluster);
         left.retain(|work| work.state != WorkState::Paused && work.kind != WorkKind::AntiEntropy);
@@ -30,7 +30,9 @@ pub async fn drained(cluster: &Arc<Cluster>) -> Result<(), String> {
             return Ok(());
         }
         if cluster.world.now() > deadline {
-            return Err(format!("background work has not finished {DRAINED_WITHIN:?} after the faults: {left:#?}"));
+            return Err(format!(
+                "background work is still unfinished {DRAIN_TIMEOUT:?} after the faults ended: {left:#?}"
+            ));
         }
     }
 }

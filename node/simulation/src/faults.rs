@@ -1,80 +1,83 @@
-//! What goes wrong. A run's faults are a list that is made from the seed beforehand, so that one can see which of them matter.
+//! Fault injection. A run's faults are generated from the seed in advance, so that a failing run can be repeated with a
+//! subset of them to find the ones that matter.
 
-use crate::{cluster::Cluster, disk::HANGS, network::Weather, stores::Trouble, world::Dice};
+use crate::{cluster::Cluster, disk::HANGS, network::NetworkConditions, stores::StoreFault, world::Rng};
 use stator_environment::DiskError;
 use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::{fmt, sync::Arc, time::Duration};
 
-/// Nodes of a cluster at most.
+/// Maximum number of nodes in a simulated cluster.
 const NODES_MAX: usize = 7;
 pub const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 
-/// One kind of trouble. Numbers choose among the nodes that there are then.
+/// A fault to inject. A `u64` argument usually selects a node, modulo the number of nodes at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Power is lost on one node, on two, on all.
+    /// One node loses power. The next two variants do the same to two nodes and to all nodes.
     Crash(u64),
     CrashTwo(u64),
     CrashAll,
-    /// kill -9: what the operating system has survives.
+    /// Kills a process, like `kill -9`. Data already written to the operating system survives.
     Kill(u64),
-    /// SIGTERM, and a new start: leaderships move first.
+    /// Restarts a node gracefully, as with SIGTERM. The node first transfers its leaderships.
     Restart(u64),
-    /// A process stands still.
+    /// Pauses a node's process.
     Pause(u64),
-    /// A node hears nobody and nobody hears it.
+    /// Isolates a node: it can neither send nor receive messages.
     Isolate(u64),
-    /// The second node does not hear the first.
-    Cut(u64, u64),
-    /// Each node hears only its neighbours.
+    /// Drops all messages from the first node to the second.
+    OneWayPartition(u64, u64),
+    /// Partitions the network into a ring, in which each node can reach only its two neighbours.
     Ring,
-    /// A node's syncs take long; or longer than anybody waits.
+    /// A node's disk syncs take up to 400 ms. With `HangingDisk` they take up to 20 s, longer than request timeouts.
     SlowDisk(u64),
     HangingDisk(u64),
-    /// A node's disk syncs nothing until it heals.
+    /// A node's disk completes no sync until the fault is healed.
     StalledDisk(u64),
-    /// A node's disk gives errors, has no space, is damaged.
+    /// A node's disk returns I/O errors. The next two variants report a full disk and corrupted data instead.
     FailingDisk(u64),
     FullDisk(u64),
-    DamagedDisk(u64),
-    /// A node's wall clock jumps.
-    Jump(u64, i64),
-    /// The second node's wall clock jumps by a month, back or ahead. Always the same node's, as most clocks have to be about right.
+    CorruptDisk(u64),
+    /// A node's wall clock jumps by the given number of milliseconds.
+    ClockJump(u64, i64),
+    /// Node 2's wall clock jumps by a month: forward if `true`, else back. It is always the same node, because most
+    /// clocks must stay roughly correct.
     WrongMonth(bool),
-    /// The wall clocks of all nodes jump by so many milliseconds, and are corrected when the fault ends.
+    /// The wall clocks of all nodes jump by the given number of milliseconds, and are corrected when the fault ends.
     AllClocks(i64),
-    /// Every third partition, counted from this number, replicates its log with this delay.
+    /// Delays log replication by the given duration for the partitions whose ID modulo 3 equals the given number.
     SlowPartitions(u64, Duration),
-    /// Many messages are lost, doubled, or held up until the storm is over; all are late, and overtake one another.
-    Storm,
+    /// Many messages are lost, duplicated, or held back until the fault ends. With `Delay`, all messages are delayed
+    /// and reordered.
+    MessageLoss,
     Delay,
-    /// A node joins; one is taken out.
+    /// A new node joins the cluster. `Remove` decommissions a node.
     Join,
     Remove(u64),
-    /// The archive's object store troubles all nodes, or one.
-    Store(Trouble, Option<u64>),
+    /// Calls to the archive's object store fail, for the given node or for all nodes.
+    Store(StoreFault, Option<u64>),
 }
 
-/// A fault with its time.
+/// A fault with its start time and duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Planned {
-    /// Since the one before was over.
+pub struct PlannedFault {
+    /// Delay between the end of the previous fault and the start of this one.
     pub after: Duration,
     pub fault: Fault,
     pub lasts: Duration,
-    /// Whether the next one comes while this one lasts.
+    /// Whether the next fault starts while this one is still active.
     pub overlaps: bool,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (after, lasts) = (self.after.as_secs_f64(), self.lasts.as_secs_f64());
-        let overlaps = if self.overlaps { ", and goes on beside the next" } else { "" };
+        let overlaps = if self.overlaps { ", overlapping the next fault" } else { "" };
         write!(formatter, "after {after:.3} s {:?} for {lasts:.3} s{overlaps}", self.fault)
     }
 }
 
-/// Which trouble, without whose.
+/// The kind of a fault, without its target or parameters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Kind {
     Crash,
@@ -84,26 +87,27 @@ pub enum Kind {
     Restart,
     Pause,
     Isolate,
-    Cut,
+    OneWayPartition,
     Ring,
     SlowDisk,
     HangingDisk,
     FailingDisk,
     FullDisk,
-    DamagedDisk,
-    Jump,
-    Storm,
+    CorruptDisk,
+    ClockJump,
+    MessageLoss,
     Delay,
     Join,
     Remove,
-    /// Not among the kinds that a seed chooses from: only runs with backups have it.
+    /// Object store faults. Only runs with backups have them; a seed never picks this kind at random.
     Store,
-    /// These two are added to the faults that a seed has chosen.
+    /// Shifts all wall clocks. This kind and `SlowPartitions` are injected in addition to the kinds that a seed picks.
     AllClocks,
     SlowPartitions,
 }
 
-/// The more often, the likelier: those that depose leaders come first.
+/// The fault kinds that a seed picks from. A kind that is listed more often is more likely, which favours faults that
+/// depose leaders.
 const KINDS: [Kind; 25] = [
     Kind::Crash,
     Kind::Crash,
@@ -117,28 +121,29 @@ const KINDS: [Kind; 25] = [
     Kind::Isolate,
     Kind::Isolate,
     Kind::Isolate,
-    Kind::Cut,
-    Kind::Cut,
+    Kind::OneWayPartition,
+    Kind::OneWayPartition,
     Kind::Ring,
     Kind::SlowDisk,
     Kind::HangingDisk,
     Kind::FailingDisk,
     Kind::FullDisk,
-    Kind::DamagedDisk,
-    Kind::Jump,
-    Kind::Storm,
+    Kind::CorruptDisk,
+    Kind::ClockJump,
+    Kind::MessageLoss,
     Kind::Delay,
     Kind::Join,
     Kind::Remove,
 ];
 
-/// Which kinds a run has: each seed has a few, as troubles that are rare together must meet often in some run.
-fn kinds(dice: &mut Dice) -> Vec<Kind> {
-    (0..1 + dice.below(6)).map(|_| KINDS[dice.below(KINDS.len() as u64) as usize]).collect()
+/// Picks the fault kinds of a run. Each seed gets only a few kinds, so that otherwise rare combinations occur often in
+/// some runs.
+fn kinds(rng: &mut Rng) -> Vec<Kind> {
+    (0..1 + rng.below(6)).map(|_| KINDS[rng.below(KINDS.len() as u64) as usize]).collect()
 }
 
-fn fault(kind: Kind, all: &[Kind], dice: &mut Dice) -> Fault {
-    let (one, other) = (dice.throw(), dice.throw());
+fn fault(kind: Kind, all: &[Kind], rng: &mut Rng) -> Fault {
+    let (one, other) = (rng.next_u64(), rng.next_u64());
     match kind {
         Kind::Crash => Fault::Crash(one),
         Kind::CrashTwo => Fault::CrashTwo(one),
@@ -147,18 +152,18 @@ fn fault(kind: Kind, all: &[Kind], dice: &mut Dice) -> Fault {
         Kind::Restart => Fault::Restart(one),
         Kind::Pause => Fault::Pause(one),
         Kind::Isolate => Fault::Isolate(one),
-        Kind::Cut => Fault::Cut(one, other),
+        Kind::OneWayPartition => Fault::OneWayPartition(one, other),
         Kind::Ring => Fault::Ring,
         Kind::SlowDisk => Fault::SlowDisk(one),
         Kind::HangingDisk if other % 2 == 0 => Fault::StalledDisk(one),
         Kind::HangingDisk => Fault::HangingDisk(one),
         Kind::FailingDisk => Fault::FailingDisk(one),
         Kind::FullDisk => Fault::FullDisk(one),
-        Kind::DamagedDisk => Fault::DamagedDisk(one),
-        // A node that is left alone has no other clock to go by.
-        Kind::Jump if other % 3 == 0 && !all.contains(&Kind::Remove) => Fault::WrongMonth(dice.chance(500)),
-        Kind::Jump => Fault::Jump(one, dice.below(240_000) as i64 - 120_000),
-        Kind::Storm => Fault::Storm,
+        Kind::CorruptDisk => Fault::CorruptDisk(one),
+        // No month-long jumps if nodes are removed, because a single remaining node has no other clock to compare with.
+        Kind::ClockJump if other % 3 == 0 && !all.contains(&Kind::Remove) => Fault::WrongMonth(rng.chance(500)),
+        Kind::ClockJump => Fault::ClockJump(one, rng.below(240_000) as i64 - 120_000),
+        Kind::MessageLoss => Fault::MessageLoss,
         Kind::Delay => Fault::Delay,
         Kind::Join => Fault::Join,
         Kind::Remove => Fault::Remove(one),
@@ -167,47 +172,49 @@ fn fault(kind: Kind, all: &[Kind], dice: &mut Dice) -> Fault {
             Fault::AllClocks(by_ms[one as usize % by_ms.len()])
         }
         Kind::SlowPartitions => {
-            Fault::SlowPartitions(one % 3, dice.between(Duration::from_millis(200), Duration::from_millis(1_200)))
+            Fault::SlowPartitions(one % 3, rng.between(Duration::from_millis(200), Duration::from_millis(1_200)))
         }
-        Kind::Store => Fault::Store(Trouble::ALL[other as usize % Trouble::ALL.len()], dice.chance(300).then_some(one)),
+        Kind::Store => {
+            Fault::Store(StoreFault::ALL[other as usize % StoreFault::ALL.len()], rng.chance(300).then_some(one))
+        }
     }
 }
 
-/// The faults of a seed, for about so long; of these kinds only, if any are given.
-pub fn plan(dice: &mut Dice, torment: Duration, only: &[Kind]) -> Vec<Planned> {
-    let own = kinds(dice);
+/// Generates random faults for about `duration` of simulated time. If `only` is not empty, uses only those kinds.
+pub fn plan(rng: &mut Rng, duration: Duration, only: &[Kind]) -> Vec<PlannedFault> {
+    let own = kinds(rng);
     let kinds = if only.is_empty() { &own[..] } else { only };
     let mut planned = Vec::new();
     let mut time = Duration::ZERO;
-    // Right after the nodes have joined, when nothing of them is flushed.
-    if dice.chance(300) {
-        let lasts = dice.between(Duration::from_millis(50), Duration::from_secs(2));
-        planned.push(Planned { after: Duration::ZERO, fault: Fault::CrashAll, lasts, overlaps: false });
+    // Sometimes crash all nodes right after they have joined, before any of their data is flushed.
+    if rng.chance(300) {
+        let lasts = rng.between(Duration::from_millis(50), Duration::from_secs(2));
+        planned.push(PlannedFault { after: Duration::ZERO, fault: Fault::CrashAll, lasts, overlaps: false });
         time += lasts;
     }
-    while time < torment {
-        let after = dice.between(Duration::from_millis(100), Duration::from_secs(3));
-        let kind = kinds[dice.below(kinds.len() as u64) as usize];
-        let fault = fault(kind, kinds, dice);
-        // An election takes two seconds: half of the faults last longer.
-        let lasts = dice.between(Duration::from_millis(50), Duration::from_secs(5));
-        let overlaps = dice.chance(250);
-        planned.push(Planned { after, fault, lasts, overlaps });
+    while time < duration {
+        let after = rng.between(Duration::from_millis(100), Duration::from_secs(3));
+        let kind = kinds[rng.below(kinds.len() as u64) as usize];
+        let fault = fault(kind, kinds, rng);
+        // An election takes two seconds, so about half of the faults last longer than an election.
+        let lasts = rng.between(Duration::from_millis(50), Duration::from_secs(5));
+        let overlaps = rng.chance(250);
+        planned.push(PlannedFault { after, fault, lasts, overlaps });
         time += after + if overlaps { Duration::ZERO } else { lasts };
     }
     planned
 }
 
-/// Has a fault of this kind happen in place of some faults, and beside others.
-pub fn with_kind(kind: Kind, dice: &mut Dice, faults: Vec<Planned>) -> Vec<Planned> {
+/// Mixes faults of `kind` into a fault schedule. They replace some of the scheduled faults and overlap with others.
+pub fn with_kind(kind: Kind, rng: &mut Rng, faults: Vec<PlannedFault>) -> Vec<PlannedFault> {
     let mut all = Vec::new();
     for planned in faults {
-        let added = Planned { fault: fault(kind, &[], dice), ..planned };
-        match dice.below(5) {
+        let added = PlannedFault { fault: fault(kind, &[], rng), ..planned };
+        match rng.below(5) {
             0 => all.push(added),
             1 => {
-                let after = dice.between(Duration::ZERO, Duration::from_secs(1));
-                all.extend([Planned { overlaps: true, ..added }, Planned { after, ..planned }]);
+                let after = rng.between(Duration::ZERO, Duration::from_secs(1));
+                all.extend([PlannedFault { overlaps: true, ..added }, PlannedFault { after, ..planned }]);
             }
             _ => all.push(planned),
         }
@@ -220,8 +227,8 @@ impl Fault {
         let nodes = cluster.nodes();
         let choose = |number: u64| nodes[(number % nodes.len() as u64) as usize];
         let cut_both = |one: NodeId, other: NodeId| {
-            cluster.wires.cut(one, other);
-            cluster.wires.cut(other, one);
+            cluster.network.cut(one, other);
+            cluster.network.cut(other, one);
         };
         match self {
             Fault::Crash(number) => cluster.crash(choose(number)),
@@ -237,11 +244,11 @@ impl Fault {
                 let one = choose(number);
                 nodes.iter().filter(|other| **other != one).for_each(|other| cut_both(one, *other));
             }
-            Fault::Cut(from, to) => cluster.wires.cut(choose(from), choose(to)),
+            Fault::OneWayPartition(from, to) => cluster.network.cut(choose(from), choose(to)),
             Fault::Ring => {
                 for (at, one) in nodes.iter().enumerate() {
                     let far = |other: &usize| at.abs_diff(*other) > 1 && at.abs_diff(*other) + 1 < nodes.len();
-                    (0..nodes.len()).filter(far).for_each(|other| cluster.wires.cut(*one, nodes[other]));
+                    (0..nodes.len()).filter(far).for_each(|other| cluster.network.cut(*one, nodes[other]));
                 }
             }
             Fault::SlowDisk(number) => cluster.set_disk_speed(choose(number), Duration::from_millis(400)),
@@ -252,43 +259,44 @@ impl Fault {
                 cluster.fail_disk(choose(number), &DiskError::Failed { action: "sync", reason });
             }
             Fault::FullDisk(number) => cluster.fail_disk(choose(number), &DiskError::Full { action: "write" }),
-            Fault::DamagedDisk(number) => {
-                cluster.fail_disk(choose(number), &DiskError::Damaged("a checksum is wrong".to_owned()));
+            Fault::CorruptDisk(number) => {
+                cluster.fail_disk(choose(number), &DiskError::Damaged("checksum mismatch".to_owned()));
             }
-            Fault::Jump(number, by_ms) => cluster.jump(choose(number), by_ms),
+            Fault::ClockJump(number, by_ms) => cluster.jump(choose(number), by_ms),
             Fault::WrongMonth(is_ahead) => cluster.jump(NodeId(2), if is_ahead { MONTH_MS } else { -MONTH_MS }),
             Fault::AllClocks(by_ms) => cluster.shift_all_clocks(by_ms),
             Fault::SlowPartitions(first, delay) => slow_down(cluster, first, delay),
-            Fault::Storm => cluster.wires.set_weather(Weather {
+            Fault::MessageLoss => cluster.network.set_conditions(NetworkConditions {
                 loss_per_mille: 200,
                 duplicate_per_mille: 100,
                 late_per_mille: 300,
-                ..Weather::default()
+                ..NetworkConditions::default()
             }),
-            Fault::Delay => cluster.wires.set_weather(Weather {
-                delay_least: Duration::from_millis(5),
-                delay_most: Duration::from_millis(250),
-                ..Weather::default()
+            Fault::Delay => cluster.network.set_conditions(NetworkConditions {
+                delay_min: Duration::from_millis(5),
+                delay_max: Duration::from_millis(250),
+                ..NetworkConditions::default()
             }),
             Fault::Join if nodes.len() < NODES_MAX => join(cluster).await,
             Fault::Remove(number) => {
                 let node = choose(number);
                 let removed = tokio::time::timeout(Duration::from_secs(10), cluster.remove(node)).await;
-                cluster.world.note(|| format!("removing node {node}: {removed:?}"));
+                cluster.world.trace_event(|| format!("removing node {node}: {removed:?}"));
             }
             Fault::Join => {}
-            Fault::Store(trouble, only) => {
+            Fault::Store(fault, only) => {
                 let only = only.map(choose);
-                cluster.stores.trouble(move |call| only.is_none_or(|node| node == call.node).then_some(trouble));
+                cluster.stores.inject_faults(move |call| only.is_none_or(|node| node == call.node).then_some(fault));
             }
         }
     }
 }
 
-/// Also slows down partitions that are created later, such as those of a restored table.
+/// Delays log replication for every third partition, including partitions that are created later, such as those of a
+/// restored table.
 fn slow_down(cluster: &Arc<Cluster>, first: u64, delay: Duration) {
     let weak = Arc::downgrade(cluster);
-    cluster.wires.delay_appends(Arc::new(move |replica: ReplicaId| {
+    cluster.network.delay_appends(Arc::new(move |replica: ReplicaId| {
         let catalog = weak.upgrade()?.newest_catalog()?;
         let mut slow = catalog.partitions().filter(|slow| slow.id != PartitionId::CATALOG && slow.id.0 % 3 == first);
         slow.any(|slow| slow.members.iter().any(|member| member.replica == replica)).then_some(delay)
@@ -297,15 +305,16 @@ fn slow_down(cluster: &Arc<Cluster>, first: u64, delay: Duration) {
 
 async fn join(cluster: &Arc<Cluster>) {
     let joined = tokio::time::timeout(Duration::from_secs(10), cluster.add(1.0)).await;
-    cluster.world.note(|| format!("a node joins: {joined:?}"));
+    cluster.world.trace_event(|| format!("a node joins: {joined:?}"));
 }
 
-/// Undoes every fault. Nodes that are down come up by themselves, as do those that have not yet met the failure of their disk.
+/// Undoes all faults. Restarts the nodes that are down, and those whose disk has failed but that have not noticed yet.
+/// Does not wait for them to start.
 pub fn heal(cluster: &Arc<Cluster>) {
     cluster.stores.heal();
     cluster.shift_all_clocks(0);
-    cluster.wires.mend_all();
-    cluster.wires.set_weather(Weather::default());
+    cluster.network.heal_all();
+    cluster.network.set_conditions(NetworkConditions::default());
     for node in cluster.nodes() {
         cluster.resume(node);
         cluster.set_disk_speed(node, Duration::from_millis(5));
@@ -313,37 +322,38 @@ pub fn heal(cluster: &Arc<Cluster>) {
             cluster.kill(node);
         }
         if !cluster.is_up(node) {
-            // Its outcome shows in the readings that follow.
+            // A failed start is detected by the reads that follow.
             let _ = cluster.launch(node);
         }
     }
 }
 
-/// Waits for something when all faults are over. A node whose disk failed last may stop only meanwhile, and is started again.
+/// Waits for `awaited` after all faults have ended, and heals the cluster repeatedly, because a node whose disk failed
+/// may stop only later.
 pub async fn while_healing(
     cluster: &Arc<Cluster>,
     awaited: impl Future<Output = Result<(), String>>,
 ) -> Result<(), String> {
-    const WAIT_MAX: Duration = Duration::from_secs(20 * 60);
-    let (mut awaited, by) = (std::pin::pin!(awaited), cluster.world.now() + WAIT_MAX);
-    while cluster.world.now() < by {
+    const TIMEOUT: Duration = Duration::from_secs(20 * 60);
+    let (mut awaited, deadline) = (std::pin::pin!(awaited), cluster.world.now() + TIMEOUT);
+    while cluster.world.now() < deadline {
         match tokio::time::timeout(Duration::from_millis(500), &mut awaited).await {
             Ok(outcome) => return outcome,
             Err(_) => heal(cluster),
         }
     }
-    Err(format!("what was begun among the faults has not ended {WAIT_MAX:?} after them"))
+    Err(format!("an operation started during the faults is still unfinished {TIMEOUT:?} after they ended"))
 }
 
-/// Breaks and heals, as planned.
-pub async fn torment(cluster: Arc<Cluster>, faults: &[Planned]) {
+/// Injects and heals the given faults at their planned times.
+pub async fn inject_faults(cluster: Arc<Cluster>, faults: &[PlannedFault]) {
     for planned in faults {
         tokio::time::sleep(planned.after).await;
-        cluster.world.note(|| format!("fault {:?}", planned.fault));
+        cluster.world.trace_event(|| format!("fault {:?}", planned.fault));
         planned.fault.inject(&cluster).await;
         if !planned.overlaps {
             tokio::time::sleep(planned.lasts).await;
-            cluster.world.note(|| "heal".to_owned());
+            cluster.world.trace_event(|| "heal".to_owned());
             heal(&cluster);
         }
     }

@@ -1,4 +1,5 @@
-//! Functions of a simulated cluster: they note what they are called with, and fail, hang and are slow as the dice say, or their names.
+//! Simulated Lambda functions. They record the events that they receive, and fail, hang or run slowly, either at random
+//! or as their name's suffix specifies.
 
 use crate::{cluster::Cluster, world::World};
 use bytes::Bytes;
@@ -6,50 +7,52 @@ use serde_json::Value;
 use stator_catalog::{CatalogRefusal, Change, MappingChange, MappingId, MappingSettings, StartingPosition};
 use stator_cluster::{Deadline, Node};
 use stator_environment::BoxFuture;
-use stator_invocation::{InvokeError, Invoked, Invoker};
+use stator_invocation::{InvokeError, InvokeOutcome, Invoker};
 use stator_item::NodeId;
-use stator_workloads::{Answer, Failure, MappingShape, Operation, Outcome, client::Delivery};
+use stator_workloads::{Answer, Failure, MappingOptions, Operation, Outcome, client::Delivery};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 const PREFIX: &str = "arn:aws:lambda:us-east-1:000000000000:function:";
-/// A function that hangs is ended after so long.
+/// Time after which a hanging function is terminated.
 const FUNCTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long making or changing a mapping may take.
-const MAP_MAX: Duration = Duration::from_secs(4);
+/// Timeout for creating or updating an event source mapping.
+const MAPPING_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A function whose name ends so never fails; or always, after it has seen all its records.
-pub const SOUND: &str = "sound";
+/// Name suffix of a function that never fails. A function whose name ends in `BROKEN` always fails, after processing
+/// all its records.
+pub const HEALTHY: &str = "sound";
 pub const BROKEN: &str = "broken";
-/// It never fails, and takes [`SLOW_CALL`].
+/// Name suffix of a function that never fails, and takes [`SLOW_CALL`] per call.
 pub const SLOW: &str = "slow";
 pub const SLOW_CALL: Duration = Duration::from_secs(3);
-/// Its invoker never answers, not even at the deadline.
+/// Name suffix of a function whose invoker never responds, not even at the deadline.
 pub const SILENT: &str = "silent";
-/// Its invoker refuses each call for that reason.
+/// Name suffix of a function whose calls are all rejected as throttled. The next three suffixes work alike, each with
+/// its own error.
 pub const THROTTLED: &str = "throttled";
 pub const UNAVAILABLE: &str = "unavailable";
 pub const LOOPED: &str = "looped";
 pub const STOPPING: &str = "stopping";
 
-const FATES: [(&str, Fate); 8] = [
-    (SOUND, Fate::Succeeds),
-    (BROKEN, Fate::FailsLast),
-    (SLOW, Fate::Slow),
-    (SILENT, Fate::Silent),
-    (THROTTLED, Fate::Throttled),
-    (UNAVAILABLE, Fate::Unavailable),
-    (LOOPED, Fate::Looped),
-    (STOPPING, Fate::Stopping),
+const OUTCOMES_BY_SUFFIX: [(&str, CallOutcome); 8] = [
+    (HEALTHY, CallOutcome::Succeeds),
+    (BROKEN, CallOutcome::FailsLast),
+    (SLOW, CallOutcome::Slow),
+    (SILENT, CallOutcome::Silent),
+    (THROTTLED, CallOutcome::Throttled),
+    (UNAVAILABLE, CallOutcome::Unavailable),
+    (LOOPED, CallOutcome::Looped),
+    (STOPPING, CallOutcome::Stopping),
 ];
 
 pub fn arn(function: &str) -> String {
     format!("{PREFIX}{function}")
 }
 
-/// What functions have noted, by their ARNs.
-pub type Notes = BTreeMap<String, Vec<Delivery>>;
+/// The records that each function has received, by function ARN.
+pub type DeliveryLog = BTreeMap<String, Vec<Delivery>>;
 
-/// A call of a function whose name says how it goes.
+/// A recorded call of a function whose name suffix determines its behaviour.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub at: Duration,
@@ -57,19 +60,19 @@ pub struct Call {
     pub event: Value,
 }
 
-/// How one call goes.
+/// The simulated outcome of one function call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fate {
+enum CallOutcome {
     Succeeds,
-    /// After so many records.
+    /// The function fails after processing a random number of records.
     Fails,
-    /// After all of them.
+    /// The function fails after processing all records.
     FailsLast,
-    /// It names the record that it did not come to.
-    Reports,
+    /// The function reports its first unprocessed record in `batchItemFailures`.
+    PartialFailure,
     Hangs,
-    /// It did everything, and its answer is lost.
-    Unheard,
+    /// The function processes all records, but its response is lost.
+    ResponseLost,
     Throttled,
     Unavailable,
     Slow,
@@ -78,7 +81,8 @@ enum Fate {
     Stopping,
 }
 
-/// The functions as one node calls them. They run elsewhere: a node's death does not end what it began to note.
+/// One node's invoker for the simulated functions. Received records are kept outside the node, so they survive its
+/// crash.
 pub struct Functions {
     world: Arc<World>,
 }
@@ -86,7 +90,7 @@ pub struct Functions {
 impl stator_jobs::ErrorLog for Functions {
     fn write<'a>(&'a self, _group: &'a str, stream: &'a str, lines: Vec<String>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            self.world.note(|| format!("{stream}: {lines:?}"));
+            self.world.trace_event(|| format!("{stream}: {lines:?}"));
             self.world.error_logs.lock().entry(stream.to_owned()).or_default().extend(lines);
         })
     }
@@ -97,60 +101,62 @@ impl Functions {
         Functions { world }
     }
 
-    fn fate(&self, function: &str, event: &Value, hops: u8) -> Fate {
-        if let Some((_, fate)) = FATES.into_iter().find(|(name, _)| function.ends_with(name)) {
-            self.world.note_call(function, Call { at: self.world.now(), hops, event: event.clone() });
-            return fate;
+    fn choose_outcome(&self, function: &str, event: &Value, hops: u8) -> CallOutcome {
+        if let Some((_, outcome)) = OUTCOMES_BY_SUFFIX.into_iter().find(|(name, _)| function.ends_with(name)) {
+            self.world.record_call(function, Call { at: self.world.now(), hops, event: event.clone() });
+            return outcome;
         }
-        self.world.throw(|dice| match dice.below(100) {
-            0..=69 => Fate::Succeeds,
-            70..=77 => Fate::Fails,
-            78..=85 => Fate::Reports,
-            86..=87 => Fate::Hangs,
-            88..=91 => Fate::Unheard,
-            92..=95 => Fate::Throttled,
-            _ => Fate::Unavailable,
+        self.world.with_rng(|rng| match rng.below(100) {
+            0..=69 => CallOutcome::Succeeds,
+            70..=77 => CallOutcome::Fails,
+            78..=85 => CallOutcome::PartialFailure,
+            86..=87 => CallOutcome::Hangs,
+            88..=91 => CallOutcome::ResponseLost,
+            92..=95 => CallOutcome::Throttled,
+            _ => CallOutcome::Unavailable,
         })
     }
 
-    async fn call(&self, function: &str, payload: &Bytes, hops: u8) -> Result<Invoked, InvokeError> {
+    async fn call(&self, function: &str, payload: &Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
         let event: Value = serde_json::from_slice(payload).unwrap_or_default();
-        let fate = self.fate(function, &event, hops);
-        match fate {
-            Fate::Throttled => return Err(InvokeError::Throttled),
-            Fate::Unavailable => return Err(InvokeError::Unavailable("the dice say so".to_owned())),
-            Fate::Looped => return Err(InvokeError::Looped),
-            Fate::Stopping => return Err(InvokeError::Stopping),
-            Fate::Silent => std::future::pending().await,
-            Fate::Slow => tokio::time::sleep(SLOW_CALL).await,
+        let outcome = self.choose_outcome(function, &event, hops);
+        match outcome {
+            CallOutcome::Throttled => return Err(InvokeError::Throttled),
+            CallOutcome::Unavailable => return Err(InvokeError::Unavailable("injected fault".to_owned())),
+            CallOutcome::Looped => return Err(InvokeError::RecursiveLoop),
+            CallOutcome::Stopping => return Err(InvokeError::Stopping),
+            CallOutcome::Silent => std::future::pending().await,
+            CallOutcome::Slow => tokio::time::sleep(SLOW_CALL).await,
             _ => {}
         }
-        let pause = |most: Duration| self.world.throw(|dice| dice.between(Duration::ZERO, most));
+        let pause = |max: Duration| self.world.with_rng(|rng| rng.between(Duration::ZERO, max));
         tokio::time::sleep(pause(Duration::from_millis(30))).await;
-        // A destination is told of records in a report.
+        // An on-failure destination receives the records inside the `payload` of a failure report.
         let records = event.get("payload").unwrap_or(&event)["Records"].as_array().cloned().unwrap_or_default();
-        let handled = match fate {
-            Fate::Succeeds | Fate::Slow | Fate::Unheard | Fate::FailsLast => records.len(),
-            _ => self.world.throw(|dice| dice.below(records.len() as u64 + 1)) as usize,
+        let handled = match outcome {
+            CallOutcome::Succeeds | CallOutcome::Slow | CallOutcome::ResponseLost | CallOutcome::FailsLast => {
+                records.len()
+            }
+            _ => self.world.with_rng(|rng| rng.below(records.len() as u64 + 1)) as usize,
         };
         for record in &records[..handled] {
             tokio::time::sleep(pause(Duration::from_millis(2))).await;
-            self.world.note_delivery(function, delivery(record));
+            self.world.record_delivery(function, delivery(record));
         }
-        let failed = || Ok(Invoked::Failed { error: Bytes::from_static(br#"{"errorMessage":"x"}"#) });
-        match fate {
-            Fate::Unheard => Err(InvokeError::Unavailable("the answer is lost".to_owned())),
-            Fate::Fails | Fate::FailsLast => failed(),
-            Fate::Hangs => {
+        let failed = || Ok(InvokeOutcome::Failed { error: Bytes::from_static(br#"{"errorMessage":"x"}"#) });
+        match outcome {
+            CallOutcome::ResponseLost => Err(InvokeError::Unavailable("the response was lost".to_owned())),
+            CallOutcome::Fails | CallOutcome::FailsLast => failed(),
+            CallOutcome::Hangs => {
                 tokio::time::sleep(FUNCTION_TIMEOUT).await;
                 failed()
             }
-            Fate::Reports if handled < records.len() => {
+            CallOutcome::PartialFailure if handled < records.len() => {
                 let identifier = &records[handled]["dynamodb"]["SequenceNumber"];
                 let report = format!(r#"{{"batchItemFailures":[{{"itemIdentifier":{identifier}}}]}}"#);
-                Ok(Invoked::Answered(report.into()))
+                Ok(InvokeOutcome::Succeeded(report.into()))
             }
-            _ => Ok(Invoked::Answered(Bytes::from_static(b"{}"))),
+            _ => Ok(InvokeOutcome::Succeeded(Bytes::from_static(b"{}"))),
         }
     }
 }
@@ -168,33 +174,33 @@ impl Invoker for Functions {
         payload: Bytes,
         hops: u8,
         _: Deadline,
-    ) -> BoxFuture<'a, Result<Invoked, InvokeError>> {
+    ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>> {
         Box::pin(async move {
-            self.world.note(|| format!("{function} is called with {} bytes", payload.len()));
+            self.world.trace_event(|| format!("{function} is called with {} bytes", payload.len()));
             let outcome = self.call(function, &payload, hops).await;
-            self.world.note(|| format!("{function}: {outcome:?}"));
+            self.world.trace_event(|| format!("{function}: {outcome:?}"));
             outcome
         })
     }
 }
 
-/// Carries out what a workload asks of mappings and functions; `None`: it asks something else.
-pub async fn carry_out(cluster: &Cluster, through: NodeId, operation: &Operation) -> Option<Outcome> {
+/// Executes a workload operation on event source mappings or functions. Returns `None` for any other operation.
+pub async fn execute(cluster: &Cluster, through: NodeId, operation: &Operation) -> Option<Outcome> {
     match operation {
         Operation::Map { table, mapping } => {
             let Some(node) = cluster.node(through) else {
                 return Some(Err(Failure::Definite("connection refused".to_owned())));
             };
-            Some(map(&cluster.world, &node, table, mapping).await)
+            Some(put_mapping(&cluster.world, &node, table, mapping).await)
         }
         Operation::Deliveries { table } => Some(Ok(Answer::Deliveries(cluster.world.deliveries(&arn(table))))),
         _ => None,
     }
 }
 
-/// Makes the table's mapping, or changes the one that is there.
-async fn map(world: &World, node: &Node, table: &str, shape: &MappingShape) -> Outcome {
-    let deadline = node.deadline(MAP_MAX);
+/// Creates the table's event source mapping, or updates the existing one.
+async fn put_mapping(world: &World, node: &Node, table: &str, shape: &MappingOptions) -> Outcome {
+    let deadline = node.deadline(MAPPING_TIMEOUT);
     let catalog = node.newest_catalog(deadline).await;
     let Some(table) = catalog.table(table) else { return Ok(Answer::NoSuchTable) };
     let Some(stream) = table.stream() else { return Ok(Answer::Stream(None)) };
@@ -203,7 +209,8 @@ async fn map(world: &World, node: &Node, table: &str, shape: &MappingShape) -> O
         batch_size: shape.batch_size,
         parallelization: shape.parallelization,
         bisects: shape.bisects,
-        // The function knows no other way: were it off, what it reports would be taken for success.
+        // Enable `ReportBatchItemFailures`, because simulated functions may report partial batch failures, which would
+        // otherwise count as success.
         reports_failures: true,
         ..MappingSettings::new(function)
     };
@@ -212,7 +219,7 @@ async fn map(world: &World, node: &Node, table: &str, shape: &MappingShape) -> O
     let change = match known {
         Some(id) => MappingChange::Update { id, settings, enabled: Some(enabled) },
         None => MappingChange::Create {
-            id: MappingId::of_random(u128::from(world.throw(crate::world::Dice::throw))),
+            id: MappingId::of_random(u128::from(world.with_rng(crate::world::Rng::next_u64))),
             table,
             stream,
             starting: StartingPosition::TrimHorizon,

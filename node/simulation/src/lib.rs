@@ -1,8 +1,9 @@
-//! A whole cluster in one process, on simulated time, from one seed. Runs the product's own code; only the seams of
-//! `environment` are replaced.
+//! Deterministic simulation of a whole cluster in one process, on simulated time and driven by one seed. It runs
+//! Stator's production code, and replaces only the interfaces of the `environment` crate.
 
 mod archive;
 pub mod client;
+mod client_context;
 pub mod clock;
 pub mod cluster;
 pub mod cross_feature;
@@ -11,7 +12,7 @@ pub mod drain;
 pub mod faults;
 pub mod functions;
 mod limits;
-pub mod lines;
+pub mod links;
 #[cfg(debug_assertions)]
 pub mod mutants;
 pub mod network;
@@ -19,13 +20,12 @@ pub mod regions;
 pub mod replicas;
 mod round_trip;
 pub mod run;
-pub mod schedules;
+pub mod scenarios;
 pub mod shrink;
 pub mod soak;
 pub mod stores;
-mod strong_door;
+mod strong_reads;
 mod successors;
-mod surroundings;
 pub mod swarm;
 pub mod tasks;
 pub mod throttling;

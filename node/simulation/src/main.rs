@@ -1,12 +1,12 @@
-//! `stator-sim`: runs seeds, and replays one.
+//! `stator-sim`: runs the simulation with many seeds, or replays a single seed.
 
 use clap::Parser;
 use parking_lot::Mutex;
 use stator_simulation::{
     faults::Kind,
     run::{Outcome, RunSettings, run},
-    schedules::ALL,
-    soak::{Record, describe, smallest},
+    scenarios::ALL,
+    soak::{SoakSummary, describe, shrink_and_describe},
     swarm::weight,
 };
 use std::{
@@ -17,71 +17,73 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A simulation makes and drops tasks, messages and timers, and little else.
+/// A fast allocator, because the simulation spends most of its time creating and dropping tasks, messages and timers.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// A soak ends after so many seeds have failed: more of them would show the same.
-const SOAK_FINDS_MAX: usize = 50;
+/// A soak test stops after this many seeds have failed, because further failures would likely show the same bugs.
+const SOAK_FAILURES_MAX: usize = 50;
 
-/// Runs whole clusters on simulated time, broken as the seed says, and checks that they keep their promises.
+/// Run whole clusters on simulated time, inject faults chosen by a seed, and check the clusters' guarantees.
 #[derive(Parser)]
 #[command(name = "stator-sim", version)]
 struct Arguments {
-    /// How many seeds to run [default: 200; with each schedule 3; with --each or --weighted none].
+    /// Number of seeds to run [default: 200; 3 per scenario; 0 with --each or --weighted].
     #[arg(long)]
     seeds: Option<u64>,
-    /// Runs so many seeds of each workload alone, behind those that choose theirs.
-    #[arg(long, conflicts_with_all = ["seed", "forever", "workloads", "schedules"])]
+    /// Run this many seeds with each workload on its own, after the seeds that pick their own workloads.
+    #[arg(long, conflicts_with_all = ["seed", "forever", "workloads", "scenarios"])]
     each: Option<u64>,
-    /// The same with so many seeds for each unit of a workload's weight: most of those that have found most.
-    #[arg(long, conflicts_with_all = ["seed", "forever", "workloads", "schedules", "each"])]
+    /// Like --each, but multiply the number by each workload's weight. Workloads that have found more bugs weigh more.
+    #[arg(long, conflicts_with_all = ["seed", "forever", "workloads", "scenarios", "each"])]
     weighted: Option<u64>,
-    /// The first seed.
+    /// First seed to run.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Runs this seed alone.
+    /// Run only this seed.
     #[arg(long, conflicts_with_all = ["seeds", "first", "forever"])]
     seed: Option<u64>,
-    /// Runs seeds until it is stopped or one fails.
+    /// Run seeds until one fails or the process is stopped.
     #[arg(long)]
     forever: bool,
-    /// Goes on after seeds that fail, and keeps each in this folder with the fewest faults that show it, beside the record of all runs.
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["seed", "schedules"])]
+    /// Continue after failures. Save each failing seed with its minimized faults in this folder, along with a summary
+    /// of all runs.
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["seed", "scenarios"])]
     soak: Option<PathBuf>,
-    /// With --seed: writes the trace to this file.
+    /// Write the event trace to this file (requires --seed).
     #[arg(long, requires = "seed")]
     trace: Option<PathBuf>,
-    /// Simulated seconds of faults in each run.
+    /// Duration of fault injection in each run, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// Nodes of each cluster [default: as the seed has it, most often three].
+    /// Number of nodes in each cluster [default: chosen by the seed, usually 3].
     #[arg(long)]
     nodes: Option<usize>,
-    /// Workloads of each run [default: as the seed has it].
+    /// Workloads to run [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_parser = workload_names())]
     workloads: Vec<String>,
-    /// Kinds of faults of each run [default: as the seed has it].
+    /// Kinds of faults to inject [default: chosen by the seed].
     #[arg(long, value_delimiter = ',', value_enum)]
     kinds: Vec<Kind>,
-    /// Only these of the seed's faults happen, by their numbers.
+    /// Inject only the seed's faults with these indexes.
     #[arg(long, num_args = 0.., value_delimiter = ',', requires = "seed")]
     faults: Option<Vec<usize>>,
-    /// What the nodes log, to standard error; for example debug, or warn,stator_consensus=trace.
+    /// Filter for the nodes' logs on standard error, such as debug or warn,stator_consensus=trace.
     #[arg(long)]
     log: Option<String>,
-    /// Plays the schedules of `schedules.rs` (or those named) instead of the swarm.
-    #[arg(long, num_args = 0.., value_delimiter = ',', value_parser = schedule_names(), conflicts_with_all = ["seed", "forever"])]
-    schedules: Option<Vec<String>>,
-    /// Has the product make one mistake after the other (or those named), and fails if one survives its hunt.
+    /// Run the named scripted scenarios (all if none are named) instead of random seeds.
+    #[arg(long, num_args = 0.., value_delimiter = ',', value_parser = scenario_names(), conflicts_with_all = ["seed", "forever"])]
+    scenarios: Option<Vec<String>>,
+    /// Enable the named mutants (all if none are named) one at a time, and fail if any of these deliberate bugs goes
+    /// undetected.
     #[cfg(debug_assertions)]
     #[arg(long, num_args = 0.., value_delimiter = ',', conflicts_with_all = ["seed", "forever"])]
     mutants: Option<Vec<String>>,
-    /// With --seed: has the product make this mistake, to show how the seed catches it.
+    /// Enable this mutant, to show how the seed detects it (requires --seed).
     #[cfg(debug_assertions)]
     #[arg(long, value_name = "MUTANT", requires = "seed", value_parser = parse_mutant)]
     with_mutant: Option<stator_mutants::Mutant>,
-    /// Runs at once; each is a thread of its own [default: the machine's cores].
+    /// Number of parallel runs, each on its own thread [default: number of CPU cores].
     #[arg(long)]
     jobs: Option<usize>,
 }
@@ -92,34 +94,34 @@ fn main() -> ExitCode {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).without_time().init();
     }
     let settings = RunSettings {
-        torment: Duration::from_secs(arguments.seconds),
+        fault_duration: Duration::from_secs(arguments.seconds),
         nodes_count: arguments.nodes,
-        workloads: named(&arguments.workloads),
+        workloads: workloads_named(&arguments.workloads),
         kinds: arguments.kinds.clone(),
         only_faults: arguments.faults.clone(),
-        keep_lines: arguments.trace.is_some(),
+        keep_trace: arguments.trace.is_some(),
         ..RunSettings::default()
     };
-    // A panic of a node is a finding, told with the others.
+    // Silence the panic hook, because node panics are reported together with the other violations.
     std::panic::set_hook(Box::new(|_| {}));
     let jobs = arguments.jobs.or_else(|| std::thread::available_parallelism().ok().map(usize::from)).unwrap_or(1);
     #[cfg(debug_assertions)]
     if let Some(names) = &arguments.mutants {
-        return hunt_all(names, jobs);
+        return test_mutants(names, jobs);
     }
-    if let Some(names) = &arguments.schedules {
+    if let Some(names) = &arguments.scenarios {
         let seeds = arguments.first..arguments.first.saturating_add(arguments.seeds.unwrap_or(3));
-        return play_all(names, &seeds.collect::<Vec<_>>(), jobs);
+        return run_scenarios(names, &seeds.collect::<Vec<_>>(), jobs);
     }
     let record = run_all(batches(&arguments, &settings), jobs, &arguments);
     println!("{record}");
-    if record.finds.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if record.failed_seeds.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Seeds, and what their runs are made of beside them.
+/// A range of seeds, and the settings for their runs.
 type Batch = (Range<u64>, RunSettings);
 
-/// The runs that are asked for.
+/// Returns the batches of runs that the command line requests.
 fn batches(arguments: &Arguments, settings: &RunSettings) -> Vec<Batch> {
     let from_first = |count: u64| arguments.first..arguments.first.saturating_add(count);
     let each = arguments.each.or(arguments.weighted);
@@ -132,19 +134,20 @@ fn batches(arguments: &Arguments, settings: &RunSettings) -> Vec<Batch> {
     if let Some(each) = each {
         let count = |workload| each.saturating_mul(arguments.weighted.map_or(1, |_| weight(workload)));
         let alone = |workload| RunSettings { workloads: vec![workload], ..settings.clone() };
-        batches.extend(known().map(|workload| (from_first(count(workload)), alone(workload))));
+        batches.extend(all_workloads().map(|workload| (from_first(count(workload)), alone(workload))));
     }
     batches
 }
 
-/// Runs until all have passed or one has failed; a soak goes on then. Each run has a runtime of its own, so they do not touch one another.
-fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> Record {
+/// Runs the seeds in parallel, and stops at the first failure unless this is a soak test. Each run has its own runtime,
+/// so runs cannot affect each other.
+fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> SoakSummary {
     let runs = batches.into_iter().flat_map(|(seeds, settings)| seeds.map(move |seed| (seed, settings.clone())));
-    let (runs, record, begun) = (Mutex::new(runs), Mutex::new(Record::default()), Instant::now());
+    let (runs, record, started) = (Mutex::new(runs), Mutex::new(SoakSummary::default()), Instant::now());
     let next = || {
-        let finds_max = if arguments.soak.is_some() { SOAK_FINDS_MAX } else { 1 };
-        let goes_on = record.lock().finds.len() < finds_max;
-        goes_on.then(|| runs.lock().next())?
+        let failures_max = if arguments.soak.is_some() { SOAK_FAILURES_MAX } else { 1 };
+        let should_continue = record.lock().failed_seeds.len() < failures_max;
+        should_continue.then(|| runs.lock().next())?
     };
     let work = || {
         #[cfg(debug_assertions)]
@@ -153,7 +156,7 @@ fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> Record {
             let outcome = run(seed, &settings);
             let mut so_far = record.lock();
             so_far.add(&outcome);
-            so_far.took = begun.elapsed();
+            so_far.took = started.elapsed();
             if let Some(folder) = &arguments.soak {
                 write(&folder.join("record.txt"), &so_far.to_string());
             }
@@ -168,15 +171,15 @@ fn run_all(batches: Vec<Batch>, jobs: usize, arguments: &Arguments) -> Record {
     record.into_inner()
 }
 
-/// Tells what failed, which of the faults matter, and how to see it again.
+/// Prints a failed run's violations, the minimal faults that cause them, and the command to reproduce it.
 fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
     let described = describe(&outcome, settings);
     println!("{described}");
     if settings.only_faults.is_some() {
         return write_trace(arguments, &outcome);
     }
-    println!("looking for the faults that matter ...");
-    let (shrunk, outcome) = smallest(outcome, settings);
+    println!("minimizing the list of faults ...");
+    let (shrunk, outcome) = shrink_and_describe(outcome, settings);
     println!("{shrunk}");
     write_trace(arguments, &outcome);
     if let Some(folder) = &arguments.soak {
@@ -184,49 +187,52 @@ fn report(outcome: Outcome, settings: &RunSettings, arguments: &Arguments) {
     }
 }
 
-/// Plays schedules, and tells how often the moment of each came about.
-fn play_all(names: &[String], seeds: &[u64], jobs: usize) -> ExitCode {
-    let wanted = ALL.iter().filter(|schedule| names.is_empty() || names.iter().any(|name| name == schedule.name));
-    let mut is_sound = true;
-    for schedule in wanted {
-        let begun = Instant::now();
-        let (next, moments, broken) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+/// Runs the named scenarios, or all if `names` is empty, and prints how many checks each one reached.
+fn run_scenarios(names: &[String], seeds: &[u64], jobs: usize) -> ExitCode {
+    let selected = ALL.iter().filter(|scenario| names.is_empty() || names.iter().any(|name| name == scenario.name));
+    let mut all_passed = true;
+    for scenario in selected {
+        let started = Instant::now();
+        let (next, checks, violations) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
         let work = || {
             while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                let played = (schedule.play)(*seed);
-                moments.fetch_add(played.moments.into(), Ordering::Relaxed);
-                for said in played.broken {
-                    broken.fetch_add(1, Ordering::Relaxed);
-                    println!("  seed {seed}: {said}");
+                let result = (scenario.run)(*seed);
+                checks.fetch_add(result.checks.into(), Ordering::Relaxed);
+                for violation in result.violations {
+                    violations.fetch_add(1, Ordering::Relaxed);
+                    println!("  seed {seed}: {violation}");
                 }
             }
         };
         std::thread::scope(|scope| (0..jobs.max(1)).for_each(|_| drop(scope.spawn(work))));
-        let moments = moments.into_inner();
-        println!("{}: {moments} moments, {:.1} s", schedule.name, begun.elapsed().as_secs_f64());
-        is_sound &= moments > 0 && broken.into_inner() == 0;
+        let checks = checks.into_inner();
+        println!("{}: {checks} checks, {:.1} s", scenario.name, started.elapsed().as_secs_f64());
+        all_passed &= checks > 0 && violations.into_inner() == 0;
     }
-    if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Hunts mutants, each in its own way, several at once, and tells what showed them.
+/// Runs the mutant tests in parallel, and prints the workloads or scenario that caught each mutant.
 #[cfg(debug_assertions)]
-fn hunt_all(names: &[String], jobs: usize) -> ExitCode {
+fn test_mutants(names: &[String], jobs: usize) -> ExitCode {
     use stator_mutants::Mutant;
-    use stator_simulation::mutants::{Catch, hunt};
-    let wanted = |mutant: &Mutant| names.is_empty() || names.iter().any(|name| name == mutant.name());
-    let mutants: Vec<Mutant> = Mutant::ALL.iter().copied().filter(wanted).collect();
+    use stator_simulation::mutants::{Detection, test_mutant};
+    let selected = |mutant: &Mutant| names.is_empty() || names.iter().any(|name| name == mutant.name());
+    let mutants: Vec<Mutant> = Mutant::ALL.iter().copied().filter(selected).collect();
     let (next, survivors) = (AtomicU64::new(0), AtomicU64::new(0));
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed) as usize) {
-                    let begun = Instant::now();
-                    let hunted = hunt(*mutant);
-                    let took = begun.elapsed().as_secs_f64();
-                    match hunted {
-                        Ok(Catch { by, seed, tried, violation }) => {
-                            println!("{}: {by}, seed {seed}, {tried} tried, {took:.1} s: {violation}", mutant.name());
+                    let started = Instant::now();
+                    let result = test_mutant(*mutant);
+                    let took = started.elapsed().as_secs_f64();
+                    match result {
+                        Ok(Detection { by, seed, tried, violation }) => {
+                            println!(
+                                "{}: caught by {by} with seed {seed} after {tried} runs, {took:.1} s: {violation}",
+                                mutant.name()
+                            );
                         }
                         Err(survived) => {
                             survivors.fetch_add(1, Ordering::Relaxed);
@@ -243,37 +249,37 @@ fn hunt_all(names: &[String], jobs: usize) -> ExitCode {
 #[cfg(debug_assertions)]
 fn parse_mutant(name: &str) -> Result<stator_mutants::Mutant, String> {
     let found = stator_mutants::Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name);
-    found.ok_or_else(|| "there is no such mutant: node/core/mutants lists them".to_owned())
+    found.ok_or_else(|| "unknown mutant. See node/core/mutants for the list".to_owned())
 }
 
 fn write_trace(arguments: &Arguments, outcome: &Outcome) {
     if let Some(file) = &arguments.trace {
-        write(file, &outcome.lines.join("\n"));
+        write(file, &outcome.trace.join("\n"));
     }
 }
 
 fn write(file: &Path, text: &str) {
     let folder = file.parent().map_or(Ok(()), std::fs::create_dir_all);
     if let Err(error) = folder.and_then(|()| std::fs::write(file, format!("{text}\n"))) {
-        eprintln!("{} cannot be written: {error}", file.display());
+        eprintln!("cannot write {}: {error}", file.display());
     }
 }
 
-/// All workloads that can be asked for.
-fn known() -> impl Iterator<Item = &'static str> {
+/// Returns the names of all available workloads.
+fn all_workloads() -> impl Iterator<Item = &'static str> {
     stator_workloads::NAMES.into_iter().chain([stator_simulation::cross_feature::NAME])
 }
 
-/// What `--workloads` takes.
+/// Returns the parser for the values of `--workloads`.
 fn workload_names() -> clap::builder::PossibleValuesParser {
-    known().collect::<Vec<_>>().into()
+    all_workloads().collect::<Vec<_>>().into()
 }
 
-/// What `--schedules` takes.
-fn schedule_names() -> clap::builder::PossibleValuesParser {
-    ALL.iter().map(|schedule| schedule.name).collect::<Vec<_>>().into()
+/// Returns the parser for scenario names on the command line.
+fn scenario_names() -> clap::builder::PossibleValuesParser {
+    ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().into()
 }
 
-fn named(workloads: &[String]) -> Vec<&'static str> {
-    known().filter(|name| workloads.iter().any(|given| given == name)).collect()
+fn workloads_named(workloads: &[String]) -> Vec<&'static str> {
+    all_workloads().filter(|name| workloads.iter().any(|given| given == name)).collect()
 }

@@ -1,117 +1,123 @@
-//! Shows that the simulation would notice: the product makes one mistake after the other, until a check fails.
+//! Mutant tests, which show that the simulation detects bugs. Each test enables one deliberate bug (a mutant) and runs
+//! seeds until a check fails.
 //!
-//! Each mistake has a hunt of its own: runs of the swarm with the workloads that show it, from the seed that did when the hunt was
-//! written, or a schedule. What showed it is run again without it, and must pass.
+//! Each mutant has its own test: either a scenario, or random runs with suitable workloads, starting at the seed that
+//! caught the mutant when the test was written. The failing run is then repeated without the mutant, and must pass.
 
 use crate::{
     cross_feature,
     run::{RunSettings, run},
-    schedules::{self, Played, Schedule},
+    scenarios::{self, Scenario, ScenarioResult},
     swarm::mix,
     throttling,
 };
 use stator_mutants::Mutant;
 use std::{ops::Range, time::Duration};
 
-/// How a mistake is looked for.
+/// The runs that are used to catch a mutant.
 #[derive(Clone, Copy, Debug)]
-pub enum Hunt {
-    /// Runs of the swarm.
+pub enum MutantTest {
+    /// Random runs with the given workloads.
     Swarm {
         workloads: &'static [&'static str],
         seconds: u64,
-        /// Whether all tables are answered from memory.
+        /// Whether reads of all tables are served from the cache.
         is_accelerated: bool,
-        /// The seed that showed it when this was written.
+        /// The first seed to try. It caught the mutant when the test was written.
         first: u64,
     },
-    /// The mixed seeds that have the workload `cross-feature`, from `first` on.
+    /// Random runs with only those seeds, starting at `first`, that pick the `cross-feature` workload.
     Mixed {
         first: u64,
     },
-    Schedule(Schedule),
+    Scenario(Scenario),
 }
 
-/// Seeds of the swarm: so many that others show it, too, when a change of the code has given seeds another meaning.
+/// Number of seeds to try in random runs. It is large enough that another seed catches the mutant if a code change
+/// alters the run of each seed.
 const SWARM_SEEDS: u64 = 300;
 
-/// The same for mixed seeds with the workload `cross-feature`, which take longer.
+/// Number of seeds with the workload `cross-feature` to try. It is lower, because these runs take longer.
 const MIXED_SEEDS: usize = 100;
 
-/// Seeds with which a schedule is played.
-const SCHEDULE_SEEDS: Range<u64> = 1..13;
+/// The seeds to try for a mutant that a scenario catches.
+const SCENARIO_SEEDS: Range<u64> = 1..13;
 
-/// Letters of what is told of a violation.
-const LETTERS_MAX: usize = 200;
+/// Maximum length of a reported violation, in characters.
+const VIOLATION_CHARS_MAX: usize = 200;
 
-/// What showed a mistake.
+/// The run that caught a mutant.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Catch {
-    /// Workloads or schedule.
+pub struct Detection {
+    /// The names of the run's workloads, or of its scenario.
     pub by: String,
     pub seed: u64,
-    /// Runs until then, this one included.
+    /// Number of runs tried, including the one that caught the mutant.
     pub tried: u64,
-    /// The first thing that was not true.
+    /// The first violation that the run reported.
     pub violation: String,
 }
 
-/// Runs of the swarm with these workloads, from the first seed on.
-const fn swarm(workloads: &'static [&'static str], seconds: u64, first: u64) -> Hunt {
-    Hunt::Swarm { workloads, seconds, is_accelerated: false, first }
+/// Returns a mutant test of random runs with these workloads, starting at seed `first`.
+const fn swarm(workloads: &'static [&'static str], seconds: u64, first: u64) -> MutantTest {
+    MutantTest::Swarm { workloads, seconds, is_accelerated: false, first }
 }
 
-/// The same with all tables answered from memory.
-const fn accelerated(workloads: &'static [&'static str], seconds: u64, first: u64) -> Hunt {
-    Hunt::Swarm { workloads, seconds, is_accelerated: true, first }
+/// Like `swarm`, but with reads of all tables served from the cache.
+const fn accelerated(workloads: &'static [&'static str], seconds: u64, first: u64) -> MutantTest {
+    MutantTest::Swarm { workloads, seconds, is_accelerated: true, first }
 }
 
-const INDEXED: Hunt = swarm(&["local-index"], 12, 1);
-const COUNTED: Hunt = swarm(&["counter"], 12, 1);
-const DELIVERED: Hunt = swarm(&["global-index"], 15, 1);
-const TRANSACTED: Hunt = swarm(&["bank", "transact-append"], 15, 1);
+const INDEXED: MutantTest = swarm(&["local-index"], 12, 1);
+const COUNTED: MutantTest = swarm(&["counter"], 12, 1);
+const DELIVERED: MutantTest = swarm(&["global-index"], 15, 1);
+const TRANSACTED: MutantTest = swarm(&["bank", "transact-append"], 15, 1);
 
-/// No workload of the swarm asks for more than a table's capacity.
-const THROTTLED: Hunt = Hunt::Schedule(Schedule {
+/// A dedicated test for throttling mutants, because no workload of the random runs exceeds a table's capacity.
+const THROTTLED: MutantTest = MutantTest::Scenario(Scenario {
     name: "throttling",
-    play: |seed| Played { moments: 1, broken: throttling::violations(seed) },
+    run: |seed| ScenarioResult { checks: 1, violations: throttling::violations(seed) },
 });
 
-/// The hunt for a mistake.
-pub fn hunt_for(mutant: Mutant) -> Hunt {
+/// Returns the test that should catch `mutant`.
+pub fn test_for(mutant: Mutant) -> MutantTest {
     match mutant {
-        Mutant::ReadOnFollower | Mutant::StrongAsEventual | Mutant::ReplyBeforeApplied | Mutant::LeaveIndexEntry => {
-            INDEXED
-        }
+        Mutant::ReadOnFollower
+        | Mutant::StrongAsEventual
+        | Mutant::ReplyBeforeApplied
+        | Mutant::KeepStaleIndexEntry => INDEXED,
         Mutant::ReadBeforeOwnTerm => swarm(&["local-index"], 12, 131),
-        Mutant::ForgetIds | Mutant::NewIdForEachAttempt | Mutant::AppliedApart => COUNTED,
+        Mutant::SkipDeduplication | Mutant::NewIdForEachAttempt | Mutant::AppliedIndexBeforeRows => COUNTED,
         Mutant::SkipRowBetweenPages => swarm(&["set"], 12, 1),
         Mutant::PurgeTooEarly => swarm(&[], 12, 34),
-        Mutant::SnapshotWithoutTail => swarm(&[], 12, 53),
-        Mutant::MoveCursorEarly | Mutant::TrimUnread | Mutant::TakeDeliveryAcrossGap | Mutant::SkipRangeInBackfill => {
-            DELIVERED
-        }
-        Mutant::TakeDeliveryTwice => swarm(&["global-index"], 30, 1),
-        Mutant::ClaimNoTokens => swarm(&["bank"], 15, 1),
-        Mutant::ThrottleTooLate | Mutant::LendAndKeep => THROTTLED,
+        Mutant::TruncateSnapshot => swarm(&[], 12, 53),
+        Mutant::AdvanceCursorEarly
+        | Mutant::TrimUnread
+        | Mutant::ApplyDeliveryAfterGap
+        | Mutant::SkipRangeInBackfill => DELIVERED,
+        Mutant::ApplyDeliveryTwice => swarm(&["global-index"], 30, 1),
+        Mutant::SkipRequestTokenClaim => swarm(&["bank"], 15, 1),
+        Mutant::ThrottleTooLate | Mutant::GrantAndKeepCapacity => THROTTLED,
         Mutant::SkipChangeRecord | Mutant::ChangeRecordOutsideBatch | Mutant::ChildBeforeParentClosed => {
             swarm(&["stream"], 15, 1)
         }
-        Mutant::ResumeTriggerLate | Mutant::MoveTriggerEarly => swarm(&["trigger"], 15, 1),
+        Mutant::ResumeTriggerLate | Mutant::CheckpointTriggerEarly => swarm(&["trigger"], 15, 1),
         Mutant::TtlUnconditional => swarm(&["ttl"], 15, 1),
-        Mutant::FinishWithoutExpiry | Mutant::LeaveExpiredEntry | Mutant::FinishFirstEntryOnly => {
+        Mutant::CommitSkipsTtlIndex | Mutant::KeepExpiredIndexEntry | Mutant::FinishFirstEntryOnly => {
             swarm(&["everything"], 15, 1)
         }
-        Mutant::StoreOutdated | Mutant::KeepAfterGap | Mutant::AcknowledgeUnconfirmed | Mutant::FillFromFollower => {
-            swarm(&["cached"], 15, 1)
-        }
-        Mutant::StoreThroughIntent => accelerated(&["transact-append"], 15, 37),
-        Mutant::KeepPages => accelerated(&["set"], 15, 1),
-        // A request must be repeated after its answer was lost, which one seed in fifty or so brings about.
+        Mutant::CacheStaleLoad
+        | Mutant::KeepCacheAfterGap
+        | Mutant::AcknowledgeBeforeInvalidation
+        | Mutant::FillCacheFromFollower => swarm(&["cached"], 15, 1),
+        Mutant::CacheIgnoresIntent => accelerated(&["transact-append"], 15, 37),
+        Mutant::KeepStaleQueryPages => accelerated(&["set"], 15, 1),
+        // Catching this mutant needs a request to be retried after its response was lost, which happens in about one
+        // seed in fifty.
         Mutant::ForgetRequestTokens => swarm(&["bank", "transact-append"], 15, 151),
-        Mutant::ReadThroughIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
-        Mutant::WriteThroughIntent
-        | Mutant::TransactGetThroughIntent
+        Mutant::ReadIgnoresIntent | Mutant::ReadOldWithoutDecision => swarm(&["bank", "transact-append"], 15, 10),
+        Mutant::WriteIgnoresIntent
+        | Mutant::TransactGetIgnoresIntent
         | Mutant::DecideTwice
         | Mutant::ForgetAborts
         | Mutant::CommitUnprepared
@@ -119,122 +125,125 @@ pub fn hunt_for(mutant: Mutant) -> Hunt {
         | Mutant::FinishBeforeDecision
         | Mutant::ForgetBeforeFinished
         | Mutant::DropOldIntents
-        | Mutant::ReadOnce => TRANSACTED,
+        | Mutant::SkipReadValidation => TRANSACTED,
         other => match first_mixed_seed(other) {
-            Some(first) => Hunt::Mixed { first },
-            None => schedule_for(other).map_or(swarm(&[], 12, 1), Hunt::Schedule),
+            Some(first) => MutantTest::Mixed { first },
+            None => scenario_for(other).map_or(swarm(&[], 12, 1), MutantTest::Scenario),
         },
     }
 }
 
-/// The mixed seed that showed a mistake of regions, backups or the cache when this was written.
+/// For a mutant in replication, backups or the cache, returns the `cross-feature` seed that caught it when its test was
+/// written.
 fn first_mixed_seed(mutant: Mutant) -> Option<u64> {
     Some(match mutant {
-        Mutant::ActivateByOnePartition | Mutant::DropBusyItems => 5,
-        Mutant::ResumeCopyAtNextToken | Mutant::KeepAcrossLevels => 15,
+        Mutant::ActivateAfterFirstPartition | Mutant::DropBusyItems => 5,
+        Mutant::ResumeCopyAtNextToken | Mutant::IgnoreCacheConsistencyLevel => 15,
         Mutant::ResumeAtNextFile => 25,
-        Mutant::ExpireWithoutLease | Mutant::RestoreByOnePartition => 32,
+        Mutant::ExpireWithoutLease | Mutant::RestoreAfterFirstPartition => 32,
         Mutant::DropRefusedFill | Mutant::ResumeImportLate | Mutant::ResumeExportAtPartition => 43,
-        Mutant::SealByOnePartition => 50,
+        Mutant::SealAfterFirstPartition => 50,
         Mutant::IgnoreClockSkew => 64,
         Mutant::InvalidateDuringLoad => 77,
         Mutant::MisnumberBusyItems => 92,
-        Mutant::LeaveByOnePartition => 320,
-        Mutant::ShareOutdatedLoad => 677,
+        Mutant::LeaveAfterFirstPartition => 320,
+        Mutant::CoalesceStaleLoad => 677,
         _ => return None,
     })
 }
 
-/// The schedule that shows a mistake, if chance hardly does.
-fn schedule_for(mutant: Mutant) -> Option<Schedule> {
+/// Returns the scenario that catches `mutant`, if random runs are unlikely to catch it.
+fn scenario_for(mutant: Mutant) -> Option<Scenario> {
     Some(match mutant {
-        Mutant::AcknowledgeBeforeSync => schedules::LOST_POWER,
-        Mutant::VoteAfterRestart => schedules::RESTARTED_VOTER,
-        Mutant::LeaseWithoutMargin => schedules::SLOW_CLOCK,
-        Mutant::LeaseForEver => schedules::STANDSTILL,
-        Mutant::LeaseInTransfer => schedules::HAND_OVER,
-        Mutant::LeaseAsleep => schedules::SLEEPING_GROUP,
-        Mutant::SpeakUnheard => schedules::DEAF_LEADER,
-        Mutant::WaitForFormerLeader => schedules::MUTE_LEADER,
-        Mutant::RefuseWithoutLease => schedules::REFUSAL,
-        Mutant::EvaluateBeforeOwnTerm => schedules::NEW_LEADER,
-        Mutant::RemoveAtOnce | Mutant::NeverShrink => schedules::HASTY_OPERATOR,
-        Mutant::PurgeUnderSnapshot => schedules::SNAPSHOT_UNDER_WRITES,
-        Mutant::NoVoteWhileInstalling => schedules::VOTER_WITHOUT_STATE,
-        Mutant::ReadBeforeCaughtUp => schedules::RETURNING_READER,
-        Mutant::ReadDroppedRows | Mutant::ReopenRemoved => schedules::DROPPED_REPLICA,
-        Mutant::IgnoreStall => schedules::STALLED_DISK,
-        Mutant::TrustOwnClock => schedules::WRONG_CLOCK,
-        Mutant::TransferBesideChange => schedules::SUCCESSOR_DROPPED,
-        Mutant::ChangeToDeadVoters => schedules::DEATH_WHILE_LEAVING,
-        Mutant::WaitForOwnCatalog => schedules::FORGOTTEN_CLUSTER,
-        Mutant::RefuseByOldCopy => schedules::OLD_COPY_OF_INDEX,
-        Mutant::SuccessorAsleep => schedules::SLEEPING_SUCCESSOR,
-        Mutant::FollowOldPlan => schedules::LATE_PLAN,
-        Mutant::BelieveLateReport => schedules::LATE_REPORT,
-        Mutant::ReportWhenDeposed => schedules::DEPOSED_REPORTER,
-        Mutant::MergeAllOrNothing => schedules::REGION_OVERFLOWS,
-        Mutant::BirthByClock => schedules::CLOCKS_SET_BACK,
-        Mutant::SweepOldestOnly => schedules::SICK_HOME,
-        Mutant::SkipTermGuard => schedules::OTHER_TERM,
-        Mutant::SkipPredecessorCheck => schedules::LOST_PREDECESSOR,
-        Mutant::MissingAsEver => schedules::PASSED_BATON,
-        Mutant::ReadOldWithoutLookingAgain => schedules::FORGOTTEN_COMMIT,
+        Mutant::AcknowledgeBeforeSync => scenarios::LOST_POWER,
+        Mutant::VoteAfterRestart => scenarios::RESTARTED_VOTER,
+        Mutant::LeaseWithoutMargin => scenarios::SLOW_CLOCK,
+        Mutant::LeaseNeverExpires => scenarios::PAUSED_LEADER,
+        Mutant::LeaseDuringTransfer => scenarios::LEADERSHIP_TRANSFER,
+        Mutant::LeaseWhileQuiescent => scenarios::QUIESCENT_GROUP,
+        Mutant::SkipCheckQuorum => scenarios::LEADER_CANNOT_RECEIVE,
+        Mutant::WaitForFormerLeader => scenarios::LEADER_CANNOT_SEND,
+        Mutant::RefuseWithoutLease => scenarios::STALE_REFUSAL,
+        Mutant::EvaluateBeforeOwnTerm => scenarios::NEW_LEADER,
+        Mutant::RemoveWithoutDraining | Mutant::KeepRemovedVoters => scenarios::RAPID_NODE_REMOVAL,
+        Mutant::PurgeDuringSnapshot => scenarios::SNAPSHOT_UNDER_WRITES,
+        Mutant::NoVoteWhileInstalling => scenarios::VOTER_WITHOUT_STATE,
+        Mutant::ReadBeforeCaughtUp => scenarios::RETURNING_READER,
+        Mutant::ReadDroppedRows | Mutant::ReopenRemoved => scenarios::DROPPED_REPLICA,
+        Mutant::IgnoreStall => scenarios::STALLED_DISK,
+        Mutant::TrustOwnClock => scenarios::WRONG_CLOCK,
+        Mutant::TransferDuringMembershipChange => scenarios::SUCCESSOR_DROPPED,
+        Mutant::ChangeToDeadVoters => scenarios::CRASH_DURING_REMOVAL,
+        Mutant::WaitForOwnCatalog => scenarios::STALE_BOOTSTRAP_NODE,
+        Mutant::RefuseFromStaleCatalog => scenarios::STALE_CATALOG_INDEX,
+        Mutant::SuccessorStaysQuiescent => scenarios::QUIESCENT_SUCCESSOR,
+        Mutant::FollowStalePlan => scenarios::LATE_PLAN,
+        Mutant::AcceptStaleReport => scenarios::LATE_REPORT,
+        Mutant::ReportWhenDeposed => scenarios::DEPOSED_REPORTER,
+        Mutant::MergeAllOrNothing => scenarios::REGION_QUEUE_OVERFLOW,
+        Mutant::StartTsFromClockOnly => scenarios::CLOCKS_SET_BACK,
+        Mutant::RecoverOldestOnly => scenarios::HOME_PARTITION_DOWN,
+        Mutant::SkipTermGuard => scenarios::OTHER_TERM,
+        Mutant::SkipPredecessorCheck => scenarios::LOST_PREDECESSOR,
+        Mutant::ConstantMissingVersion => scenarios::TRANSACT_GET_RACE,
+        Mutant::ReadOldWithoutRecheck => scenarios::FORGOTTEN_COMMIT,
         Mutant::MergeByArrival
-        | Mutant::StampOnArrival
-        | Mutant::ForgetDeletes
+        | Mutant::TimestampOnArrival
+        | Mutant::SkipTombstones
         | Mutant::DropTombstonesEarly
-        | Mutant::CountUnsentAsSent => schedules::REGIONS,
-        Mutant::StampByOwnClock => schedules::REGION_AHEAD,
-        Mutant::LentFromAnswer => schedules::LATE_LOAN,
-        Mutant::ForgetLent => schedules::RESTARTED_LENDER,
-        Mutant::KeepMissing => schedules::MISSING_ITEM,
-        Mutant::CountFailedUpload | Mutant::LogOnlyToCut => schedules::FAILING_STORE,
-        Mutant::SettleThroughIntents | Mutant::StopAtFirstLater | Mutant::CommitAtPrepare => {
-            schedules::CUT_IN_TRANSACTION
+        | Mutant::CountUnsentAsSent => scenarios::REGIONS,
+        Mutant::TimestampFromOwnClock => scenarios::REGION_CLOCK_AHEAD,
+        Mutant::CacheLeaseFromResponse => scenarios::LATE_CACHE_LEASE,
+        Mutant::ForgetCacheLeases => scenarios::RESTART_DURING_CACHE_LEASE,
+        Mutant::KeepNegativeEntry => scenarios::MISSING_ITEM,
+        Mutant::CountFailedUpload | Mutant::ReplayOnlyToBarrier => scenarios::FAILING_STORE,
+        Mutant::ResolvedTsIgnoresIntents | Mutant::StopReplayAtFirstLaterChange | Mutant::CommitAtPrepare => {
+            scenarios::BARRIER_IN_TRANSACTION
         }
-        Mutant::CutWithoutLifting => schedules::CUT_AHEAD,
-        Mutant::FillAfterSeal | Mutant::BreakForDeletedBackup => schedules::LATE_RESTORER,
-        Mutant::EndBeforeRestore => schedules::RESTORE_AT_ROLL_OVER,
+        Mutant::BarrierWithoutAdvancingClock => scenarios::BARRIER_AHEAD,
+        Mutant::FillAfterSeal | Mutant::BreakChainForDeletedBackup => scenarios::PAUSED_RESTORE,
+        Mutant::EndChainBeforeRestore => scenarios::RESTORE_AT_ROLL_OVER,
         _ => return None,
     })
 }
 
-/// Hunts a mistake, and shows that the mistake alone is what was caught. An error says how it survived.
-pub fn hunt(mutant: Mutant) -> Result<Catch, String> {
-    let hunt = hunt_for(mutant);
-    let seeds = hunt.seeds();
+/// Runs a mutant's test until a seed fails, and verifies that this seed passes without the mutant. The error explains
+/// why the mutant survived.
+pub fn test_mutant(mutant: Mutant) -> Result<Detection, String> {
+    let test = test_for(mutant);
+    let seeds = test.seeds();
     for (tried, &seed) in (1..).zip(&seeds) {
         stator_mutants::activate(Some(mutant));
-        let caught = hunt.run(seed);
+        let caught = test.run(seed);
         stator_mutants::activate(None);
         let Some((by, violation)) = caught else { continue };
-        if let Some((_, sound)) = hunt.run(seed) {
-            return Err(format!("seed {seed} fails without it as well: {sound}"));
+        if let Some((_, baseline_violation)) = test.run(seed) {
+            return Err(format!("seed {seed} also fails without the mutant: {baseline_violation}"));
         }
-        return Ok(Catch { by, seed, tried, violation });
+        return Ok(Detection { by, seed, tried, violation });
     }
-    Err(format!("{} seeds of {hunt:?} did not show it", seeds.len()))
+    Err(format!("{} seeds of {test:?} did not catch the mutant", seeds.len()))
 }
 
-impl Hunt {
+impl MutantTest {
     fn seeds(&self) -> Vec<u64> {
         match *self {
-            Hunt::Swarm { first, .. } => (first..first + SWARM_SEEDS).collect(),
-            Hunt::Mixed { first } => {
+            MutantTest::Swarm { first, .. } => (first..first + SWARM_SEEDS).collect(),
+            MutantTest::Mixed { first } => {
                 let settings = RunSettings::default();
                 (first..).filter(|seed| mix(*seed, &settings).has(cross_feature::NAME)).take(MIXED_SEEDS).collect()
             }
-            Hunt::Schedule(_) => SCHEDULE_SEEDS.collect(),
+            MutantTest::Scenario(_) => SCENARIO_SEEDS.collect(),
         }
     }
 
-    /// What caught it with this seed, and the first line of what was not true.
+    /// Runs one seed. If it fails, returns the name of its workloads or scenario, and the first line of the first
+    /// violation.
     fn run(&self, seed: u64) -> Option<(String, String)> {
-        let (by, broken) = match *self {
-            Hunt::Swarm { workloads, seconds, is_accelerated, .. } => {
+        let (by, violations) = match *self {
+            MutantTest::Swarm { workloads, seconds, is_accelerated, .. } => {
                 let settings = RunSettings {
-                    torment: Duration::from_secs(seconds),
+                    fault_duration: Duration::from_secs(seconds),
                     workloads: workloads.to_vec(),
                     is_accelerated,
                     ..RunSettings::default()
@@ -242,10 +251,10 @@ impl Hunt {
                 let outcome = run(seed, &settings);
                 (outcome.workloads.join(", "), outcome.violations)
             }
-            Hunt::Mixed { .. } => return swarm(&[], 15, seed).run(seed),
-            Hunt::Schedule(Schedule { name, play }) => (format!("schedule {name}"), play(seed).broken),
+            MutantTest::Mixed { .. } => return swarm(&[], 15, seed).run(seed),
+            MutantTest::Scenario(Scenario { name, run }) => (format!("scenario {name}"), run(seed).violations),
         };
-        let violation = broken.into_iter().next()?;
-        Some((by, violation.lines().next().unwrap_or_default().chars().take(LETTERS_MAX).collect()))
+        let violation = violations.into_iter().next()?;
+        Some((by, violation.lines().next().unwrap_or_default().chars().take(VIOLATION_CHARS_MAX).collect()))
     }
 }

@@ -1,4 +1,5 @@
-//! Messages between simulated nodes: late, lost, cut off, out of order.
+//! The simulated network between the nodes of a cluster. It delays, drops, duplicates and reorders messages, and can be
+//! partitioned.
 
 use crate::world::World;
 use bytes::Bytes;
@@ -12,28 +13,30 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// The real transport gives a connection up when its pings are not answered for so long, with all calls on it.
-const SILENCE_MAX: Duration = Duration::from_millis(2_500);
+/// Time without a ping response after which the real transport closes a connection and fails all calls on it.
+const PING_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// How the network treats messages.
+/// The latency, loss and duplication rates of the simulated network.
 #[derive(Clone, Debug)]
-pub struct Weather {
-    pub delay_least: Duration,
-    pub delay_most: Duration,
-    /// One message in a hundred takes twenty times as long.
+pub struct NetworkConditions {
+    pub delay_min: Duration,
+    pub delay_max: Duration,
+    /// Whether one message in a hundred takes twenty times as long.
     pub has_stragglers: bool,
     pub loss_per_mille: u64,
-    /// Requests that arrive twice, forwarded commands apart. (An answer that arrives twice is ignored by every transport.)
+    /// Probability, in thousandths, that a request is delivered twice. Forwarded commands are never duplicated. Neither
+    /// are responses, because every transport ignores a duplicate response.
     pub duplicate_per_mille: u64,
-    /// Of the requests that are lost or meet a cut, those that arrive when all wires are mended: long after their senders have given up.
+    /// Probability, in thousandths, that a dropped request is still delivered when the network heals, long after its
+    /// sender has timed out.
     pub late_per_mille: u64,
 }
 
-impl Default for Weather {
-    fn default() -> Weather {
-        Weather {
-            delay_least: Duration::from_micros(200),
-            delay_most: Duration::from_millis(4),
+impl Default for NetworkConditions {
+    fn default() -> NetworkConditions {
+        NetworkConditions {
+            delay_min: Duration::from_micros(200),
+            delay_max: Duration::from_millis(4),
             has_stragglers: true,
             loss_per_mille: 5,
             duplicate_per_mille: 5,
@@ -47,62 +50,62 @@ struct Endpoint {
     handlers: BTreeMap<u8, Arc<dyn Handler>>,
 }
 
-/// A moment in the life of a message between two nodes, for tests that break something exactly then.
+/// A step in the processing of a request between two nodes. Tests use it to inject a fault at exactly that step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Moment {
-    /// It is there, and not looked at yet.
+pub enum RequestPhase {
+    /// The request has reached the receiver, which has not handled it yet.
     Arrived,
-    /// It is dealt with, and the answer is not on its way yet.
-    Answered,
+    /// The receiver has handled the request, but has not sent the response yet.
+    Handled,
 }
 
-/// Is told of every moment of a message: sender, receiver, service.
-pub type Watch = Arc<dyn Fn(NodeId, NodeId, Service, Moment) + Send + Sync>;
+/// A callback that gets the sender, receiver and service of a request at each step of its processing.
+pub type RequestObserver = Arc<dyn Fn(NodeId, NodeId, Service, RequestPhase) + Send + Sync>;
 
-/// Returns by how much log entries for a replica are delayed.
+/// A callback that returns the delay for log entries that are sent to a replica.
 pub type AppendDelay = Arc<dyn Fn(ReplicaId) -> Option<Duration> + Send + Sync>;
 
-/// With its sender.
+/// A request's sender, service and body.
 type Request = (NodeId, Service, Bytes);
 
-/// The wires between all nodes.
-pub struct Wires {
+/// The simulated network between all nodes of a cluster.
+pub struct SimulatedNetwork {
     world: Arc<World>,
-    weather: Mutex<Weather>,
-    /// Directed: messages of the first do not reach the second.
+    conditions: Mutex<NetworkConditions>,
+    /// One-way network partitions: messages from the first node do not reach the second.
     cuts: Mutex<BTreeSet<(NodeId, NodeId)>>,
     endpoints: Mutex<BTreeMap<NodeId, Endpoint>>,
-    /// By their receivers.
+    /// Requests that are held back until the network heals, by receiver.
     late: Mutex<BTreeMap<NodeId, Vec<Request>>>,
     dropped: Mutex<u64>,
-    watch: Mutex<Option<Watch>>,
+    observer: Mutex<Option<RequestObserver>>,
     append_delay: Mutex<Option<AppendDelay>>,
 }
 
-impl Wires {
-    pub fn new(world: Arc<World>, weather: Weather) -> Arc<Wires> {
-        Arc::new(Wires {
+impl SimulatedNetwork {
+    pub fn new(world: Arc<World>, conditions: NetworkConditions) -> Arc<SimulatedNetwork> {
+        Arc::new(SimulatedNetwork {
             world,
-            weather: Mutex::new(weather),
+            conditions: Mutex::new(conditions),
             cuts: Mutex::new(BTreeSet::new()),
             endpoints: Mutex::new(BTreeMap::new()),
             late: Mutex::default(),
             dropped: Mutex::new(0),
-            watch: Mutex::default(),
+            observer: Mutex::default(),
             append_delay: Mutex::default(),
         })
     }
 
-    /// Plugs a node in, in a new life: handlers of an earlier one are gone.
-    pub fn plug(self: &Arc<Wires>, node: NodeId, environment: Environment) -> Arc<dyn Network> {
+    /// Connects a newly started node process, and discards the handlers of the node's previous process.
+    pub fn connect(self: &Arc<SimulatedNetwork>, node: NodeId, environment: Environment) -> Arc<dyn Network> {
         self.endpoints.lock().insert(node, Endpoint { environment, handlers: BTreeMap::new() });
-        Arc::new(Plug { wires: self.clone(), node })
+        Arc::new(NodeNetwork { network: self.clone(), node })
     }
 
-    /// Pulls a node's plug, with its handlers.
-    pub fn unplug(&self, node: NodeId) {
+    /// Disconnects a node and removes its handlers.
+    pub fn disconnect(&self, node: NodeId) {
         self.endpoints.lock().remove(&node);
-        // A connection does not outlive its process.
+        // Discard the requests held back for this node, because its connections end with its process.
         self.late.lock().remove(&node);
     }
 
@@ -110,11 +113,11 @@ impl Wires {
         self.cuts.lock().insert((from, to));
     }
 
-    pub fn mend(&self, from: NodeId, to: NodeId) {
+    pub fn heal(&self, from: NodeId, to: NodeId) {
         self.cuts.lock().remove(&(from, to));
     }
 
-    pub fn mend_all(&self) {
+    pub fn heal_all(&self) {
         self.cuts.lock().clear();
         self.append_delay.lock().take();
         let late = std::mem::take(&mut *self.late.lock());
@@ -123,7 +126,7 @@ impl Wires {
         }
     }
 
-    /// Delays log entries until all wires are mended. Heartbeats are not delayed, so a slow partition keeps its leader.
+    /// Delays log entries until `heal_all` is called. Heartbeats are not delayed, so a slow partition keeps its leader.
     pub fn delay_appends(&self, delay: AppendDelay) {
         *self.append_delay.lock() = Some(delay);
     }
@@ -133,34 +136,35 @@ impl Wires {
         delay(stator_consensus::append_receiver(body)?)
     }
 
-    pub fn set_weather(&self, weather: Weather) {
-        *self.weather.lock() = weather;
+    pub fn set_conditions(&self, conditions: NetworkConditions) {
+        *self.conditions.lock() = conditions;
     }
 
-    /// Messages that cuts and losses have swallowed: a fault that swallowed none had no effect.
+    /// Returns the number of messages dropped by network partitions or random loss. A fault that dropped none had no
+    /// effect.
     pub fn dropped(&self) -> u64 {
         *self.dropped.lock()
     }
 
-    /// From now on every moment of a message is told; `None`: no more.
-    pub fn watch(&self, watch: Option<Watch>) {
-        *self.watch.lock() = watch;
+    /// Sets the callback that is notified of each processing step of every request. `None` removes it.
+    pub fn observe(&self, observe: Option<RequestObserver>) {
+        *self.observer.lock() = observe;
     }
 
-    fn tell(&self, from: NodeId, to: NodeId, service: Service, moment: Moment) {
-        let watch = self.watch.lock().clone();
-        if let Some(watch) = watch {
-            watch(from, to, service, moment);
+    fn notify_observer(&self, from: NodeId, to: NodeId, service: Service, phase: RequestPhase) {
+        let observer = self.observer.lock().clone();
+        if let Some(observer) = observer {
+            observer(from, to, service, phase);
         }
     }
 
-    /// Carries one message over one wire; `false`: it never arrives.
-    async fn carry(&self, from: NodeId, to: NodeId) -> bool {
-        let weather = self.weather.lock().clone();
-        let (delay, is_lost) = self.world.throw(|dice| {
-            let delay = dice.between(weather.delay_least, weather.delay_most);
-            let stretch = if weather.has_stragglers && dice.chance(10) { 20 } else { 1 };
-            (delay * stretch, dice.chance(weather.loss_per_mille))
+    /// Simulates the one-way latency of a message. Returns `false` if the message is lost.
+    async fn propagate(&self, from: NodeId, to: NodeId) -> bool {
+        let conditions = self.conditions.lock().clone();
+        let (delay, is_lost) = self.world.with_rng(|rng| {
+            let delay = rng.between(conditions.delay_min, conditions.delay_max);
+            let factor = if conditions.has_stragglers && rng.chance(10) { 20 } else { 1 };
+            (delay * factor, rng.chance(conditions.loss_per_mille))
         });
         tokio::time::sleep(delay).await;
         let arrives = !is_lost && !self.cuts.lock().contains(&(from, to));
@@ -170,15 +174,17 @@ impl Wires {
         arrives
     }
 
-    /// Keeps a request that has not arrived, if the weather has it come late.
+    /// Holds back a dropped request for late delivery, with the probability `late_per_mille`.
     fn hold_back(&self, to: NodeId, request: Request) {
-        let per_mille = self.weather.lock().late_per_mille;
-        if per_mille > 0 && self.endpoints.lock().contains_key(&to) && self.world.throw(|dice| dice.chance(per_mille)) {
+        let per_mille = self.conditions.lock().late_per_mille;
+        if per_mille > 0 && self.endpoints.lock().contains_key(&to) && self.world.with_rng(|rng| rng.chance(per_mille))
+        {
             self.late.lock().entry(to).or_default().push(request);
         }
     }
 
-    /// Hands a message to the receiver's handler, as a task of the receiver. `None`: nobody is there.
+    /// Runs the receiver's handler for a message as a task of the receiver. Returns `None` if the receiver is not
+    /// connected.
     fn deliver(
         &self,
         from: NodeId,
@@ -197,7 +203,7 @@ impl Wires {
                     Some(handler) => handler.handle(from, body).await,
                     None => Err("no handler for this service".to_owned()),
                 };
-                // The caller may have given up.
+                // The caller may have timed out and dropped the receiver.
                 let _ = answer.send(result);
             }),
         );
@@ -205,18 +211,18 @@ impl Wires {
     }
 }
 
-/// What the caller gets whose message, or its answer, was lost.
+/// Waits for the ping timeout, then returns the error that a caller sees when its request or the response was lost.
 async fn lost(to: NodeId) -> Result<Bytes, NetworkError> {
-    tokio::time::sleep(SILENCE_MAX).await;
-    Err(NetworkError::Unreachable(to, "the connection has gone silent".to_owned()))
+    tokio::time::sleep(PING_TIMEOUT).await;
+    Err(NetworkError::Unreachable(to, "the connection timed out".to_owned()))
 }
 
-struct Plug {
-    wires: Arc<Wires>,
+struct NodeNetwork {
+    network: Arc<SimulatedNetwork>,
     node: NodeId,
 }
 
-impl Network for Plug {
+impl Network for NodeNetwork {
     fn call(
         &self,
         to: NodeId,
@@ -224,32 +230,33 @@ impl Network for Plug {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
-        let (wires, from) = (self.wires.clone(), self.node);
+        let (network, from) = (self.network.clone(), self.node);
         Box::pin(async move {
             let attempt = async {
-                if let Some(delay) = wires.append_delay(service, &body) {
+                if let Some(delay) = network.append_delay(service, &body) {
                     tokio::time::sleep(delay).await;
                 }
-                if from != to && !wires.carry(from, to).await {
-                    wires.hold_back(to, (from, service, body));
+                if from != to && !network.propagate(from, to).await {
+                    network.hold_back(to, (from, service, body));
                     return lost(to).await;
                 }
-                wires.tell(from, to, service, Moment::Arrived);
-                let weather = wires.weather.lock().clone();
-                // Streams do not double what clients wait for; Raft has to bear it.
-                let may_double = from != to && service != Service::Forward;
-                if may_double && wires.world.throw(|dice| dice.chance(weather.duplicate_per_mille)) {
-                    wires.deliver(from, to, service, body.clone());
+                network.notify_observer(from, to, service, RequestPhase::Arrived);
+                let conditions = network.conditions.lock().clone();
+                // Real streams never duplicate forwarded client commands. Raft must tolerate duplicates.
+                let may_duplicate = from != to && service != Service::Forward;
+                if may_duplicate && network.world.with_rng(|rng| rng.chance(conditions.duplicate_per_mille)) {
+                    network.deliver(from, to, service, body.clone());
                 }
-                let Some(answered) = wires.deliver(from, to, service, body) else {
+                let Some(answered) = network.deliver(from, to, service, body) else {
                     return Err(NetworkError::NotSent(to, "connection refused".to_owned()));
                 };
-                // The receiver's task was dropped: it died with the message in hand, and its connections broke.
+                // The receiver's task was dropped, so the node crashed while handling the message and its connections
+                // broke.
                 let Ok(answer) = answered.await else {
                     return Err(NetworkError::Unreachable(to, "connection reset".to_owned()));
                 };
-                wires.tell(from, to, service, Moment::Answered);
-                if from != to && !wires.carry(to, from).await {
+                network.notify_observer(from, to, service, RequestPhase::Handled);
+                if from != to && !network.propagate(to, from).await {
                     return lost(to).await;
                 }
                 answer.map_err(|reason| NetworkError::Refused(to, reason))
@@ -262,10 +269,10 @@ impl Network for Plug {
     }
 
     fn serve(&self, service: Service, handler: Arc<dyn Handler>) {
-        if let Some(endpoint) = self.wires.endpoints.lock().get_mut(&self.node) {
+        if let Some(endpoint) = self.network.endpoints.lock().get_mut(&self.node) {
             endpoint.handlers.insert(service as u8, handler);
         }
     }
 
-    fn introduce(&self, _node: NodeId, _address: &str) {}
+    fn register_peer(&self, _node: NodeId, _address: &str) {}
 }

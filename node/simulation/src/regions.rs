@@ -1,85 +1,87 @@
-//! A table in several regions, written in all of them while lines are cut, nodes die and clocks are wrong. Healed and quiet, every region
-//! has the same items, and what only one region writes is as that one left it.
+//! Simulates a global table that is written in all its regions while links are cut, nodes crash and clocks are wrong.
+//! After the faults heal and writes stop, all regions must have the same items, and a key that only one region writes
+//! must have that region's last value.
 
 pub(crate) mod anti_entropy;
-pub(crate) mod neighbour;
-pub(crate) mod troubles;
+pub(crate) mod faults;
+pub(crate) mod remote_region;
 
 use crate::{
-    client::{LOOK_EVERY, LOOKS_MAX, ask, until},
-    cluster::{Cluster, Place},
-    lines::Lines,
-    network::{Weather, Wires},
+    client::{POLL_INTERVAL, POLLS_MAX, ask, retry_until},
+    cluster::{Cluster, Site},
+    links::RegionLinks,
+    network::{NetworkConditions, SimulatedNetwork},
     run::runtime,
-    schedules::Played,
+    scenarios::ScenarioResult,
     world::World,
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::{Change, Introduction, LinkedRegion, RegionChange};
+use stator_catalog::{Change, LinkOrigin, LinkedRegion, RegionChange};
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub(crate) const NAMES: [&str; 3] = ["us-east-1", "eu-west-1", "ap-south-1"];
-/// How long clients work, in simulated time.
-const WORK: Duration = Duration::from_secs(20);
-/// Keys that every region writes, and keys of each region alone.
-const SHARED: u64 = 3;
-const OWN: u64 = 2;
-/// Items that are there before the table has replicas.
-const BEFORE: usize = 30;
+/// How long the clients run, in simulated time.
+const RUN_TIME: Duration = Duration::from_secs(20);
+/// Number of keys that all regions write. `OWN_KEYS` is the number of keys that only one region writes.
+const SHARED_KEYS: u64 = 3;
+const OWN_KEYS: u64 = 2;
+/// Number of items that are written before the table gets replicas.
+const INITIAL_ITEMS: usize = 30;
 
-/// By how much a clock is ahead that is very wrong.
-const HOURS_MS: i64 = 6 * 3_600_000;
+/// Offset of a clock that is far ahead: six hours, in milliseconds.
+const SIX_HOURS_MS: i64 = 6 * 3_600_000;
 
 pub(crate) struct Regions {
     pub clusters: Vec<Arc<Cluster>>,
-    pub lines: Arc<Lines>,
+    pub links: Arc<RegionLinks>,
 }
 
-/// Of the first region, the second or the third.
-pub(crate) fn place(region: usize, lines: &Arc<Lines>) -> Place {
-    Place { cluster_id: (region as u128 + 1) << 96 | 7, region: NAMES[region], lines: lines.clone() }
+/// Returns the identity of the region with index 0, 1 or 2.
+pub(crate) fn region_site(region: usize, links: &Arc<RegionLinks>) -> Site {
+    Site { cluster_id: (region as u128 + 1) << 96 | 7, region: NAMES[region], links: links.clone() }
 }
 
 impl Regions {
-    /// Linked clusters, the first of three nodes, the others of one.
-    async fn grow(seed: u64, settings: &AllSettings) -> Result<Regions, String> {
-        let lines = Lines::new(World::new(seed, false));
+    /// Starts and links three clusters. The first has three nodes, and the others have one node each.
+    async fn start(seed: u64, settings: &AllSettings) -> Result<Regions, String> {
+        let links = RegionLinks::new(World::new(seed, false));
         let mut clusters = Vec::new();
         for region in 0..NAMES.len() {
             let world = World::new(seed + ((region as u64 + 1) << 32), false);
-            let wires = Wires::new(world.clone(), Weather::default());
+            let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
             let mut settings = settings.clone();
-            // What is needed no more goes while there is still something to go wrong.
-            settings.consumers.tombstones_look_every = Duration::from_secs(1);
-            let cluster = Cluster::at(place(region, &lines), world, wires, settings, Duration::from_secs(5));
+            // Check often for obsolete tombstones, so that they are dropped while faults are still being injected.
+            settings.consumers.tombstones_poll_interval = Duration::from_secs(1);
+            let cluster =
+                Cluster::at_site(region_site(region, &links), world, network, settings, Duration::from_secs(5));
             for _ in 0..if clusters.is_empty() { 3 } else { 1 } {
                 cluster.add(1.0).await?;
             }
             clusters.push(cluster);
         }
-        let regions = Regions { clusters, lines };
+        let regions = Regions { clusters, links };
         regions.link().await?;
         Ok(regions)
     }
 
     pub async fn link(&self) -> Result<(), String> {
         let linked = self.clusters.iter().map(|cluster| LinkedRegion {
-            id: cluster.place.region_id(),
-            cluster_id: cluster.place.cluster_id,
-            name: cluster.place.region.to_owned(),
-            authority_pem: "a certificate".to_owned(),
-            authority_version: 0,
+            id: cluster.site.region_id(),
+            cluster_id: cluster.site.cluster_id,
+            name: cluster.site.region.to_owned(),
+            ca_pem: "a certificate".to_owned(),
+            ca_version: 0,
             contacts: vec!["somewhere:1".to_owned()],
             linked_ms: 0,
         });
         let linked: Vec<LinkedRegion> = linked.collect();
         for cluster in &self.clusters {
-            let regions = linked.iter().filter(|region| region.id != cluster.place.region_id()).cloned().collect();
+            let regions = linked.iter().filter(|region| region.id != cluster.site.region_id()).cloned().collect();
             let account_id = "000000000000".to_owned();
-            let link = RegionChange::Link { regions, account_id, by: Introduction::Operator };
+            let link = RegionChange::Link { regions, account_id, by: LinkOrigin::Operator };
             let node = cluster.node(NodeId(1)).ok_or("the first node is down")?;
             let change = Change::Region(Box::new(link));
             node.change(change, node.deadline(Duration::from_secs(30))).await.map_err(|error| error.to_string())?;
@@ -87,73 +89,75 @@ impl Regions {
         Ok(())
     }
 
-    /// Asks a region's nodes one after the other until one says what is wanted.
-    async fn until<T>(
+    /// Sends the request to each of a region's nodes in turn until `accept` accepts a response.
+    async fn retry_until<T>(
         &self,
         region: usize,
         request: (Operation, Json),
-        wanted: impl Fn(u16, &Json) -> Option<T>,
+        accept: impl Fn(u16, &Json) -> Option<T>,
     ) -> Result<T, String> {
-        until(&self.clusters[region], request, wanted).await
+        retry_until(&self.clusters[region], request, accept).await
     }
 
-    /// Makes the table in the first region, with some items.
-    async fn make_table(&self) -> Result<(), String> {
+    /// Creates the table in the first region, and writes the initial items.
+    async fn create_table(&self) -> Result<(), String> {
         let body = json!({
             "TableName": "table", "BillingMode": "PAY_PER_REQUEST",
             "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
             "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "S"}],
         });
         let is_done = |status: u16, _: &Json| (status == 200).then_some(());
-        self.until(0, (Operation::CreateTable, body), is_done).await?;
-        for number in 0..BEFORE {
+        self.retry_until(0, (Operation::CreateTable, body), is_done).await?;
+        for number in 0..INITIAL_ITEMS {
             let item = json!({"pk": {"S": format!("before-{number}")}, "v": {"N": "0"}});
-            self.until(0, (Operation::PutItem, json!({"TableName": "table", "Item": item})), is_done).await?;
+            self.retry_until(0, (Operation::PutItem, json!({"TableName": "table", "Item": item})), is_done).await?;
         }
         Ok(())
     }
 
-    /// Gives it a replica in each of the other regions.
-    async fn make_replicas(&self) -> Result<(), String> {
+    /// Creates a replica of the table in each of the other regions, and waits until they are active.
+    async fn create_replicas(&self) -> Result<(), String> {
         for name in &NAMES[1..] {
-            self.begin_replica("table", name).await?;
+            self.request_replica("table", name).await?;
             self.await_replica("table", name).await?;
         }
         Ok(())
     }
 
-    /// Asks the first region for a replica in another.
-    pub async fn begin_replica(&self, table: &str, region: &str) -> Result<(), String> {
-        // The answer to an attempt that has made it may be lost.
-        let is_done =
-            |status: u16, said: &Json| (status == 200 || said.to_string().contains("already existed")).then_some(());
+    /// Sends the first region a request to create a replica in `region`.
+    pub async fn request_replica(&self, table: &str, region: &str) -> Result<(), String> {
+        // An earlier attempt may have created the replica, but its response was lost.
+        let is_done = |status: u16, response: &Json| {
+            (status == 200 || response.to_string().contains("already existed")).then_some(())
+        };
         let create = json!({"TableName": table, "ReplicaUpdates": [{"Create": {"RegionName": region}}]});
-        self.until(0, (Operation::UpdateTable, create), is_done).await
+        self.retry_until(0, (Operation::UpdateTable, create), is_done).await
     }
 
     pub async fn await_replica(&self, table: &str, region: &str) -> Result<(), String> {
-        let is_active = |_: u16, said: &Json| {
-            let replicas = said["Table"]["Replicas"].as_array()?;
+        let is_active = |_: u16, response: &Json| {
+            let replicas = response["Table"]["Replicas"].as_array()?;
             let replica = replicas.iter().find(|replica| replica["RegionName"] == region)?;
-            (replica["ReplicaStatus"] == "ACTIVE" && said["Table"]["TableStatus"] == "ACTIVE").then_some(())
+            (replica["ReplicaStatus"] == "ACTIVE" && response["Table"]["TableStatus"] == "ACTIVE").then_some(())
         };
-        self.until(0, (Operation::DescribeTable, json!({"TableName": table})), is_active).await
+        self.retry_until(0, (Operation::DescribeTable, json!({"TableName": table})), is_active).await
     }
 
-    /// One client of a region. Returns how it left the keys that nobody else writes, as far as it is sure of that; 0: without an item.
-    async fn work(&self, region: usize, seed: u64) -> BTreeMap<String, u64> {
+    /// Runs one client in a region. Returns the final value of each key that only this client writes, except where the
+    /// outcome is unknown. 0 means that the item was deleted.
+    async fn run_client(&self, region: usize, seed: u64) -> BTreeMap<String, u64> {
         let world = World::new(seed, false);
         let (mut left, mut number) = (BTreeMap::new(), 0);
-        let until = tokio::time::Instant::now() + WORK;
-        while tokio::time::Instant::now() < until {
+        let deadline = tokio::time::Instant::now() + RUN_TIME;
+        while tokio::time::Instant::now() < deadline {
             number += 1;
             let (at, kind, node, wait) =
-                world.throw(|dice| (dice.below(SHARED + OWN), dice.below(10), dice.below(3), dice.below(400)));
-            let is_own = at >= SHARED;
+                world.with_rng(|rng| (rng.below(SHARED_KEYS + OWN_KEYS), rng.below(10), rng.below(3), rng.below(400)));
+            let is_own = at >= SHARED_KEYS;
             let pk = if is_own { format!("{region}-{at}") } else { format!("shared-{at}") };
             let key = json!({"pk": {"S": pk}});
             let value = json!({"N": number.to_string()});
-            let (operation, body, leaves) = match kind {
+            let (operation, body, final_value) = match kind {
                 0..=5 => {
                     let item = json!({"pk": {"S": pk}, "v": value});
                     (Operation::PutItem, json!({"TableName": "table", "Item": item}), number)
@@ -165,13 +169,13 @@ impl Regions {
                 }
                 _ => (Operation::DeleteItem, json!({"TableName": "table", "Key": key}), 0),
             };
-            let said = ask(&self.clusters[region], node as usize, operation, &body).await;
+            let response = ask(&self.clusters[region], node as usize, operation, &body).await;
             if is_own {
-                match said {
-                    Some((200, _)) => drop(left.insert(pk, Some(leaves))),
-                    // It was refused, and has changed nothing.
+                match response {
+                    Some((200, _)) => drop(left.insert(pk, Some(final_value))),
+                    // The write was rejected and changed nothing.
                     Some((400, _)) => {}
-                    // It may have its effect, even later.
+                    // The outcome is unknown: the write may take effect, even later.
                     _ => drop(left.insert(pk, None)),
                 }
             }
@@ -180,31 +184,32 @@ impl Regions {
         left.into_iter().filter_map(|(pk, value)| Some((pk, value?))).collect()
     }
 
-    /// Cuts lines, kills nodes and sets clocks wrong while clients work.
-    async fn torment(&self, seed: u64) {
+    /// Cuts links, kills nodes and makes clocks jump while the clients run.
+    async fn inject_faults(&self, seed: u64) {
         let world = World::new(seed ^ 0xfa11, false);
-        let until = tokio::time::Instant::now() + WORK;
-        while tokio::time::Instant::now() < until {
+        let deadline = tokio::time::Instant::now() + RUN_TIME;
+        while tokio::time::Instant::now() < deadline {
             let (kind, region, other, wait) =
-                world.throw(|dice| (dice.below(5), dice.below(3) as usize, dice.below(3) as usize, dice.below(3_000)));
+                world.with_rng(|rng| (rng.below(5), rng.below(3) as usize, rng.below(3) as usize, rng.below(3_000)));
             let (one, two) = (&self.clusters[region], &self.clusters[other]);
             match kind {
-                0 if region != other => self.lines.cut(one.place.region_id(), two.place.region_id()),
-                1 => self.lines.mend_all(),
+                0 if region != other => self.links.cut(one.site.region_id(), two.site.region_id()),
+                1 => self.links.heal_all(),
                 2 => {
                     let node = one.nodes()[other % one.nodes().len()];
                     one.kill(node);
                     drop(one.launch(node));
                 }
-                3 if other == 0 => one.nodes().into_iter().for_each(|node| one.jump(node, HOURS_MS)),
+                3 if other == 0 => one.nodes().into_iter().for_each(|node| one.jump(node, SIX_HOURS_MS)),
                 _ => one.nodes().into_iter().for_each(|node| one.jump(node, (wait as i64 - 1_500) * 2)),
             }
             tokio::time::sleep(Duration::from_millis(500 + wait)).await;
         }
-        self.lines.mend_all();
-        // In the other half of the seeds regions have to become equal by clocks that stay wrong.
+        self.links.heal_all();
+        // Reset the clocks only for even seeds. With odd seeds, the regions must converge although their clocks stay
+        // wrong.
         if seed.is_multiple_of(2) {
-            self.clusters.iter().for_each(|cluster| cluster.set_clocks_right());
+            self.clusters.iter().for_each(|cluster| cluster.reset_clocks());
         }
     }
 
@@ -217,75 +222,75 @@ impl Regions {
         let attributes = json!([{"AttributeName": "v", "AttributeType": "N"}]);
         let add =
             json!({"TableName": "table", "AttributeDefinitions": attributes, "GlobalSecondaryIndexUpdates": [index]});
-        let is_there = |status: u16, said: &Json| {
-            let is_known = said["message"].as_str().is_some_and(|text| text.contains("Duplicate index name"));
+        let is_there = |status: u16, response: &Json| {
+            let is_known = response["message"].as_str().is_some_and(|text| text.contains("Duplicate index name"));
             (status == 200 || is_known).then_some(())
         };
-        self.until(region, (Operation::UpdateTable, add), is_there).await
+        self.retry_until(region, (Operation::UpdateTable, add), is_there).await
     }
 
-    /// Changes settings of the table in some of its regions.
-    async fn set(&self, seed: u64) -> Result<(), String> {
+    /// Adds an index and changes the table class several times, each time through a random region.
+    async fn change_settings(&self, seed: u64) -> Result<(), String> {
         let world = World::new(seed ^ 0x5e7, false);
         let is_done = |status: u16, _: &Json| (status == 200).then_some(());
-        let region = || world.throw(|dice| dice.below(3)) as usize;
+        let region = || world.with_rng(|rng| rng.below(3)) as usize;
         self.add_index(region()).await?;
         for class in ["STANDARD_INFREQUENT_ACCESS", "STANDARD", "STANDARD_INFREQUENT_ACCESS"] {
             let update = json!({"TableName": "table", "TableClass": class});
-            self.until(region(), (Operation::UpdateTable, update), is_done).await?;
+            self.retry_until(region(), (Operation::UpdateTable, update), is_done).await?;
         }
         Ok(())
     }
 
-    /// Waits until the table is the same in all regions, and its index has all items there.
-    async fn equal_settings(&self, items: &BTreeMap<String, u64>) -> Result<(), String> {
-        let class = |status: u16, said: &Json| {
-            let table = &said["Table"];
-            let is_settled = table["TableStatus"] == "ACTIVE"
+    /// Waits until all regions have the same table class, and the index in each region has all items.
+    async fn await_equal_settings(&self, items: &BTreeMap<String, u64>) -> Result<(), String> {
+        let class = |status: u16, response: &Json| {
+            let table = &response["Table"];
+            let is_active = table["TableStatus"] == "ACTIVE"
                 && table["GlobalSecondaryIndexes"]
                     .as_array()
                     .is_some_and(|indexes| indexes[0]["IndexStatus"] == "ACTIVE");
-            // One that was never changed is not shown.
+            // DescribeTable omits the table class if it was never changed.
             let class = table["TableClassSummary"]["TableClass"].as_str().unwrap_or("STANDARD");
-            (status == 200 && is_settled).then(|| class.to_owned())
+            (status == 200 && is_active).then(|| class.to_owned())
         };
         let mut classes = Vec::new();
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             classes.clear();
             for region in 0..self.clusters.len() {
                 let describe = (Operation::DescribeTable, json!({"TableName": "table"}));
-                classes.push(self.until(region, describe, class).await?);
+                classes.push(self.retry_until(region, describe, class).await?);
             }
             if classes.iter().all(|class| *class == classes[0]) {
                 break;
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if classes.iter().any(|class| *class != classes[0]) {
-            return Err(format!("the regions keep different classes: {classes:?}"));
+            return Err(format!("the regions' table classes did not converge: {classes:?}"));
         }
         for region in 0..self.clusters.len() {
             let scan = json!({"TableName": "table", "IndexName": "by-value", "Select": "COUNT"});
-            let has_all = |_: u16, said: &Json| (said["Count"] == items.len()).then_some(());
-            self.until(region, (Operation::Scan, scan), has_all).await?;
+            let has_all = |_: u16, response: &Json| (response["Count"] == items.len()).then_some(());
+            self.retry_until(region, (Operation::Scan, scan), has_all).await?;
         }
         Ok(())
     }
 
     async fn items(&self, region: usize) -> Result<BTreeMap<String, u64>, String> {
         let scan = json!({"TableName": "table", "ConsistentRead": true});
-        let items = |status: u16, said: &Json| {
-            let items = said["Items"].as_array().filter(|_| status == 200)?;
+        let items = |status: u16, response: &Json| {
+            let items = response["Items"].as_array().filter(|_| status == 200)?;
             let of = |item: &Json| Some((item["pk"]["S"].as_str()?.to_owned(), item["v"]["N"].as_str()?.parse().ok()?));
             items.iter().map(of).collect::<Option<BTreeMap<_, _>>>()
         };
-        self.until(region, (Operation::Scan, scan), items).await
+        self.retry_until(region, (Operation::Scan, scan), items).await
     }
 
-    /// The items of all regions, once they are equal.
-    async fn equal_items(&self) -> Result<BTreeMap<String, u64>, String> {
+    /// Waits until all regions have the same items, and returns those items.
+    async fn await_equal_items(&self) -> Result<BTreeMap<String, u64>, String> {
         let mut found = Vec::new();
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..POLLS_MAX {
             found.clear();
             for region in 0..self.clusters.len() {
                 found.push(self.items(region).await?);
@@ -293,70 +298,73 @@ impl Regions {
             if found.iter().all(|items| *items == found[0]) {
                 return Ok(found.remove(0));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Err(format!("the regions never become equal: {found:?}"))
+        Err(format!("the regions' items did not converge: {found:?}"))
     }
 }
 
-/// Runs a seed, and looks whether everything is as it must be.
-async fn unfold(
+/// Starts the regions, runs a scenario on them, and shuts them down. Fails if the scenario fails or a node panics.
+async fn run_on_regions(
     seed: u64,
     settings: &AllSettings,
-    judge: impl AsyncFnOnce(&Regions) -> Result<(), String>,
+    scenario: impl AsyncFnOnce(&Regions) -> Result<(), String>,
 ) -> Result<(), String> {
-    let regions = Regions::grow(seed, settings).await?;
-    let judged = judge(&regions).await;
+    let regions = Regions::start(seed, settings).await?;
+    let result = scenario(&regions).await;
     let panics = regions.clusters.iter().flat_map(|cluster| cluster.world.panics()).next();
-    regions.clusters.iter().for_each(|cluster| cluster.dissolve());
-    panics.map_or(judged, Err)
+    regions.clusters.iter().for_each(|cluster| cluster.shut_down());
+    panics.map_or(result, Err)
 }
 
-async fn judge(regions: &Regions, seed: u64) -> Result<(), String> {
-    regions.make_table().await?;
-    regions.make_replicas().await?;
-    if regions.equal_items().await?.len() != BEFORE {
-        return Err("a replica lacks what was there before it".to_owned());
+async fn check_convergence(regions: &Regions, seed: u64) -> Result<(), String> {
+    regions.create_table().await?;
+    regions.create_replicas().await?;
+    if regions.await_equal_items().await?.len() != INITIAL_ITEMS {
+        return Err("the replicas are missing items that were written before their creation".to_owned());
     }
     let (one, two, three, (), set) = tokio::join!(
-        regions.work(0, seed * 10 + 1),
-        regions.work(1, seed * 10 + 2),
-        regions.work(2, seed * 10 + 3),
-        regions.torment(seed),
-        regions.set(seed),
+        regions.run_client(0, seed * 10 + 1),
+        regions.run_client(1, seed * 10 + 2),
+        regions.run_client(2, seed * 10 + 3),
+        regions.inject_faults(seed),
+        regions.change_settings(seed),
     );
     set?;
-    let items = regions.equal_items().await?;
-    regions.equal_settings(&items).await?;
+    let items = regions.await_equal_items().await?;
+    regions.await_equal_settings(&items).await?;
     anti_entropy::await_passes(regions, "table").await?;
     let left: Vec<(String, u64)> = [one, two, three].into_iter().flatten().collect();
     if left.is_empty() {
-        return Err("no client is sure of anything: nothing is known".to_owned());
+        return Err("no client knows the final value of any key, so nothing was checked".to_owned());
     }
     for (pk, value) in left {
         let found = items.get(&pk).copied().unwrap_or(0);
         if found != value {
-            return Err(format!("{pk} is {found} everywhere, and its own region left it as {value}"));
+            return Err(format!("{pk} is {found} in all regions, but its only writer last wrote {value}"));
         }
     }
     Ok(())
 }
 
-/// The seed's run as a schedule.
-pub fn play(seed: u64) -> Played {
-    play_with(seed, async |regions| judge(regions, seed).await)
+/// Runs the scenario in which three regions write to a global table under random faults.
+pub fn run(seed: u64) -> ScenarioResult {
+    run_with(seed, async |regions| check_convergence(regions, seed).await)
 }
 
-fn play_with(seed: u64, judge: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> Played {
-    play_with_settings(seed, &AllSettings::default(), judge)
+fn run_with(seed: u64, scenario: impl AsyncFnOnce(&Regions) -> Result<(), String>) -> ScenarioResult {
+    run_with_settings(seed, &AllSettings::default(), scenario)
 }
 
-fn play_with_settings(
+fn run_with_settings(
     seed: u64,
     settings: &AllSettings,
-    judge: impl AsyncFnOnce(&Regions) -> Result<(), String>,
-) -> Played {
-    let judge =
-        async |regions: &Regions| judge(regions).await.and_then(|()| anti_entropy::check_no_differences(regions));
-    Played { moments: 1, broken: runtime(seed).block_on(unfold(seed, settings, judge)).err().into_iter().collect() }
+    scenario: impl AsyncFnOnce(&Regions) -> Result<(), String>,
+) -> ScenarioResult {
+    let scenario =
+        async |regions: &Regions| scenario(regions).await.and_then(|()| anti_entropy::check_no_differences(regions));
+    ScenarioResult {
+        checks: 1,
+        violations: runtime(seed).block_on(run_on_regions(seed, settings, scenario)).err().into_iter().collect(),
+    }
 }

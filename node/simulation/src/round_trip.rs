@@ -1,9 +1,10 @@
-//! A moment of a table goes out to a bucket and comes back into a new table, while the cluster and the stores are broken. The same moment is
-//! restored, and both tables must be equal. The workload `restore` judges what restores hold.
+//! Exports a table to a bucket and imports it into a new table, while faults are injected into the cluster and the
+//! object stores. The same point in time is also restored, and both new tables must be equal. The workload `restore`
+//! checks the contents of restores.
 
 use crate::{
     archive::FELL_BEHIND,
-    client::{done, ended_job, scan, until},
+    client::{ended_job, retry_until, retry_until_ok, scan},
     cluster::Cluster,
     wire::create_table,
 };
@@ -14,56 +15,59 @@ use std::{sync::Arc, time::Duration};
 
 pub(crate) const BUCKET: &str = "lake";
 const RESTORED: &str = "round-trip-restored";
-const RETURNED: &str = "round-trip-returned";
-/// The only refusals that an export may meet.
-const MOMENT_GONE: [&str; 2] = ["#PointInTimeRecoveryUnavailableException", "#InvalidExportTimeException"];
-/// Before the moment is chosen.
-const PAUSE_MOST: Duration = Duration::from_secs(6);
+const IMPORTED: &str = "round-trip-returned";
+/// The only errors with which an export request may be rejected. Both mean that the point in time is no longer
+/// available.
+const TIME_UNAVAILABLE: [&str; 2] = ["#PointInTimeRecoveryUnavailableException", "#InvalidExportTimeException"];
+/// Maximum random delay before the point in time is chosen.
+const PAUSE_MAX: Duration = Duration::from_secs(6);
 
-/// One such trip. It ends early where the moment is gone: the workload has ended point-in-time recovery, or the chain has outgrown its quota.
+/// Runs one export and import round trip. Ends early if the point in time is no longer available, because the workload
+/// has disabled point-in-time recovery or the backup chain has exceeded its quota.
 pub async fn round_trip(cluster: Arc<Cluster>, table: String) -> Result<(), String> {
-    cluster.stores.buckets.make(BUCKET);
-    let (pause, is_bulk) = cluster.world.throw(|dice| (dice.between(Duration::ZERO, PAUSE_MOST), dice.chance(500)));
+    cluster.stores.buckets.get_or_create(BUCKET);
+    let (pause, is_bulk) = cluster.world.with_rng(|rng| (rng.between(Duration::ZERO, PAUSE_MAX), rng.chance(500)));
     tokio::time::sleep(pause).await;
-    let Some(export) = begin(&cluster, &table).await? else { return Ok(()) };
-    let exported = ended(&cluster, Operation::DescribeExport, json!({"ExportArn": export})).await?;
+    let Some(export) = start_restore_and_export(&cluster, &table).await? else { return Ok(()) };
+    let exported = await_job(&cluster, Operation::DescribeExport, json!({"ExportArn": export})).await?;
     if exported["FailureMessage"].as_str().is_some_and(|why| why.contains(FELL_BEHIND)) {
         return Ok(());
     }
-    let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("an export has failed: {exported}"))?;
+    let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("the export failed: {exported}"))?;
     let data = json!({"S3Bucket": BUCKET, "S3KeyPrefix": manifest.replace("manifest-summary.json", "data/")});
     if is_bulk {
         put_in_bulk(&cluster, data).await?
     } else {
-        import(&cluster, data, RETURNED).await?
+        import(&cluster, data, IMPORTED).await?
     }
-    let returned = scan(&cluster, RETURNED).await?;
-    if exported["ItemCount"] != returned.len() {
-        return Err(format!("{} items have come back from {exported}", returned.len()));
+    let imported = scan(&cluster, IMPORTED).await?;
+    if exported["ItemCount"] != imported.len() {
+        return Err(format!("{} items were imported, which differs from the export {exported}", imported.len()));
     }
-    if is_made(&cluster, RESTORED).await?
-        && let Some(item) = scan(&cluster, RESTORED).await?.symmetric_difference(&returned).next()
+    if await_active(&cluster, RESTORED).await?
+        && let Some(item) = scan(&cluster, RESTORED).await?.symmetric_difference(&imported).next()
     {
-        return Err(format!("of a restore and an export of one moment only one has {item}"));
+        return Err(format!("a restore and an export of the same point in time differ: only one has {item}"));
     }
     Ok(())
 }
 
-/// Begins the restore and the export of the latest moment, and gives the export's ARN.
-async fn begin(cluster: &Cluster, table: &str) -> Result<Option<Json>, String> {
+/// Starts a restore and an export of the latest restorable time. Returns the export's ARN, or `None` if that time is no
+/// longer available.
+async fn start_restore_and_export(cluster: &Cluster, table: &str) -> Result<Option<Json>, String> {
     let enable = json!({"TableName": table, "PointInTimeRecoverySpecification": {"PointInTimeRecoveryEnabled": true}});
-    let recovery = done(cluster, Operation::UpdateContinuousBackups, enable).await?;
+    let recovery = retry_until_ok(cluster, Operation::UpdateContinuousBackups, enable).await?;
     let at = &recovery["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"]["LatestRestorableDateTime"];
-    let described = done(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
+    let described = retry_until_ok(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
     let restore = json!({"SourceTableName": table, "TargetTableName": RESTORED, "RestoreDateTime": at});
-    answer(cluster, Operation::RestoreTableToPointInTime, restore).await?;
+    final_response(cluster, Operation::RestoreTableToPointInTime, restore).await?;
     let export =
         json!({"TableArn": described["Table"]["TableArn"], "S3Bucket": BUCKET, "ExportTime": at, "ClientToken": "out"});
-    let begun = answer(cluster, Operation::ExportTableToPointInTime, export).await?;
-    let is_moment_gone =
-        begun["__type"].as_str().is_some_and(|kind| MOMENT_GONE.iter().any(|gone| kind.ends_with(gone)));
-    match begun["ExportDescription"].get("ExportArn") {
-        None if !is_moment_gone => Err(format!("an export is refused: {begun}")),
+    let started = final_response(cluster, Operation::ExportTableToPointInTime, export).await?;
+    let is_unavailable =
+        started["__type"].as_str().is_some_and(|kind| TIME_UNAVAILABLE.iter().any(|gone| kind.ends_with(gone)));
+    match started["ExportDescription"].get("ExportArn") {
+        None if !is_unavailable => Err(format!("the export request was rejected: {started}")),
         export => Ok(export.cloned()),
     }
 }
@@ -74,57 +78,63 @@ pub(crate) async fn import(cluster: &Cluster, data: Json, table: &str) -> Result
         "S3BucketSource": data, "InputFormat": "DYNAMODB_JSON", "InputCompressionType": "GZIP", "ClientToken": table,
         "TableCreationParameters": create_table(table, Shape::GloballyIndexed),
     });
-    let begun = until(cluster, (Operation::ImportTable, import), |status, said| {
-        (status == 200 || said.to_string().contains("#ResourceInUseException")).then(|| said.clone())
+    let started = retry_until(cluster, (Operation::ImportTable, import), |status, response| {
+        (status == 200 || response.to_string().contains("#ResourceInUseException")).then(|| response.clone())
     });
-    let arn = match begun.await?["ImportTableDescription"].get("ImportArn") {
+    let arn = match started.await?["ImportTableDescription"].get("ImportArn") {
         Some(arn) => arn.clone(),
-        // An attempt whose response was lost has ended, and as in DynamoDB its token has ended with it.
+        // An earlier attempt, whose response was lost, has already completed the import. As in DynamoDB, the client
+        // token expired when that import finished.
         None => find_import(cluster, table).await?,
     };
     let job = json!({"ImportArn": arn});
-    let import = ended(cluster, Operation::DescribeImport, job).await?;
-    if import["ImportStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("an import has failed: {import}")) }
+    let import = await_job(cluster, Operation::DescribeImport, job).await?;
+    if import["ImportStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("the import failed: {import}")) }
 }
 
-/// The ARN of the latest import into a table.
+/// Returns the ARN of the latest import into a table.
 async fn find_import(cluster: &Cluster, table: &str) -> Result<Json, String> {
-    let described = done(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
+    let described = retry_until_ok(cluster, Operation::DescribeTable, json!({"TableName": table})).await?;
     let list = json!({"TableArn": described["Table"]["TableArn"]});
-    until(cluster, (Operation::ListImports, list), |_, said| said["ImportSummaryList"][0].get("ImportArn").cloned())
-        .await
+    retry_until(cluster, (Operation::ListImports, list), |_, response| {
+        response["ImportSummaryList"][0].get("ImportArn").cloned()
+    })
+    .await
 }
 
 async fn put_in_bulk(cluster: &Cluster, mut data: Json) -> Result<(), String> {
-    answer(cluster, Operation::CreateTable, create_table(RETURNED, Shape::GloballyIndexed)).await?;
-    is_made(cluster, RETURNED).await?;
+    final_response(cluster, Operation::CreateTable, create_table(IMPORTED, Shape::GloballyIndexed)).await?;
+    await_active(cluster, IMPORTED).await?;
     (data["InputFormat"], data["InputCompressionType"]) = (json!("DYNAMODB_JSON"), json!("GZIP"));
     let puts = json!({
-        "TableName": RETURNED, "InputS3Configuration": data, "MaxWriteRequestUnits": 1_024, "ClientToken": "in",
+        "TableName": IMPORTED, "InputS3Configuration": data, "MaxWriteRequestUnits": 1_024, "ClientToken": "in",
         "OutputS3Configuration": {"S3Bucket": BUCKET, "S3KeyPrefix": "reports", "OutputType": ["ERROR"]},
     });
-    let begun = done(cluster, Operation::StartBulkPutItems, puts).await?;
-    let job = json!({"BulkOperationArn": begun["BulkOperationDescription"]["BulkOperationArn"]});
-    let puts = ended(cluster, Operation::DescribeBulkOperation, job).await?;
-    if puts["BulkOperationStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("bulk puts have failed: {puts}")) }
+    let started = retry_until_ok(cluster, Operation::StartBulkPutItems, puts).await?;
+    let job = json!({"BulkOperationArn": started["BulkOperationDescription"]["BulkOperationArn"]});
+    let puts = await_job(cluster, Operation::DescribeBulkOperation, job).await?;
+    if puts["BulkOperationStatus"] == "COMPLETED" { Ok(()) } else { Err(format!("bulk puts failed: {puts}")) }
 }
 
-/// The answer or the refusal. What is refused may have been done by an attempt whose answer was lost.
-pub(crate) async fn answer(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
-    let is_final = |status, said: &Json| status < 500 && !said.to_string().contains("ContinuousBackupsUnavailable");
-    until(cluster, (operation, body), |status, said| is_final(status, said).then(|| said.clone())).await
+/// Retries a request until it succeeds or is definitely rejected, and returns the response. A rejected request may
+/// still have been executed by an earlier attempt whose response was lost.
+pub(crate) async fn final_response(cluster: &Cluster, operation: Operation, body: Json) -> Result<Json, String> {
+    let is_final =
+        |status, response: &Json| status < 500 && !response.to_string().contains("ContinuousBackupsUnavailable");
+    retry_until(cluster, (operation, body), |status, response| is_final(status, response).then(|| response.clone()))
+        .await
 }
 
-/// The description of a job, once it has ended.
-pub(crate) async fn ended(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
-    until(cluster, (describe, job), |_, said| ended_job(said).cloned()).await
+/// Waits until a job has ended, and returns its description.
+pub(crate) async fn await_job(cluster: &Cluster, describe: Operation, job: Json) -> Result<Json, String> {
+    retry_until(cluster, (describe, job), |_, response| ended_job(response).cloned()).await
 }
 
-/// Waits until the table is ACTIVE, or not there.
-pub(crate) async fn is_made(cluster: &Cluster, table: &str) -> Result<bool, String> {
-    let is_settled = |status, said: &Json| match status {
-        200 => (said["Table"]["TableStatus"] == "ACTIVE").then_some(true),
+/// Waits until the table is ACTIVE and returns `true`, or returns `false` if the table does not exist.
+pub(crate) async fn await_active(cluster: &Cluster, table: &str) -> Result<bool, String> {
+    let is_active = |status, response: &Json| match status {
+        200 => (response["Table"]["TableStatus"] == "ACTIVE").then_some(true),
         _ => (status < 500).then_some(false),
     };
-    until(cluster, (Operation::DescribeTable, json!({"TableName": table})), is_settled).await
+    retry_until(cluster, (Operation::DescribeTable, json!({"TableName": table})), is_active).await
 }

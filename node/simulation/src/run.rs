@@ -1,26 +1,26 @@
-//! One seed, one run: a cluster grows, is broken while clients work, heals, and is judged.
+//! Runs one seed: a cluster grows, suffers faults while clients work, heals, and is then checked.
 
 use crate::{
-    archive::{leftovers, note_failures},
+    archive::{leftovers, record_failures},
     client::Client,
+    client_context::RunClientContext,
     cluster::Cluster,
     cross_feature::{self, CrossFeature},
-    drain::drained,
-    faults::{Kind, Planned, heal, torment, while_healing},
-    limits::{lift, limit},
-    network::{Weather, Wires},
-    regions::neighbour::Neighbour,
-    replicas::{compare, damage, differences},
+    drain::await_drained,
+    faults::{Kind, PlannedFault, heal, inject_faults, while_healing},
+    limits::{limit_throughput, remove_limit},
+    network::{NetworkConditions, SimulatedNetwork},
+    regions::remote_region::RemoteRegion,
+    replicas::{compare, differences, integrity_errors},
     round_trip::round_trip,
-    successors::{favour_returners, hand_round},
-    surroundings::RunSurroundings,
+    successors::{promote_recovered_replicas, rotate_all_leaders},
     swarm::{Mix, mix},
     world::World,
 };
 use parking_lot::Mutex;
-use stator_catalog::{Acceleration, AcceleratorChange, Change, Promise};
+use stator_catalog::{Acceleration, AcceleratorChange, Change, ConsistencyLevel};
 use stator_jobs::AllSettings;
-use stator_workloads::{Counts, History, Session, Workload, judge, make_tables};
+use stator_workloads::{Counts, History, Session, Workload, check_history, create_tables};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -31,28 +31,28 @@ use std::{
 };
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
-/// After all faults are healed everything must be readable, and replicas equal, within this time.
-const HEALED_WITHIN: Duration = Duration::from_secs(60);
+/// Time after all faults are healed within which all data must be readable and all replicas equal.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
-/// After so long without faults and requests no replica answers with an old value. Several elections fit into it, on slow clocks.
-const QUIET: Duration = Duration::from_secs(10);
+/// Time without faults or requests after which no replica may return stale values. Allows for several slow elections.
+const IDLE_TIME: Duration = Duration::from_secs(10);
 
-/// What a run is made of, beside its seed.
+/// The settings of a run, apart from its seed.
 #[derive(Clone, Debug)]
 pub struct RunSettings {
-    /// `None`: as the seed has it.
+    /// Number of nodes. `None` lets the seed choose.
     pub nodes_count: Option<usize>,
-    /// None: those of the seed.
+    /// The workloads to run. If empty, the seed chooses them.
     pub workloads: Vec<&'static str>,
-    /// Has all tables answered from memory, not only with some seeds.
+    /// Whether to serve reads of all tables from the cache. Otherwise only some seeds do that.
     pub is_accelerated: bool,
-    /// How long faults go on, in simulated time.
-    pub torment: Duration,
-    /// Kinds of faults; none: those of the seed.
+    /// How long faults are injected, in simulated time.
+    pub fault_duration: Duration,
+    /// The kinds of faults to inject. If empty, the seed chooses them.
     pub kinds: Vec<Kind>,
-    /// Which of the seed's faults happen, by their places; `None`: all.
+    /// Indexes of the seed's faults to inject. `None` injects all of them.
     pub only_faults: Option<Vec<usize>>,
-    pub keep_lines: bool,
+    pub keep_trace: bool,
     pub cluster: AllSettings,
 }
 
@@ -62,279 +62,280 @@ impl Default for RunSettings {
             nodes_count: None,
             workloads: Vec::new(),
             is_accelerated: false,
-            torment: Duration::from_secs(30),
+            fault_duration: Duration::from_secs(30),
             kinds: Vec::new(),
             only_faults: None,
-            keep_lines: false,
+            keep_trace: false,
             cluster: AllSettings::default(),
         }
     }
 }
 
-/// What came of a run.
+/// The result of a simulation run.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Outcome {
     pub seed: u64,
-    /// Why the run failed; empty where every check holds.
+    /// The reasons why the run failed. Empty if all checks passed.
     pub violations: Vec<String>,
     pub workloads: Vec<&'static str>,
-    pub faults: Vec<Planned>,
+    pub faults: Vec<PlannedFault>,
     pub counts: Counts,
-    /// What was measured, by workload and name.
-    pub figures: BTreeMap<String, f64>,
+    /// The checkers' measurements, keyed by workload and measurement name.
+    pub stats: BTreeMap<String, f64>,
     pub simulated: Duration,
-    /// All events, if they were kept: the same in every run of the seed.
-    pub lines: Vec<String>,
+    /// The event trace, if it was recorded. It is identical in every run of the same seed.
+    pub trace: Vec<String>,
 }
 
-/// Runs a seed to its end.
+/// Runs the simulation for one seed, and returns the result.
 pub fn run(seed: u64, settings: &RunSettings) -> Outcome {
-    runtime(seed).block_on(unfold(seed, settings))
+    runtime(seed).block_on(simulate(seed, settings))
 }
 
-/// One thread, whose time is simulated and whose choices come from the seed.
+/// Creates a single-threaded runtime with simulated time, whose random choices are derived from the seed.
 pub fn runtime(seed: u64) -> Runtime {
     Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
-        .expect("a runtime without I/O can always be made")
+        .expect("building a runtime without I/O cannot fail")
 }
 
-/// What comes of a cluster that nothing troubles but what `unfold` does to it. It is dissolved afterwards.
-pub fn run_calm<F: Future>(seed: u64, settings: AllSettings, unfold: impl FnOnce(Arc<Cluster>) -> F) -> F::Output {
+/// Runs `simulate` on a cluster with a reliable network and no random faults, then shuts the cluster down.
+pub fn run_reliable<F: Future>(seed: u64, settings: AllSettings, test: impl FnOnce(Arc<Cluster>) -> F) -> F::Output {
     runtime(seed).block_on(async {
-        let cluster = Cluster::calm(seed, settings);
-        let outcome = unfold(cluster.clone()).await;
-        cluster.dissolve();
+        let cluster = Cluster::reliable(seed, settings);
+        let outcome = test(cluster.clone()).await;
+        cluster.shut_down();
         outcome
     })
 }
 
-/// Numbers that the sessions of one workload may have.
+/// Number of session IDs that are reserved for each workload.
 const SESSIONS_MAX: u64 = 100;
-/// Whose session reads everything once more.
+/// ID of the session that does the final reads.
 const LAST_READER: u64 = SESSIONS_MAX - 1;
 
-/// Whose session writes in another region.
+/// ID of the session that writes in the remote region.
 const REMOTE_WRITER: u64 = SESSIONS_MAX - 2;
 
 /// A workload with its history.
-struct Running {
+struct WorkloadRun {
     workload: Box<dyn Workload>,
     history: Arc<History>,
-    surroundings: Arc<RunSurroundings>,
+    context: Arc<RunClientContext>,
 }
 
-async fn unfold(seed: u64, settings: &RunSettings) -> Outcome {
-    let world = World::new(seed, settings.keep_lines);
+async fn simulate(seed: u64, settings: &RunSettings) -> Outcome {
+    let world = World::new(seed, settings.keep_trace);
     let mut mix = mix(seed, settings);
     if let Some(only) = &settings.only_faults {
         mix.faults = only.iter().filter_map(|at| mix.faults.get(*at).copied()).collect();
     }
-    let surroundings = Arc::new(RunSurroundings::new(world.clone(), &mix));
-    let workloads: Vec<Arc<Running>> = mix
+    let context = Arc::new(RunClientContext::new(world.clone(), &mix));
+    let workloads: Vec<Arc<WorkloadRun>> = mix
         .workloads
         .iter()
         .filter_map(|name| stator_workloads::by_name(name, ""))
-        .map(|workload| Arc::new(Running { workload, history: Arc::default(), surroundings: surroundings.clone() }))
+        .map(|workload| Arc::new(WorkloadRun { workload, history: Arc::default(), context: context.clone() }))
         .collect();
-    let wires = Wires::new(world.clone(), Weather::default());
-    let cluster = Cluster::with_flushes(world.clone(), wires, mix.cluster.clone(), mix.flush_most);
+    let network = SimulatedNetwork::new(world.clone(), NetworkConditions::default());
+    let cluster = Cluster::with_flushes(world.clone(), network, mix.cluster.clone(), mix.flush_max);
     let failures = Arc::<Mutex<_>>::default();
     if let Some(setup) = &mix.archive {
-        world.note(|| format!("{setup:?}"));
+        world.trace_event(|| format!("{setup:?}"));
         *cluster.stores.setup.lock() = setup.clone();
-        tokio::spawn(note_failures(cluster.clone(), mix.is_time_steady(), failures.clone()));
+        tokio::spawn(record_failures(cluster.clone(), mix.is_time_steady(), failures.clone()));
     }
-    let mut neighbour = None;
-    let crossing = mix.has(cross_feature::NAME).then(|| CrossFeature::new(&cluster, &mix, surroundings));
-    let lived = async {
+    let mut remote = None;
+    let cross = mix.has(cross_feature::NAME).then(|| CrossFeature::new(&cluster, &mix, context));
+    let result = async {
         prepare(&cluster, &mix, &workloads).await?;
         if let Some(table) = workloads.iter().find_map(|running| running.workload.global_table())
-            && mix.has_neighbour
+            && mix.has_remote_region
         {
-            neighbour = Some(Neighbour::beside(&cluster, table, mix.cluster.clone()).await?);
+            remote = Some(RemoteRegion::start(&cluster, table, mix.cluster.clone()).await?);
         }
-        match &crossing {
-            Some(crossing) => crossing.run_beside(live(&cluster, &mix, &workloads, None)).await?,
-            None => live(&cluster, &mix, &workloads, neighbour.as_ref()).await?,
+        match &cross {
+            Some(cross) => cross.run_during(run_clients(&cluster, &mix, &workloads, None)).await?,
+            None => run_clients(&cluster, &mix, &workloads, remote.as_ref()).await?,
         }
-        look_back(&cluster, &mix, &workloads, neighbour.as_ref()).await
+        final_checks(&cluster, &mix, &workloads, remote.as_ref()).await
     };
-    let lived = lived.await;
-    let mut violations: Vec<String> = failures.lock().iter().cloned().chain(lived.err()).collect();
+    let result = result.await;
+    let mut violations: Vec<String> = failures.lock().iter().cloned().chain(result.err()).collect();
     violations.extend(world.panics());
-    violations.extend(neighbour.iter().flat_map(Neighbour::dissolve));
-    violations.extend(crossing.iter().flat_map(CrossFeature::dissolve));
-    let (mut counts, mut figures) = (crossing.as_ref().map(CrossFeature::counts).unwrap_or_default(), BTreeMap::new());
+    violations.extend(remote.iter().flat_map(RemoteRegion::shut_down));
+    violations.extend(cross.iter().flat_map(CrossFeature::shut_down));
+    let (mut counts, mut stats) = (cross.as_ref().map(CrossFeature::counts).unwrap_or_default(), BTreeMap::new());
     for running in &workloads {
         let of = running.history.counts();
         counts.succeeded += of.succeeded;
         counts.failed += of.failed;
         counts.unknown += of.unknown;
-        condemn(running, &mut violations, &mut figures);
+        check_workload(running, &mut violations, &mut stats);
     }
     if violations.is_empty() && counts.succeeded == 0 {
-        violations.push("no operation succeeded: nothing is known".to_owned());
+        violations.push("no operation succeeded, so nothing was checked".to_owned());
     }
-    cluster.dissolve();
-    let (simulated, lines) = (world.now(), world.lines());
+    cluster.shut_down();
+    let (simulated, trace) = (world.now(), world.trace_lines());
     let Mix { workloads, faults, .. } = mix;
-    Outcome { seed, violations, workloads, faults, counts, figures, simulated, lines }
+    Outcome { seed, violations, workloads, faults, counts, stats, simulated, trace }
 }
 
-/// Judges a workload's history.
-fn condemn(running: &Running, violations: &mut Vec<String>, figures: &mut BTreeMap<String, f64>) {
+/// Checks a workload's history, and adds the resulting violations and measurements to those of the run.
+fn check_workload(running: &WorkloadRun, violations: &mut Vec<String>, stats: &mut BTreeMap<String, f64>) {
     let name = running.workload.name();
     let events = running.history.events();
-    let judgement = judge(&*running.workload, &events);
-    for violation in judgement.violations {
+    let checked = check_history(&*running.workload, &events);
+    for violation in checked.violations {
         let seconds = |us: u64| us as f64 / 1e6;
         let witnesses = violation.witnesses.iter().filter_map(|at| events.get(*at)).map(|event| {
             let (began, ended) = (seconds(event.started_us), seconds(event.ended_us.unwrap_or(event.started_us)));
             format!("  {began:.6}..{ended:.6} client {}: {:?} -> {:?}", event.client, event.operation, event.outcome)
         });
-        let lines = [format!("{name}: not true: {}: {}", violation.promise, violation.explanation)];
+        let lines = [format!("{name}: violated: {}: {}", violation.property, violation.explanation)];
         violations.push(lines.into_iter().chain(witnesses).collect::<Vec<_>>().join("\n"));
     }
-    violations.extend(judgement.undecided.into_iter().map(|why| format!("{name}: undecided: {why}")));
-    figures.extend(judgement.figures.into_iter().map(|(figure, value)| (format!("{name} {figure}"), value)));
+    violations.extend(checked.undecided.into_iter().map(|why| format!("{name}: undecided: {why}")));
+    stats.extend(checked.stats.into_iter().map(|(stat, value)| (format!("{name} {stat}"), value)));
 }
 
-/// Starts the first node, and makes the tables.
-async fn prepare(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<Running>]) -> Result<(), String> {
+/// Starts the first node, and creates the workloads' tables.
+async fn prepare(cluster: &Arc<Cluster>, mix: &Mix, workloads: &[Arc<WorkloadRun>]) -> Result<(), String> {
     cluster.add(*mix.clock_rates.first().unwrap_or(&1.0)).await?;
     for running in workloads {
         let client = Client { cluster: cluster.clone(), number: 0, node: None };
-        make_tables(&client, &*cluster.world, &running.workload.tables()).await?;
-        for (table, promise) in running.workload.promises() {
-            accelerate(cluster, table, asked(promise)).await?;
+        create_tables(&client, &*cluster.world, &running.workload.tables()).await?;
+        for (table, level) in running.workload.cached_tables() {
+            accelerate(cluster, table, cache_level(level)).await?;
         }
     }
     for table in tables(workloads) {
         if let Some(units) = mix.limit {
-            limit(cluster, &table, units).await?;
+            limit_throughput(cluster, &table, units).await?;
         }
         if mix.is_accelerated {
-            // What is strongly consistent stays so, from memory, too.
-            accelerate(cluster, table, Promise::Strong).await?;
+            // Use the level `strong`, so that strongly consistent reads stay so when served from the cache.
+            accelerate(cluster, table, ConsistencyLevel::Strong).await?;
         }
     }
     Ok(())
 }
 
-fn tables(workloads: &[Arc<Running>]) -> impl Iterator<Item = String> {
+fn tables(workloads: &[Arc<WorkloadRun>]) -> impl Iterator<Item = String> {
     workloads.iter().flat_map(|running| running.workload.tables()).map(|(table, _)| table)
 }
 
-/// Clients work while the cluster grows and is broken; then it heals.
-async fn live(
+/// Runs the clients while the cluster grows and faults are injected, then heals the cluster.
+async fn run_clients(
     cluster: &Arc<Cluster>,
     mix: &Mix,
-    workloads: &[Arc<Running>],
-    neighbour: Option<&Neighbour>,
+    workloads: &[Arc<WorkloadRun>],
+    remote: Option<&RemoteRegion>,
 ) -> Result<(), String> {
     let (world, over) = (&cluster.world, Arc::new(AtomicBool::new(false)));
     let mut clients = Vec::new();
     for (at, running) in workloads.iter().enumerate() {
         for number in 0..mix.clients_each {
             let session = session(cluster, running, at, 1 + number);
-            clients.push(tokio::spawn(work(running.clone(), session, world.clone(), over.clone())));
+            clients.push(tokio::spawn(run_session(running.clone(), session, world.clone(), over.clone())));
         }
     }
     let archived = workloads.iter().find_map(|running| running.workload.archived_table());
     let trip = archived.map(|table| tokio::spawn(round_trip(cluster.clone(), table)));
-    let here = async {
-        let broken = grow_and_break(cluster, mix).await;
+    let local = async {
+        let result = grow_and_inject_faults(cluster, mix).await;
         over.store(true, Ordering::Relaxed);
-        broken
+        result
     };
-    let there = async {
+    let writer = async {
         let global = workloads.iter().enumerate().find(|(_, running)| running.workload.global_table().is_some());
-        let Some((neighbour, (at, running))) = neighbour.zip(global) else { return Ok(()) };
-        neighbour.work(&*running.workload, session(cluster, running, at, REMOTE_WRITER), &over).await
+        let Some((remote, (at, running))) = remote.zip(global) else { return Ok(()) };
+        remote.run_writer(&*running.workload, session(cluster, running, at, REMOTE_WRITER), &over).await
     };
-    tokio::try_join!(here, there)?;
+    tokio::try_join!(local, writer)?;
     for client in clients {
-        client.await.map_err(|error| format!("a client ended: {error}"))?;
+        client.await.map_err(|error| format!("a client task failed: {error}"))?;
     }
     for table in tables(workloads).filter(|_| mix.limit.is_some()) {
-        while_healing(cluster, lift(cluster, &table)).await?;
+        while_healing(cluster, remove_limit(cluster, &table)).await?;
     }
     if let Some(trip) = trip {
-        let ended = async { trip.await.map_err(|error| format!("the round trip ended: {error}"))? };
+        let ended = async { trip.await.map_err(|error| format!("the round trip task failed: {error}"))? };
         while_healing(cluster, ended).await?;
     }
     Ok(())
 }
 
-async fn grow_and_break(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
-    // The cluster grows under load, as one that is in use would.
+async fn grow_and_inject_faults(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
+    // Add the other nodes under load, as would happen in production.
     for rate in mix.clock_rates.iter().skip(1) {
         cluster.add(*rate).await?;
     }
-    let favouring = mix.favours_returners.then(|| tokio::spawn(favour_returners(cluster.clone())));
-    torment(cluster.clone(), &mix.faults).await;
+    let favouring = mix.promotes_recovered_replicas.then(|| tokio::spawn(promote_recovered_replicas(cluster.clone())));
+    inject_faults(cluster.clone(), &mix.faults).await;
     if let Some(favouring) = favouring {
         favouring.abort();
     }
-    cluster.world.note(|| "everything heals".to_owned());
+    cluster.world.trace_event(|| "healing all faults".to_owned());
     heal(cluster);
-    // What waits for its time does not wait for hours.
-    cluster.set_clocks_right();
+    // Reset the clocks, so that work scheduled by wall time does not wait for hours.
+    cluster.reset_clocks();
     Ok(())
 }
 
-/// Reads everything once more, and compares what has to be equal.
-async fn look_back(
+/// Runs the final checks: reads all data once more, and compares replicas and regions.
+async fn final_checks(
     cluster: &Arc<Cluster>,
     mix: &Mix,
-    workloads: &[Arc<Running>],
-    neighbour: Option<&Neighbour>,
+    workloads: &[Arc<WorkloadRun>],
+    remote: Option<&RemoteRegion>,
 ) -> Result<(), String> {
-    // Now, as what a replica remembers only for a while may be forgotten by the end.
+    // Compare the replicas first, because they keep some state only briefly and may have dropped it by the end.
     check_divergence(cluster)?;
-    read_quietly(cluster, workloads).await;
-    // Before the last reads, which count on nothing being on its way.
-    if let Some(neighbour) = neighbour {
-        neighbour.compare().await?;
+    read_after_idle(cluster, workloads).await;
+    // Wait for the regions to converge first, because the final reads assume that no write is in flight.
+    if let Some(remote) = remote {
+        remote.await_equal_items().await?;
     }
     let has_unfinished =
         !unfinished(cluster).is_empty() || cluster.nodes().iter().any(|id| cluster.node(*id).is_none());
-    read_last(cluster, workloads).await?;
-    // A stream has all records of a transaction only when that has ended. A node that still starts does not tell whether it has such a one.
+    final_reads(cluster, workloads).await?;
+    // A transaction's stream records are complete only once the transaction has finished, so read again if any was
+    // unfinished. A node that is still starting may hold such a transaction.
     if has_unfinished {
-        settle(cluster, workloads).await?;
-        read_last(cluster, workloads).await?;
+        await_convergence(cluster, workloads).await?;
+        final_reads(cluster, workloads).await?;
     }
-    if mix.hands_round {
-        if let Err(stuck) = hand_round(cluster, HEALED_WITHIN).await {
-            return Err(format!("{stuck}\n{}", standing(cluster).await));
+    if mix.rotates_leaders {
+        if let Err(stuck) = rotate_all_leaders(cluster, RECOVERY_TIME).await {
+            return Err(format!("{stuck}\n{}", dump_state(cluster).await));
         }
-        read_last(cluster, workloads).await?;
+        final_reads(cluster, workloads).await?;
     }
-    tidy(cluster, mix).await?;
-    settle(cluster, workloads).await?;
-    if let Some(neighbour) = neighbour {
-        neighbour.compare().await?;
-        neighbour.check().await?;
+    await_idle_archive(cluster, mix).await?;
+    await_convergence(cluster, workloads).await?;
+    if let Some(remote) = remote {
+        remote.await_equal_items().await?;
+        remote.check().await?;
     }
-    match damage(cluster).as_slice() {
-        [] => drained(cluster).await,
+    match integrity_errors(cluster).as_slice() {
+        [] => await_drained(cluster).await,
         found => Err(format!("rows are damaged: {}", found.join("; "))),
     }
 }
 
-/// In the end the archive has nothing on its way, and nothing that nobody needs.
-async fn tidy(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
-    let tidy_by = cluster.world.now() + HEALED_WITHIN;
+/// Waits until the archive has no work in progress and no unneeded data.
+async fn await_idle_archive(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
+    let deadline = cluster.world.now() + RECOVERY_TIME;
     while mix.archive.is_some()
         && let left @ [_, ..] = &leftovers(cluster, mix.is_time_steady())[..]
     {
-        if cluster.world.now() > tidy_by {
-            return Err(format!("the archive does not come to rest: {}\n{}", left.join("; "), standing(cluster).await));
+        if cluster.world.now() > deadline {
+            return Err(format!("the archive never became idle: {}\n{}", left.join("; "), dump_state(cluster).await));
         }
         heal(cluster);
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -342,34 +343,34 @@ async fn tidy(cluster: &Arc<Cluster>, mix: &Mix) -> Result<(), String> {
     Ok(())
 }
 
-fn asked(promise: stator_workloads::Promise) -> Promise {
-    match promise {
-        stator_workloads::Promise::Bounded => Promise::Bounded,
-        stator_workloads::Promise::Fresh => Promise::Fresh,
-        stator_workloads::Promise::Strong => Promise::Strong,
+fn cache_level(level: stator_workloads::CacheConsistency) -> ConsistencyLevel {
+    match level {
+        stator_workloads::CacheConsistency::Bounded => ConsistencyLevel::Bounded,
+        stator_workloads::CacheConsistency::Fresh => ConsistencyLevel::Fresh,
+        stator_workloads::CacheConsistency::Strong => ConsistencyLevel::Strong,
     }
 }
 
-/// Has a table's reads answered from memory.
-pub(crate) async fn accelerate(cluster: &Cluster, table: String, promise: Promise) -> Result<(), String> {
+/// Serves a table's reads from the cache, at the given consistency level.
+pub(crate) async fn accelerate(cluster: &Cluster, table: String, level: ConsistencyLevel) -> Result<(), String> {
     let node = cluster.nodes().into_iter().find_map(|id| cluster.node(id)).ok_or("no node is up")?;
     let change = Change::Accelerator(AcceleratorChange::Accelerate {
         table,
-        acceleration: Acceleration { promise, is_for_http: true },
+        acceleration: Acceleration { consistency: level, is_for_http: true },
     });
     node.change(change, node.deadline(Duration::from_secs(30))).await.map(|_| ()).map_err(|error| error.to_string())
 }
 
-/// How every replica stands, as its node tells it: for whoever reads of a cluster that does not come back.
-async fn standing(cluster: &Cluster) -> String {
+/// Describes the state of every node and replica, to help debug a cluster that does not recover.
+async fn dump_state(cluster: &Cluster) -> String {
     let mut lines = Vec::new();
     for id in cluster.nodes() {
         let Some(node) = cluster.node(id) else {
-            lines.push(format!("  node {id} does not run"));
+            lines.push(format!("  node {id} is not running"));
             continue;
         };
         lines.push(format!(
-            "  node {id} knows the catalog's revision {}, ready: {}",
+            "  node {id} has catalog revision {}, ready: {}",
             node.catalog().revision(),
             node.is_ready()
         ));
@@ -380,25 +381,25 @@ async fn standing(cluster: &Cluster) -> String {
     lines.join("\n")
 }
 
-fn session(cluster: &Arc<Cluster>, running: &Running, at: usize, number: u64) -> Session {
+fn session(cluster: &Arc<Cluster>, running: &WorkloadRun, at: usize, number: u64) -> Session {
     let number = number + SESSIONS_MAX * at as u64;
     Session {
         number,
         client: Arc::new(Client { cluster: cluster.clone(), number, node: None }),
-        surroundings: running.surroundings.clone(),
+        context: running.context.clone(),
         history: running.history.clone(),
     }
 }
 
-async fn work(running: Arc<Running>, session: Session, world: Arc<World>, over: Arc<AtomicBool>) {
+async fn run_session(running: Arc<WorkloadRun>, session: Session, world: Arc<World>, over: Arc<AtomicBool>) {
     while !over.load(Ordering::Relaxed) {
-        running.workload.turn(&session).await;
-        let pause = world.throw(|dice| dice.between(Duration::ZERO, Duration::from_millis(60)));
+        running.workload.run_step(&session).await;
+        let pause = world.with_rng(|rng| rng.between(Duration::ZERO, Duration::from_millis(60)));
         tokio::time::sleep(pause).await;
     }
 }
 
-/// Partitions that wait for the end of a transaction, on any node.
+/// Lists, for each node, the partitions that have unfinished transactions.
 fn unfinished(cluster: &Cluster) -> Vec<String> {
     let nodes = cluster.nodes().into_iter().filter_map(|id| Some((id, cluster.node(id)?)));
     let waiting = nodes.map(|(id, node)| (id, node.unfinished_transactions()));
@@ -408,52 +409,52 @@ fn unfinished(cluster: &Cluster) -> Vec<String> {
 fn check_divergence(cluster: &Cluster) -> Result<(), String> {
     match compare(cluster).diverged.as_slice() {
         [] => Ok(()),
-        diverged => Err(format!("replicas differ that have applied the same: {}", diverged.join("; "))),
+        diverged => Err(format!("replicas differ after applying the same entries: {}", diverged.join("; "))),
     }
 }
 
-/// Asks each node for what eventual reads see after a quiet time, before a strong read has woken any group.
-async fn read_quietly(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) {
+/// Does eventually consistent reads on each node after an idle period, before a strong read wakes any Raft group.
+async fn read_after_idle(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>]) {
     for (at, running) in workloads.iter().enumerate() {
-        let reads = running.workload.quiet_reads();
+        let reads = running.workload.convergence_reads();
         if reads.is_empty() {
             continue;
         }
-        // A sync that began on a hanging disk outlasts the healing, and so does the fault.
-        let by = cluster.world.now() + HEALED_WITHIN;
+        // A sync that started on a hanging disk continues after healing, so wait for it to end.
+        let deadline = cluster.world.now() + RECOVERY_TIME;
         let is_syncing = |id| cluster.disk(id, |disk| disk.log.waiting() > 0) == Some(true);
         for id in cluster.nodes() {
-            while is_syncing(id) && cluster.world.now() < by {
+            while is_syncing(id) && cluster.world.now() < deadline {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(IDLE_TIME).await;
         let (anywhere, group) = (session(cluster, running, at, LAST_READER), running.history.new_group());
         for node in cluster.nodes() {
             let client = Arc::new(Client { cluster: cluster.clone(), number: anywhere.number, node: Some(node) });
             let session = Session { client, ..anywhere.clone() };
             for read in &reads {
-                // Its outcome is in the history.
+                // The result can be ignored, because the session records it in the history.
                 let _ = session.call_in(group, read.clone()).await;
             }
         }
     }
 }
 
-/// When all is healed, everything acknowledged can be read.
-async fn read_last(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<(), String> {
+/// Does each workload's final reads. After healing, every acknowledged write must be readable.
+async fn final_reads(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>]) -> Result<(), String> {
     let world = &cluster.world;
     for (at, running) in workloads.iter().enumerate() {
         let session = session(cluster, running, at, LAST_READER);
-        // Its last reads restore up to ten tables, each in several passes over hundreds of tiny files.
-        let within = if running.workload.archived_table().is_some() { 3 * HEALED_WITHIN } else { HEALED_WITHIN };
-        let healed_by = world.now() + within;
-        while let Err(failure) = running.workload.last_reads(&session).await {
-            if world.now() > healed_by {
+        // With an archived table, the final reads restore up to ten tables from hundreds of tiny files, which is slow.
+        let within = if running.workload.archived_table().is_some() { 3 * RECOVERY_TIME } else { RECOVERY_TIME };
+        let deadline = world.now() + within;
+        while let Err(failure) = running.workload.final_reads(&session).await {
+            if world.now() > deadline {
                 let name = running.workload.name();
                 return Err(format!(
-                    "{name}: not all could be read within {within:?} after everything healed: {failure:?}\n{}",
-                    standing(cluster).await
+                    "{name}: the final reads did not succeed within {within:?} after healing: {failure:?}\n{}",
+                    dump_state(cluster).await
                 ));
             }
             heal(cluster);
@@ -463,29 +464,29 @@ async fn read_last(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result
     Ok(())
 }
 
-/// In the end replicas are the same, and no transaction waits.
-async fn settle(cluster: &Arc<Cluster>, workloads: &[Arc<Running>]) -> Result<(), String> {
+/// Waits until all replicas are equal and no transaction is unfinished.
+async fn await_convergence(cluster: &Arc<Cluster>, workloads: &[Arc<WorkloadRun>]) -> Result<(), String> {
     let world = &cluster.world;
-    let (settled_by, mut woken_at) = (world.now() + HEALED_WITHIN, world.now());
+    let (deadline, mut woken_at) = (world.now() + RECOVERY_TIME, world.now());
     loop {
         let (differences, unfinished) = (differences(cluster), unfinished(cluster));
         if differences.is_empty() && unfinished.is_empty() {
             return Ok(());
         }
         check_divergence(cluster)?;
-        if world.now() > settled_by {
-            let standing = standing(cluster).await;
+        if world.now() > deadline {
+            let state = dump_state(cluster).await;
             return Err(match differences.is_empty() {
-                true => format!("transactions have no end: {}\n{standing}", unfinished.join("; ")),
-                false => format!("replicas differ: {}\n{standing}", differences.join("; ")),
+                true => format!("transactions never finished: {}\n{state}", unfinished.join("; ")),
+                false => format!("replicas differ: {}\n{state}", differences.join("; ")),
             });
         }
-        // A node whose disk failed last may have stopped only now. And a replica that starts hears what it missed when its group wakes.
+        // A node with a failed disk may have stopped only now. A restarted replica catches up once its group wakes.
         heal(cluster);
-        // As a rule an entry is on its way, and a moment is enough.
+        // Usually an entry is just in flight and a short wait suffices, so wake the groups only once per second.
         if world.now() > woken_at + Duration::from_secs(1) {
             for (at, running) in workloads.iter().enumerate() {
-                let _ = running.workload.last_reads(&session(cluster, running, at, LAST_READER)).await;
+                let _ = running.workload.final_reads(&session(cluster, running, at, LAST_READER)).await;
             }
             woken_at = world.now();
         }

@@ -1,12 +1,12 @@
-//! Which of a failing seed's faults matter.
+//! Shrinks a failing seed to the faults that are needed to reproduce the failure.
 
 use crate::run::{Outcome, RunSettings, run};
 
-/// Runs after which shrinking stops.
+/// Maximum number of simulation runs spent on shrinking.
 const RUNS_MAX: usize = 80;
 
-/// Leaves faults out, the late ones first and many at once, as long as the seed still fails. Gives the places of those that
-/// are left, and the run with them.
+/// Removes faults as long as the seed still fails, starting with large groups of late faults. Returns the indexes of
+/// the remaining faults and the outcome of the run with only those.
 pub fn shrink(failing: Outcome, settings: &RunSettings) -> (Vec<usize>, Outcome) {
     let mut left: Vec<usize> = (0..failing.faults.len()).collect();
     let (mut smallest, mut runs) = (failing, 0);

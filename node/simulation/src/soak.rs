@@ -1,4 +1,4 @@
-//! Many runs: what they come to, and what is kept of one that fails.
+//! Summarizes many simulation runs, and reports how to reproduce a failing one.
 
 use crate::{
     faults::Kind,
@@ -9,26 +9,26 @@ use clap::ValueEnum;
 use stator_workloads::Counts;
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-const VIOLATIONS_TOLD_MAX: usize = 5;
+const VIOLATIONS_SHOWN_MAX: usize = 5;
 
-/// The sum of runs.
+/// Totals over many simulation runs.
 #[derive(Default)]
-pub struct Record {
+pub struct SoakSummary {
     pub passed: u64,
     /// The seeds that failed.
-    pub finds: Vec<u64>,
+    pub failed_seeds: Vec<u64>,
     faults: usize,
     counts: Counts,
     simulated: Duration,
-    /// How many of the runs that passed had each workload.
+    /// The number of passed runs that included each workload.
     workloads: BTreeMap<&'static str, u64>,
     pub took: Duration,
 }
 
-impl Record {
+impl SoakSummary {
     pub fn add(&mut self, outcome: &Outcome) {
         if !outcome.violations.is_empty() {
-            return self.finds.push(outcome.seed);
+            return self.failed_seeds.push(outcome.seed);
         }
         self.passed += 1;
         self.faults += outcome.faults.len();
@@ -40,14 +40,13 @@ impl Record {
     }
 }
 
-impl fmt::Display for Record {
+impl fmt::Display for SoakSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Counts { succeeded, failed, unknown, .. } = self.counts;
         let (simulated, took) = (self.simulated.as_secs_f64(), self.took.as_secs_f64());
         writeln!(
             f,
-            "{} seeds passed: {} faults; {succeeded} operations succeeded, {failed} failed, {unknown} unknown; {:.1} simulated hours in \
-             {took:.1} s ({:.0} seconds a second)",
+            "{} seeds passed: {} faults; {succeeded} operations succeeded, {failed} failed, {unknown} unknown; {:.1} simulated hours in {took:.1} s ({:.0} simulated seconds per second)",
             self.passed,
             self.faults,
             simulated / 3_600.0,
@@ -55,39 +54,43 @@ impl fmt::Display for Record {
         )?;
         let workloads: Vec<String> = self.workloads.iter().map(|(name, count)| format!("{name} {count}")).collect();
         write!(f, "by workload: {}", workloads.join(", "))?;
-        if !self.finds.is_empty() {
-            write!(f, "\n{} FAILED: {:?}", self.finds.len(), self.finds)?;
+        if !self.failed_seeds.is_empty() {
+            write!(f, "\n{} FAILED: {:?}", self.failed_seeds.len(), self.failed_seeds)?;
         }
         Ok(())
     }
 }
 
-/// What was not true in a run, and the command that repeats it.
+/// Describes the violations of a failed run and the command that reproduces it.
 pub fn describe(outcome: &Outcome, settings: &RunSettings) -> String {
     let (seed, workloads, violations) = (outcome.seed, outcome.workloads.join(", "), first_violations(outcome));
-    let again = command(seed, settings);
-    format!("seed {seed} FAILED, with workloads {workloads}\n{violations}\nagain: {again} --trace trace.txt")
+    let repro_command = command(seed, settings);
+    format!(
+        "seed {seed} FAILED, with workloads {workloads}\n{violations}\nto reproduce: {repro_command} --trace trace.txt"
+    )
 }
 
-/// Looks for the fewest faults with which the seed still fails, and tells of these. Also gives the run with them.
-pub fn smallest(failing: Outcome, settings: &RunSettings) -> (String, Outcome) {
+/// Shrinks the faults of a failing seed. Returns a report of the remaining faults and the outcome of the run with only
+/// those.
+pub fn shrink_and_describe(failing: Outcome, settings: &RunSettings) -> (String, Outcome) {
     let (left, smallest) = shrink(failing, settings);
-    let again = command(smallest.seed, &RunSettings { only_faults: Some(left.clone()), ..settings.clone() });
-    let mut lines = vec![format!("it fails with {} faults as well: {again}", left.len())];
+    let repro_command = command(smallest.seed, &RunSettings { only_faults: Some(left.clone()), ..settings.clone() });
+    let mut lines = vec![format!("the seed still fails with only {} faults: {repro_command}", left.len())];
     lines.extend(left.iter().zip(&smallest.faults).map(|(number, fault)| format!("  {number}: {fault}")));
     lines.push(first_violations(&smallest));
     (lines.join("\n"), smallest)
 }
 
-/// Most of the later ones follow from the first: a run that is broken off has no last reads.
+/// Formats only the first few violations, because most later ones are consequences. For example, an aborted run also
+/// lacks its final reads.
 fn first_violations(outcome: &Outcome) -> String {
-    let (first, rest) = outcome.violations.split_at(outcome.violations.len().min(VIOLATIONS_TOLD_MAX));
+    let (first, rest) = outcome.violations.split_at(outcome.violations.len().min(VIOLATIONS_SHOWN_MAX));
     let more = (!rest.is_empty()).then(|| format!("\nand {} more", rest.len()));
     first.join("\n") + &more.unwrap_or_default()
 }
 
 fn command(seed: u64, settings: &RunSettings) -> String {
-    let mut command = format!("stator-sim --seed {seed} --seconds {}", settings.torment.as_secs());
+    let mut command = format!("stator-sim --seed {seed} --seconds {}", settings.fault_duration.as_secs());
     if let Some(nodes) = settings.nodes_count {
         command += &format!(" --nodes {nodes}");
     }

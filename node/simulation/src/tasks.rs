@@ -1,4 +1,4 @@
-//! Tasks that belong to a node's life: paused with it, and dropped when it ends.
+//! Tasks of a simulated node. They are paused with the node's process and dropped when it ends.
 
 use parking_lot::Mutex;
 use stator_environment::{BoxFuture, Task, Tasks};
@@ -11,73 +11,73 @@ use std::{
     time::Duration,
 };
 
-/// How long work that may wait for the disk takes: other tasks have their turns meanwhile.
+/// Simulated duration of blocking work such as a disk read. Other tasks run in the meantime.
 const BLOCKING_TIME: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Condition {
+enum ProcessState {
     Running,
     Paused,
     Ended,
 }
 
 /// One run of a node's process, from start to kill.
-pub struct Life {
-    condition: Mutex<Condition>,
-    /// Its tasks by number, to be polled again when it resumes or ends.
+pub struct Incarnation {
+    state: Mutex<ProcessState>,
+    /// The wakers of the node's tasks by task number, used to poll them again when the node resumes or is killed.
     tasks: Mutex<BTreeMap<u64, Waker>>,
-    tasks_begun: Mutex<u64>,
-    /// What broke an invariant of the program.
+    tasks_spawned: Mutex<u64>,
+    /// The panic messages of the node's tasks.
     panics: Mutex<Vec<String>>,
     blocking_time: Mutex<Duration>,
 }
 
-impl Life {
-    pub fn new() -> Arc<Life> {
-        Arc::new(Life {
-            condition: Mutex::new(Condition::Running),
+impl Incarnation {
+    pub fn new() -> Arc<Incarnation> {
+        Arc::new(Incarnation {
+            state: Mutex::new(ProcessState::Running),
             tasks: Mutex::new(BTreeMap::new()),
-            tasks_begun: Mutex::new(0),
+            tasks_spawned: Mutex::new(0),
             panics: Mutex::default(),
             blocking_time: Mutex::new(BLOCKING_TIME),
         })
     }
 
-    /// What its tasks panicked with.
+    /// Returns the panic messages of the node's tasks.
     pub fn panics(&self) -> Vec<String> {
         self.panics.lock().clone()
     }
 
-    /// Work that may wait for the disk takes this long if it begins from now on; `None`: as usual.
+    /// Sets the simulated duration of blocking work that starts from now on. `None` restores the default.
     pub fn set_blocking_time(&self, time: Option<Duration>) {
         *self.blocking_time.lock() = time.unwrap_or(BLOCKING_TIME);
     }
 
     pub fn is_alive(&self) -> bool {
-        *self.condition.lock() != Condition::Ended
+        *self.state.lock() != ProcessState::Ended
     }
 
-    /// SIGSTOP: nothing of the node is polled until [`resume`](Life::resume).
+    /// Simulates SIGSTOP: none of the node's tasks is polled until [`resume`](Self::resume).
     pub fn pause(&self) {
-        let mut condition = self.condition.lock();
-        if *condition == Condition::Running {
-            *condition = Condition::Paused;
+        let mut state = self.state.lock();
+        if *state == ProcessState::Running {
+            *state = ProcessState::Paused;
         }
     }
 
-    /// SIGCONT.
+    /// Simulates SIGCONT: the node's tasks are polled again.
     pub fn resume(&self) {
-        let mut condition = self.condition.lock();
-        if *condition == Condition::Paused {
-            *condition = Condition::Running;
+        let mut state = self.state.lock();
+        if *state == ProcessState::Paused {
+            *state = ProcessState::Running;
         }
-        drop(condition);
+        drop(state);
         self.wake_all();
     }
 
-    /// SIGKILL.
+    /// Simulates SIGKILL: the node's tasks are dropped.
     pub fn end(&self) {
-        *self.condition.lock() = Condition::Ended;
+        *self.state.lock() = ProcessState::Ended;
         self.wake_all();
     }
 
@@ -89,26 +89,26 @@ impl Life {
     }
 }
 
-/// A future that lives no longer than its node.
-struct Mortal {
-    life: Arc<Life>,
+/// A future that is paused with its node and dropped when the node is killed.
+struct NodeFuture {
+    incarnation: Arc<Incarnation>,
     number: u64,
-    /// `None` once it has ended or its node has.
+    /// The wrapped future. `None` once it has finished or its node was killed.
     inner: Option<BoxFuture<'static, ()>>,
-    /// Whether its life has its waker. That of a task of Tokio never changes.
-    is_known: bool,
+    /// Whether the waker is registered with the node. Once is enough, because a Tokio task's waker never changes.
+    is_registered: bool,
 }
 
-impl Future for Mortal {
+impl Future for NodeFuture {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let condition = *self.life.condition.lock();
-        if condition == Condition::Ended {
+        let state = *self.incarnation.state.lock();
+        if state == ProcessState::Ended {
             self.inner = None;
         }
         let Some(inner) = &mut self.inner else { return Poll::Ready(()) };
-        if condition == Condition::Running {
+        if state == ProcessState::Running {
             match std::panic::catch_unwind(AssertUnwindSafe(|| inner.as_mut().poll(context))) {
                 Ok(Poll::Pending) => {}
                 Ok(Poll::Ready(())) => {
@@ -116,50 +116,58 @@ impl Future for Mortal {
                     return Poll::Ready(());
                 }
                 Err(panic) => {
-                    let said = panic.downcast_ref::<String>().cloned();
-                    let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned()));
-                    self.life.panics.lock().push(said.unwrap_or_else(|| "a panic without words".to_owned()));
+                    let message = panic.downcast_ref::<String>().cloned();
+                    let message = message.or_else(|| panic.downcast_ref::<&str>().map(|message| (*message).to_owned()));
+                    self.incarnation
+                        .panics
+                        .lock()
+                        .push(message.unwrap_or_else(|| "a panic without a message".to_owned()));
                     self.inner = None;
                     return Poll::Ready(());
                 }
             }
         }
-        if !std::mem::replace(&mut self.is_known, true) {
-            self.life.tasks.lock().insert(self.number, context.waker().clone());
+        if !std::mem::replace(&mut self.is_registered, true) {
+            self.incarnation.tasks.lock().insert(self.number, context.waker().clone());
         }
         Poll::Pending
     }
 }
 
-impl Drop for Mortal {
+impl Drop for NodeFuture {
     fn drop(&mut self) {
-        self.life.tasks.lock().remove(&self.number);
+        self.incarnation.tasks.lock().remove(&self.number);
     }
 }
 
-/// Starts tasks in a life.
+/// Spawns tasks that belong to one incarnation of a node.
 pub struct NodeTasks {
-    life: Arc<Life>,
+    incarnation: Arc<Incarnation>,
 }
 
 impl NodeTasks {
-    pub fn new(life: Arc<Life>) -> NodeTasks {
-        NodeTasks { life }
+    pub fn new(incarnation: Arc<Incarnation>) -> NodeTasks {
+        NodeTasks { incarnation }
     }
 }
 
 impl Tasks for NodeTasks {
     fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> Task {
         let number = {
-            let mut begun = self.life.tasks_begun.lock();
-            *begun += 1;
-            *begun
+            let mut spawned = self.incarnation.tasks_spawned.lock();
+            *spawned += 1;
+            *spawned
         };
-        Task::new(tokio::spawn(Mortal { life: self.life.clone(), number, inner: Some(future), is_known: false }))
+        Task::new(tokio::spawn(NodeFuture {
+            incarnation: self.incarnation.clone(),
+            number,
+            inner: Some(future),
+            is_registered: false,
+        }))
     }
 
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()> {
-        let time = *self.life.blocking_time.lock();
+        let time = *self.incarnation.blocking_time.lock();
         Box::pin(async move {
             tokio::time::sleep(time).await;
             work();

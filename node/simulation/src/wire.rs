@@ -1,15 +1,15 @@
-//! Operations of workloads as requests of the API, and its replies as their answers.
+//! Converts workload operations to API requests, and API responses back to workload answers.
 
 use serde_json::{Map, Value as Json, json};
 use stator_api::Operation as Api;
 use stator_workloads::{
-    Answer, Consistency, Expression, Item, Operation, Outcome, PageOf, Shape, TransactItem, backup_wire,
+    Answer, Consistency, Expression, Item, Operation, Outcome, PageSource, Shape, TransactItem, backup_wire,
     client::{ADDED_INDEX, Failure, GLOBAL_INDEX, LOCAL_INDEX, NEAREST_MAX, TableStatus, VECTOR_INDEX},
     item_wire::{self, item, value},
     stream_wire::{self, read_item, read_optional},
 };
 
-/// The request that carries an operation out.
+/// Returns the API operation and request body for a workload operation.
 pub fn request(operation: &Operation) -> (Api, Vec<u8>) {
     let (api, body) = match operation {
         Operation::Get { table, key, consistency } => {
@@ -74,18 +74,21 @@ pub fn request(operation: &Operation) -> (Api, Vec<u8>) {
         | Operation::Shards { .. }
         | Operation::ShardIterator { .. }
         | Operation::Records { .. } => {
-            let (target, body) = stream_wire::request(operation).expect("these are the operations on streams");
-            (Api::from_target(target).expect("the server has them"), body)
+            let (target, body) = stream_wire::request(operation).expect("the operation is a stream operation");
+            (Api::from_target(target).expect("the server implements the operation"), body)
         }
         Operation::BatchWrite { .. } | Operation::BatchGet { .. } | Operation::Statement(_) => {
-            let (target, body) = item_wire::request(operation).expect("workloads ask only what can be said");
-            (Api::from_target(target).expect("the server has them"), body)
+            let (target, body) =
+                item_wire::request(operation).expect("workloads only generate operations that the API can express");
+            (Api::from_target(target).expect("the server implements the operation"), body)
         }
         Operation::Backups { table, call } => {
             let (target, body) = call.request(table);
-            (Api::from_target(target).expect("the server has them"), body)
+            (Api::from_target(target).expect("the server implements the operation"), body)
         }
-        Operation::Map { .. } | Operation::Deliveries { .. } => unreachable!("functions are not asked by a request"),
+        Operation::Map { .. } | Operation::Deliveries { .. } => {
+            unreachable!("function operations do not use API requests")
+        }
     };
     (api, body.to_string().into_bytes())
 }
@@ -128,16 +131,16 @@ fn is_strong(consistency: Consistency) -> bool {
     consistency == Consistency::Strong
 }
 
-fn page_of(of: &PageOf, body: &mut Json) -> Api {
+fn page_of(of: &PageSource, body: &mut Json) -> Api {
     let (pk, index, backward) = match of {
-        PageOf::Scan => return Api::Scan,
-        PageOf::Index { index } => {
-            // The API refuses anything else: see `strong_door`.
+        PageSource::Scan => return Api::Scan,
+        PageSource::Index { index } => {
+            // The API refuses consistent reads of a global index. The `strong_reads` module provides them instead.
             body["ConsistentRead"] = json!(false);
             body["IndexName"] = json!(index);
             return Api::Scan;
         }
-        PageOf::Query { pk, index, backward } => (pk, index, backward),
+        PageSource::Query { pk, index, backward } => (pk, index, backward),
     };
     body["KeyConditionExpression"] = json!("pk = :pk");
     body["ExpressionAttributeValues"] = json!({":pk": {"S": pk}});
@@ -212,41 +215,43 @@ fn values(expression: &Expression) -> Map<String, Json> {
     expression.values.iter().map(|(name, given)| (name.clone(), value(given))).collect()
 }
 
-/// What a reply says.
+/// Converts an API response to the outcome of a workload operation.
 pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
     let Ok(reply) = serde_json::from_slice::<Json>(body) else {
-        return Err(Failure::Absurd(format!("a reply of {} bytes that is no JSON", body.len())));
+        return Err(Failure::InvalidResponse(format!("a response of {} bytes is not valid JSON", body.len())));
     };
     if status == 200 {
-        return answer(operation, &reply).ok_or_else(|| Failure::Absurd(format!("{operation:?}: {reply}")));
+        return answer(operation, &reply).ok_or_else(|| Failure::InvalidResponse(format!("{operation:?}: {reply}")));
     }
     if status >= 500 {
         return Err(Failure::Unknown(reply.to_string()));
     }
     let kind = reply["__type"].as_str().unwrap_or_default();
-    let said = reply["message"].as_str().unwrap_or_default();
+    let message = reply["message"].as_str().unwrap_or_default();
     let of_index = matches!(operation, Operation::AddIndex { .. } | Operation::DropIndex { .. });
-    let reads_added = matches!(operation, Operation::Page { of: PageOf::Index { index }, .. } if index == ADDED_INDEX);
+    let reads_added =
+        matches!(operation, Operation::Page { of: PageSource::Index { index }, .. } if index == ADDED_INDEX);
     match kind.rsplit('#').next().unwrap_or_default() {
-        // A node that does not know yet that an index is dropped finds its partitions closed.
+        // A node that has not yet learned that an index was dropped finds the index's partitions closed, and returns
+        // this error.
         "ResourceNotFoundException" if of_index || reads_added => Ok(Answer::NoSuchIndex),
         "ResourceInUseException" | "LimitExceededException" if of_index => Err(Failure::Definite(reply.to_string())),
-        "ValidationException" if said.contains("TimeToLive is already enabled") => Ok(Answer::Written(None)),
-        "ValidationException" if of_index && said.contains("Duplicate index name") => {
+        "ValidationException" if message.contains("TimeToLive is already enabled") => Ok(Answer::Written(None)),
+        "ValidationException" if of_index && message.contains("Duplicate index name") => {
             Err(Failure::Definite(reply.to_string()))
         }
         "ValidationException"
-            if said.contains("backfilling global secondary index")
-                || said.contains("does not have the specified index") =>
+            if message.contains("backfilling global secondary index")
+                || message.contains("does not have the specified index") =>
         {
             Ok(Answer::NoSuchIndex)
         }
         "ExpiredIteratorException" | "TrimmedDataAccessException" => Ok(Answer::RecordsGone),
-        "ValidationException" if item_wire::is_unfit_item(said) => Ok(Answer::UnfitItem),
+        "ValidationException" if item_wire::is_invalid_item(message) => Ok(Answer::InvalidItem),
         "ConditionalCheckFailedException" | "DuplicateItemException" => Ok(Answer::ConditionFailed),
-        "TransactionCanceledException" => {
-            cancelled(&reply).map(Answer::Cancelled).ok_or_else(|| Failure::Absurd(format!("{operation:?}: {reply}")))
-        }
+        "TransactionCanceledException" => cancelled(&reply)
+            .map(Answer::Cancelled)
+            .ok_or_else(|| Failure::InvalidResponse(format!("{operation:?}: {reply}"))),
         "TransactionConflictException" => Ok(Answer::Conflict),
         "IdempotentParameterMismatchException" => Ok(Answer::TokenMismatch),
         "TransactionInProgressException" => Err(Failure::Unknown(reply.to_string())),
@@ -255,9 +260,8 @@ pub fn outcome(operation: &Operation, status: u16, body: &[u8]) -> Outcome {
         "ProvisionedThroughputExceededException" | "ThrottlingException" | "RequestLimitExceeded" => {
             Err(Failure::Definite(reply.to_string()))
         }
-        name => {
-            backup_wire::refusal(name, said).unwrap_or_else(|| Err(Failure::Absurd(format!("{operation:?}: {reply}"))))
-        }
+        name => backup_wire::refusal(name, message)
+            .unwrap_or_else(|| Err(Failure::InvalidResponse(format!("{operation:?}: {reply}")))),
     }
 }
 

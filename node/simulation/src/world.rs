@@ -1,4 +1,4 @@
-//! The world that all simulated nodes share: its randomness, its trace, and which nodes run.
+//! State shared by all simulated nodes: the random generator, the event trace, and the running processes.
 
 use parking_lot::Mutex;
 use stator_environment::{Clock, Environment, Random};
@@ -9,20 +9,20 @@ use tokio::time::Instant;
 
 use crate::{
     clock::SimulatedClock,
-    functions::{Call, Notes},
-    tasks::{Life, NodeTasks},
+    functions::{Call, DeliveryLog},
+    tasks::{Incarnation, NodeTasks},
 };
 
-/// SplitMix64 (Steele, Lea and Flood, 2014): small, fast, and good enough to pick faults.
+/// A SplitMix64 random generator (Steele, Lea and Flood, 2014). It is small, fast, and good enough to pick faults.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
-    pub fn new(seed: u64) -> Dice {
-        Dice(seed)
+impl Rng {
+    pub fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
-    pub fn throw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -30,142 +30,147 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number from 0 to below `end`.
+    /// Returns a random number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        if end == 0 { 0 } else { self.throw() % end }
+        if end == 0 { 0 } else { self.next_u64() % end }
     }
 
-    /// True in `per_mille` of a thousand throws.
+    /// Returns `true` with a probability of `per_mille` / 1000.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1_000) < per_mille
     }
 
-    /// A duration between the two, in microseconds.
-    pub fn between(&mut self, least: Duration, most: Duration) -> Duration {
-        let span = most.saturating_sub(least).as_micros() as u64;
-        least + Duration::from_micros(self.below(span + 1))
+    /// Returns a random duration from `min` to `max` inclusive, with microsecond resolution.
+    pub fn between(&mut self, min: Duration, max: Duration) -> Duration {
+        let span = max.saturating_sub(min).as_micros() as u64;
+        min + Duration::from_micros(self.below(span + 1))
     }
 }
 
 pub struct World {
     started: Instant,
-    dice: Mutex<Dice>,
-    /// What happened, if somebody has asked for it.
+    rng: Mutex<Rng>,
+    /// The event trace. `None` if tracing is disabled.
     trace: Option<Mutex<Vec<String>>>,
-    lives: Mutex<BTreeMap<NodeId, Arc<Life>>>,
-    every_life: Mutex<Vec<(NodeId, Arc<Life>)>>,
-    notes: Mutex<Notes>,
+    incarnations: Mutex<BTreeMap<NodeId, Arc<Incarnation>>>,
+    all_incarnations: Mutex<Vec<(NodeId, Arc<Incarnation>)>>,
+    deliveries: Mutex<DeliveryLog>,
     calls: Mutex<BTreeMap<String, Vec<Call>>>,
-    /// The lines of the error logs of imports, by their streams.
+    /// The lines of the imports' error logs, by log stream.
     pub(crate) error_logs: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl World {
-    /// A world that unfolds from `seed`. Must be made inside the simulation's runtime.
-    pub fn new(seed: u64, keep_lines: bool) -> Arc<World> {
+    /// Creates a world whose randomness is determined by `seed`. Must be called inside the simulation's runtime.
+    pub fn new(seed: u64, keep_trace: bool) -> Arc<World> {
         Arc::new(World {
             started: Instant::now(),
-            dice: Mutex::new(Dice::new(seed)),
-            trace: keep_lines.then(Mutex::default),
-            lives: Mutex::new(BTreeMap::new()),
-            every_life: Mutex::default(),
-            notes: Mutex::default(),
+            rng: Mutex::new(Rng::new(seed)),
+            trace: keep_trace.then(Mutex::default),
+            incarnations: Mutex::new(BTreeMap::new()),
+            all_incarnations: Mutex::default(),
+            deliveries: Mutex::default(),
             calls: Mutex::default(),
             error_logs: Mutex::default(),
         })
     }
 
-    /// Simulated time since the beginning.
+    /// Returns the simulated time since the start of the run.
     pub fn now(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Throws the world's dice.
-    pub fn throw<T>(&self, throw: impl FnOnce(&mut Dice) -> T) -> T {
-        throw(&mut self.dice.lock())
+    /// Calls the closure with the world's random generator.
+    pub fn with_rng<T>(&self, with_rng: impl FnOnce(&mut Rng) -> T) -> T {
+        with_rng(&mut self.rng.lock())
     }
 
-    /// Notes an event. Two runs of one seed must note the same events at the same times.
-    pub fn note(&self, event: impl FnOnce() -> String) {
+    /// Records an event in the trace. Two runs with the same seed must record the same events at the same times.
+    pub fn trace_event(&self, event: impl FnOnce() -> String) {
         if let Some(trace) = &self.trace {
             let line = format!("{:>12.6} {}", self.now().as_secs_f64(), event());
             trace.lock().push(line);
         }
     }
 
-    /// A function was called with that.
-    pub fn note_delivery(&self, function: &str, delivery: Delivery) {
-        self.note(|| format!("{function} sees {delivery:?}"));
-        self.notes.lock().entry(function.to_owned()).or_default().push(delivery);
+    /// Records that a stream record was delivered to a function.
+    pub fn record_delivery(&self, function: &str, delivery: Delivery) {
+        self.trace_event(|| format!("{function} received {delivery:?}"));
+        self.deliveries.lock().entry(function.to_owned()).or_default().push(delivery);
     }
 
-    /// What a function was called with, in order.
+    /// Returns the stream records delivered to a function, in order.
     pub fn deliveries(&self, function: &str) -> Vec<Delivery> {
-        self.notes.lock().get(function).cloned().unwrap_or_default()
+        self.deliveries.lock().get(function).cloned().unwrap_or_default()
     }
 
-    pub fn note_call(&self, function: &str, call: Call) {
+    pub fn record_call(&self, function: &str, call: Call) {
         self.calls.lock().entry(function.to_owned()).or_default().push(call);
     }
 
-    /// The calls of a function whose name says how they go, in order.
+    /// Returns the calls of a function in order. Calls are recorded only for functions whose name selects a fixed
+    /// behaviour.
     pub fn calls(&self, function: &str) -> Vec<Call> {
         self.calls.lock().get(function).cloned().unwrap_or_default()
     }
 
-    /// The events as text, if they were kept.
-    pub fn lines(&self) -> Vec<String> {
+    /// Returns the lines of the event trace, or none if tracing is disabled.
+    pub fn trace_lines(&self) -> Vec<String> {
         self.trace.as_ref().map(|trace| trace.lock().clone()).unwrap_or_default()
     }
 
-    /// Begins a new life of a node: what it started before is gone.
-    pub fn begin_life(self: &Arc<World>, node: NodeId, clock: Arc<SimulatedClock>) -> (Arc<Life>, Environment) {
-        let life = Life::new();
-        self.every_life.lock().push((node, life.clone()));
-        if let Some(former) = self.lives.lock().insert(node, life.clone()) {
+    /// Starts a new incarnation of a node, and kills the tasks of its previous one.
+    pub fn start_incarnation(
+        self: &Arc<World>,
+        node: NodeId,
+        clock: Arc<SimulatedClock>,
+    ) -> (Arc<Incarnation>, Environment) {
+        let incarnation = Incarnation::new();
+        self.all_incarnations.lock().push((node, incarnation.clone()));
+        if let Some(former) = self.incarnations.lock().insert(node, incarnation.clone()) {
             former.end();
         }
-        let seed = self.throw(Dice::throw);
+        let seed = self.with_rng(Rng::next_u64);
         let environment = Environment {
             clock: clock as Arc<dyn Clock>,
-            random: Arc::new(NodeRandom(Mutex::new(Dice::new(seed)))),
-            tasks: Arc::new(NodeTasks::new(life.clone())),
+            random: Arc::new(NodeRandom(Mutex::new(Rng::new(seed)))),
+            tasks: Arc::new(NodeTasks::new(incarnation.clone())),
         };
-        (life, environment)
+        (incarnation, environment)
     }
 
-    /// Mistakes in the program that any node met.
+    /// Returns the panic messages of all nodes, including their earlier incarnations.
     pub fn panics(&self) -> Vec<String> {
-        let lives = self.every_life.lock();
-        let of = |(node, life): &(NodeId, Arc<Life>)| {
+        let incarnations = self.all_incarnations.lock();
+        let of = |(node, incarnation): &(NodeId, Arc<Incarnation>)| {
             let node = *node;
-            life.panics().into_iter().map(move |said| format!("node {node} panicked: {said}"))
+            incarnation.panics().into_iter().map(move |message| format!("node {node} panicked: {message}"))
         };
-        lives.iter().flat_map(of).collect()
+        incarnations.iter().flat_map(of).collect()
     }
 
-    /// The node's present life, if it has one.
-    pub fn life(&self, node: NodeId) -> Option<Arc<Life>> {
-        self.lives.lock().get(&node).filter(|life| life.is_alive()).cloned()
+    /// Returns the node's current incarnation, or `None` if the node is down.
+    pub fn incarnation(&self, node: NodeId) -> Option<Arc<Incarnation>> {
+        self.incarnations.lock().get(&node).filter(|incarnation| incarnation.is_alive()).cloned()
     }
 
     /// Kills a node: none of its tasks is polled again.
     pub fn kill(&self, node: NodeId) {
-        let life = self.lives.lock().remove(&node);
-        if let Some(life) = life {
-            life.end();
+        let incarnation = self.incarnations.lock().remove(&node);
+        if let Some(incarnation) = incarnation {
+            incarnation.end();
         }
     }
 }
 
-/// A node's own randomness, so that one node's throws do not shift another's.
-struct NodeRandom(Mutex<Dice>);
+/// A node's own random generator, so that one node's draws do not affect another node's sequence.
+struct NodeRandom(Mutex<Rng>);
 
 impl Random for NodeRandom {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut dice = self.0.lock();
+        let mut rng = self.0.lock();
         for chunk in bytes.chunks_mut(8) {
-            let random = dice.throw().to_le_bytes();
+            let random = rng.next_u64().to_le_bytes();
             chunk.copy_from_slice(&random[..chunk.len()]);
         }
     }

@@ -1,4 +1,4 @@
-// The same as counting.py, with the module that is the argument.
+// The JavaScript version of counting.py. The argument names the DAX client module.
 'use strict'
 
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -15,7 +15,7 @@ const request = {
 const calls = []
 let ended = false
 
-/** Both clients wait for ever when they take a connection that has died while it was idle. */
+/** Both clients hang forever when they reuse a connection that died while idle. */
 const late = async () => {
   await sleep(SECONDS_MAX * 1000)
   throw new Error(`no answer in ${SECONDS_MAX} s`)
@@ -26,7 +26,7 @@ const count = async () => {
     const call = { began: Date.now() / 1000, error: null }
     try {
       const sent = dax.updateItem(request)
-      // That of SDK 2 is sent when its promise is asked for.
+      // An SDK v2 request is sent only when promise() is called.
       await Promise.race([sent.promise?.() ?? sent, late()])
     } catch (error) {
       call.error = String(error)
@@ -36,10 +36,14 @@ const count = async () => {
   }
 }
 
-// When a node resets an idle connection, as it does when it dies, the client for SDK 2 lets that end the process.
+// A dying node resets its idle connections, and the SDK v2 client would let that error crash the process.
 process.on('uncaughtException', (error) => {
   const now = Date.now() / 1000
   calls.push({ began: now, ended: now, error: String(error) })
 })
-process.stdin.resume().on('end', () => { ended = true })
-Promise.all([count(), count(), count(), count()]).then(() => process.stdout.write(JSON.stringify(calls), () => process.exit()))
+process.stdin.resume().on('end', () => {
+  ended = true
+})
+Promise.all([count(), count(), count(), count()]).then(() =>
+  process.stdout.write(JSON.stringify(calls), () => process.exit())
+)

@@ -1,4 +1,4 @@
-"""Adds to an item through DAX, in four threads, until its input ends. Then it tells what became of the calls."""
+"""Increments a counter through DAX in four threads until stdin closes, then prints each call's outcome as JSON."""
 
 import json
 import os
@@ -29,7 +29,10 @@ def count(_):
         calls.append({"began": began, "ended": time.time(), "error": error})
 
 
-with amazondax.AmazonDaxClient(endpoints=os.environ["ENDPOINTS"].split(",")) as client, ThreadPoolExecutor(4) as threads:
+with (
+    amazondax.AmazonDaxClient(endpoints=os.environ["ENDPOINTS"].split(",")) as client,
+    ThreadPoolExecutor(4) as threads,
+):
     running = threads.map(count, range(4))
     sys.stdin.read()
     ended = True

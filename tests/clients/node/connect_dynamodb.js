@@ -1,5 +1,5 @@
-// connect-dynamodb: the sessions of an Express application, in a table that the store makes; expired ones are reaped by a scan
-// with the legacy parameters.
+// connect-dynamodb: stores Express sessions in a table that it creates, and reaps expired sessions with a scan that
+// uses the legacy parameters.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -23,7 +23,9 @@ before(async () => {
     request.session.count = (request.session.count ?? 0) + 1
     reply.json(request.session.count)
   })
-  app.get('/leave', (request, reply, next) => request.session.destroy((error) => error ? next(error) : reply.json('left')))
+  app.get('/leave', (request, reply, next) =>
+    request.session.destroy((error) => (error ? next(error) : reply.json('left')))
+  )
   server = app.listen(0, '127.0.0.1')
   await new Promise((resolve) => server.once('listening', resolve))
   site = `http://127.0.0.1:${server.address().port}`
@@ -31,7 +33,7 @@ before(async () => {
 
 after(() => server.close())
 
-test('a visitor is recognised until he leaves', async () => {
+test('a session persists until logout', async () => {
   const first = await fetch(`${site}/count`)
   assert.equal(await first.json(), 1)
   const headers = { cookie: first.headers.get('set-cookie').split(';')[0] }
@@ -51,11 +53,17 @@ test('sessions are set, touched, read, reaped and destroyed', async () => {
   const { expires } = await of('touch')('living', { cookie: { maxAge: 7200000 } })
   assert.ok(Number(expires) > Date.now() / 1000 + 7000)
   const { GetItemCommand } = require('@aws-sdk/client-dynamodb')
-  const stored = async (sid) => (await store.client.send(new GetItemCommand({ TableName: store.table, Key: { id: { S: `sess:${sid}` } }, ConsistentRead: true }))).Item
+  const stored = async (sid) =>
+    (
+      await store.client.send(
+        new GetItemCommand({ TableName: store.table, Key: { id: { S: `sess:${sid}` } }, ConsistentRead: true })
+      )
+    ).Item
   assert.ok(await stored('dead'))
   const deadline = Date.now() + 20000
-  // The scan is not strongly consistent, so a replica may not know the dead one yet.
-  do await of('reap')(); while (await stored('dead') && Date.now() < deadline)
+  // The scan is not strongly consistent, so a replica may not have the expired session yet.
+  do await of('reap')()
+  while ((await stored('dead')) && Date.now() < deadline)
   assert.equal(await stored('dead'), undefined)
   await of('destroy')('living')
   assert.equal(await of('get')('living'), null)

@@ -1,11 +1,11 @@
-// AWS's client of DAX for version 2 of its SDK, with the SDK's document client.
+// AWS's DAX client for SDK v2, with the SDK's document client.
 'use strict'
 
 const AmazonDaxClient = require('amazon-dax-client')
 const AWS = require('aws-sdk')
 const { endpoint, works } = require('./dax')
 
-/** Each method returns a request, which is not sent before it is asked for its promise. */
+/** Each method returns a request, which is sent only when promise() is called. */
 const promised = (client) => new Proxy(client, { get: (of, name) => (request) => of[name](request).promise() })
 
 const dax = new AmazonDaxClient({ endpoints: [endpoint] })

@@ -1,4 +1,4 @@
-// AWS's clients of DAX for version 3 of its SDK: the plain one and the one for documents.
+// AWS's DAX clients for SDK v3: the low-level client and the document client.
 'use strict'
 
 const { Dax } = require('@amazon-dax-sdk/client-dax')
@@ -16,5 +16,8 @@ works({
   http,
   documents: [documents, DynamoDBDocument.from(http)],
   set: (values) => new Set(values),
-  close: () => { dax.shutdown(); documents.shutdown() }
+  close: () => {
+    dax.shutdown()
+    documents.shutdown()
+  }
 })

@@ -1,4 +1,4 @@
-// Keyv with its DynamoDB store: a cache in a table that the store makes, with time to live.
+// Keyv with its DynamoDB store: a cache in a table that the store creates, with TTL.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -21,17 +21,35 @@ test('values are set, found, deleted and cleared', async () => {
   await cache.set('a', 'other')
   await read('a', (value) => value === 'other')
   await cache.set('b', 2)
-  await eventually(() => cache.get(['a', 'b', 'none']), (values) => values[0] === 'other' && values[1] === 2 && values[2] === undefined)
+  await eventually(
+    () => cache.get(['a', 'b', 'none']),
+    (values) => values[0] === 'other' && values[1] === 2 && values[2] === undefined
+  )
   assert.equal(await cache.delete('a'), true)
   await read('a', (value) => value === undefined)
   assert.equal(await cache.delete('a'), false)
-  // It deletes what it reads, without ConsistentRead.
-  await eventually(async () => { await cache.delete(['b', 'none']); return cache.get('b') }, (value) => value === undefined)
+  // Clearing deletes only the items that an eventually consistent read returns.
+  await eventually(
+    async () => {
+      await cache.delete(['b', 'none'])
+      return cache.get('b')
+    },
+    (value) => value === undefined
+  )
   await cache.set('c', 3)
   await read('c', (value) => value === 3)
-  await eventually(async () => { await cache.clear(); return cache.get('c') }, (value) => value === undefined)
+  await eventually(
+    async () => {
+      await cache.clear()
+      return cache.get('c')
+    },
+    (value) => value === undefined
+  )
   assert.deepEqual(errors, [])
   const described = () => new DynamoDBClient({}).send(new DescribeTimeToLiveCommand({ TableName: name }))
-  const { TimeToLiveDescription } = await eventually(described, (told) => told.TimeToLiveDescription.TimeToLiveStatus === 'ENABLED')
+  const { TimeToLiveDescription } = await eventually(
+    described,
+    (reply) => reply.TimeToLiveDescription.TimeToLiveStatus === 'ENABLED'
+  )
   assert.equal(TimeToLiveDescription.AttributeName, 'expiresAt')
 })

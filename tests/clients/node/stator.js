@@ -1,5 +1,5 @@
-// What the scripts of this folder share. Where Stator is, and with which key it is called, stands in the environment, in the
-// variables that the AWS SDK reads by itself.
+// Helpers shared by the scripts in this directory. Stator's endpoint and the credentials come from the AWS SDK's
+// standard environment variables.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -8,10 +8,10 @@ const { setTimeout: sleep } = require('node:timers/promises')
 
 const SECONDS_MAX = 20
 
-/** A table's name that no other script uses. */
+/** Returns a table name that no other script uses. */
 exports.tableName = (suffix) => `${path.basename(require.main.filename, '.js')}-${suffix}`
 
-/** Asks until the answer satisfies `isSo`, and returns it: for indexes and for reads that are not strongly consistent. */
+/** Polls until the result satisfies `isSo`, and returns it. For indexes and other eventually consistent reads. */
 exports.eventually = async (ask, isSo) => {
   const end = Date.now() + SECONDS_MAX * 1000
   for (;;) {
@@ -22,7 +22,7 @@ exports.eventually = async (ask, isSo) => {
   }
 }
 
-/** All that an asynchronous iterator yields. */
+/** Collects all values of an asynchronous iterator. */
 exports.collect = async (iterator) => {
   const all = []
   for await (const one of iterator) all.push(one)

@@ -1,4 +1,4 @@
-// dynamodb-streams-readable: a shard as a readable stream of Node, with checkpoints from which another reader goes on.
+// dynamodb-streams-readable: reads a shard as a Node.js stream, with checkpoints from which another reader can resume.
 'use strict'
 
 const assert = require('node:assert/strict')
@@ -17,34 +17,46 @@ let StreamArn
 before(async () => {
   const { TableDescription } = await client.createTable({
     TableName,
-    KeySchema: [{ AttributeName: 'source', KeyType: 'HASH' }, { AttributeName: 'n', KeyType: 'RANGE' }],
-    AttributeDefinitions: [{ AttributeName: 'source', AttributeType: 'S' }, { AttributeName: 'n', AttributeType: 'N' }],
+    KeySchema: [
+      { AttributeName: 'source', KeyType: 'HASH' },
+      { AttributeName: 'n', KeyType: 'RANGE' }
+    ],
+    AttributeDefinitions: [
+      { AttributeName: 'source', AttributeType: 'S' },
+      { AttributeName: 'n', AttributeType: 'N' }
+    ],
     ProvisionedThroughput: { ReadCapacityUnits: 5, WriteCapacityUnits: 5 },
     StreamSpecification: { StreamEnabled: true, StreamViewType: 'KEYS_ONLY' }
   })
   StreamArn = TableDescription.LatestStreamArn
   await dynamodb.waitUntilTableExists({ client, maxWaitTime: 20, minDelay: 1, maxDelay: 1 }, { TableName })
-  // One source, so that all are in one shard.
-  for (let n = 0; n < EVENTS; n++) await client.putItem({ TableName, Item: { source: { S: 'one' }, n: { N: String(n) } } })
+  // Use one partition key, so that all records are in one shard.
+  for (let n = 0; n < EVENTS; n++)
+    await client.putItem({ TableName, Item: { source: { S: 'one' }, n: { N: String(n) } } })
 })
 
-/** Reads `count` records of the shard that has any. */
+/** Reads `count` records from the non-empty shard. */
 const take = async (count, options) => {
   const { StreamDescription } = await reader.describeStream({ StreamArn })
   const read = []
   const checkpoints = []
-  await Promise.race(StreamDescription.Shards.map((shard) => new Promise((resolve, reject) => {
-    const stream = readable(reader, StreamArn, { shardId: shard.ShardId, limit: 8, readInterval: 10, ...options })
-    stream.on('checkpoint', (place) => checkpoints.push(place))
-    stream.on('error', reject)
-    stream.on('data', (records) => {
-      read.push(...records)
-      if (read.length >= count) {
-        stream.close()
-        resolve()
-      }
-    })
-  })))
+  await Promise.race(
+    StreamDescription.Shards.map(
+      (shard) =>
+        new Promise((resolve, reject) => {
+          const stream = readable(reader, StreamArn, { shardId: shard.ShardId, limit: 8, readInterval: 10, ...options })
+          stream.on('checkpoint', (place) => checkpoints.push(place))
+          stream.on('error', reject)
+          stream.on('data', (records) => {
+            read.push(...records)
+            if (read.length >= count) {
+              stream.close()
+              resolve()
+            }
+          })
+        })
+    )
+  )
   return { numbers: read.map((record) => Number(record.dynamodb.Keys.n.N)), checkpoints, read }
 }
 
@@ -57,7 +69,7 @@ test('a shard is read from its beginning', async () => {
   assert.equal(read[0].dynamodb.NewImage, undefined)
 })
 
-test('another reader goes on from a checkpoint', async () => {
+test('another reader resumes from a checkpoint', async () => {
   const { checkpoints } = await take(EVENTS)
   const { numbers } = await take(EVENTS - 16, { startAfter: checkpoints[1] })
   assert.deepEqual(numbers, from(16))

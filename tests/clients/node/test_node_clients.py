@@ -1,4 +1,4 @@
-"""Runs each script of this folder, the work of one client from npm, against one node and three."""
+"""Runs each script in this directory against one node and three nodes. Each script tests one npm client."""
 
 import os
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 from cluster import free_ports
 
 HERE = Path(__file__).parent
-# What the scripts share, and is none itself.
+# Shared helper modules, which are not test scripts.
 SHARED = {"stator", "dax"}
 SCRIPTS = sorted(script.stem for script in HERE.glob("*.js") if script.stem not in SHARED)
 SECONDS_MAX = 60
@@ -20,10 +20,10 @@ def test_scripts_are_found():
 
 
 @pytest.mark.parametrize("script", SCRIPTS)
-def test_the_client_works(script, cluster, environment):
+def test_npm_client_script_passes(script, cluster, environment):
     (port,) = free_ports(1)
     done = subprocess.run(
-        # Some libraries leave timers behind that would keep the program waiting after its last test.
+        # Some libraries leave timers behind that would keep the process running after its last test.
         [os.environ["STATOR_NODE"], "--test-force-exit", f"{script}.js"],
         cwd=HERE,
         env=environment

@@ -1,4 +1,4 @@
-"""AWS's clients of DAX for Python. Versions 1 and 2 have one name, so a program holds one of them at a time."""
+"""AWS's DAX clients for Python. Versions 1 and 2 share a module name, so only one can be imported at a time."""
 
 import importlib
 import os
@@ -10,12 +10,12 @@ import pytest
 
 from cluster import REGION
 
-# The older one needs a module that Python 3.13 has no more.
+# Version 1 needs a module that was removed in Python 3.13.
 VERSIONS = ["2.1.0", "1.1.8"] if sys.version_info < (3, 13) else ["2.1.0"]
 
 
 def python_path(version):
-    """Where that version lies if it is not with the other clients; else nothing."""
+    """Returns the directory of a separately installed version, or "" if it is installed with the other clients."""
     if version != "1.1.8":
         return ""
     (folder,) = Path(os.environ["STATOR_DAX_1"]).glob("lib/python*/site-packages")
@@ -24,7 +24,7 @@ def python_path(version):
 
 @contextmanager
 def imported(version):
-    """The module `amazondax` in that version."""
+    """Imports the given version of `amazondax` for the duration of the context."""
 
     def forget():
         for name in [name for name in sys.modules if name.partition(".")[0] in ("amazondax", "antlr4")]:
@@ -41,7 +41,7 @@ def imported(version):
 
 
 def settings(cluster):
-    """Arguments of a client that finds the nodes by the last of them."""
+    """Returns the arguments for a client that discovers the cluster through its last node."""
     return {
         "endpoint_url": cluster.nodes[-1].accelerator,
         "region_name": REGION,

@@ -1,4 +1,4 @@
-"""Waiting for what an eventually consistent read will see."""
+"""Helpers that poll until an eventually consistent read returns the expected result."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ SECONDS_MAX = 20
 
 
 def eventually(ask, is_so=bool):
-    """Asks until the answer satisfies `is_so`, and returns it."""
+    """Polls until the result satisfies `is_so`, and returns that result."""
 
     def answer():
         found = ask()
@@ -18,7 +18,7 @@ def eventually(ask, is_so=bool):
 
 
 async def eventually_async(ask, is_so=bool):
-    """The same for a coroutine function."""
+    """Polls a coroutine function until its result satisfies the predicate, and returns that result."""
     async with asyncio.timeout(SECONDS_MAX):
         while not is_so(answer := await ask()):
             await asyncio.sleep(0.02)

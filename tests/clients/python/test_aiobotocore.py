@@ -1,4 +1,4 @@
-"""aiobotocore: botocore's whole API without blocking, many requests at a time."""
+"""aiobotocore: the asynchronous version of botocore's API, with many concurrent requests."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from botocore.exceptions import ClientError
 from eventual import eventually_async
 
 
-def test_aiobotocore(aws, table_name):
+def test_aiobotocore_operations_succeed(aws, table_name):
     asyncio.run(work(table_name))
 
 
@@ -125,7 +125,7 @@ async def transactions(client, table):
     await client.transact_write_items(TransactItems=[put(1), put(2)])
     try:
         await client.transact_write_items(TransactItems=[put(3), put(2)])
-        raise AssertionError("a condition fails")
+        raise AssertionError("the transaction should have failed its condition")
     except client.exceptions.TransactionCanceledException as error:
         codes = [reason["Code"] for reason in error.response["CancellationReasons"]]
         assert codes == ["None", "ConditionalCheckFailed"]

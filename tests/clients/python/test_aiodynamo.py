@@ -1,4 +1,4 @@
-"""aiodynamo: a client of its own making, not built on botocore: own signatures, own retries, own reading of errors."""
+"""aiodynamo: a client that does not use botocore and has its own signing, retries and error parsing."""
 
 import asyncio
 import socket
@@ -30,13 +30,15 @@ from cluster import REGION
 from eventual import eventually_async
 
 
-def test_aiodynamo(cluster, table_name):
+def test_aiodynamo_operations_succeed(cluster, table_name):
     asyncio.run(work(cluster, table_name))
 
 
 class Resolver(aiohttp.abc.AbstractResolver):
-    """Resolves every name to a port on this machine. aiodynamo signs the Host header without a port, which is right only
-    where the endpoint has none."""
+    """Resolves every host name to a local port.
+
+    aiodynamo signs the Host header without a port, so the endpoint URL must not contain one.
+    """
 
     def __init__(self, port):
         self.port = port

@@ -1,4 +1,4 @@
-"""awslambdaric: AWS's own runtime client for Python takes events from a node and brings answers and errors back."""
+"""awslambdaric: AWS's Python runtime client receives events from a node and returns results and errors."""
 
 import sys
 from importlib.metadata import version
@@ -23,16 +23,25 @@ def handle(event, context):
 def functions(aws, table_name):
     functions = boto3.client("lambda")
     functions.create_function(
-        FunctionName=table_name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=CODE)}, Timeout=30)
+        FunctionName=table_name,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=CODE)},
+        Timeout=30,
+    )
     yield functions
     functions.delete_function(FunctionName=table_name)
 
 
-def test_it_runs_functions(functions, table_name):
+def test_awslambdaric_runs_functions(functions, table_name):
     _, answer = invoke(functions, table_name, {"fails": False})
     assert (answer["version"], answer["name"]) == (version("awslambdaric"), table_name)
     assert 0 < answer["left"] <= 30_000
     reply, answer = invoke(functions, table_name, {"fails": True})
-    assert (reply["FunctionError"], answer["errorType"], answer["errorMessage"]) == ("Unhandled", "ValueError", "as expected")
+    assert (reply["FunctionError"], answer["errorType"], answer["errorMessage"]) == (
+        "Unhandled",
+        "ValueError",
+        "as expected",
+    )
     assert answer["stackTrace"] and answer["requestId"]

@@ -1,4 +1,4 @@
-"""awslogs: the log of a function listed, searched and followed in a terminal."""
+"""awslogs: lists, searches and follows a function's log in a terminal."""
 
 import subprocess
 import sys
@@ -17,13 +17,18 @@ PRINTING = "def handle(event, context):\n    print(event)\n"
 def function(aws, table_name):
     functions = boto3.client("lambda")
     functions.create_function(
-        FunctionName=table_name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": zipped(app=PRINTING)}, Timeout=30)
+        FunctionName=table_name,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": zipped(app=PRINTING)},
+        Timeout=30,
+    )
     yield lambda line: invoke(functions, table_name, line)
     functions.delete_function(FunctionName=table_name)
 
 
-def test_a_log_is_listed_searched_and_followed(function, table_name, tmp_path):
+def test_awslogs_lists_searches_and_follows_a_log(function, table_name, tmp_path):
     def awslogs(*arguments):
         command = [PROGRAMS / "awslogs", *arguments]
         return subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stdout.splitlines()

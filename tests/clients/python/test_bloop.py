@@ -1,10 +1,19 @@
-"""bloop: models in their table, and its coordinator of streams, which follows all shards and goes on from a saved token."""
+"""bloop: models, and the stream coordinator, which follows all shards and resumes from a saved token."""
 
 import json
 
 import boto3
 import pytest
-from bloop import BaseModel, Column, ConstraintViolation, Engine, GlobalSecondaryIndex, Integer, String, TransactionCanceled
+from bloop import (
+    BaseModel,
+    Column,
+    ConstraintViolation,
+    Engine,
+    GlobalSecondaryIndex,
+    Integer,
+    String,
+    TransactionCanceled,
+)
 
 from eventual import eventually
 
@@ -29,7 +38,7 @@ def order(table_name):
 
 @pytest.fixture
 def make_engine(aws, order):
-    """As another process of the application would have one."""
+    """Creates independent engines, as separate application processes would."""
 
     def make():
         engine = Engine(dynamodb=boto3.client("dynamodb"), dynamodbstreams=boto3.client("dynamodbstreams"))
@@ -40,7 +49,7 @@ def make_engine(aws, order):
 
 
 def read(stream, count):
-    """So many records, as key, kind, and states before and after."""
+    """Reads the given number of stream records as key, event type, old state and new state."""
     records = []
 
     def is_read():
@@ -78,7 +87,7 @@ def test_models_are_saved_found_and_deleted(make_engine, order):
     assert len(list(engine.scan(order, consistent=True))) == 29
 
 
-def test_a_stream_is_followed_and_resumed(make_engine, order):
+def test_bloop_follows_a_stream_and_resumes_from_a_token(make_engine, order):
     engine = make_engine()
     stream = engine.stream(order, "trim_horizon")
     customers = [f"customer {number}" for number in range(20)]

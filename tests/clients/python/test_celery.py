@@ -1,5 +1,4 @@
-"""Celery with results in DynamoDB: the backend makes its table, with time to live; tasks, groups and chords leave their
-results there."""
+"""Celery's DynamoDB result backend: it creates a table with TTL and stores the results of tasks, groups and chords."""
 
 import pytest
 from celery import Celery, chord, group
@@ -12,7 +11,9 @@ SECONDS_MAX = 20
 
 @pytest.fixture
 def app(aws, table_name):
-    app = Celery("tests", broker="memory://", backend=f"dynamodb://@{REGION}/{table_name}?read=5&write=5&ttl_seconds=3600")
+    app = Celery(
+        "tests", broker="memory://", backend=f"dynamodb://@{REGION}/{table_name}?read=5&write=5&ttl_seconds=3600"
+    )
     app.conf.update(
         result_extended=True,
         task_track_started=True,
@@ -32,13 +33,13 @@ def app(aws, table_name):
     def fail():
         raise ValueError("as expected")
 
-    # The table is made before there is a worker: of two threads that make it at a time, one fails.
+    # Create the table before starting a worker, because one of two threads would fail if both created it.
     assert app.backend.client
     with start_worker(app, pool="solo", perform_ping_check=False, shutdown_timeout=SECONDS_MAX):
         yield app
 
 
-def test_results_are_kept(app, is_one_node):
+def test_celery_stores_task_results(app, is_one_node):
     result = app.tasks["add"].delay(2, 3)
     assert result.get(timeout=SECONDS_MAX) == 5
     assert app.AsyncResult(result.id).state in ("STARTED", "SUCCESS")
@@ -48,7 +49,7 @@ def test_results_are_kept(app, is_one_node):
     results = group(app.tasks["add"].s(number, number) for number in range(10)).apply_async()
     assert results.get(timeout=SECONDS_MAX) == [2 * number for number in range(10)]
     result.forget()
-    # Of a chord the backend reads back at once, and without ConsistentRead, what it has just written: a replica may be behind.
+    # For a chord, the backend immediately reads its own write without ConsistentRead, and a replica may be behind.
     if is_one_node:
         header = [app.tasks["add"].s(number, 1) for number in range(6)]
         assert chord(header)(app.tasks["total"].s()).get(timeout=SECONDS_MAX) == 21

@@ -1,4 +1,4 @@
-"""Chalice: an application whose function a table's stream calls, deployed, changed and deleted by its own program."""
+"""Chalice: its CLI deploys, updates and deletes an application with a function triggered by a table's stream."""
 
 import json
 import os
@@ -35,10 +35,12 @@ def greet(event, context):
 def orders(aws, table_name):
     database = boto3.resource("dynamodb")
     table = database.create_table(
-        TableName=table_name, BillingMode="PAY_PER_REQUEST",
+        TableName=table_name,
+        BillingMode="PAY_PER_REQUEST",
         AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}],
         KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
-        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
+    )
     table.wait_until_exists()
     table.reload()
     return table
@@ -46,24 +48,31 @@ def orders(aws, table_name):
 
 @pytest.fixture
 def chalice(orders, tmp_path):
-    """Runs the program in a project of its own."""
+    """Runs the Chalice CLI in a separate project directory."""
     settings = {
-        "version": "2.0", "app_name": orders.name, "manage_iam_role": False, "iam_role_arn": ROLE,
-        "environment_variables": {"STREAM": orders.latest_stream_arn}, "stages": {"dev": {}}}
+        "version": "2.0",
+        "app_name": orders.name,
+        "manage_iam_role": False,
+        "iam_role_arn": ROLE,
+        "environment_variables": {"STREAM": orders.latest_stream_arn},
+        "stages": {"dev": {}},
+    }
     (tmp_path / ".chalice").mkdir()
     (tmp_path / ".chalice" / "config.json").write_text(json.dumps(settings))
     (tmp_path / "requirements.txt").touch()
 
     def run(*arguments, given=""):
         command = [PROGRAMS / "chalice", *arguments]
-        ran = subprocess.run(command, cwd=tmp_path, env=os.environ, input=given, capture_output=True, text=True, timeout=60)
+        ran = subprocess.run(
+            command, cwd=tmp_path, env=os.environ, input=given, capture_output=True, text=True, timeout=60
+        )
         assert ran.returncode == 0, ran.stdout + ran.stderr
         return ran.stdout
 
     return run
 
 
-def test_an_application_is_deployed_changed_and_deleted(chalice, orders, tmp_path):
+def test_chalice_deploys_updates_and_deletes_an_application(chalice, orders, tmp_path):
     functions = boto3.client("lambda")
     for word, batch_size in (("hello", 10), ("welcome", 20)):
         (tmp_path / "app.py").write_text(APP.format(name=orders.name, word=word, batch_size=batch_size))

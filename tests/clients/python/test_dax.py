@@ -1,4 +1,4 @@
-"""AWS's client of DynamoDB Accelerator, in both versions: every method, as its README has them. DAX and HTTP must say the same."""
+"""Every method in the README of AWS's DAX client, in both versions. DAX and HTTP must return the same results."""
 
 import itertools
 import uuid
@@ -34,7 +34,7 @@ def http(cluster):
 
 @pytest.fixture(scope="module")
 def songs(cluster, http):
-    """A table whose items were written by HTTP, each with an attribute that few others have."""
+    """A table populated over HTTP, in which each item has an attribute that few other items have."""
     name = new_table(http, "SN")
     with cluster.resource().Table(name).batch_writer() as batch:
         for number in range(60):
@@ -49,13 +49,16 @@ def songs(cluster, http):
 
 @pytest.fixture(scope="module")
 def tables(amazondax, cluster, songs):
-    """The same table of the client's resource and of boto3's."""
+    """The same table as a DAX resource and as a boto3 resource."""
     with amazondax.AmazonDaxClient.resource(**dax_clients.settings(cluster)) as resource:
         yield resource.Table(songs), cluster.resource(node=-1).Table(songs)
 
 
 def new_table(http, types):
-    """Its key is `h`, and `r` if there are two types. `title` has a global index, and a local one where there can be one."""
+    """Creates a table with partition key `h` and, if two types are given, sort key `r`.
+
+    `title` has a global index, and also a local index if the table has a sort key.
+    """
     name = f"dax-{next(NUMBERS)}"
     types = dict(zip("hr", types, strict=False))
     title = {"AttributeName": "title", "KeyType": "HASH"}
@@ -68,8 +71,12 @@ def new_table(http, types):
     http.create_table(
         TableName=name,
         KeySchema=keys,
-        AttributeDefinitions=[{"AttributeName": key, "AttributeType": kind} for key, kind in {**types, "title": "S"}.items()],
-        GlobalSecondaryIndexes=[{"IndexName": "by-title", "KeySchema": [title], "Projection": {"ProjectionType": "ALL"}}],
+        AttributeDefinitions=[
+            {"AttributeName": key, "AttributeType": kind} for key, kind in {**types, "title": "S"}.items()
+        ],
+        GlobalSecondaryIndexes=[
+            {"IndexName": "by-title", "KeySchema": [title], "Projection": {"ProjectionType": "ALL"}}
+        ],
         BillingMode="PAY_PER_REQUEST",
         **({"LocalSecondaryIndexes": [local]} if "r" in types else {}),
     )
@@ -77,20 +84,23 @@ def new_table(http, types):
     return name
 
 
-def told(reply):
-    """What both say: HTTP tells of itself, too."""
+def comparable(reply):
+    """Returns the response without its HTTP metadata, so that DAX and HTTP responses can be compared."""
     return {name: value for name, value in reply.items() if name != "ResponseMetadata"}
 
 
 def pages(ask, **arguments):
-    reply = told(ask(**arguments))
+    reply = comparable(ask(**arguments))
     yield reply
     while "LastEvaluatedKey" in reply:
-        reply = told(ask(**arguments, ExclusiveStartKey=reply["LastEvaluatedKey"]))
+        reply = comparable(ask(**arguments, ExclusiveStartKey=reply["LastEvaluatedKey"]))
         yield reply
 
 
-PART = {"ProjectionExpression": "#o.#l[1].deep, title, #n", "ExpressionAttributeNames": {"#o": "only 3", "#l": "list", "#n": "nothing"}}
+PART = {
+    "ProjectionExpression": "#o.#l[1].deep, title, #n",
+    "ExpressionAttributeNames": {"#o": "only 3", "#l": "list", "#n": "nothing"},
+}
 ARTIST = {"KeyConditionExpression": Key("h").eq("artist 1")}
 LOCAL = {"IndexName": "local", "KeyConditionExpression": Key("h").eq("artist 1") & Key("title").begins_with("sea")}
 
@@ -109,10 +119,13 @@ LOCAL = {"IndexName": "local", "KeyConditionExpression": Key("h").eq("artist 1")
         LOCAL | {"Limit": 4, "ReturnConsumedCapacity": "INDEXES"},
         LOCAL | {"Select": "ALL_ATTRIBUTES"},
         LOCAL | {"ProjectionExpression": "title"},
-        {"KeyConditions": {"h": {"AttributeValueList": ["artist 1"], "ComparisonOperator": "EQ"}}, "AttributesToGet": ["title", "r"]},
+        {
+            "KeyConditions": {"h": {"AttributeValueList": ["artist 1"], "ComparisonOperator": "EQ"}},
+            "AttributesToGet": ["title", "r"],
+        },
     ],
 )
-def test_queries(tables, query):
+def test_dax_query_matches_http(tables, query):
     by_dax, by_http = (list(pages(table.query, ConsistentRead=True, **query)) for table in tables)
     assert by_dax == by_http
 
@@ -132,24 +145,26 @@ def test_queries(tables, query):
         Attr("only 9.tags").eq({"b1", "a"}),
     ],
 )
-def test_conditions(tables, condition):
-    by_dax, by_http = (told(table.scan(ConsistentRead=True, FilterExpression=condition)) for table in tables)
+def test_dax_conditions_match_http(tables, condition):
+    by_dax, by_http = (comparable(table.scan(ConsistentRead=True, FilterExpression=condition)) for table in tables)
     assert by_dax == by_http
     assert 0 < by_dax["Count"] < by_dax["ScannedCount"]
 
 
-def test_a_global_index_is_read_page_by_page(dax, http, songs):
-    by_dax, by_http = (list(pages(client.scan, TableName=songs, IndexName="by-title", Limit=11)) for client in (dax, http))
+def test_dax_paginates_a_global_index(dax, http, songs):
+    by_dax, by_http = (
+        list(pages(client.scan, TableName=songs, IndexName="by-title", Limit=11)) for client in (dax, http)
+    )
     assert by_dax == by_http
     assert len(by_dax) >= 6 and set(by_dax[0]["LastEvaluatedKey"]) == {"h", "r", "title"}
     query = {"KeyConditionExpression": "title = :t", "ExpressionAttributeValues": {":t": {"S": "sea 03"}}}
     request = {"TableName": songs, "IndexName": "by-title", "ReturnConsumedCapacity": "INDEXES"} | query
-    by_dax, by_http = (told(client.query(**request)) for client in (dax, http))
+    by_dax, by_http = (comparable(client.query(**request)) for client in (dax, http))
     assert by_dax == by_http
     assert by_dax["Items"][0]["only 3"]["M"]["list"] == {"L": [{"N": "3"}, {"M": {"deep": {"S": "x"}}}]}
 
 
-def test_segments_of_a_scan_are_the_whole(tables):
+def test_dax_scan_segments_cover_the_whole_table(tables):
     scans = [{"Segment": segment, "TotalSegments": 4, "Limit": 9, "ConsistentRead": True} for segment in range(4)]
     by_dax, by_http = ([list(pages(table.scan, **scan)) for scan in scans] for table in tables)
     assert by_dax == by_http
@@ -170,14 +185,14 @@ def test_segments_of_a_scan_are_the_whole(tables):
         {"AttributesToGet": ["title", "nothing"]},
     ],
 )
-def test_items_are_read(tables, get):
+def test_dax_get_item_matches_http(tables, get):
     request = {"Key": {"h": "artist 1", "r": 3}, "ConsistentRead": True} | get
-    by_dax, by_http = (told(table.get_item(**request)) for table in tables)
+    by_dax, by_http = (comparable(table.get_item(**request)) for table in tables)
     assert by_dax == by_http
 
 
 @pytest.mark.parametrize("wanted", ["NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"])
-def test_updates(tables, wanted):
+def test_dax_update_item_matches_http(tables, wanted):
     updates = [
         ("SET goods[1].#n = goods[1].#n + :one, #n = if_not_exists(#n, :one)", {":one": 1}),
         ("SET goods = list_append(goods, :more) REMOVE #n, tags", {":more": [{"n": 1}]}),
@@ -186,7 +201,13 @@ def test_updates(tables, wanted):
         ("SET #n = :half - #n", {":half": Decimal("0.5")}),
     ]
     key = {"h": f"updates {wanted}", "r": 1}
-    item = key | {"n": 5, "goods": [{"n": 1}, {"n": 2, "bytes": b"\x00\xff"}], "tags": {"a", "b"}, "null": None, "yes": True}
+    item = key | {
+        "n": 5,
+        "goods": [{"n": 1}, {"n": 2, "bytes": b"\x00\xff"}],
+        "tags": {"a", "b"},
+        "null": None,
+        "yes": True,
+    }
     for update, values in updates:
         replies = []
         for table in tables:
@@ -194,7 +215,7 @@ def test_updates(tables, wanted):
             reply = table.update_item(
                 Key=key,
                 UpdateExpression=update,
-                # Each update has a name at least: DynamoDB refuses those that are not used.
+                # Every update must use the attribute name, because DynamoDB rejects unused names.
                 ExpressionAttributeNames={"#n": "n"} if "#n" in update else {"#unused": "n"},
                 ExpressionAttributeValues=values,
                 ConditionExpression="attribute_exists(h)" if "#n" in update else "attribute_exists(#unused)",
@@ -202,11 +223,11 @@ def test_updates(tables, wanted):
                 ReturnConsumedCapacity="TOTAL",
                 ReturnItemCollectionMetrics="SIZE",
             )
-            replies.append((told(reply), tables[1].get_item(Key=key, ConsistentRead=True)["Item"]))
+            replies.append((comparable(reply), tables[1].get_item(Key=key, ConsistentRead=True)["Item"]))
         assert replies[0] == replies[1], update
 
 
-def test_an_item_is_made_replaced_and_deleted(tables):
+def test_dax_creates_replaces_and_deletes_an_item(tables):
     key = {"h": "made", "r": 1}
     stored = lambda: tables[1].get_item(Key=key, ConsistentRead=True).get("Item")  # noqa: E731
     for table in tables:
@@ -215,13 +236,15 @@ def test_an_item_is_made_replaced_and_deleted(tables):
         assert table.put_item(Item=key | {"n": 1}, ReturnValues="ALL_OLD")["Attributes"] == key
         assert "Attributes" not in table.put_item(Item=key | {"n": 2})
         assert stored() == key | {"n": 2}
-        assert table.delete_item(Key=key, ConditionExpression=Attr("n").eq(2), ReturnValues="ALL_OLD")["Attributes"] == key | {"n": 2}
+        assert table.delete_item(Key=key, ConditionExpression=Attr("n").eq(2), ReturnValues="ALL_OLD")[
+            "Attributes"
+        ] == key | {"n": 2}
         assert "Attributes" not in table.delete_item(Key=key, ReturnValues="ALL_OLD")
         assert "Attributes" not in table.put_item(Item=key, ReturnValues="ALL_OLD")
-        assert told(table.delete_item(Key=key)) == {} and stored() is None
+        assert comparable(table.delete_item(Key=key)) == {} and stored() is None
 
 
-def test_all_kinds_of_values_come_back_as_they_went(dax, http, songs):
+def test_dax_round_trips_all_value_types(dax, http, songs):
     item = {
         "h": {"S": "kinds"},
         "r": {"N": "1"},
@@ -244,7 +267,7 @@ def test_all_kinds_of_values_come_back_as_they_went(dax, http, songs):
         writer.delete_item(TableName=songs, Key=key)
 
 
-# Each number and another spelling of it.
+# Pairs of different representations of the same number.
 SPELLINGS = {
     "7.0": "7",
     "1E1": "10",
@@ -262,7 +285,7 @@ SPELLINGS = {
 
 
 @pytest.mark.parametrize("types", ["N", "NN"])
-def test_a_number_has_many_spellings_and_is_one(dax, http, types):
+def test_dax_treats_equal_numbers_as_the_same_key(dax, http, types):
     name = new_table(http, types)
     keys = "hr"[: len(types)]
     for written, asked in SPELLINGS.items():
@@ -281,10 +304,14 @@ def test_a_number_has_many_spellings_and_is_one(dax, http, types):
     assert len(batch["Responses"][name]) == len(SPELLINGS)
 
 
-def test_numbers_are_in_order(dax, http, songs):
+def test_dax_sorts_number_keys_numerically(dax, http, songs):
     for number in SPELLINGS:
         dax.put_item(TableName=songs, Item={"h": {"S": "order"}, "r": {"N": number}})
-    query = {"KeyConditionExpression": "h = :h", "ExpressionAttributeValues": {":h": {"S": "order"}}, "ConsistentRead": True}
+    query = {
+        "KeyConditionExpression": "h = :h",
+        "ExpressionAttributeValues": {":h": {"S": "order"}},
+        "ConsistentRead": True,
+    }
     found = [item for page in pages(dax.query, TableName=songs, Limit=3, **query) for item in page["Items"]]
     assert [Decimal(item["r"]["N"]) for item in found] == sorted(map(Decimal, SPELLINGS))
     for item in found:
@@ -292,7 +319,7 @@ def test_numbers_are_in_order(dax, http, songs):
 
 
 @pytest.mark.parametrize("types", ["S", "B", "BB", "NS"])
-def test_keys_of_all_types(dax, http, types):
+def test_dax_supports_all_key_types(dax, http, types):
     name = new_table(http, types)
     values = {"S": ["Zoë", "a\x00b", "x" * 1000], "B": [b"\x00", b"\xff\x00", b"x" * 1000], "N": ["1", "-2.5", "1E30"]}
     for chosen in zip(*(values[kind] for kind in types), strict=True):
@@ -304,7 +331,7 @@ def test_keys_of_all_types(dax, http, types):
     assert by_dax == by_http
 
 
-def test_batches(dax, http, songs, tables):
+def test_dax_batch_operations_match_http(dax, http, songs, tables):
     with tables[0].batch_writer() as batch:
         for number in range(60):
             batch.put_item({"h": "batch", "r": number, "title": f"t{number}"} | ({"odd": True} if number % 2 else {}))
@@ -316,7 +343,10 @@ def test_batches(dax, http, songs, tables):
         {songs: {"Keys": keys[65:], "ConsistentRead": True}},
     ]
     for request in requests:
-        replies = [told(client.batch_get_item(RequestItems=request, ReturnConsumedCapacity="TOTAL")) for client in (dax, http)]
+        replies = [
+            comparable(client.batch_get_item(RequestItems=request, ReturnConsumedCapacity="TOTAL"))
+            for client in (dax, http)
+        ]
         for reply in replies:
             reply["Responses"][songs].sort(key=lambda item: item["title"]["S"])
         assert replies[0] == replies[1]
@@ -326,7 +356,7 @@ def test_batches(dax, http, songs, tables):
     assert http.batch_get_item(RequestItems=requests[0])["Responses"][songs] == []
 
 
-def test_transactions(dax, http, songs):
+def test_dax_transactions_match_http(dax, http, songs):
     def key(number):
         return {"h": {"S": "transactions"}, "r": {"N": str(number)}}
 
@@ -344,21 +374,23 @@ def test_transactions(dax, http, songs):
     dax.transact_write_items(TransactItems=first)
     token = str(uuid.uuid4())
     for _ in range(2):
-        # What bears the same token happens once.
+        # A transaction repeated with the same token is applied only once.
         dax.transact_write_items(TransactItems=second, ClientRequestToken=token)
     gets = [get(1), get(2), get(3, ProjectionExpression="n, nothing"), get(4, ProjectionExpression="n")]
-    by_dax, by_http = (told(client.transact_get_items(TransactItems=gets)) for client in (dax, http))
+    by_dax, by_http = (comparable(client.transact_get_items(TransactItems=gets)) for client in (dax, http))
     assert by_dax == by_http
     assert by_dax["Responses"][0]["Item"]["n"] == {"N": "2"} and by_dax["Responses"][1] == {}
 
     with refused("TransactionCanceledException", "[None, ConditionalCheckFailed, None]"):
-        # The second item is gone.
+        # The second item has been deleted.
         dax.transact_write_items(TransactItems=second)
-    assert told(http.transact_get_items(TransactItems=gets)) == by_http, "nothing of it happened"
+    assert comparable(http.transact_get_items(TransactItems=gets)) == by_http, (
+        "a cancelled transaction must change nothing"
+    )
 
 
-def test_a_failed_condition_arrives_once(dax, cluster, songs):
-    """The client asks three times for what it takes for a passing fault."""
+def test_dax_client_does_not_retry_a_failed_condition(dax, cluster, songs):
+    """The client makes three attempts if it considers an error transient."""
     count = 'stator_gateway_errors_total{operation="dax:PutItem",error="ConditionalCheckFailedException"}'
     before = cluster.metric(count)
     with refused("ConditionalCheckFailedException", "The conditional request failed"):
@@ -367,7 +399,7 @@ def test_a_failed_condition_arrives_once(dax, cluster, songs):
     assert cluster.metric(count) == before + 1
 
 
-def test_refusals(dax, http, songs):
+def test_dax_invalid_requests_return_errors_and_keep_the_connection_usable(dax, http, songs):
     key = {"h": {"S": "a"}, "r": {"N": "1"}}
     with refused("ResourceNotFoundException"):
         dax.get_item(TableName="not-there", Key=key)
@@ -388,7 +420,7 @@ def test_refusals(dax, http, songs):
                 getattr(client, operation)(TableName=songs, **request)
             refusals.append(caught.value.response["Error"])
         assert refusals[0] == refusals[1], operation
-    # The connection is as good as before.
+    # The connection is still usable after the errors.
     assert "Item" not in dax.get_item(TableName=songs, Key=key)
 
 
@@ -399,6 +431,6 @@ def test_refusals(dax, http, songs):
         ({"aws_access_key_id": "AKIANOBODY0000000001"}, "UnrecognizedClientException"),
     ],
 )
-def test_wrong_credentials_are_refused(amazondax, three_nodes, wrong, code):
+def test_dax_rejects_wrong_credentials(amazondax, three_nodes, wrong, code):
     with refused(code):
         amazondax.AmazonDaxClient(**dax_clients.settings(three_nodes) | wrong)

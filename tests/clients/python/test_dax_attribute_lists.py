@@ -1,4 +1,4 @@
-"""The limit of one attribute list, and `stator tables clear-attribute-lists`, with AWS's DAX client for Python."""
+"""Tests the attribute list size limit and `stator tables clear-attribute-lists` with AWS's DAX client for Python."""
 
 import subprocess
 
@@ -12,9 +12,9 @@ from test_dax_faults import TABLE, make_table
 
 @pytest.fixture
 def nodes(tmp_path):
-    """A cluster of its own, because clearing the lists breaks the clients of other tests.
+    """A dedicated cluster, because clearing the lists breaks the clients of other tests.
 
-    It has one node, because the client keeps the ids for each node apart, and picks a node at random.
+    It has one node, because the client caches list IDs per node and picks a node at random.
     """
     nodes = clusters.start(clusters.accelerated(clusters.started_nodes(tmp_path, 1)))
     yield nodes

@@ -1,4 +1,4 @@
-"""All of AWS's DAX clients at nodes that stop, die, start again, refuse them and serve TLS."""
+"""Tests all of AWS's DAX clients against node shutdowns, crashes, restarts, revoked access and TLS."""
 
 import contextlib
 import json
@@ -19,7 +19,9 @@ import dax_clients
 from cluster import REGION, wait_until
 
 PROGRAMS = Path(__file__).parents[1] / "dax_counting"
-CLIENTS = {f"amazon-dax-client {version}": [sys.executable, PROGRAMS / "counting.py"] for version in dax_clients.VERSIONS} | {
+CLIENTS = {
+    f"amazon-dax-client {version}": [sys.executable, PROGRAMS / "counting.py"] for version in dax_clients.VERSIONS
+} | {
     module: [os.environ["STATOR_NODE"], PROGRAMS / "counting.js", module]
     for module in ("amazon-dax-client", "@amazon-dax-sdk/client-dax")
 }
@@ -39,13 +41,13 @@ def make_table(http):
 
 
 class Counters:
-    """A process for each client, which counts in an item of its own until all are stopped."""
+    """Runs one process per client. Each increments its own counter item until it is stopped."""
 
     def __init__(self):
         self.processes = {}
 
     def start(self, cluster, http, clients=CLIENTS, scheme="", **environment):
-        """Returns when all have begun to count."""
+        """Starts the clients and waits until each has incremented its counter."""
         self.http = http
         make_table(http)
         environment |= {
@@ -66,18 +68,18 @@ class Counters:
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
-                # Node comes as a program that starts another one: both have to be ended.
+                # The `node` command is a wrapper that starts a child process, so both must be killed.
                 start_new_session=True,
             )
         wait_until(lambda: all(self.counted().values()), what="counting by all clients")
 
     def counted(self):
-        """What stands in the item of each client."""
+        """Returns the stored value of each client's counter."""
         get = lambda client: self.http.get_item(TableName=TABLE, Key={"id": {"S": client}}, ConsistentRead=True)  # noqa: E731
         return {client: int(get(client).get("Item", {"n": {"N": "0"}})["n"]["N"]) for client in self.processes}
 
     def stop(self):
-        """All calls of each client, when the last has ended."""
+        """Stops the clients, waits for them to exit, and returns each client's calls."""
         told = {client: process.communicate(timeout=70)[0] for client, process in self.processes.items()}
         return {client: json.loads(calls) for client, calls in told.items()}
 
@@ -90,7 +92,7 @@ class Counters:
 
 @pytest.fixture
 def started(tmp_path):
-    """Starts nodes of one test's own, which it may stop."""
+    """Starts dedicated nodes that the test may stop."""
     with contextlib.ExitStack() as ending:
 
         def start(count):
@@ -103,7 +105,7 @@ def started(tmp_path):
 
 @pytest.fixture
 def three_nodes(started):
-    """In place of those that the tests share."""
+    """Overrides the shared fixture with a dedicated cluster."""
     return started(3)
 
 
@@ -118,7 +120,7 @@ def failed(calls):
     return [call["error"] for call in calls if call["error"]]
 
 
-def test_no_client_notices_that_all_nodes_are_started_anew(three_nodes, counters):
+def test_rolling_restart_causes_no_dax_client_errors(three_nodes, counters):
     counters.start(three_nodes, three_nodes.client(node=1))
     for node in three_nodes.nodes:
         node.stop()
@@ -129,20 +131,20 @@ def test_no_client_notices_that_all_nodes_are_started_anew(three_nodes, counters
         assert max(call["ended"] - call["began"] for call in calls) < 5, client
 
 
-def test_little_is_lost_when_a_node_dies(three_nodes, counters):
+def test_dax_clients_recover_from_a_node_crash_without_losing_acknowledged_writes(three_nodes, counters):
     counters.start(three_nodes, three_nodes.client(node=1))
     three_nodes.nodes[0].kill()
     time.sleep(7)
     before = time.time() - 2
     for client, calls in counters.stop().items():
         good = len(calls) - len(failed(calls))
-        # Each of the four calls under way may have counted before its node died; the clients send them again.
+        # Each of the four in-flight calls may have been applied before its node died, and then retried by the client.
         assert good <= counters.counted()[client] <= good + len(failed(calls)) + 4, client
         assert failed(call for call in calls if call["began"] > before) == [], client
 
 
-def test_what_clients_remember_outlives_a_node(started):
-    """They ask once which number stands for an item's attribute names, and send only that from then on."""
+def test_cached_attribute_list_ids_stay_valid_after_a_node_failure(started):
+    """Clients request the ID of an item's attribute list once, and then send only the cached ID."""
     cluster = started(1)
     http = cluster.client()
     make_table(http)
@@ -160,7 +162,7 @@ def test_what_clients_remember_outlives_a_node(started):
         cluster.kill()
         clusters.start(cluster)
         after = {"id": {"S": "after"}} | values
-        wait_until(lambda: put(after) is not None, what="a client that has found the nodes again")
+        wait_until(lambda: put(after) is not None, what="the client to reconnect")
     assert http.get_item(TableName=TABLE, Key={"id": {"S": "after"}}, ConsistentRead=True)["Item"] == after
 
 
@@ -182,12 +184,15 @@ def disable_key(http, node, access_key):
 @pytest.mark.parametrize(
     ("change", "code"), [(deny_reading, "AccessDeniedException"), (disable_key, "UnrecognizedClientException")]
 )
-def test_who_may_no_longer_read_is_refused_at_once(three_nodes, change, code):
-    """Also on an open connection, and what the same client has read before."""
+def test_dax_rejects_reads_immediately_after_access_is_revoked(three_nodes, change, code):
+    """This also applies to open connections and to items that the client has read before."""
     make_table(three_nodes.client())
     node = three_nodes.nodes[0]
     access_key, secret_key = re.findall(r"AWS_(?:ACCESS_KEY_ID|SECRET_ACCESS_KEY)=(\S+)", keys(node, "create"))
-    settings = dax_clients.settings(three_nodes) | {"aws_access_key_id": access_key, "aws_secret_access_key": secret_key}
+    settings = dax_clients.settings(three_nodes) | {
+        "aws_access_key_id": access_key,
+        "aws_secret_access_key": secret_key,
+    }
     http = three_nodes.client(node=-1, access_key=access_key, secret_key=secret_key)
 
     def refusal(client):
@@ -204,12 +209,14 @@ def test_who_may_no_longer_read_is_refused_at_once(three_nodes, change, code):
         wait_until(lambda: refusal(dax) == code, 1, "a refusal by DAX")
 
 
-def test_all_clients_speak_tls(tmp_path, counters):
+def test_dax_clients_connect_over_tls(tmp_path, counters):
     certificate, key = tmp_path / "certificate.pem", tmp_path / "key.pem"
     made = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]
     named = ["-subj", "/CN=stator", "-addext", "subjectAltName=IP:127.0.0.1"]
     subprocess.run([*made, *named, "-out", certificate, "-keyout", key], check=True, capture_output=True)
-    cluster = clusters.accelerated(clusters.started_nodes(tmp_path, 1, "--tls-cert", str(certificate), "--tls-key", str(key)))
+    cluster = clusters.accelerated(
+        clusters.started_nodes(tmp_path, 1, "--tls-cert", str(certificate), "--tls-key", str(key))
+    )
     http = boto3.client(
         "dynamodb",
         endpoint_url=f"https://127.0.0.1:{cluster.nodes[0].port}",
@@ -229,7 +236,7 @@ def test_all_clients_speak_tls(tmp_path, counters):
         cluster.nodes[0].start()
         wait_until(is_ready, what="a node that serves HTTPS")
         trusted = {"SSL_CERT_FILE": str(certificate), "NODE_EXTRA_CA_CERTS": str(certificate)}
-        # The older one for Python cannot do it.
+        # Version 1 of the Python client does not support TLS.
         counters.start(cluster, http, [client for client in CLIENTS if "1.1.8" not in client], "daxs://", **trusted)
         for client, calls in counters.stop().items():
             assert failed(calls) == [], client

@@ -1,5 +1,7 @@
-"""python-dynamodb-lock: leases that are renewed, waited for, taken over when their owner is silent, and released. The table is
-one that it makes itself, with time to live."""
+"""python-dynamodb-lock: renewing, waiting for, releasing and taking over leases whose owner stopped renewing them.
+
+The library creates its own table, with TTL.
+"""
 
 import threading
 from datetime import timedelta
@@ -15,7 +17,7 @@ def milliseconds(count):
 
 @pytest.fixture
 def owner(aws, table_name):
-    """Makes a client that owns locks."""
+    """Creates lock clients."""
     clients = []
     resource = boto3.resource("dynamodb")
     DynamoDBLockClient.create_dynamodb_table(boto3.client("dynamodb"), table_name=table_name)
@@ -37,13 +39,13 @@ def owner(aws, table_name):
         client.close(release_locks=True)
 
 
-def test_a_lock_is_held_by_one_at_a_time(owner):
+def test_lock_has_only_one_owner_at_a_time(owner):
     ann, bob = owner("ann"), owner("bob")
     lock = ann.acquire_lock("door", additional_attributes={"why": "cleaning"})
     with pytest.raises(DynamoDBLockError) as error:
         bob.acquire_lock("door", retry_period=milliseconds(50), retry_timeout=milliseconds(200))
     assert error.value.code == DynamoDBLockError.ACQUIRE_TIMEOUT
-    # It is renewed while it is held.
+    # The lease is renewed while the lock is held.
     before = lock.record_version_number
     renewed = threading.Event()
     while lock.record_version_number == before and not renewed.wait(0.05):
@@ -53,7 +55,7 @@ def test_a_lock_is_held_by_one_at_a_time(owner):
         assert taken.owner_name == "bob"
 
 
-def test_counting_under_a_lock_loses_nothing(owner):
+def test_increments_under_a_lock_are_not_lost(owner):
     counted = []
 
     def count(name):

@@ -1,6 +1,6 @@
-"""Flask-Session: the sessions of a Flask application, in a table that the extension makes.
+"""Flask-Session: stores a Flask application's sessions in a table that the extension creates.
 
-It means to enable time to live, too, but never gets there: it swallows the AttributeError of its own call.
+The extension also tries to enable TTL, but its call raises an AttributeError, which it ignores.
 """
 
 import boto3
@@ -18,7 +18,7 @@ def application(table):
         SESSION_DYNAMODB=boto3.resource("dynamodb"),
         SESSION_DYNAMODB_TABLE=table,
         SESSION_PERMANENT=True,
-        # Else each request writes back what it has read, which may be older than what is there.
+        # Otherwise each request writes back the session that it read, which may be stale.
         SESSION_REFRESH_EACH_REQUEST=False,
     )
     Session(app)
@@ -41,7 +41,7 @@ def application(table):
     return app
 
 
-def test_sessions_outlive_the_application(aws, table_name):
+def test_flask_sessions_survive_an_application_restart(aws, table_name):
     app = application(table_name)
     visitor, other = app.test_client(), app.test_client()
     assert visitor.post("/cart/apple").json == ["apple"]

@@ -1,6 +1,6 @@
 """LangGraph with its checkpoints and its long-term memory in DynamoDB (langgraph-checkpoint-aws).
 
-Left out: semantic search (vector indexes), large checkpoints, which go to S3.
+Not tested: semantic search (vector indexes), and large checkpoints, which are stored in S3.
 """
 
 import operator
@@ -41,7 +41,7 @@ def graph(table):
 
 @pytest.fixture
 def checkpoints(aws, table_name):
-    """The table of the package's CloudFormation template."""
+    """The table defined in the package's CloudFormation template."""
     client = boto3.client("dynamodb")
     client.create_table(
         TableName=table_name,
@@ -58,12 +58,12 @@ def wait_for(table):
     return table
 
 
-def test_a_conversation_is_interrupted_and_goes_on_in_another_process(checkpoints):
+def test_langgraph_resumes_an_interrupted_conversation_in_another_process(checkpoints):
     thread = {"configurable": {"thread_id": "t1"}}
     first, _ = graph(checkpoints)
     reply = first.invoke({"said": ["ann"]}, thread)
     assert reply["said"] == ["ann", "hello, ann"]
-    # A graph made anew knows only what is in the table, which it reads without ConsistentRead.
+    # A new graph loads its state from the table, without ConsistentRead.
     second, saver = graph(checkpoints)
     eventually(lambda: second.get_state(thread), lambda state: state.next == ("ask",) and state.tasks[0].interrupts)
     reply = second.invoke(Command(resume="yes"), thread)
@@ -73,7 +73,7 @@ def test_a_conversation_is_interrupted_and_goes_on_in_another_process(checkpoint
     history = eventually(lambda: list(second.get_state_history(thread)), lambda states: len(states) == 4)
     assert [state.metadata["step"] for state in history] == [2, 1, 0, -1]
     assert len(list(second.get_state_history(thread, limit=2))) == 2
-    # Back to the moment of the question, and on from there on another branch.
+    # Go back to the checkpoint at the question, and continue from there on another branch.
     asked = next(state for state in history if state.next == ("ask",))
     branch = second.update_state(asked.config, {"said": ["again"]})
     eventually(lambda: second.get_state(branch), lambda state: state.next == ("ask",))
@@ -81,7 +81,8 @@ def test_a_conversation_is_interrupted_and_goes_on_in_another_process(checkpoint
     eventually(lambda: second.get_state(thread), lambda state: state.values["said"][-1] == "again" and state.interrupts)
     reply = second.invoke(Command(resume="no"), thread)
     assert reply["said"] == ["ann", "hello, ann", "again", "the answer is no"]
-    # It deletes what it finds without ConsistentRead, once: what this node has not applied yet would stay for ever.
+    # The library deletes the results of one eventually consistent read, so it would miss writes that this node has not
+    # applied yet.
     client = boto3.client("dynamodb")
     written = client.scan(TableName=checkpoints, ConsistentRead=True)["Count"]
     eventually(lambda: client.scan(TableName=checkpoints)["Count"], lambda count: count == written)
@@ -90,7 +91,7 @@ def test_a_conversation_is_interrupted_and_goes_on_in_another_process(checkpoint
     assert client.scan(TableName=checkpoints, ConsistentRead=True)["Count"] == 0
 
 
-def test_the_store_makes_its_table_and_remembers(aws, table_name):
+def test_langgraph_store_creates_its_table_and_persists_values(aws, table_name):
     store = DynamoDBStore(table_name=table_name, region_name=REGION, ttl={"default_ttl": 60})
     store.setup()
     wait_for(table_name)

@@ -1,4 +1,4 @@
-"""The ways of docs/guides/one-address.md, with the page's own programs, while the node in use dies; and `/localnodes`."""
+"""Runs the examples of docs/guides/one-address.md while the node in use dies, and tests `/localnodes`."""
 
 import contextlib
 import json
@@ -19,17 +19,18 @@ import pytest
 
 import cluster as clusters
 from cluster import REGION, ROOT_KEY, ROOT_SECRET, wait_until
-from pasting import steps
+from doc_runner import steps
 
 ROOT = Path(__file__).parents[3]
 PAGE = ROOT / "docs/guides/one-address.md"
-# A new block on the page needs a test. That of HAProxy is pasted whole in tests/packages, as it takes root and systemd.
+# Every code block on the page needs a test. The full HAProxy block runs in tests/packages, because it needs root and
+# systemd.
 BOTO3, JAVASCRIPT, RECORDS, HAPROXY, ALTERNATOR = (text.replace("10.0.0.", "127.0.0.") for _, text in steps(PAGE))
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 ZONES = ["left", "left", "right"]
 TABLE = "orders"
 SECONDS_MAX = 90
-# Follows a program of the page. The first error that the SDK lets through ends it.
+# Appended to an example from the page. It exits on the first error that the SDK does not retry.
 WRITING = f"""
 import itertools, sys, time
 for number in itertools.count():
@@ -37,7 +38,8 @@ for number in itertools.count():
     print(number, flush=True)
     time.sleep(0.02)
 """
-WRITING_JAVASCRIPT = """
+WRITING_JAVASCRIPT = (
+    """
 (async () => {
   for (let number = 0; ; number++) {
     await dynamodb.send(new PutItemCommand({ TableName: "%s", Item: { writer: { S: process.argv[1] }, number: { N: `${number}` } } }));
@@ -45,7 +47,9 @@ WRITING_JAVASCRIPT = """
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 })();
-""" % TABLE
+"""
+    % TABLE
+)
 
 
 def in_python(program):
@@ -54,12 +58,16 @@ def in_python(program):
 
 def in_javascript(program):
     imports = 'const { DynamoDBClient, PutItemCommand } = require("@aws-sdk/client-dynamodb");\n'
-    variables = [f"NODE_PATH={os.environ['STATOR_NODE_MODULES']}", "NODE_EXTRA_CA_CERTS=cert.pem", f"AWS_REGION={REGION}"]
+    variables = [
+        f"NODE_PATH={os.environ['STATOR_NODE_MODULES']}",
+        "NODE_EXTRA_CA_CERTS=cert.pem",
+        f"AWS_REGION={REGION}",
+    ]
     return ["env", *variables, os.environ["STATOR_NODE"], "-e", imports + program + WRITING_JAVASCRIPT]
 
 
 def get(url, context=None):
-    """Status and text; no status if nobody answers."""
+    """Returns the HTTP status and body. There is no status if the server does not respond."""
     try:
         with urllib.request.urlopen(url, timeout=10, context=context) as reply:
             return reply.status, reply.read().decode()
@@ -70,17 +78,24 @@ def get(url, context=None):
 
 
 class Machines:
-    """Three nodes as on three machines: an address each, the same port, HTTPS."""
+    """Three HTTPS nodes with separate addresses and the same port, as if on three machines."""
 
     def __init__(self, folder):
         self.folder, self.certificate, key = folder, folder / "cert.pem", folder / "key.pem"
         made = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"]
-        named = ["-subj", "/CN=stator", "-addext", "subjectAltName=DNS:db.example," + ",".join(f"IP:{host}" for host in HOSTS)]
+        named = [
+            "-subj",
+            "/CN=stator",
+            "-addext",
+            "subjectAltName=DNS:db.example," + ",".join(f"IP:{host}" for host in HOSTS),
+        ]
         subprocess.run([*made, *named, "-out", self.certificate, "-keyout", key], check=True, capture_output=True)
         self.context = ssl.create_default_context(cafile=self.certificate)
-        # Newer Pythons want extensions that a certificate of openssl's defaults does not have.
+        # Newer Python versions require certificate extensions that openssl does not add by default.
         self.context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        self.cluster = clusters.three_nodes(folder, "--localnodes", "--tls-cert", str(self.certificate), "--tls-key", str(key))
+        self.cluster = clusters.three_nodes(
+            folder, "--localnodes", "--tls-cert", str(self.certificate), "--tls-key", str(key)
+        )
         self.nodes, self.port = dict(zip(HOSTS, self.cluster.nodes)), self.cluster.nodes[0].port
         for (host, node), zone in zip(self.nodes.items(), ZONES):
             node.arguments[node.arguments.index("--listen") + 1] = f"{host}:{self.port}"
@@ -103,32 +118,36 @@ class Machines:
             node.process.send_signal(signal.SIGCONT)
         for host in HOSTS:
             self.lists(host, HOSTS)
-        # Else the next node that is killed may take a majority with it.
-        wait_until(self.is_well, SECONDS_MAX, "a cluster that is well")
+        # Otherwise killing the next node could leave a Raft group without a majority.
+        wait_until(self.is_healthy, SECONDS_MAX, "a healthy cluster")
 
-    def is_well(self):
+    def is_healthy(self):
         asked = [clusters.binary(), "status", "--data", self.cluster.nodes[0].data]
         return subprocess.run(asked, capture_output=True, timeout=SECONDS_MAX).returncode == 0
 
     def client(self, host):
         key = {"aws_access_key_id": ROOT_KEY, "aws_secret_access_key": ROOT_SECRET}
-        return boto3.client("dynamodb", REGION, endpoint_url=f"https://{host}:{self.port}", verify=str(self.certificate), **key)
+        return boto3.client(
+            "dynamodb", REGION, endpoint_url=f"https://{host}:{self.port}", verify=str(self.certificate), **key
+        )
 
     def writes(self, host):
-        """How many have come to that node from clients."""
+        """Returns the number of PutItem requests that the node has received from clients."""
         status, text = self.get(host, "/metrics")
         assert status == 200, text
-        return sum(map(int, re.findall(r'^stator_gateway_requests_total{operation="PutItem".* (\d+)$', text, re.MULTILINE)))
+        return sum(
+            map(int, re.findall(r'^stator_gateway_requests_total{operation="PutItem".* (\d+)$', text, re.MULTILINE))
+        )
 
     def in_use(self, writer):
-        """The host that gets most of the next writes."""
+        """Returns the host that receives most of the next writes."""
         before = {host: self.writes(host) for host in HOSTS}
         writer.goes_on()
         return max(HOSTS, key=lambda host: self.writes(host) - before[host])
 
 
 class Writer:
-    """An application that writes one item after the other."""
+    """An application that writes items sequentially."""
 
     def __init__(self, machines, name, command):
         self.machines, self.name = machines, name
@@ -137,7 +156,9 @@ class Writer:
         variables |= {"AWS_ACCESS_KEY_ID": ROOT_KEY, "AWS_SECRET_ACCESS_KEY": ROOT_SECRET, "AWS_DEFAULT_REGION": REGION}
         variables |= {"AWS_CONFIG_FILE": os.devnull, "no_proxy": "*"}
         with self.output.open("w") as output, self.errors.open("w") as errors:
-            self.process = subprocess.Popen([*command, name], cwd=machines.folder, env=variables, stdout=output, stderr=errors)
+            self.process = subprocess.Popen(
+                [*command, name], cwd=machines.folder, env=variables, stdout=output, stderr=errors
+            )
 
     def __enter__(self):
         return self
@@ -178,11 +199,16 @@ def started(tmp_path_factory):
         client.create_table(
             TableName=TABLE,
             KeySchema=[{"AttributeName": "writer", "KeyType": "HASH"}, {"AttributeName": "number", "KeyType": "RANGE"}],
-            AttributeDefinitions=[{"AttributeName": "writer", "AttributeType": "S"}, {"AttributeName": "number", "AttributeType": "N"}],
+            AttributeDefinitions=[
+                {"AttributeName": "writer", "AttributeType": "S"},
+                {"AttributeName": "number", "AttributeType": "N"},
+            ],
             BillingMode="PAY_PER_REQUEST",
         )
         for host in HOSTS:
-            machines.client(host).get_waiter("table_exists").wait(TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": SECONDS_MAX})
+            machines.client(host).get_waiter("table_exists").wait(
+                TableName=TABLE, WaiterConfig={"Delay": 1, "MaxAttempts": SECONDS_MAX}
+            )
         yield machines
     finally:
         machines.cluster.kill()
@@ -196,19 +222,19 @@ def machines(started):
 
 @contextlib.contextmanager
 def haproxy(machines):
-    """With the file that we ship and the page's variables, as it says for a try without root. Gives its address."""
+    """Runs HAProxy without root as the page describes, using the shipped configuration. Yields its address."""
     program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
     assert program, "HAProxy is missing: setup/packages installs it"
     (port,), configuration = clusters.free_ports(1), ROOT / "deploy/haproxy/haproxy.cfg"
     lines = re.search(r"echo '(.*)'", HAPROXY.replace(":8000", f":{machines.port}"), re.DOTALL)[1].splitlines()
     variables = dict(line.split("=") for line in lines) | {"LISTEN": f"127.0.0.1:{port}"}
     del variables["RUN_AS"]
-    # For one that is missing, HAProxy would call an address outside of this machine.
+    # If a variable were missing, HAProxy would connect to a default address outside this machine.
     assert set(variables) == set(re.findall(r"\$\{(\w+)-", configuration.read_text()))
     process = subprocess.Popen([program, "-db", "-f", configuration], env=variables)
 
     def serves():
-        assert process.poll() is None, "HAProxy has ended"
+        assert process.poll() is None, "HAProxy has exited"
         return get(f"https://127.0.0.1:{port}/readyz", machines.context)[0] == 200
 
     try:
@@ -220,25 +246,25 @@ def haproxy(machines):
 
 
 def resolving(folder):
-    """A command in front of another one, for which alone db.example has the nodes' addresses."""
+    """Returns a command prefix that makes db.example resolve to the nodes' addresses, for that command only."""
     records = re.findall(r"^(\S+)\. +\d+ +IN +A +(\S+)$", RECORDS, re.MULTILINE)
     assert records == [("db.example", host) for host in HOSTS]
     (folder / "hosts").write_text("".join(f"{host} {name}\n" for name, host in records))
-    # Without `multi`, glibc gives only a name's first address in that file.
+    # Without `multi`, glibc returns only the first address of a name in the hosts file.
     script = f'mount --bind "{folder}/hosts" /etc/hosts && exec env RESOLV_MULTI=on "$@"'
     return ["unshare", "--map-root-user", "--mount", "sh", "-c", script, "sh"]
 
 
-def test_boto3_takes_the_next_address_of_a_name(machines):
+def test_boto3_fails_over_to_the_next_dns_address(machines):
     wrapper = resolving(machines.folder)
     tried = subprocess.run([*wrapper, "getent", "ahosts", "db.example"], capture_output=True, text=True)
     if not all(host in tried.stdout for host in HOSTS):
-        pytest.skip(f"this machine gives no process an /etc/hosts of its own: {tried.stderr}")
+        pytest.skip(f"cannot give a process a private /etc/hosts: {tried.stderr}")
     with Writer(machines, "dns", wrapper + in_python(BOTO3.replace("8000", str(machines.port)))) as writer:
         writer.outlives(machines.in_use(writer))
 
 
-def test_haproxy_passes_over_a_dead_node(machines):
+def test_haproxy_skips_a_dead_node(machines):
     with haproxy(machines) as address:
         python, javascript = (program.replace("db.example:8000", address) for program in (BOTO3, JAVASCRIPT))
         with Writer(machines, "haproxy-python", in_python(python)) as writer:
@@ -248,47 +274,53 @@ def test_haproxy_passes_over_a_dead_node(machines):
             writer.outlives(machines.in_use(writer))
 
 
-def test_javascript_gives_up_on_a_node_that_never_answers(started):
+def test_javascript_sdk_times_out_on_an_unresponsive_node(started):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         program = JAVASCRIPT.replace("db.example:8000", f"127.0.0.1:{silent.getsockname()[1]}")
-        hasty = program.replace("requestTimeout: 10000", "requestTimeout: 100").replace("maxAttempts: 10", "maxAttempts: 2")
+        hasty = program.replace("requestTimeout: 10000", "requestTimeout: 100").replace(
+            "maxAttempts: 10", "maxAttempts: 2"
+        )
         with Writer(started, "javascript-hung", in_javascript(hasty)) as writer:
             assert writer.process.wait(SECONDS_MAX) != 0
             assert "TimeoutError" in writer.errors.read_text() and "attempts: 2" in writer.errors.read_text()
 
 
-def test_haproxy_takes_clients_off_a_node_that_hangs(machines):
+def test_haproxy_closes_connections_to_a_hung_node(machines):
     with haproxy(machines) as address:
         program = BOTO3.replace("db.example:8000", address)
-        # This client would wait longer than the test does: HAProxy has to end its connection.
+        # This client's timeout is longer than the test's, so HAProxy must close the connection.
         patient = program.replace("read_timeout=10", "read_timeout=3600")
         assert patient != program
         with Writer(machines, "haproxy-hung", in_python(patient)) as writer:
             writer.outlives(machines.in_use(writer), signal.SIGSTOP)
 
 
-def test_alternator_client_finds_all_nodes_and_outlives_the_one_that_it_was_given(machines):
+def test_alternator_client_discovers_all_nodes_and_survives_losing_its_seed(machines):
     program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}", ALTERNATOR).replace("8000", str(machines.port))
     before = {host: machines.writes(host) for host in HOSTS}
     with Writer(machines, "alternator", in_python(program)) as writer:
         writer.goes_on()
-        wait_until(lambda: all(machines.writes(host) > before[host] for host in HOSTS), SECONDS_MAX, "writes at each node")
+        wait_until(
+            lambda: all(machines.writes(host) > before[host] for host in HOSTS), SECONDS_MAX, "writes at each node"
+        )
         writer.outlives(HOSTS[0])
 
 
-def test_alternator_client_stays_in_the_zone_that_it_is_given(machines):
+def test_alternator_client_stays_in_its_configured_zone(machines):
     (scope,) = re.findall(r"`(routing_scope=.*?)`", PAGE.read_text())
-    program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}, {scope}", ALTERNATOR).replace("8000", str(machines.port))
+    program = re.sub(r"seed_hosts=\[.*\]", f"seed_hosts={HOSTS[:1]}, {scope}", ALTERNATOR).replace(
+        "8000", str(machines.port)
+    )
     names = f"from alternator import RackScope\nREGION, ZONE = {REGION!r}, {ZONES[2]!r}\n"
     before = {host: machines.writes(host) for host in HOSTS}
     with Writer(machines, "alternator-zone", in_python(names + program)) as writer:
         writer.goes_on()
         wait_until(lambda: machines.writes(HOSTS[2]) > before[HOSTS[2]] + 30, SECONDS_MAX, "writes in the zone")
-    # The seed may get the first ones. This node is neither a seed nor in the zone.
+    # The seed node may receive the first writes. This node is neither a seed nor in the zone.
     assert machines.writes(HOSTS[1]) == before[HOSTS[1]]
 
 
-def test_localnodes_lists_the_living_nodes_by_zone_and_region(machines):
+def test_localnodes_lists_live_nodes_by_zone_and_region(machines):
     first, second, third = HOSTS
     machines.lists(first, HOSTS, f"?dc={REGION}")
     machines.lists(first, [], "?dc=eu-west-1")
@@ -306,10 +338,12 @@ def test_localnodes_is_an_unknown_path_without_the_flag(three_nodes):
 
 
 @pytest.mark.parametrize("flags", [[], ["--advertise", "db.example:8000"]])
-def test_localnodes_refuses_a_node_that_clients_would_know_by_a_name(tmp_path, flags):
+def test_localnodes_flag_is_rejected_if_the_node_advertises_a_host_name(tmp_path, flags):
     name = "db.example" if flags else socket.gethostname()
     listening = ["--listen", "0.0.0.0:0", "--insecure-http", "--peer-listen", "127.0.0.1:0"]
     command = [clusters.binary(), "start", "--data", tmp_path, "--memory", "512MiB", "--localnodes", *listening, *flags]
     done = subprocess.run(command, capture_output=True, text=True, timeout=SECONDS_MAX)
     assert done.returncode != 0
-    assert re.search(rf"--localnodes: .* would be {re.escape(name)}:\d+ to them. Give --advertise IP:PORT", done.stderr), done.stderr
+    assert re.search(
+        rf"--localnodes: .* would be advertised as {re.escape(name)}:\d+ to them. Give --advertise IP:PORT", done.stderr
+    ), done.stderr

@@ -1,4 +1,4 @@
-"""AWS Lambda Powertools: a function that takes each record of a stream by its batch processor, and has those that fail come again."""
+"""AWS Lambda Powertools: a function handles stream records with the batch processor, and failed records are retried."""
 
 import io
 import sys
@@ -12,7 +12,7 @@ import pytest
 from eventual import eventually
 from test_functions import ROLE
 
-# Counts how often each record came. It fails as often as it says itself.
+# Counts the deliveries of each record. A record's `fails` attribute sets how many of them fail.
 COUNTING = """
 import os
 
@@ -47,9 +47,15 @@ def make_table(aws):
 
     def make(name, **more):
         database.create_table(
-            TableName=name, BillingMode="PAY_PER_REQUEST",
-            AttributeDefinitions=[{"AttributeName": "id", "AttributeType": "S"}, {"AttributeName": "number", "AttributeType": "N"}],
-            KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "number", "KeyType": "RANGE"}], **more)
+            TableName=name,
+            BillingMode="PAY_PER_REQUEST",
+            AttributeDefinitions=[
+                {"AttributeName": "id", "AttributeType": "S"},
+                {"AttributeName": "number", "AttributeType": "N"},
+            ],
+            KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "number", "KeyType": "RANGE"}],
+            **more,
+        )
         database.get_waiter("table_exists").wait(TableName=name, WaiterConfig={"Delay": 1})
         return boto3.resource("dynamodb").Table(name)
 
@@ -57,7 +63,7 @@ def make_table(aws):
 
 
 def package(code):
-    """A zip with the function and the packages that it needs, as `pip install --target` would lay them."""
+    """Builds a zip of the function and its dependencies, laid out as by `pip install --target`."""
     packages = Path(aws_lambda_powertools.__file__).parents[1]
     memory = io.BytesIO()
     with zipfile.ZipFile(memory, "w", zipfile.ZIP_DEFLATED) as archive:
@@ -69,25 +75,37 @@ def package(code):
     return memory.getvalue()
 
 
-def test_records_that_fail_come_again(make_table, table_name):
+def test_powertools_failed_records_are_redelivered(make_table, table_name):
     orders = make_table(table_name, StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"})
     counts = make_table(f"{table_name}-counts")
-    # Of one hash key: one shard has them all, in their order.
+    # All items share a partition key, so one shard has all records in order.
     for number, fails in enumerate(FAILS):
         orders.put_item(Item={"id": "orders", "number": number, "fails": fails})
     functions = boto3.client("lambda")
     functions.create_function(
-        FunctionName=table_name, Runtime=f"python3.{sys.version_info.minor}", Handler="app.handle", Role=ROLE,
-        Code={"ZipFile": package(COUNTING)}, Timeout=30, MemorySize=256, Environment={"Variables": {"COUNTS": counts.name}})
+        FunctionName=table_name,
+        Runtime=f"python3.{sys.version_info.minor}",
+        Handler="app.handle",
+        Role=ROLE,
+        Code={"ZipFile": package(COUNTING)},
+        Timeout=30,
+        MemorySize=256,
+        Environment={"Variables": {"COUNTS": counts.name}},
+    )
     mapping = functions.create_event_source_mapping(
-        FunctionName=table_name, EventSourceArn=orders.latest_stream_arn, StartingPosition="TRIM_HORIZON",
-        FunctionResponseTypes=["ReportBatchItemFailures"])
+        FunctionName=table_name,
+        EventSourceArn=orders.latest_stream_arn,
+        StartingPosition="TRIM_HORIZON",
+        FunctionResponseTypes=["ReportBatchItemFailures"],
+    )
 
     def came():
-        found = counts.query(KeyConditionExpression="id = :id", ExpressionAttributeValues={":id": "counts"}, ConsistentRead=True)
+        found = counts.query(
+            KeyConditionExpression="id = :id", ExpressionAttributeValues={":id": "counts"}, ConsistentRead=True
+        )
         return [int(item["came"]) for item in found["Items"]]
 
     found = eventually(came, lambda came: len(came) == len(FAILS) and min(came[4:]) > max(FAILS))
-    assert max(found[:4]) < min(found[4:]), "what lies before the first that fails is not done again"
+    assert max(found[:4]) < min(found[4:]), "records before the first failure must not be retried"
     functions.delete_event_source_mapping(UUID=mapping["UUID"])
     functions.delete_function(FunctionName=table_name)

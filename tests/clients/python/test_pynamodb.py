@@ -1,4 +1,4 @@
-"""PynamoDB: models that make their own table and indexes, conditions, versions, batches, pages, transactions, expiry."""
+"""PynamoDB: table and index creation, conditions, versioning, batches, pagination, transactions and TTL."""
 
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
@@ -34,7 +34,7 @@ class Place(MapAttribute):
 
 
 def models(table, host):
-    """Models of a table's own, as PynamoDB has them: their table is a member of their class."""
+    """Defines new model classes for a table, because PynamoDB stores the table name in the class."""
 
     class Settings:
         table_name = table
@@ -90,13 +90,13 @@ def models(table, host):
 
 @pytest.fixture
 def library(aws, cluster):
-    """Models and their table, which all tests against a cluster share."""
+    """Models and their table, shared by all tests on the same cluster."""
     library = models("library", cluster.nodes[-1].endpoint)
     library.Book.create_table(wait=True)
     return library
 
 
-def test_a_model_makes_its_table_and_drops_it(aws, cluster, table_name):
+def test_pynamodb_model_creates_and_deletes_its_table(aws, cluster, table_name):
     Book = models(table_name, cluster.nodes[-1].endpoint).Book
     assert not Book.exists()
     Book.create_table(wait=True)
@@ -108,7 +108,7 @@ def test_a_model_makes_its_table_and_drops_it(aws, cluster, table_name):
     assert not Book.exists()
 
 
-def test_a_model_whose_items_expire_makes_its_table(aws, cluster, table_name):
+def test_pynamodb_model_with_ttl_creates_its_table(aws, cluster, table_name):
     name = table_name
 
     class Visit(Model):
@@ -127,7 +127,7 @@ def test_a_model_whose_items_expire_makes_its_table(aws, cluster, table_name):
     eventually(lambda: Visit.count(consistent_read=True), lambda count: count == 0)
 
 
-def test_an_item_is_saved_read_updated_and_deleted(library):
+def test_pynamodb_saves_reads_updates_and_deletes_an_item(library):
     Book = library.Book
     book = Book(
         "sea",
@@ -175,7 +175,7 @@ def test_an_item_is_saved_read_updated_and_deleted(library):
         Book.get("sea", "Moby-Dick", consistent_read=True)
 
 
-def test_batches_pages_and_indexes(library):
+def test_pynamodb_batches_pagination_and_indexes_work(library):
     Book = library.Book
     titles = [f"t{number:03}" for number in range(60)]
     with Book.batch_write() as batch:
@@ -208,7 +208,7 @@ def test_batches_pages_and_indexes(library):
     assert Book.count("land", consistent_read=True) == 0
 
 
-def test_versions_are_checked(library):
+def test_pynamodb_checks_item_versions(library):
     Loan = library.Loan
     loan = Loan("sea", "Moby-Dick", until=timedelta(days=3))
     loan.save()
@@ -223,7 +223,7 @@ def test_versions_are_checked(library):
     loan.delete()
 
 
-def test_transactions(library):
+def test_pynamodb_transactions_work(library):
     Book, connection = library.Book, library.connection
     with TransactWrite(connection=connection, client_request_token="both-books") as transaction:
         transaction.save(Book("air", "one"), condition=Book.title.does_not_exist())

@@ -1,4 +1,4 @@
-//! What breaks on real processes, and what must stand all the same: whatever was acknowledged.
+//! Fault injection tests on real processes. Every acknowledged write must survive the faults.
 
 mod disk;
 mod kill;
@@ -6,7 +6,7 @@ mod network;
 mod pause;
 mod tables;
 
-/// Writers of a test that says no other number.
+/// Default number of concurrent writers.
 const WRITERS: usize = 8;
-/// Bytes of an item, about.
+/// Approximate item size in bytes.
 const PADDING_BYTES: usize = 1000;

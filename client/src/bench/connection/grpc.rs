@@ -1,4 +1,4 @@
-//! gRPC over HTTP/2 without TLS: hyper's own client, no pool.
+//! A gRPC client over HTTP/2 without TLS. It uses hyper's client directly, without a connection pool.
 
 use super::{REFUSAL_BYTES_MAX, Reply};
 use bytes::{Buf, Bytes};
@@ -28,15 +28,15 @@ impl Grpc {
         self.sender.ready().await?;
         let (head, body) = self.sender.send_request(request).await?.into_parts();
         let keep_bytes_max = if head.status == StatusCode::OK { keep_bytes_max } else { REFUSAL_BYTES_MAX };
-        let Read { body_bytes, kept, trailers } = read(body, keep_bytes_max).await?;
+        let ResponseBody { body_bytes, kept, trailers } = read(body, keep_bytes_max).await?;
         if head.status != StatusCode::OK {
             let body = String::from_utf8_lossy(&kept).into_owned();
             return Ok(Reply::Refused { status: head.status.as_u16(), body });
         }
-        // The trailers say how it went, or the headers if there is no body.
+        // The gRPC status is in the trailers, or in the headers if the reply has no body.
         match refusal(trailers.as_ref().unwrap_or(&head.headers)) {
             Some((status, body)) => Ok(Reply::Refused { status, body }),
-            None => Ok(Reply::Good { body_bytes, kept }),
+            None => Ok(Reply::Success { body_bytes, kept }),
         }
     }
 }
@@ -47,14 +47,14 @@ impl Drop for Grpc {
     }
 }
 
-struct Read {
+struct ResponseBody {
     body_bytes: usize,
     kept: Vec<u8>,
     trailers: Option<HeaderMap>,
 }
 
-async fn read(mut body: Incoming, keep_bytes_max: usize) -> Result<Read, hyper::Error> {
-    let mut read = Read { body_bytes: 0, kept: Vec::new(), trailers: None };
+async fn read(mut body: Incoming, keep_bytes_max: usize) -> Result<ResponseBody, hyper::Error> {
+    let mut read = ResponseBody { body_bytes: 0, kept: Vec::new(), trailers: None };
     while let Some(frame) = body.frame().await {
         match frame?.into_data() {
             Ok(data) => {
@@ -74,7 +74,7 @@ fn refusal(headers: &HeaderMap) -> Option<(u16, String)> {
         Some("0") => None,
         status => {
             let status = status.and_then(|status| status.parse().ok()).unwrap_or(u16::MAX);
-            Some((status, text("grpc-message").unwrap_or("no grpc-status came").to_owned()))
+            Some((status, text("grpc-message").unwrap_or("the reply has no grpc-status").to_owned()))
         }
     }
 }

@@ -1,7 +1,8 @@
-//! HTTP/1.1 as far as load needs it: one write a request, replies that announce their length, bodies counted where they arrive.
+//! A minimal HTTP/1.1 client for load generation. It does one write per request, requires a Content-Length in replies,
+//! and counts body bytes in the read buffer.
 //!
-//! hyper's client would do, but it keeps a task, two channels and header maps a connection, and then the generator costs twice
-//! as much CPU time: time that it takes from whom it measures, on the same machine.
+//! hyper's client would work, but it keeps a task, two channels and header maps per connection. That doubles the load
+//! generator's CPU time, which is then unavailable to a server on the same machine.
 
 use super::{REFUSAL_BYTES_MAX, Reply};
 use std::io::{self, ErrorKind};
@@ -10,41 +11,43 @@ use tokio::{
     net::TcpStream,
 };
 
-/// A reply's head must fit; of longer bodies so much is read at once.
+/// Size of the read buffer. A reply's head must fit in it. Longer bodies are read in chunks of this size.
 const BUFFER_BYTES: usize = 64 * 1024;
 const HEADERS_MAX: usize = 64;
 
 pub struct Http1 {
     stream: TcpStream,
     buffer: Box<[u8]>,
-    /// Whether the peer will take another request.
-    pub lasts: bool,
+    /// Whether the server keeps the connection open for another request.
+    pub keep_alive: bool,
 }
 
-/// The head of a reply: its own length, and what it says.
+/// The parsed head of an HTTP reply, including its length in bytes.
 #[derive(PartialEq, Eq, Debug)]
 struct Head {
     head_bytes: usize,
     status: u16,
     body_bytes: usize,
-    lasts: bool,
+    keep_alive: bool,
 }
 
 impl Http1 {
     pub fn new(stream: TcpStream) -> Http1 {
-        Http1 { stream, buffer: vec![0; BUFFER_BYTES].into(), lasts: true }
+        Http1 { stream, buffer: vec![0; BUFFER_BYTES].into(), keep_alive: true }
     }
 
-    /// Sends head and body, and reads the reply to its end.
+    /// Sends a request (head and body) and reads the whole reply.
     pub async fn exchange(&mut self, request: &[u8], keep_bytes_max: usize) -> io::Result<Reply> {
         self.stream.write_all(request).await?;
-        let (Head { head_bytes, status, body_bytes, lasts }, mut filled) = self.head().await?;
-        self.lasts = lasts;
+        let (Head { head_bytes, status, body_bytes, keep_alive }, mut filled) = self.head().await?;
+        self.keep_alive = keep_alive;
         let keep_bytes_max = if status == 200 { keep_bytes_max } else { REFUSAL_BYTES_MAX };
         let (mut kept, mut from, mut left) = (Vec::new(), head_bytes, body_bytes);
         loop {
             let part = self.buffer.get(from..filled).unwrap_or_default();
-            left = left.checked_sub(part.len()).ok_or_else(|| invalid("more came than was announced"))?;
+            left = left
+                .checked_sub(part.len())
+                .ok_or_else(|| invalid("the reply body is longer than its Content-Length"))?;
             kept.extend(part.iter().take(keep_bytes_max - kept.len()));
             if left == 0 {
                 break;
@@ -52,12 +55,12 @@ impl Http1 {
             (from, filled) = (0, self.read(0).await?);
         }
         match status {
-            200 => Ok(Reply::Good { body_bytes, kept }),
+            200 => Ok(Reply::Success { body_bytes, kept }),
             status => Ok(Reply::Refused { status, body: String::from_utf8_lossy(&kept).into_owned() }),
         }
     }
 
-    /// The head, and how much of the buffer is filled.
+    /// Reads the head of the reply. Returns it with the number of bytes in the buffer.
     async fn head(&mut self) -> io::Result<(Head, usize)> {
         let mut filled = 0;
         loop {
@@ -71,7 +74,7 @@ impl Http1 {
         }
     }
 
-    /// Reads behind what is there, and says how much is there then.
+    /// Reads more bytes into the buffer after the first `filled`, and returns the new number of bytes in the buffer.
     async fn read(&mut self, filled: usize) -> io::Result<usize> {
         match self.stream.read(self.buffer.get_mut(filled..).unwrap_or_default()).await? {
             0 => Err(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed")),
@@ -80,22 +83,22 @@ impl Http1 {
     }
 }
 
-/// `None`: the head is not whole yet.
+/// Parses the head of a reply. Returns `None` if the head is still incomplete.
 fn parse(bytes: &[u8]) -> io::Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let status = response.parse(bytes).map_err(|error| invalid(&error.to_string()))?;
     let (httparse::Status::Complete(head_bytes), Some(status)) = (status, response.code) else { return Ok(None) };
-    let (mut body_bytes, mut lasts) = (None, true);
+    let (mut body_bytes, mut keep_alive) = (None, true);
     for header in response.headers {
         if header.name.eq_ignore_ascii_case("content-length") {
             body_bytes = std::str::from_utf8(header.value).ok().and_then(|value| value.trim().parse().ok());
         } else if header.name.eq_ignore_ascii_case("connection") {
-            lasts = !header.value.eq_ignore_ascii_case(b"close");
+            keep_alive = !header.value.eq_ignore_ascii_case(b"close");
         }
     }
-    let body_bytes = body_bytes.ok_or_else(|| invalid("a reply without a Content-Length is not understood"))?;
-    Ok(Some(Head { head_bytes, status, body_bytes, lasts }))
+    let body_bytes = body_bytes.ok_or_else(|| invalid("replies without a Content-Length are not supported"))?;
+    Ok(Some(Head { head_bytes, status, body_bytes, keep_alive }))
 }
 
 fn invalid(reason: &str) -> io::Error {
@@ -107,35 +110,37 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// What is made of a peer's answer that comes in these pieces: status and length of the body, or `None` for an error.
-    async fn check(pieces: &'static [&'static str]) -> Option<(u16, usize, bool)> {
+    /// Reads a reply that arrives in the given chunks. Returns its status, body length and keep-alive flag, or `None`
+    /// on an error.
+    async fn check(chunks: &'static [&'static str]) -> Option<(u16, usize, bool)> {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("it listens");
-        let (mut peer, _) = listener.accept().await.expect("it was connected");
-        peer.set_nodelay(true).expect("a socket");
+        let stream =
+            TcpStream::connect(listener.local_addr().expect("bound")).await.expect("the listener accepts connections");
+        let (mut peer, _) = listener.accept().await.expect("the client has connected");
+        peer.set_nodelay(true).expect("TCP_NODELAY can be set");
         let writer = tokio::spawn(async move {
-            let mut asked = [0; 3];
-            peer.read_exact(&mut asked).await.expect("the request");
-            for piece in pieces {
-                peer.write_all(piece.as_bytes()).await.expect("the reader waits");
+            let mut request_bytes = [0; 3];
+            peer.read_exact(&mut request_bytes).await.expect("the client sends a request");
+            for chunk in chunks {
+                peer.write_all(chunk.as_bytes()).await.expect("the client is still reading");
                 tokio::task::yield_now().await;
             }
         });
-        let mut line = Http1::new(stream);
-        let reply = line.exchange(b"ask", 4).await;
-        writer.await.expect("no panic");
+        let mut connection = Http1::new(stream);
+        let reply = connection.exchange(b"ask", 4).await;
+        writer.await.expect("the writer task does not panic");
         match reply.ok()? {
-            Reply::Good { body_bytes, kept } => {
+            Reply::Success { body_bytes, kept } => {
                 assert!(kept.len() <= 4);
-                Some((200, body_bytes, line.lasts))
+                Some((200, body_bytes, connection.keep_alive))
             }
-            Reply::Refused { status, body } => Some((status, body.len(), line.lasts)),
+            Reply::Refused { status, body } => Some((status, body.len(), connection.keep_alive)),
         }
     }
 
     #[tokio::test]
-    async fn replies_are_read_however_they_come() {
-        for (pieces, expected) in [
+    async fn fragmented_replies_are_read_and_malformed_ones_rejected() {
+        for (chunks, expected) in [
             (&["HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"] as &[&str], Some((200, 5, true))),
             (&["HTTP/1.1 20", "0 OK\r\ncontent-length:5\r", "\n\r\nhe", "llo"], Some((200, 5, true))),
             (&["HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"], Some((200, 0, false))),
@@ -146,7 +151,7 @@ mod tests {
             (&["SSH-2.0-x\r\n"], None),
             (&[], None),
         ] {
-            assert_eq!(check(pieces).await, expected, "{pieces:?}");
+            assert_eq!(check(chunks).await, expected, "{chunks:?}");
         }
     }
 }

@@ -1,6 +1,7 @@
-//! The function of `totals.py` in Rust: adds what each new order is worth to its customer's total.
+//! The Rust version of the function in `totals.py`: adds the amount of each new order to its customer's total.
 //!
-//! A batch may come twice, so each order is counted under its own id, in one transaction with the total.
+//! A batch may be delivered twice. To count each order only once, a marker item with the order's ID is written in the
+//! same transaction as the total.
 
 use aws_config::BehaviorVersion;
 use aws_lambda_events::{
@@ -30,7 +31,7 @@ struct Totals {
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    // A function reaches Stator by HTTP on its own machine, so this client comes without TLS.
+    // Functions reach Stator over plain HTTP on the local machine, so this client is built without TLS.
     let http = aws_smithy_http_client::Builder::new().build_http();
     let config = aws_config::defaults(BehaviorVersion::latest()).http_client(http).load().await;
     let totals = &Totals { database: Client::new(&config), table: std::env::var("TOTALS")? };
@@ -42,8 +43,8 @@ impl Totals {
         let mut response = DynamoDbEventResponse::default();
         for record in event.records {
             let number = record.change.sequence_number.clone();
-            if let Err(error) = self.take(record).await {
-                // From here on the batch is tried again.
+            if let Err(error) = self.process_record(record).await {
+                // Report this record as failed, so that the batch is retried starting from it.
                 println!("order not counted: {error}");
                 let mut failure = DynamoDbBatchItemFailure::default();
                 failure.item_identifier = number;
@@ -54,7 +55,7 @@ impl Totals {
         Ok(response)
     }
 
-    async fn take(&self, record: EventRecord) -> Result<(), Error> {
+    async fn process_record(&self, record: EventRecord) -> Result<(), Error> {
         if record.event_name == "INSERT" {
             self.count(serde_dynamo::from_item(record.change.new_image)?).await?;
         }
@@ -83,7 +84,7 @@ impl Totals {
     }
 }
 
-/// The order came before.
+/// Returns whether the transaction was cancelled because the order had already been counted.
 fn is_counted(cancelled: &TransactionCanceledException) -> bool {
     cancelled.cancellation_reasons().first().and_then(CancellationReason::code) == Some("ConditionalCheckFailed")
 }

@@ -1,66 +1,69 @@
-//! Cuts, delays and losses between nodes, whichever way the nodes are joined.
+//! Network partitions, delay and packet loss between nodes, with either proxies or network namespaces.
 
-use super::{Cluster, PLACES_MAX};
+use super::{Cluster, NODES_MAX};
 use crate::error::Error;
-use stator_links::{Effect, Links, Place, Rule};
+use stator_links::{Endpoint, FaultStats, Links, Rule};
 use std::{collections::BTreeMap, time::Duration};
 
-/// What happens between some pairs of nodes.
+/// A network fault that can be applied to pairs of nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Trouble {
-    Cut,
+pub enum NetworkFault {
+    Partition,
     Delay { ms: u64 },
     Loss,
 }
 
-impl Trouble {
+impl NetworkFault {
     fn rule(self) -> Rule {
         match self {
-            Trouble::Cut => Rule { cut: true, ..Rule::default() },
-            Trouble::Delay { ms } => {
+            NetworkFault::Partition => Rule { blocked: true, ..Rule::default() },
+            NetworkFault::Delay { ms } => {
                 let delay = Duration::from_millis(ms);
                 Rule { delay, jitter: delay, ..Rule::default() }
             }
-            Trouble::Loss => Rule { lost_per_mille: 200, ..Rule::default() },
+            NetworkFault::Loss => Rule { lost_per_mille: 200, ..Rule::default() },
         }
     }
 }
 
 impl Cluster {
-    /// Brings trouble to all that the first of each pair sends to the second, instead of what there was before.
-    pub fn trouble(&mut self, trouble: Trouble, pairs: &[(usize, usize)]) -> Result<(), Error> {
+    /// Applies a fault to the traffic from the first to the second node of each pair. With proxies, it replaces any
+    /// earlier fault.
+    pub fn network_fault(&mut self, network_fault: NetworkFault, pairs: &[(usize, usize)]) -> Result<(), Error> {
         let Some(bridge) = &mut self.bridge else {
-            let pairs = pairs.iter().map(|(from, to)| ((Place::Node(*from), Place::Node(*to)), trouble.rule()));
+            let pairs =
+                pairs.iter().map(|(from, to)| ((Endpoint::Node(*from), Endpoint::Node(*to)), network_fault.rule()));
             self.links.set_rules(pairs.collect());
             return Ok(());
         };
         for (from, to) in pairs {
-            match trouble {
-                Trouble::Cut => bridge.cut(*from, *to)?,
-                Trouble::Loss => bridge.lose(*from, *to)?,
-                Trouble::Delay { ms } => bridge.delay(*to, ms)?,
+            match network_fault {
+                NetworkFault::Partition => bridge.block(*from, *to)?,
+                NetworkFault::Loss => bridge.lose(*from, *to)?,
+                NetworkFault::Delay { ms } => bridge.delay(*to, ms)?,
             }
         }
         Ok(())
     }
 
-    /// Brings trouble to all that passes between this region and the other one, instead of what there was before.
-    pub fn trouble_between_regions(&mut self, trouble: Trouble) {
-        let nodes = (0..PLACES_MAX).map(Place::Node);
-        let pairs = nodes.flat_map(|node| [(node, Place::Elsewhere), (Place::Elsewhere, node)]);
-        let rules: BTreeMap<_, _> = pairs.map(|pair| (pair, trouble.rule())).collect();
-        // Each proxy stands before a node of one region, and is called by nodes of the other.
+    /// Applies a fault to all traffic between this region and the other one, replacing any earlier fault.
+    pub fn inject_between_regions(&mut self, fault: NetworkFault) {
+        let nodes = (0..NODES_MAX).map(Endpoint::Node);
+        let pairs = nodes.flat_map(|node| [(node, Endpoint::External), (Endpoint::External, node)]);
+        let rules: BTreeMap<_, _> = pairs.map(|pair| (pair, fault.rule())).collect();
+        // Each proxy is in front of a node of one region and is called by nodes of the other, so set the fault rules on
+        // the proxies of both regions.
         self.all_links().for_each(|links| links.set_rules(rules.clone()));
     }
 
     fn all_links(&self) -> impl Iterator<Item = &Links> {
-        [&self.links].into_iter().chain(&self.elsewhere)
+        [&self.links].into_iter().chain(&self.remote_links)
     }
 
-    /// What the node in that place answers to clients does not arrive any more.
-    pub fn lose_replies(&self, place: usize) {
-        let rule = Rule { cut: true, ..Rule::default() };
-        self.links.set_rules(BTreeMap::from([((Place::Node(place), Place::Clients), rule)]));
+    /// Drops all replies from the node at `index` to clients.
+    pub fn lose_replies(&self, index: usize) {
+        let rule = Rule { blocked: true, ..Rule::default() };
+        self.links.set_rules(BTreeMap::from([((Endpoint::Node(index), Endpoint::Clients), rule)]));
     }
 
     pub fn heal_network(&mut self) -> Result<(), Error> {
@@ -68,22 +71,22 @@ impl Cluster {
         self.bridge.as_mut().map_or(Ok(()), |bridge| bridge.heal())
     }
 
-    /// What the trouble did since the last time that this was asked, if it did anything.
+    /// Describes the effect of network faults since the previous call, or returns `None` if they had no effect.
     pub fn network_effect(&self) -> Option<String> {
         if let Some(bridge) = &self.bridge {
             let drops = bridge.take_drops();
             return (drops > 0 || bridge.has_netem()).then(|| format!("{drops} packets dropped"));
         }
-        let effects: Vec<Effect> = self.all_links().map(Links::take_effect).collect();
-        let sum = |count: fn(&Effect) -> u64| effects.iter().map(count).sum::<u64>();
+        let effects: Vec<FaultStats> = self.all_links().map(Links::take_stats).collect();
+        let sum = |count: fn(&FaultStats) -> u64| effects.iter().map(count).sum::<u64>();
         let parts = [
             (sum(|effect| effect.held_bytes), "bytes held back"),
-            (sum(|effect| effect.refused_connections), "connections got nowhere"),
-            (sum(|effect| effect.lost_pieces), "pieces lost and sent again"),
-            (sum(|effect| effect.delayed_pieces), "pieces delayed"),
+            (sum(|effect| effect.blocked_connections), "connections blocked"),
+            (sum(|effect| effect.lost_chunks), "chunks lost and retransmitted"),
+            (sum(|effect| effect.delayed_chunks), "chunks delayed"),
         ];
-        let told: Vec<String> =
-            parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
-        (!told.is_empty()).then(|| told.join(", "))
+        let descriptions: Vec<String> =
+            parts.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}")).collect();
+        (!descriptions.is_empty()).then(|| descriptions.join(", "))
     }
 }

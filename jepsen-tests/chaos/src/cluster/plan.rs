@@ -1,4 +1,4 @@
-//! What a cluster is to be made of.
+//! The configuration of a test cluster.
 
 use crate::{disk::DiskControl, error::Error, faketime::ClockControl, power::PowerControl};
 use std::{
@@ -10,15 +10,16 @@ use std::{
     },
 };
 
-/// Below the ports that the system gives to outgoing connections: one of those could take a dead node's place.
+/// Ports for test nodes. They are below the ephemeral range, so that an outgoing connection cannot take the port of a
+/// stopped node.
 const PORTS: std::ops::Range<u16> = 11_000..32_000;
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
 static CLAIMS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
 
-/// How nodes reach each other.
+/// How the nodes are connected to each other.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Network {
-    /// By proxies of this process: anywhere.
+    /// Through TCP proxies in this process. Works on any machine.
     Proxies,
     /// In network namespaces, joined by a bridge, over mutual TLS.
     Namespaces,
@@ -28,25 +29,26 @@ pub enum Network {
 pub struct Plan {
     /// The program under test.
     pub program: PathBuf,
-    /// What each node gets beside its addresses and its directory, the subcommand first.
+    /// The subcommand and the arguments that every node gets, in addition to its addresses and data directory.
     pub arguments: Vec<String>,
     pub nodes: usize,
-    /// What its nodes get as --region, if it is one of several clusters.
+    /// The value of `--region`, if the run has several clusters.
     pub region: Option<&'static str>,
     pub network: Network,
-    /// Clients go through proxies, too, so that replies can be lost.
+    /// Whether clients also connect through proxies, so that replies can be dropped.
     pub proxied_clients: bool,
-    /// Clocks can be made to jump.
+    /// Whether to enable clock faults.
     pub clocks: bool,
-    /// Disks can be made to fail.
+    /// Whether to enable disk faults.
     pub disks: bool,
-    /// Power can be cut.
+    /// Whether to enable simulated power cuts.
     pub power: bool,
     pub seed: u64,
 }
 
 impl Plan {
-    /// What all nodes are started with, so that clocks and disks can be broken later.
+    /// Returns the environment variables, common to all nodes, that preload the libraries for clock, disk and power
+    /// faults.
     pub fn preloads(&self, directory: &Path) -> Result<Vec<(String, String)>, Error> {
         let mut libraries = Vec::new();
         let mut environment = Vec::new();
@@ -66,29 +68,29 @@ impl Plan {
         Ok(environment)
     }
 
-    /// What this node is started with for that.
-    pub fn environment_of(&self, directory: &Path, place: usize) -> Result<Vec<(String, String)>, Error> {
+    /// Returns the environment variables that configure the preloaded fault libraries for the node at `index`.
+    pub fn environment_of(&self, directory: &Path, index: usize) -> Result<Vec<(String, String)>, Error> {
         let mut environment = Vec::new();
         if self.clocks {
-            environment.extend(ClockControl::of(directory, place).environment_of());
+            environment.extend(ClockControl::of(directory, index).environment_of());
         }
         if self.disks {
-            environment.extend(DiskControl::of(directory, place).environment());
+            environment.extend(DiskControl::of(directory, index).environment());
         }
         if self.power {
-            environment.extend(PowerControl::of(directory, place).environment()?);
+            environment.extend(PowerControl::of(directory, index).environment()?);
         }
         Ok(environment)
     }
 }
 
-/// A port of loopback for TCP, which no other run gets while this process lives, not even while the node that listens
-/// there is down: the process holds the UDP port of the same number, and who does not get that one looks further.
+/// Reserves a loopback TCP port for the lifetime of this process, even while the node that listens on it is down. The
+/// reservation is the UDP port with the same number: other runs skip any port whose UDP counterpart they cannot bind.
 pub fn free_address() -> Result<String, Error> {
-    let room = u32::from(PORTS.end - PORTS.start);
-    for _ in 0..room {
+    let port_count = u32::from(PORTS.end - PORTS.start);
+    for _ in 0..port_count {
         let step = u32::from(NEXT_PORT.fetch_add(1, Ordering::Relaxed));
-        let offset = (std::process::id().wrapping_mul(7)).wrapping_add(step) % room;
+        let offset = (std::process::id().wrapping_mul(7)).wrapping_add(step) % port_count;
         let address = (Ipv4Addr::LOCALHOST, PORTS.start + u16::try_from(offset).unwrap_or(0));
         let Ok(claim) = UdpSocket::bind(address) else { continue };
         if TcpListener::bind(address).is_ok() {
@@ -96,5 +98,5 @@ pub fn free_address() -> Result<String, Error> {
             return Ok(format!("127.0.0.1:{}", address.1));
         }
     }
-    Err(Error::Cluster(format!("every port from {} to {} of loopback is in use", PORTS.start, PORTS.end - 1)))
+    Err(Error::Cluster(format!("all loopback ports from {} to {} are in use", PORTS.start, PORTS.end - 1)))
 }

@@ -1,4 +1,4 @@
-//! Which processes of nodes there are, for whoever only looks.
+//! A shared list of the node processes, for read-only observers of the cluster.
 
 use std::{
     path::PathBuf,
@@ -7,14 +7,14 @@ use std::{
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeProcess {
-    /// As people number nodes, from 1.
+    /// The node's number as shown to users, starting at 1.
     pub number: usize,
     pub data: PathBuf,
-    /// It may have ended.
+    /// The process ID. The process may have exited since.
     pub pid: u32,
 }
 
-/// Cheap to clone.
+/// The most recent process of each node. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Roster(Arc<Mutex<Vec<NodeProcess>>>);
 

@@ -1,5 +1,6 @@
-/* Loaded before the C library: makes writes and syncs of files below CHAOS_DISK_DATA fail or wait, as the file CHAOS_DISK_MODE
-   says at that moment ("full", "fail", "slow MS", nothing). Every call that was hindered adds a byte to CHAOS_DISK_HITS. */
+/* LD_PRELOAD library that fails or delays writes and syncs of files under CHAOS_DISK_DATA. The file CHAOS_DISK_MODE
+   selects the current fault: "full", "fail", "slow MS", or empty for none. Every affected call appends one byte to
+   the file CHAOS_DISK_HITS. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -12,7 +13,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum mode { SOUND, FULL, FAIL, SLOW };
+enum mode { HEALTHY, FULL, FAIL, SLOW };
 
 static int is_ours(int fd) {
     char link[64], path[4096];
@@ -22,7 +23,7 @@ static int is_ours(int fd) {
     ssize_t length = readlink(link, path, sizeof path - 1);
     size_t own = strlen(data);
     if (length < 0 || (size_t)length < own || strncmp(path, data, own)) return 0;
-    /* "node-1" is not "node-1.log". */
+    /* Match whole path components: "node-1.log" is not under "node-1". */
     return (size_t)length == own || path[own] == '/';
 }
 
@@ -30,14 +31,14 @@ static enum mode mode(int fd, int *ms) {
     char text[32] = {0};
     const char *file = getenv("CHAOS_DISK_MODE");
     int control = file ? syscall(SYS_openat, AT_FDCWD, file, O_RDONLY | O_CLOEXEC) : -1;
-    if (control < 0) return SOUND;
+    if (control < 0) return HEALTHY;
     ssize_t length = syscall(SYS_read, control, text, sizeof text - 1);
     syscall(SYS_close, control);
-    if (length <= 0 || !is_ours(fd)) return SOUND;
+    if (length <= 0 || !is_ours(fd)) return HEALTHY;
     if (!strncmp(text, "full", 4)) return FULL;
     if (!strncmp(text, "fail", 4)) return FAIL;
     if (!strncmp(text, "slow", 4)) { *ms = atoi(text + 4); return SLOW; }
-    return SOUND;
+    return HEALTHY;
 }
 
 static void hit(void) {

@@ -1,36 +1,36 @@
-//! Wall clocks that are wrong. Only timestamps and ages depend on them; leases and deadlines must not notice.
+//! Wall clock faults. Only timestamps and ages depend on the wall clock, so leases and deadlines must be unaffected.
 
-use super::{Fault, Who};
+use super::{Fault, Target};
 use crate::{
     cluster::{Cluster, probe},
-    dice::Dice,
     error::Error,
     faketime::ClockControl,
+    rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 
-/// Below what a signature may be off by.
+/// Clock offsets, chosen to be within the clock skew that request signatures tolerate.
 const JUMPS: [&str; 2] = ["+60s", "-60s"];
 const SPEEDS: [&str; 2] = ["+0s x2", "+0s x0.5"];
 
 pub(super) struct Clock {
     choices: &'static [&'static str],
-    place: usize,
+    node_index: usize,
     setting: &'static str,
     seen: Option<String>,
 }
 
 impl Clock {
     pub fn jump() -> Clock {
-        Clock { choices: &JUMPS, place: 0, setting: "", seen: None }
+        Clock { choices: &JUMPS, node_index: 0, setting: "", seen: None }
     }
 
     pub fn drift() -> Clock {
-        Clock { choices: &SPEEDS, place: 0, setting: "", seen: None }
+        Clock { choices: &SPEEDS, node_index: 0, setting: "", seen: None }
     }
 }
 
-/// What a node takes for the time: every reply of HTTP bears it.
+/// Returns a node's wall clock time, taken from the `Date` header of an HTTP response.
 async fn date(address: &str) -> Option<String> {
     let head = probe(address, "/readyz").await?;
     let line = head.lines().find(|line| line.to_ascii_lowercase().starts_with("date:"))?;
@@ -39,30 +39,32 @@ async fn date(address: &str) -> Option<String> {
 
 impl Fault for Clock {
     fn describe(&self) -> String {
-        format!("the wall clock of node {} is set to {}", self.place + 1, self.setting)
+        format!("the wall clock of node {} is set to {}", self.node_index + 1, self.setting)
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.place = Who::One.choose_one(cluster, dice);
-            self.setting = dice.pick(self.choices).copied().unwrap_or("+0s");
-            ClockControl::of(cluster.directory.path(), self.place).set(self.setting)
+            self.node_index = Target::One.choose_one(cluster, rng);
+            self.setting = rng.pick(self.choices).copied().unwrap_or("+0s");
+            ClockControl::of(cluster.directory.path(), self.node_index).set(self.setting)
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let members = cluster.members();
-            let other = members.into_iter().find(|place| *place != self.place).unwrap_or(self.place);
-            let (own, right) =
-                tokio::join!(date(&cluster.nodes[self.place].listen), date(&cluster.nodes[other].listen));
-            let differing = own.zip(right).filter(|(own, right)| own != right);
-            self.seen = differing.map(|(own, right)| format!("it took the time for {own} when it was {right}"));
-            ClockControl::of(cluster.directory.path(), self.place).set("+0s")
+            let other =
+                members.into_iter().find(|node_index| *node_index != self.node_index).unwrap_or(self.node_index);
+            let (own, correct) =
+                tokio::join!(date(&cluster.nodes[self.node_index].listen), date(&cluster.nodes[other].listen));
+            let differing = own.zip(correct).filter(|(own, correct)| own != correct);
+            self.seen =
+                differing.map(|(own, correct)| format!("the node's clock showed {own} when the time was {correct}"));
+            ClockControl::of(cluster.directory.path(), self.node_index).set("+0s")
         })
     }
 
-    fn proof(&self) -> Option<String> {
+    fn evidence(&self) -> Option<String> {
         self.seen.clone()
     }
 }

@@ -1,14 +1,14 @@
-//! A bit that is not what was written. The node must refuse to start or stop when it meets it; it must never serve it. Then a
-//! new node takes its place, as its operator would have it.
+//! Flips a bit in a node's files. The node must refuse to start, or stop when it reads the corrupt data, and must never
+//! serve that data. Afterwards it is replaced by a new node, as an operator would do.
 
 use super::{
-    Fault, Who,
-    membership::{take_in, take_out},
+    Fault, Target,
+    membership::{add_node, kill_and_remove},
 };
 use crate::{
-    cluster::{Cluster, WHOLE_MAX},
-    dice::Dice,
+    cluster::{Cluster, HEALTHY_TIMEOUT},
     error::Error,
+    rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 use std::{
@@ -18,12 +18,12 @@ use std::{
     time::Duration,
 };
 
-/// How long the damaged node may take to notice at its start.
-const START_MAX: Duration = Duration::from_secs(10);
+/// Time to wait for the corrupted node to detect the corruption during startup.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Corrupt {
-    place: usize,
+    node_index: usize,
     file: Option<(PathBuf, u64)>,
     outcome: String,
     findings: Vec<String>,
@@ -33,32 +33,34 @@ impl Fault for Corrupt {
     fn describe(&self) -> String {
         match &self.file {
             Some((file, at)) => format!(
-                "node {}: killed, byte {at} of {} changed, started",
-                self.place + 1,
+                "node {}: killed, byte {at} of {} corrupted, restarted",
+                self.node_index + 1,
                 file.file_name().unwrap_or_default().to_string_lossy()
             ),
-            None => format!("node {}: killed, and nothing to damage", self.place + 1),
+            None => format!("node {}: killed, but there was no file to corrupt", self.node_index + 1),
         }
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            // A second copy that is not whole yet would be one failure too many.
-            cluster.wait_whole(WHOLE_MAX).await?;
-            self.place = Who::One.choose_one(cluster, dice);
-            cluster.kill(self.place);
-            self.file = damage(&cluster.nodes[self.place].data, dice)?;
-            cluster.launch(self.place)?;
-            let process = &mut cluster.nodes[self.place].process;
-            self.outcome = match process.wait(START_MAX).await {
+            // Wait for full replication first. Otherwise, losing this node could be one failure too many.
+            cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
+            self.node_index = Target::One.choose_one(cluster, rng);
+            cluster.kill(self.node_index);
+            self.file = flip_bit(&cluster.nodes[self.node_index].data, rng)?;
+            cluster.launch(self.node_index)?;
+            let process = &mut cluster.nodes[self.node_index].process;
+            self.outcome = match process.wait(STARTUP_TIMEOUT).await {
                 Some(status) => {
-                    if status.code() != Some(1) || process.said().contains("panicked") {
-                        self.findings
-                            .push(format!("the damaged node ended with {status}; it said last:\n{}", process.said()));
+                    if status.code() != Some(1) || process.log_tail().contains("panicked") {
+                        self.findings.push(format!(
+                            "the corrupted node exited with {status}; last log lines:\n{}",
+                            process.log_tail()
+                        ));
                     }
-                    format!("it refused to start ({status})")
+                    format!("the node refused to start ({status})")
                 }
-                None => "it started without having met the damage".to_owned(),
+                None => "the node started without detecting the corruption".to_owned(),
             };
             Ok(())
         })
@@ -66,15 +68,15 @@ impl Fault for Corrupt {
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            if let Some(status) = cluster.nodes[self.place].process.ended() {
-                self.outcome = format!("{}; it met it later and ended ({status})", self.outcome);
+            if let Some(status) = cluster.nodes[self.node_index].process.exit_status() {
+                self.outcome = format!("{}; it detected the corruption later and exited ({status})", self.outcome);
             }
-            take_out(cluster, self.place).await?;
-            take_in(cluster).await.map(|_| ())
+            kill_and_remove(cluster, self.node_index).await?;
+            add_node(cluster).await.map(|_| ())
         })
     }
 
-    fn proof(&self) -> Option<String> {
+    fn evidence(&self) -> Option<String> {
         self.file.as_ref().map(|_| self.outcome.clone())
     }
 
@@ -83,20 +85,20 @@ impl Fault for Corrupt {
     }
 }
 
-/// Flips one bit in the first two thirds of a table file or of a segment of the log: further back a segment may hold a batch
-/// whose loss is no damage, as it was never synced.
-fn damage(data: &Path, dice: &Dice) -> Result<Option<(PathBuf, u64)>, Error> {
-    let failed = || Error::machine(format!("damage a file in {}", data.display()));
+/// Flips one bit in the first two thirds of an SST file or a Raft log segment. The last third is avoided because the
+/// tail of a segment may hold an unsynced batch, whose loss is not corruption.
+fn flip_bit(data: &Path, rng: &SharedRng) -> Result<Option<(PathBuf, u64)>, Error> {
+    let failed = || Error::io(format!("corrupt a file in {}", data.display()));
     let mut files = files(&data.join("rows"), "sst");
     files.extend(self::files(&data.join("raft-log"), "log"));
-    let Some(file) = dice.pick(&files) else { return Ok(None) };
+    let Some(file) = rng.pick(&files) else { return Ok(None) };
     let bytes = fs::read(file).map_err(failed())?;
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
     if end < 3 {
         return Ok(None);
     }
-    let at = dice.below(end * 2 / 3);
-    let changed = bytes.get(usize::try_from(at).unwrap_or(0)).copied().unwrap_or(0) ^ (1 << dice.below(8));
+    let at = rng.below(end * 2 / 3);
+    let changed = bytes.get(usize::try_from(at).unwrap_or(0)).copied().unwrap_or(0) ^ (1 << rng.below(8));
     let written = OpenOptions::new().write(true).open(file).and_then(|file| file.write_all_at(&[changed], at));
     written.map_err(failed())?;
     Ok(Some((file.clone(), at)))

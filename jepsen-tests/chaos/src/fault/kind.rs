@@ -1,39 +1,39 @@
-//! The faults by their names, and what each needs of the machine.
+//! The names of all faults, and their requirements on the machine.
 
 use super::{
-    Fault, Who,
+    Fault, Target,
     clock::Clock,
     corrupt::Corrupt,
     disk::Disk,
     membership::{Join, Remove},
-    network::{Cut, LostReply, Network},
+    network::{LostReply, Network, PartitionShape},
     pair::Pair,
     power::PowerCut,
     process::{Kill, Pause, RollingRestart, Transfer},
 };
-use crate::{cluster::Trouble, disk::DiskMode};
+use crate::{cluster::NetworkFault, disk::DiskMode};
 use std::{fmt, str::FromStr};
 
-/// What has to be prepared before a fault can be injected.
+/// A prerequisite that must be met before a fault can be injected.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Need {
-    /// Nodes that this bench has started.
+pub enum Requirement {
+    /// Nodes that were started by the harness.
     OwnNodes,
-    /// libfaketime.
+    /// libfaketime, to change the nodes' wall clocks.
     Clocks,
-    /// A C compiler.
+    /// A C compiler, to build the disk fault library.
     Disks,
-    /// The same, and files that are written twice.
+    /// A C compiler, and a shadow copy of every file that the nodes write.
     Power,
-    /// Proxies before the nodes.
+    /// Proxies between the clients and the nodes.
     ProxiedClients,
-    /// Proxies, or a kernel with netem, between the nodes.
+    /// Proxies between the nodes, or a kernel with netem.
     Delay,
     /// A second cluster, linked with the first.
     Regions,
 }
 
-/// One fault by name.
+/// A kind of fault that can be named on the command line.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     Kill,
@@ -43,14 +43,14 @@ pub enum Kind {
     KillAll,
     Pause,
     PauseLeader,
-    Cut,
-    CutLeader,
-    CutOneWay,
-    CutBridge,
+    Isolate,
+    IsolateLeader,
+    PartitionOneWay,
+    PartitionBridge,
     Delay,
     Loss,
     Flap,
-    CutRegions,
+    PartitionRegions,
     SlowRegions,
     LostReply,
     ClockJump,
@@ -67,41 +67,41 @@ pub enum Kind {
     Transfer,
 }
 
-/// All of them: name, what it is, in words.
+/// All faults, each with its command-line name and description.
 const ALL: [(Kind, &str, &str); 29] = [
-    (Kind::Kill, "kill", "kill -9 of one node, then a start"),
-    (Kind::KillLeader, "kill-leader", "the same to the node that leads most partitions"),
-    (Kind::KillMinority, "kill-minority", "the same to as many nodes as may fail"),
-    (Kind::KillMajority, "kill-majority", "the same to one more than may fail"),
-    (Kind::KillAll, "kill-all", "the same to all nodes at once"),
-    (Kind::Pause, "pause", "SIGSTOP of one node for less or more than a lease, then SIGCONT"),
-    (Kind::PauseLeader, "pause-leader", "the same to the node that leads most partitions"),
-    (Kind::Cut, "cut", "one node hears no other node and is heard by none"),
-    (Kind::CutLeader, "cut-leader", "the same to the node that leads most partitions"),
-    (Kind::CutOneWay, "cut-one-way", "the leader is heard by no other node, or hears none"),
-    (Kind::CutBridge, "cut-bridge", "two nodes do not hear each other; a third one hears both"),
-    (Kind::Delay, "delay", "all that nodes send to each other comes late"),
-    (Kind::Loss, "loss", "a fifth of what nodes send to each other is lost, and sent again"),
-    (Kind::Flap, "flap", "one node is cut off and joined again many times"),
-    (Kind::CutRegions, "cut-regions", "two regions do not hear each other; for the workload regions"),
-    (Kind::SlowRegions, "slow-regions", "all that two regions send to each other comes late; for the workload regions"),
-    (Kind::LostReply, "lost-reply", "what one node answers to clients does not arrive"),
-    (Kind::ClockJump, "clock-jump", "the wall clock of one node jumps by a minute, forward or back"),
-    (Kind::ClockDrift, "clock-drift", "the wall clock of one node runs at half or twice its speed"),
-    (Kind::DiskFull, "disk-full", "one node finds no space for a single byte"),
-    (Kind::FailedSync, "fsync-error", "every sync of one node fails"),
-    (Kind::SlowSync, "slow-fsync", "every sync of one node takes a quarter of a second longer"),
-    (Kind::PowerCut, "power-cut", "all nodes are killed at once and lose what they had not synced"),
-    (Kind::PowerCutOne, "power-cut-one", "the same to one node"),
-    (Kind::Corrupt, "corrupt", "a bit of one stopped node's files is flipped before it starts again"),
-    (Kind::RollingRestart, "rolling-restart", "all nodes are stopped and started, one after the other"),
-    (Kind::Join, "join", "one more node joins, and is taken out again"),
-    (Kind::Remove, "remove", "one node is killed and taken out for good, and a new one joins"),
-    (Kind::Transfer, "transfer", "the leader is stopped in order, so that it hands over its leaderships"),
+    (Kind::Kill, "kill", "kill -9 one node, then restart it"),
+    (Kind::KillLeader, "kill-leader", "kill and restart the node that leads the most partitions"),
+    (Kind::KillMinority, "kill-minority", "kill and restart a minority of the nodes"),
+    (Kind::KillMajority, "kill-majority", "kill and restart a majority of the nodes"),
+    (Kind::KillAll, "kill-all", "kill and restart all nodes at once"),
+    (Kind::Pause, "pause", "pause one node with SIGSTOP, for shorter or longer than a lease"),
+    (Kind::PauseLeader, "pause-leader", "pause the node that leads the most partitions"),
+    (Kind::Isolate, "isolate", "isolate one node from all others"),
+    (Kind::IsolateLeader, "isolate-leader", "isolate the node that leads the most partitions"),
+    (Kind::PartitionOneWay, "partition-one-way", "block either the outgoing or the incoming traffic of the leader"),
+    (Kind::PartitionBridge, "partition-bridge", "block traffic between two nodes; a third node reaches both"),
+    (Kind::Delay, "delay", "delay all traffic between nodes"),
+    (Kind::Loss, "loss", "drop 20 % of the traffic between nodes, forcing retransmission"),
+    (Kind::Flap, "flap", "repeatedly isolate and reconnect one node"),
+    (Kind::PartitionRegions, "partition-regions", "block traffic between two regions (needs the regions workload)"),
+    (Kind::SlowRegions, "slow-regions", "delay traffic between two regions (needs the regions workload)"),
+    (Kind::LostReply, "lost-reply", "drop one node's replies to clients"),
+    (Kind::ClockJump, "clock-jump", "move one node's wall clock forward or back by a minute"),
+    (Kind::ClockDrift, "clock-drift", "run one node's wall clock at half or double speed"),
+    (Kind::DiskFull, "disk-full", "fail every write on one node with a disk-full error"),
+    (Kind::FailedSync, "fsync-error", "fail every sync on one node"),
+    (Kind::SlowSync, "slow-fsync", "delay every sync on one node by 250 ms"),
+    (Kind::PowerCut, "power-cut", "kill all nodes at once and lose their unsynced data"),
+    (Kind::PowerCutOne, "power-cut-one", "kill one node and lose its unsynced data"),
+    (Kind::Corrupt, "corrupt", "stop one node, flip a bit in its files, and restart it"),
+    (Kind::RollingRestart, "rolling-restart", "restart all nodes, one at a time"),
+    (Kind::Join, "join", "add a node, then remove it again"),
+    (Kind::Remove, "remove", "kill and permanently remove one node, then add a new one"),
+    (Kind::Transfer, "transfer", "stop the leader gracefully, so that it transfers leadership"),
 ];
 
 impl Kind {
-    /// Every fault with its name and what it is.
+    /// Returns every fault with its name and description.
     pub fn all() -> impl Iterator<Item = (Kind, &'static str, &'static str)> {
         ALL.into_iter()
     }
@@ -110,49 +110,50 @@ impl Kind {
         ALL.iter().find(|(kind, ..)| *kind == self).map_or("", |(_, name, _)| name)
     }
 
-    /// Whether it changes who belongs to the cluster or leads it: the other half of a pair.
+    /// Returns whether the fault changes the cluster's membership or leadership. Only such a fault can come first in a
+    /// combined fault, such as `join+kill`.
     fn is_placement(self) -> bool {
         matches!(self, Kind::Join | Kind::Remove | Kind::Transfer | Kind::RollingRestart)
     }
 
-    pub fn need(self) -> Option<Need> {
+    pub fn requirement(self) -> Option<Requirement> {
         match self {
-            Kind::ClockJump | Kind::ClockDrift => Some(Need::Clocks),
-            Kind::DiskFull | Kind::FailedSync | Kind::SlowSync => Some(Need::Disks),
-            Kind::PowerCut | Kind::PowerCutOne => Some(Need::Power),
-            Kind::LostReply => Some(Need::ProxiedClients),
-            Kind::Delay => Some(Need::Delay),
-            Kind::CutRegions | Kind::SlowRegions => Some(Need::Regions),
-            _ => Some(Need::OwnNodes),
+            Kind::ClockJump | Kind::ClockDrift => Some(Requirement::Clocks),
+            Kind::DiskFull | Kind::FailedSync | Kind::SlowSync => Some(Requirement::Disks),
+            Kind::PowerCut | Kind::PowerCutOne => Some(Requirement::Power),
+            Kind::LostReply => Some(Requirement::ProxiedClients),
+            Kind::Delay => Some(Requirement::Delay),
+            Kind::PartitionRegions | Kind::SlowRegions => Some(Requirement::Regions),
+            _ => Some(Requirement::OwnNodes),
         }
     }
 
-    fn make(self) -> Box<dyn Fault> {
+    fn build(self) -> Box<dyn Fault> {
         match self {
-            Kind::Kill => Box::new(Kill::of(Who::One)),
-            Kind::KillLeader => Box::new(Kill::of(Who::Leader)),
-            Kind::KillMinority => Box::new(Kill::of(Who::Minority)),
-            Kind::KillMajority => Box::new(Kill::of(Who::Majority)),
-            Kind::KillAll => Box::new(Kill::of(Who::All)),
-            Kind::Pause => Box::new(Pause::of(Who::One)),
-            Kind::PauseLeader => Box::new(Pause::of(Who::Leader)),
-            Kind::Cut => Box::new(Network::cut(Cut::Off(Who::One))),
-            Kind::CutLeader => Box::new(Network::cut(Cut::Off(Who::Leader))),
-            Kind::CutOneWay => Box::new(Network::cut(Cut::OneWay)),
-            Kind::CutBridge => Box::new(Network::cut(Cut::Bridge)),
-            Kind::Delay => Box::new(Network::of(Trouble::Delay { ms: 60 })),
-            Kind::Loss => Box::new(Network::of(Trouble::Loss)),
+            Kind::Kill => Box::new(Kill::of(Target::One)),
+            Kind::KillLeader => Box::new(Kill::of(Target::Leader)),
+            Kind::KillMinority => Box::new(Kill::of(Target::Minority)),
+            Kind::KillMajority => Box::new(Kill::of(Target::Majority)),
+            Kind::KillAll => Box::new(Kill::of(Target::All)),
+            Kind::Pause => Box::new(Pause::of(Target::One)),
+            Kind::PauseLeader => Box::new(Pause::of(Target::Leader)),
+            Kind::Isolate => Box::new(Network::partition(PartitionShape::Isolate(Target::One))),
+            Kind::IsolateLeader => Box::new(Network::partition(PartitionShape::Isolate(Target::Leader))),
+            Kind::PartitionOneWay => Box::new(Network::partition(PartitionShape::OneWay)),
+            Kind::PartitionBridge => Box::new(Network::partition(PartitionShape::Bridge)),
+            Kind::Delay => Box::new(Network::of(NetworkFault::Delay { ms: 60 })),
+            Kind::Loss => Box::new(Network::of(NetworkFault::Loss)),
             Kind::Flap => Box::new(Network::flap()),
-            Kind::CutRegions => Box::new(Network::between_regions(Trouble::Cut)),
-            Kind::SlowRegions => Box::new(Network::between_regions(Trouble::Delay { ms: 150 })),
+            Kind::PartitionRegions => Box::new(Network::between_regions(NetworkFault::Partition)),
+            Kind::SlowRegions => Box::new(Network::between_regions(NetworkFault::Delay { ms: 150 })),
             Kind::LostReply => Box::new(LostReply::default()),
             Kind::ClockJump => Box::new(Clock::jump()),
             Kind::ClockDrift => Box::new(Clock::drift()),
             Kind::DiskFull => Box::new(Disk::of(DiskMode::Full)),
             Kind::FailedSync => Box::new(Disk::of(DiskMode::FailedSync)),
             Kind::SlowSync => Box::new(Disk::of(DiskMode::SlowSync { ms: 250 })),
-            Kind::PowerCut => Box::new(PowerCut::of(Who::All)),
-            Kind::PowerCutOne => Box::new(PowerCut::of(Who::One)),
+            Kind::PowerCut => Box::new(PowerCut::of(Target::All)),
+            Kind::PowerCutOne => Box::new(PowerCut::of(Target::One)),
             Kind::Corrupt => Box::new(Corrupt::default()),
             Kind::RollingRestart => Box::new(RollingRestart::default()),
             Kind::Join => Box::new(Join::default()),
@@ -162,7 +163,8 @@ impl Kind {
     }
 }
 
-/// A fault as the command line names it: one, or a placement change together with another, as `join+kill`.
+/// A fault as named on the command line: a single fault, or a membership or leadership change combined with another
+/// fault, such as `join+kill`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FaultName {
     first: Kind,
@@ -170,26 +172,26 @@ pub struct FaultName {
 }
 
 impl FaultName {
-    pub fn make(self) -> Box<dyn Fault> {
+    pub fn build(self) -> Box<dyn Fault> {
         match self.second {
-            None => self.first.make(),
-            Some(second) => Box::new(Pair::of(self.first.make(), second.make())),
+            None => self.first.build(),
+            Some(second) => Box::new(Pair::of(self.first.build(), second.build())),
         }
     }
 
-    /// Whether it happens between a database and its clients.
+    /// Returns whether the fault only affects traffic between the database and its clients.
     pub fn is_client_side(self) -> bool {
         self.first == Kind::LostReply && self.second.is_none()
     }
 
-    /// Whether processes of any system can bear it.
-    pub fn is_of_processes(self) -> bool {
+    /// Returns whether the fault only kills or pauses processes, and so works with any database.
+    pub fn is_process_fault(self) -> bool {
         use Kind::{Kill, KillAll, KillMajority, KillMinority, Pause};
         self.second.is_none() && matches!(self.first, Kill | KillMinority | KillMajority | KillAll | Pause)
     }
 
-    pub fn needs(self) -> impl Iterator<Item = Need> {
-        [Some(self.first), self.second].into_iter().flatten().filter_map(Kind::need)
+    pub fn requirements(self) -> impl Iterator<Item = Requirement> {
+        [Some(self.first), self.second].into_iter().flatten().filter_map(Kind::requirement)
     }
 }
 
@@ -200,16 +202,18 @@ impl FromStr for FaultName {
         let kind = |name: &str| {
             let known = || ALL.iter().map(|(_, name, _)| *name).collect::<Vec<_>>().join(", ");
             let found = ALL.iter().find(|(_, known, _)| *known == name).map(|(kind, ..)| *kind);
-            found.ok_or_else(|| format!("there is no fault {name:?}; there are: {}", known()))
+            found.ok_or_else(|| format!("unknown fault {name:?}; available: {}", known()))
         };
         let Some((first, second)) = text.split_once('+') else {
             return Ok(FaultName { first: kind(text)?, second: None });
         };
         let (first, second) = (kind(first)?, kind(second)?);
         if !first.is_placement() || second.is_placement() {
-            let may = ALL.iter().filter(|(kind, ..)| kind.is_placement()).map(|(_, name, _)| *name);
-            let may = may.collect::<Vec<_>>().join(", ");
-            return Err(format!("{text:?}: a pair is one of {may}, then + and any other fault"));
+            let placement_faults = ALL.iter().filter(|(kind, ..)| kind.is_placement()).map(|(_, name, _)| *name);
+            let placement_faults = placement_faults.collect::<Vec<_>>().join(", ");
+            return Err(format!(
+                "{text:?}: a pair must be one of {placement_faults}, followed by + and any other fault"
+            ));
         }
         Ok(FaultName { first, second: Some(second) })
     }
@@ -227,24 +231,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_back() {
-        for (_, name, what) in Kind::all() {
+    fn fault_names_round_trip_through_parse_and_display() {
+        for (_, name, description) in Kind::all() {
             assert_eq!(name.parse::<FaultName>().map(|fault| fault.to_string()).as_deref(), Ok(name));
-            assert!(!what.is_empty());
+            assert!(!description.is_empty());
         }
-        assert_eq!("join+kill-leader".parse::<FaultName>().expect("a pair").to_string(), "join+kill-leader");
+        assert_eq!("join+kill-leader".parse::<FaultName>().expect("valid pair").to_string(), "join+kill-leader");
     }
 
     #[test]
-    fn what_is_no_fault_is_told() {
+    fn invalid_fault_names_are_rejected_with_an_explanation() {
         for (text, words) in [
-            ("kil", "there are: kill,"),
-            ("", "there is no fault"),
-            ("kill+cut", "a pair is"),
-            ("join+remove", "a pair is"),
+            ("kil", "available: kill,"),
+            ("", "unknown fault"),
+            ("kill+isolate", "a pair must be"),
+            ("join+remove", "a pair must be"),
         ] {
-            let told = text.parse::<FaultName>().expect_err(text);
-            assert!(told.contains(words), "{told}");
+            let message = text.parse::<FaultName>().expect_err(text);
+            assert!(message.contains(words), "{message}");
         }
     }
 }

@@ -1,93 +1,94 @@
-//! Nodes that come and go. The cluster has as many afterwards as before.
+//! Membership faults: nodes join and leave. After healing, the cluster has its original size.
 
-use super::{Fault, Who};
+use super::{Fault, Target};
 use crate::{
-    cluster::{Cluster, WHOLE_MAX},
-    dice::Dice,
+    cluster::{Cluster, HEALTHY_TIMEOUT},
     error::Error,
+    rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
-/// One more node, which is taken out again.
+/// Adds a node to the cluster, and removes it again.
 #[derive(Default)]
 pub(super) struct Join {
-    place: usize,
+    node_index: usize,
     replicas: u64,
 }
 
-/// Kills a node, and takes it out for good.
-pub(super) async fn take_out(cluster: &mut Cluster, place: usize) -> Result<(), Error> {
-    cluster.kill(place);
-    cluster.remove(place).await
+/// Kills a node and permanently removes it from the cluster.
+pub(super) async fn kill_and_remove(cluster: &mut Cluster, node_index: usize) -> Result<(), Error> {
+    cluster.kill(node_index);
+    cluster.remove(node_index).await
 }
 
-/// Lets a new node join, and waits until it has its replicas.
-pub(super) async fn take_in(cluster: &mut Cluster) -> Result<usize, Error> {
+/// Adds a new node and waits until the cluster is fully replicated.
+pub(super) async fn add_node(cluster: &mut Cluster) -> Result<usize, Error> {
     let new = cluster.add().await?;
     cluster.start(new).await?;
-    cluster.wait_whole(WHOLE_MAX).await?;
+    cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
     Ok(new)
 }
 
 impl Fault for Join {
     fn describe(&self) -> String {
-        format!("node {} joins, and is taken out again", self.place + 1)
+        format!("node {} joins and is removed again", self.node_index + 1)
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, _dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, _rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            cluster.wait_whole(WHOLE_MAX).await?;
-            self.place = cluster.add().await?;
-            cluster.start(self.place).await
+            cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
+            self.node_index = cluster.add().await?;
+            cluster.start(self.node_index).await
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.replicas = cluster.told_of(self.place).and_then(|node| node["replicas"].as_u64()).unwrap_or(0);
-            cluster.wait_whole(WHOLE_MAX).await?;
-            // In this order: it must end by itself when it hears that it is out.
-            cluster.remove(self.place).await?;
-            cluster.nodes[self.place].process.wait(Duration::from_secs(5)).await;
-            cluster.kill(self.place);
-            cluster.wait_whole(WHOLE_MAX).await
+            self.replicas =
+                cluster.node_status(self.node_index).and_then(|node| node["replicas"].as_u64()).unwrap_or(0);
+            cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
+            // Remove the node before killing it, because it should exit on its own when it learns of its removal.
+            cluster.remove(self.node_index).await?;
+            cluster.nodes[self.node_index].process.wait(Duration::from_secs(5)).await;
+            cluster.kill(self.node_index);
+            cluster.wait_healthy(HEALTHY_TIMEOUT).await
         })
     }
 
-    fn proof(&self) -> Option<String> {
-        Some(format!("it served as a member, with {} replicas at the end", self.replicas))
+    fn evidence(&self) -> Option<String> {
+        Some(format!("the node was a member, with {} replicas before its removal", self.replicas))
     }
 }
 
-/// A node that is lost for good, and a new one in its stead.
+/// Permanently removes a node and replaces it with a new one.
 #[derive(Default)]
 pub(super) struct Remove {
-    place: usize,
+    node_index: usize,
     new: Option<usize>,
 }
 
 impl Fault for Remove {
     fn describe(&self) -> String {
-        format!("node {} is killed and taken out, a new one joins", self.place + 1)
+        format!("node {} is killed and removed, and a new node joins", self.node_index + 1)
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            cluster.wait_whole(WHOLE_MAX).await?;
-            self.place = Who::One.choose_one(cluster, dice);
-            take_out(cluster, self.place).await
+            cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
+            self.node_index = Target::One.choose_one(cluster, rng);
+            kill_and_remove(cluster, self.node_index).await
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.new = Some(take_in(cluster).await?);
+            self.new = Some(add_node(cluster).await?);
             Ok(())
         })
     }
 
-    fn proof(&self) -> Option<String> {
-        self.new.map(|new| format!("node {} has taken over its replicas", new + 1))
+    fn evidence(&self) -> Option<String> {
+        self.new.map(|new| format!("node {} took over the removed node's replicas", new + 1))
     }
 }

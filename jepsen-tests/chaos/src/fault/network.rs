@@ -1,201 +1,207 @@
-//! Faults between nodes, and between a node and its clients.
+//! Network faults between nodes, and between a node and its clients.
 
-use super::{Fault, Who, named};
+use super::{Fault, Target, format_nodes};
 use crate::{
-    cluster::{Cluster, Trouble},
-    dice::Dice,
+    cluster::{Cluster, NetworkFault},
     error::Error,
+    rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 use std::time::{Duration, Instant};
 
 type Pairs = Vec<(usize, usize)>;
 
-/// Which way between whom is cut.
+/// The shape of a network partition: which nodes are separated, and in which direction.
 #[derive(Clone, Copy)]
-pub(super) enum Cut {
-    Off(Who),
+pub(super) enum PartitionShape {
+    Isolate(Target),
     OneWay,
     Bridge,
 }
 
 #[derive(Clone, Copy)]
-enum Shape {
-    Cut(Cut),
-    Everywhere(Trouble),
-    BetweenRegions(Trouble),
+enum Pattern {
+    Partition(PartitionShape),
+    Everywhere(NetworkFault),
+    BetweenRegions(NetworkFault),
     Flap,
 }
 
-/// Cuts, delay, loss.
+/// A network partition, delay or packet loss.
 pub(super) struct Network {
-    shape: Shape,
-    said: String,
+    pattern: Pattern,
+    description: String,
     effect: Option<String>,
 }
 
 impl Network {
-    pub fn cut(cut: Cut) -> Network {
-        Network::with(Shape::Cut(cut))
+    pub fn partition(partition: PartitionShape) -> Network {
+        Network::with(Pattern::Partition(partition))
     }
 
-    pub fn of(trouble: Trouble) -> Network {
-        Network::with(Shape::Everywhere(trouble))
+    pub fn of(fault: NetworkFault) -> Network {
+        Network::with(Pattern::Everywhere(fault))
     }
 
-    pub fn between_regions(trouble: Trouble) -> Network {
-        Network::with(Shape::BetweenRegions(trouble))
+    pub fn between_regions(fault: NetworkFault) -> Network {
+        Network::with(Pattern::BetweenRegions(fault))
     }
 
     pub fn flap() -> Network {
-        Network::with(Shape::Flap)
+        Network::with(Pattern::Flap)
     }
 
-    fn with(shape: Shape) -> Network {
-        Network { shape, said: String::new(), effect: None }
+    fn with(pattern: Pattern) -> Network {
+        Network { pattern, description: String::new(), effect: None }
     }
 
-    /// Words, and who does not reach whom.
-    fn cut_pairs(cut: Cut, cluster: &Cluster, dice: &Dice) -> (String, Pairs) {
+    /// Chooses the nodes to separate. Returns a description and the blocked (sender, receiver) pairs.
+    fn blocked_pairs(partition: PartitionShape, cluster: &Cluster, rng: &SharedRng) -> (String, Pairs) {
         let members = cluster.members();
-        let others = |place: usize| members.iter().copied().filter(move |other| *other != place);
-        let off = |place: usize| others(place).flat_map(move |other| [(place, other), (other, place)]).collect();
-        match cut {
-            Cut::Off(who) => {
-                let place = who.choose_one(cluster, dice);
-                (format!("{} is cut off from all others", named(&[place])), off(place))
+        let others = |index: usize| members.iter().copied().filter(move |other| *other != index);
+        let isolate = |index: usize| others(index).flat_map(move |other| [(index, other), (other, index)]).collect();
+        match partition {
+            PartitionShape::Isolate(target) => {
+                let index = target.choose_one(cluster, rng);
+                (format!("{} is isolated from all other nodes", format_nodes(&[index])), isolate(index))
             }
-            Cut::OneWay => {
-                let place = Who::Leader.choose_one(cluster, dice);
-                if dice.below(2) == 0 {
-                    let pairs = others(place).map(|other| (place, other)).collect();
-                    (format!("{} is heard by no other", named(&[place])), pairs)
+            PartitionShape::OneWay => {
+                let index = Target::Leader.choose_one(cluster, rng);
+                if rng.below(2) == 0 {
+                    let pairs = others(index).map(|other| (index, other)).collect();
+                    (format!("{} cannot send to any other node", format_nodes(&[index])), pairs)
                 } else {
-                    (format!("{} hears no other", named(&[place])), others(place).map(|other| (other, place)).collect())
+                    (
+                        format!("{} cannot receive from any other node", format_nodes(&[index])),
+                        others(index).map(|other| (other, index)).collect(),
+                    )
                 }
             }
-            Cut::Bridge => match dice.pick_some(&members, 2)[..] {
-                [one, other] => {
-                    (format!("{} do not hear each other", named(&[one, other])), vec![(one, other), (other, one)])
-                }
-                _ => ("nobody is cut off".to_owned(), Vec::new()),
+            PartitionShape::Bridge => match rng.pick_some(&members, 2)[..] {
+                [one, other] => (
+                    format!("{} cannot reach each other", format_nodes(&[one, other])),
+                    vec![(one, other), (other, one)],
+                ),
+                _ => ("no node is isolated".to_owned(), Vec::new()),
             },
         }
     }
 
-    async fn flap_for_a_while(&mut self, cluster: &mut Cluster, dice: &Dice) -> Result<(), Error> {
-        let (said, pairs) = Network::cut_pairs(Cut::Off(Who::One), cluster, dice);
-        self.said = format!("{said}, again and again");
-        let end = Instant::now() + dice.between(Duration::from_secs(5), Duration::from_secs(10));
+    async fn flap_for_a_while(&mut self, cluster: &mut Cluster, rng: &SharedRng) -> Result<(), Error> {
+        let (description, pairs) = Network::blocked_pairs(PartitionShape::Isolate(Target::One), cluster, rng);
+        self.description = format!("{description}, repeatedly");
+        let end = Instant::now() + rng.between(Duration::from_secs(5), Duration::from_secs(10));
         while Instant::now() < end {
-            cluster.trouble(Trouble::Cut, &pairs)?;
-            tokio::time::sleep(dice.between(Duration::from_millis(100), Duration::from_millis(1_500))).await;
+            cluster.network_fault(NetworkFault::Partition, &pairs)?;
+            tokio::time::sleep(rng.between(Duration::from_millis(100), Duration::from_millis(1_500))).await;
             cluster.heal_network()?;
-            tokio::time::sleep(dice.between(Duration::from_millis(100), Duration::from_millis(1_000))).await;
+            tokio::time::sleep(rng.between(Duration::from_millis(100), Duration::from_millis(1_000))).await;
         }
         Ok(())
     }
 }
 
-/// Heals the network, and tells what its trouble did.
-fn healed(cluster: &mut Cluster) -> Result<Option<String>, Error> {
+/// Heals the network and returns a description of the fault's effect, if it had any.
+fn heal_and_take_effect(cluster: &mut Cluster) -> Result<Option<String>, Error> {
     cluster.heal_network()?;
     Ok(cluster.network_effect())
 }
 
 impl Fault for Network {
     fn describe(&self) -> String {
-        self.said.clone()
+        self.description.clone()
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            // What earlier trouble did proves nothing here.
+            // Reset the counters, so that the effect of an earlier fault is not attributed to this one.
             cluster.network_effect();
-            match self.shape {
-                Shape::Cut(cut) => {
-                    let (said, pairs) = Network::cut_pairs(cut, cluster, dice);
-                    self.said = said;
-                    cluster.trouble(Trouble::Cut, &pairs)
+            match self.pattern {
+                Pattern::Partition(partition) => {
+                    let (description, pairs) = Network::blocked_pairs(partition, cluster, rng);
+                    self.description = description;
+                    cluster.network_fault(NetworkFault::Partition, &pairs)
                 }
-                Shape::Everywhere(trouble) => {
+                Pattern::Everywhere(fault) => {
                     let members = cluster.members();
                     let pairs: Pairs = members
                         .iter()
                         .flat_map(|from| members.iter().map(|to| (*from, *to)))
                         .filter(|(a, b)| a != b)
                         .collect();
-                    self.said = match trouble {
-                        Trouble::Delay { ms } => format!("what nodes send to each other takes {ms} to {} ms", 2 * ms),
-                        Trouble::Loss => "a fifth of what nodes send to each other is lost and sent again".to_owned(),
-                        Trouble::Cut => "no node hears any other".to_owned(),
-                    };
-                    cluster.trouble(trouble, &pairs)
-                }
-                Shape::BetweenRegions(trouble) => {
-                    self.said = match trouble {
-                        Trouble::Cut => "cut off from the other region".to_owned(),
-                        Trouble::Delay { ms } => {
-                            format!("what passes to and from the other region takes {ms} to {} ms", 2 * ms)
+                    self.description = match fault {
+                        NetworkFault::Delay { ms } => {
+                            format!("traffic between nodes is delayed by {ms} to {} ms", 2 * ms)
                         }
-                        Trouble::Loss => "a fifth of what passes to and from the other region is lost".to_owned(),
+                        NetworkFault::Loss => "20 % of the traffic between nodes is lost and retransmitted".to_owned(),
+                        NetworkFault::Partition => "all nodes are isolated from each other".to_owned(),
                     };
-                    cluster.trouble_between_regions(trouble);
+                    cluster.network_fault(fault, &pairs)
+                }
+                Pattern::BetweenRegions(fault) => {
+                    self.description = match fault {
+                        NetworkFault::Partition => "isolated from the other region".to_owned(),
+                        NetworkFault::Delay { ms } => {
+                            format!("traffic to and from the other region is delayed by {ms} to {} ms", 2 * ms)
+                        }
+                        NetworkFault::Loss => "20 % of the traffic to and from the other region is lost".to_owned(),
+                    };
+                    cluster.inject_between_regions(fault);
                     Ok(())
                 }
-                Shape::Flap => self.flap_for_a_while(cluster, dice).await,
+                Pattern::Flap => self.flap_for_a_while(cluster, rng).await,
             }
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.effect = healed(cluster)?;
+            self.effect = heal_and_take_effect(cluster)?;
             Ok(())
         })
     }
 
-    fn proof(&self) -> Option<String> {
+    fn evidence(&self) -> Option<String> {
         self.effect.clone()
     }
 
-    fn stands(&self, dice: &Dice) -> Duration {
-        match self.shape {
-            Shape::Flap => Duration::ZERO,
-            _ => dice.between(Duration::from_secs(3), Duration::from_secs(8)),
+    fn active_duration(&self, rng: &SharedRng) -> Duration {
+        match self.pattern {
+            Pattern::Flap => Duration::ZERO,
+            _ => rng.between(Duration::from_secs(3), Duration::from_secs(8)),
         }
     }
 }
 
-/// A node does all that it is asked for, and nobody hears of it.
+/// Drops a node's replies to clients. The node still executes their requests.
 #[derive(Default)]
 pub(super) struct LostReply {
-    place: usize,
+    index: usize,
     effect: Option<String>,
 }
 
 impl Fault for LostReply {
     fn describe(&self) -> String {
-        format!("what node {} answers to clients is lost", self.place + 1)
+        format!("replies from node {} to clients are dropped", self.index + 1)
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             cluster.network_effect();
-            self.place = Who::One.choose_one(cluster, dice);
-            cluster.lose_replies(self.place);
+            self.index = Target::One.choose_one(cluster, rng);
+            cluster.lose_replies(self.index);
             Ok(())
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.effect = healed(cluster)?;
+            self.effect = heal_and_take_effect(cluster)?;
             Ok(())
         })
     }
 
-    fn proof(&self) -> Option<String> {
+    fn evidence(&self) -> Option<String> {
         self.effect.clone()
     }
 }

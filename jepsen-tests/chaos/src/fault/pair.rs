@@ -1,7 +1,7 @@
-//! A change of placement together with another fault: each by itself is easy.
+//! Combines a membership or leadership change with another fault, which is harder to survive than either one alone.
 
 use super::Fault;
-use crate::{cluster::Cluster, dice::Dice, error::Error};
+use crate::{cluster::Cluster, error::Error, rng::SharedRng};
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
@@ -21,12 +21,13 @@ impl Fault for Pair {
         format!("{}; meanwhile: {}", self.placement.describe(), self.other.describe())
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            // Replicas begin to move now.
-            self.placement.inject(cluster, dice).await?;
-            tokio::time::sleep(dice.between(Duration::ZERO, Duration::from_secs(1))).await;
-            self.other.inject(cluster, dice).await
+            // The membership or leadership change makes replicas start moving, so the second fault hits while they
+            // move.
+            self.placement.inject(cluster, rng).await?;
+            tokio::time::sleep(rng.between(Duration::ZERO, Duration::from_secs(1))).await;
+            self.other.inject(cluster, rng).await
         })
     }
 
@@ -37,15 +38,15 @@ impl Fault for Pair {
         })
     }
 
-    fn proof(&self) -> Option<String> {
-        Some(format!("{}; {}", self.placement.proof()?, self.other.proof()?))
+    fn evidence(&self) -> Option<String> {
+        Some(format!("{}; {}", self.placement.evidence()?, self.other.evidence()?))
     }
 
     fn findings(&self) -> Vec<String> {
         [self.placement.findings(), self.other.findings()].concat()
     }
 
-    fn stands(&self, dice: &Dice) -> Duration {
-        self.other.stands(dice)
+    fn active_duration(&self, rng: &SharedRng) -> Duration {
+        self.other.active_duration(rng)
     }
 }

@@ -1,38 +1,38 @@
-//! The power goes: what was not synced is lost, or torn.
+//! The power cut fault: unsynced data is lost or torn.
 
-use super::{Fault, Who, named};
+use super::{Fault, Target, format_nodes};
 use crate::{
     cluster::Cluster,
-    dice::Dice,
     error::Error,
-    power::{Lost, PowerControl},
+    power::{LostData, PowerControl},
+    rng::SharedRng,
 };
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
 pub(super) struct PowerCut {
-    who: Who,
-    places: Vec<usize>,
-    lost: Lost,
+    target: Target,
+    indexes: Vec<usize>,
+    lost: LostData,
 }
 
 impl PowerCut {
-    pub fn of(who: Who) -> PowerCut {
-        PowerCut { who, places: Vec::new(), lost: Lost::default() }
+    pub fn of(target: Target) -> PowerCut {
+        PowerCut { target, indexes: Vec::new(), lost: LostData::default() }
     }
 }
 
 impl Fault for PowerCut {
     fn describe(&self) -> String {
-        format!("power cut at {}", named(&self.places))
+        format!("power cut on {}", format_nodes(&self.indexes))
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.places = self.who.choose(cluster, dice);
-            self.places.iter().for_each(|place| cluster.kill(*place));
-            for place in &self.places {
-                let lost = PowerControl::of(cluster.directory.path(), *place).cut(dice)?;
+            self.indexes = self.target.choose(cluster, rng);
+            self.indexes.iter().for_each(|index| cluster.kill(*index));
+            for index in &self.indexes {
+                let lost = PowerControl::of(cluster.directory.path(), *index).cut(rng)?;
                 self.lost.names += lost.names;
                 self.lost.pages += lost.pages;
             }
@@ -41,15 +41,15 @@ impl Fault for PowerCut {
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { cluster.start_all(&self.places).await })
+        Box::pin(async move { cluster.start_all(&self.indexes).await })
     }
 
-    fn proof(&self) -> Option<String> {
-        let Lost { names, pages } = self.lost;
-        (names + pages > 0).then(|| format!("{pages} pages and {names} names were lost"))
+    fn evidence(&self) -> Option<String> {
+        let LostData { names, pages } = self.lost;
+        (names + pages > 0).then(|| format!("{pages} pages and {names} directory entries were lost"))
     }
 
-    fn stands(&self, dice: &Dice) -> Duration {
-        dice.between(Duration::from_millis(200), Duration::from_secs(3))
+    fn active_duration(&self, rng: &SharedRng) -> Duration {
+        rng.between(Duration::from_millis(200), Duration::from_secs(3))
     }
 }

@@ -1,81 +1,81 @@
-//! Faults of whole processes.
+//! Process faults: kills, pauses and restarts.
 
-use super::{Fault, Who, named};
+use super::{Fault, Target, format_nodes};
 use crate::{
-    cluster::{Cluster, READY_MAX, STOP_MAX, WHOLE_MAX},
-    dice::Dice,
+    cluster::{Cluster, HEALTHY_TIMEOUT, READY_TIMEOUT, STOP_TIMEOUT},
     error::Error,
-    process::{begun, state},
+    process::{start_time, state},
+    rng::SharedRng,
 };
 use rustix::process::Signal;
 use stator_workloads::client::BoxFuture;
 use std::time::Duration;
 
-/// `kill -9`, then a start.
+/// Kills nodes with SIGKILL, and restarts them on healing.
 pub(super) struct Kill {
-    who: Who,
-    places: Vec<usize>,
+    target: Target,
+    indexes: Vec<usize>,
     gone: usize,
 }
 
 impl Kill {
-    pub fn of(who: Who) -> Kill {
-        Kill { who, places: Vec::new(), gone: 0 }
+    pub fn of(target: Target) -> Kill {
+        Kill { target, indexes: Vec::new(), gone: 0 }
     }
 }
 
 impl Fault for Kill {
     fn describe(&self) -> String {
-        format!("kill -9 of {}", named(&self.places))
+        format!("kill -9 of {}", format_nodes(&self.indexes))
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.places = self.who.choose(cluster, dice);
-            for place in &self.places {
-                let pid = cluster.nodes[*place].process.pid();
-                cluster.kill(*place);
-                self.gone += usize::from(pid.is_some_and(|pid| begun(pid).is_none()));
+            self.indexes = self.target.choose(cluster, rng);
+            for index in &self.indexes {
+                let pid = cluster.nodes[*index].process.pid();
+                cluster.kill(*index);
+                self.gone += usize::from(pid.is_some_and(|pid| start_time(pid).is_none()));
             }
             Ok(())
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { cluster.start_all(&self.places).await })
+        Box::pin(async move { cluster.start_all(&self.indexes).await })
     }
 
-    fn proof(&self) -> Option<String> {
-        (self.gone > 0).then(|| format!("{} processes were gone at once", self.gone))
+    fn evidence(&self) -> Option<String> {
+        (self.gone > 0).then(|| format!("{} processes were killed", self.gone))
     }
 }
 
-/// SIGSTOP, then SIGCONT.
+/// Pauses nodes with SIGSTOP, and resumes them with SIGCONT on healing.
 pub(super) struct Pause {
-    who: Who,
-    places: Vec<usize>,
+    target: Target,
+    indexes: Vec<usize>,
     seen: usize,
 }
 
 impl Pause {
-    pub fn of(who: Who) -> Pause {
-        Pause { who, places: Vec::new(), seen: 0 }
+    pub fn of(target: Target) -> Pause {
+        Pause { target, indexes: Vec::new(), seen: 0 }
     }
 }
 
 impl Fault for Pause {
     fn describe(&self) -> String {
-        format!("pause of {}", named(&self.places))
+        format!("pause of {}", format_nodes(&self.indexes))
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.places = self.who.choose(cluster, dice);
-            for place in &self.places {
-                cluster.nodes[*place].process.signal(Signal::STOP)?;
+            self.indexes = self.target.choose(cluster, rng);
+            for index in &self.indexes {
+                cluster.nodes[*index].process.signal(Signal::STOP)?;
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
-            let pids = self.places.iter().filter_map(|place| cluster.nodes[*place].process.pid());
+            let pids = self.indexes.iter().filter_map(|index| cluster.nodes[*index].process.pid());
             self.seen = pids.filter(|pid| state(*pid) == Some('T')).count();
             Ok(())
         })
@@ -83,28 +83,28 @@ impl Fault for Pause {
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            for place in &self.places {
-                cluster.nodes[*place].process.signal(Signal::CONT)?;
+            for index in &self.indexes {
+                cluster.nodes[*index].process.signal(Signal::CONT)?;
             }
             Ok(())
         })
     }
 
-    fn proof(&self) -> Option<String> {
-        (self.seen > 0).then(|| format!("{} processes were seen stopped", self.seen))
+    fn evidence(&self) -> Option<String> {
+        (self.seen > 0).then(|| format!("{} processes were observed in the stopped state", self.seen))
     }
 
-    /// Below and above what a lease lasts.
-    fn stands(&self, dice: &Dice) -> Duration {
-        if dice.below(2) == 0 {
-            dice.between(Duration::from_millis(100), Duration::from_millis(900))
+    /// Chooses a pause that is either shorter or longer than a leader lease.
+    fn active_duration(&self, rng: &SharedRng) -> Duration {
+        if rng.below(2) == 0 {
+            rng.between(Duration::from_millis(100), Duration::from_millis(900))
         } else {
-            dice.between(Duration::from_secs(2), Duration::from_secs(7))
+            rng.between(Duration::from_secs(2), Duration::from_secs(7))
         }
     }
 }
 
-/// All nodes, one after the other, as an operator would.
+/// Restarts all nodes one at a time, as an operator would.
 #[derive(Default)]
 pub(super) struct RollingRestart {
     restarted: usize,
@@ -113,15 +113,15 @@ pub(super) struct RollingRestart {
 
 impl Fault for RollingRestart {
     fn describe(&self) -> String {
-        "restart of all nodes, one after the other".to_owned()
+        "rolling restart of all nodes".to_owned()
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, _dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, _rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            for place in cluster.members() {
-                self.findings.extend(stop(cluster, place).await);
-                cluster.start(place).await?;
-                cluster.wait_whole(WHOLE_MAX).await?;
+            for index in cluster.members() {
+                self.findings.extend(stop(cluster, index).await);
+                cluster.start(index).await?;
+                cluster.wait_healthy(HEALTHY_TIMEOUT).await?;
                 self.restarted += 1;
             }
             Ok(())
@@ -132,7 +132,7 @@ impl Fault for RollingRestart {
         Box::pin(async { Ok(()) })
     }
 
-    fn proof(&self) -> Option<String> {
+    fn evidence(&self) -> Option<String> {
         (self.restarted > 0).then(|| format!("{} nodes were restarted", self.restarted))
     }
 
@@ -140,61 +140,59 @@ impl Fault for RollingRestart {
         self.findings.clone()
     }
 
-    fn stands(&self, _dice: &Dice) -> Duration {
+    fn active_duration(&self, _rng: &SharedRng) -> Duration {
         Duration::ZERO
     }
 }
 
-/// An orderly end; what was wrong about it.
-async fn stop(cluster: &mut Cluster, place: usize) -> Option<String> {
-    let process = &mut cluster.nodes[place].process;
-    let status = process.stop(STOP_MAX).await;
+/// Stops a node gracefully. Returns a description of the problem if the node does not exit successfully in time.
+async fn stop(cluster: &mut Cluster, index: usize) -> Option<String> {
+    let process = &mut cluster.nodes[index].process;
+    let status = process.stop(STOP_TIMEOUT).await;
     match status {
         Some(status) if status.success() => None,
         Some(status) => Some(format!(
-            "node {} was stopped in order and ended with {status}; it said last:\n{}",
-            place + 1,
-            process.said()
+            "node {} exited with {status} after SIGTERM; last log lines:\n{}",
+            index + 1,
+            process.log_tail()
         )),
-        None => {
-            Some(format!("node {} was stopped in order and had not ended after {} s", place + 1, STOP_MAX.as_secs()))
-        }
+        None => Some(format!("node {} did not exit within {} s of SIGTERM", index + 1, STOP_TIMEOUT.as_secs())),
     }
 }
 
-/// The leader is stopped as an operator stops it, so it hands its leaderships over first.
+/// Stops the leader gracefully, so that it first transfers the leadership of its partitions.
 #[derive(Default)]
 pub(super) struct Transfer {
-    place: usize,
-    /// Partitions that another node led after it.
+    index: usize,
+    /// Number of partitions whose leadership moved to another node.
     moved: usize,
     findings: Vec<String>,
 }
 
 impl Fault for Transfer {
     fn describe(&self) -> String {
-        format!("orderly stop of node {}, which led", self.place + 1)
+        format!("graceful stop of the leader, node {}", self.index + 1)
     }
 
-    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, dice: &'a Dice) -> BoxFuture<'a, Result<(), Error>> {
+    fn inject<'a>(&'a mut self, cluster: &'a mut Cluster, rng: &'a SharedRng) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.place = Who::Leader.choose_one(cluster, dice);
+            self.index = Target::Leader.choose_one(cluster, rng);
             let before = cluster.leaders();
-            self.findings.extend(stop(cluster, self.place).await);
-            // Asked now: what comes on top of this fault may leave nobody who could lead.
+            self.findings.extend(stop(cluster, self.index).await);
+            // Check the leaders now, because a second fault on top of this one may leave no node able to lead.
             let after = cluster.leaders();
-            let led = before.iter().filter(|(_, leader)| **leader == self.place);
-            self.moved = led.filter(|(id, _)| after.get(id).is_some_and(|leader| *leader != self.place)).count();
+            let led = before.iter().filter(|(_, leader)| **leader == self.index);
+            self.moved = led.filter(|(id, _)| after.get(id).is_some_and(|leader| *leader != self.index)).count();
             Ok(())
         })
     }
 
     fn heal<'a>(&'a mut self, cluster: &'a mut Cluster) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { tokio::time::timeout(READY_MAX, cluster.start(self.place)).await.unwrap_or(Ok(())) })
+        Box::pin(async move { tokio::time::timeout(READY_TIMEOUT, cluster.start(self.index)).await.unwrap_or(Ok(())) })
     }
 
-    fn proof(&self) -> Option<String> {
-        (self.moved > 0).then(|| format!("others led {} partitions after it", self.moved))
+    fn evidence(&self) -> Option<String> {
+        (self.moved > 0).then(|| format!("leadership of {} partitions moved to other nodes", self.moved))
     }
 
     fn findings(&self) -> Vec<String> {

@@ -1,9 +1,9 @@
-/* Loaded before the C library: keeps beside the files below CHAOS_POWER_DATA what of them was synced, in CHAOS_POWER_SHADOW. A
-   power cut is then: kill the process, and put back what is there.
+/* LD_PRELOAD library that copies the synced state of the files under CHAOS_POWER_DATA to CHAOS_POWER_SHADOW. To
+   simulate a power failure, kill the process and restore the files from that copy.
 
-   A file's synced bytes lie under "file-KEY", a directory's synced names under "names-KEY", where KEY is the inode's number and
-   its birth, so that a number that is used again is another file. What was written becomes durable when the file is synced; a name,
-   when its directory is. */
+   A file's synced bytes are stored in "file-KEY", and a directory's synced entries in "names-KEY". KEY is the inode
+   number and creation time, so a reused inode number counts as a different file. Written data becomes durable when
+   the file is synced, and a directory entry when its directory is synced. */
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <dlfcn.h>
@@ -21,7 +21,7 @@
 #define FILES 65536
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-/* What was written of a file and not yet synced lies within its range. Found by the inode's number, probing onward. */
+/* The range that covers each file's unsynced writes. A hash table keyed by inode number, with linear probing. */
 static struct range { ino64_t inode; off64_t from, to; } ranges[FILES];
 
 static struct range *range_of(ino64_t inode) {
@@ -33,7 +33,7 @@ static struct range *range_of(ino64_t inode) {
             return range;
         }
     }
-    /* So many files no test has. */
+    /* The table is full. No test creates this many files. */
     abort();
 }
 
@@ -45,7 +45,7 @@ static int is_ours(int fd) {
     ssize_t length = readlink(link, path, sizeof path - 1);
     size_t own = strlen(data);
     if (length < 0 || (size_t)length < own || strncmp(path, data, own)) return 0;
-    /* "node-1" is not "node-1.log". */
+    /* Match whole path components: "node-1.log" is not under "node-1". */
     return (size_t)length == own || path[own] == '/';
 }
 
@@ -64,7 +64,8 @@ static int key(int directory, const char *name, char *out, size_t size, unsigned
     int flags = AT_SYMLINK_NOFOLLOW | (*name ? 0 : AT_EMPTY_PATH);
     if (statx(directory, name, flags, STATX_INO | STATX_BTIME | STATX_MODE, &found)) return -1;
     *mode = found.stx_mode;
-    snprintf(out, size, "%llu-%lld-%u", (unsigned long long)found.stx_ino, (long long)found.stx_btime.tv_sec, found.stx_btime.tv_nsec);
+    snprintf(out, size, "%llu-%lld-%u", (unsigned long long)found.stx_ino, (long long)found.stx_btime.tv_sec,
+             found.stx_btime.tv_nsec);
     return 0;
 }
 
@@ -98,7 +99,7 @@ static void keep_bytes(int fd, const char *shadow, const char *own) {
     range->from = range->to = 0;
     snprintf(path, sizeof path, "%s/file-%s", shadow, own);
     int copy = syscall(SYS_openat, AT_FDCWD, path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    /* A descriptor may have been opened for writing only. */
+    /* Reopen the file, because the descriptor may be write-only. */
     char link[64];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     int source = syscall(SYS_openat, AT_FDCWD, link, O_RDONLY | O_CLOEXEC);

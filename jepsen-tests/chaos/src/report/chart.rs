@@ -1,20 +1,23 @@
-//! Pictures of a run, as SVG: faults above throughput above latency, by the second; and the operations of a violation.
+//! SVG charts for the report: a per-second timeline of faults, throughput and latency, and the operations involved in a
+//! violation.
 
 use super::{escape, history};
-use crate::{record::Record, timeline::Second};
+use crate::{record::RunRecord, timeline::Second};
 use stator_workloads::history::Event;
 use std::fmt::Write;
 
 const WIDTH: f64 = 1_000.0;
-/// Room for the longest name of a pair of faults.
+/// Width of the left margin, which must fit the longest name of a combined fault.
 const LEFT: f64 = 120.0;
 const BAND: f64 = 14.0;
 const PLOT: f64 = 110.0;
 const GAP: f64 = 26.0;
-/// More faults than these share their last line.
+/// Maximum number of fault rows. Further kinds of faults share the last row.
 const BANDS_MAX: usize = 14;
-/// Operations that fit into one picture.
+/// Maximum number of operations in one chart.
 const OPERATIONS_MAX: usize = 40;
+/// Minimum for the upper end of the logarithmic latency axis, so that the axis spans at least a factor of ten.
+const LATENCY_AXIS_MIN_US: u64 = 10_000;
 
 struct Scale {
     end_us: f64,
@@ -26,8 +29,8 @@ impl Scale {
     }
 }
 
-/// The whole run.
-pub(super) fn timeline(record: &Record, seconds: &[Second]) -> String {
+/// Renders the timeline of the whole run.
+pub(super) fn timeline(record: &RunRecord, seconds: &[Second]) -> String {
     let scale = Scale { end_us: (record.duration_us.max(seconds.len() as u64 * 1_000_000)).max(1) as f64 };
     let names = names(record);
     let top = BAND * names.len() as f64 + 20.0;
@@ -40,25 +43,27 @@ pub(super) fn timeline(record: &Record, seconds: &[Second]) -> String {
     bars(&mut svg, seconds, most, &scale, top + PLOT);
     label(&mut svg, top, &format!("{most}/s"));
     label(&mut svg, top + PLOT, "0");
-    let slowest = seconds.iter().map(|second| second.p99_us).max().unwrap_or(0).max(1_000);
     let base = top + PLOT + GAP + PLOT;
-    for (quantile, style) in [(true, "stroke:var(--doubt)"), (false, "stroke:var(--ink)")] {
-        let value = |second: &Second| if quantile { second.p99_us } else { second.p50_us };
-        line(&mut svg, seconds, value, (slowest, base, &scale), style);
-    }
-    label(&mut svg, base - PLOT, &format!("{:.0} ms", slowest as f64 / 1e3));
-    label(&mut svg, base, "1 ms");
+    latencies(&mut svg, seconds, &scale, base);
     times(&mut svg, &scale, base + 14.0);
     svg.push_str(
-        "</svg>\n<p class=\"faint\">Above: faults (red from their beginning until they were healed), and changes of \
-        leaders (marks). Middle: operations a second: succeeded, <span class=\"invalid\">unknown</span>, \
-        <span class=\"unknown\">without effect</span>. Below: latency of those that succeeded, p50 and \
-        <span class=\"unknown\">p99</span>, by powers of ten.</p>\n",
+        "</svg>\n<p class=\"faint\">Top: faults (red from injection until healed) and leader changes (triangles). Middle: operations per second: succeeded, <span class=\"invalid\">unknown</span>, <span class=\"unknown\">without effect</span>. Bottom: latency of successful operations, p50 and <span class=\"unknown\">p99</span>, on a logarithmic scale.</p>\n",
     );
     svg
 }
 
-/// Marks of time: whole seconds, at most a dozen of them.
+/// Draws the p50 and p99 latency lines and the labels of their axis.
+fn latencies(svg: &mut String, seconds: &[Second], scale: &Scale, base: f64) {
+    let axis_top_us = seconds.iter().map(|second| second.p99_us).max().unwrap_or(0).max(LATENCY_AXIS_MIN_US);
+    for (quantile, style) in [(true, "stroke:var(--doubt)"), (false, "stroke:var(--ink)")] {
+        let value = |second: &Second| if quantile { second.p99_us } else { second.p50_us };
+        line(svg, seconds, value, (axis_top_us, base, scale), style);
+    }
+    label(svg, base - PLOT, &format!("{:.0} ms", axis_top_us as f64 / 1e3));
+    label(svg, base, "1 ms");
+}
+
+/// Draws the labels of the time axis, about a dozen at most, at whole seconds.
 fn times(svg: &mut String, scale: &Scale, y: f64) {
     let seconds = (scale.end_us / 1e6) as u64;
     let steps = [1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600];
@@ -70,8 +75,8 @@ fn times(svg: &mut String, scale: &Scale, y: f64) {
     svg.push('\n');
 }
 
-/// The lines that faults are drawn on: one for each kind.
-fn names(record: &Record) -> Vec<&str> {
+/// Returns the labels of the fault rows, one per kind of fault.
+fn names(record: &RunRecord) -> Vec<&str> {
     let mut names: Vec<&str> = Vec::new();
     for fault in &record.faults {
         if !names.contains(&fault.name.as_str()) && names.len() < BANDS_MAX {
@@ -81,13 +86,13 @@ fn names(record: &Record) -> Vec<&str> {
     names
 }
 
-fn bands(svg: &mut String, record: &Record, names: &[&str], scale: &Scale, height: f64) {
+fn bands(svg: &mut String, record: &RunRecord, names: &[&str], scale: &Scale, height: f64) {
     for (row, name) in names.iter().enumerate() {
         label(svg, BAND * (row as f64 + 0.9), name);
     }
     for fault in &record.faults {
         let row = names.iter().position(|name| *name == fault.name).unwrap_or(names.len().saturating_sub(1));
-        let (from, to) = (scale.x(fault.begun_us), scale.x(fault.healed_us));
+        let (from, to) = (scale.x(fault.started_us), scale.x(fault.healed_us));
         let width = (to - from).max(2.0);
         let _ = writeln!(
             svg,
@@ -101,7 +106,7 @@ fn bands(svg: &mut String, record: &Record, names: &[&str], scale: &Scale, heigh
     }
 }
 
-fn changes(svg: &mut String, record: &Record, scale: &Scale, top: f64) {
+fn changes(svg: &mut String, record: &RunRecord, scale: &Scale, top: f64) {
     for seen in record.observations.iter().filter(|seen| !seen.leader_changes.is_empty()) {
         let x = scale.x(seen.at_us);
         let _ = writeln!(
@@ -131,7 +136,8 @@ fn bars(svg: &mut String, seconds: &[Second], most: u64, scale: &Scale, base: f6
     svg.push('\n');
 }
 
-/// By the logarithm, from a millisecond on. A second without any success breaks the line.
+/// Draws a latency line on a logarithmic scale that starts at 1 ms. The line has a gap for each second without a
+/// successful operation.
 fn line(
     svg: &mut String,
     seconds: &[Second],
@@ -139,7 +145,7 @@ fn line(
     (most, base, scale): (u64, f64, &Scale),
     style: &str,
 ) {
-    let decades = (most as f64 / 1e3).log10().max(1.0);
+    let decades = (most as f64 / 1e3).log10();
     let mut path = String::new();
     let mut is_drawn = false;
     for (number, second) in seconds.iter().enumerate() {
@@ -159,17 +165,18 @@ fn label(svg: &mut String, y: f64, text: &str) {
     let _ = write!(svg, "<text x=\"{:.0}\" y=\"{y:.1}\" text-anchor=\"end\">{}</text>", LEFT - 4.0, escape(text));
 }
 
-/// Operations as bars in time, one under the other: what overlaps may have happened in either order.
+/// Renders operations as horizontal bars over time, one per row. Overlapping operations may have taken effect in either
+/// order.
 pub(super) fn operations(events: &[Event], witnesses: &[usize]) -> String {
     let shown: Vec<(usize, &Event)> =
-        witnesses.iter().take(OPERATIONS_MAX).filter_map(|place| Some((*place, events.get(*place)?))).collect();
+        witnesses.iter().take(OPERATIONS_MAX).filter_map(|index| Some((*index, events.get(*index)?))).collect();
     let Some(start) = shown.iter().map(|(_, event)| event.started_us).min() else { return String::new() };
     let latest = shown.iter().map(|(_, event)| event.ended_us.unwrap_or(event.started_us)).max().unwrap_or(start);
     let span = (latest - start).max(1) as f64;
     let row = 36.0;
     let height = row * shown.len() as f64 + 8.0;
     let mut svg = format!("<svg viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-label=\"operations\">\n");
-    for (number, (place, event)) in shown.iter().enumerate() {
+    for (number, (index, event)) in shown.iter().enumerate() {
         let (left, right) = (10.0, WIDTH - 10.0);
         let x = |at: u64| left + (right - left) * at.saturating_sub(start) as f64 / span;
         let from = x(event.started_us);
@@ -179,7 +186,7 @@ pub(super) fn operations(events: &[Event], witnesses: &[usize]) -> String {
         let _ = writeln!(
             svg,
             "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"12\" style=\"fill:var({color})\"/>\
-             <text x=\"{left}\" y=\"{:.1}\">#{place} client {}: {}</text>",
+             <text x=\"{left}\" y=\"{:.1}\">#{index} client {}: {}</text>",
             to - from,
             y + 24.0,
             event.client,
@@ -188,4 +195,21 @@ pub(super) fn operations(events: &[Event], witnesses: &[usize]) -> String {
     }
     svg.push_str("</svg>\n");
     svg
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn latency_equal_to_the_highest_axis_label_is_drawn_at_the_top_of_the_chart() {
+        // A p99 of 1 ms is drawn at the bottom of the plot, and a p99 equal to the highest axis label at the top.
+        for (p99_us, top_label, y) in [(1_000, ">10 ms<", PLOT), (10_000, ">10 ms<", 0.0), (100_000, ">100 ms<", 0.0)] {
+            let second = Second { succeeded: 1, p50_us: 1_000, p99_us, ..Second::default() };
+            let mut svg = String::new();
+            latencies(&mut svg, &[second], &Scale { end_us: 1e6 }, PLOT + GAP);
+            assert!(svg.contains(top_label), "{svg}");
+            assert!(svg.contains(&format!(" {:.1} ", y + GAP)), "{svg}");
+        }
+    }
 }

@@ -2,8 +2,9 @@ use super::*;
 use crate::{History, Operation, Verdict, check};
 use proptest::prelude::*;
 
-/// One operation a line: `START END CALL`, END `-` for no answer; `r3`, `w3`, `c3>4` (succeeded), `f3>4` (failed), `u3>4`
-/// (no answer); `_` is "not there".
+/// Parses a history with one `START END CALL` per line. An END of `-` means no response. CALL is a read (`r3`), a write
+/// (`w3`), or a compare-and-set that succeeded (`c3>4`), failed (`f3>4`) or got no response (`u3>4`). The value `_`
+/// means empty.
 fn history(text: &str) -> History<Call> {
     let value = |text: &str| (text != "_").then(|| text.parse().expect("a number"));
     let mut history = History::default();
@@ -36,12 +37,12 @@ fn is_linearizable(text: &str) -> bool {
     match check(&Register, &history(text), 1_000_000) {
         Verdict::Linearizable(_) => true,
         Verdict::Violation { .. } => false,
-        Verdict::Unknown { .. } => panic!("gave up"),
+        Verdict::Unknown { .. } => panic!("the search reached its step limit"),
     }
 }
 
 #[test]
-fn good_histories() {
+fn linearizable_histories_are_accepted() {
     for good in [
         "",
         "0 1 r_",
@@ -49,7 +50,7 @@ fn good_histories() {
         "0 5 w1 \n 1 2 r1 \n 3 4 r1",
         "0 5 w1 \n 1 2 r_ \n 3 4 r1",
         "0 1 w1 \n 2 3 c1>2 \n 4 5 r2 \n 6 7 f1>3",
-        // An unanswered write may show late, or never.
+        // A write without a response may take effect late, or never.
         "0 - w1 \n 1 2 r_ \n 3 4 r1",
         "0 - w1 \n 1 2 r_ \n 3 4 r_",
         "0 1 w1 \n 2 - u1>2 \n 3 4 r1 \n 5 6 r2",
@@ -62,11 +63,11 @@ fn good_histories() {
 }
 
 #[test]
-fn bad_histories() {
+fn non_linearizable_histories_are_rejected() {
     for bad in [
         "0 1 r1",
         "0 1 w1 \n 2 3 r_",
-        // A new value was seen, then the old one again.
+        // One read returns the new value, and a later read returns the old one.
         "0 9 w1 \n 1 2 r1 \n 3 4 r_",
         "0 1 w1 \n 2 3 w2 \n 4 5 r1",
         "0 1 w1 \n 2 3 f1>2",
@@ -79,15 +80,15 @@ fn bad_histories() {
 }
 
 #[test]
-fn a_violation_names_what_fits_and_what_is_stuck() {
+fn violation_reports_longest_legal_order_and_the_operations_that_cannot_follow_it() {
     let verdict = check(&Register, &history("0 1 w1 \n 2 3 w2 \n 4 5 r1"), 1_000);
-    let Verdict::Violation { fits, stuck } = verdict else { panic!("{verdict:?}") };
-    assert_eq!(fits.iter().map(|id| id.0).collect::<Vec<_>>(), [0, 1]);
+    let Verdict::Violation { prefix, stuck } = verdict else { panic!("{verdict:?}") };
+    assert_eq!(prefix.iter().map(|id| id.0).collect::<Vec<_>>(), [0, 1]);
     assert_eq!(stuck.iter().map(|id| id.0).collect::<Vec<_>>(), [2]);
 }
 
 #[test]
-fn a_search_without_end_gives_up() {
+fn search_returns_unknown_at_the_step_limit() {
     let mut history = History::default();
     for number in 0..24 {
         history.answered(Call::Write(Some(number)), 0, 100);
@@ -96,7 +97,7 @@ fn a_search_without_end_gives_up() {
     assert!(matches!(check(&Register, &history, 10_000), Verdict::Unknown { steps: 10_000 }));
 }
 
-/// Every order that respects real time and leaves out any of the unanswered.
+/// Checks linearizability by trying every order that respects real time. Operations without a response may be omitted.
 fn brute_force(history: &History<Call>, done: &mut Vec<usize>, state: Option<u64>) -> bool {
     let left = |done: &[usize]| (0..history.operations.len()).filter(|id| !done.contains(id)).collect::<Vec<_>>();
     let rest = left(done);
@@ -128,7 +129,8 @@ fn operation() -> impl Strategy<Value = Operation<Call>> {
             .prop_map(|(from, to, succeeded)| Call::CompareAndSet { from, to, succeeded }),
     ];
     (call, 0u64..12, 0u64..6, prop::bool::weighted(0.8)).prop_map(|(call, started, length, answered)| {
-        // No answer and no outcome are the same thing, and an unanswered read says nothing.
+        // A compare-and-set has no end time exactly when its result is unknown. Reads always get a response, because
+        // they would otherwise carry no information.
         let unanswered = match &call {
             Call::Read(_) => false,
             Call::Write(_) => !answered,
@@ -142,7 +144,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn agrees_with_brute_force(operations in prop::collection::vec(operation(), 0..7)) {
+    fn checker_agrees_with_brute_force_search(operations in prop::collection::vec(operation(), 0..7)) {
         let history = History { operations };
         let expected = brute_force(&history, &mut Vec::new(), None);
         let found = check(&Register, &history, 1_000_000);

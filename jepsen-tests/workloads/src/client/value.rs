@@ -1,8 +1,8 @@
-//! Values of attributes.
+//! The attribute values that workloads read and write.
 
 use serde::{Deserialize, Serialize};
 
-/// Values that workloads need: `S`, `N` and an `L` of `N`.
+/// An attribute value of a type that workloads use: `S`, `N` or an `L` of `N`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Value {
@@ -12,54 +12,55 @@ pub enum Value {
     Padding(Padding),
 }
 
-/// An `S` of many bytes, which histories keep as two numbers.
+/// A large filler string (type `S`), stored in histories as just a marker and a length.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Padding {
-    /// Which write it is of.
+    /// Identifies the write that produced the string.
     pub marker: i64,
     pub bytes: usize,
 }
 
 impl Padding {
-    const BEGINNING: &str = "padding ";
+    const PREFIX: &str = "padding ";
 
-    /// The text that is sent: as many bytes as it says, or those of its beginning if they are more.
+    /// Returns the full string: a header, filled up with dots to a length of `bytes`. The header is never truncated.
     pub fn text(self) -> String {
-        let mut text = self.beginning();
+        let mut text = self.header();
         text.extend(std::iter::repeat_n('.', self.bytes.saturating_sub(text.len())));
         text
     }
 
-    fn beginning(self) -> String {
-        format!("{}{} {} ", Padding::BEGINNING, self.marker, self.bytes)
+    fn header(self) -> String {
+        format!("{}{} {} ", Padding::PREFIX, self.marker, self.bytes)
     }
 
-    /// `None`: the text is another one, be it by one letter.
-    fn of_text(text: &str) -> Option<Padding> {
-        let mut numbers = text.strip_prefix(Padding::BEGINNING)?.split(' ');
+    /// Parses a padding string. Returns `None` if `text` differs from a valid one in any character.
+    fn from_text(text: &str) -> Option<Padding> {
+        let mut numbers = text.strip_prefix(Padding::PREFIX)?.split(' ');
         let padding = Padding { marker: numbers.next()?.parse().ok()?, bytes: numbers.next()?.parse().ok()? };
         (padding.bytes <= text.len() && padding.text() == text).then_some(padding)
     }
 }
 
 impl Value {
-    /// An `S` as it was received.
-    pub fn of_text(text: &str) -> Value {
-        Padding::of_text(text).map_or_else(|| text.into(), Value::Padding)
+    /// Converts a string (`S`) received from the database, recognizing padding strings.
+    pub fn from_text(text: &str) -> Value {
+        Padding::from_text(text).map_or_else(|| text.into(), Value::Padding)
     }
 
-    /// Bytes that it counts for in the size of an item (Developer Guide, "DynamoDB item sizes and formats").
+    /// Returns the bytes that the value adds to an item's size (Developer Guide, "DynamoDB item sizes and formats").
     pub fn size(&self) -> usize {
         match self {
             Value::Number(number) => {
-                // One for each pair of digits but the zeros at its end, and one more.
+                // A number takes one byte per pair of digits, not counting trailing zero pairs, plus one byte, plus one
+                // if negative.
                 let pairs = std::iter::successors(Some(number.unsigned_abs()), |left| Some(left / 100));
                 let pairs = pairs.take_while(|left| *left > 0).skip_while(|left| left % 100 == 0);
                 pairs.count() + 1 + usize::from(*number < 0)
             }
             Value::Text(text) => text.len(),
             Value::List(list) => 3 + list.iter().map(|number| 1 + Value::Number(*number).size()).sum::<usize>(),
-            Value::Padding(padding) => padding.beginning().len().max(padding.bytes),
+            Value::Padding(padding) => padding.header().len().max(padding.bytes),
         }
     }
 
@@ -105,14 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_padding_comes_back_if_no_letter_has_changed() {
+    fn padding_string_is_recognized_only_if_unmodified() {
         for bytes in [0, 40, 100_000] {
             let padding = Padding { marker: 7, bytes };
             let text = padding.text();
             assert!(text.len() == bytes || bytes == 0);
-            assert_eq!(Value::of_text(&text), Value::Padding(padding));
-            assert_eq!(Value::of_text(&text[1..]), Value::Text(text[1..].to_owned()));
-            assert_eq!(Value::of_text(&format!("{text}.")), Value::Text(format!("{text}.")));
+            assert_eq!(Value::from_text(&text), Value::Padding(padding));
+            assert_eq!(Value::from_text(&text[1..]), Value::Text(text[1..].to_owned()));
+            assert_eq!(Value::from_text(&format!("{text}.")), Value::Text(format!("{text}.")));
         }
     }
 }

@@ -1,18 +1,19 @@
-//! A history as what was done to each item.
+//! Splits a history into per-item operations for the linearizability checker.
 
-use super::{LONG_AGO_S, SORTS, item::Call};
+use super::{LONG_AGO_S, SORT_KEYS, item::Call};
 use crate::{
-    client::{Answer, Item, Operation, PageOf, TransactItem},
+    checking::{number, text},
+    client::{Answer, Item, Operation, PageSource, TransactItem},
     history::Event,
-    judging::{number, text},
-    writes::{self, Fate},
+    writes::{self, WriteOutcome},
 };
 use std::collections::BTreeSet;
 
-/// A call, and the name of the item that it is about.
-type OfItem = (String, Call);
-/// From when on something may have happened, and by when it has; `None`: later, or never.
-pub(super) type When = (u64, Option<u64>);
+/// An item's name and an operation on that item.
+type ItemCall = (String, Call);
+/// The earliest and latest time at which an operation took effect, in microseconds. Without a latest time, it may take
+/// effect at any later time, or never.
+pub(super) type Interval = (u64, Option<u64>);
 
 fn name(table: &str, pk: &str, sort: i64) -> String {
     format!("{table} {pk} {sort}")
@@ -22,14 +23,14 @@ fn name_of(table: &str, key: &Item) -> String {
     name(table, text(key, "pk").unwrap_or_default(), number(key, "sk").unwrap_or_default())
 }
 
-/// All calls of a history, with their events' places.
-pub(super) fn all(history: &[Event]) -> Vec<(usize, OfItem)> {
+/// Returns all per-item operations of a history, each with the index of its event.
+pub(super) fn all(history: &[Event]) -> Vec<(usize, ItemCall)> {
     let of_event = |(at, event)| calls(event).into_iter().map(move |call| (at, call));
     history.iter().enumerate().flat_map(of_event).collect()
 }
 
-/// What an event says of items. Requests that were refused for other reasons than an item's state say nothing.
-fn calls(event: &Event) -> Vec<OfItem> {
+/// Returns the per-item operations of an event. Requests rejected for reasons unrelated to an item's state yield none.
+fn calls(event: &Event) -> Vec<ItemCall> {
     match (event.operation.plain(), event.answer()) {
         (Operation::Get { table, key, .. }, Some(Answer::Item(seen))) => {
             vec![(name_of(table, key), Call::Read(seen.clone()))]
@@ -47,31 +48,32 @@ fn calls(event: &Event) -> Vec<OfItem> {
         (Operation::Page { table, of, after, .. }, Some(Answer::Page { items, next })) => {
             let page = Page { table, items, ends: [after, next] };
             match of {
-                PageOf::Query { pk, index, .. } => page.calls(pk, index.is_some()),
-                // A collection's items lie together, so it tells of those collections that it is known to touch.
-                PageOf::Scan => {
+                PageSource::Query { pk, index, .. } => page.calls(pk, index.is_some()),
+                // A Scan returns a collection's items contiguously, so the page gives information about each collection
+                // that it touches.
+                PageSource::Scan => {
                     let touched: BTreeSet<&str> =
                         items.iter().chain(after).filter_map(|item| text(item, "pk")).collect();
                     touched.into_iter().flat_map(|pk| page.calls(pk, false)).collect()
                 }
-                PageOf::Index { .. } => Vec::new(),
+                PageSource::Index { .. } => Vec::new(),
             }
         }
-        _ => written(event),
+        _ => write_calls(event),
     }
 }
 
-/// Of a strong Query or Scan.
+/// One page of a strongly consistent Query or Scan.
 struct Page<'a> {
     table: &'a str,
     items: &'a [Item],
-    /// The key behind which it begins, and the one with which it ends.
+    /// The page's `ExclusiveStartKey` and `LastEvaluatedKey`.
     ends: [&'a Option<Item>; 2],
 }
 
 impl Page<'_> {
-    /// What it says of the items of a collection, also of those that it lacks.
-    fn calls(&self, pk: &str, is_of_index: bool) -> Vec<OfItem> {
+    /// Returns the reads that this page implies for the items of collection `pk`, including the absence of items.
+    fn calls(&self, pk: &str, is_of_index: bool) -> Vec<ItemCall> {
         let sort_of = |item: &Item| number(item, "sk").filter(|_| text(item, "pk") == Some(pk));
         let ends = self.ends.map(|key| key.as_ref().and_then(sort_of));
         let seen = |sort| self.items.iter().find(|item| sort_of(item) == Some(sort)).cloned();
@@ -81,43 +83,44 @@ impl Page<'_> {
                 let is_in_page = after.is_none_or(|after| sort > after) && next.is_none_or(|next| sort <= next);
                 is_in_page.then_some(Call::Read(None))
             }
-            (None, true, [None, None]) => Some(Call::Ungraded),
-            // In the order of the index, it may be in another page.
+            (None, true, [None, None]) => Some(Call::AbsentFromIndex),
+            // Index pages are ordered by `grade`, so the missing item may be on another page.
             (None, true, _) => None,
         };
-        (0..SORTS as i64).filter_map(|sort| Some((name(self.table, pk, sort), call(sort)?))).collect()
+        (0..SORT_KEYS as i64).filter_map(|sort| Some((name(self.table, pk, sort), call(sort)?))).collect()
     }
 }
 
-fn written(event: &Event) -> Vec<OfItem> {
-    let left = if let Some(Answer::Written(left)) = event.answer() { left.clone() } else { None };
-    let says_something = |(write, fate): &(TransactItem, Fate)| match fate {
-        Fate::Refused => false,
-        Fate::Unknown => !matches!(write, TransactItem::Check { .. }),
+fn write_calls(event: &Event) -> Vec<ItemCall> {
+    let returned = if let Some(Answer::Written(returned)) = event.answer() { returned.clone() } else { None };
+    let is_informative = |(write, outcome): &(TransactItem, WriteOutcome)| match outcome {
+        WriteOutcome::Refused => false,
+        WriteOutcome::Unknown => !matches!(write, TransactItem::Check { .. }),
         _ => true,
     };
-    let call = |(write, fate): (TransactItem, Fate)| {
-        (name_of(write.table(), &writes::key(&write)), Call::Write { write, fate, left: left.clone() })
+    let call = |(write, outcome): (TransactItem, WriteOutcome)| {
+        (name_of(write.table(), &writes::key(&write)), Call::Write { write, outcome, returned: returned.clone() })
     };
-    writes::of(event).into_iter().filter(says_something).map(call).collect()
+    writes::of(event).into_iter().filter(is_informative).map(call).collect()
 }
 
-/// When a call has happened. `all` are the calls of its item.
+/// Returns the time interval in which `call` took effect. `all` holds all operations on the same item.
 ///
-/// A transaction counts from when its item changes, which is what Query and Scan see. A strong read of a key sees it from its decision on,
-/// so one that has seen a transaction counts as made until that one's end.
-pub(super) fn when(history: &[Event], (at, call): &(usize, Call), all: &[(usize, Call)]) -> When {
+/// A transaction is linearized when its item changes, which is the state that Query and Scan see. A strong read by key
+/// sees the transaction earlier, as soon as it is decided. The interval of such a read is therefore extended to the end
+/// of the transaction.
+pub(super) fn effect_interval(history: &[Event], (at, call): &(usize, Call), all: &[(usize, Call)]) -> Interval {
     let by_us = |at: usize, call: &Call| {
-        history[at].ended_us.filter(|_| !matches!(call, Call::Write { fate: Fate::Unknown, .. }))
+        history[at].ended_us.filter(|_| !matches!(call, Call::Write { outcome: WriteOutcome::Unknown, .. }))
     };
     let (event, own_us) = (&history[*at], by_us(*at, call));
     let (Operation::Get { .. } | Operation::BatchGet { .. }, Call::Read(seen)) = (&event.operation, call) else {
         return (event.started_us, own_us);
     };
     let may_be_seen = |(at, call): &&(usize, Call)| {
-        let Call::Write { write, fate, .. } = call else { return false };
+        let Call::Write { write, outcome, .. } = call else { return false };
         matches!(history[*at].operation.plain(), Operation::TransactWrite { .. })
-            && fate.may_have_effect()
+            && outcome.may_have_effect()
             && Some(history[*at].started_us) <= own_us
             && writes::sets(write, "v") == seen.as_ref().and_then(|seen| number(seen, "v"))
     };
@@ -125,18 +128,19 @@ pub(super) fn when(history: &[Event], (at, call): &(usize, Call), all: &[(usize,
     (event.started_us, ends.try_fold(0, |latest, end| Some(end?.max(latest))))
 }
 
-/// The expiry that a write may lead to, and from when on: not before its second can have come.
-pub(super) fn expiry(history: &[Event], at: usize, call: &Call) -> Option<(When, Call)> {
-    let Call::Write { write, fate, .. } = call else { return None };
-    let second = writes::sets(write, "expires").filter(|second| fate.may_have_effect() && *second > LONG_AGO_S)?;
+/// Returns the TTL deletion that may follow a write, with the time interval in which it can happen. The interval starts
+/// when a database clock may first have reached the expiry time.
+pub(super) fn expiry(history: &[Event], at: usize, call: &Call) -> Option<(Interval, Call)> {
+    let Call::Write { write, outcome, .. } = call else { return None };
+    let second = writes::sets(write, "expires").filter(|second| outcome.may_have_effect() && *second > LONG_AGO_S)?;
     let too_early_us = history.iter().filter(|event| event.is_before(second)).filter_map(|event| event.ended_us).max();
     let from_us = too_early_us.map_or(0, |too_early_us| too_early_us + 1).max(history[at].started_us);
     Some(((from_us, None), Call::Expire(second)))
 }
 
-/// When each deletion of a table may have taken its items away: from when on, and by when. That is known once the name could be had
-/// again.
-pub(super) fn drops(history: &[Event], table: &str) -> Vec<(usize, When)> {
+/// Returns, for each DeleteTable of `table`, the time interval in which it may have removed the items. The interval
+/// ends when the table has been created again.
+pub(super) fn drops(history: &[Event], table: &str) -> Vec<(usize, Interval)> {
     let of_table = |event: &Event| event.operation.table() == table;
     let is_done = |event: &Event| matches!(event.answer(), Some(Answer::Table(_)));
     let deletions = history.iter().enumerate().filter(|(_, event)| {
@@ -144,11 +148,11 @@ pub(super) fn drops(history: &[Event], table: &str) -> Vec<(usize, When)> {
             && of_table(event)
             && (is_done(event) || event.is_unknown())
     });
-    let again = |deletion: &Event| {
-        let made = history.iter().filter(|event| matches!(event.operation, Operation::CreateTable { .. }));
-        let mut made = made.filter(|event| of_table(event) && is_done(event));
+    let recreated_us = |deletion: &Event| {
+        let created = history.iter().filter(|event| matches!(event.operation, Operation::CreateTable { .. }));
+        let mut created = created.filter(|event| of_table(event) && is_done(event));
         let ended_us = deletion.ended_us.filter(|_| is_done(deletion))?;
-        made.find(|event| event.started_us >= ended_us)?.ended_us
+        created.find(|event| event.started_us >= ended_us)?.ended_us
     };
-    deletions.map(|(at, deletion)| (at, (deletion.started_us, again(deletion)))).collect()
+    deletions.map(|(at, deletion)| (at, (deletion.started_us, recreated_us(deletion)))).collect()
 }

@@ -1,38 +1,38 @@
-//! One item as its clients see it: what writes make of it, what reads and refusals say of it, and that it may expire.
+//! Sequential model of one item, covering writes, reads, rejected writes and expiry.
 
 use crate::{
+    checking::number,
     client::{Expression, Item, TransactItem},
-    judging::number,
-    writes::Fate,
+    writes::WriteOutcome,
 };
 use stator_linearizability::Model;
 use std::sync::Arc;
 
-/// Names and values together.
+/// DynamoDB's item size limit in bytes, including attribute names.
 pub(super) const ITEM_BYTES_MAX: usize = 400 * 1024;
 
-/// What was done to the item, or happened to it.
+/// An operation on the item, or a background event that affects it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Call {
     Write {
         write: TransactItem,
-        fate: Fate,
-        /// The item as the answer shows it, if it does.
-        left: Option<Item>,
+        outcome: WriteOutcome,
+        /// The updated item, if the response included it.
+        returned: Option<Item>,
     },
     Read(Option<Item>),
-    /// It was not in an index on `grade`.
-    Ungraded,
-    /// Time to live takes the item away while it expires at this second.
+    /// A read of an index on `grade` did not return the item.
+    AbsentFromIndex,
+    /// Time to live deletes the item, provided that its expiry time is still this Unix time in seconds.
     Expire(i64),
-    /// Its table was deleted.
+    /// The item's table was deleted.
     Drop,
 }
 
-/// The item, missing at first.
-pub(super) struct Expiring;
+/// Sequential model of an item that is initially absent and may expire.
+pub(super) struct ItemModel;
 
-impl Model for Expiring {
+impl Model for ItemModel {
     type Call = Call;
     type State = Option<Arc<Item>>;
 
@@ -43,21 +43,21 @@ impl Model for Expiring {
     fn step(&self, state: &Self::State, call: &Call) -> Option<Self::State> {
         let item = state.as_deref();
         match call {
-            Call::Write { write, fate, left } => {
+            Call::Write { write, outcome, returned } => {
                 let holds = condition(write).is_none_or(|condition| holds(condition, item));
-                let after = written(write, item);
-                let fits = after.as_ref().is_none_or(fits);
-                match fate {
-                    Fate::Done | Fate::Unknown => {
-                        (holds && fits && (left.is_none() || *left == after)).then(|| after.map(Arc::new))
+                let after = apply_write(write, item);
+                let is_valid = after.as_ref().is_none_or(is_valid);
+                match outcome {
+                    WriteOutcome::Done | WriteOutcome::Unknown => {
+                        (holds && is_valid && (returned.is_none() || *returned == after)).then(|| after.map(Arc::new))
                     }
-                    Fate::Unfit => (!fits).then(|| state.clone()),
-                    Fate::ConditionFailed => (!holds).then(|| state.clone()),
-                    Fate::Refused => Some(state.clone()),
+                    WriteOutcome::InvalidItem => (!is_valid).then(|| state.clone()),
+                    WriteOutcome::ConditionFailed => (!holds).then(|| state.clone()),
+                    WriteOutcome::Refused => Some(state.clone()),
                 }
             }
             Call::Read(seen) => (seen.as_ref() == item).then(|| state.clone()),
-            Call::Ungraded => item.is_none_or(|item| !item.contains_key("grade")).then(|| state.clone()),
+            Call::AbsentFromIndex => item.is_none_or(|item| !item.contains_key("grade")).then(|| state.clone()),
             Call::Expire(second) => item.is_some_and(|item| number(item, "expires") == Some(*second)).then_some(None),
             Call::Drop => Some(None),
         }
@@ -73,7 +73,7 @@ fn condition(write: &TransactItem) -> Option<&Expression> {
     }
 }
 
-/// Conditions of this workload are `attribute_exists(a)`, `attribute_not_exists(a)` and `a = :value`.
+/// Evaluates a condition. Supports only `attribute_exists(a)`, `attribute_not_exists(a)` and `a = :value`.
 fn holds(condition: &Expression, item: Option<&Item>) -> bool {
     let attribute = |name: &str| item.and_then(|item| item.get(name));
     let argument = |function: &str| condition.text.strip_prefix(function)?.strip_suffix(')');
@@ -87,8 +87,8 @@ fn holds(condition: &Expression, item: Option<&Item>) -> bool {
     equal.is_some_and(|(name, value)| attribute(name).is_some_and(|has| condition.values.get(value) == Some(has)))
 }
 
-/// The item after a write whose condition holds.
-fn written(write: &TransactItem, item: Option<&Item>) -> Option<Item> {
+/// Returns the item that results from a write, assuming that the write's condition holds.
+fn apply_write(write: &TransactItem, item: Option<&Item>) -> Option<Item> {
     match write {
         TransactItem::Put { item, .. } => Some(item.clone()),
         TransactItem::Update { key, update, .. } => {
@@ -102,8 +102,8 @@ fn written(write: &TransactItem, item: Option<&Item>) -> Option<Item> {
     }
 }
 
-/// Whether the table can hold the item: `grade` is a key of its indexes.
-fn fits(item: &Item) -> bool {
+/// Returns whether the item is within the size limit and its index key `grade`, if present, is a number.
+fn is_valid(item: &Item) -> bool {
     size(item) <= ITEM_BYTES_MAX && item.get("grade").is_none_or(|grade| grade.number().is_some())
 }
 

@@ -1,14 +1,14 @@
-//! What clients ask of items, by chance.
+//! Generates the random item requests of the `everything` workload.
 
 use super::{
-    DAY_S, Everything, GRADES, LONG_AGO_S, Place, SORTS,
+    DAY_S, Everything, GRADES, ItemId, LONG_AGO_S, SORT_KEYS,
     item::{ITEM_BYTES_MAX, size},
     key_item, new_item, query,
 };
 use crate::{
-    client::{Consistency, Expression, GLOBAL_INDEX, LOCAL_INDEX, Operation, Padding, PageOf, TransactItem, Value},
+    client::{Consistency, Expression, GLOBAL_INDEX, LOCAL_INDEX, Operation, Padding, PageSource, TransactItem, Value},
     global_index::read_index,
-    item_wire::sayable,
+    item_wire::adapt_to_partiql,
     workload::Session,
 };
 use std::{
@@ -16,14 +16,15 @@ use std::{
     sync::{PoisonError, atomic::Ordering},
 };
 
-/// The padding of the largest items: an item has 400 KB at most, other attributes and all names included.
+/// Padding bytes of the largest items. Leaves room for the other attributes within the 400 KB item size limit.
 const PADDING_MAX: usize = ITEM_BYTES_MAX - 256;
-/// Items of that size in the largest transactions, which have 4 MB at most.
+/// Number of maximum-size items that fit within the 4 MB limit of a transaction.
 const LARGE_ITEMS: usize = 10;
-/// Padding that is written in a second of the run, on average: the simulation holds a dozen copies of it in memory.
+/// Average budget of padding bytes per second. It is limited because the simulation keeps about a dozen copies of the
+/// data in memory.
 const PADDING_BYTES_PER_S: u64 = 400_000;
 
-/// What an item has beside its keys and its value; `None`: it lacks that attribute.
+/// An item's attributes other than its key and `v`. `None` means that the attribute is absent.
 type Attributes = [(&'static str, Option<Value>); 3];
 
 impl Everything {
@@ -32,15 +33,17 @@ impl Everything {
         let write = || self.write(session, self.choose(session));
         match session.below(200) {
             0..=2 => self.large_transaction(session),
-            3..=4 => alone(self.write_at_limit(session)),
-            5..=6 => alone(self.write_unfit_grade(session)),
-            7..=74 => alone(write()),
-            75..=88 => statement(alone(sayable(write()))),
+            3..=4 => standalone(self.write_at_limit(session)),
+            5..=6 => standalone(self.write_invalid_index_key(session)),
+            7..=74 => standalone(write()),
+            75..=88 => statement(standalone(adapt_to_partiql(write()))),
             89..=98 => self.write_batch(session),
             99..=132 => self.transaction(session),
             133..=138 => {
-                let writes =
-                    self.choose_some(session, 2).into_iter().map(|chosen| sayable(self.write(session, chosen)));
+                let writes = self
+                    .choose_some(session, 2)
+                    .into_iter()
+                    .map(|chosen| adapt_to_partiql(self.write(session, chosen)));
                 statement(Operation::TransactWrite { writes: writes.collect(), token: None })
             }
             139..=152 => self.read_items(session),
@@ -49,9 +52,9 @@ impl Everything {
                 Operation::BatchGet { table, keys: chosen.into_keys().map(key_item).collect() }
             }
             161..=164 => {
-                let (place, _) = self.choose(session);
-                let table = self.table(place.0).to_owned();
-                statement(Operation::Get { table, key: key_item(place), consistency: Consistency::Strong })
+                let (item_id, _) = self.choose(session);
+                let table = self.table(item_id.0).to_owned();
+                statement(Operation::Get { table, key: key_item(item_id), consistency: Consistency::Strong })
             }
             165..=183 => self.read_collection(session),
             184..=190 => self.scan(session),
@@ -62,52 +65,54 @@ impl Everything {
         }
     }
 
-    /// To the first table, and the same whatever the item was. What it puts does not expire: the other region could delete it before it
-    /// has sent it, and the stream here would show the expiry of an item that had none.
+    /// Returns an unconditional put or delete for the first table. The item has no expiry time, because the other
+    /// region could otherwise expire the item before replicating the put. This region's stream would then show a TTL
+    /// deletion of the previous version, which may have no expiry time.
     pub(super) fn blind_write(&self, session: &Session) -> Operation {
-        let (mut place, mut value) = self.choose(session);
-        while self.table(place.0) != self.tables[0] {
-            (place, value) = self.choose(session);
+        let (mut item_id, mut value) = self.choose(session);
+        while self.table(item_id.0) != self.tables[0] {
+            (item_id, value) = self.choose(session);
         }
         let (table, condition) = (self.tables[0].clone(), None);
         if session.below(5) == 0 {
-            return Operation::Delete { table, key: key_item(place), condition };
+            return Operation::Delete { table, key: key_item(item_id), condition };
         }
         let [_, grade, body] = self.attributes(session, value);
-        Operation::Put { table, item: new_item(place, value, [grade, body]), condition }
+        Operation::Put { table, item: new_item(item_id, value, [grade, body]), condition }
     }
 
-    /// An item, and a value that was never used before.
-    fn choose(&self, session: &Session) -> (Place, i64) {
+    /// Picks a random item, and a value that has never been used.
+    fn choose(&self, session: &Session) -> (ItemId, i64) {
         let (collection, value) = self.keys.choose(session);
-        ((collection, session.below(SORTS) as i64), value)
+        ((collection, session.below(SORT_KEYS) as i64), value)
     }
 
-    /// So many times that: some may be the same item.
-    fn choose_some(&self, session: &Session, count: u64) -> BTreeMap<Place, i64> {
+    /// Picks `count` random items, each with an unused value. Duplicates are merged, so fewer may be returned.
+    fn choose_some(&self, session: &Session, count: u64) -> BTreeMap<ItemId, i64> {
         (0..count).map(|_| self.choose(session)).collect()
     }
 
-    /// A few items of one table.
-    fn choose_batch(&self, session: &Session) -> (String, BTreeMap<Place, i64>) {
+    /// Picks a few random items from a single table.
+    fn choose_batch(&self, session: &Session) -> (String, BTreeMap<ItemId, i64>) {
         let (first, value) = self.choose(session);
         let mut chosen = self.choose_some(session, 1 + session.below(4));
         chosen.insert(first, value);
-        chosen.retain(|place, _| self.table(place.0) == self.table(first.0));
+        chosen.retain(|item_id, _| self.table(item_id.0) == self.table(first.0));
         (self.table(first.0).to_owned(), chosen)
     }
 
-    /// Whether so much padding more may be written by now.
-    fn has_room(&self, session: &Session, bytes: usize) -> bool {
-        let earned = session.surroundings.now_us() / 1_000_000 * PADDING_BYTES_PER_S;
-        let has_room = self.padding_bytes.load(Ordering::Relaxed) + bytes as u64 <= earned;
-        if has_room {
+    /// Reserves `bytes` from the padding budget. Returns `false` if the budget accrued so far is too small.
+    fn reserve_padding(&self, session: &Session, bytes: usize) -> bool {
+        let earned = session.context.now_us() / 1_000_000 * PADDING_BYTES_PER_S;
+        let is_within_budget = self.padding_bytes.load(Ordering::Relaxed) + bytes as u64 <= earned;
+        if is_within_budget {
             self.padding_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         }
-        has_room
+        is_within_budget
     }
 
-    /// Most items have none or little, some have tens of thousands of bytes, a few as many as fit; and some a value of another type.
+    /// Returns a random `body` attribute. It is usually absent or small, sometimes tens of kilobytes or of another
+    /// type, and rarely of the maximum size.
     fn body(&self, session: &Session, marker: i64) -> Option<Value> {
         let bytes = match session.below(120) {
             0 => PADDING_MAX,
@@ -118,11 +123,11 @@ impl Everything {
             51..=55 => return Some(vec![marker; session.below(3) as usize].into()),
             _ => return None,
         };
-        self.has_room(session, bytes).then_some(Value::Padding(Padding { marker, bytes }))
+        self.reserve_padding(session, bytes).then_some(Value::Padding(Padding { marker, bytes }))
     }
 
     fn attributes(&self, session: &Session, value: i64) -> Attributes {
-        let now_s = session.surroundings.wall_s();
+        let now_s = session.context.wall_s();
         let expires = match session.below(8) {
             0..=2 => Some((now_s + session.below(4) as i64).into()),
             3 => Some((now_s + DAY_S).into()),
@@ -135,8 +140,8 @@ impl Everything {
         [("expires", expires), ("grade", grade), ("body", self.body(session, value))]
     }
 
-    fn condition(&self, session: &Session, place: Place) -> Option<Expression> {
-        let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner).get(&place).copied();
+    fn condition(&self, session: &Session, item_id: ItemId) -> Option<Expression> {
+        let sent = self.sent.lock().unwrap_or_else(PoisonError::into_inner).get(&item_id).copied();
         match (session.below(12), sent) {
             (0, _) => Some(Expression::new("attribute_exists(pk)", [])),
             (1, _) => Some(Expression::new("attribute_not_exists(pk)", [])),
@@ -147,99 +152,102 @@ impl Everything {
         }
     }
 
-    fn write(&self, session: &Session, (place, value): (Place, i64)) -> TransactItem {
-        let (table, key) = (self.table(place.0).to_owned(), key_item(place));
-        let condition = self.condition(session, place);
+    fn write(&self, session: &Session, (item_id, value): (ItemId, i64)) -> TransactItem {
+        let (table, key) = (self.table(item_id.0).to_owned(), key_item(item_id));
+        let condition = self.condition(session, item_id);
         let kind = session.below(20);
         match kind {
             0..=1 => return TransactItem::Delete { table, key, condition },
-            // Nothing but its key.
+            // Put an item that has only its key attributes.
             2 => return TransactItem::Put { table, item: key, condition },
             _ => {}
         }
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner).insert(place, value);
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner).insert(item_id, value);
         let attributes = self.attributes(session, value);
         if kind < 10 {
-            return TransactItem::Put { table, item: new_item(place, value, attributes), condition };
+            return TransactItem::Put { table, item: new_item(item_id, value, attributes), condition };
         }
-        // What is left out stays as it is.
+        // Update a random subset of the attributes, and leave the others unchanged.
         let changed = attributes.into_iter().filter(|_| session.below(2) == 0);
         TransactItem::Update { table, key, update: update(value, changed), condition }
     }
 
-    /// Makes an item exactly as large as it may be, or one byte larger.
+    /// Returns a write that makes an item exactly as large as the size limit, or one byte larger.
     fn write_at_limit(&self, session: &Session) -> TransactItem {
-        let (place, marker) = self.choose(session);
-        if !self.has_room(session, ITEM_BYTES_MAX) {
-            return self.write(session, (place, marker));
+        let (item_id, marker) = self.choose(session);
+        if !self.reserve_padding(session, ITEM_BYTES_MAX) {
+            return self.write(session, (item_id, marker));
         }
         let [expires, grade, _] = self.attributes(session, marker);
-        let others = size(&new_item(place, marker, [expires.clone(), grade.clone()])) + "body".len();
+        let others = size(&new_item(item_id, marker, [expires.clone(), grade.clone()])) + "body".len();
         let bytes = ITEM_BYTES_MAX - others + session.below(2) as usize;
         self.replace(
             session,
-            (place, marker),
+            (item_id, marker),
             [expires, grade, ("body", Some(Value::Padding(Padding { marker, bytes })))],
         )
     }
 
-    /// Would give the indexes a key of another type.
-    fn write_unfit_grade(&self, session: &Session) -> TransactItem {
+    /// Returns a write that must be rejected because the index key `grade` has the wrong type.
+    fn write_invalid_index_key(&self, session: &Session) -> TransactItem {
         self.replace(session, self.choose(session), [("expires", None), ("grade", Some("best".into())), ("body", None)])
     }
 
-    /// A put, or an update that comes to the same.
-    fn replace(&self, session: &Session, (place, value): (Place, i64), all: Attributes) -> TransactItem {
-        let (table, condition) = (self.table(place.0).to_owned(), None);
+    /// Returns a put, or an equivalent update, that replaces all attributes of the item.
+    fn replace(&self, session: &Session, (item_id, value): (ItemId, i64), all: Attributes) -> TransactItem {
+        let (table, condition) = (self.table(item_id.0).to_owned(), None);
         match session.below(2) {
-            0 => TransactItem::Put { table, item: new_item(place, value, all), condition },
-            _ => {
-                TransactItem::Update { table, key: key_item(place), update: update(value, all.into_iter()), condition }
-            }
+            0 => TransactItem::Put { table, item: new_item(item_id, value, all), condition },
+            _ => TransactItem::Update {
+                table,
+                key: key_item(item_id),
+                update: update(value, all.into_iter()),
+                condition,
+            },
         }
     }
 
     fn write_batch(&self, session: &Session) -> Operation {
         let (table, chosen) = self.choose_batch(session);
         let (mut puts, mut deletes) = (Vec::new(), Vec::new());
-        for (place, value) in chosen {
+        for (item_id, value) in chosen {
             match session.below(6) {
-                0 => deletes.push(key_item(place)),
-                _ => puts.push(new_item(place, value, self.attributes(session, value))),
+                0 => deletes.push(key_item(item_id)),
+                _ => puts.push(new_item(item_id, value, self.attributes(session, value))),
             }
         }
         Operation::BatchWrite { table, puts, deletes }
     }
 
-    /// Two or three items, some of them only checked.
+    /// Returns a transaction on up to three items, some of which may only have a condition check.
     fn transaction(&self, session: &Session) -> Operation {
         let chosen = self.choose_some(session, 2 + session.below(2));
-        let write = |(place, value): (Place, i64)| match (session.below(5), self.condition(session, place)) {
+        let write = |(item_id, value): (ItemId, i64)| match (session.below(5), self.condition(session, item_id)) {
             (0, Some(condition)) => {
-                TransactItem::Check { table: self.table(place.0).to_owned(), key: key_item(place), condition }
+                TransactItem::Check { table: self.table(item_id.0).to_owned(), key: key_item(item_id), condition }
             }
-            _ => self.write(session, (place, value)),
+            _ => self.write(session, (item_id, value)),
         };
         Operation::TransactWrite { writes: chosen.into_iter().map(write).collect(), token: None }
     }
 
-    /// As large as a transaction may be.
+    /// Returns a transaction close to the 4 MB limit, or an ordinary one if the padding budget is used up.
     fn large_transaction(&self, session: &Session) -> Operation {
-        if !self.has_room(session, LARGE_ITEMS * PADDING_MAX) {
+        if !self.reserve_padding(session, LARGE_ITEMS * PADDING_MAX) {
             return self.transaction(session);
         }
         let chosen = self.choose_some(session, 3 * LARGE_ITEMS as u64);
-        let put = |(place, marker): (Place, i64)| {
+        let put = |(item_id, marker): (ItemId, i64)| {
             let body = Value::Padding(Padding { marker, bytes: PADDING_MAX });
-            let item = new_item(place, marker, [("grade", Some(1.into())), ("body", Some(body))]);
-            TransactItem::Put { table: self.table(place.0).to_owned(), item, condition: None }
+            let item = new_item(item_id, marker, [("grade", Some(1.into())), ("body", Some(body))]);
+            TransactItem::Put { table: self.table(item_id.0).to_owned(), item, condition: None }
         };
         Operation::TransactWrite { writes: chosen.into_iter().take(LARGE_ITEMS).map(put).collect(), token: None }
     }
 
     fn read_items(&self, session: &Session) -> Operation {
         let chosen = self.choose_some(session, 1 + session.below(4));
-        let get = |place: Place| (self.table(place.0).to_owned(), key_item(place));
+        let get = |item_id: ItemId| (self.table(item_id.0).to_owned(), key_item(item_id));
         Operation::TransactGet { gets: chosen.into_keys().map(get).collect() }
     }
 
@@ -247,21 +255,21 @@ impl Everything {
         let (collection, _) = self.keys.choose(session);
         let of = query(collection, (session.below(2) == 0).then_some(LOCAL_INDEX));
         let (table, consistency) = (self.table(collection).to_owned(), Consistency::Strong);
-        let limit = (session.below(4) == 0).then(|| 1 + session.below(SORTS) as u32);
+        let limit = (session.below(4) == 0).then(|| 1 + session.below(SORT_KEYS) as u32);
         Operation::Page { table, of, consistency, limit, after: None }
     }
 
-    /// A page from anywhere on.
+    /// Returns a request for one Scan page, usually starting at a random key.
     fn scan(&self, session: &Session) -> Operation {
-        let (place, _) = self.choose(session);
-        let (table, after) = (self.table(place.0).to_owned(), (session.below(3) > 0).then(|| key_item(place)));
-        let limit = Some(1 + session.below(2 * SORTS) as u32);
-        Operation::Page { table, of: PageOf::Scan, consistency: Consistency::Strong, limit, after }
+        let (item_id, _) = self.choose(session);
+        let (table, after) = (self.table(item_id.0).to_owned(), (session.below(3) > 0).then(|| key_item(item_id)));
+        let limit = Some(1 + session.below(2 * SORT_KEYS) as u32);
+        Operation::Page { table, of: PageSource::Scan, consistency: Consistency::Strong, limit, after }
     }
 }
 
-/// A write by itself; of a check the read.
-fn alone(write: TransactItem) -> Operation {
+/// Converts a transaction action to a standalone operation. A condition check becomes a read.
+fn standalone(write: TransactItem) -> Operation {
     match write {
         TransactItem::Put { table, item, condition } => Operation::Put { table, item, condition },
         TransactItem::Update { table, key, update, condition } => Operation::Update { table, key, update, condition },

@@ -1,54 +1,60 @@
-//! An index that is added is complete from the moment in which it can be read: one single look shows it.
+//! Checks that a newly added global index is fully backfilled as soon as it is readable, so that even the first read is
+//! complete.
 
 use crate::{
-    client::{ADDED_INDEX, Answer, Consistency, Failure, Item, Operation, PageOf, TransactItem},
+    client::{ADDED_INDEX, Answer, Consistency, Failure, Item, Operation, PageSource, TransactItem},
     history::Event,
-    workload::{Judgement, Session},
-    writes::{self, Fate},
+    workload::{CheckResult, Session},
+    writes::{self, WriteOutcome},
 };
 use std::{collections::BTreeMap, time::Duration};
 
-/// Attempts to read an index that is being filled, and the time between them: short, as filling takes only moments.
-const LOOKS_MAX: u32 = 40;
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+/// Maximum attempts to read an index that is being backfilled. The polling interval is short because the backfill
+/// finishes quickly.
+const POLLS_MAX: u32 = 40;
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Asks for [`ADDED_INDEX`], and reads it as soon as that is allowed. An error: it may or may not be added.
-pub(crate) async fn add_and_look(session: &Session, table: &str) -> Result<(), Failure> {
+/// Creates [`ADDED_INDEX`] and reads it as soon as it is readable. After an error, the index may or may not be created.
+pub(crate) async fn add_and_read_index(session: &Session, table: &str) -> Result<(), Failure> {
     let group = session.history.new_group();
     match session.call_in(group, Operation::AddIndex { table: table.to_owned() }).await {
         Ok(Answer::Table(_)) => {}
         Err(failure @ Failure::Unknown(_)) => return Err(failure),
-        // It is there, or on its way.
+        // The index already exists or is being created.
         _ => return Ok(()),
     }
-    for _ in 0..LOOKS_MAX {
-        if session.call_in(group, look(table)).await != Ok(Answer::NoSuchIndex) {
+    for _ in 0..POLLS_MAX {
+        if session.call_in(group, scan_added_index(table)).await != Ok(Answer::NoSuchIndex) {
             break;
         }
-        session.surroundings.sleep(LOOK_EVERY).await;
+        session.context.sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
 
-/// A strong read, as any replica of the index but its leader may be behind.
-pub(super) fn look(table: &str) -> Operation {
-    let (of, consistency) = (PageOf::Index { index: ADDED_INDEX.to_owned() }, Consistency::Strong);
+/// Builds a Scan of the added index. It is strongly consistent because the index's followers may lag behind their
+/// leader.
+pub(super) fn scan_added_index(table: &str) -> Operation {
+    let (of, consistency) = (PageSource::Index { index: ADDED_INDEX.to_owned() }, Consistency::Strong);
     Operation::Page { table: table.to_owned(), of, consistency, limit: None, after: None }
 }
 
-/// Each look has the items that were there before the index was asked for, and that nobody has touched since.
-pub(crate) fn check_added(history: &[Event], judgement: &mut Judgement) {
-    let mut asked_us = BTreeMap::new();
+/// Checks that each read of the added index contains all items that existed before the index was requested and have not
+/// changed since.
+pub(crate) fn check_added(history: &[Event], result: &mut CheckResult) {
+    let mut requested_us = BTreeMap::new();
     for (at, event) in history.iter().enumerate() {
-        match (&event.operation, event.answer(), asked_us.get(&event.group)) {
-            (Operation::AddIndex { .. }, ..) if event.group > 0 => _ = asked_us.insert(event.group, event.started_us),
-            (Operation::Page { table, .. }, Some(Answer::Page { items, next: None }), Some(asked_us)) => {
-                let during = (*asked_us, event.ended_us.unwrap_or(u64::MAX));
+        match (&event.operation, event.answer(), requested_us.get(&event.group)) {
+            (Operation::AddIndex { .. }, ..) if event.group > 0 => {
+                _ = requested_us.insert(event.group, event.started_us)
+            }
+            (Operation::Page { table, .. }, Some(Answer::Page { items, next: None }), Some(requested_us)) => {
+                let during = (*requested_us, event.ended_us.unwrap_or(u64::MAX));
                 for (put, item) in untouched(history, table, during) {
                     let is_entry = |entry: &Item| entry.iter().all(|(name, value)| item.get(name) == Some(value));
                     if item.contains_key("grade") && !items.iter().any(is_entry) {
-                        let explanation = format!("index {ADDED_INDEX} can be read, and lacks {item:?}");
-                        judgement.violate("an index that is active is complete", explanation, vec![put, at]);
+                        let explanation = format!("index {ADDED_INDEX} is readable, but {item:?} is missing");
+                        result.add_violation("an active index is fully backfilled", explanation, vec![put, at]);
                     }
                 }
             }
@@ -57,23 +63,26 @@ pub(crate) fn check_added(history: &[Event], judgement: &mut Judgement) {
     }
 }
 
-/// Items that surely were the same from the one moment until the other, with the events that put them.
+/// Returns the items that certainly did not change between `from_us` and `until_us`, each with the index of the event
+/// that put it.
 fn untouched(history: &[Event], table: &str, (from_us, until_us): (u64, u64)) -> Vec<(usize, Item)> {
-    // Of each item: by when all of its writes were over, and the last one if that is a put which began after all others.
+    // For each item: the time by which all its writes had ended, and its last write if that is a put that overlaps no
+    // other write.
     let mut items: BTreeMap<Item, (u64, Option<(usize, Item)>)> = BTreeMap::new();
     for (at, event) in history.iter().enumerate().filter(|(_, event)| event.started_us <= until_us) {
-        for (write, fate) in writes::of(event) {
-            if write.table() != table || !fate.may_have_effect() {
+        for (write, outcome) in writes::of(event) {
+            if write.table() != table || !outcome.may_have_effect() {
                 continue;
             }
-            let (over_us, last) = items.entry(writes::key(&write)).or_default();
-            let is_alone = *over_us < event.started_us;
+            let (writes_ended_us, last) = items.entry(writes::key(&write)).or_default();
+            let is_alone = *writes_ended_us < event.started_us;
             *last = match write {
                 TransactItem::Put { item, .. } if is_alone && !item.contains_key("expires") => Some((at, item)),
                 _ => None,
             };
-            *over_us = event.ended_us.filter(|_| fate == Fate::Done).unwrap_or(u64::MAX).max(*over_us);
+            *writes_ended_us =
+                event.ended_us.filter(|_| outcome == WriteOutcome::Done).unwrap_or(u64::MAX).max(*writes_ended_us);
         }
     }
-    items.into_values().filter(|(over_us, _)| *over_us < from_us).filter_map(|(_, last)| last).collect()
+    items.into_values().filter(|(writes_ended_us, _)| *writes_ended_us < from_us).filter_map(|(_, last)| last).collect()
 }

@@ -5,9 +5,9 @@ use crate::{
     workload::Session,
 };
 
-/// Reads of one shard, or pages of a list of shards, one after the other, at most.
+/// Maximum number of consecutive requests when reading one shard or listing the shards.
 const READS_MAX: usize = 10_000;
-/// The largest limit of GetRecords.
+/// The maximum `Limit` that GetRecords accepts.
 const LIMIT_MAX: u32 = 1_000;
 
 pub(crate) struct Reader {
@@ -19,7 +19,7 @@ impl Reader {
         Reader { table }
     }
 
-    /// Every shard from its beginning on.
+    /// Reads every shard from its beginning and returns all records.
     pub async fn read_all(&self, session: &Session) -> Result<Vec<Record>, Failure> {
         let (stream, mut found) = (self.stream(session).await?, Vec::new());
         for shard in self.shards(session, &stream).await? {
@@ -28,14 +28,14 @@ impl Reader {
         Ok(found)
     }
 
-    /// A few reads of a shard, one of those listed, the second time from where the first ended.
-    pub async fn look(&self, session: &Session) -> Result<(), Failure> {
+    /// Reads a few pages of a random shard, then a few more with a new iterator that starts after the last record read.
+    pub async fn read_random_shard(&self, session: &Session) -> Result<(), Failure> {
         let stream = self.stream(session).await?;
         let shards = self.shards(session, &stream).await?;
         let Some(shard) = shards.get(session.below(shards.len() as u64) as usize) else { return Ok(()) };
-        let place = (stream.as_str(), shard.id.as_str());
-        let last = self.read_shard(session, place, None, 1 + session.below(4) as usize).await?.pop();
-        self.read_shard(session, place, last.map(|record| record.sequence), 1 + session.below(4) as usize)
+        let stream_and_shard = (stream.as_str(), shard.id.as_str());
+        let last = self.read_shard(session, stream_and_shard, None, 1 + session.below(4) as usize).await?.pop();
+        self.read_shard(session, stream_and_shard, last.map(|record| record.sequence), 1 + session.below(4) as usize)
             .await
             .map(|_| ())
     }
@@ -43,11 +43,11 @@ impl Reader {
     async fn stream(&self, session: &Session) -> Result<String, Failure> {
         match session.call(Operation::StreamOf { table: self.table.clone() }).await? {
             Answer::Stream(Some(stream)) => Ok(stream),
-            other => Err(Failure::Unknown(format!("a stream was expected, not {other:?}"))),
+            other => Err(Failure::Unknown(format!("expected a stream ARN, got {other:?}"))),
         }
     }
 
-    /// All shards of the stream, page by page.
+    /// Lists all shards of the stream, following pagination.
     async fn shards(&self, session: &Session, stream: &str) -> Result<Vec<Shard>, Failure> {
         let (mut found, mut after, group) = (Vec::new(), None, session.history.new_group());
         for _ in 0..READS_MAX {
@@ -59,16 +59,17 @@ impl Reader {
                     found.extend(shards);
                     after = next;
                 }
-                other => return Err(Failure::Unknown(format!("shards were expected, not {other:?}"))),
+                other => return Err(Failure::Unknown(format!("expected a list of shards, got {other:?}"))),
             }
             if after.is_none() {
                 return Ok(found);
             }
         }
-        Err(Failure::Unknown("the list of shards has no end".to_owned()))
+        Err(Failure::Unknown("listing the shards did not finish within the page limit".to_owned()))
     }
 
-    /// Reads a shard from a place on: to its end, or until nothing more is there, but not more often than that.
+    /// Reads a shard, starting after the sequence number `after`. Stops at the end of the shard, when no more records
+    /// are available, or after `reads_max` requests.
     async fn read_shard(
         &self,
         session: &Session,
@@ -80,9 +81,10 @@ impl Reader {
         let mut iterator =
             match session.call(Operation::ShardIterator { table: self.table.clone(), stream, shard, after }).await? {
                 Answer::Iterator(iterator) => iterator,
-                other => return Err(Failure::Unknown(format!("an iterator was expected, not {other:?}"))),
+                other => return Err(Failure::Unknown(format!("expected a shard iterator, got {other:?}"))),
             };
-        // Records that are not shown count for the limit, so a short page may be empty before the end.
+        // Change records that the stream does not show count towards `Limit`, so a page with a small limit may be empty
+        // although more records follow.
         let mut was_empty = false;
         for _ in 0..reads_max {
             let limit = if was_empty { LIMIT_MAX } else { 1 + session.below(20) as u32 };
@@ -93,7 +95,7 @@ impl Reader {
                     iterator = next;
                 }
                 Answer::Records { records, .. } => return Ok([found, records].concat()),
-                other => return Err(Failure::Unknown(format!("records were expected, not {other:?}"))),
+                other => return Err(Failure::Unknown(format!("expected stream records, got {other:?}"))),
             }
         }
         Ok(found)

@@ -1,7 +1,7 @@
-//! Histories by hand: what a sound stream shows, and each way in which it could be wrong.
+//! Tests the stream checker with handwritten valid and invalid histories.
 
 use super::*;
-use crate::testing::{by_second, event, refused, sound, unknown};
+use crate::testing::{assert_valid, assert_violation, event, unknown, with_latest_s};
 
 fn streams() -> Streams {
     Streams::new("t".to_owned())
@@ -12,7 +12,7 @@ fn written(operation: Operation) -> (Operation, Answer) {
 }
 
 fn image(value: i64) -> Option<Item> {
-    let Operation::Put { item, .. } = streams().put(1, value) else { unreachable!("a put") };
+    let Operation::Put { item, .. } = streams().put(1, value) else { unreachable!("`put` returns a Put operation") };
     Some(item)
 }
 
@@ -20,7 +20,7 @@ fn sequence(number: u64) -> String {
     (100_000_000_000_000_000_000_u128 + u128::from(number)).to_string()
 }
 
-/// A record of item 1; values of 0 are no image.
+/// Builds a stream record for item 1. An `old` or `new` value of 0 means that the image is absent.
 fn record(number: u64, old: i64, new: i64) -> Record {
     let image = |value| if value == 0 { None } else { image(value) };
     let kind = match (old, new) {
@@ -32,7 +32,7 @@ fn record(number: u64, old: i64, new: i64) -> Record {
     Record { sequence: sequence(number), kind: kind.to_owned(), keys: key_item(1), old, new, identity: None }
 }
 
-fn begin(shard: &str, iterator: &str, after: Option<u64>) -> (Operation, Answer) {
+fn get_iterator(shard: &str, iterator: &str, after: Option<u64>) -> (Operation, Answer) {
     let (stream, shard, after) = ("s".to_owned(), shard.to_owned(), after.map(sequence));
     (Operation::ShardIterator { table: "t".to_owned(), stream, shard, after }, Answer::Iterator(iterator.to_owned()))
 }
@@ -55,139 +55,156 @@ fn listed(shards: &[Shard]) -> (Operation, Answer) {
     (operation, Answer::Shards { shards: shards.to_vec(), next: None })
 }
 
-fn at(events: Vec<(Operation, Answer)>) -> Vec<Event> {
-    events.into_iter().zip(0..).map(|(what, place)| event(10 * place, 10 * place + 9, what)).collect()
+fn sequential(events: Vec<(Operation, Answer)>) -> Vec<Event> {
+    events.into_iter().zip(0..).map(|(exchange, index)| event(10 * index, 10 * index + 9, exchange)).collect()
 }
 
-/// Two puts and a delete, in two shards.
+/// Returns a valid sequence of two puts and a delete, whose records are spread over two shards.
 fn good() -> Vec<(Operation, Answer)> {
     vec![
         written(streams().put(1, 5)),
         written(streams().put(1, 6)),
         written(streams().delete(1)),
         listed(&[shard("a", None, 1, Some(1)), shard("b", Some("a"), 2, None)]),
-        begin("a", "a0", None),
+        get_iterator("a", "a0", None),
         records("a0", &[record(1, 0, 5)], None),
-        begin("b", "b0", None),
+        get_iterator("b", "b0", None),
         records("b0", &[record(2, 5, 6)], Some("b1")),
         records("b1", &[record(3, 6, 0)], Some("b2")),
         (streams().read(1), Answer::Item(None)),
     ]
 }
 
-fn changed(place: usize, what: (Operation, Answer)) -> Vec<Event> {
+fn changed(index: usize, exchange: (Operation, Answer)) -> Vec<Event> {
     let mut events = good();
-    events[place] = what;
-    at(events)
+    events[index] = exchange;
+    sequential(events)
 }
 
 #[test]
-fn a_sound_stream_is_accepted() {
-    sound(&streams(), &at(good()));
-    // An unknown write has a record, or none; so has one that came after the last read of the item.
-    let mut events = at(good());
+fn valid_stream_is_accepted() {
+    assert_valid(&streams(), &sequential(good()));
+    // A write with an unknown outcome may or may not have a record, even after the last read of the item.
+    let mut events = sequential(good());
     events.push(unknown(200, streams().put(1, 7)));
-    sound(&streams(), &events);
+    assert_valid(&streams(), &events);
     events.push(event(210, 219, records("b2", &[record(4, 0, 7)], Some("b3"))));
-    sound(&streams(), &events);
+    assert_valid(&streams(), &events);
 }
 
 #[test]
-fn what_is_wrong_is_refused() {
+fn each_kind_of_stream_anomaly_is_a_violation() {
     for events in [
-        // A write without a record, one with two, one that nobody made.
+        // A write without a record, a write with two records, and a record without a write.
         changed(7, records("b0", &[], Some("b1"))),
         changed(8, records("b1", &[record(3, 6, 5), record(4, 5, 0)], Some("b2"))),
         changed(8, records("b1", &[record(3, 6, 9), record(4, 9, 0)], Some("b2"))),
-        // Images that do not chain, a kind that does not fit.
+        // An old image that differs from the previous new image, and an event name that does not match the images.
         changed(8, records("b1", &[record(3, 5, 0)], Some("b2"))),
         changed(8, records("b1", &[Record { kind: "MODIFY".to_owned(), ..record(3, 6, 0) }], Some("b2"))),
-        // An item that is not what its last record shows.
+        // An item that differs from the new image of its last record.
         changed(9, (streams().read(1), Answer::Item(image(6)))),
         changed(8, records("b1", &[], Some("b2"))),
-        // A child beside its open parent, before it, or with numbers below its end.
+        // A child shard whose parent is open, that is listed before its parent, or that overlaps its parent's sequence
+        // numbers.
         changed(3, listed(&[shard("a", None, 1, None), shard("b", Some("a"), 2, None)])),
         changed(3, listed(&[shard("b", Some("a"), 2, None), shard("a", None, 1, Some(1))])),
         changed(3, listed(&[shard("a", None, 1, Some(2)), shard("b", Some("a"), 2, None)])),
         // A shard that ends before its last record.
         [
-            at(good()),
-            vec![event(200, 209, begin("b", "c", None)), event(210, 219, records("c", &[record(2, 5, 6)], None))],
-        ]
-        .concat(),
-        // A read that leaves a record out, that goes back, that sees another one.
-        [
-            at(good()),
-            vec![event(200, 209, begin("b", "c", None)), event(210, 219, records("c", &[record(3, 6, 0)], Some("d")))],
-        ]
-        .concat(),
-        [
-            at(good()),
+            sequential(good()),
             vec![
-                event(200, 209, begin("b", "c", Some(2))),
+                event(200, 209, get_iterator("b", "c", None)),
+                event(210, 219, records("c", &[record(2, 5, 6)], None)),
+            ],
+        ]
+        .concat(),
+        // Reads that skip a record, return a record from before their start position, or return a changed record.
+        [
+            sequential(good()),
+            vec![
+                event(200, 209, get_iterator("b", "c", None)),
+                event(210, 219, records("c", &[record(3, 6, 0)], Some("d"))),
+            ],
+        ]
+        .concat(),
+        [
+            sequential(good()),
+            vec![
+                event(200, 209, get_iterator("b", "c", Some(2))),
                 event(210, 219, records("c", &[record(2, 5, 6)], Some("d"))),
             ],
         ]
         .concat(),
         [
-            at(good()),
-            vec![event(200, 209, begin("b", "c", None)), event(210, 219, records("c", &[record(2, 5, 7)], Some("d")))],
+            sequential(good()),
+            vec![
+                event(200, 209, get_iterator("b", "c", None)),
+                event(210, 219, records("c", &[record(2, 5, 7)], Some("d"))),
+            ],
         ]
         .concat(),
     ] {
-        refused(&streams(), &events);
+        assert_violation(&streams(), &events);
     }
 }
 
 #[test]
-fn halves_of_transactions_are_refused() {
+fn transaction_with_stream_records_for_only_some_of_its_writes_is_a_violation() {
     let both = BTreeMap::from([(1, 5), (2, 6)]);
-    let half =
-        vec![event(20, 29, begin("a", "a0", None)), event(30, 39, records("a0", &[record(1, 0, 5)], Some("a1")))];
+    let half = vec![
+        event(20, 29, get_iterator("a", "a0", None)),
+        event(30, 39, records("a0", &[record(1, 0, 5)], Some("a1"))),
+    ];
     let transact = |start| unknown(start, streams().transact(&both));
-    refused(&streams(), &[vec![transact(0)], half.clone()].concat());
+    assert_violation(&streams(), &[vec![transact(0)], half.clone()].concat());
     let other = Record {
         keys: key_item(2),
         new: {
-            let Operation::Put { item, .. } = streams().put(2, 6) else { unreachable!("a put") };
+            let Operation::Put { item, .. } = streams().put(2, 6) else {
+                unreachable!("`put` returns a Put operation")
+            };
             Some(item)
         },
         ..record(1, 0, 6)
     };
     let whole =
-        [half, vec![event(40, 49, begin("z", "z0", None)), event(50, 59, records("z0", &[other], None))]].concat();
-    sound(&streams(), &[vec![transact(0)], whole].concat());
-    sound(&streams(), &[transact(0)]);
+        [half, vec![event(40, 49, get_iterator("z", "z0", None)), event(50, 59, records("z0", &[other], None))]]
+            .concat();
+    assert_valid(&streams(), &[vec![transact(0)], whole].concat());
+    assert_valid(&streams(), &[transact(0)]);
 }
 
 #[test]
-fn a_removal_names_who_made_it() {
+fn remove_record_must_name_the_service_as_user_identity_exactly_for_ttl_deletions() {
     let service = || Some(("Service".to_owned(), "dynamodb.amazonaws.com".to_owned()));
     let history = |identity, is_deleted: bool, second| {
         let expiring = item([("pk", "item 1".into()), ("v", 5.into()), ("expires", 100.into())]);
-        let made = Record { new: Some(expiring.clone()), ..record(1, 0, 5) };
+        let inserted = Record { new: Some(expiring.clone()), ..record(1, 0, 5) };
         let removed = Record { old: Some(expiring.clone()), identity, ..record(2, 5, 0) };
         let mut events = vec![written(Operation::Put { table: "t".to_owned(), item: expiring, condition: None })];
         events.extend(is_deleted.then(|| written(streams().delete(1))));
-        events.extend([begin("a", "a0", None), records("a0", &[made, removed], None)]);
-        at(events).into_iter().map(|event| by_second(second, event)).collect::<Vec<_>>()
+        events.extend([get_iterator("a", "a0", None), records("a0", &[inserted, removed], None)]);
+        sequential(events).into_iter().map(|event| with_latest_s(second, event)).collect::<Vec<_>>()
     };
-    sound(&streams(), &history(service(), false, 100));
-    sound(&streams(), &history(None, true, 99));
-    refused(&streams(), &history(None, false, 100));
-    refused(&streams(), &history(service(), true, 99));
-    refused(&streams(), &history(Some(("Service".to_owned(), "another".to_owned())), false, 100));
+    assert_valid(&streams(), &history(service(), false, 100));
+    assert_valid(&streams(), &history(None, true, 99));
+    assert_violation(&streams(), &history(None, false, 100));
+    assert_violation(&streams(), &history(service(), true, 99));
+    assert_violation(&streams(), &history(Some(("Service".to_owned(), "another".to_owned())), false, 100));
 }
 
 #[test]
-fn a_function_sees_what_the_stream_has_in_its_order() {
+fn trigger_deliveries_must_follow_stream_order() {
     let history = |values: &[i64]| {
         let deliveries = values.iter().map(|v| crate::Delivery { pk: "item 1".to_owned(), v: *v }).collect();
-        at([good(), vec![(Operation::Deliveries { table: "t".to_owned() }, Answer::Deliveries(deliveries))]].concat())
+        sequential(
+            [good(), vec![(Operation::Deliveries { table: "t".to_owned() }, Answer::Deliveries(deliveries))]].concat(),
+        )
     };
-    sound(&streams(), &history(&[5]));
-    sound(&streams(), &history(&[5, 6, 5, 6, 0]));
+    assert_valid(&streams(), &history(&[5]));
+    assert_valid(&streams(), &history(&[5, 6, 5, 6, 0]));
     for values in [&[6][..], &[6, 5], &[5, 6, 7]] {
-        refused(&streams(), &history(values));
+        assert_violation(&streams(), &history(values));
     }
 }

@@ -1,12 +1,12 @@
 use super::*;
-use crate::testing::{event, refused, sound, unknown};
+use crate::testing::{assert_valid, assert_violation, event, unknown};
 
 fn tables() -> Tables {
     Tables::new("t".to_owned())
 }
 
-/// Events of one life of one name, one after the other.
-fn life(operations: &[(Operation, Answer)]) -> Vec<Event> {
+/// Builds a history in which one client runs `operations` sequentially.
+fn sequential(operations: &[(Operation, Answer)]) -> Vec<Event> {
     let timed = operations.iter().enumerate();
     timed
         .map(|(at, operation)| Event { group: 1, ..event(10 * at as u64, 10 * at as u64 + 9, operation.clone()) })
@@ -22,12 +22,12 @@ fn create() -> (Operation, Answer) {
     (Operation::CreateTable { table: name(), shape }, Answer::Table(TableStatus::Creating))
 }
 
-fn look(answer: Answer) -> (Operation, Answer) {
+fn describe(answer: Answer) -> (Operation, Answer) {
     (Operation::DescribeTable { table: name() }, answer)
 }
 
-fn is(status: TableStatus) -> (Operation, Answer) {
-    look(Answer::Table(status))
+fn status_is(status: TableStatus) -> (Operation, Answer) {
+    describe(Answer::Table(status))
 }
 
 fn delete() -> (Operation, Answer) {
@@ -43,53 +43,76 @@ fn put(number: i64) -> (Operation, Answer) {
 }
 
 fn scan(items: &[i64]) -> (Operation, Answer) {
-    let (of, consistency) = (PageOf::Scan, Consistency::Strong);
+    let (of, consistency) = (PageSource::Scan, Consistency::Strong);
     let items = items.iter().map(|number| stored(*number)).collect();
     let operation = Operation::Page { table: name(), of, consistency, limit: None, after: None };
     (operation, Answer::Page { items, next: None })
 }
 
 #[test]
-fn lives_one_after_the_other_are_accepted() {
+fn repeated_create_and_delete_is_accepted() {
     use TableStatus::{Active, Creating, Deleting};
-    let one =
-        [create(), is(Creating), is(Active), put(1), scan(&[1]), delete(), is(Deleting), look(Answer::NoSuchTable)];
-    sound(&tables(), &life(&one));
-    let two = [create(), is(Active), scan(&[]), delete(), look(Answer::NoSuchTable)];
-    sound(&tables(), &life(&[&one[..], &two].concat()));
-    // A node that is behind still shows the table before.
-    let behind = [create(), is(Active), (put(1).0, Answer::NoSuchTable), is(Creating), is(Active), scan(&[])];
-    sound(&tables(), &life(&[&one[..], &behind].concat()));
-    // An unknown making leaves everything open.
+    let one = [
+        create(),
+        status_is(Creating),
+        status_is(Active),
+        put(1),
+        scan(&[1]),
+        delete(),
+        status_is(Deleting),
+        describe(Answer::NoSuchTable),
+    ];
+    assert_valid(&tables(), &sequential(&one));
+    let two = [create(), status_is(Active), scan(&[]), delete(), describe(Answer::NoSuchTable)];
+    assert_valid(&tables(), &sequential(&[&one[..], &two].concat()));
+    // A lagging node may still describe the previous table with the same name.
+    let behind = [
+        create(),
+        status_is(Active),
+        (put(1).0, Answer::NoSuchTable),
+        status_is(Creating),
+        status_is(Active),
+        scan(&[]),
+    ];
+    assert_valid(&tables(), &sequential(&[&one[..], &behind].concat()));
+    // After a CreateTable with an unknown outcome, any status is accepted.
     let mut open = vec![Event { group: 1, ..unknown(0, create().0) }];
-    open.extend(life(&[look(Answer::NoSuchTable), is(Active)]));
-    sound(&tables(), &open);
+    open.extend(sequential(&[describe(Answer::NoSuchTable), status_is(Active)]));
+    assert_valid(&tables(), &open);
 }
 
 #[test]
-fn lost_tables_lost_items_and_revenants_are_refused() {
+fn lost_tables_lost_items_and_resurrected_items_are_violations() {
     use TableStatus::{Active, Deleting};
-    refused(&tables(), &life(&[create(), is(Active), look(Answer::NoSuchTable)]));
-    refused(&tables(), &life(&[create(), is(Active), (put(1).0, Answer::NoSuchTable)]));
-    refused(&tables(), &life(&[create(), is(Active), is(Deleting)]));
-    refused(&tables(), &life(&[create(), is(Active), put(1), scan(&[])]));
-    let first = [create(), is(Active), put(1), delete(), look(Answer::NoSuchTable)];
-    refused(&tables(), &life(&[&first[..], &[create(), is(Active), scan(&[1])]].concat()));
-    refused(&tables(), &life(&[&first[..], &[(create().0, Answer::TableInUse)]].concat()));
+    assert_violation(&tables(), &sequential(&[create(), status_is(Active), describe(Answer::NoSuchTable)]));
+    assert_violation(&tables(), &sequential(&[create(), status_is(Active), (put(1).0, Answer::NoSuchTable)]));
+    assert_violation(&tables(), &sequential(&[create(), status_is(Active), status_is(Deleting)]));
+    assert_violation(&tables(), &sequential(&[create(), status_is(Active), put(1), scan(&[])]));
+    let first = [create(), status_is(Active), put(1), delete(), describe(Answer::NoSuchTable)];
+    assert_violation(&tables(), &sequential(&[&first[..], &[create(), status_is(Active), scan(&[1])]].concat()));
+    assert_violation(&tables(), &sequential(&[&first[..], &[(create().0, Answer::TableInUse)]].concat()));
 }
 
 #[test]
-fn a_write_without_an_answer_may_come_to_the_next_table() {
+fn write_with_unknown_outcome_may_appear_in_the_recreated_table() {
     use TableStatus::Active;
-    let mut history =
-        life(&[create(), is(Active), put(1), delete(), look(Answer::NoSuchTable), create(), is(Active), scan(&[1])]);
+    let mut history = sequential(&[
+        create(),
+        status_is(Active),
+        put(1),
+        delete(),
+        describe(Answer::NoSuchTable),
+        create(),
+        status_is(Active),
+        scan(&[1]),
+    ]);
     history[2] = Event { group: 1, ..unknown(20, put(1).0) };
-    sound(&tables(), &history);
+    assert_valid(&tables(), &history);
 }
 
 #[test]
-fn a_table_that_is_said_to_be_gone_cannot_be_read() {
-    let gone = [create(), is(TableStatus::Active), delete(), look(Answer::NoSuchTable)];
-    sound(&tables(), &life(&[&gone[..], &[(scan(&[]).0, Answer::NoSuchTable)]].concat()));
-    refused(&tables(), &life(&[&gone[..], &[scan(&[])]].concat()));
+fn successful_scan_of_a_deleted_table_is_a_violation() {
+    let gone = [create(), status_is(TableStatus::Active), delete(), describe(Answer::NoSuchTable)];
+    assert_valid(&tables(), &sequential(&[&gone[..], &[(scan(&[]).0, Answer::NoSuchTable)]].concat()));
+    assert_violation(&tables(), &sequential(&[&gone[..], &[scan(&[])]].concat()));
 }

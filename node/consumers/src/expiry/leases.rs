@@ -1,9 +1,9 @@
-//! Keeps a region from expiring items of a global table by an outdated time to live setting.
+//! Prevents a region from expiring items of a global table under an outdated TTL setting.
 //!
-//! Time to live can be disabled in any region, and a deletion cannot be undone. So a node needs a lease to delete: it
-//! notes which seconds have expired, and then asks every other region for the table's settings. The lease covers only
-//! those seconds. An item that expires after time to live was disabled anywhere is therefore never deleted. While a
-//! region does not answer, the table's items do not expire.
+//! TTL can be disabled in any region, and a deletion cannot be undone, so a node needs a lease to delete. The node
+//! records the window of expired timestamps and then fetches the table's settings from every other region. The lease
+//! covers only that window. An item that expires after TTL was disabled in any region is therefore never deleted. While
+//! a region is unreachable, the table's items do not expire.
 
 use parking_lot::Mutex;
 use stator_catalog::global_table;
@@ -19,36 +19,36 @@ use std::{
     time::Duration,
 };
 
-/// A lease ends after this time, because items can be written with a second that has already passed.
-const LEASE: Duration = Duration::from_secs(5);
-/// The age at which a lease is renewed, if items are due.
+/// Lifetime of an expiry lease. It is limited because new items can be written with an expiry time in the past.
+const LEASE_DURATION: Duration = Duration::from_secs(5);
+/// The age at which an expiry lease is renewed, if there are expired items to delete.
 const RENEW_AFTER: Duration = Duration::from_secs(1);
-/// The pause after a region did not answer.
+/// Delay before a lease is requested again after a region did not respond.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// Tables whose leases are renewed at once.
+/// Maximum number of tables whose leases are renewed concurrently.
 const RENEWALS_MAX: usize = 64;
 
-/// What a pass over a partition may do.
+/// The action that an expiry pass may take on a partition.
 pub(super) enum Permission {
     /// Delete the items that expired in this window.
     Delete(Window),
     /// Only count the expired items, so that the lag shows in metrics and in `stator status`.
     Count,
-    /// Nothing until the next look.
+    /// Do nothing until the next poll.
     Wait,
 }
 
-/// The result of the last attempt to get a table's lease.
+/// The result of the last attempt to get a lease for deleting a table's expired items.
 struct Attempt {
-    /// On the node's elapsed clock.
+    /// When the attempt ended, on the node's monotonic clock.
     ended_at: Duration,
-    /// `None`: a region did not answer.
+    /// The window of expired timestamps that the lease covers, or `None` if a region did not respond.
     granted: Option<Window>,
-    /// The partitions whose expired items were counted since a failed attempt.
+    /// The partitions whose expired items have been counted for metrics since the lease attempt failed.
     counted: BTreeSet<PartitionId>,
 }
 
-/// The leases of one node.
+/// This node's leases for deleting expired items of global tables.
 pub(super) struct ExpiryLeases {
     node: Arc<Node>,
     attempts: Mutex<BTreeMap<TableId, Attempt>>,
@@ -60,12 +60,13 @@ impl ExpiryLeases {
         Arc::new(ExpiryLeases { node: node.clone(), attempts: Mutex::default(), renewing: InFlight::new(RENEWALS_MAX) })
     }
 
-    /// Whether a pass over `replica` has anything to do now. Starts the renewal of the table's lease if that is due.
+    /// Returns whether an expiry pass on `replica` has any work now. Starts renewing the table's lease if that is due.
     pub fn is_ready(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> bool {
         !matches!(self.check(replica, expired), Permission::Wait)
     }
 
-    /// The permission for a pass that begins now. A partition is counted only once after each failed attempt.
+    /// Returns the permission for an expiry pass that starts now. After a failed lease renewal, each partition may
+    /// count its expired items only once.
     pub fn permission(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
         let (permission, table, partition) =
             (self.check(replica, expired), replica.table_id(), replica.description().id);
@@ -77,11 +78,12 @@ impl ExpiryLeases {
         permission
     }
 
-    /// Decides on a pass over `replica`, where `expired` is the window by this cluster's clocks. Never waits: a lease
-    /// is renewed in the background, so that an unreachable region does not hold up other tables.
+    /// Returns what an expiry pass on `replica` may do. `expired` is the range of TTL timestamps that have expired by
+    /// this cluster's clocks. Never blocks: leases are renewed in the background, so that an unreachable region does
+    /// not delay other tables.
     fn check(self: &Arc<ExpiryLeases>, replica: &Replica, expired: Window) -> Permission {
         let table = replica.table_id();
-        // The lease is read first: the catalog that is read afterwards then has all that the regions answered.
+        // Read the lease before the catalog, so that the catalog includes the settings that the regions returned.
         let by_lease = self.by_lease(table, replica.description().id);
         let catalog = self.node.catalog();
         let read = |state: &PartitionState| {
@@ -91,7 +93,7 @@ impl ExpiryLeases {
         };
         let Some((true, sends_to_regions)) = replica.applied(read) else { return Permission::Wait };
         if catalog.regions().table(table).is_none() {
-            // This node's catalog may be older than the partition.
+            // This node's copy of the catalog may lag behind the partition's state.
             return if sends_to_regions { Permission::Wait } else { Permission::Delete(expired) };
         }
         if is(Mutant::ExpireWithoutLease) {
@@ -109,13 +111,13 @@ impl ExpiryLeases {
         }
     }
 
-    /// The permission that the table's last attempt gives, and whether another attempt is due.
+    /// Returns the action that the table's last expiry lease attempt permits, and whether another attempt is due.
     fn by_lease(&self, table: TableId, partition: PartitionId) -> (Permission, bool) {
         let attempts = self.attempts.lock();
         let Some(attempt) = attempts.get(&table) else { return (Permission::Wait, true) };
         let age = self.node.environment().clock.elapsed().saturating_sub(attempt.ended_at);
         match attempt.granted {
-            Some(window) if age < LEASE => (Permission::Delete(window), age >= RENEW_AFTER),
+            Some(window) if age < LEASE_DURATION => (Permission::Delete(window), age >= RENEW_AFTER),
             Some(_) => (Permission::Wait, true),
             None if !attempt.counted.contains(&partition) => (Permission::Count, age >= RETRY_AFTER),
             None => (Permission::Wait, age >= RETRY_AFTER),
@@ -131,8 +133,10 @@ impl ExpiryLeases {
         attempts.retain(|table, _| catalog.regions().table(*table).is_some());
         let Some(table) = catalog.table_by_id(table).map(|table| &table.name) else { return };
         match shared {
-            Ok(()) if was_paused => tracing::info!(table, "all regions answer again, so expiry continues"),
-            Err(error) if !was_paused => tracing::warn!(table, %error, "expiry is paused until all regions answer"),
+            Ok(()) if was_paused => tracing::info!(table, "all regions are reachable again; TTL expiry resumed"),
+            Err(error) if !was_paused => {
+                tracing::warn!(table, %error, "TTL expiry is paused until all regions are reachable")
+            }
             Ok(()) | Err(_) => {}
         }
     }

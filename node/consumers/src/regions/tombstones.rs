@@ -1,6 +1,7 @@
-//! Drops tombstones of global tables that are needed no more, in the partitions that this node leads.
+//! Drops obsolete tombstones of global tables in the partitions that this node leads.
 //!
-//! This runs only until the cluster's format has anti-entropy. From then on, its passes drop the tombstones.
+//! This task runs only until the cluster format supports anti-entropy. After that, anti-entropy passes drop the
+//! tombstones.
 
 use super::delivery::await_delivery;
 use bytes::Bytes;
@@ -14,13 +15,13 @@ use stator_partition::{
 use stator_replica::Replica;
 use std::{sync::Arc, time::Duration};
 
-/// Bytes of row keys that are collected before they are dropped.
+/// Bytes of tombstone keys to collect before they are dropped as one batch.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Runs for as long as the node does.
-pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
+/// Periodically drops obsolete tombstones until the node stops or anti-entropy takes over.
+pub(crate) async fn drop_tombstones(node: Arc<Node>, interval: Duration) {
     loop {
-        node.environment().sleep(look_every).await;
+        node.environment().sleep(interval).await;
         if node.catalog().format() >= ANTI_ENTROPY_FORMAT && !is(Mutant::DropTombstonesEarly) {
             return;
         }
@@ -30,7 +31,7 @@ pub(crate) async fn drop_tombstones(node: Arc<Node>, look_every: Duration) {
                 && replica.applied(is_global) == Some(true)
                 && let Err(refusal) = drop_in(&node, &replica).await
             {
-                tracing::debug!(partition = %replica.description().id, %refusal, "tombstones are not dropped yet");
+                tracing::debug!(partition = %replica.description().id, %refusal, "could not drop tombstones; will retry");
             }
         }
     }
@@ -46,8 +47,9 @@ async fn drop_in(node: &Node, replica: &Replica) -> Result<(), Refusal> {
             pages.extend((!row_keys.is_empty()).then_some(row_keys));
             position = next;
         }
-        // The tombstone of an expiry has its item's version, so it is below the watermarks before it was even sent.
-        // If a copy then replaces the change records, only the tombstone tells the other region of the expiry.
+        // Wait for replication before dropping tombstones. The tombstone of a TTL deletion keeps the item's old
+        // version, so it looks obsolete even before it is sent. If the unsent change records are then replaced by a
+        // full copy of the partition, the other region learns of the expiry only from the tombstone.
         if pages.is_empty() || !await_delivery(node.environment(), replica).await? {
             return Ok(());
         }

@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 const WINDOW_BYTES_MIN: usize = 16 << 10;
 const WINDOW_BYTES_INITIAL: usize = 128 << 10;
 const WINDOW_BYTES_MAX: usize = 16 << 20;
-/// Most bytes of items in one message. A batch can have more than the link takes, as it may hold two items of the
-/// largest encoding beyond its limits. The rest of the message is for its header.
+/// Maximum bytes of items in one message, leaving space for the header. A batch can exceed the link's message size
+/// limit, because it may overshoot its own limits by two items of the maximum encoded size.
 const MESSAGE_BYTES_MAX: usize = REGION_BODY_BYTES_MAX / 4 * 3;
-/// The window grows while the queueing delay is below the first, and shrinks when it is above the second.
+/// The window grows while the queueing delay is below `DELAY_LOW`, and shrinks when it is above `DELAY_HIGH`.
 const DELAY_LOW: Duration = Duration::from_secs(1);
 const DELAY_HIGH: Duration = Duration::from_secs(2);
 
@@ -41,19 +41,20 @@ impl Default for State {
     }
 }
 
-/// The right to send one message. Its bytes count as in flight until it is dropped.
+/// A permit to send one message. The message's bytes count as in flight until the permit is dropped.
 pub(super) struct Permit<'a> {
     window: &'a SendWindow,
     /// The number of items in the message.
     pub count: usize,
     pub bytes: usize,
-    /// Whether the window held this message back. Only then does a quick answer show that a larger one is needed.
+    /// Whether the congestion window delayed or shortened this message. Only then does a fast response justify a larger
+    /// window.
     was_limited: bool,
 }
 
 impl SendWindow {
-    /// Waits for room for the first of some items, given their sizes in bytes. The permit covers at least one item and,
-    /// beyond that, at most half the window, so that a message that gets no answer does not block all others.
+    /// Waits until the window has space for a prefix of the items with the given sizes in bytes. The permit covers at
+    /// least one item, but otherwise at most half the window, so that one unanswered message does not block all others.
     pub async fn acquire(&self, sizes: &[usize]) -> Permit<'_> {
         let _first_in_queue = self.queue.lock().await;
         let mut has_waited = false;
@@ -82,8 +83,8 @@ impl SendWindow {
 }
 
 impl Permit<'_> {
-    /// The message was answered after `round_trip`.
-    pub fn answered(&self, round_trip: Duration) {
+    /// Adjusts the window after the message was acknowledged with the given round-trip time.
+    pub fn on_ack(&self, round_trip: Duration) {
         let mut state = self.window.state.lock();
         state.base_delay = state.base_delay.min(round_trip);
         let delay = round_trip - state.base_delay;
@@ -92,15 +93,15 @@ impl Permit<'_> {
         } else if delay > DELAY_HIGH {
             state.window_bytes = WINDOW_BYTES_MIN.max(state.window_bytes / 2);
         }
-        // The smallest window causes no queue, so this delay belongs to the link itself.
+        // The minimum window causes no queueing, so this round trip is the link's own latency.
         if state.window_bytes == WINDOW_BYTES_MIN && self.bytes <= WINDOW_BYTES_MIN {
             state.base_delay = round_trip;
         }
     }
 
-    /// The message timed out, or its connection broke. A window that is much larger than the message would need many
-    /// timeouts to matter, so it is first cut to the message's size.
-    pub fn lost(&self) {
+    /// Halves the window after a timeout or a broken connection. A window much larger than the message is first reduced
+    /// to the message's size, because it would otherwise take many timeouts to have an effect.
+    pub fn on_loss(&self) {
         let mut state = self.window.state.lock();
         state.window_bytes = WINDOW_BYTES_MIN.max(state.window_bytes.min(self.bytes.max(WINDOW_BYTES_INITIAL)) / 2);
     }
@@ -121,30 +122,31 @@ mod tests {
     const BACKLOG: [usize; 1_024] = [1_024; 1_024];
 
     fn acquire<'a>(window: &'a SendWindow, sizes: &[usize]) -> Permit<'a> {
-        window.acquire(sizes).now_or_never().expect("there is room")
+        window.acquire(sizes).now_or_never().expect("the window should have free space")
     }
 
-    /// Sends 50 messages over a link with this latency and bandwidth. Returns the size of the last.
-    fn settle(window: &SendWindow, latency: Duration, bytes_per_s: usize) -> usize {
+    /// Sends 50 messages over a simulated link with the given latency and bandwidth. Returns the size of the last
+    /// message.
+    fn converge(window: &SendWindow, latency: Duration, bytes_per_s: usize) -> usize {
         let send = || {
             let permit = acquire(window, &BACKLOG);
-            permit.answered(latency + Duration::from_secs_f64(permit.bytes as f64 / bytes_per_s as f64));
+            permit.on_ack(latency + Duration::from_secs_f64(permit.bytes as f64 / bytes_per_s as f64));
             permit.bytes
         };
         (0..50).fold(0, |_, _| send())
     }
 
     #[test]
-    fn the_message_size_follows_the_bandwidth_whatever_the_latency() {
+    fn message_size_adapts_to_bandwidth_regardless_of_latency() {
         let window = SendWindow::default();
-        assert_eq!(settle(&window, Duration::from_millis(1), 100 << 20), 1 << 20);
-        let slow = settle(&window, Duration::from_millis(1), 64 << 10);
+        assert_eq!(converge(&window, Duration::from_millis(1), 100 << 20), 1 << 20);
+        let slow = converge(&window, Duration::from_millis(1), 64 << 10);
         assert!((32 << 10..=160 << 10).contains(&slow), "{slow}");
-        assert_eq!(settle(&window, Duration::from_secs(3), 100 << 20), 1 << 20);
+        assert_eq!(converge(&window, Duration::from_secs(3), 100 << 20), 1 << 20);
     }
 
     #[test]
-    fn message_fits_the_link_however_large_the_window_is() {
+    fn message_size_limit_applies_even_with_the_largest_congestion_window() {
         let window = SendWindow::default();
         window.state.lock().window_bytes = WINDOW_BYTES_MAX;
         let permit = acquire(&window, &[1_000_000, 1_600_000, 250_000, 1_600_000]);
@@ -152,15 +154,15 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_message_is_followed_by_a_smaller_one() {
+    fn message_loss_reduces_the_next_message_size() {
         let window = SendWindow::default();
-        settle(&window, Duration::ZERO, 100 << 20);
-        acquire(&window, &BACKLOG).lost();
+        converge(&window, Duration::ZERO, 100 << 20);
+        acquire(&window, &BACKLOG).on_loss();
         assert_eq!(acquire(&window, &BACKLOG).bytes, 256 << 10);
     }
 
     #[test]
-    fn an_item_larger_than_the_window_waits_for_an_idle_link_and_is_not_overtaken() {
+    fn item_larger_than_congestion_window_is_sent_in_order_once_nothing_is_in_flight() {
         let (window, large) = (SendWindow::default(), [400 << 10, 1]);
         let first = acquire(&window, &[1]);
         let mut waiting = Box::pin(window.acquire(&large));

@@ -1,4 +1,4 @@
-//! Metrics of how far each consumer is behind, in the partitions that are led here.
+//! Lag metrics of each consumer, over the partitions that this node leads.
 
 use super::{ConsumerLabel, Runner};
 use prometheus_client::{
@@ -13,8 +13,8 @@ use std::{
     time::Duration,
 };
 
-/// How often the metrics are updated, as a lag grows without any event.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// Update interval of the lag metrics. They are polled because lag grows even when no event occurs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct LagMetrics {
     seconds: Family<ConsumerLabel, Gauge<f64, AtomicU64>>,
@@ -26,35 +26,37 @@ impl LagMetrics {
         LagMetrics {
             seconds: registry.metric(
                 "lag_seconds",
-                "Age of the oldest change of a partition led here that the consumer has not dealt with; 0 if none waits",
+                "Age of the oldest change that the consumer has not processed, over the partitions that this node leads; 0 if there is none",
             ),
-            waiting: registry
-                .metric("changes_waiting", "Changes of partitions led here that the consumer has not dealt with"),
+            waiting: registry.metric(
+                "changes_pending",
+                "Changes that the consumer has not processed, in the partitions that this node leads",
+            ),
         }
     }
 }
 
 impl Runner {
-    /// Runs for as long as the node does.
-    pub async fn tell_lags(self: Arc<Runner>) {
+    /// Periodically updates the lag metrics until the node stops.
+    pub async fn report_lags(self: Arc<Runner>) {
         let environment = self.node.environment();
-        let mut told: BTreeMap<&'static str, Backlog> = BTreeMap::new();
+        let mut totals: BTreeMap<&'static str, Backlog> = BTreeMap::new();
         loop {
-            // Consumers without any partition here keep their series, with a lag of 0.
-            told.values_mut().for_each(|backlog| *backlog = Backlog::default());
+            // A consumer that no longer has a partition on this node keeps its time series, with a lag of 0.
+            totals.values_mut().for_each(|backlog| *backlog = Backlog::default());
             for replica in self.node.replicas() {
                 for (consumer, backlog) in replica.backlogs.by_consumer() {
-                    let sum = told.entry(consumer).or_default();
-                    *sum = sum.and(backlog);
+                    let sum = totals.entry(consumer).or_default();
+                    *sum = sum.merge(backlog);
                 }
             }
             let now_ms = environment.clock.wall_ms();
-            for (consumer, backlog) in &told {
+            for (consumer, backlog) in &totals {
                 let label = ConsumerLabel { consumer };
                 self.lags.seconds.get_or_create(&label).set(backlog.age_ms(now_ms) as f64 / 1_000.0);
                 self.lags.waiting.get_or_create(&label).set(i64::try_from(backlog.count).unwrap_or(i64::MAX));
             }
-            environment.sleep(TELL_EVERY).await;
+            environment.sleep(REPORT_INTERVAL).await;
         }
     }
 }

@@ -1,40 +1,42 @@
-//! Paces background work that can wait: one piece after the other, each begun when the node is idle if possible.
+//! Paces low-priority background work. Work runs in consecutive time slices, each started when the node is idle if
+//! possible.
 
-use stator_cluster::Requests;
+use stator_cluster::InFlightRequests;
 use stator_environment::Environment;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// Work that begins late, because of timers or a busy node, is made up for if the delay is not above this.
-const BEHIND_MAX: Duration = Duration::from_millis(50);
+/// Maximum delay, caused by late timers or load, that the pacer makes up for by starting later time slices sooner.
+const CATCH_UP_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct Pacer {
-    /// When the time of the last piece of work ends, on the elapsed clock. The next task holds this lock; the others queue for it.
+    /// When the previous time slice ends, on the monotonic clock. The next task holds this lock, and the others queue
+    /// for it.
     free_from: Mutex<Duration>,
 }
 
 impl Pacer {
-    /// Waits until the time of the last piece of work is over, and then for an idle node, but not longer than `most`. Returns how long the
-    /// caller may work: as long as that second wait took, but between `least` and `most`.
+    /// Waits for the previous time slice to end, then for up to `max` until the node is idle. Returns the length of the
+    /// caller's slice: the duration of the second wait, clamped between `min` and `max`.
     pub async fn next(
         &self,
         environment: &Environment,
-        requests: &Requests,
-        least: Duration,
-        most: Duration,
+        requests: &InFlightRequests,
+        min: Duration,
+        max: Duration,
     ) -> Duration {
         let elapsed = || environment.clock.elapsed();
         let mut free_from = self.free_from.lock().await;
         let now = elapsed();
-        if now.saturating_sub(*free_from) > BEHIND_MAX {
+        if now.saturating_sub(*free_from) > CATCH_UP_MAX {
             *free_from = now;
         }
         if *free_from > now {
             environment.sleep(*free_from - now).await;
         }
-        requests.idle(environment, (*free_from + most).saturating_sub(elapsed())).await;
-        let time = elapsed().saturating_sub(*free_from).clamp(least, most);
+        requests.idle(environment, (*free_from + max).saturating_sub(elapsed())).await;
+        let time = elapsed().saturating_sub(*free_from).clamp(min, max);
         *free_from += time;
         time
     }
@@ -47,11 +49,11 @@ mod tests {
     use std::sync::Arc;
     use tokio::time::Instant;
 
-    const LEAST: Duration = Duration::from_millis(2);
-    const MOST: Duration = Duration::from_millis(12);
+    const SLICE_MIN: Duration = Duration::from_millis(2);
+    const SLICE_MAX: Duration = Duration::from_millis(12);
     const WORK: Duration = Duration::from_millis(1);
 
-    /// tokio's paused time.
+    /// A clock that follows Tokio's paused test time.
     struct PausedClock(Instant);
 
     impl Clock for PausedClock {
@@ -66,53 +68,53 @@ mod tests {
 
     struct Node {
         environment: Environment,
-        requests: Requests,
+        requests: InFlightRequests,
         pacer: Pacer,
     }
 
-    /// A node that has done nothing for an hour.
+    /// Returns a node that has been idle for an hour.
     async fn idle_node() -> Node {
         let environment = Environment { clock: Arc::new(PausedClock(Instant::now())), ..Environment::system() };
         environment.sleep(Duration::from_secs(3_600)).await;
-        Node { environment, requests: Requests::default(), pacer: Pacer::default() }
+        Node { environment, requests: InFlightRequests::default(), pacer: Pacer::default() }
     }
 
     impl Node {
-        /// The times that the pacer gives a task in one second.
-        async fn second(&self) -> Vec<Duration> {
-            let begun = Instant::now();
+        /// Returns the time slices that the pacer grants to one task during one second.
+        async fn slices_in_one_second(&self) -> Vec<Duration> {
+            let started = Instant::now();
             let mut times = Vec::new();
-            while begun.elapsed() < Duration::from_secs(1) {
-                times.push(self.pacer.next(&self.environment, &self.requests, LEAST, MOST).await);
+            while started.elapsed() < Duration::from_secs(1) {
+                times.push(self.pacer.next(&self.environment, &self.requests, SLICE_MIN, SLICE_MAX).await);
                 tokio::time::sleep(WORK).await;
             }
             times
         }
     }
 
-    fn assert_a_second(times: impl IntoIterator<Item = Duration>) {
+    fn assert_total_is_one_second(times: impl IntoIterator<Item = Duration>) {
         let time: Duration = times.into_iter().sum();
-        assert!((0.95..1.05).contains(&time.as_secs_f64()), "in a second somebody had {time:?}");
+        assert!((0.95..1.05).contains(&time.as_secs_f64()), "the slices granted in one second add up to {time:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn turns_are_short_in_lulls_and_long_without_and_keep_their_pace() {
+    async fn background_work_gets_same_total_time_in_short_slices_if_idle_and_long_ones_if_busy() {
         let node = idle_node().await;
-        let in_lulls = node.second().await;
-        assert!(in_lulls.iter().all(|time| *time < 2 * LEAST), "{in_lulls:?}");
-        assert_a_second(in_lulls);
+        let when_idle = node.slices_in_one_second().await;
+        assert!(when_idle.iter().all(|time| *time < 2 * SLICE_MIN), "{when_idle:?}");
+        assert_total_is_one_second(when_idle);
 
         let _endless = node.requests.begin();
-        let without = node.second().await;
-        assert!(without[1..].iter().all(|time| (MOST - LEAST..=MOST).contains(time)), "{without:?}");
-        assert_a_second(without);
+        let when_busy = node.slices_in_one_second().await;
+        assert!(when_busy[1..].iter().all(|time| (SLICE_MAX - SLICE_MIN..=SLICE_MAX).contains(time)), "{when_busy:?}");
+        assert_total_is_one_second(when_busy);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn those_who_wait_at_once_share_the_time() {
+    async fn concurrent_background_tasks_together_get_no_more_time_than_a_single_task() {
         let node = idle_node().await;
-        let (some, others) = tokio::join!(node.second(), node.second());
+        let (some, others) = tokio::join!(node.slices_in_one_second(), node.slices_in_one_second());
         assert!(some.len() > 50 && others.len() > 50, "{} and {}", some.len(), others.len());
-        assert_a_second(some.into_iter().chain(others));
+        assert_total_is_one_second(some.into_iter().chain(others));
     }
 }

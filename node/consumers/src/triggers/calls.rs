@@ -1,16 +1,17 @@
-//! Calls a mapping's function and its destination, within the node's limit and only while the replica leads.
+//! Invokes an event source mapping's function and its on-failure destination, within the node's concurrency limit and
+//! only while the replica is the leader.
 
 use super::{
     Triggers,
-    telling::{TellError, Telling},
+    destination::{DiscardReporter, ReportError},
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
 use stator_catalog::{Mapping, MappingId};
 use stator_cluster::Deadline;
-use stator_invocation::{InvokeError, Invoked};
+use stator_invocation::{InvokeError, InvokeOutcome};
 use stator_replica::Replica;
-use stator_trigger::{Answer, Discard, Source};
+use stator_trigger::{CallResult, Discard, Source};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -18,16 +19,17 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Concurrent calls that all mappings of a node share.
+/// Maximum number of concurrent invocations shared by all event source mappings of a node.
 const SHARED_CALLS_MAX: usize = 256;
-/// How long a call may take. A function has 900 seconds at most.
-const CALL_MAX: Duration = Duration::from_secs(960);
+/// Timeout for one invocation. It exceeds the maximum function timeout of 900 seconds.
+const CALL_TIMEOUT: Duration = Duration::from_secs(960);
 /// How often the leader's lease is checked during a call.
-const LEASE_CHECK_EVERY: Duration = Duration::from_millis(200);
-/// How long a leader without a lease waits for a quorum before it ends its calls.
-const QUORUM_MAX: Duration = Duration::from_secs(1);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a leader without a lease waits for a quorum before it cancels its invocations.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Limits a node's concurrent calls. Each mapping has one reserved call, so slow functions cannot block it.
+/// Limits a node's concurrent invocations. Each mapping has one reserved slot, so other mappings' slow functions cannot
+/// starve it.
 pub(super) struct CallLimit {
     shared: Semaphore,
     reserved: Mutex<BTreeMap<MappingId, Weak<Semaphore>>>,
@@ -40,7 +42,7 @@ impl Default for CallLimit {
 }
 
 impl CallLimit {
-    /// The mapping's reserved call, which its sessions on this node share.
+    /// Returns the mapping's reserved invocation slot, which all its sessions on this node share.
     fn reserved(&self, mapping: MappingId) -> Arc<Semaphore> {
         let mut all = self.reserved.lock();
         if let Some(known) = all.get(&mapping).and_then(Weak::upgrade) {
@@ -53,7 +55,7 @@ impl CallLimit {
     }
 }
 
-/// Makes the calls of one session. Dropping a call's future ends the call.
+/// Invokes functions for one trigger session. Dropping an invocation's future cancels the invocation.
 pub(super) struct Caller {
     triggers: Arc<Triggers>,
     replica: Arc<Replica>,
@@ -68,8 +70,8 @@ impl Caller {
         Caller { triggers, replica, mapping, source, reserved }
     }
 
-    /// Runs `work` while the replica can confirm that it leads; `None` if it cannot. A leader that is cut off does not
-    /// learn of its successor, and would otherwise deliver its buffered records beside it.
+    /// Runs `work` while the replica can confirm its leadership, and otherwise returns `None`. Without this check, an
+    /// isolated leader and its successor would deliver the same records concurrently.
     pub async fn while_leading<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         if !self.is_leader().await {
             return None;
@@ -83,13 +85,13 @@ impl Caller {
 
     async fn is_leader(&self) -> bool {
         let group = self.replica.group();
-        // A quiescent group has no lease.
-        group.lease().is_some() || group.read_index(QUORUM_MAX).await.is_ok()
+        // A quiescent Raft group has no lease, so fall back to a quorum check.
+        group.lease().is_some() || group.read_index(QUORUM_TIMEOUT).await.is_ok()
     }
 
     async fn leadership_lost(&self) {
         loop {
-            self.triggers.node.environment().sleep(LEASE_CHECK_EVERY).await;
+            self.triggers.node.environment().sleep(LEASE_CHECK_INTERVAL).await;
             if !self.is_leader().await {
                 return;
             }
@@ -97,34 +99,35 @@ impl Caller {
     }
 
     /// Calls the mapping's function.
-    pub async fn call(&self, event: Bytes, hops: u8) -> Answer {
+    pub async fn call(&self, event: Bytes, hops: u8) -> CallResult {
         let function = self.mapping.settings.function.as_str();
         match self.invoke(function, event, hops).await {
-            Ok(Invoked::Answered(answer)) => Answer::Answered(answer),
-            Ok(Invoked::Failed { .. }) => Answer::Failed,
-            Err(InvokeError::Throttled) => Answer::NotCalled,
-            Err(InvokeError::Looped) => Answer::Looped,
-            // Neither the log nor the mapping's result shall blame the function: the session ends meanwhile, and the
-            // next leader calls.
+            Ok(InvokeOutcome::Succeeded(answer)) => CallResult::Returned(answer),
+            Ok(InvokeOutcome::Failed { .. }) => CallResult::Failed,
+            Err(InvokeError::Throttled) => CallResult::NotCalled,
+            Err(InvokeError::RecursiveLoop) => CallResult::Recursive,
+            // The node is shutting down. Wait until the session is cancelled, so that neither the log nor the mapping's
+            // status blames the function. The next leader repeats the invocation.
             Err(InvokeError::Stopping) => {
-                self.triggers.node.environment().sleep(CALL_MAX).await;
-                Answer::NotCalled
+                self.triggers.node.environment().sleep(CALL_TIMEOUT).await;
+                CallResult::NotCalled
             }
             Err(error @ (InvokeError::NoSuchFunction | InvokeError::Unavailable(_) | InvokeError::DeadlinePassed)) => {
-                tracing::warn!(function, %error, "a trigger's function could not be called");
-                Answer::NotCalled
+                tracing::warn!(function, %error, "could not invoke a trigger's function");
+                CallResult::NotCalled
             }
         }
     }
 
-    /// Reports a discard to the mapping's destination, if it has one.
-    pub async fn tell(&self, discard: &Discard) -> Result<(), TellError> {
-        let telling = Telling { triggers: &self.triggers, mapping: &self.mapping, source: &self.source };
-        telling.tell(discard, |function, event, hops| self.invoke(function, event, hops)).await
+    /// Reports discarded records to the mapping's on-failure destination, if it has one.
+    pub async fn report_discard(&self, discard: &Discard) -> Result<(), ReportError> {
+        let reporter = DiscardReporter { triggers: &self.triggers, mapping: &self.mapping, source: &self.source };
+        reporter.report(discard, |function, event, hops| self.invoke(function, event, hops)).await
     }
 
-    /// Calls a function once the limit allows it. Gives up after [`CALL_MAX`], even if the invoker does not.
-    async fn invoke(&self, function: &str, event: Bytes, hops: u8) -> Result<Invoked, InvokeError> {
+    /// Invokes a function once a concurrency slot is free. Times out after [`CALL_TIMEOUT`], even if the invoker
+    /// ignores the deadline.
+    async fn invoke(&self, function: &str, event: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
         let permit = tokio::select! {
             biased;
             permit = self.reserved.acquire() => permit,
@@ -132,8 +135,8 @@ impl Caller {
         };
         let _permit = permit.map_err(|_| InvokeError::Stopping)?;
         let environment = self.triggers.node.environment();
-        let deadline = Deadline(environment.clock.elapsed() + CALL_MAX);
+        let deadline = Deadline(environment.clock.elapsed() + CALL_TIMEOUT);
         let called = self.triggers.invoker.invoke(function, event, hops, deadline);
-        environment.timeout(CALL_MAX, called).await.unwrap_or(Err(InvokeError::DeadlinePassed))
+        environment.timeout(CALL_TIMEOUT, called).await.unwrap_or(Err(InvokeError::DeadlinePassed))
     }
 }

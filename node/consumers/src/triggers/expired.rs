@@ -1,14 +1,15 @@
-//! Counts the records that left a stream before a mapping read them.
+//! Counts the stream records that expired before an event source mapping read them.
 
 use stator_changelog::{SequenceNumber, Shard};
 
-/// The records after `read` that expired before `next`, the next shard that is still listed. A shard starts right after
-/// its parent. Changes before a shard without a parent were made before the stream was enabled.
+/// Returns how many records expired between position `read` and `next`, the next retained shard. A shard starts right
+/// after its parent. Changes before a shard without a parent predate the stream, so they do not count.
 pub(super) fn before_shard(read: SequenceNumber, next: &Shard) -> u64 {
     if next.parent.is_some() { next.starting.0.saturating_sub(1).saturating_sub(read.0) } else { 0 }
 }
 
-/// The records after `read` that expired with a stream's last shards. `end` is the stream's last record, if known.
+/// Returns how many records after position `read` expired with the stream's last shards. `end` is the stream's last
+/// record, if known.
 pub(super) fn before_end(read: SequenceNumber, end: Option<SequenceNumber>) -> u64 {
     end.map_or(0, |end| end.0.saturating_sub(read.0))
 }
@@ -19,7 +20,7 @@ mod tests {
     use stator_changelog::ShardId;
 
     #[test]
-    fn only_unread_records_of_the_stream_count_as_expired() {
+    fn expired_record_count_excludes_records_already_read_and_changes_before_the_stream() {
         let id = |created_ms| ShardId { created_ms, tail: 1 };
         let child = Shard { id: id(2), parent: Some(id(1)), starting: SequenceNumber(11), closed: None };
         assert_eq!([7, 10, 12].map(|read| before_shard(SequenceNumber(read), &child)), [3, 0, 0]);

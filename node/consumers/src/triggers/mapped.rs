@@ -1,10 +1,10 @@
-//! One event source mapping in one partition that is led here.
+//! Runs one event source mapping on one partition that this node leads.
 
 use super::{
     Triggers, expired,
     session::{Session, SessionEnd, SessionError},
 };
-use crate::runner::Led;
+use crate::runner::PartitionLeader;
 use stator_catalog::{Mapping, MappingId, MappingState};
 use stator_changelog::SequenceNumber;
 use stator_partition::{
@@ -16,38 +16,42 @@ use tokio::sync::watch;
 
 pub(super) struct MappedPartition<'a> {
     pub triggers: &'a Arc<Triggers>,
-    pub led: &'a mut Led,
+    pub leader: &'a mut PartitionLeader,
     pub mapping: MappingId,
-    /// Changes with this node's copy of the catalog.
+    /// Notified when this node's copy of the catalog changes.
     pub catalog: watch::Receiver<u64>,
 }
 
 impl<'a> MappedPartition<'a> {
-    pub fn new(triggers: &'a Arc<Triggers>, led: &'a mut Led, mapping: MappingId) -> MappedPartition<'a> {
-        MappedPartition { triggers, led, mapping, catalog: triggers.node.catalog_changes() }
+    pub fn new(
+        triggers: &'a Arc<Triggers>,
+        leader: &'a mut PartitionLeader,
+        mapping: MappingId,
+    ) -> MappedPartition<'a> {
+        MappedPartition { triggers, leader, mapping, catalog: triggers.node.catalog_changes() }
     }
 
-    /// Works for the mapping, enabled or not, until the partition is not led here any more in this term.
+    /// Serves the mapping, whether enabled or disabled, until this leadership term ends.
     pub async fn serve(mut self) -> Result<(), SessionError> {
-        while self.led.is_led() {
+        while self.leader.is_leader() {
             self.catalog.borrow_and_update();
             let end = match self.current() {
                 Some(mapping) if mapping.runs() => Session::serve(&mut self, &mapping).await?,
-                Some(_) => self.rest().await?,
-                None => SessionEnd::Settled,
+                Some(_) => self.disable().await?,
+                None => SessionEnd::Idle,
             };
-            if end == SessionEnd::Settled {
-                self.news().await;
+            if end == SessionEnd::Idle {
+                self.wait_for_change().await;
             }
         }
         Ok(())
     }
 
-    /// Waits until another node leads, or the catalog changes.
-    async fn news(&mut self) {
+    /// Waits until leadership is lost or the catalog changes.
+    async fn wait_for_change(&mut self) {
         tokio::select! {
-            () = self.led.is_over() => {}
-            // An error says that the node stops, which stops this task.
+            () = self.leader.leadership_lost() => {}
+            // An error means that the node is shutting down, which also cancels this task.
             _ = self.catalog.changed() => {}
         }
     }
@@ -56,32 +60,32 @@ impl<'a> MappedPartition<'a> {
         self.triggers.node.environment().clock.elapsed()
     }
 
-    /// The mapping as it is now; `None` if it is being deleted.
+    /// Returns the mapping's current description, or `None` if it is deleted or being deleted.
     pub fn current(&self) -> Option<Arc<Mapping>> {
         let catalog = self.triggers.node.catalog();
         catalog.mappings().get(self.mapping).filter(|mapping| mapping.state != MappingState::Deleting).cloned()
     }
 
-    /// Tells the partition that the mapping is disabled, so that its group need not stay active for it.
-    async fn rest(&self) -> Result<SessionEnd, SessionError> {
-        self.led.note_backlog(0, None);
-        if !self.show().await?.is_resting {
-            self.change(TriggerChange::Rest { mapping: self.mapping }).await?;
+    /// Marks the mapping as disabled in the partition, so that the Raft group can quiesce.
+    async fn disable(&self) -> Result<SessionEnd, SessionError> {
+        self.leader.record_backlog(0, None);
+        if !self.show().await?.is_disabled {
+            self.change(TriggerChange::Disable { mapping: self.mapping }).await?;
         }
-        Ok(SessionEnd::Settled)
+        Ok(SessionEnd::Idle)
     }
 
-    /// Moves a position that has no shard to the first shard with later records, if there is one.
+    /// If the mapping's read position has no shard yet, moves it to the first shard that has later records, if any.
     ///
-    /// A mapping can reach a partition before its new stream does, and then starts without a shard. The catalog changes
-    /// once all partitions have the stream, which starts a new session.
+    /// A partition can learn of a mapping before it learns of the new stream, and the mapping then starts without a
+    /// shard. Once all partitions have the stream, the catalog changes, which starts a new session.
     pub async fn first_unread_shard(
         &self,
         mapping: &Mapping,
         session: u64,
         position: TriggerPosition,
     ) -> Result<TriggerPosition, SessionError> {
-        let shards = self.led.ask(ShowShards { stream: mapping.stream, after: None, shards_max: u64::MAX }).await?;
+        let shards = self.leader.ask(ShowShards { stream: mapping.stream, after: None, shards_max: u64::MAX }).await?;
         let unread = shards.iter().find(|shard| shard.closed.is_none_or(|closed| closed.ending > position.done));
         let Some(shard) = unread else { return Ok(position) };
         let done = SequenceNumber(shard.starting.0.saturating_sub(1)).max(position.done);
@@ -92,13 +96,13 @@ impl<'a> MappedPartition<'a> {
         Ok(position)
     }
 
-    /// The partition's state of the mapping.
+    /// Returns the state that the partition stores for this mapping.
     pub async fn show(&self) -> Result<Trigger, SessionError> {
-        let trigger = self.led.ask(ShowTrigger { mapping: self.mapping }).await?;
+        let trigger = self.leader.ask(ShowTrigger { mapping: self.mapping }).await?;
         trigger.map(|trigger| *trigger).ok_or(SessionError::Unknown)
     }
 
     pub async fn change(&self, change: TriggerChange) -> Result<(), SessionError> {
-        Ok(self.led.ask(change).await?)
+        Ok(self.leader.ask(change).await?)
     }
 }

@@ -1,6 +1,6 @@
-//! Metrics of triggers, beside the lag that all consumers have.
+//! Trigger metrics, in addition to the lag metrics that all consumers share.
 
-use super::{Triggers, function_name, telling::TellError};
+use super::{Triggers, destination::ReportError, function_name};
 use crate::runner::Consumer;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -17,8 +17,8 @@ use std::{
     time::Duration,
 };
 
-/// How often the ages are updated, as they grow without any event.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+/// Update interval of the record age metrics. They are polled because ages grow even when no event occurs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
 struct FunctionLabel {
@@ -42,21 +42,21 @@ impl TriggerMetrics {
         TriggerMetrics {
             age_seconds: registry.metric(
                 "age_seconds",
-                "Age of the oldest record, of partitions led here, that was read for a function and not brought",
+                "Age of the oldest record that was read for a function but not yet delivered, over the partitions that this node leads",
             ),
-            calls: registry.metric("calls", "Calls of functions by event source mappings"),
-            failures: registry.metric("failures", "Calls by event source mappings that failed as a whole"),
+            calls: registry.metric("calls", "Function invocations by event source mappings"),
+            failures: registry.metric("failures", "Invocations by event source mappings that failed for the whole batch"),
             records_discarded: registry.metric(
                 "records_discarded",
-                "Records that event source mappings gave up, as they were too old or failed too often",
+                "Records that event source mappings discarded because they were too old or failed too often",
             ),
-            records_lost: registry.metric("records_lost", "Discarded records that the destination did not take either"),
-            windows_discarded: registry.metric("windows_discarded", "Tumbling windows whose final call was given up"),
-            windows_lost: registry.metric("windows_lost", "Discarded windows that the destination did not take either"),
+            records_lost: registry.metric("records_lost", "Discarded records that could not be delivered to the on-failure destination"),
+            windows_discarded: registry.metric("windows_discarded", "Tumbling windows whose final invocation was abandoned"),
+            windows_lost: registry.metric("windows_lost", "Discarded tumbling windows that could not be delivered to the on-failure destination"),
         }
     }
 
-    /// Counts and logs records that left the stream before they were read, if there are any.
+    /// Counts and logs stream records that expired before they were read, if there are any.
     pub fn record_expired(&self, mapping: &Mapping, records: u64) {
         if records == 0 {
             return;
@@ -67,8 +67,8 @@ impl TriggerMetrics {
             "stream records expired before an event source mapping read them");
     }
 
-    /// Counts and logs a discard. `error` says why the destination did not take it.
-    pub fn record_discard(&self, mapping: &Mapping, discard: &Discard, error: Option<&TellError>) {
+    /// Counts and logs discarded records. `error` is set if reporting them to the on-failure destination failed.
+    pub fn record_discard(&self, mapping: &Mapping, discard: &Discard, error: Option<&ReportError>) {
         let (records, windows) = (discard.records.len() as u64, u64::from(discard.window.is_some()));
         self.records_discarded.inc_by(records);
         self.windows_discarded.inc_by(windows);
@@ -89,9 +89,9 @@ impl TriggerMetrics {
     }
 }
 
-/// Updates for how long records have waited for each function (Lambda's `IteratorAge`), for as long as the node runs.
-pub(super) async fn tell_ages(node: Arc<Node>, metrics: TriggerMetrics) {
-    let mut told: BTreeMap<String, u64> = BTreeMap::new();
+/// Periodically reports the age of each function's oldest pending record (Lambda's `IteratorAge`) until the node stops.
+pub(super) async fn report_ages(node: Arc<Node>, metrics: TriggerMetrics) {
+    let mut reported: BTreeMap<String, u64> = BTreeMap::new();
     loop {
         let (now_ms, catalog) = (node.environment().clock.wall_ms(), node.catalog());
         let mut ages_ms: BTreeMap<String, u64> = BTreeMap::new();
@@ -107,11 +107,11 @@ pub(super) async fn tell_ages(node: Arc<Node>, metrics: TriggerMetrics) {
             let label = FunctionLabel { function: function.clone() };
             metrics.age_seconds.get_or_create(&label).set(*age_ms as f64 / 1_000.0);
         }
-        // These functions have no trigger here any more.
-        for function in told.into_keys().filter(|function| !ages_ms.contains_key(function)) {
+        // Remove the time series of functions that no longer have a trigger on this node.
+        for function in reported.into_keys().filter(|function| !ages_ms.contains_key(function)) {
             metrics.age_seconds.remove(&FunctionLabel { function });
         }
-        told = ages_ms;
-        node.environment().sleep(TELL_EVERY).await;
+        reported = ages_ms;
+        node.environment().sleep(REPORT_INTERVAL).await;
     }
 }

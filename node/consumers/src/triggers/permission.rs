@@ -1,4 +1,5 @@
-//! Whether a trigger may read a stream for its function: the stream's policy has to allow it for a session of the function's role.
+//! Checks a stream's resource policy before a trigger reads it. The principal is a session of the function's execution
+//! role.
 //!
 //! Source: AWS Lambda Developer Guide, "Defining Lambda function permissions with an execution role": Lambda reads a stream with the
 //! permissions of that role.
@@ -8,23 +9,23 @@ use stator_api::{arn::Owner, operation::streams::label_text};
 use stator_catalog::{Catalog, Mapping};
 use stator_policy::{Caller, Policy, Request};
 
-/// The actions that Lambda needs on a stream. If one is denied, it reads nothing.
+/// The actions that Lambda needs on a stream. If any of them is denied, the trigger reads no records.
 const ACTIONS: [&str; 3] = ["dynamodb:DescribeStream", "dynamodb:GetRecords", "dynamodb:GetShardIterator"];
 
-/// The policy that was parsed last, with its revision; `None` instead of a policy that cannot be read.
+/// Caches the stream's parsed policy with its revision. The policy is `None` if it could not be parsed.
 #[derive(Default)]
-pub(super) struct Permission(Option<(u64, Option<Policy>)>);
+pub(super) struct PolicyChecker(Option<(u64, Option<Policy>)>);
 
-impl Permission {
+impl PolicyChecker {
     pub fn is_denied(&mut self, catalog: &Catalog, mapping: &Mapping, now_ms: u64) -> bool {
         let Some(stored) = catalog.resource_policies().get(mapping.table, Some(mapping.stream)) else { return false };
         let function = catalog.functions().get(function_name(&mapping.settings.function));
-        // Without a function no record leaves the node.
+        // If the function does not exist, no record can be delivered, so there is nothing to deny.
         let (Some(identity), Some(function)) = (catalog.identity(), function) else { return false };
         if self.0.as_ref().is_none_or(|(revision, _)| *revision != stored.revision) {
             self.0 = Some((stored.revision, Policy::parse(&stored.document).ok()));
         }
-        // A stored policy that cannot be parsed comes from a newer version of this program. It is denied, to be safe.
+        // A stored policy that cannot be parsed was written by a newer release. Deny access to be safe.
         let Some((_, Some(policy))) = &self.0 else { return true };
         let owner = Owner::from(identity);
         let resource = &*owner.stream_arn(&mapping.table_name, &label_text(mapping.stream));
@@ -72,8 +73,8 @@ mod tests {
         }))
     }
 
-    /// A cluster with a function, and a table whose stream it is to read.
-    fn begin() -> (Catalog, Mapping) {
+    /// Returns a catalog with a function and a table, and a mapping from the table's stream to the function.
+    fn setup() -> (Catalog, Mapping) {
         let mut catalog = Catalog::default();
         let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
         let identity = ClusterIdentity {
@@ -84,9 +85,9 @@ mod tests {
         };
         let plain = TableSpec::plain("music", "id", BillingSpec::OnDemand { throughput: None });
         let table = Box::new(TableSpec { stream: Some(StreamView::KeysOnly), ..plain });
-        let made = Change::CreateTable { table, partitions: None, tables_max: None, avoid: Vec::new() };
-        for change in [Change::InitCluster { identity, node }, function(), made] {
-            catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the change is made");
+        let create_table = Change::CreateTable { table, partitions: None, tables_max: None, avoid: Vec::new() };
+        for change in [Change::InitCluster { identity, node }, function(), create_table] {
+            catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the change should be applied");
         }
         let table = catalog.table("music").expect("made");
         let mapping = Mapping {
@@ -107,10 +108,10 @@ mod tests {
     }
 
     #[test]
-    fn the_streams_policy_is_asked_about_the_functions_role() {
-        let (mut catalog, mapping) = begin();
-        let mut permission = Permission::default();
-        assert!(!permission.is_denied(&catalog, &mapping, 2_000), "there is no policy");
+    fn stream_policy_is_evaluated_for_the_function_role() {
+        let (mut catalog, mapping) = setup();
+        let mut checker = PolicyChecker::default();
+        assert!(!checker.is_denied(&catalog, &mapping, 2_000), "access should be allowed without a policy");
         let stream = "arn:aws:dynamodb:us-east-1:000000000000:table/music/stream/1970-01-01T00:00:01.500";
         let session = "arn:aws:sts::000000000000:assumed-role/reader/orders";
         for (of_stream, principal, action, resource, more, denied) in [
@@ -133,9 +134,9 @@ mod tests {
                 let stream = stream.then_some(mapping.stream);
                 let change = ResourcePolicyChange { table: "music".into(), stream, expected: None, document };
                 let at = Stamp { now_ms: 1_500 };
-                catalog.step(Change::ResourcePolicy(Box::new(change)), &at).expect("the change is made");
+                catalog.step(Change::ResourcePolicy(Box::new(change)), &at).expect("the change should be applied");
             }
-            assert_eq!(permission.is_denied(&catalog, &mapping, 2_000), denied, "{statement}");
+            assert_eq!(checker.is_denied(&catalog, &mapping, 2_000), denied, "{statement}");
         }
     }
 }

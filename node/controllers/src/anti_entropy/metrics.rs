@@ -1,4 +1,4 @@
-//! The results of passes. They are read from the catalog, so every node of a region reports the same.
+//! Metrics of anti-entropy passes. They are read from the catalog, so all nodes of a region report the same values.
 
 use prometheus_client::{
     collector::Collector,
@@ -13,21 +13,20 @@ use std::{
     sync::{Arc, Weak},
 };
 
-/// Name, help, and the value for a table at a time in milliseconds since 1970.
+/// A per-table gauge: its name, its help text, and a function that computes its value at a time in milliseconds
+/// since 1970.
 type TableGauge = (&'static str, &'static str, fn(&TablePasses, u64) -> f64);
 
 const GAUGES: [TableGauge; 4] = [
-    ("undecided_items", "Items that differ between regions and wait for the operator", |passes, _| {
+    ("undecided_items", "Items that differ between regions and need an operator's decision", |passes, _| {
         passes.undecided_count() as f64
     }),
     ("repaired_items", "Items that the last complete pass repaired", |passes, _| {
         passes.finished.as_ref().map_or(0.0, |pass| pass.counts.repaired as f64)
     }),
-    (
-        "stalled_seconds",
-        "For how long the running pass has made no progress; 0 if none is running",
-        |passes, now_ms| passes.stalled_ms(now_ms) as f64 / 1_000.0,
-    ),
+    ("stalled_seconds", "Time since the running pass last made progress; 0 if no pass is running", |passes, now_ms| {
+        passes.stalled_ms(now_ms) as f64 / 1_000.0
+    }),
     ("verified_timestamp_seconds", "The watermark of the last complete pass; 0 if there was none", |passes, _| {
         passes.finished.as_ref().and_then(|pass| pass.watermark_ms).unwrap_or(0) as f64 / 1_000.0
     }),
@@ -45,7 +44,7 @@ impl Collector for Results {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let Some(node) = self.0.upgrade() else { return Ok(()) };
         let (catalog, now_ms) = (node.catalog(), node.environment().clock.wall_ms());
-        let help = "Items that this region's passes found to differ between regions, once for each pass";
+        let help = "Items that this region's passes found to differ between regions, counted once per pass";
         let total = encoder.encode_descriptor("differences", help, None, MetricType::Counter)?;
         ConstCounter::new(catalog.anti_entropy.differences_total).encode(total)?;
         for (name, help, value) in GAUGES {

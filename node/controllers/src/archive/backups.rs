@@ -1,4 +1,4 @@
-//! A backup from its request until its manifest is gone; and those that schedules ask for.
+//! Drives each backup from its creation to the deletion of its manifest, and starts scheduled backups.
 
 use super::Shared;
 use crate::job::Job;
@@ -15,15 +15,16 @@ use stator_cluster::progress::{WorkId, WorkKind};
 use stator_partition::regions::FenceWrites;
 use std::{sync::Arc, time::Duration};
 
-/// A chain may have thousands of small segments, and the store may be far.
-pub(super) const READS_AT_ONCE: usize = 8;
+/// Maximum concurrent file reads. A backup chain may have thousands of small files, and the object store's latency may
+/// be high.
+pub(super) const CONCURRENT_READS_MAX: usize = 8;
 
 pub(super) struct Backups(pub Arc<Shared>);
 
-/// What is to be done next with a backup.
+/// The next step in a backup's lifecycle.
 #[derive(Clone, Copy)]
 enum Step {
-    Cut,
+    Barrier,
     Store { at_ms: u64 },
     Expire,
     Delete,
@@ -33,10 +34,10 @@ impl Backups {
     fn step(&self, backup: &Backup, catalog: &Catalog) -> Option<Step> {
         let chain =
             || catalog.archive.chain(backup.table.id, backup.chain).filter(|chain| chain.state == ChainState::Open);
-        match (&backup.state, backup.moment) {
-            (BackupState::Creating, None) => chain().map(|_| Step::Cut),
-            (BackupState::Creating, Some(moment)) => {
-                chain().filter(|chain| chain.is_copied()).map(|_| Step::Store { at_ms: moment.at_ms })
+        match (&backup.state, backup.point_in_time) {
+            (BackupState::Creating, None) => chain().map(|_| Step::Barrier),
+            (BackupState::Creating, Some(point_in_time)) => {
+                chain().filter(|chain| chain.has_base_snapshot()).map(|_| Step::Store { at_ms: point_in_time.at_ms })
             }
             (BackupState::Deleted, _) => Some(Step::Delete),
             (BackupState::Available | BackupState::Failed(_), _) => {
@@ -45,23 +46,23 @@ impl Backups {
         }
     }
 
-    /// Does a step, and returns what the catalog is to be told of it.
-    async fn take(&self, step: Step, backup: &Backup) -> Result<BackupChange, ArchiveError> {
+    /// Runs one step of a backup and returns the catalog change that records it.
+    async fn run_step(&self, step: Step, backup: &Backup) -> Result<BackupChange, ArchiveError> {
         let archive = &self.0.archive;
         let (chain, key) =
             ((backup.table.id, backup.chain), Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id)));
         Ok(match step {
-            Step::Cut => {
+            Step::Barrier => {
                 self.fence_deleted_table(backup).await?;
-                BackupChange::CutOn(backup.chain, archive.cut_now(backup.table.id).await?)
+                BackupChange::BarrierOn(backup.chain, archive.barrier_now(backup.table.id).await?)
             }
             Step::Store { at_ms } => {
-                let files = Arc::unwrap_or_clone(archive.point(chain, at_ms).await?.manifest);
+                let files = Arc::unwrap_or_clone(archive.restore_point(chain, at_ms).await?.manifest);
                 let label =
                     BackupLabel { id: backup.id.to_string(), name: backup.name.clone(), kind: backup.kind, at_ms };
                 let manifest = Manifest { table: TableDescription::clone(&backup.table), backup: Some(label), ..files };
                 if manifest.is_continuous || backup.kind == BackupKind::System {
-                    archive.break_if_damaged(chain, self.read_files(backup.id, &manifest).await).await?;
+                    archive.break_if_damaged(chain, self.verify_files(backup.id, &manifest).await).await?;
                 }
                 archive.check_writable().await?;
                 archive.break_if_damaged(chain, archive.store.write_manifest(&key, &manifest).await).await?;
@@ -79,40 +80,44 @@ impl Backups {
         })
     }
 
-    /// Stops clients' writes before the last backup of a deleted table is cut, because a node with an outdated catalog
-    /// still routes them. Returns `NotYet` while a transaction is prepared, because it could commit after the cut.
+    /// Fences client writes before the final backup of a deleted table fixes its point in time, because a node with a
+    /// stale catalog still routes writes. Returns `NotYet` while a transaction is prepared, because that transaction
+    /// could commit after the backup's time.
     async fn fence_deleted_table(&self, backup: &Backup) -> Result<(), ArchiveError> {
         if backup.kind != BackupKind::System || self.0.node.catalog().format() < SAFEGUARDS_FORMAT {
             return Ok(());
         }
         let drained = self.0.archive.ask_all(backup.table.id, &FenceWrites::Permanently).await?;
         if drained.contains(&false) {
-            return Err(ArchiveError::NotYet("the table's last transactions are being finished"));
+            return Err(ArchiveError::NotYet("waiting for the table's last transactions to finish"));
         }
         Ok(())
     }
 
-    /// Files of point-in-time recovery may have lain there for long, and nobody has read them. A table is deleted on the word of its last backup.
-    async fn read_files(&self, backup: JobId, manifest: &Manifest) -> Result<(), ArchiveError> {
+    /// Verifies the length and hash of all files of a backup. Point-in-time recovery files may have been stored unread
+    /// for a long time, and a table's data is deleted once its final backup is available.
+    async fn verify_files(&self, backup: JobId, manifest: &Manifest) -> Result<(), ArchiveError> {
         let read = |(name, file): (String, File)| async move {
-            let _permit = self.0.reading.acquire().await;
+            let _permit = self.0.read_permits.acquire().await;
             let verified = self.0.archive.store.verify_file(&name, &file, None).await;
             verified.inspect(|_| self.0.node.progress.advance(WorkId::of_job(WorkKind::Backup, backup)))
         };
         let files: Vec<_> = manifest.files().map(|(name, file)| Ok((name, file.clone()))).collect();
-        stream::iter(files).try_for_each_concurrent(READS_AT_ONCE, read).await
+        stream::iter(files).try_for_each_concurrent(CONCURRENT_READS_MAX, read).await
     }
 }
 
-/// The change in a form that all nodes can read. Before format 5 it cannot name its chain, so this node checks the
-/// chain instead, and returns `None` if the backup has moved to another one.
+/// Converts the catalog change to a form that all nodes can decode. Before cluster format 5 a change cannot name its
+/// backup chain, so this node checks the chain instead and returns `None` if the backup has moved to another one.
 fn for_cluster_format(change: BackupChange, id: JobId, catalog: &Catalog) -> Option<BackupChange> {
     if catalog.format() >= SAFEGUARDS_FORMAT {
         return Some(change);
     }
     let current = catalog.archive.backups.get(&id)?.chain;
     match change {
-        BackupChange::CutOn(chain, moment) => (chain == current).then_some(BackupChange::Cut(moment)),
+        BackupChange::BarrierOn(chain, point_in_time) => {
+            (chain == current).then_some(BackupChange::Barrier(point_in_time))
+        }
         BackupChange::StoredOn(chain) => (chain == current).then_some(BackupChange::Stored),
         change => Some(change),
     }
@@ -120,11 +125,12 @@ fn for_cluster_format(change: BackupChange, id: JobId, catalog: &Catalog) -> Opt
 
 impl Job for Backups {
     const NAME: &'static str = "backups";
-    const AT_ONCE: usize = 1_024;
+    const CONCURRENCY: usize = 1_024;
     type Id = JobId;
     type Error = ArchiveError;
 
-    /// The latest first: a client waits for its cut.
+    /// Returns the backups with pending work, newest first, because a CreateBackup call waits until its backup's point
+    /// in time is fixed.
     fn due(&self, catalog: &Catalog) -> Vec<JobId> {
         let backups = catalog.archive.backups.values().rev();
         backups.filter(|backup| self.step(backup, catalog).is_some()).map(|backup| backup.id).collect()
@@ -134,18 +140,18 @@ impl Job for Backups {
         let catalog = self.0.node.catalog();
         let Some(backup) = catalog.archive.backups.get(&id) else { return Ok(()) };
         let Some(step) = self.step(backup, &catalog) else { return Ok(()) };
-        let change = self.take(step, backup).await?;
+        let change = self.run_step(step, backup).await?;
         let Some(change) = for_cluster_format(change, id, &self.0.node.catalog()) else { return Ok(()) };
         let outcome = self.0.archive.change(ArchiveChange::Backup(id, change)).await?;
         if let (Step::Store { .. }, Outcome::Done) = (step, outcome) {
-            self.0.metrics.backups_made.inc();
-            tracing::info!(table = backup.table.name, backup = %id, name = backup.name, "a backup is available");
+            self.0.metrics.backups_completed.inc();
+            tracing::info!(table = backup.table.name, backup = %id, name = backup.name, "backup is available");
         }
         Ok(())
     }
 
     async fn failed(&self, id: &JobId, error: ArchiveError, _stalled: Duration) {
-        self.0.note(id, &error);
+        self.0.record_failure(id, &error);
     }
 }
 
@@ -153,7 +159,7 @@ pub(super) struct Schedules(pub Arc<Shared>);
 
 impl Job for Schedules {
     const NAME: &'static str = "schedules";
-    const AT_ONCE: usize = 1_024;
+    const CONCURRENCY: usize = 1_024;
     type Id = String;
     type Error = ArchiveError;
 
@@ -175,7 +181,7 @@ impl Job for Schedules {
     }
 
     async fn failed(&self, table: &String, error: ArchiveError, _stalled: Duration) {
-        tracing::warn!(table, %error, "a scheduled backup cannot begin");
-        self.0.archive.note(&error);
+        tracing::warn!(table, %error, "could not start a scheduled backup");
+        self.0.archive.record_failure(&error);
     }
 }

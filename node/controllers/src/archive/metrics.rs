@@ -1,4 +1,4 @@
-//! Backups and restores that have ended, and backups that are late.
+//! Metrics for finished backups and restores, overdue backups and clock skew.
 
 use prometheus_client::{
     collector::Collector,
@@ -14,36 +14,37 @@ use std::{
 };
 
 pub(super) struct Metrics {
-    pub backups_made: Counter,
-    pub restores_made: Counter,
+    pub backups_completed: Counter,
+    pub restores_completed: Counter,
     pub restores_failed: Counter,
 }
 
 impl Metrics {
     pub fn new(node: &Arc<Node>, registry: &mut Registry) -> Metrics {
         let registry = registry.sub_registry_with_prefix("stator_archive");
-        registry.register_collector(Box::new(Lateness(Arc::downgrade(node))));
+        registry.register_collector(Box::new(OverdueCollector(Arc::downgrade(node))));
         Metrics {
-            backups_made: registry
-                .metric("backups_made", "Backups that became AVAILABLE while this node led the catalog"),
-            restores_made: registry.metric("restores_made", "Restores that ended with all items"),
-            restores_failed: registry.metric("restores_failed", "Restores that were given up"),
+            backups_completed: registry
+                .metric("backups_completed", "Backups that became AVAILABLE while this node was the catalog leader"),
+            restores_completed: registry.metric("restores_completed", "Restores that completed successfully"),
+            restores_failed: registry.metric("restores_failed", "Restores that failed"),
         }
     }
 }
 
-/// Read from the catalog when asked for, so that every node tells of a schedule that nobody works on.
+/// Reports overdue backups and clock skew. Reads the catalog on each scrape, so that every node reports an overdue
+/// schedule even if no node is working on it.
 #[derive(Debug)]
-struct Lateness(Weak<Node>);
+struct OverdueCollector(Weak<Node>);
 
-impl Collector for Lateness {
+impl Collector for OverdueCollector {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
         let Some(node) = self.0.upgrade() else { return Ok(()) };
         let (inventory, now_ms) = (node.catalog().archive.clone(), node.environment().clock.wall_ms());
-        let help = "For how long a whole backup of the table's schedule has been missing; 0 if none is";
-        let mut family = encoder.encode_descriptor("backup_late_seconds", help, None, MetricType::Gauge)?;
+        let help = "How long the table's scheduled backup has been overdue; 0 if it is not";
+        let mut family = encoder.encode_descriptor("backup_overdue_seconds", help, None, MetricType::Gauge)?;
         for table in inventory.schedules.keys() {
-            let late = ConstGauge::new(inventory.late_ms(table, now_ms) as f64 / 1_000.0);
+            let late = ConstGauge::new(inventory.overdue_ms(table, now_ms) as f64 / 1_000.0);
             late.encode(family.encode_family(&[("table", table.as_str())])?)?;
         }
         let catalog = node.catalog();

@@ -1,14 +1,14 @@
-//! Brings the items of a moment into a new table.
+//! Restores a table's items at a point in time into a new table.
 //!
-//! Guarantees: the table becomes ACTIVE only if every file had its hash, it counts as many items as the files gave, and its global indexes
-//! have them. Otherwise it is deleted, and the catalog keeps the reason.
+//! Guarantees: the table becomes ACTIVE only if every file matched its hash, the table's item count matches the files,
+//! and its global indexes have caught up. Otherwise the table is deleted and the catalog records the reason.
 
 use super::Shared;
 use crate::job::Job;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use stator_archive::{Folder, Row};
-use stator_backups::{ArchiveError, Items, Loader, Point};
+use stator_backups::{ArchiveError, ItemReader, Loader, RestorePoint};
 use stator_catalog::{
     Catalog, TableDescription,
     archive::{ArchiveChange, Restore, RestoreChange, RestoreProgress, RestoreSource},
@@ -18,35 +18,42 @@ use stator_mutants::{Mutant, is};
 use stator_partition::{Refusal, items::key_of_item};
 use std::{pin::pin, sync::Arc, time::Duration};
 
-/// Batches that are on their way at once: one is read while others are replicated.
-const BATCHES_AT_ONCE: usize = 4;
-/// A restore waits for a lull between requests before each batch, but no longer than this.
-const YIELD_MAX: Duration = Duration::from_millis(20);
-const CATALOG_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of batches in flight, so that reading overlaps with replication.
+const CONCURRENT_BATCHES_MAX: usize = 4;
+/// Maximum time that a restore waits before each batch for the node to have no client requests in flight.
+const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Restores(pub Arc<Shared>);
 
 impl Restores {
-    async fn point(&self, restore: &Restore, catalog: &Catalog) -> Result<Point, ArchiveError> {
+    async fn point(&self, restore: &Restore, catalog: &Catalog) -> Result<RestorePoint, ArchiveError> {
         let archive = &self.0.archive;
         let (store, key) = match &restore.source {
-            RestoreSource::Chain(table, chain) => return archive.point((*table, *chain), restore.at_ms).await,
+            RestoreSource::Chain(table, chain) => return archive.restore_point((*table, *chain), restore.at_ms).await,
             RestoreSource::Manifest { location, key } => (archive.store_at(location.as_deref())?, key.clone()),
             RestoreSource::Backup(id) => {
                 archive.check().await?;
-                let backup =
-                    catalog.archive.backup(*id).ok_or_else(|| ArchiveError::Lost("the backup is gone".to_owned()))?;
+                let backup = catalog
+                    .archive
+                    .backup(*id)
+                    .ok_or_else(|| ArchiveError::Lost("the backup no longer exists".to_owned()))?;
                 (archive.store.clone(), Folder::new(&backup.table.name, backup.chain).manifest(Some(*id)))
             }
         };
         store.at(store.manifest(&key).await?, restore.at_ms).await
     }
 
-    /// Writes the items of one part, and adds them to `progress`.
-    async fn load(&self, items: Items, loader: &Loader, progress: &mut RestoreProgress) -> Result<(), ArchiveError> {
+    /// Writes the items of one source partition to the new table and updates `progress`.
+    async fn load(
+        &self,
+        items: ItemReader,
+        loader: &Loader,
+        progress: &mut RestoreProgress,
+    ) -> Result<(), ArchiveError> {
         let (node, environment) = (&self.0.node, self.0.node.environment());
         let read = stream::try_unfold(items, |mut items| async move {
-            node.requests().idle(environment, YIELD_MAX).await;
+            node.requests().idle(environment, IDLE_WAIT_TIMEOUT).await;
             Ok::<_, ArchiveError>(items.next().await?.map(|rows| (rows, items)))
         });
         let write = |rows: Vec<Row>| async move {
@@ -56,12 +63,12 @@ impl Restores {
             loader.write(rows.into_iter().map(|row| keyed(&loader.table, row)).collect::<Result<_, _>>()?).await?;
             Ok((last, items, bytes as u64))
         };
-        // In the order in which they were read, so that all before the last one are written.
-        let mut written = pin!(read.map_ok(write).try_buffered(BATCHES_AT_ONCE).boxed());
+        // Collect the results in read order, so that a checkpoint never skips an unwritten batch.
+        let mut written = pin!(read.map_ok(write).try_buffered(CONCURRENT_BATCHES_MAX).boxed());
         let mut saved_at = environment.clock.elapsed();
         while let Some((last, items, bytes)) = written.try_next().await? {
             (progress.after, progress.items, progress.bytes) = (last, progress.items + items, progress.bytes + bytes);
-            if environment.clock.elapsed() >= saved_at + self.0.archive.settings.checkpoint_every {
+            if environment.clock.elapsed() >= saved_at + self.0.archive.settings.checkpoint_interval {
                 self.save(loader.table.id, progress).await?;
                 saved_at = environment.clock.elapsed();
             }
@@ -81,13 +88,13 @@ impl Restores {
         &self,
         table: TableId,
         restore: &Restore,
-        point: Point,
+        point: RestorePoint,
         catalog: &Catalog,
     ) -> Result<(), ArchiveError> {
         let archive = &self.0.archive;
         let loader =
-            Loader::begin(archive.clone(), catalog.table_by_id(table).ok_or(Refusal::NoSuchTable)?.clone()).await?;
-        let mut progress = RestoreProgress { bytes_expected: point.copy_bytes(), ..restore.progress.clone() };
+            Loader::start(archive.clone(), catalog.table_by_id(table).ok_or(Refusal::NoSuchTable)?.clone()).await?;
+        let mut progress = RestoreProgress { bytes_expected: point.base_snapshot_bytes(), ..restore.progress.clone() };
         let first = point.part_of(&progress.after);
         for part in first..point.manifest.parts.len() {
             let after = if part == first { progress.after.clone() } else { Bytes::new() };
@@ -96,13 +103,13 @@ impl Restores {
         let items = loader.seal().await?;
         if items != progress.items {
             return Err(ArchiveError::Lost(format!(
-                "the table has {items} items, and its files have {}",
+                "the restored table has {items} items, but the backup files contain {}",
                 progress.items
             )));
         }
         self.change(RestoreChange::Finish { table }).await?;
-        self.0.metrics.restores_made.inc();
-        tracing::info!(table = restore.table_name, from = restore.source_table_name, items, "a table is restored");
+        self.0.metrics.restores_completed.inc();
+        tracing::info!(table = restore.table_name, from = restore.source_table_name, items, "table restored");
         Ok(())
     }
 }
@@ -110,13 +117,15 @@ impl Restores {
 fn keyed(table: &TableDescription, row: Row) -> Result<(Key, Bytes), ArchiveError> {
     match key_of_item(table, &row.item) {
         Ok(Some(key)) => Ok((key, row.item)),
-        Ok(None) | Err(_) => Err(ArchiveError::Lost("the files have an item without the table's key".to_owned())),
+        Ok(None) | Err(_) => {
+            Err(ArchiveError::Lost("the backup files contain an item without the table's primary key".to_owned()))
+        }
     }
 }
 
 impl Job for Restores {
     const NAME: &'static str = "restores";
-    const AT_ONCE: usize = stator_cluster::progress::RESTORES_AT_ONCE;
+    const CONCURRENCY: usize = stator_cluster::progress::CONCURRENT_RESTORES_MAX;
     type Id = TableId;
     type Error = ArchiveError;
 
@@ -129,8 +138,9 @@ impl Job for Restores {
         let Some(restore) = catalog.archive.restore(table) else { return Ok(()) };
         let outcome = match self.point(restore, &catalog).await {
             Ok(point) => self.restore(table, restore, point, &catalog).await,
-            // A backup's manifest says nothing of its chain: another node may have ended this restore, and the backup be deleted since.
-            Err(error) if !is(Mutant::BreakForDeletedBackup) => return Err(error),
+            // Do not mark the backup chain as damaged if a backup's manifest is missing. Another node may have finished
+            // this restore, and the backup may have been deleted since.
+            Err(error) if !is(Mutant::BreakChainForDeletedBackup) => return Err(error),
             Err(error) => Err(error),
         };
         let chain = match restore.source {
@@ -144,12 +154,13 @@ impl Job for Restores {
         }
     }
 
-    /// While the source is still being copied, no time counts.
+    /// Returns the number of restored items. While the source's base snapshot is incomplete, returns the current time
+    /// instead, which keeps changing, so that the wait does not count as a stall.
     fn progress(&self, catalog: &Catalog, table: &TableId) -> u64 {
         let Some(restore) = catalog.archive.restore(*table) else { return 0 };
         match restore.source {
             RestoreSource::Chain(table, chain)
-                if catalog.archive.chain(table, chain).is_some_and(|chain| !chain.is_copied()) =>
+                if catalog.archive.chain(table, chain).is_some_and(|chain| !chain.has_base_snapshot()) =>
             {
                 self.0.age.now_ms()
             }
@@ -158,14 +169,14 @@ impl Job for Restores {
     }
 
     async fn failed(&self, &table: &TableId, error: ArchiveError, stalled: Duration) {
-        // What a node meets that goes on after another has ended the restore is no failure of the archive.
-        let catalog = self.0.node.newest_catalog(self.0.node.deadline(CATALOG_WAIT_MAX)).await;
+        // Ignore the error if another node has already ended the restore, because it is then not an archive failure.
+        let catalog = self.0.node.newest_catalog(self.0.node.deadline(CATALOG_TIMEOUT)).await;
         let Some(restore) = catalog.archive.restore(table) else { return };
-        self.0.note(&table, &error);
-        let is_hopeless = error.is_lasting() || stalled >= self.0.archive.settings.stalled_max;
-        if is_hopeless && self.change(RestoreChange::Fail { table, reason: error.to_string() }).await.is_ok() {
+        self.0.record_failure(&table, &error);
+        let should_abort = error.is_permanent() || stalled >= self.0.archive.settings.stall_timeout;
+        if should_abort && self.change(RestoreChange::Fail { table, reason: error.to_string() }).await.is_ok() {
             self.0.metrics.restores_failed.inc();
-            tracing::error!(table = restore.table_name, %error, "a restore has failed, and its table is deleted");
+            tracing::error!(table = restore.table_name, %error, "restore failed; deleting the target table");
         }
     }
 }

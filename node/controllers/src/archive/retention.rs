@@ -1,4 +1,4 @@
-//! Advances the catalog's retention clock, by which backups and chains expire.
+//! Advances the catalog's retention clock, which determines when backups and backup chains expire.
 
 use super::Shared;
 use crate::job::Job;
@@ -9,11 +9,12 @@ use stator_catalog::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// Well below the tolerance, so that a restart or a change of leader does not look like a jump of the clock.
-const SAVE_EVERY_MS: u64 = JUMP_TOLERANCE_MS / 3;
+/// Interval at which the backup retention clock is saved. It is well below the threshold for detecting clock jumps, so
+/// that a restart or leader change does not look like a jump.
+const SAVE_INTERVAL_MS: u64 = JUMP_TOLERANCE_MS / 3;
 
 impl Shared {
-    /// The retention clock as it is now, and the milliseconds for which this node has known its saved state.
+    /// Returns the current retention clock, and the milliseconds since this node first saw its saved value.
     fn retention_clock(&self, catalog: &Catalog) -> (RetentionClock, u64) {
         let (saved, clock) = (catalog.archive_clocks.retention, &self.node.environment().clock);
         let mut seen = self.retention_seen.lock();
@@ -26,7 +27,7 @@ impl Shared {
         (saved.advanced(clock.wall_ms(), uptime_ms, wait_max_ms), uptime_ms)
     }
 
-    /// The time, in milliseconds since 1970, up to which backups and chains have expired.
+    /// Returns the current time for retention decisions, in milliseconds since 1970.
     pub(super) fn retention_ms(&self, catalog: &Catalog) -> u64 {
         match catalog.archive_clocks.retention.now_ms {
             0 => self.age.now_ms(),
@@ -38,7 +39,7 @@ impl Shared {
 pub(super) struct Retention(pub Arc<Shared>);
 
 impl Retention {
-    /// The state to save, if it is time for that, and the uptime in milliseconds since the saved one.
+    /// If a save is due, returns the new retention clock and the uptime in milliseconds since the last save.
     fn next(&self, catalog: &Catalog) -> Option<(RetentionClock, u64)> {
         if catalog.format() < SAFEGUARDS_FORMAT || catalog.archive.chains.is_empty() {
             return None;
@@ -47,14 +48,14 @@ impl Retention {
         let is_due = saved.now_ms == 0
             || saved.jump_ms.signum() != next.jump_ms.signum()
             || saved.wall_jump_ms(next.wall_ms, uptime_ms).is_some()
-            || uptime_ms >= SAVE_EVERY_MS;
+            || uptime_ms >= SAVE_INTERVAL_MS;
         (is_due && next != saved).then_some((next, uptime_ms))
     }
 }
 
 impl Job for Retention {
     const NAME: &'static str = "retention";
-    const AT_ONCE: usize = 1;
+    const CONCURRENCY: usize = 1;
     type Id = ();
     type Error = ArchiveError;
 
@@ -71,13 +72,13 @@ impl Job for Retention {
         if from.jump_ms == 0 && to.jump_ms > 0 {
             tracing::warn!(
                 jump_seconds = to.jump_ms / 1_000,
-                "the clock jumped forward, or the cluster was down: backups do not expire by the new time yet"
+                "the clock jumped forward or the cluster was down; backup expiry ignores the jump for now"
             );
         }
         Ok(())
     }
 
     async fn failed(&self, (): &(), error: ArchiveError, _stalled: Duration) {
-        self.0.note(&Self::NAME, &error);
+        self.0.record_failure(&Self::NAME, &error);
     }
 }

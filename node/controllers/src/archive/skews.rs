@@ -1,4 +1,5 @@
-//! Clock skews of tables: every node detects them, and the catalog's leader closes them and marks them in the archive.
+//! Handles periods of clock skew, in which a table's write timestamps are ahead of the wall clock. Every node detects
+//! such periods. The catalog leader records their end and writes a marker file for each to the archive.
 
 use super::Shared;
 use crate::job::Job;
@@ -11,14 +12,14 @@ use stator_catalog::{
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
-const DETECT_EVERY: Duration = Duration::from_secs(1);
+const DETECT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Compares the timestamps of the partitions that this node leads with its clock. It polls, because a clock can be set
-/// back while nobody writes.
+/// Periodically compares this node's clock with the timestamps of the partitions that it leads. Polling is needed
+/// because the clock can be set back while there are no writes.
 pub(super) async fn detect(shared: Arc<Shared>) {
     let Shared { node, archive, .. } = &*shared;
     loop {
-        node.environment().sleep(DETECT_EVERY).await;
+        node.environment().sleep(DETECT_INTERVAL).await;
         let inventory = node.catalog().archive.clone();
         if inventory.recovery_days.is_empty() {
             continue;
@@ -30,7 +31,7 @@ pub(super) async fn detect(shared: Arc<Shared>) {
                     replica.applied(|state| (state.partition(), state.last_timestamp()))
                 && let Err(error) = ClockSkews(archive).record(replica.table_id(), partition, timestamp.wall_ms).await
             {
-                shared.note(&partition, &error);
+                shared.record_failure(&partition, &error);
             }
         }
     }
@@ -50,7 +51,7 @@ fn overlaps(chain: &Chain, skew: &Skew) -> bool {
 
 impl Job for Skews {
     const NAME: &'static str = "skews";
-    const AT_ONCE: usize = 1_024;
+    const CONCURRENCY: usize = 1_024;
     type Id = TableId;
     type Error = ArchiveError;
 
@@ -85,6 +86,6 @@ impl Job for Skews {
     }
 
     async fn failed(&self, table: &TableId, error: ArchiveError, _stalled: Duration) {
-        self.0.note(table, &error);
+        self.0.record_failure(table, &error);
     }
 }

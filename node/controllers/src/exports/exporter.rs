@@ -1,7 +1,9 @@
-//! Writes an export into a store, step by step. Who calls it keeps the progress: the catalog, or `stator export`.
+//! Writes an export to an object store, one step at a time. The caller stores the progress. It is either the export
+//! controller, which uses the catalog, or `stator export`.
 //!
-//! Every step may be done again, and by two at once. A data file's key follows from its number and its items from the position, and it is
-//! never replaced: so a former leader that goes on uploading neither changes a checksum nor adds a file that readers of the folder would find.
+//! Every step is idempotent, even when two nodes run it concurrently. A data file's number determines its key, the
+//! export position determines its items, and the file is never overwritten. So a former leader that keeps uploading can
+//! neither change a checksum nor add a stray file to the folder.
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
@@ -10,51 +12,55 @@ use stator_catalog::export::{
     DATA_FILES_MAX, DataFile, Export, ExportPosition, ExportProgress, ExportState, ExportStep,
 };
 use stator_environment::{Environment, ObjectError, Objects};
-use stator_export::{Encoder, FileError, FileWriter, ItemChange, Stretch, has_same_items, manifest, md5};
+use stator_export::{EncodedFile, Encoder, FileError, FileWriter, ItemChange, has_same_items, manifest, md5};
 use std::sync::Arc;
 
-/// Entries of one partition in the order of their keys.
+/// A batch of export entries from one partition, in key order.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Batch {
     pub entries: Vec<ItemChange>,
-    pub next: Next,
+    pub next: Continuation,
 }
 
-/// What follows a batch.
+/// Indicates whether a batch is followed by another batch, another partition or the end of the export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Next {
-    /// Of the same partition.
+pub enum Continuation {
+    /// More batches of the same partition follow.
     Batch,
     Partition,
     End,
 }
 
-/// All of an export from a position on.
-pub type Batches = BoxStream<'static, Result<Batch, Failure>>;
+/// A stream of all remaining batches of an export.
+pub type Batches = BoxStream<'static, Result<Batch, ExportStepError>>;
 
-/// Why a step was not done. The exporter is of no use afterwards; a new one goes on where the export stands.
+/// The error of a failed export step. The exporter must be discarded; a new one resumes from the saved position.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
-pub enum Failure {
+pub enum ExportStepError {
     #[error(transparent)]
     Bucket(#[from] ObjectError),
-    /// Worth another attempt.
+    /// A transient error. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// Another attempt would end alike.
+    /// A permanent error. A retry would fail the same way.
     #[error("{0}")]
-    Final(String),
+    Permanent(String),
 }
 
-impl Failure {
-    /// Whether another attempt would end alike.
-    pub fn is_lasting(&self) -> bool {
-        matches!(self, Failure::Final(_) | Failure::Bucket(ObjectError::NoSuchBucket(_) | ObjectError::Denied(_)))
+impl ExportStepError {
+    /// Returns whether a retry would fail the same way.
+    pub fn is_permanent(&self) -> bool {
+        matches!(
+            self,
+            ExportStepError::Permanent(_)
+                | ExportStepError::Bucket(ObjectError::NoSuchBucket(_) | ObjectError::Denied(_))
+        )
     }
 }
 
-impl From<FileError> for Failure {
-    fn from(error: FileError) -> Failure {
-        Failure::Final(error.to_string())
+impl From<FileError> for ExportStepError {
+    fn from(error: FileError) -> ExportStepError {
+        ExportStepError::Permanent(error.to_string())
     }
 }
 
@@ -62,35 +68,40 @@ pub struct Exporter {
     environment: Environment,
     bucket: Arc<dyn Objects>,
     owner: Owner,
-    stretch_bytes: usize,
+    file_bytes: usize,
     batches: Batches,
-    /// What is left of the latest batch, and what follows it.
+    /// The entries of the latest batch that are not yet written.
     entries: std::vec::IntoIter<ItemChange>,
-    next: Next,
+    next: Continuation,
 }
 
 impl Exporter {
-    /// `batches`: from where the export stands.
+    /// Creates an exporter. `batches` must start at the export's current position.
     pub fn new(environment: Environment, bucket: Arc<dyn Objects>, owner: Owner, batches: Batches) -> Exporter {
-        let (entries, next) = (Vec::new().into_iter(), Next::Batch);
-        let stretch_bytes = stator_backups::Settings::default().export_file_bytes;
-        Exporter { environment, bucket, owner, stretch_bytes, batches, entries, next }
+        let (entries, next) = (Vec::new().into_iter(), Continuation::Batch);
+        let file_bytes = stator_backups::Settings::default().export_file_bytes;
+        Exporter { environment, bucket, owner, file_bytes, batches, entries, next }
     }
 
     /// Sets the bytes of stored items in one data file. Every attempt at an export must use the same size.
     pub fn with_file_bytes(self, bytes: usize) -> Exporter {
-        Exporter { stretch_bytes: bytes, ..self }
+        Exporter { file_bytes: bytes, ..self }
     }
 
-    /// Writes the next data file, by `encoder`, or the manifests. The export must have taken note of the step before.
-    pub async fn step(&mut self, export: &Arc<Export>, encoder: Box<dyn Encoder>) -> Result<ExportProgress, Failure> {
+    /// Writes the next data file using `encoder`, or the manifests after the last one. `export` must include the
+    /// progress of the previous step.
+    pub async fn step(
+        &mut self,
+        export: &Arc<Export>,
+        encoder: Box<dyn Encoder>,
+    ) -> Result<ExportProgress, ExportStepError> {
         match &export.state {
             ExportState::Data(from) => self.write_data(export, from, encoder).await.map(ExportProgress::Step),
             &ExportState::Manifests { ended_ms } => {
                 self.write_manifests(export, ended_ms).await.map(|()| ExportProgress::Completed)
             }
             ExportState::Completed { .. } | ExportState::Failed { .. } => {
-                Err(Failure::Final("the export has ended".to_owned()))
+                Err(ExportStepError::Permanent("the export has already ended".to_owned()))
             }
         }
     }
@@ -100,52 +111,54 @@ impl Exporter {
         export: &Export,
         from: &ExportPosition,
         encoder: Box<dyn Encoder>,
-    ) -> Result<ExportStep, Failure> {
+    ) -> Result<ExportStep, ExportStepError> {
         if export.files.is_empty() {
             self.bucket.put(&manifest::started_key(export), Bytes::new()).await?;
         }
         if export.files.len() >= DATA_FILES_MAX {
-            return Err(Failure::Final(format!("an export has at most {DATA_FILES_MAX} data files")));
+            return Err(ExportStepError::Permanent(format!("an export has at most {DATA_FILES_MAX} data files")));
         }
-        let stretch = self.read_stretch(FileWriter::new(encoder, self.stretch_bytes)).await?;
+        let encoded = self.encode_file(FileWriter::new(encoder, self.file_bytes)).await?;
         let to = if self.entries.len() > 0 {
-            Some(ExportPosition { partition: from.partition, after: stretch.last_key.as_deref().map(Vec::from) })
+            Some(ExportPosition { partition: from.partition, after: encoded.last_key.as_deref().map(Vec::from) })
         } else {
-            match std::mem::replace(&mut self.next, Next::Batch) {
-                Next::Partition => Some(ExportPosition { partition: from.partition + 1, after: None }),
-                Next::Batch | Next::End => None,
+            match std::mem::replace(&mut self.next, Continuation::Batch) {
+                Continuation::Partition => Some(ExportPosition { partition: from.partition + 1, after: None }),
+                Continuation::Batch | Continuation::End => None,
             }
         };
-        // Each partition has a file, as with DynamoDB, but no more empty ones than that.
-        let is_wanted = stretch.file.items > 0 || from.after.is_none();
-        let file = if is_wanted { Some(self.store(export, &stretch).await?) } else { None };
-        Ok(ExportStep { from: from.clone(), to, file, read_bytes: stretch.read_bytes })
+        // As in DynamoDB, every partition gets at least one file, even if it is empty. Other empty files are skipped.
+        let is_wanted = encoded.file.items > 0 || from.after.is_none();
+        let file = if is_wanted { Some(self.store(export, &encoded).await?) } else { None };
+        Ok(ExportStep { from: from.clone(), to, file, read_bytes: encoded.read_bytes })
     }
 
-    /// Ends at an entry that the file has no room for, or with the partition: never merely because a batch does.
-    async fn read_stretch(&mut self, mut writer: FileWriter) -> Result<Stretch, Failure> {
+    /// Encodes entries until the file is full or the partition ends. Batch boundaries do not affect where a file ends.
+    async fn encode_file(&mut self, mut writer: FileWriter) -> Result<EncodedFile, ExportStepError> {
         loop {
             let mut entries = std::mem::take(&mut self.entries);
-            let taken = blocking(&self.environment, move || writer.take(&mut entries).map(|()| (writer, entries)));
+            let taken =
+                blocking(&self.environment, move || writer.write_entries(&mut entries).map(|()| (writer, entries)));
             (writer, self.entries) = taken.await??;
-            if self.entries.len() > 0 || self.next != Next::Batch {
+            if self.entries.len() > 0 || self.next != Continuation::Batch {
                 return Ok(blocking(&self.environment, move || writer.finish()).await??);
             }
             let batch = self.batches.next().await;
-            let batch = batch.ok_or_else(|| Failure::Unavailable("the items have ceased to come".to_owned()))??;
+            let batch = batch
+                .ok_or_else(|| ExportStepError::Unavailable("the stream of items ended unexpectedly".to_owned()))??;
             (self.entries, self.next) = (batch.entries.into_iter(), batch.next);
         }
     }
 
-    async fn store(&mut self, export: &Export, stretch: &Stretch) -> Result<DataFile, Failure> {
+    async fn store(&mut self, export: &Export, encoded: &EncodedFile) -> Result<DataFile, ExportStepError> {
         let key = manifest::data_key(export, export.files.len());
-        match self.bucket.create(&key, stretch.body.clone()).await {
+        match self.bucket.create(&key, encoded.body.clone()).await {
             Err(ObjectError::AlreadyExists(_)) => {}
-            created => return Ok(created.map(|()| stretch.file)?),
+            created => return Ok(created.map(|()| encoded.file)?),
         }
-        let bytes_max = (2 * stretch.file.bytes).saturating_add(self.stretch_bytes as u64);
+        let bytes_max = (2 * encoded.file.bytes).saturating_add(self.file_bytes as u64);
         let stored = self.bucket.get(&key, 0..bytes_max, None).await?;
-        let (format, ours, items) = (export.request.format, stretch.body.clone(), stretch.file.items);
+        let (format, ours, items) = (export.request.format, encoded.body.clone(), encoded.file.items);
         let adopted = blocking(&self.environment, move || {
             has_same_items(format, &stored, &ours).then(|| DataFile {
                 items,
@@ -153,10 +166,12 @@ impl Exporter {
                 md5: md5(&stored),
             })
         });
-        adopted.await?.ok_or_else(|| Failure::Final(format!("{key} is there already, and holds something else")))
+        adopted
+            .await?
+            .ok_or_else(|| ExportStepError::Permanent(format!("{key} already exists with different contents")))
     }
 
-    async fn write_manifests(&mut self, export: &Arc<Export>, ended_ms: u64) -> Result<(), Failure> {
+    async fn write_manifests(&mut self, export: &Arc<Export>, ended_ms: u64) -> Result<(), ExportStepError> {
         let (etags, export, owner) = (self.list(export).await?, export.clone(), self.owner.clone());
         let manifests = blocking(&self.environment, move || manifest::manifests(&export, &etags, &owner, ended_ms));
         for (key, body) in manifests.await? {
@@ -165,8 +180,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// The etags of all data files; an error unless a listing shows each with its length.
-    async fn list(&mut self, export: &Export) -> Result<Vec<String>, Failure> {
+    /// Lists the bucket and returns the ETags of all data files. Fails if a file is missing or has the wrong length.
+    async fn list(&mut self, export: &Export) -> Result<Vec<String>, ExportStepError> {
         let prefix = manifest::data_prefix(export);
         let (mut etags, mut after) = (Vec::new(), None::<String>);
         let mut page = Vec::new().into_iter();
@@ -176,7 +191,7 @@ impl Exporter {
             }
             let key = manifest::data_key(export, number);
             let Some(listed) = page.next().filter(|listed| listed.key == key && listed.bytes == file.bytes) else {
-                return Err(Failure::Final(format!("{key} was deleted or changed while the export ran")));
+                return Err(ExportStepError::Permanent(format!("{key} was deleted or changed while the export ran")));
             };
             etags.push(listed.etag);
             after = Some(key);
@@ -188,8 +203,11 @@ impl Exporter {
 async fn blocking<T: Send + 'static>(
     environment: &Environment,
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Failure> {
-    environment.blocking(work).await.ok_or_else(|| Failure::Unavailable("encoding was broken off".to_owned()))
+) -> Result<T, ExportStepError> {
+    environment
+        .blocking(work)
+        .await
+        .ok_or_else(|| ExportStepError::Unavailable("the encoding task was cancelled".to_owned()))
 }
 
 #[cfg(test)]

@@ -1,111 +1,99 @@
-//! The objects of a job, from its checkpoint on, as batches of checked puts.
+//! Reads the input objects of an import or bulk put, from its last checkpoint, as batches of validated puts.
+
+mod sink;
+
+pub(super) use sink::Sink;
 
 use super::{
     manifest::check_export,
-    worker::{INPUT_CHANGED, Stop, Worker, failure_of},
+    worker::{INPUT_CHANGED, StopReason, Worker, failure_of},
 };
 use futures::future::join;
-use stator_api::{ApiError, Wire, operation::put_of_record};
+use stator_api::{ApiError, ErrorResponse, operation::put_of_record};
 use stator_catalog::{
     TableDescription,
     import::{Failure, InputCompression, InputFormat, Listing, Progress, ReadObject, Source, Step},
 };
 use stator_environment::{Bucket, Object, Objects};
-use stator_import::{Compression, Csv, Format, Next, Reader, Unreadable, manifest::Manifest};
+use stator_import::{Compression, CsvOptions, FileReadError, Format, ReadStep, Reader, manifest::Manifest};
 use stator_mutants::{Mutant, is};
 use stator_partition::items::Put;
 use std::{future, sync::Arc};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Most objects of one job, DynamoDB's quota.
+/// Maximum number of input objects per job. This is DynamoDB's quota.
 const OBJECTS_MAX: usize = 50_000;
-/// What one request reads of an object.
+/// Bytes of an object to fetch per request.
 const CHUNK_BYTES: u64 = 4 << 20;
 
-/// Records of one object that follow each other.
+/// Consecutive records from one input object.
 pub(super) struct Batch {
     pub key: String,
-    /// With their indexes in the object.
+    /// Each record's index in the object, with its put or its validation error.
     pub puts: Vec<(u64, Result<Put, String>)>,
-    /// The object ends behind them: as it should, or early.
-    pub end: Option<Result<(), Unreadable>>,
+    /// Set if the object ends after these records: `Ok` at its normal end, `Err` if the rest is unreadable.
+    pub end: Option<Result<(), FileReadError>>,
     /// Whether the object is listed in an export's manifest.
     is_in_manifest: bool,
-    /// Of the object so far.
+    /// Stored (possibly compressed) bytes read from the object so far.
     stored_bytes: u64,
     text_bytes: u64,
 }
 
 impl Batch {
-    /// Why the object is corrupt, if it ends here for that reason. An object that gave no text, and that no manifest
-    /// lists, is more likely in another format than the request specified.
+    /// Returns the reason if the object ended here because it is corrupt. An object that produced no text and is not
+    /// listed in a manifest does not count, because it is more likely in a different format than the request specified.
     pub fn corruption(&self) -> Option<&str> {
         match &self.end {
-            Some(Err(Unreadable::Damaged(reason))) if self.text_bytes > 0 || self.is_in_manifest => Some(reason),
+            Some(Err(FileReadError::Damaged(reason))) if self.text_bytes > 0 || self.is_in_manifest => Some(reason),
             _ => None,
         }
     }
-}
-
-/// Where batches go.
-pub(super) trait Sink: Send {
-    const RECORDS_MAX: usize;
-    const HAS_CONDITIONS: bool;
-
-    /// Returns how many of its valid records the table has refused. Changes `progress` only with success.
-    fn write(
-        &mut self,
-        worker: &Worker,
-        batch: &Batch,
-        progress: &mut Progress,
-    ) -> impl Future<Output = Result<u64, Stop>> + Send;
-
-    /// Whether it holds so much that a checkpoint is due.
-    fn is_full(&self) -> bool;
-
-    /// Stores what it has to tell of the batches so far, before a checkpoint counts them.
-    fn flush(&mut self, worker: &Worker, progress: &mut Progress) -> impl Future<Output = Result<(), Stop>> + Send;
 }
 
 pub(super) struct Input {
     source: Source,
     store: Arc<dyn Objects>,
     pub listed: Vec<Object>,
-    /// If the objects are the data files of an export.
+    /// The export's manifest, if the objects are the data files of an export.
     manifest: Option<Manifest>,
-    /// The object that is being read, or is next; and how many of its records an earlier attempt has done.
-    place: usize,
+    /// The index of the object that is being read or is next.
+    object_index: usize,
+    /// The number of records of the current object that an earlier attempt has already processed.
     skipped: u64,
-    /// With how many bytes it was given.
+    /// The reader of the current object, and the number of bytes fed to it so far.
     reader: Option<(Reader, u64)>,
 }
 
 impl Input {
-    /// Lists the objects, without those whose keys begin with `own`: the job's output.
+    /// Lists the input objects, excluding the job's own output, whose keys start with `output_prefix`.
     pub async fn open(
         worker: &Worker,
         source: &Source,
-        own: Option<&str>,
+        output_prefix: Option<&str>,
         progress: &mut Progress,
-    ) -> Result<Input, Stop> {
+    ) -> Result<Input, StopReason> {
         let bucket = Bucket { name: source.bucket.clone(), owner: source.owner.clone(), kms: None };
-        let store = worker.patiently(|| future::ready(worker.shared.archive.buckets.open(&bucket))).await?;
+        let store = worker.with_retries(|| future::ready(worker.shared.archive.buckets.open(&bucket))).await?;
         let (prefix, mut listed, mut after) = (source.prefix.as_deref().unwrap_or_default(), Vec::new(), None);
         loop {
-            let page = worker.patiently(|| store.list(prefix, after.as_deref())).await?;
+            let page = worker.with_retries(|| store.list(prefix, after.as_deref())).await?;
             let Some(last) = page.last() else { break };
             after = Some(last.key.clone());
-            listed.extend(page.into_iter().filter(|object| own.is_none_or(|own| !object.key.starts_with(own))));
+            listed.extend(
+                page.into_iter()
+                    .filter(|object| output_prefix.is_none_or(|output_prefix| !object.key.starts_with(output_prefix))),
+            );
             if listed.len() > OBJECTS_MAX {
                 let text = format!("There are more than {OBJECTS_MAX} objects under the prefix");
-                return Err(Stop::Failed(Failure::new("LimitExceededException", &text)));
+                return Err(StopReason::Failed(Failure::new("LimitExceededException", &text)));
             }
         }
         let listing = listing(&listed);
         if *progress.listing.get_or_insert(listing) != listing {
-            return Err(Stop::Failed(Failure::new(
+            return Err(StopReason::Failed(Failure::new(
                 INPUT_CHANGED,
-                "The objects under the prefix have changed while they were read",
+                "The objects under the prefix changed while they were being read",
             )));
         }
         let manifest = check_export(worker, &*store, prefix, &listed).await?;
@@ -114,28 +102,34 @@ impl Input {
             store,
             listed,
             manifest,
-            place: progress.objects.len(),
+            object_index: progress.objects.len(),
             skipped: progress.records,
             reader: None,
         })
     }
 
-    /// Brings all records to the sink, and notes a last checkpoint also where that fails. Returns why the job fails.
+    /// Writes all records to the sink and saves a final checkpoint, even after a failure. Returns the job's failure, if
+    /// any.
     pub async fn drain<S: Sink>(
         &mut self,
         worker: &mut Worker,
         sink: &mut S,
         progress: &mut Progress,
-    ) -> Result<Option<Failure>, Stop> {
+    ) -> Result<Option<Failure>, StopReason> {
         let failure = failure_of(self.pump(worker, sink, progress).await)?;
-        worker.is_concluding = true;
+        worker.is_finalizing = true;
         checkpoint(worker, sink, progress).await?;
         Ok(failure.or(progress.failure.clone()))
     }
 
-    async fn pump<S: Sink>(&mut self, worker: &Worker, sink: &mut S, progress: &mut Progress) -> Result<(), Stop> {
-        let checkpoint_every = worker.shared.archive.settings.checkpoint_every;
-        let mut due = worker.now() + checkpoint_every;
+    async fn pump<S: Sink>(
+        &mut self,
+        worker: &Worker,
+        sink: &mut S,
+        progress: &mut Progress,
+    ) -> Result<(), StopReason> {
+        let checkpoint_interval = worker.shared.archive.settings.checkpoint_interval;
+        let mut due = worker.now() + checkpoint_interval;
         let mut next = self.next::<S>(worker).await;
         while let Some(batch) = next? {
             worker.check()?;
@@ -144,17 +138,17 @@ impl Input {
             count(worker, &batch, refused?, progress);
             if sink.is_full() || worker.now() >= due {
                 checkpoint(worker, sink, progress).await?;
-                due = worker.now() + checkpoint_every;
+                due = worker.now() + checkpoint_interval;
             }
         }
         Ok(())
     }
 
-    async fn next<S: Sink>(&mut self, worker: &Worker) -> Result<Option<Batch>, Stop> {
-        let Some(object) = self.listed.get(self.place) else { return Ok(None) };
+    async fn next<S: Sink>(&mut self, worker: &Worker) -> Result<Option<Batch>, StopReason> {
+        let Some(object) = self.listed.get(self.object_index) else { return Ok(None) };
         let table = worker.table()?;
         let md5 = self.manifest.as_ref().and_then(|manifest| manifest.file(&object.key)).map(|file| file.md5);
-        let (mut reader, mut given) = self.reader.take().unwrap_or_else(|| {
+        let (mut reader, mut fed_bytes) = self.reader.take().unwrap_or_else(|| {
             let skipped_next = u64::from(self.skipped > 0 && is(Mutant::ResumeImportLate));
             let reader = reader(&self.source, &table).skipping(std::mem::replace(&mut self.skipped, skipped_next));
             let reader = if let Some(md5) = md5 { reader.with_md5(md5) } else { reader };
@@ -162,7 +156,7 @@ impl Input {
         });
         let (key, is_in_manifest) = (object.key.clone(), md5.is_some());
         let mut batch = Batch { key, puts: Vec::new(), end: None, is_in_manifest, stored_bytes: 0, text_bytes: 0 };
-        // Text is about twice as large as the items in it.
+        // The input text is about twice as large as the encoded items.
         let limits = (S::RECORDS_MAX, 2 * worker.shared.archive.settings.batch_bytes);
         loop {
             let table = table.clone();
@@ -176,30 +170,31 @@ impl Input {
             if !needs_chunk {
                 break;
             }
-            let chunk = chunk(worker, &*self.store, object, given).await?;
-            given += chunk.len() as u64;
+            let chunk = chunk(worker, &*self.store, object, fed_bytes).await?;
+            fed_bytes += chunk.len() as u64;
             let is_last = chunk.is_empty();
-            // Pushing computes the MD5.
+            // Run on a blocking thread, because `push` computes the MD5 checksum.
             reader = worker
                 .compute(move || {
                     reader.push(&chunk);
                     reader
                 })
                 .await?;
-            // A batch ends with each further chunk, whatever is in it: so the worker looks up in between.
-            if given > CHUNK_BYTES && !is_last {
+            // End the batch after every downloaded chunk but the first, even if the batch is empty, so that the worker
+            // can check for cancellation.
+            if fed_bytes > CHUNK_BYTES && !is_last {
                 break;
             }
         }
         (batch.stored_bytes, batch.text_bytes) = (reader.stored_bytes(), reader.text_bytes());
         match batch.end {
-            None => self.reader = Some((reader, given)),
-            Some(Err(Unreadable::Damaged(_))) => {
-                // These records may be wrong, and are not written yet.
+            None => self.reader = Some((reader, fed_bytes)),
+            Some(Err(FileReadError::Damaged(_))) => {
+                // Discard the batch's records, because they may be corrupt and have not been written yet.
                 batch.puts.clear();
-                self.place += 1;
+                self.object_index += 1;
             }
-            Some(_) => (self.place, batch.stored_bytes) = (self.place + 1, object.bytes),
+            Some(_) => (self.object_index, batch.stored_bytes) = (self.object_index + 1, object.bytes),
         }
         Ok(Some(batch))
     }
@@ -221,7 +216,12 @@ fn reader(source: &Source, table: &TableDescription) -> Reader {
         InputFormat::Csv { delimiter, header } => {
             let types =
                 table.defined_attributes().map(|attribute| (attribute.name.clone(), attribute.key_type)).collect();
-            Format::Csv(Csv { delimiter: delimiter.unwrap_or(b','), has_quoting: true, header: header.clone(), types })
+            Format::Csv(CsvOptions {
+                delimiter: delimiter.unwrap_or(b','),
+                has_quoting: true,
+                header: header.clone(),
+                types,
+            })
         }
     };
     let compression = match source.compression {
@@ -232,17 +232,17 @@ fn reader(source: &Source, table: &TableDescription) -> Reader {
     Reader::new(format, compression)
 }
 
-/// Empty at the object's end.
-async fn chunk(worker: &Worker, store: &dyn Objects, object: &Object, from: u64) -> Result<bytes::Bytes, Stop> {
+/// Fetches the chunk of the object at offset `from`. Returns no bytes at the end of the object.
+async fn chunk(worker: &Worker, store: &dyn Objects, object: &Object, from: u64) -> Result<bytes::Bytes, StopReason> {
     if from >= object.bytes {
         return Ok(bytes::Bytes::new());
     }
     let range = from..object.bytes.min(from + CHUNK_BYTES);
-    let chunk = worker.patiently(|| store.get(&object.key, range.clone(), Some(&object.etag))).await?;
+    let chunk = worker.with_retries(|| store.get(&object.key, range.clone(), Some(&object.etag))).await?;
     if chunk.is_empty() {
-        return Err(Stop::Failed(Failure::new(
+        return Err(StopReason::Failed(Failure::new(
             INPUT_CHANGED,
-            &format!("{} is shorter than it was listed", object.key),
+            &format!("{} is shorter than its listed size", object.key),
         )));
     }
     worker.shared.metrics.read_bytes.inc_by(chunk.len() as u64);
@@ -250,7 +250,7 @@ async fn chunk(worker: &Worker, store: &dyn Objects, object: &Object, from: u64)
 }
 
 /// Adds records until the object ends, or the batch has `records_max` records or `bytes_max` bytes of items or of text.
-/// `true`: the reader needs a chunk first.
+/// Returns `true` if the reader needs another chunk to continue.
 fn fill(
     batch: &mut Batch,
     reader: &mut Reader,
@@ -260,25 +260,25 @@ fn fill(
     let (text_max, mut bytes) = (reader.text_bytes() + bytes_max as u64, 0);
     while batch.end.is_none() && batch.puts.len() < records_max && bytes < bytes_max && reader.text_bytes() < text_max {
         match reader.read() {
-            Next::Entry(entry) => {
+            ReadStep::Entry(entry) => {
                 let put = entry
                     .record
-                    .and_then(|record| put_of_record(&record.item, &record.condition, table).map_err(words));
+                    .and_then(|record| put_of_record(&record.item, &record.condition, table).map_err(error_message));
                 bytes += put.as_ref().map_or_else(String::len, |put| put.item.len());
                 batch.puts.push((entry.index, put));
             }
-            Next::More => {}
-            Next::NeedsChunk => return true,
-            Next::Ended => batch.end = Some(Ok(())),
-            Next::Unreadable(unreadable) => batch.end = Some(Err(unreadable)),
+            ReadStep::More => {}
+            ReadStep::NeedsChunk => return true,
+            ReadStep::Ended => batch.end = Some(Ok(())),
+            ReadStep::Unreadable(unreadable) => batch.end = Some(Err(unreadable)),
         }
     }
     false
 }
 
-/// What a PutItem would be told.
-pub(super) fn words(error: impl Into<ApiError>) -> String {
-    Wire::from(error.into()).message.unwrap_or_default()
+/// Returns the message that PutItem would return for this error.
+pub(super) fn error_message(error: impl Into<ApiError>) -> String {
+    ErrorResponse::from(error.into()).message.unwrap_or_default()
 }
 
 fn count(worker: &Worker, batch: &Batch, refused: u64, progress: &mut Progress) {
@@ -292,16 +292,16 @@ fn count(worker: &Worker, batch: &Batch, refused: u64, progress: &mut Progress) 
     for ([before, present], bytes) in
         [(&mut progress.stored_bytes, batch.stored_bytes), (&mut progress.text_bytes, batch.text_bytes)]
     {
-        // A new attempt reads its first object from the beginning.
+        // Take the maximum, because a new attempt rereads its first object from the beginning.
         (*before, *present) = if batch.end.is_some() { (*before + bytes, 0) } else { (*before, bytes.max(*present)) };
     }
     if let Some(end) = &batch.end {
-        progress.objects.push(ReadObject { records: std::mem::take(&mut progress.records), is_whole: end.is_ok() });
+        progress.objects.push(ReadObject { records: std::mem::take(&mut progress.records), is_complete: end.is_ok() });
     }
 }
 
-async fn checkpoint(worker: &Worker, sink: &mut impl Sink, progress: &mut Progress) -> Result<(), Stop> {
+async fn checkpoint(worker: &Worker, sink: &mut impl Sink, progress: &mut Progress) -> Result<(), StopReason> {
     sink.flush(worker, progress).await?;
     progress.number += 1;
-    worker.tell(Step::Checkpoint { worker: worker.number, progress: progress.clone() }).await
+    worker.record_step(Step::Checkpoint { worker: worker.number, progress: progress.clone() }).await
 }

@@ -1,26 +1,26 @@
-//! Checks the `data/` folder of an export against the manifests beside it. AWS does not, and imports a partial copy of
-//! an export as if it were whole.
+//! Checks the `data/` folder of an export against the export's manifests before it is imported. AWS does not check
+//! this, and imports a partial copy of an export as if it were complete.
 
-use super::worker::{Stop, Worker};
+use super::worker::{StopReason, Worker};
 use stator_catalog::import::Failure;
 use stator_environment::{Object, ObjectError, Objects};
 use stator_import::manifest::{METADATA_BYTES_MAX, METADATA_FILES, Manifest, ManifestError};
 use std::collections::BTreeMap;
 
-/// The `FailureCode` for input that is incomplete or damaged, as AWS's bulk puts use it for a bad gzip file.
+/// The `FailureCode` for incomplete or corrupt input. AWS's bulk puts use the same code for a corrupt gzip file.
 pub(super) const BAD_INPUT: &str = "ValidationException";
 
-/// The manifest of the export whose `data/` is `prefix`, after a check that `listed` has exactly its files. `None`: the
-/// prefix is not such a folder, or the node may not read the manifests.
+/// If `prefix` is the `data/` folder of an export, checks that `listed` matches its manifest exactly and returns the
+/// manifest. Returns `None` for any other prefix, or if access to the manifests is denied.
 pub(super) async fn check_export(
     worker: &Worker,
     store: &dyn Objects,
     prefix: &str,
     listed: &[Object],
-) -> Result<Option<Manifest>, Stop> {
+) -> Result<Option<Manifest>, StopReason> {
     let Some(folder) = export_folder(prefix) else { return Ok(None) };
     let Some(metadata) = read_metadata(worker, store, folder).await? else { return Ok(None) };
-    let failed = |error: ManifestError| Stop::Failed(Failure::new(BAD_INPUT, &format!("The export {error}")));
+    let failed = |error: ManifestError| StopReason::Failed(Failure::new(BAD_INPUT, &format!("The export {error}")));
     let manifest = worker.compute(move || Manifest::parse(&metadata)).await?.map_err(failed)?;
     if let Some(manifest) = &manifest {
         manifest.check_listing(listed.iter().map(|object| (object.key.as_str(), object.bytes))).map_err(failed)?;
@@ -28,18 +28,19 @@ pub(super) async fn check_export(
     Ok(manifest)
 }
 
-/// `a/b/` for the prefixes `a/b/data/` and `a/b/data`.
+/// Returns the export's root folder: `a/b/` for the prefixes `a/b/data/` and `a/b/data`.
 fn export_folder(prefix: &str) -> Option<&str> {
     let folder = prefix.strip_suffix('/').unwrap_or(prefix).strip_suffix("data")?;
     (folder.is_empty() || folder.ends_with('/')).then_some(folder)
 }
 
-/// The metadata files that the folder has. `None`: access is denied, as under a policy that allows only `data/`.
+/// Reads the export's metadata files that exist. Returns `None` if access is denied, for example by a policy that
+/// allows only `data/`.
 async fn read_metadata(
     worker: &Worker,
     store: &dyn Objects,
     folder: &str,
-) -> Result<Option<BTreeMap<&'static str, Vec<u8>>>, Stop> {
+) -> Result<Option<BTreeMap<&'static str, Vec<u8>>>, StopReason> {
     let mut metadata = BTreeMap::new();
     for name in METADATA_FILES {
         let key = format!("{folder}{name}");
@@ -49,14 +50,15 @@ async fn read_metadata(
                 Err(error) => Err(error),
             }
         };
-        // Retry each file alone, because a store that often fails would hardly ever deliver all of them in a row.
-        match worker.patiently(read).await? {
+        // Retry each file separately, because a flaky store would rarely return all of them in a row.
+        match worker.with_retries(read).await? {
             Ok(content) => drop(metadata.insert(name, content.to_vec())),
             Err(ObjectError::Denied(reason)) if name.ends_with(".json") => {
-                tracing::warn!(folder, reason, "the import is not checked against manifests, which cannot be read");
+                tracing::warn!(folder, reason, "cannot read the export's manifests; importing without checking them");
                 return Ok(None);
             }
-            // Every export lacks some of the checksum files, and S3 denies a missing key to a caller that may not list.
+            // Access denied may just mean a missing file: every export lacks some of the checksum files, and S3 answers
+            // a read of a missing key that way if the caller may not list the bucket.
             Err(_) => {}
         }
     }
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_whole_folder_named_data_is_checked() {
+    fn export_folder_is_found_only_if_prefix_is_exactly_a_data_folder() {
         let prefixes = ["a/data/", "a/data", "data/", "a/metadata/", "a/data/x", ""];
         assert_eq!(prefixes.map(export_folder), [Some("a/"), Some("a/"), Some(""), None, None, None]);
     }

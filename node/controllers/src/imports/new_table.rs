@@ -1,10 +1,10 @@
-//! Imports: the items go into a table that serves nobody yet, many in one command.
+//! Runs imports. The target table does not serve clients yet, so items are loaded in bulk, many per command.
 
 use super::{
     Shared,
     input::{Batch, Input, Sink},
     manifest::BAD_INPUT,
-    worker::{Kind, Stop, Worker, failure_of},
+    worker::{Kind, StopReason, Worker, failure_of},
 };
 use stator_api::operation::imports::{LOG_GROUP, import_arn};
 use stator_backups::Loader;
@@ -15,52 +15,57 @@ use stator_catalog::{
 use stator_import::report::Location;
 use std::{sync::Arc, time::Duration};
 
-/// Errors of one import that its log has. All are counted.
+/// Maximum number of errors logged per import. Further errors are only counted.
 const LOGGED_ERRORS_MAX: u64 = 10_000;
-/// Lines that make a checkpoint due: the log's queue drops what is too much at once.
+/// Number of buffered log lines that triggers a checkpoint, because the log's queue drops lines from larger bursts.
 const WAITING_LINES_MAX: usize = 500;
-/// An import waits for a lull between requests before each batch, but no longer than this.
-const YIELD_MAX: Duration = Duration::from_millis(20);
+/// Maximum time that an import waits before each batch for the node to have no client requests in flight.
+const IDLE_WAIT_TIMEOUT: Duration = Duration::from_millis(20);
 const INVALID_ITEMS: &str = "Some of the items failed validation checks and were not imported. Please check CloudWatch error logs for more details.";
 
-pub(super) async fn attempt(shared: Arc<Shared>, id: JobId) -> Result<(), Stop> {
+pub(super) async fn attempt(shared: Arc<Shared>, id: JobId) -> Result<(), StopReason> {
     let (mut worker, import) =
         Worker::claim(shared, (Kind::Import, id), |catalog| catalog.imports.by_id(id).cloned()).await?;
     let mut import = Import::clone(&import);
     if import.stage == Stage::Reading {
         import.failure = failure_of(load(&mut worker, &import).await)?;
-        worker.tell(Step::Conclude { worker: worker.number, failure: import.failure.clone() }).await?;
-        worker.is_concluding = true;
+        worker.record_step(Step::Finalize { worker: worker.number, failure: import.failure.clone() }).await?;
+        worker.is_finalizing = true;
     }
-    // Who is told of the end finds the table ACTIVE, or its name free.
+    // Wait until the table is ACTIVE or deleted, so that a client that sees the import end can use the table or its
+    // name.
     let is_settled = |catalog: &Catalog| {
         catalog
             .table_by_id(import.table)
             .is_none_or(|table| import.keeps_table() && table.status != TableStatus::Creating)
     };
-    while !worker.shared.node.catalog_becomes(is_settled, worker.deadline()).await {
+    while !worker.shared.node.wait_for_catalog(is_settled, worker.deadline()).await {
         worker.check()?;
     }
     worker.end(import.failure.as_ref(), None).await
 }
 
-async fn load(worker: &mut Worker, import: &Import) -> Result<(), Stop> {
+async fn load(worker: &mut Worker, import: &Import) -> Result<(), StopReason> {
     let (table, mut progress) = (worker.table()?, import.progress.clone());
     let mut input = Input::open(worker, &import.request.source, None, &mut progress).await?;
-    let loader = worker.patiently(|| Loader::begin(worker.shared.archive.clone(), table.clone())).await?;
+    let loader = worker.with_retries(|| Loader::start(worker.shared.archive.clone(), table.clone())).await?;
     let mut sink = ImportSink { import, arn: import_arn(import, &worker.owner()?), loader, lines: Vec::new() };
     if let Some(failure) = input.drain(worker, &mut sink, &mut progress).await? {
-        return Err(Stop::Failed(failure));
+        return Err(StopReason::Failed(failure));
     }
-    worker.patiently(|| sink.loader.seal()).await?;
-    if progress.errors > 0 { Err(Stop::Failed(Failure::new(Failure::INVALID_ITEMS, INVALID_ITEMS))) } else { Ok(()) }
+    worker.with_retries(|| sink.loader.seal()).await?;
+    if progress.errors > 0 {
+        Err(StopReason::Failed(Failure::new(Failure::INVALID_ITEMS, INVALID_ITEMS)))
+    } else {
+        Ok(())
+    }
 }
 
 struct ImportSink<'i> {
     import: &'i Import,
     arn: String,
     loader: Loader,
-    /// For the log, since the last checkpoint.
+    /// The error log lines buffered since the last checkpoint.
     lines: Vec<String>,
 }
 
@@ -68,21 +73,22 @@ impl Sink for ImportSink<'_> {
     const RECORDS_MAX: usize = 4_096;
     const HAS_CONDITIONS: bool = false;
 
-    async fn write(&mut self, worker: &Worker, batch: &Batch, progress: &mut Progress) -> Result<u64, Stop> {
-        // Any other code than that for invalid items deletes the table, which may hold corrupt items by now.
+    async fn write(&mut self, worker: &Worker, batch: &Batch, progress: &mut Progress) -> Result<u64, StopReason> {
+        // Items from the corrupt object may already be in the table. Fail with a code that causes the table to be
+        // deleted, which the code for invalid items does not.
         if let Some(reason) = batch.corruption() {
             let text = format!(
                 "{}: {reason}. Items that were already written: {}. The table is deleted. Replace the object, and \
                  import again",
                 batch.key, progress.items
             );
-            return Err(Stop::Failed(Failure::new(BAD_INPUT, &text)));
+            return Err(StopReason::Failed(Failure::new(BAD_INPUT, &text)));
         }
         let valid = batch.puts.iter().filter_map(|(_, put)| put.as_ref().ok());
         let items: Vec<_> = valid.map(|put| (put.key.clone(), put.item.clone())).collect();
         let node = &worker.shared.node;
-        node.requests().idle(node.environment(), YIELD_MAX).await;
-        worker.patiently(|| self.loader.write(items.clone())).await?;
+        node.requests().idle(node.environment(), IDLE_WAIT_TIMEOUT).await;
+        worker.with_retries(|| self.loader.write(items.clone())).await?;
 
         let invalid = batch.puts.iter().filter_map(|(index, put)| Some((*index, put.as_ref().err()?.clone())));
         let unreadable = batch.end.iter().filter_map(|end| end.as_ref().err());
@@ -101,7 +107,7 @@ impl Sink for ImportSink<'_> {
         self.lines.len() >= WAITING_LINES_MAX
     }
 
-    async fn flush(&mut self, worker: &Worker, _: &mut Progress) -> Result<(), Stop> {
+    async fn flush(&mut self, worker: &Worker, _: &mut Progress) -> Result<(), StopReason> {
         let stream = format!("{}/error", self.import.id);
         for lines in std::mem::take(&mut self.lines).chunks(WAITING_LINES_MAX) {
             worker.shared.log.write(LOG_GROUP, &stream, lines.to_vec()).await;

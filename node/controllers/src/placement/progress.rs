@@ -1,12 +1,12 @@
-//! Distinguishes a slow change of members from one that has stalled.
+//! Distinguishes a slow membership change from a stalled one.
 
 use stator_item::ReplicaId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// How far the snapshots of one plan have come. Times are on this node's elapsed clock.
+/// The progress of the snapshot transfers of one membership change. Times are on this node's monotonic clock.
 pub(super) struct PlanProgress {
     /// The most bytes that each replica has received in one transfer. Only bytes beyond that count as progress, so a
-    /// transfer that always fails at the same place and restarts does not keep its plan alive.
+    /// transfer that keeps failing at the same offset and restarting counts as stalled.
     high_water_marks: BTreeMap<ReplicaId, u64>,
     advanced_at: Duration,
 }
@@ -16,7 +16,7 @@ impl PlanProgress {
         PlanProgress { high_water_marks: BTreeMap::new(), advanced_at: now }
     }
 
-    /// `bytes`: how much the replica has received in its current transfer.
+    /// Records that the replica has received `bytes` in its current snapshot transfer.
     pub fn observe(&mut self, replica: ReplicaId, bytes: u64, now: Duration) {
         let mark = self.high_water_marks.entry(replica).or_default();
         if bytes > *mark {
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_bytes_beyond_a_replicas_best_transfer_count_as_progress() {
+    fn restarted_snapshot_transfer_counts_as_progress_only_beyond_earlier_attempts() {
         let hours = |count: u64| Duration::from_secs(count * 3_600);
         let mut progress = PlanProgress::new(hours(0));
         for (hour, replica, bytes, stalled_hours) in [

@@ -1,7 +1,7 @@
-//! What reading requests and writing replies costs, in nanoseconds an operation.
+//! Measures the cost of parsing requests and rendering replies, in nanoseconds per operation.
 //!
-//! `cargo bench -p stator-api [-- NAME [TIMES]]`. One name and two numbers of times under an instruction counter tell what
-//! one operation takes, free of other work on the machine: the difference of both counts.
+//! Run `cargo bench -p stator-api [-- NAME [TIMES]]`. To measure independently of other load on the machine, run one
+//! benchmark under an instruction counter with two values of `ITERATIONS` and subtract the counts.
 
 use bytes::Bytes;
 use stator_api::fuzz::table;
@@ -12,7 +12,7 @@ use stator_api::sigv4::{
 use stator_catalog::{TableDescription, TokenRange};
 use stator_item::{Item, Number, Value};
 use stator_item::{json::write_row_item_json, row::item_encoding};
-use stator_partition::items::{Got, PageReply, Written};
+use stator_partition::items::{GetReply, PageReply, WriteReply};
 use stator_partition::{Command, Reply};
 use std::cell::RefCell;
 use std::hint::black_box;
@@ -21,7 +21,7 @@ use std::time::Instant;
 
 const NOW_MS: u64 = 1_440_938_160_000;
 
-/// About 1 KB: two key attributes and ten others.
+/// Returns an item of about 1 KB, with two key attributes and ten other attributes.
 fn item(number: u64) -> Item {
     let mut item = Item::from([
         ("artist".into(), Value::String(format!("artist {number}"))),
@@ -33,7 +33,7 @@ fn item(number: u64) -> Item {
     item
 }
 
-fn shown(item: &Item) -> String {
+fn item_json(item: &Item) -> String {
     let mut out = Vec::new();
     stator_item::json::write_item_json(item, &mut out);
     String::from_utf8(out).expect("JSON is UTF-8")
@@ -42,11 +42,11 @@ fn shown(item: &Item) -> String {
 const KEY: &str = r#"{"artist":{"S":"artist 1"},"track":{"N":"1"}}"#;
 
 fn put_body() -> String {
-    format!(r#"{{"TableName":"music","Item":{}}}"#, shown(&item(1)))
+    format!(r#"{{"TableName":"music","Item":{}}}"#, item_json(&item(1)))
 }
 
-/// One request with its reply, written to the buffer.
-type Round = Box<dyn FnMut(&mut Vec<u8>)>;
+/// One benchmark iteration: handles a request and writes its reply to the buffer.
+type Iteration = Box<dyn FnMut(&mut Vec<u8>)>;
 
 fn one<T: OneItem>(table: &TableDescription, body: &[u8], reply: Reply, out: &mut Vec<u8>) -> Command {
     let input = T::parse(body).expect("a valid request");
@@ -55,24 +55,24 @@ fn one<T: OneItem>(table: &TableDescription, body: &[u8], reply: Reply, out: &mu
     routed.command
 }
 
-fn put() -> Round {
+fn put() -> Iteration {
     let (table, body) = (table(), put_body());
     Box::new(move |out| {
-        black_box(one::<PutItem>(&table, body.as_bytes(), Reply::Written(Written::default()), out));
+        black_box(one::<PutItem>(&table, body.as_bytes(), Reply::Written(WriteReply::default()), out));
     })
 }
 
-fn get() -> Round {
+fn get() -> Iteration {
     let table = table();
     let body = format!(r#"{{"TableName":"music","Key":{KEY},"ConsistentRead":true}}"#);
     let encoded: Bytes = item_encoding(&item(1)).into();
     Box::new(move |out| {
-        let reply = Reply::Got(Got { item: Some(encoded.clone()), read_bytes: encoded.len() as u64 });
+        let reply = Reply::Get(GetReply { item: Some(encoded.clone()), read_bytes: encoded.len() as u64 });
         black_box(one::<GetItem>(&table, body.as_bytes(), reply, out));
     })
 }
 
-fn update() -> Round {
+fn update() -> Iteration {
     let table = table();
     let body = format!(
         r##"{{"TableName":"music","Key":{KEY},"UpdateExpression":"SET #f = :f ADD plays :n",
@@ -81,28 +81,28 @@ fn update() -> Round {
     );
     let encoded: Bytes = item_encoding(&item(1)).into();
     Box::new(move |out| {
-        let written = Written { attributes: Some(encoded.clone()), ..Written::default() };
+        let written = WriteReply { attributes: Some(encoded.clone()), ..WriteReply::default() };
         black_box(one::<UpdateItem>(&table, body.as_bytes(), Reply::Written(written), out));
     })
 }
 
-/// A page of ten items.
-fn query() -> Round {
-    found((0..10).map(item).collect())
+/// Benchmarks a Query that returns a page of ten items.
+fn query() -> Iteration {
+    query_returning((0..10).map(item).collect())
 }
 
-/// A page of a hundred items of 1 KB, most of which is one text.
-fn query_texts() -> Round {
+/// Benchmarks a Query that returns 100 items of 1 KB, each mostly one long string.
+fn query_texts() -> Iteration {
     let text = Value::String("All work and no play makes Jack a dull boy. ".repeat(22));
     let item = |number| {
         let key = [("artist".into(), Value::String("artist 1".into())), ("track".into(), Value::Number(number))];
         Item::from_iter(key.into_iter().chain([("text".into(), text.clone())]))
     };
-    found((0..100_u64).map(Number::from_u64).map(item).collect())
+    query_returning((0..100_u64).map(Number::from_u64).map(item).collect())
 }
 
-/// A Query that finds these items.
-fn found(items: Vec<Item>) -> Round {
+/// Benchmarks a Query that returns `items`.
+fn query_returning(items: Vec<Item>) -> Iteration {
     let table = table();
     let body = r#"{"TableName":"music","KeyConditionExpression":"artist = :a AND track > :t","Limit":100,
         "ExpressionAttributeValues":{":a":{"S":"artist 1"},":t":{"N":"5"}}}"#;
@@ -124,16 +124,16 @@ fn found(items: Vec<Item>) -> Round {
     })
 }
 
-/// Twenty-five puts.
-fn batch_write() -> Round {
+/// Benchmarks a BatchWriteItem of 25 puts.
+fn batch_write() -> Iteration {
     let tables = Tables::from([("music".into(), Arc::new(table()))]);
     let puts: Vec<String> =
-        (0..25).map(|number| format!(r#"{{"PutRequest":{{"Item":{}}}}}"#, shown(&item(number)))).collect();
+        (0..25).map(|number| format!(r#"{{"PutRequest":{{"Item":{}}}}}"#, item_json(&item(number)))).collect();
     let body = format!(r#"{{"RequestItems":{{"music":[{}]}}}}"#, puts.join(","));
     Box::new(move |out| {
         let batch = BatchWriteItem::parse(body.as_bytes()).expect("a valid batch");
         black_box(batch.commands(&tables).expect("a valid batch"));
-        let outcomes = (0..25).map(|_| Ok(Reply::Written(Written::default()))).collect();
+        let outcomes = (0..25).map(|_| Ok(Reply::Written(WriteReply::default()))).collect();
         batch.render(&tables, outcomes, out).expect("valid replies");
     })
 }
@@ -148,17 +148,17 @@ impl Keyring for OneKey {
         Some(Credential { secret: self.secret.clone(), session_token: None, disabled: false })
     }
 
-    fn kept(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
+    fn cached_signing_key(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
         self.derived.borrow().find(credential_scope, secret)
     }
 
-    fn keep(&self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
-        self.derived.borrow_mut().keep(credential_scope, secret, key);
+    fn cache_signing_key(&self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
+        self.derived.borrow_mut().insert(credential_scope, secret, key);
     }
 }
 
-/// A signed put, with the headers that an SDK sends.
-fn signature() -> Round {
+/// Benchmarks verifying the signature of a PutItem request with the headers that an SDK sends.
+fn signature() -> Iteration {
     let body = put_body();
     let mut headers: Vec<(&str, Vec<u8>)> = [
         ("host", "db.example.com:8000"),
@@ -183,7 +183,7 @@ fn signature() -> Round {
     })
 }
 
-type Operation = fn() -> Round;
+type Operation = fn() -> Iteration;
 
 const OPERATIONS: [(&str, Operation); 7] = [
     ("put", put),

@@ -1,9 +1,11 @@
-//! The API of Amazon DynamoDB Accelerator (DAX) that makes and describes clusters: JSON 1.1, `AmazonDAXV3.*`.
+//! The management API of Amazon DynamoDB Accelerator (DAX), which creates and describes clusters (JSON 1.1,
+//! `AmazonDAXV3.*`).
 //!
-//! Here a DAX cluster is a name for the nodes that serve clients of the accelerator. Each operation is a function: its input and what there
-//! is ([`View`]) -> the reply, or a change of the catalog and what is shown after it.
+//! In Stator, a DAX cluster is only a name for the nodes that serve DAX clients. Each operation is a pure function of
+//! its input and the current state ([`View`]). It returns either a reply, or a catalog change and the reply to build
+//! once the change is applied.
 //!
-//! Source: the service's model `2017-04-19`, and the "Amazon DynamoDB Accelerator" part of DynamoDB's developer guide.
+//! Source: the service model `2017-04-19`, and the "Amazon DynamoDB Accelerator" part of the DynamoDB developer guide.
 
 mod clusters;
 mod events;
@@ -18,84 +20,92 @@ pub use faults::DaxFault;
 use crate::{
     arn::Owner,
     error_table::ApiError,
-    reader::{self, Member, Members, Names, Shape, Structure},
+    reader::{self, Member, Members, Shape, StringRule, Structure},
 };
 use serde_json::Value;
-use stator_catalog::{Accelerated, Catalog, DaxChange, DaxResources};
+use stator_catalog::{AcceleratorView, Catalog, DaxChange, DaxResources};
 use stator_item::NodeId;
 use std::net::SocketAddr;
 
-/// What an `X-Amz-Target` header starts with.
+/// Prefix of the `X-Amz-Target` header of DAX management requests.
 const TARGET_PREFIX: &str = "AmazonDAXV3.";
 const RESULTS_MAX: usize = 100;
 
-const TEXT: Shape = Shape::String(Names::Length(0, 1_024));
-const GROUP_NAME: Shape = Shape::String(Names::Length(1, 255));
+const TEXT: Shape = Shape::String(StringRule::Length(0, 1_024));
+const GROUP_NAME: Shape = Shape::String(StringRule::Length(1, 255));
 const MAX_RESULTS: Member = Member::optional("MaxResults", &Shape::Integer { min: Some(20), max: Some(100) });
 const NEXT_TOKEN: Member = Member::optional("NextToken", &TEXT);
 
-/// Whether an `X-Amz-Target` header, known or not, is for this API.
+/// Returns whether an `X-Amz-Target` header addresses the DAX management API, even with an unknown operation.
 pub fn targets_dax(target: &[u8]) -> bool {
     target.starts_with(TARGET_PREFIX.as_bytes())
 }
 
-/// What the operations know.
+/// The cluster state that DAX management operations read.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
+    /// The catalog, which stores DAX clusters, parameter groups and subnet groups.
     pub catalog: &'a Catalog,
+    /// Region and account to use in ARNs.
     pub owner: &'a Owner,
-    /// Nodes that serve clients of the accelerator, and where, in the order of their ids.
+    /// The nodes that serve DAX clients, with their addresses, sorted by node id.
     pub serving: &'a [(NodeId, SocketAddr)],
-    /// Whether they serve them over TLS.
+    /// Whether the nodes serve DAX clients over TLS.
     pub is_secure: bool,
-    /// Milliseconds since 1970.
+    /// Current time in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
 impl<'a> View<'a> {
     fn resources(&self) -> &'a DaxResources {
-        Accelerated(self.catalog).dax()
+        AcceleratorView(self.catalog).dax()
     }
 }
 
-/// What comes of a request.
+/// The result of validating a DAX management request: an immediate reply, or a catalog change to apply first.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Planned {
+pub enum PlanOutcome {
+    /// The request changes nothing, and this is its response body.
     Reply(Value),
-    /// The reply is what [`Shown::reply`] makes of the catalog that has the change.
-    Change(Box<DaxChange>, Shown),
+    /// A catalog change to apply. Afterwards, [`DeferredReply::reply`] builds the response from the updated catalog.
+    Change(Box<DaxChange>, DeferredReply),
 }
 
-/// What a reply shows after a change, by its name.
+/// Names the resource to describe in the response, once the catalog change has been applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Shown {
+pub enum DeferredReply {
+    /// Describe the cluster with this name.
     Cluster(String),
-    /// Tags of a cluster.
+    /// List the tags of the cluster with this name.
     Tags(String),
+    /// Describe the parameter group with this name.
     ParameterGroup(String),
+    /// Describe the subnet group with this name.
     SubnetGroup(String),
-    /// A cluster or group that is there no more.
-    Former(Value),
+    /// The response for a deleted cluster or group, built before the deletion.
+    Deleted(Value),
 }
 
-impl Shown {
+impl DeferredReply {
+    /// Builds the response body from the updated catalog.
+    ///
     /// # Errors
     ///
-    /// Somebody else has deleted it since.
+    /// Fails if another request has deleted the resource since the change.
     pub fn reply(&self, view: &View<'_>) -> Result<Value, DaxFault> {
         match self {
-            Shown::Cluster(name) => clusters::reply(name, view),
-            Shown::Tags(cluster) => tags::reply(cluster, view),
-            Shown::ParameterGroup(name) => groups::parameter_group_reply(name, view),
-            Shown::SubnetGroup(name) => groups::subnet_group_reply(name, view),
-            Shown::Former(reply) => Ok(reply.clone()),
+            DeferredReply::Cluster(name) => clusters::reply(name, view),
+            DeferredReply::Tags(cluster) => tags::reply(cluster, view),
+            DeferredReply::ParameterGroup(name) => groups::parameter_group_reply(name, view),
+            DeferredReply::SubnetGroup(name) => groups::subnet_group_reply(name, view),
+            DeferredReply::Deleted(reply) => Ok(reply.clone()),
         }
     }
 }
 
-type Plan = fn(Members<'_>, &View<'_>) -> Result<Planned, DaxFault>;
+type Plan = fn(Members<'_>, &View<'_>) -> Result<PlanOutcome, DaxFault>;
 
-/// An operation: its input, and what it does.
+/// A DAX management operation: its input shape and its handler.
 #[derive(Debug)]
 pub struct Operation {
     input: &'static Structure,
@@ -127,25 +137,25 @@ static OPERATIONS: [Operation; 21] = [
 ];
 
 impl Operation {
-    /// The operation that an `X-Amz-Target` header names.
+    /// Returns the operation that an `X-Amz-Target` header names.
     pub fn from_target(target: &str) -> Option<&'static Operation> {
         let name = target.strip_prefix(TARGET_PREFIX)?;
         OPERATIONS.iter().find(|operation| operation.name() == name)
     }
 
-    /// The name on the wire.
+    /// Returns the operation's name as it appears in `X-Amz-Target`.
     pub fn name(&self) -> &'static str {
         self.input.name.strip_suffix("Request").unwrap_or(self.input.name)
     }
 
-    /// Checks a request, and finds out what comes of it.
-    pub fn plan(&self, body: &[u8], view: &View<'_>) -> Result<Planned, DaxFault> {
+    /// Validates a request and returns its reply or the catalog change that it requires.
+    pub fn plan(&self, body: &[u8], view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
         (self.plan)(reader::read(body, self.input)?.members(), view)
     }
 }
 
-fn change(change: DaxChange, shown: Shown) -> Result<Planned, DaxFault> {
-    Ok(Planned::Change(Box::new(change), shown))
+fn change(change: DaxChange, deferred: DeferredReply) -> Result<PlanOutcome, DaxFault> {
+    Ok(PlanOutcome::Change(Box::new(change), deferred))
 }
 
 fn text(members: Members<'_>, name: &str) -> String {
@@ -156,19 +166,19 @@ fn texts(members: Members<'_>, name: &str) -> Option<Vec<String>> {
     Some(members.list(name)?.iter().filter_map(|text| text.as_str()).map(str::to_owned).collect())
 }
 
-/// The page of a list that a request asks for. `name` is that of the list in the reply; `NextToken` is the number of the first element that
-/// is not told yet.
-fn page(members: Members<'_>, name: &str, all: Vec<Value>) -> Result<Planned, DaxFault> {
+/// Replies with the requested page of `all`, in the response field `name`. `NextToken` is the index of the first
+/// element that has not been returned yet.
+fn page(members: Members<'_>, name: &str, all: Vec<Value>) -> Result<PlanOutcome, DaxFault> {
     let from = match members.text("NextToken") {
         None => 0,
         Some(token) => token.parse().map_err(|_| ApiError::validation("The specified NextToken is invalid."))?,
     };
-    let most = members.unsigned("MaxResults").and_then(|most| usize::try_from(most).ok()).unwrap_or(RESULTS_MAX);
-    let next = all.len().saturating_sub(from) > most;
-    let shown = all.into_iter().skip(from).take(most).collect();
-    let mut reply = Value::Object([(name.to_owned(), Value::Array(shown))].into_iter().collect());
+    let limit = members.unsigned("MaxResults").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(RESULTS_MAX);
+    let next = all.len().saturating_sub(from) > limit;
+    let elements = all.into_iter().skip(from).take(limit).collect();
+    let mut reply = Value::Object([(name.to_owned(), Value::Array(elements))].into_iter().collect());
     if next {
-        reply["NextToken"] = (from + most).to_string().into();
+        reply["NextToken"] = (from + limit).to_string().into();
     }
-    Ok(Planned::Reply(reply))
+    Ok(PlanOutcome::Reply(reply))
 }

@@ -1,25 +1,26 @@
-//! Amazon resource names of tables and of what belongs to them.
+//! Amazon Resource Names (ARNs) of tables and related resources.
 
 use crate::error_table::ApiError;
 use sha2::{Digest, Sha256};
 use stator_catalog::{ClusterIdentity, JobId};
 use stator_item::{TableId, Uuid};
 
-/// A table's name may have so many characters.
+/// Allowed length of a table name, in characters.
 const NAME_CHARACTERS: std::ops::RangeInclusive<usize> = 3..=255;
 
-/// The UUID of a thing that these words name among all that ever were.
-pub(crate) fn hashed_uuid(words: &str) -> Uuid {
+/// Derives a deterministic UUID by hashing a string that uniquely identifies a resource.
+pub(crate) fn hashed_uuid(identity: &str) -> Uuid {
     let mut bytes = [0u8; 16];
-    bytes.iter_mut().zip(Sha256::digest(words)).for_each(|(byte, hashed)| *byte = hashed);
+    bytes.iter_mut().zip(Sha256::digest(identity)).for_each(|(byte, hashed)| *byte = hashed);
     Uuid::hashed(u128::from_be_bytes(bytes))
 }
 
-/// The region and account that a cluster's ARNs name.
+/// The region and account that appear in a cluster's ARNs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Owner {
+    /// Region name, such as `us-east-1`.
     pub region: String,
-    /// Twelve digits.
+    /// AWS account id of twelve digits.
     pub account_id: String,
 }
 
@@ -30,32 +31,35 @@ impl From<&ClusterIdentity> for Owner {
 }
 
 impl Owner {
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name`
+    /// Returns a table's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name`.
     pub fn table_arn(&self, table: &str) -> String {
         format!("arn:aws:dynamodb:{}:{}:table/{table}", self.region, self.account_id)
     }
 
-    /// `TableId`, as clients see it.
+    /// Returns the UUID that clients see as a table's `TableId`.
     pub fn table_uuid(&self, table: &str, id: TableId, created_ms: u64) -> String {
         hashed_uuid(&format!("{}/{id}/{created_ms}", self.table_arn(table))).to_string()
     }
 
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/index/name`
+    /// Returns an index's ARN, such as `arn:aws:dynamodb:us-east-1:000000000000:table/name/index/name`.
     pub fn index_arn(&self, table: &str, index: &str) -> String {
         format!("{}/index/{index}", self.table_arn(table))
     }
 
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/stream/2015-05-11T21:21:33.291`
+    /// Returns a stream's ARN, such as
+    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/stream/2015-05-11T21:21:33.291`.
     pub fn stream_arn(&self, table: &str, label: &str) -> String {
         format!("{}/stream/{label}", self.table_arn(table))
     }
 
-    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/backup/01792884188164-1a2b3c4d`
+    /// Returns a backup's ARN, such as
+    /// `arn:aws:dynamodb:us-east-1:000000000000:table/name/backup/01792884188164-1a2b3c4d`.
     pub fn backup_arn(&self, table: &str, backup: JobId) -> String {
         format!("{}/backup/{backup}", self.table_arn(table))
     }
 
-    /// `arn:aws:lambda:us-east-1:000000000000:function:name`, with `:qualifier` where one is given.
+    /// Returns a function's ARN, such as `arn:aws:lambda:us-east-1:000000000000:function:name`, followed by
+    /// `:qualifier` if one is given.
     pub fn function_arn(&self, function: &str, qualifier: Option<&str>) -> String {
         let arn = format!("arn:aws:lambda:{}:{}:function:{function}", self.region, self.account_id);
         match qualifier {
@@ -64,21 +68,19 @@ impl Owner {
         }
     }
 
-    /// Refuses the ARN of another account's or region's table, where a name may stand as well. A wrong form is not found
-    /// here but by [`table_name`].
+    /// Rejects a table ARN of another account or region. Plain table names pass. So do malformed ARNs, which
+    /// [`table_name`] rejects.
     pub fn check(&self, name_or_arn: &str) -> Result<(), ApiError> {
         let Some(arn) = TableArn::parse(name_or_arn) else { return Ok(()) };
         let own = self.table_arn(arn.table);
         if arn.account_id != self.account_id {
             return Err(ApiError::AccessDenied(format!(
-                "The caller is not authorized to access the resource {name_or_arn}: it belongs to another account. Here it would be {own}: \
-                 `stator start` takes --account-id at a cluster's first start"
+                "The caller is not authorized to access the resource {name_or_arn}: it belongs to another account. In this cluster the ARN would be {own}. To choose the account, pass --account-id to the cluster's first `stator start`"
             )));
         }
         if arn.region != self.region {
             return Err(ApiError::Validation(format!(
-                "One or more parameter values were invalid: The region '{}' of the table's ARN is not '{}'. Ask that region at its own \
-                 endpoint; here the table would be {own}",
+                "One or more parameter values were invalid: The region '{}' of the table's ARN is not '{}'. Send the request to that region's endpoint. In this region the ARN would be {own}",
                 arn.region, self.region
             )));
         }
@@ -104,7 +106,7 @@ impl<'a> TableArn<'a> {
     }
 }
 
-/// The table's name in what stands where a `TableName` may stand: a name, or a table's ARN.
+/// Returns the table name from a `TableName` value, which is either a name or a table ARN.
 pub fn table_name(name_or_arn: &str) -> Result<&str, ApiError> {
     if !name_or_arn.starts_with("arn:") {
         return Ok(name_or_arn);
@@ -115,7 +117,7 @@ pub fn table_name(name_or_arn: &str) -> Result<&str, ApiError> {
     }
 }
 
-/// The table's name in a `ResourceArn`, where a name alone is not enough.
+/// Returns the table name from a `ResourceArn` value, which must be a table ARN.
 pub fn resource_table_name(resource_arn: &str) -> Result<&str, ApiError> {
     if let Some(arn) = TableArn::parse(resource_arn) {
         return Ok(arn.table);
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_found_in_names_and_arns() {
+    fn table_name_accepts_plain_names_and_valid_table_arns() {
         for (given, name) in [
             ("music", Some("music")),
             ("arn:aws:dynamodb:eu-central-1:000000000000:table/music", Some("music")),
@@ -158,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn other_owners_are_refused() {
+    fn table_arn_of_another_account_or_region_is_rejected() {
         let other = |region: &str, account: &str| {
             owner().check(&Owner { region: region.into(), account_id: account.into() }.table_arn("music"))
         };

@@ -1,6 +1,7 @@
-//! Consumed capacity, as it is shown.
+//! Computes and renders the `ConsumedCapacity` of responses.
 //!
-//! Source: Amazon DynamoDB Developer Guide, "DynamoDB read and write operations" and "Local secondary indexes", "Global secondary indexes".
+//! Source: Amazon DynamoDB Developer Guide, "DynamoDB read and write operations", "Local secondary indexes" and "Global
+//! secondary indexes".
 
 use crate::operation::{ReadConsistency, TableReference, Tables};
 use crate::reader::Members;
@@ -8,16 +9,19 @@ use crate::render::{List, Object};
 use stator_catalog::TableDescription;
 use stator_item::{IndexNumber, TableId};
 pub use stator_partition::capacity::Units;
-use stator_partition::items::Written;
+use stator_partition::items::WriteReply;
 use std::collections::BTreeMap;
 use std::io::Write as _;
 
-/// `ReturnConsumedCapacity`.
+/// How much consumed capacity a response reports (`ReturnConsumedCapacity`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum CapacityDetail {
+    /// `NONE`: report nothing.
     #[default]
     None,
+    /// `TOTAL`: report only the sum over the table and its indexes.
     Total,
+    /// `INDEXES`: also report the table and each index separately.
     Indexes,
 }
 
@@ -31,8 +35,8 @@ impl CapacityDetail {
     }
 }
 
-/// A read of so many bytes at once.
-pub(crate) fn of_read(bytes: u64, consistency: ReadConsistency) -> Units {
+/// Returns the capacity units that a single read of `bytes` bytes consumes.
+pub(crate) fn read_units(bytes: u64, consistency: ReadConsistency) -> Units {
     match consistency {
         ReadConsistency::Eventual => Units::of_eventual_read(bytes),
         ReadConsistency::Strong => Units::of_strong_read(bytes),
@@ -41,33 +45,38 @@ pub(crate) fn of_read(bytes: u64, consistency: ReadConsistency) -> Units {
 
 fn write_units(units: Units, out: &mut Vec<u8>) {
     let fraction = if units.halves() % 2 == 1 { 5 } else { 0 };
-    write!(out, "{}.{fraction}", units.halves() / 2).expect("writing to memory does not fail");
+    write!(out, "{}.{fraction}", units.halves() / 2).expect("writing to a Vec cannot fail");
 }
 
-/// What an operation consumed of one table.
+/// The capacity that an operation consumed on one table and its indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Consumed {
+pub struct ConsumedCapacity {
+    /// Units consumed on the table itself.
     pub table: Units,
+    /// Units consumed on each local secondary index.
     pub indexes: BTreeMap<IndexNumber, Units>,
+    /// Units consumed on each global secondary index.
     pub global_indexes: BTreeMap<TableId, Units>,
-    /// Bytes: they are no units.
+    /// Bytes written to each vector index. Vector indexes are metered in bytes, not in capacity units.
     pub vector_indexes: BTreeMap<TableId, u64>,
 }
 
-/// What was consumed of each table of a request.
-pub(crate) type ConsumedByTable<'r> = Vec<(&'r TableReference, Consumed)>;
+/// The consumed capacity of each table of a request.
+pub(crate) type ConsumedByTable<'r> = Vec<(&'r TableReference, ConsumedCapacity)>;
 
-impl Consumed {
+impl ConsumedCapacity {
+    /// Adds units consumed on a local secondary index.
     pub fn add_index(&mut self, index: IndexNumber, units: Units) {
         *self.indexes.entry(index).or_default() += units;
     }
 
+    /// Adds units consumed on a global secondary index.
     pub fn add_global_index(&mut self, index: TableId, units: Units) {
         *self.global_indexes.entry(index).or_default() += units;
     }
 
-    /// What another request consumed of the same table.
-    pub(crate) fn add(&mut self, other: &Consumed) {
+    /// Adds the capacity that another request consumed on the same table.
+    pub(crate) fn add(&mut self, other: &ConsumedCapacity) {
         self.table += other.table;
         for (index, units) in &other.indexes {
             self.add_index(*index, *units);
@@ -84,8 +93,8 @@ impl Consumed {
         }
     }
 
-    /// A write of an item, with the index entries that it wrote: one that moved was written twice.
-    pub fn add_write(&mut self, written: &Written) {
+    /// Adds the cost of writing an item and its index entries. An index entry whose key changed counts as two writes.
+    pub fn add_write(&mut self, written: &WriteReply) {
         self.table += Units::of_write(written.old_bytes, written.new_bytes);
         for (index, old_bytes, new_bytes) in &written.index_bytes {
             self.add_index(*index, Units::of_write(*old_bytes, *new_bytes));
@@ -96,13 +105,14 @@ impl Consumed {
         self.add_vector_writes(written.vector_writes.iter().map(|(index, bytes)| (index, bytes)));
     }
 
+    /// Returns the units of the table and all its secondary indexes. Vector indexes are not included.
     pub fn total(&self) -> Units {
         let mut total = self.table;
         self.indexes.values().chain(self.global_indexes.values()).for_each(|units| total += *units);
         total
     }
 
-    /// The object `ConsumedCapacity`. `given` is the table as the request named it.
+    /// Writes the `ConsumedCapacity` object. `given` is the table name or ARN as it appeared in the request.
     pub(crate) fn write_json(&self, given: &str, table: &TableDescription, detail: CapacityDetail, out: &mut Vec<u8>) {
         let mut object = Object::begin(out);
         write_units(self.total(), object.member("CapacityUnits"));
@@ -150,35 +160,35 @@ impl Consumed {
     }
 }
 
-/// Least that a search of a vector index, or a write to one, counts for. Source: Amazon DynamoDB Developer Guide, "Monitoring
-/// vector index capacity".
+/// Minimum number of bytes charged for a search of a vector index or a write to one. Source: Amazon DynamoDB Developer
+/// Guide, "Monitoring vector index capacity".
 const VECTOR_BYTES_MIN: u64 = 1_024;
 
-/// `VectorCapacity` with that member.
+/// Writes a `VectorCapacity` JSON object whose only field is `name`.
 pub(crate) fn write_vector_bytes(name: &str, bytes: u64, out: &mut Vec<u8>) {
     let mut object = Object::begin(out);
     write_units(Units::whole(bytes.max(VECTOR_BYTES_MIN)), object.member(name));
     object.end();
 }
 
-/// What a transaction consumes: the replies of transactions say so beside the sum.
+/// Whether a transaction consumed read or write capacity. Transaction responses report this in addition to the total.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Side {
-    /// Reads, counted as those of transactions already.
+pub(crate) enum TransactionMode {
+    /// Read capacity. The units already include the transactional surcharge.
     Read,
-    /// Writes, counted as single ones: a transaction prepares and writes, which are two.
+    /// Write capacity. The units are those of plain writes and must be doubled, for the prepare and the commit.
     Write,
 }
 
-impl Side {
+impl TransactionMode {
     pub(crate) fn units(self, units: Units) -> Units {
-        if self == Side::Write { units.doubled() } else { units }
+        if self == TransactionMode::Write { units.doubled() } else { units }
     }
 
-    /// `ConsumedCapacity` of a transaction: one for each table.
+    /// Writes a transaction's `ConsumedCapacity` list, with one entry per table.
     pub(crate) fn render(
         self,
-        consumed: &[(&TableReference, Consumed)],
+        consumed: &[(&TableReference, ConsumedCapacity)],
         tables: &Tables,
         detail: CapacityDetail,
         out: &mut Vec<u8>,
@@ -194,14 +204,14 @@ impl Side {
             if detail == CapacityDetail::Indexes {
                 consumed.write_indexes(table, &mut object, |units, out| self.write_one(units, out));
             }
-            if self == Side::Read {
+            if self == TransactionMode::Read {
                 write_units(units, object.member("ReadCapacityUnits"));
             }
             if detail == CapacityDetail::Indexes {
                 self.write_one(consumed.table, object.member("Table"));
             }
             crate::render::string(&reference.given, object.member("TableName"));
-            if self == Side::Write {
+            if self == TransactionMode::Write {
                 write_units(units, object.member("WriteCapacityUnits"));
             }
             object.end();
@@ -213,7 +223,10 @@ impl Side {
         let units = self.units(units);
         let mut object = Object::begin(out);
         write_units(units, object.member("CapacityUnits"));
-        write_units(units, object.member(if self == Side::Read { "ReadCapacityUnits" } else { "WriteCapacityUnits" }));
+        write_units(
+            units,
+            object.member(if self == TransactionMode::Read { "ReadCapacityUnits" } else { "WriteCapacityUnits" }),
+        );
         object.end();
     }
 }
@@ -229,11 +242,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_shown_with_their_half() {
+    fn read_units_are_rendered_with_one_decimal_place() {
         for (bytes, eventual, strong) in [(0, "0.5", "1.0"), (4097, "1.0", "2.0"), (12_289, "2.0", "4.0")] {
             for (consistency, expected) in [(ReadConsistency::Eventual, eventual), (ReadConsistency::Strong, strong)] {
                 let mut out = Vec::new();
-                write_units(of_read(bytes, consistency), &mut out);
+                write_units(read_units(bytes, consistency), &mut out);
                 assert_eq!(String::from_utf8_lossy(&out), expected, "{bytes}");
             }
         }

@@ -1,4 +1,4 @@
-//! `ItemCollectionMetrics`: which item collection a write met, and about how large it is.
+//! Renders `ItemCollectionMetrics`: the item collection that a write affected, and its approximate size.
 
 use crate::operation::TableReference;
 use crate::render::{List, Object};
@@ -8,10 +8,10 @@ use std::io::Write as _;
 
 const GB: u64 = 1 << 30;
 
-/// Item collections of a table, each by one of its items, with their sizes.
-pub(crate) type CollectionsOf<'c> = (&'c TableReference, &'c TableDescription, Vec<(&'c Item, u64)>);
+/// A table and its written item collections, each given as one of its items and the collection's size in bytes.
+pub(crate) type TableCollections<'c> = (&'c TableReference, &'c TableDescription, Vec<(&'c Item, u64)>);
 
-/// The object: the partition key of an item or key, and the size between two whole gigabytes.
+/// Writes one `ItemCollectionMetrics` object: the partition key of `item`, and a size range in whole gigabytes.
 pub(crate) fn write_json(item: &Item, schema: &KeySchema, collection_bytes: u64, out: &mut Vec<u8>) {
     let mut object = Object::begin(out);
     let mut collection = Object::begin(object.member("ItemCollectionKey"));
@@ -20,17 +20,17 @@ pub(crate) fn write_json(item: &Item, schema: &KeySchema, collection_bytes: u64,
     }
     collection.end();
     let (lower, upper) = size_range(collection_bytes);
-    write!(object.member("SizeEstimateRangeGB"), "[{lower}.0,{upper}.0]").expect("writing to memory does not fail");
+    write!(object.member("SizeEstimateRangeGB"), "[{lower}.0,{upper}.0]").expect("writing to a Vec cannot fail");
     object.end();
 }
 
-/// The whole gigabytes between which a size lies.
+/// Returns the lower and upper bound of a collection's size, in whole gigabytes.
 pub(crate) fn size_range(collection_bytes: u64) -> (u64, u64) {
     (collection_bytes / GB, collection_bytes / GB + 1)
 }
 
-/// Each item collection of some writes, by one of its items, with its size as told last.
-pub(crate) fn last_of_each<'i>(
+/// Groups written items by item collection. Returns one item per collection, with the last size reported for it.
+pub(crate) fn latest_sizes<'i>(
     sized: impl Iterator<Item = (&'i Item, u64)>,
     table: &TableDescription,
 ) -> Vec<(&'i Item, u64)> {
@@ -45,7 +45,7 @@ pub(crate) fn last_of_each<'i>(
     collections
 }
 
-/// The objects of several collections.
+/// Writes a JSON list with one `ItemCollectionMetrics` object per collection.
 pub(crate) fn write_list(collections: &[(&Item, u64)], table: &TableDescription, out: &mut Vec<u8>) {
     let mut list = List::begin(out);
     for (item, bytes) in collections {
@@ -61,7 +61,7 @@ mod tests {
     use stator_item::{KeyType, Value};
 
     #[test]
-    fn a_size_lies_between_whole_gigabytes() {
+    fn collection_size_is_rendered_as_a_range_of_whole_gigabytes() {
         let schema = KeySchema { hash: KeyAttribute { name: "h".into(), key_type: KeyType::String }, range: None };
         let key = Item::from([("h".into(), Value::String("a".into()))]);
         for (bytes, range) in [(0, "[0.0,1.0]"), (GB - 1, "[0.0,1.0]"), (GB, "[1.0,2.0]"), (GB * 9 + 7, "[9.0,10.0]")] {

@@ -1,4 +1,4 @@
-//! What is refused, and how it is told on the wire: the one place where an error gets its status, type and words.
+//! The API's errors. This module is the only place that maps an error to its HTTP status, exception type and message.
 
 macro_rules! dynamodb {
     ($name:literal) => {
@@ -15,10 +15,10 @@ mod wire;
 mod wording;
 
 pub use backups::BackupError;
-pub use dax::Refused;
+pub use dax::DaxErrorContext;
 pub use export::ExportError;
 pub use import::ImportError;
-pub use wire::{Spelling, Wire};
+pub use wire::{ErrorResponse, Spelling};
 pub use wording::InvalidValue;
 
 use crate::scaling;
@@ -28,71 +28,83 @@ use stator_expression::ExpressionError;
 use stator_partition::{
     Refusal, Throttled,
     throttle::Limit,
-    transactions::{CancellationReason, Cancelled},
+    transactions::{CancellationReason, CancellationReasons},
 };
 
-/// Why a request is not answered with a result. Variants are DynamoDB's exceptions.
+/// An API error. The variants correspond to DynamoDB's exceptions.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ApiError {
-    /// The body is no JSON, or a member has the wrong type. No text: it could not even be parsed.
+    /// The body is not JSON, or a request field has the wrong type. There is no message if the body could not be parsed
+    /// at all.
     #[error("the request could not be read: {0:?}")]
     Serialization(Option<String>),
+    /// `ValidationException`, with its message.
     #[error("{0}")]
     Validation(String),
-    /// The same of an attribute value, which not all operations tell in the same words.
+    /// A `ValidationException` about an attribute value. Its wording depends on the operation.
     #[error("{0}")]
     InvalidValue(InvalidValue),
+    /// `X-Amz-Target` names no supported operation.
     #[error("no such operation")]
     UnknownOperation,
-    /// The item as it stands, in the item encoding, where it was asked for.
+    /// The condition expression was false. `item` is the current item in the item encoding, if the client requested it.
     #[error("the conditional request failed")]
     ConditionFailed { item: Option<Bytes> },
-    /// An INSERT of a key that is there. The item as it stands, where it was asked for.
-    #[error("the key exists")]
+    /// A PartiQL INSERT found an existing key. `item` is the current item, if the client requested it.
+    #[error("an item with this key already exists")]
     DuplicateItem { item: Option<Bytes> },
+    /// The write would exceed the size limit of an item collection.
     #[error("the item collection is full")]
     CollectionFull,
-    /// Why each item of a transaction, in order, did not let it happen.
+    /// A transaction was cancelled. Holds a cancellation reason for each of its items, in order.
     #[error("the transaction is cancelled")]
-    TransactionCanceled(Cancelled),
-    /// A single write met a transaction that is under way.
-    #[error("a transaction is under way on the item")]
+    TransactionCanceled(CancellationReasons),
+    /// A non-transactional write hit an item that is part of a transaction in progress.
+    #[error("a transaction is in progress on the item")]
     TransactionConflict,
-    /// The request of this token is not done yet.
-    #[error("the request is under way")]
+    /// An earlier request with the same client request token is still in progress.
+    #[error("a request with the same token is still in progress")]
     TransactionInProgress,
-    /// The request token came with another request before.
+    /// The client request token was already used for a different request.
     #[error("the request token was used for another request")]
     IdempotentParameterMismatch,
+    /// `ResourceNotFoundException`, with its message.
     #[error("{0}")]
     ResourceNotFound(String),
-    /// What operations on backups say where others say that a resource was not found.
+    /// `TableNotFoundException`, which backup operations return instead of `ResourceNotFoundException`.
     #[error("{0}")]
     TableNotFound(String),
+    /// An error of a backup, point-in-time recovery or restore operation.
     #[error(transparent)]
     Backup(BackupError),
-    /// The same of global tables' version of 2017.
+    /// `GlobalTableNotFoundException`, returned by the legacy (2017) global tables operations.
     #[error("{0}")]
     GlobalTableNotFound(String),
+    /// An error of an export operation.
     #[error(transparent)]
     Export(ExportError),
+    /// An error of an import operation.
     #[error(transparent)]
     Import(ImportError),
-    /// The resource has no policy, or another one than expected.
+    /// The resource has no policy, or its policy does not have the expected revision.
     #[error("no such resource-based policy")]
     PolicyNotFound,
+    /// `ResourceInUseException`, with its message.
     #[error("{0}")]
     ResourceInUse(String),
+    /// `LimitExceededException`, with its message.
     #[error("{0}")]
     LimitExceeded(String),
     /// Application Auto Scaling has no such target or policy.
     #[error("{0}")]
     ObjectNotFound(String),
+    /// Application Auto Scaling's `TooManyTagsException`, with its message.
     #[error("{0}")]
     TooManyTags(String),
-    #[error("the token was not handed out")]
+    /// The `NextToken` of an Application Auto Scaling request is invalid.
+    #[error("the pagination token is invalid")]
     InvalidNextToken,
-    /// No credentials came with the request.
+    /// The request has no credentials.
     #[error("no authentication token")]
     MissingAuthenticationToken,
     /// Parts of the authentication are missing or malformed.
@@ -101,44 +113,46 @@ pub enum ApiError {
     /// The access key or the session token is not known.
     #[error("unknown access key")]
     UnrecognizedClient,
-    /// The access key is not known, and shorter than any that a service gives out.
-    #[error("a made-up access key")]
-    MadeUpAccessKey,
-    /// A session token came with an access key that has none.
-    #[error("a session token that is not the access key's")]
-    NeedlessSessionToken,
+    /// The access key is unknown and too short to be a real one, so it is probably a dummy value.
+    #[error("the access key is a dummy value")]
+    DummyAccessKey,
+    /// The request has a session token, but its access key does not use one.
+    #[error("a session token was sent with an access key that has none")]
+    UnexpectedSessionToken,
     /// The signature is wrong, or too old.
     #[error("{0}")]
     InvalidSignature(String),
+    /// `AccessDeniedException`, with its message.
     #[error("{0}")]
     AccessDenied(String),
-    /// More is asked for than can be taken on now; nothing was done.
+    /// The request was throttled because the server cannot accept it now. It had no effect.
     #[error("{0}")]
     Throttled(String),
-    /// More is asked of a table or index than its capacity; nothing was done.
+    /// The request exceeded the capacity of a table or index. It had no effect.
     #[error("the capacity is exceeded")]
     ThroughputExceeded(Box<Throttled>),
-    /// Nothing was done, or it is not known whether something was.
+    /// An internal server error. The request may or may not have taken effect.
     #[error("{0}")]
     Internal(String),
-    /// Cannot be answered now; nothing was done.
+    /// The service is temporarily unavailable. The request had no effect.
     #[error("{0}")]
     Unavailable(String),
-    /// A shard iterator that was given out too long ago.
+    /// The shard iterator has expired.
     #[error("the shard iterator is too old")]
     ExpiredIterator(String),
-    /// Records that are kept no longer.
-    #[error("the records are kept no longer")]
+    /// The requested stream records are no longer retained.
+    #[error("the stream records are no longer retained")]
     TrimmedDataAccess,
-    /// The body is longer than any request may be.
+    /// The request body exceeds the maximum request size.
     #[error("the request is too large")]
     RequestTooLarge,
-    /// The body did not arrive in time; SDKs send the request again.
-    #[error("the request came too slowly")]
+    /// The request body did not arrive in time. SDKs retry the request.
+    #[error("timed out waiting for the request body")]
     RequestTimeout,
 }
 
 impl ApiError {
+    /// Returns a `ValidationException` with this message.
     pub fn validation(text: impl Into<String>) -> ApiError {
         ApiError::Validation(text.into())
     }
@@ -147,51 +161,52 @@ impl ApiError {
         ApiError::Serialization(Some(text.into()))
     }
 
-    /// Whether the request is refused for who sent it: his signature, his key or his rights.
-    pub fn refuses_caller(&self) -> bool {
+    /// Returns whether this is an authentication or authorization error.
+    pub fn is_auth_error(&self) -> bool {
         matches!(
             self,
             ApiError::MissingAuthenticationToken
                 | ApiError::IncompleteSignature(_)
                 | ApiError::UnrecognizedClient
-                | ApiError::MadeUpAccessKey
-                | ApiError::NeedlessSessionToken
+                | ApiError::DummyAccessKey
+                | ApiError::UnexpectedSessionToken
                 | ApiError::InvalidSignature(_)
                 | ApiError::AccessDenied(_)
         )
     }
 
-    /// "Requested resource not found", as item operations say it.
+    /// Returns the error of item operations for a missing table: "Requested resource not found".
     pub fn no_such_table() -> ApiError {
         ApiError::ResourceNotFound("Requested resource not found".into())
     }
 
-    /// As operations on tables say it.
+    /// Returns the error of table operations for a missing table. The message includes the table's name.
     pub fn table_not_found(name: &str) -> ApiError {
         ApiError::ResourceNotFound(format!("Requested resource not found: Table: {name} not found"))
     }
 
-    /// As operations on tags say it.
+    /// Returns the error of tag operations for a missing resource. The message includes the ARN.
     pub fn tagged_not_found(resource_arn: &str) -> ApiError {
         ApiError::ResourceNotFound(format!("Requested resource not found: ResourceArn: {resource_arn} not found"))
     }
 
-    /// A capacity that is not registered with Application Auto Scaling.
+    /// Returns the error for a resource that is not registered as a scalable target with Application Auto Scaling.
     pub(crate) fn no_such_target(resource: &ScalingResource) -> ApiError {
         ApiError::ObjectNotFound(format!("No scalable target registered for {}", scaling::described(resource)))
     }
 
-    /// A mistake of ours, or an unknown outcome; SDKs send the request again.
+    /// Returns the error for a server bug or an unknown outcome. SDKs retry the request.
     pub fn internal() -> ApiError {
         ApiError::Internal(INTERNAL.into())
     }
 
-    /// Nothing was done; SDKs send the request again.
+    /// Returns the error for a temporary failure that had no effect. SDKs retry the request.
     pub fn unavailable() -> ApiError {
         ApiError::Unavailable(UNAVAILABLE.into())
     }
 
-    /// Whether a batch leaves the command unprocessed, for the client to send again, rather than failing.
+    /// Returns whether a batch operation reports items that hit this error as unprocessed, for the client to retry,
+    /// instead of failing as a whole.
     pub fn is_unprocessed(&self) -> bool {
         matches!(
             self,
@@ -222,19 +237,18 @@ impl From<Refusal> for ApiError {
             Refusal::TokenMismatch => ApiError::IdempotentParameterMismatch,
             Refusal::TransactionInProgress => ApiError::TransactionInProgress,
             Refusal::TransactionTooLarge => ApiError::validation(TRANSACTION_TOO_LARGE),
-            // The coordinator's own affair.
+            // The transaction coordinator handles this refusal itself, so it should never reach a client.
             Refusal::TooLargeForOne => ApiError::Internal(INTERNAL.into()),
             Refusal::Throttled(throttled) => ApiError::ThroughputExceeded(throttled),
             Refusal::Overloaded => ApiError::Throttled(
-                "The request was throttled as the partition has too much work waiting. Retry it after a while.".into(),
+                "The request was throttled because the partition has too much work waiting. Retry it later.".into(),
             ),
             Refusal::DiskFull(node) => ApiError::Throttled(format!(
-                "The disk of node {node} is nearly full. Reads and deletes go on; other writes are taken again when it has room"
+                "The disk of node {node} is nearly full. Reads and deletes still work. Other writes are rejected until disk space is freed"
             )),
             Refusal::ChangeLogFull => ApiError::Throttled(INDEX_PROVISIONED.into()),
             Refusal::StreamFull => ApiError::Throttled(
-                "The records of the table's stream have reached their quota of disk space. Writes are taken again as records \
-                 become older than 24 hours, or when the stream is disabled and its 24 hours are over"
+                "The table's stream has reached its disk quota. Writes are accepted again as records expire after 24 hours, or 24 hours after the stream is disabled"
                     .into(),
             ),
             Refusal::NoSuchShard => ApiError::ResourceNotFound(
@@ -249,9 +263,9 @@ impl From<Refusal> for ApiError {
     }
 }
 
-/// What somebody gets who does not speak the protocol at all (another method, path or content type): status and body, which
-/// is no JSON.
-pub const NOT_THE_PROTOCOL: (u16, &str) = (404, "<UnknownOperationException/>\n");
+/// HTTP status and non-JSON body for a request that does not use the DynamoDB protocol (wrong method, path or content
+/// type).
+pub const WRONG_PROTOCOL_RESPONSE: (u16, &str) = (404, "<UnknownOperationException/>\n");
 
 macro_rules! coral {
     ($name:literal) => {
@@ -261,6 +275,8 @@ macro_rules! coral {
 
 const VALIDATION: &str = "com.amazon.coral.validate#ValidationException";
 const THROTTLING: &str = "com.amazon.coral.availability#ThrottlingException";
+const UNRECOGNIZED_CLIENT: &str = coral!("UnrecognizedClientException");
+const SERVICE_UNAVAILABLE: &str = "com.amazon.coral.availability#ServiceUnavailableException";
 const INTERNAL: &str = "Internal server error";
 const CONDITION_FAILED: &str = "The conditional request failed";
 const DUPLICATE: &str = "Duplicate primary key exists in table";
@@ -282,8 +298,16 @@ const TRANSACTION_TOO_LARGE: &str = "The transaction's aggregate item size canno
 const TRIMMED: &str = "The operation attempted to read past the oldest stream record in a shard.";
 const UNAVAILABLE: &str = "The service is currently unavailable or busy.";
 const REQUEST_TIMEOUT: &str = "The request's body did not arrive in time. Retry the request.";
+const IN_PROGRESS: &str = "Transaction from previous request is still in progress";
+const TOKEN_MISMATCH: &str = "Different payload was used with the same idempotency token";
+const MISSING_TOKEN: &str = "Request is missing Authentication Token";
+const INVALID_TOKEN: &str = "The security token included in the request is invalid.";
+/// The usual cause is a dummy key copied from a `stator dev` setup.
+const DUMMY_ACCESS_KEY: &str = "The security token included in the request is invalid. Made-up credentials are for `stator dev` only. Create an access key with `stator keys create --data DIR`";
+/// The usual cause is an AWS session token left in the environment, which is hard to notice without this hint.
+const UNEXPECTED_SESSION_TOKEN: &str = "The security token included in the request is invalid. The access key has no session token: unset AWS_SESSION_TOKEN";
 
-/// `Code` of a cancellation reason.
+/// Returns the `Code` field of a transaction's cancellation reason.
 fn reason_code(reason: Option<&CancellationReason>) -> &'static str {
     match reason {
         None => "None",
@@ -309,123 +333,99 @@ fn reason_message(reason: &CancellationReason) -> &str {
     }
 }
 
-impl From<ApiError> for Wire {
-    fn from(error: ApiError) -> Wire {
+impl From<ApiError> for ErrorResponse {
+    fn from(error: ApiError) -> ErrorResponse {
         match error {
-            ApiError::Serialization(message) => Wire {
-                status: 400,
-                type_name: coral!("SerializationException"),
-                message,
-                spelling: Spelling::Upper,
-                item: None,
-                reasons: None,
-                throttled: None,
-            },
-            ApiError::Validation(text) => Wire::new(400, VALIDATION, text),
-            ApiError::InvalidValue(invalid) => Wire::new(400, VALIDATION, invalid.to_string()),
-            ApiError::UnknownOperation => {
-                Wire { message: None, ..Wire::new(400, coral!("UnknownOperationException"), "") }
+            ApiError::Serialization(message) => {
+                ErrorResponse { message, ..capitalized(coral!("SerializationException"), "") }
             }
+            ApiError::Validation(text) => bad_request(VALIDATION, text),
+            ApiError::InvalidValue(invalid) => bad_request(VALIDATION, invalid.to_string()),
+            ApiError::UnknownOperation => without_message(400, coral!("UnknownOperationException")),
             ApiError::ConditionFailed { item } => {
-                Wire { item, ..Wire::new(400, dynamodb!("ConditionalCheckFailedException"), CONDITION_FAILED) }
+                ErrorResponse { item, ..bad_request(dynamodb!("ConditionalCheckFailedException"), CONDITION_FAILED) }
             }
             ApiError::DuplicateItem { item } => {
-                Wire { item, ..Wire::new(400, dynamodb!("DuplicateItemException"), DUPLICATE) }
+                ErrorResponse { item, ..bad_request(dynamodb!("DuplicateItemException"), DUPLICATE) }
             }
             ApiError::CollectionFull => {
-                Wire::new(400, dynamodb!("ItemCollectionSizeLimitExceededException"), COLLECTION_FULL)
+                bad_request(dynamodb!("ItemCollectionSizeLimitExceededException"), COLLECTION_FULL)
             }
-            ApiError::TransactionCanceled(reasons) => {
-                let codes: Vec<&str> = reasons.iter().map(|reason| reason_code(reason.as_ref())).collect();
-                let text = format!(
-                    "Transaction cancelled, please refer cancellation reasons for specific reasons [{}]",
-                    codes.join(", ")
-                );
-                Wire {
-                    spelling: Spelling::Upper,
-                    reasons: Some(reasons),
-                    ..Wire::new(400, dynamodb!("TransactionCanceledException"), text)
-                }
+            ApiError::TransactionCanceled(reasons) => transaction_canceled(reasons),
+            ApiError::TransactionConflict => bad_request(dynamodb!("TransactionConflictException"), CONFLICT),
+            ApiError::TransactionInProgress => capitalized(dynamodb!("TransactionInProgressException"), IN_PROGRESS),
+            ApiError::IdempotentParameterMismatch => {
+                capitalized(dynamodb!("IdempotentParameterMismatchException"), TOKEN_MISMATCH)
             }
-            ApiError::TransactionConflict => Wire::new(400, dynamodb!("TransactionConflictException"), CONFLICT),
-            ApiError::TransactionInProgress => Wire {
-                spelling: Spelling::Upper,
-                ..Wire::new(
-                    400,
-                    dynamodb!("TransactionInProgressException"),
-                    "Transaction from previous request is still in progress",
-                )
-            },
-            ApiError::IdempotentParameterMismatch => Wire {
-                spelling: Spelling::Upper,
-                ..Wire::new(
-                    400,
-                    dynamodb!("IdempotentParameterMismatchException"),
-                    "Different payload was used with the same idempotency token",
-                )
-            },
-            ApiError::ResourceNotFound(text) => Wire::new(400, dynamodb!("ResourceNotFoundException"), text),
+            ApiError::ResourceNotFound(text) => bad_request(dynamodb!("ResourceNotFoundException"), text),
             ApiError::Backup(error) => error.into(),
-            ApiError::TableNotFound(text) => Wire::new(400, dynamodb!("TableNotFoundException"), text),
-            ApiError::GlobalTableNotFound(text) => Wire::new(400, dynamodb!("GlobalTableNotFoundException"), text),
+            ApiError::TableNotFound(text) => bad_request(dynamodb!("TableNotFoundException"), text),
+            ApiError::GlobalTableNotFound(text) => bad_request(dynamodb!("GlobalTableNotFoundException"), text),
             ApiError::Export(error) => error.into(),
-            ApiError::PolicyNotFound => Wire::new(400, dynamodb!("PolicyNotFoundException"), POLICY_NOT_FOUND),
+            ApiError::PolicyNotFound => bad_request(dynamodb!("PolicyNotFoundException"), POLICY_NOT_FOUND),
             ApiError::Import(error) => error.into(),
-            ApiError::ResourceInUse(text) => Wire::new(400, dynamodb!("ResourceInUseException"), text),
-            ApiError::LimitExceeded(text) => Wire::new(400, dynamodb!("LimitExceededException"), text),
-            ApiError::ObjectNotFound(text) => Wire::scaling("ObjectNotFoundException", text),
-            ApiError::TooManyTags(text) => Wire::scaling("TooManyTagsException", text),
-            ApiError::InvalidNextToken => Wire::scaling("InvalidNextTokenException", "The next token is not valid"),
+            ApiError::ResourceInUse(text) => bad_request(dynamodb!("ResourceInUseException"), text),
+            ApiError::LimitExceeded(text) => bad_request(dynamodb!("LimitExceededException"), text),
+            ApiError::ObjectNotFound(text) => ErrorResponse::scaling("ObjectNotFoundException", text),
+            ApiError::TooManyTags(text) => ErrorResponse::scaling("TooManyTagsException", text),
+            ApiError::InvalidNextToken => {
+                ErrorResponse::scaling("InvalidNextTokenException", "The next token is not valid")
+            }
             ApiError::MissingAuthenticationToken => {
-                Wire::new(400, coral!("MissingAuthenticationTokenException"), "Request is missing Authentication Token")
+                bad_request(coral!("MissingAuthenticationTokenException"), MISSING_TOKEN)
             }
-            ApiError::IncompleteSignature(text) => Wire::new(400, coral!("IncompleteSignatureException"), text),
-            ApiError::UnrecognizedClient => Wire::new(
-                400,
-                coral!("UnrecognizedClientException"),
-                "The security token included in the request is invalid.",
-            ),
-            // Nearly always what was pasted for `stator dev`.
-            ApiError::MadeUpAccessKey => Wire::new(
-                400,
-                coral!("UnrecognizedClientException"),
-                "The security token included in the request is invalid. Made-up credentials are for `stator dev` only: here \
-                 `stator keys create --data DIR` makes an access key",
-            ),
-            // Nearly always one of AWS's own that was left in the environment, and nothing else would say so.
-            ApiError::NeedlessSessionToken => Wire::new(
-                400,
-                coral!("UnrecognizedClientException"),
-                "The security token included in the request is invalid. The access key has none: unset AWS_SESSION_TOKEN",
-            ),
-            ApiError::InvalidSignature(text) => Wire::new(400, coral!("InvalidSignatureException"), text),
-            ApiError::AccessDenied(text) => {
-                Wire { spelling: Spelling::Upper, ..Wire::new(400, coral!("AccessDeniedException"), text) }
-            }
-            ApiError::Throttled(text) => Wire::new(400, THROTTLING, text),
-            ApiError::ThroughputExceeded(throttled) => {
-                let (type_name, text) = match (throttled.is_on_demand, throttled.limit, &throttled.index) {
-                    (false, _, None) => (dynamodb!("ProvisionedThroughputExceededException"), PROVISIONED),
-                    (false, _, Some(_)) => (dynamodb!("ProvisionedThroughputExceededException"), INDEX_PROVISIONED),
-                    (true, Limit::OnDemandMaximum, _) => (THROTTLING, ON_DEMAND_MAXIMUM),
-                    (true, Limit::Provisioned | Limit::Partition, None) => (THROTTLING, THROTTLED),
-                    (true, Limit::Provisioned | Limit::Partition, Some(_)) => (THROTTLING, INDEX_THROTTLED),
-                };
-                Wire { throttled: Some(throttled), ..Wire::new(400, type_name, text) }
-            }
-            ApiError::Internal(text) => Wire::new(500, dynamodb!("InternalServerError"), text),
-            ApiError::Unavailable(text) => {
-                Wire::new(503, "com.amazon.coral.availability#ServiceUnavailableException", text)
-            }
-            ApiError::ExpiredIterator(text) => Wire::new(400, dynamodb!("ExpiredIteratorException"), text),
-            ApiError::TrimmedDataAccess => Wire::new(400, dynamodb!("TrimmedDataAccessException"), TRIMMED),
-            ApiError::RequestTooLarge => {
-                Wire { message: None, ..Wire::new(413, coral!("RequestEntityTooLargeException"), "") }
-            }
-            // Not 408: boto3 does not send that again unless it is configured to (`findings/`).
-            ApiError::RequestTimeout => Wire::new(503, coral!("RequestTimeoutException"), REQUEST_TIMEOUT),
+            ApiError::IncompleteSignature(text) => bad_request(coral!("IncompleteSignatureException"), text),
+            ApiError::UnrecognizedClient => bad_request(UNRECOGNIZED_CLIENT, INVALID_TOKEN),
+            ApiError::DummyAccessKey => bad_request(UNRECOGNIZED_CLIENT, DUMMY_ACCESS_KEY),
+            ApiError::UnexpectedSessionToken => bad_request(UNRECOGNIZED_CLIENT, UNEXPECTED_SESSION_TOKEN),
+            ApiError::InvalidSignature(text) => bad_request(coral!("InvalidSignatureException"), text),
+            ApiError::AccessDenied(text) => capitalized(coral!("AccessDeniedException"), text),
+            ApiError::Throttled(text) => bad_request(THROTTLING, text),
+            ApiError::ThroughputExceeded(throttled) => throughput_exceeded(throttled),
+            ApiError::Internal(text) => ErrorResponse::new(500, dynamodb!("InternalServerError"), text),
+            ApiError::Unavailable(text) => ErrorResponse::new(503, SERVICE_UNAVAILABLE, text),
+            ApiError::ExpiredIterator(text) => bad_request(dynamodb!("ExpiredIteratorException"), text),
+            ApiError::TrimmedDataAccess => bad_request(dynamodb!("TrimmedDataAccessException"), TRIMMED),
+            ApiError::RequestTooLarge => without_message(413, coral!("RequestEntityTooLargeException")),
+            // Use status 503 instead of 408, because boto3 does not retry a 408 unless configured to (see `findings/`).
+            ApiError::RequestTimeout => ErrorResponse::new(503, coral!("RequestTimeoutException"), REQUEST_TIMEOUT),
         }
     }
+}
+
+fn bad_request(type_name: &'static str, message: impl Into<String>) -> ErrorResponse {
+    ErrorResponse::new(400, type_name, message)
+}
+
+/// Like [`bad_request`], for exceptions whose message has the key `Message`.
+fn capitalized(type_name: &'static str, message: impl Into<String>) -> ErrorResponse {
+    ErrorResponse { spelling: Spelling::Upper, ..bad_request(type_name, message) }
+}
+
+fn without_message(status: u16, type_name: &'static str) -> ErrorResponse {
+    ErrorResponse { message: None, ..ErrorResponse::new(status, type_name, "") }
+}
+
+fn transaction_canceled(reasons: CancellationReasons) -> ErrorResponse {
+    let codes: Vec<&str> = reasons.iter().map(|reason| reason_code(reason.as_ref())).collect();
+    let text =
+        format!("Transaction cancelled, please refer cancellation reasons for specific reasons [{}]", codes.join(", "));
+    ErrorResponse {
+        spelling: Spelling::Upper,
+        reasons: Some(reasons),
+        ..ErrorResponse::new(400, dynamodb!("TransactionCanceledException"), text)
+    }
+}
+
+fn throughput_exceeded(throttled: Box<Throttled>) -> ErrorResponse {
+    let (type_name, text) = match (throttled.is_on_demand, throttled.limit, &throttled.index) {
+        (false, _, None) => (dynamodb!("ProvisionedThroughputExceededException"), PROVISIONED),
+        (false, _, Some(_)) => (dynamodb!("ProvisionedThroughputExceededException"), INDEX_PROVISIONED),
+        (true, Limit::OnDemandMaximum, _) => (THROTTLING, ON_DEMAND_MAXIMUM),
+        (true, Limit::Provisioned | Limit::Partition, None) => (THROTTLING, THROTTLED),
+        (true, Limit::Provisioned | Limit::Partition, Some(_)) => (THROTTLING, INDEX_THROTTLED),
+    };
+    ErrorResponse { throttled: Some(throttled), ..ErrorResponse::new(400, type_name, text) }
 }
 
 #[cfg(test)]
@@ -434,7 +434,7 @@ mod tests {
     use stator_catalog::CapacityKind;
 
     #[test]
-    fn an_index_is_throttled_in_words_of_its_own() {
+    fn throttling_message_differs_for_global_index_and_table() {
         let text = |index: Option<&str>, is_on_demand| {
             let throttled = Throttled {
                 table: "music".to_owned(),
@@ -444,7 +444,7 @@ mod tests {
                 is_on_demand,
                 entry: None,
             };
-            Wire::from(ApiError::ThroughputExceeded(Box::new(throttled))).message.unwrap_or_default()
+            ErrorResponse::from(ApiError::ThroughputExceeded(Box::new(throttled))).message.unwrap_or_default()
         };
         let several = "one or more global secondary indexes";
         for is_on_demand in [true, false] {
@@ -454,9 +454,10 @@ mod tests {
         assert!(text(None, true).ends_with("check if you have a hot key: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/bp-partition-key-design.html"));
     }
 
-    /// Namespace, status, and how the text is spelled: a client looks at each of them.
+    /// Checks each error's namespace, HTTP status and the case of the `message` key, because clients depend on all
+    /// three.
     #[test]
-    fn every_error_has_its_place_on_the_wire() {
+    fn errors_are_rendered_with_the_expected_status_type_and_message() {
         let text = || "why".to_owned();
         let dynamodb =
             |name: &str, text: &str| format!(r#"{{"__type":"com.amazonaws.dynamodb.v20120810#{name}",{text}}}"#);
@@ -505,19 +506,19 @@ mod tests {
                 ),
             ),
             (
-                ApiError::MadeUpAccessKey,
+                ApiError::DummyAccessKey,
                 400,
                 service(
                     "UnrecognizedClientException",
-                    r#","message":"The security token included in the request is invalid. Made-up credentials are for `stator dev` only: here `stator keys create --data DIR` makes an access key""#,
+                    r#","message":"The security token included in the request is invalid. Made-up credentials are for `stator dev` only. Create an access key with `stator keys create --data DIR`""#,
                 ),
             ),
             (
-                ApiError::NeedlessSessionToken,
+                ApiError::UnexpectedSessionToken,
                 400,
                 service(
                     "UnrecognizedClientException",
-                    r#","message":"The security token included in the request is invalid. The access key has none: unset AWS_SESSION_TOKEN""#,
+                    r#","message":"The security token included in the request is invalid. The access key has no session token: unset AWS_SESSION_TOKEN""#,
                 ),
             ),
             (ApiError::InvalidSignature(text()), 400, service("InvalidSignatureException", r#","message":"why""#)),
@@ -545,7 +546,7 @@ mod tests {
                 service("RequestTimeoutException", &format!(r#","message":"{REQUEST_TIMEOUT}""#)),
             ),
         ] {
-            let wire = Wire::from(error);
+            let wire = ErrorResponse::from(error);
             let mut out = Vec::new();
             wire.write_json(None, &mut out);
             assert_eq!((wire.status, String::from_utf8_lossy(&out).into_owned()), (status, expected));

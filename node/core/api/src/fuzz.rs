@@ -1,4 +1,4 @@
-//! The way in for fuzzers: any target, any body, against one table that has everything a table may have.
+//! Entry points for fuzzers. They parse any operation and body against one fixed test table.
 
 use crate::error_table::ApiError;
 use crate::operation::backups::{BackupReference, CreateBackup, ListBackups, RestoreFromBackup, RestoreToPointInTime};
@@ -31,8 +31,8 @@ use stator_partition::transactions::{TransactGet, TransactOne};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a request on items asks of partitions, or why it is refused. Operations on tables ask nothing of partitions, but are
-/// read as well.
+/// Parses a request and returns the partition commands that it produces. Control-plane operations are parsed too, but
+/// produce no commands.
 pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
     let tables: Tables = [table()].into_iter().map(|table| (table.name.clone(), Arc::new(table))).collect();
     match Operation::from_target(target)? {
@@ -47,7 +47,7 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
             if input.table.name != "music" {
                 return Err(ApiError::no_such_table());
             }
-            Ok(vec![input.begin(&searched_table())?.stretch(TokenRange::ALL, None)])
+            Ok(vec![input.begin(&vector_table())?.page(TokenRange::ALL, None)])
         }
         Operation::BatchGetItem => BatchGetItem::parse(body)?.commands(&tables).map(batch),
         Operation::BatchWriteItem => BatchWriteItem::parse(body)?.commands(&tables).map(batch),
@@ -71,59 +71,59 @@ pub fn parse_any(target: &str, body: &[u8]) -> Result<Vec<Command>, ApiError> {
             }
             Transaction::Writes(writes, request) => {
                 let writes = writes.into_iter().map(|write| write.write).collect();
-                Command::TransactOne(Box::new(TransactOne { writes, request, elsewhere: None }))
+                Command::TransactOne(Box::new(TransactOne { writes, request, others: None }))
             }
         }]),
         Operation::TransactWriteItems => {
             let (writes, request) = TransactWriteItems::parse(body)?.writes(&tables)?;
             let writes = writes.into_iter().map(|write| write.write).collect();
-            Ok(vec![Command::TransactOne(Box::new(TransactOne { writes, request, elsewhere: None }))])
+            Ok(vec![Command::TransactOne(Box::new(TransactOne { writes, request, others: None }))])
         }
         Operation::TransactGetItems => {
             let gets = TransactGetItems::parse(body)?.gets(&tables)?.into_iter().map(|get| get.get).collect();
             Ok(vec![Command::TransactGet(Box::new(TransactGet { gets, versions_only: false }))])
         }
-        Operation::CreateTable => CreateTable::parse(body).map(nothing),
-        Operation::DeleteTable => DeleteTable::parse(body).map(nothing),
-        Operation::DescribeEndpoints => DescribeEndpoints::parse(body).map(nothing),
-        Operation::DescribeLimits => DescribeLimits::parse(body).map(nothing),
-        Operation::DescribeTable => DescribeTable::parse(body).map(nothing),
-        Operation::ListTables => ListTables::parse(body).map(nothing),
-        Operation::DescribeTimeToLive => DescribeTimeToLive::parse(body).map(nothing),
-        Operation::UpdateTimeToLive => UpdateTimeToLive::parse(body).map(nothing),
-        Operation::UpdateContributorInsights => UpdateContributorInsights::parse(body).map(nothing),
-        Operation::DescribeContributorInsights => DescribeContributorInsights::parse(body).map(nothing),
-        Operation::ListContributorInsights => ListContributorInsights::parse(body).map(nothing),
-        Operation::ListTagsOfResource => ListTags::parse(body).map(nothing),
-        Operation::TagResource => ChangeTags::parse_tag(body).map(nothing),
-        Operation::UntagResource => ChangeTags::parse_untag(body).map(nothing),
-        Operation::UpdateTable => UpdateTable::parse(body).map(nothing),
-        Operation::PutResourcePolicy => PutResourcePolicy::parse(body).map(nothing),
-        Operation::GetResourcePolicy => GetResourcePolicy::parse(body).map(nothing),
-        Operation::DeleteResourcePolicy => DeleteResourcePolicy::parse(body).map(nothing),
-        Operation::ListStreams => ListStreams::parse(body).map(nothing),
-        Operation::DescribeStream => DescribeStream::parse(body).map(nothing),
-        Operation::GetShardIterator => GetShardIterator::parse(body).map(nothing),
-        Operation::GetRecords => GetRecords::parse(body).map(nothing),
-        Operation::DeleteScalingPolicy => DeleteScalingPolicy::parse(body).map(nothing),
-        Operation::DeregisterScalableTarget => DeregisterScalableTarget::parse(body).map(nothing),
-        Operation::DescribeScalableTargets => DescribeScalableTargets::parse(body).map(nothing),
-        Operation::DescribeScalingActivities => DescribeScalingActivities::parse(body).map(nothing),
-        Operation::DescribeScalingPolicies => DescribeScalingPolicies::parse(body).map(nothing),
-        Operation::DescribeTableReplicaAutoScaling => DescribeReplicaAutoScaling::parse(body).map(nothing),
-        Operation::ListTagsOfScalableTarget => ListScalingTags::parse(body).map(nothing),
-        Operation::PutScalingPolicy => PutScalingPolicy::parse(body).map(nothing),
-        Operation::RegisterScalableTarget => RegisterScalableTarget::parse(body).map(nothing),
-        Operation::TagScalableTarget => ChangeScalingTags::parse_tag(body).map(nothing),
-        Operation::UntagScalableTarget => ChangeScalingTags::parse_untag(body).map(nothing),
-        Operation::UpdateTableReplicaAutoScaling => UpdateReplicaAutoScaling::parse(body).map(nothing),
+        Operation::CreateTable => CreateTable::parse(body).map(no_commands),
+        Operation::DeleteTable => DeleteTable::parse(body).map(no_commands),
+        Operation::DescribeEndpoints => DescribeEndpoints::parse(body).map(no_commands),
+        Operation::DescribeLimits => DescribeLimits::parse(body).map(no_commands),
+        Operation::DescribeTable => DescribeTable::parse(body).map(no_commands),
+        Operation::ListTables => ListTables::parse(body).map(no_commands),
+        Operation::DescribeTimeToLive => DescribeTimeToLive::parse(body).map(no_commands),
+        Operation::UpdateTimeToLive => UpdateTimeToLive::parse(body).map(no_commands),
+        Operation::UpdateContributorInsights => UpdateContributorInsights::parse(body).map(no_commands),
+        Operation::DescribeContributorInsights => DescribeContributorInsights::parse(body).map(no_commands),
+        Operation::ListContributorInsights => ListContributorInsights::parse(body).map(no_commands),
+        Operation::ListTagsOfResource => ListTags::parse(body).map(no_commands),
+        Operation::TagResource => ChangeTags::parse_tag(body).map(no_commands),
+        Operation::UntagResource => ChangeTags::parse_untag(body).map(no_commands),
+        Operation::UpdateTable => UpdateTable::parse(body).map(no_commands),
+        Operation::PutResourcePolicy => PutResourcePolicy::parse(body).map(no_commands),
+        Operation::GetResourcePolicy => GetResourcePolicy::parse(body).map(no_commands),
+        Operation::DeleteResourcePolicy => DeleteResourcePolicy::parse(body).map(no_commands),
+        Operation::ListStreams => ListStreams::parse(body).map(no_commands),
+        Operation::DescribeStream => DescribeStream::parse(body).map(no_commands),
+        Operation::GetShardIterator => GetShardIterator::parse(body).map(no_commands),
+        Operation::GetRecords => GetRecords::parse(body).map(no_commands),
+        Operation::DeleteScalingPolicy => DeleteScalingPolicy::parse(body).map(no_commands),
+        Operation::DeregisterScalableTarget => DeregisterScalableTarget::parse(body).map(no_commands),
+        Operation::DescribeScalableTargets => DescribeScalableTargets::parse(body).map(no_commands),
+        Operation::DescribeScalingActivities => DescribeScalingActivities::parse(body).map(no_commands),
+        Operation::DescribeScalingPolicies => DescribeScalingPolicies::parse(body).map(no_commands),
+        Operation::DescribeTableReplicaAutoScaling => DescribeReplicaAutoScaling::parse(body).map(no_commands),
+        Operation::ListTagsOfScalableTarget => ListScalingTags::parse(body).map(no_commands),
+        Operation::PutScalingPolicy => PutScalingPolicy::parse(body).map(no_commands),
+        Operation::RegisterScalableTarget => RegisterScalableTarget::parse(body).map(no_commands),
+        Operation::TagScalableTarget => ChangeScalingTags::parse_tag(body).map(no_commands),
+        Operation::UntagScalableTarget => ChangeScalingTags::parse_untag(body).map(no_commands),
+        Operation::UpdateTableReplicaAutoScaling => UpdateReplicaAutoScaling::parse(body).map(no_commands),
         operation @ (Operation::CreateGlobalTable
         | Operation::DescribeGlobalTable
         | Operation::DescribeGlobalTableSettings
         | Operation::ListGlobalTables
         | Operation::UpdateGlobalTable
-        | Operation::UpdateGlobalTableSettings) => answer(operation, body, &mut Vec::new()).map(nothing),
-        operation => parse_of_archive(operation, body).map(nothing),
+        | Operation::UpdateGlobalTableSettings) => answer(operation, body, &mut Vec::new()).map(no_commands),
+        operation => parse_of_archive(operation, body).map(no_commands),
     }
 }
 
@@ -153,8 +153,8 @@ fn batch(commands: Vec<BatchCommand>) -> Vec<Command> {
     commands.into_iter().map(|command| command.command).collect()
 }
 
-/// Operations on tables are only parsed.
-fn nothing<T>(_input: T) -> Vec<Command> {
+/// Discards a parsed control-plane request, which produces no partition commands.
+fn no_commands<T>(_input: T) -> Vec<Command> {
     Vec::new()
 }
 
@@ -164,7 +164,8 @@ fn one<T: OneItem>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiErro
     Ok(vec![input.command(table)?.command])
 }
 
-/// The same of a request of the accelerator's clients. Each of its attribute lists has as many names as the last digit of its id.
+/// Parses a DAX request and returns the partition commands that it produces. For fuzzing, the last decimal digit of an
+/// attribute list id gives the number of attribute names in that list.
 pub fn read_dax(method: Method, arguments: &[Bytes]) -> Result<Vec<Command>, ApiError> {
     let request = dax::read(method, arguments)?;
     let names = |id: &u64| (0..id % 10).map(|number| format!("a{number}")).collect();
@@ -173,29 +174,29 @@ pub fn read_dax(method: Method, arguments: &[Bytes]) -> Result<Vec<Command>, Api
     let references = dax::References { tables, lists };
     let (table, tables) = (&table(), &references.tables);
     match &request {
-        Request::GetItem(asked) => one_dax::<GetItem>(asked, &references),
-        Request::PutItem(asked) => one_dax::<PutItem>(asked, &references),
-        Request::UpdateItem(asked) => one_dax::<UpdateItem>(asked, &references),
-        Request::DeleteItem(asked) => one_dax::<DeleteItem>(asked, &references),
-        Request::Query(asked) => {
-            let paging = <Query as dax::DaxPages>::checked(asked, &references)?.paging(table)?;
+        Request::GetItem(input) => one_dax::<GetItem>(input, &references),
+        Request::PutItem(input) => one_dax::<PutItem>(input, &references),
+        Request::UpdateItem(input) => one_dax::<UpdateItem>(input, &references),
+        Request::DeleteItem(input) => one_dax::<DeleteItem>(input, &references),
+        Request::Query(input) => {
+            let paging = <Query as dax::DaxPages>::checked(input, &references)?.paging(table)?;
             Ok(vec![paging.page(TokenRange::ALL)])
         }
-        Request::Scan(asked) => {
-            let paging = <Scan as dax::DaxPages>::checked(asked, &references)?.paging(table)?;
+        Request::Scan(input) => {
+            let paging = <Scan as dax::DaxPages>::checked(input, &references)?.paging(table)?;
             Ok(vec![paging.page(TokenRange::ALL)])
         }
-        Request::BatchGetItem(asked, options) => {
-            dax::batch_get(asked, options, &references)?.commands(tables).map(batch)
+        Request::BatchGetItem(input, options) => {
+            dax::batch_get(input, options, &references)?.commands(tables).map(batch)
         }
-        Request::BatchWriteItem(asked, options) => {
-            dax::batch_write(asked, options, &references)?.commands(tables).map(batch)
+        Request::BatchWriteItem(input, options) => {
+            dax::batch_write(input, options, &references)?.commands(tables).map(batch)
         }
-        Request::TransactGetItems(asked, options) => {
-            dax::transact_get(asked, options, &references)?.gets(tables).map(|_| Vec::new())
+        Request::TransactGetItems(input, options) => {
+            dax::transact_get(input, options, &references)?.gets(tables).map(|_| Vec::new())
         }
-        Request::TransactWriteItems(asked, options) => {
-            dax::transact_write(asked, options, &references)?.writes(tables).map(|_| Vec::new())
+        Request::TransactWriteItems(input, options) => {
+            dax::transact_write(input, options, &references)?.writes(tables).map(|_| Vec::new())
         }
         Request::AuthorizeConnection(_)
         | Request::DefineAttributeList(_)
@@ -205,8 +206,8 @@ pub fn read_dax(method: Method, arguments: &[Bytes]) -> Result<Vec<Command>, Api
     }
 }
 
-fn one_dax<T: dax::DaxItem>(asked: &ItemRequest, references: &dax::References) -> Result<Vec<Command>, ApiError> {
-    Ok(vec![T::checked(asked, references)?.command(&table())?.command])
+fn one_dax<T: dax::DaxItem>(input: &ItemRequest, references: &dax::References) -> Result<Vec<Command>, ApiError> {
+    Ok(vec![T::checked(input, references)?.command(&table())?.command])
 }
 
 fn many<T: ManyItems>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiError> {
@@ -215,9 +216,9 @@ fn many<T: ManyItems>(body: &[u8], tables: &Tables) -> Result<Vec<Command>, ApiE
     Ok(vec![input.paging(table)?.page(TokenRange::ALL)])
 }
 
-/// `music` with vector indexes of three dimensions: `near`, and `near_label` of hash key `label` (S), filtered by `brand` (S) and `price`
-/// (N).
-pub fn searched_table() -> TableDescription {
+/// Returns the test table `music` with two three-dimensional vector indexes: `near`, and `near_label` with the hash key
+/// `label` (S) and the filter attributes `brand` (S) and `price` (N).
+pub fn vector_table() -> TableDescription {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.into(), key_type };
     let index = |id, name: &str, hash, distance, filters| GlobalIndex {
         id: TableId(id),
@@ -237,8 +238,8 @@ pub fn searched_table() -> TableDescription {
     TableDescription { global_indexes: vec![near, near_label], ..table() }
 }
 
-/// `music`: hash key `artist` (S), range key `track` (N), local indexes `by_title` (S, keys only), `by_cover` (B, with
-/// `label`) and `by_year` (N, all).
+/// Returns the test table `music`: hash key `artist` (S), range key `track` (N), and the local indexes `by_title` (S,
+/// keys only), `by_cover` (B, includes `label`) and `by_year` (N, all attributes).
 pub fn table() -> TableDescription {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.into(), key_type };
     let index = |number, name: &str, range, projection| LocalIndex {

@@ -1,8 +1,9 @@
-//! DynamoDB's API as pure functions: request bytes -> checked input -> commands; replies -> response bytes.
+//! DynamoDB's API as pure functions: request bytes -> validated input -> commands, and replies -> response bytes.
 //!
-//! Guarantees: whatever the bytes are, parsing ends, does not panic, and refuses in DynamoDB's words and order (JSON and
-//! types first, then the model's constraints, then what the operation means). Knows no network, no clock and no nodes; a
-//! table only through the [`TableDescription`](stator_catalog::TableDescription) it is handed.
+//! For any input, parsing terminates and does not panic. Errors have DynamoDB's wording and precedence: JSON syntax and
+//! types first, then the model's constraints, then the operation's semantics. The crate has no access to the network,
+//! the clock or other nodes. It sees a table only through the [`TableDescription`](stator_catalog::TableDescription)
+//! passed in.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -20,5 +21,5 @@ mod render;
 pub mod scaling;
 pub mod sigv4;
 
-pub use error_table::{ApiError, Wire};
+pub use error_table::{ApiError, ErrorResponse};
 pub use operation::Operation;

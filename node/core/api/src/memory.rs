@@ -1,28 +1,29 @@
-//! An upper bound on the memory that parsing a request takes, found without parsing it.
+//! Computes an upper bound on the memory needed to parse a request, without parsing it.
 //!
-//! The gateway reserves that much before it parses. The bound covers the JSON tree, the checked input, the commands
+//! The gateway reserves this amount before it parses. The bound covers the JSON tree, the validated input, the commands
 //! and one encoding of them. `tests/memory.rs` checks it against an allocator. See `docs/design/memory.md`.
 
 use bytes::Bytes;
 use stator_expression::REPEATED_BYTES_MAX;
 
-/// For every request: its input, its commands and their smallest buffers.
+/// Fixed overhead per request in bytes, for its input, its commands and their minimum buffers.
 const REQUEST_BYTES: usize = 8 << 10;
-/// For each JSON or CBOR value: its nodes in the trees, in vectors that may be half empty.
+/// Overhead per JSON or CBOR value in bytes, for its tree nodes, which are stored in vectors that may be half empty.
 const VALUE_BYTES: usize = 512;
-/// For each byte of an expression or statement, because two bytes can be an operand in the plan and in its command.
+/// Bytes reserved per byte of an expression or statement. Two bytes of text can become an operand, which is stored in
+/// both the parsed request and the partition command.
 const EXPRESSION_FACTOR: usize = 128;
-/// Longer expressions and statements are refused before they are parsed.
+/// Maximum bytes counted per expression or statement. Longer ones are rejected before they are parsed.
 const EXPRESSION_BYTES_MAX: usize = 8 << 10;
-/// Copies of each byte of a name or value: parsed, encoded in a command, and in the buffer for a hash or another node.
+/// Number of copies of each name or value: parsed, encoded in a command, and buffered for hashing or for another node.
 pub const COPIES: usize = 6;
-/// Uses of placeholders beyond this number count as repeats, without being compared.
+/// Maximum number of placeholder uses that are compared for duplicates. Further uses all count as repeats.
 const COMPARED_USES_MAX: usize = 1024;
-/// The most JSON values in an upload of a function's code. Far more than a valid request has.
+/// Maximum number of JSON values in a request that uploads function code. Valid requests have far fewer.
 pub const UPLOAD_VALUES_MAX: usize = 1 << 16;
 
-/// The most bytes that a request with this JSON body holds while it is parsed and executed, without the body itself.
-/// Accepts any bytes, and takes time linear in their length.
+/// Returns the maximum bytes needed to parse and execute a request with this JSON body, excluding the body itself.
+/// Accepts any bytes and runs in linear time.
 pub fn of_json(body: &[u8]) -> usize {
     let mut scan = scan_json(body);
     let uses = scan.uses.len();
@@ -33,8 +34,8 @@ pub fn of_json(body: &[u8]) -> usize {
     total(body.len() + repeated_bytes, scan.values) + scan.expression_bytes * EXPRESSION_FACTOR
 }
 
-/// The same for an upload of a function's code, whose zip may be copied once to remove escapes and is then decoded.
-/// `None` if the body has more than [`UPLOAD_VALUES_MAX`] values, because its tree could take gigabytes.
+/// Like [`of_json`], for an upload of function code. Its zip may be copied once to remove escapes and is then decoded.
+/// Returns `None` if the body has more than [`UPLOAD_VALUES_MAX`] values, because its tree could take gigabytes.
 pub fn of_upload(body: &[u8]) -> Option<usize> {
     let values = scan_json(body).values;
     (values <= UPLOAD_VALUES_MAX).then(|| total(0, values) + 2 * body.len())
@@ -63,7 +64,8 @@ fn scan_json(body: &[u8]) -> Scan<'_> {
     scan
 }
 
-/// Like [`of_json`], for the arguments of a DAX request, without the names that its attribute lists stand for.
+/// Like [`of_json`], for the arguments of a DAX request. Excludes the attribute names that its attribute list ids refer
+/// to.
 pub fn of_dax(arguments: &[Bytes]) -> usize {
     let counts = stator_dax::count_values(arguments);
     let bytes: usize = arguments.iter().map(Bytes::len).sum();
@@ -74,7 +76,7 @@ fn total(bytes: usize, values: usize) -> usize {
     REQUEST_BYTES + bytes * COPIES + values * VALUE_BYTES
 }
 
-/// The JSON string up to its closing quote, and whether it has an escape.
+/// Returns the JSON string up to its closing quote, and whether it contains an escape.
 fn string(rest: &[u8]) -> (&[u8], bool) {
     let mut from = 0;
     while let Some(found) = rest.get(from..).and_then(|tail| memchr::memchr2(b'"', b'\\', tail)) {
@@ -91,16 +93,17 @@ fn string(rest: &[u8]) -> (&[u8], bool) {
 struct Scan<'b> {
     values: usize,
     depth: usize,
-    /// The last string, if its value may follow, and whether it has an escape. An escaped name may spell any member.
+    /// The last string, if it may be a JSON object key, and whether it contains an escape. An escaped key is assumed to
+    /// match any request field.
     name: Option<(&'b [u8], bool)>,
     expression_bytes: usize,
-    /// The placeholders in all expressions.
+    /// The placeholders used in all expressions, up to `COMPARED_USES_MAX`.
     uses: Vec<&'b [u8]>,
-    /// Uses that are not in `uses`.
+    /// Number of placeholder uses that are not recorded in `uses` and are assumed to be repeats.
     repeats: usize,
-    /// The depth and offset of the map of placeholders that is being read.
+    /// Nesting depth and byte offset of the placeholder map that is currently being scanned.
     placeholders: Option<(usize, usize)>,
-    /// The length of the longest map of placeholders, which no name or value in it exceeds when it is encoded.
+    /// Length in bytes of the longest placeholder map. It bounds the encoded size of every name and value in the maps.
     placeholders_bytes: usize,
 }
 
@@ -138,7 +141,7 @@ impl<'b> Scan<'b> {
     fn expression(&mut self, text: &'b [u8], is_escaped: bool) {
         self.expression_bytes += text.len().min(EXPRESSION_BYTES_MAX);
         if is_escaped && memchr::memmem::find(text, b"\\u").is_some() {
-            // Such an escape may hide a placeholder, of which each takes at least two bytes.
+            // A Unicode escape may hide a placeholder. Assume the worst case of one placeholder per two bytes.
             self.repeats += text.len() / 2;
             return;
         }

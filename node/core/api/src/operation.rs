@@ -1,7 +1,7 @@
-//! Which operations there are, by the name in `X-Amz-Target`, and what those on items have in common.
+//! The supported operations, by their name in `X-Amz-Target`, and the traits that item operations share.
 //!
-//! An operation is parsed without the table, then becomes commands with it: of one item ([`OneItem`]), of pages
-//! ([`ManyItems`], [`Paging`]) or of a batch.
+//! A request is first parsed without its table. With the table's description it is then turned into commands: for one
+//! item ([`OneItem`]), for pages ([`ManyItems`], [`Paging`]) or for a batch.
 
 mod attributes;
 pub mod backups;
@@ -83,7 +83,7 @@ pub use record::{RecordCondition, put_of_record};
 pub use replica_auto_scaling::{DescribeReplicaAutoScaling, UpdateReplicaAutoScaling};
 pub use resource_policy::{DeleteResourcePolicy, GetResourcePolicy, PolicyDocument, PolicyResource, PutResourcePolicy};
 pub use scan::Scan;
-pub use search_vectors::{SearchVectors, Searching};
+pub use search_vectors::{SearchVectors, VectorSearch};
 pub use table_action::TableAction;
 pub use table_json::TableView;
 pub use tags::{ChangeTags, ListTags};
@@ -93,7 +93,7 @@ pub use transact_write_items::TransactWriteItems;
 pub use update_item::UpdateItem;
 pub use update_table::UpdateTable;
 
-use crate::capacity::{CapacityDetail, Consumed};
+use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
 use crate::render::List;
 use stator_catalog::{TableDescription, TableStatus};
@@ -102,13 +102,14 @@ use stator_partition::{Command, Refusal, Reply};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What an `X-Amz-Target` header starts with.
+/// Prefix of the `X-Amz-Target` header of DynamoDB requests.
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
-/// The same for the operations of the Streams API.
+/// Prefix of the `X-Amz-Target` header of DynamoDB Streams requests.
 const STREAMS_TARGET_PREFIX: &str = "DynamoDBStreams_20120810.";
-/// The same for Application Auto Scaling.
+/// Prefix of the `X-Amz-Target` header of Application Auto Scaling requests.
 const SCALING_PREFIX: &str = "AnyScaleFrontendService.";
-/// Its operations. Those on tags have the names of others.
+/// Application Auto Scaling operations by wire name. Its tag operations have different variant names, to avoid clashes
+/// with DynamoDB's.
 const SCALING: &[(&str, Operation)] = &[
     ("DeleteScalingPolicy", Operation::DeleteScalingPolicy),
     ("DeregisterScalableTarget", Operation::DeregisterScalableTarget),
@@ -122,37 +123,40 @@ const SCALING: &[(&str, Operation)] = &[
     ("UntagResource", Operation::UntagScalableTarget),
 ];
 
-/// Whether an `X-Amz-Target` header, known or not, is for Application Auto Scaling, which speaks JSON 1.1.
+/// Returns whether an `X-Amz-Target` header addresses Application Auto Scaling (JSON 1.1), even with an unknown
+/// operation.
 pub fn targets_scaling(target: &[u8]) -> bool {
     target.starts_with(SCALING_PREFIX.as_bytes())
 }
 
-/// What an `X-Amz-Target` header of the Logs API starts with.
+/// Prefix of the `X-Amz-Target` header of CloudWatch Logs requests.
 const LOGS_PREFIX: &str = "Logs_20140328.";
 
-/// The operation of the Logs API that an `X-Amz-Target` header names, known or not; it speaks JSON 1.1.
+/// Returns the operation name from a CloudWatch Logs (JSON 1.1) `X-Amz-Target` header, even if the operation is
+/// unknown.
 pub fn logs_operation(target: &str) -> Option<&str> {
     target.strip_prefix(LOGS_PREFIX)
 }
 
-/// Whether an `X-Amz-Target` header is for the Logs API.
+/// Returns whether an `X-Amz-Target` header addresses the CloudWatch Logs API.
 pub fn targets_logs(target: &[u8]) -> bool {
     target.starts_with(LOGS_PREFIX.as_bytes())
 }
 
 macro_rules! operations {
     ($($name:ident),+ $(,)?) => {
-        /// An operation that this server has.
+        /// An API operation that this server supports.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+        #[allow(missing_docs, reason = "each variant is named after its AWS operation")]
         pub enum Operation {
             $($name),+
         }
 
         impl Operation {
-            /// All of them, for metrics and documentation.
+            /// All supported operations, for metrics and documentation.
             pub const ALL: &'static [Operation] = &[$(Operation::$name),+];
 
-            /// The name on the wire.
+            /// Returns the operation's name, such as `PutItem`.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Operation::$name => stringify!($name)),+
@@ -238,14 +242,15 @@ operations! {
 }
 
 impl Operation {
-    /// The operation that an `X-Amz-Target` header names.
+    /// Returns the operation that an `X-Amz-Target` header names.
     pub fn from_target(target: &str) -> Result<Operation, ApiError> {
         let (prefix, name) = target.split_at_checked(target.find('.').map_or(0, |dot| dot + 1)).unwrap_or_default();
         let found = if prefix == SCALING_PREFIX {
             SCALING.iter().find(|(known, _)| *known == name).map(|(_, operation)| *operation)
         } else {
-            let is_it = |operation: &Operation| operation.name() == name && operation.target_prefix() == prefix;
-            Operation::ALL.iter().copied().find(is_it)
+            let matches_target =
+                |operation: &Operation| operation.name() == name && operation.target_prefix() == prefix;
+            Operation::ALL.iter().copied().find(matches_target)
         };
         found.ok_or(ApiError::UnknownOperation)
     }
@@ -261,7 +266,8 @@ impl Operation {
         }
     }
 
-    /// Whether it is on tables and their settings, rather than on items, records, or where to find the service.
+    /// Returns whether this is a DynamoDB control-plane operation, on tables and their settings. Item operations,
+    /// stream operations and DescribeEndpoints are not.
     pub fn is_control(self) -> bool {
         let is_on_items = matches!(
             self,
@@ -283,44 +289,53 @@ impl Operation {
         !is_on_items && self != Operation::DescribeEndpoints && self.target_prefix() == TARGET_PREFIX
     }
 
-    /// Whether it is one of Application Auto Scaling's.
+    /// Returns whether this operation belongs to Application Auto Scaling.
     fn is_scaling(self) -> bool {
         SCALING.iter().any(|(_, operation)| *operation == self)
     }
 }
 
-/// A command, and the token that decides which partition it is for.
+/// A command, with the partition key hash (token) that routes it to a partition.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Routed {
+pub struct RoutedCommand {
+    /// Hash of the partition key, which selects the partition.
     pub token: Token,
+    /// The command for the partition to execute.
     pub command: Command,
 }
 
-/// A command of a batch.
+/// One command of a batch request, with its routing information.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchCommand {
+    /// The table that the command reads or writes.
     pub table: TableId,
+    /// Hash of the partition key, which selects the partition.
     pub token: Token,
+    /// The required read consistency. Always `Strong` for writes.
     pub consistency: ReadConsistency,
+    /// The command for the partition to execute.
     pub command: Command,
 }
 
-/// Tables by their names.
+/// Table descriptions by table name.
 pub type Tables = BTreeMap<String, Arc<TableDescription>>;
 
-/// An operation on one item.
+/// An operation that reads or writes a single item.
 pub trait OneItem: Sized {
-    /// Everything that can be refused without the table.
+    /// Parses the request body and runs all validation that does not need the table.
     fn parse(body: &[u8]) -> Result<Self, ApiError>;
 
-    /// The table as the request names it: an ARN has to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// Returns the table that the request names. The caller must check an ARN against the cluster's
+    /// [`Owner`](crate::arn::Owner).
     fn table(&self) -> &TableReference;
 
+    /// Returns the required read consistency. Writes return `Strong`.
     fn consistency(&self) -> ReadConsistency;
 
-    fn command(&self, table: &TableDescription) -> Result<Routed, ApiError>;
+    /// Validates the request against the table and builds the partition command.
+    fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError>;
 
-    /// The response's body. `out` is of no use after an error.
+    /// Writes the response body for the partition's outcome. After an error, `out` must be discarded.
     fn render(
         &self,
         table: &TableDescription,
@@ -329,23 +344,26 @@ pub trait OneItem: Sized {
     ) -> Result<(), ApiError>;
 }
 
-/// A Query or Scan.
+/// An operation that reads items page by page: Query or Scan.
 pub trait ManyItems: Sized {
-    /// Everything that can be refused without the table.
+    /// Parses the request body and runs all validation that does not need the table.
     fn parse(body: &[u8]) -> Result<Self, ApiError>;
 
-    /// The table as the request names it: an ARN has to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// Returns the table that the request names. The caller must check an ARN against the cluster's
+    /// [`Owner`](crate::arn::Owner).
     fn table(&self) -> &TableReference;
 
-    /// The index that is read, where it is not the table itself.
+    /// Returns the name of the index to read, or `None` if the request reads the table itself.
     fn index(&self) -> Option<&str>;
 
+    /// Returns the requested read consistency.
     fn consistency(&self) -> ReadConsistency;
 
+    /// Validates the request against the table and returns the state machine that reads its pages.
     fn paging(&self, table: &TableDescription) -> Result<Paging, ApiError>;
 }
 
-/// Refuses a table that is not there yet, or not any more.
+/// Rejects requests to a table that is still being created or is being deleted.
 fn check_serving(table: &TableDescription) -> Result<(), ApiError> {
     match table.status {
         TableStatus::Active | TableStatus::Updating => Ok(()),
@@ -353,14 +371,14 @@ fn check_serving(table: &TableDescription) -> Result<(), ApiError> {
     }
 }
 
-/// A partition answered another question.
+/// Returns the error for a partition reply whose type does not match the command.
 fn unexpected_reply() -> ApiError {
     ApiError::internal()
 }
 
-/// `ConsumedCapacity` of a batch: one for each table.
+/// Writes a batch's `ConsumedCapacity` list, with one entry per table.
 fn render_consumed(
-    consumed: &[(&TableReference, Consumed)],
+    consumed: &[(&TableReference, ConsumedCapacity)],
     tables: &Tables,
     detail: CapacityDetail,
     out: &mut Vec<u8>,
@@ -379,7 +397,7 @@ mod target_tests {
     use super::*;
 
     #[test]
-    fn control_operations_are_on_tables_and_their_settings() {
+    fn only_operations_on_tables_and_their_settings_count_as_control_plane() {
         let settings = ["Table", "Resource", "Backup", "Insights", "Export", "Import", "Bulk", "Limits", "TimeToLive"];
         for operation in Operation::ALL.iter().filter(|operation| !operation.is_scaling()) {
             let names_one = settings.iter().any(|part| operation.name().contains(part));
@@ -389,7 +407,7 @@ mod target_tests {
     }
 
     #[test]
-    fn targets_name_operations() {
+    fn x_amz_target_must_name_a_known_operation_with_its_service_prefix() {
         assert_eq!(Operation::from_target("DynamoDB_20120810.PutItem"), Ok(Operation::PutItem));
         assert_eq!(Operation::from_target("DynamoDBStreams_20120810.GetRecords"), Ok(Operation::GetRecords));
         for unknown in [

@@ -1,33 +1,33 @@
-//! Request bodies against the service's model: JSON, then the type of every member, then the model's constraints, each in
-//! DynamoDB's words and all of it before anything is understood.
+//! Validates request bodies against the service's API model, before any semantic checks: first JSON syntax, then member
+//! types, then the model's constraints. Errors use DynamoDB's messages.
 //!
-//! An operation describes its input as a `static` [`Structure`]; [`read`] checks a body against it, and [`Members`] then
-//! hands out what is known to be there.
+//! An operation describes its input as a `static` [`Structure`]. [`read`] checks a body against it, and [`Members`]
+//! then gives typed access to the validated members.
 
 mod constraints;
 pub mod shape;
 mod types;
 
-pub use shape::{Member, Names, Shape, Structure, Support};
+pub use shape::{Member, Shape, StringRule, Structure, Support};
 
 use crate::error_table::ApiError;
 use stator_item::json::{Entries, Json, ValueError};
 
-/// A body that has the shape of its operation's input.
+/// A request body that has been validated against its operation's input structure.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request<'b> {
     root: Entries<'b>,
 }
 
-/// Reads and checks a body. Members unknown to the model are ignored; a repeated member counts as it came last; members that
-/// are null count as absent. An empty body is no JSON.
+/// Parses a body and validates it against `input`. Unknown members are ignored, the last duplicate of a member wins,
+/// and null members count as absent. An empty body is rejected as invalid JSON.
 pub fn read<'b>(body: &'b [u8], input: &'static Structure) -> Result<Request<'b>, ApiError> {
     let root = read_types(body, input)?;
     constraints::check(&root, input)?;
     Ok(Request { root })
 }
 
-/// As [`read`], of an operation on tables: those look at the table's name before they look at anything else.
+/// Like [`read`], but checks the table name before all other constraints, as DynamoDB's table operations do.
 pub fn read_named<'b>(body: &'b [u8], input: &'static Structure) -> Result<Request<'b>, ApiError> {
     let root = read_types(body, input)?;
     constraints::check_table_name(&root, input)?;
@@ -37,7 +37,7 @@ pub fn read_named<'b>(body: &'b [u8], input: &'static Structure) -> Result<Reque
 
 fn read_types<'b>(body: &'b [u8], input: &'static Structure) -> Result<Entries<'b>, ApiError> {
     let json = Json::parse(body).ok_or_else(|| match Json::is_too_deep(body) {
-        // Nothing but an item can be.
+        // Only an item's attribute values can exceed the JSON depth limit, so report DynamoDB's error for item nesting.
         true => ApiError::validation(ValueError::NestedTooDeep.to_string()),
         false => ApiError::Serialization(None),
     })?;
@@ -48,8 +48,8 @@ fn read_types<'b>(body: &'b [u8], input: &'static Structure) -> Result<Entries<'
     Ok(root)
 }
 
-/// As [`read`], of a service whose requests also have members in their path, query and headers: those count as members of
-/// the body, whatever it says under their names. An empty body is an empty structure.
+/// Like [`read`], for a service whose requests also carry members in the path, query string and headers. Those members,
+/// passed as `located`, override body members of the same name. An empty body counts as an empty structure.
 pub fn read_located<'b>(
     located: Vec<(&'b str, Json<'b>)>,
     body: &'b [u8],
@@ -73,17 +73,19 @@ pub fn read_located<'b>(
 }
 
 impl Request<'_> {
+    /// Returns the top-level fields of the request.
     pub fn members(&self) -> Members<'_> {
         Members(&self.root)
     }
 }
 
-/// Members of one checked structure. What has another type than its shape says cannot be here, and reads as absent.
+/// Typed access to the members of a validated structure. An accessor returns `None` if the member is absent, null or of
+/// another type.
 #[derive(Clone, Copy, Debug)]
 pub struct Members<'a>(&'a Entries<'a>);
 
 impl<'a> Members<'a> {
-    /// Members of a structure inside a list or map.
+    /// Returns the members of a structure inside a list or map, or `None` if `json` is not an object.
     pub fn of(json: &'a Json<'a>) -> Option<Members<'a>> {
         json.as_object().map(Members)
     }
@@ -92,53 +94,60 @@ impl<'a> Members<'a> {
         self.0.get(name).filter(|json| !json.is_null())
     }
 
+    /// Returns whether the member is present and not null.
     pub fn has(self, name: &str) -> bool {
         self.get(name).is_some()
     }
 
-    /// A member that is an attribute value.
+    /// Returns a member as raw JSON, for example an attribute value.
     pub fn json(self, name: &str) -> Option<&'a Json<'a>> {
         self.get(name)
     }
 
+    /// Returns a string member.
     pub fn text(self, name: &str) -> Option<&'a str> {
         self.get(name)?.as_str()
     }
 
-    /// An integer; a fraction was cut off, as DynamoDB does.
+    /// Returns an integer member. A fractional part is truncated, as in DynamoDB.
     pub fn integer(self, name: &str) -> Option<i64> {
-        if let Json::Number(number) = self.get(name)? { types::whole(number) } else { None }
+        if let Json::Number(number) = self.get(name)? { types::truncate_to_i64(number) } else { None }
     }
 
-    /// An integer that is not negative; one that is reads as absent.
+    /// Returns a non-negative integer member. A negative value gives `None`.
     pub fn unsigned(self, name: &str) -> Option<u64> {
         self.integer(name).and_then(|number| u64::try_from(number).ok())
     }
 
-    /// A timestamp as milliseconds since 1970; one that is before reads as 0.
+    /// Returns a timestamp member in milliseconds since the Unix epoch. An earlier time gives 0.
     pub fn milliseconds(self, name: &str) -> Option<u64> {
         let Json::Number(number) = self.get(name)? else { return None };
-        // A float holds milliseconds of the next 200,000 years exactly; `as` stops at both ends.
+        // An `f64` represents milliseconds exactly for the next 200,000 years, and the `as` cast saturates at both
+        // ends.
         number.as_f64().map(|seconds| (seconds * 1_000.0).round() as u64)
     }
 
-    /// A number that may have a fraction.
+    /// Returns a floating-point member.
     pub fn number(self, name: &str) -> Option<f64> {
         if let Json::Number(number) = self.get(name)? { number.as_f64() } else { None }
     }
 
+    /// Returns a boolean member.
     pub fn flag(self, name: &str) -> Option<bool> {
         if let Json::Bool(flag) = self.get(name)? { Some(*flag) } else { None }
     }
 
+    /// Returns the members of a nested structure.
     pub fn structure(self, name: &str) -> Option<Members<'a>> {
         Members::of(self.get(name)?)
     }
 
+    /// Returns the elements of a list member.
     pub fn list(self, name: &str) -> Option<&'a [Json<'a>]> {
         self.get(name)?.as_array()
     }
 
+    /// Returns the entries of a map member.
     pub fn map(self, name: &str) -> Option<&'a Entries<'a>> {
         self.get(name)?.as_object()
     }

@@ -1,38 +1,38 @@
-//! Pieces of response bodies, written as text: no tree is built. Members of a reply stand in the order of their names, as
-//! AWS has them.
+//! Helpers that write JSON response bodies directly to a buffer, without building a tree. Members appear in the order
+//! in which they are written. The item operations use alphabetical order, as AWS does.
 
 use crate::error_table::ApiError;
 use std::io::Write as _;
 
-/// A JSON string with its quotes.
+/// Writes `text` as a quoted and escaped JSON string.
 pub(crate) fn string(text: &str, out: &mut Vec<u8>) {
     stator_item::json::write_string(text, out);
 }
 
-/// An item from its encoding.
+/// Writes an item in the row encoding as DynamoDB JSON.
 pub(crate) fn item(encoded_item: &[u8], out: &mut Vec<u8>) -> Result<(), ApiError> {
     out.reserve(encoded_item.len() * 5 / 4);
     stator_item::json::write_row_item_json(encoded_item, out)
         .map_err(|error| ApiError::Internal(format!("An item could not be read: {error}")))
 }
 
-/// A whole number.
+/// Writes an unsigned integer as JSON.
 pub(crate) fn integer(number: u64, out: &mut Vec<u8>) {
-    write!(out, "{number}").expect("writing to memory does not fail");
+    write!(out, "{number}").expect("writing to memory cannot fail");
 }
 
-/// `true` or `false`.
-pub(crate) fn flag(is_so: bool, out: &mut Vec<u8>) {
-    out.extend_from_slice(if is_so { b"true" } else { b"false" });
+/// Writes a boolean as JSON.
+pub(crate) fn flag(value: bool, out: &mut Vec<u8>) {
+    out.extend_from_slice(if value { b"true" } else { b"false" });
 }
 
-/// A number that may have a fraction.
+/// Writes a finite floating-point number as JSON.
 pub(crate) fn number(number: f64, out: &mut Vec<u8>) {
-    debug_assert!(number.is_finite(), "JSON has no such number");
-    write!(out, "{number:?}").expect("writing to memory does not fail");
+    debug_assert!(number.is_finite(), "JSON cannot represent NaN or infinity");
+    write!(out, "{number:?}").expect("writing to memory cannot fail");
 }
 
-/// A list that is being written: knows whether the next element needs a comma.
+/// Writes a JSON array, inserting commas between the elements.
 pub(crate) struct List<'o> {
     out: &'o mut Vec<u8>,
     empty: bool,
@@ -44,7 +44,7 @@ impl<'o> List<'o> {
         List { out, empty: true }
     }
 
-    /// Begins an element, which is to be written next.
+    /// Starts the next element and returns the buffer to write it to.
     pub(crate) fn element(&mut self) -> &mut Vec<u8> {
         if !std::mem::replace(&mut self.empty, false) {
             self.out.push(b',');
@@ -57,7 +57,7 @@ impl<'o> List<'o> {
     }
 }
 
-/// An object that is being written: knows whether the next member needs a comma.
+/// Writes a JSON object, inserting commas between the members.
 pub(crate) struct Object<'o> {
     out: &'o mut Vec<u8>,
     empty: bool,
@@ -69,7 +69,7 @@ impl<'o> Object<'o> {
         Object { out, empty: true }
     }
 
-    /// Begins a member; its value is to be written next.
+    /// Writes a member's name and returns the buffer to write its value to.
     pub(crate) fn member(&mut self, name: &str) -> &mut Vec<u8> {
         if !std::mem::replace(&mut self.empty, false) {
             self.out.push(b',');

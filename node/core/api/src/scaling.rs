@@ -1,7 +1,8 @@
-//! Application Auto Scaling's API, as far as it concerns tables: JSON 1.1, `AnyScaleFrontendService.*`.
+//! The part of the Application Auto Scaling API that applies to DynamoDB tables (JSON 1.1,
+//! `AnyScaleFrontendService.*`).
 //!
-//! Source: Application Auto Scaling API Reference. Scheduled actions, step scaling and predictive scaling are not here; metrics
-//! are the two predefined ones of DynamoDB.
+//! Source: Application Auto Scaling API Reference. Scheduled actions, step scaling and predictive scaling are not
+//! supported. The only metrics are DynamoDB's two predefined ones.
 
 mod activities;
 mod naming;
@@ -21,14 +22,14 @@ pub(crate) use policies::{tracking as checked_tracking, write_tracking};
 pub(crate) use targets::role_arn;
 
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape};
+use crate::reader::{Member, Members, Shape, StringRule};
 use stator_catalog::ScalingResource;
 
 const RESULTS_MAX: usize = 50;
 
-const NAMESPACE: Member = Member::required("ServiceNamespace", &Shape::String(Names::Enum(&["dynamodb"])));
-const TEXT_1600: Shape = Shape::String(Names::Length(1, 1_600));
-const DIMENSIONS: Shape = Shape::String(Names::Enum(&[
+const NAMESPACE: Member = Member::required("ServiceNamespace", &Shape::String(StringRule::Enum(&["dynamodb"])));
+const TEXT_1600: Shape = Shape::String(StringRule::Length(1, 1_600));
+const DIMENSIONS: Shape = Shape::String(StringRule::Enum(&[
     "dynamodb:table:ReadCapacityUnits",
     "dynamodb:table:WriteCapacityUnits",
     "dynamodb:index:ReadCapacityUnits",
@@ -39,24 +40,24 @@ const DIMENSION: Member = Member::required("ScalableDimension", &DIMENSIONS);
 const MAX_RESULTS: Member = Member::optional("MaxResults", &Shape::Integer { min: Some(1), max: None });
 const NEXT_TOKEN: Member = Member::optional("NextToken", &Shape::TEXT);
 
-/// The capacity that `ResourceId` and `ScalableDimension` name.
+/// Parses `ResourceId` and `ScalableDimension` into the read or write capacity of a table or index.
 fn resource(members: Members<'_>) -> Result<ScalingResource, ApiError> {
     let dimension = members.text("ScalableDimension").unwrap_or_default();
     naming::parse(members.text("ResourceId").unwrap_or_default(), dimension)
 }
 
-/// What a list is narrowed down to, and from where on it is told.
+/// The filter and pagination options of a Describe request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-struct Narrowing {
+struct ListFilter {
     resource_ids: Vec<String>,
     dimension: Option<String>,
-    /// `NextToken` is the number of the first element that is not told yet.
+    /// Offset of the first result to return. `NextToken` is this offset in decimal.
     from: usize,
     results_max: usize,
 }
 
-impl Narrowing {
-    fn read(members: Members<'_>, resource_ids: Vec<String>) -> Result<Narrowing, ApiError> {
+impl ListFilter {
+    fn read(members: Members<'_>, resource_ids: Vec<String>) -> Result<ListFilter, ApiError> {
         let dimension = members.text("ScalableDimension").map(str::to_owned);
         if dimension.is_some() && resource_ids.is_empty() {
             return Err(ApiError::validation(
@@ -68,7 +69,7 @@ impl Narrowing {
             Some(token) => token.parse().map_err(|_| ApiError::InvalidNextToken)?,
         };
         let results_max = members.unsigned("MaxResults").and_then(|most| usize::try_from(most).ok());
-        Ok(Narrowing {
+        Ok(ListFilter {
             resource_ids,
             dimension,
             from,
@@ -76,13 +77,13 @@ impl Narrowing {
         })
     }
 
-    fn takes(&self, resource: &ScalingResource) -> bool {
-        let (id, dimension) = naming::of(resource);
+    fn matches(&self, resource: &ScalingResource) -> bool {
+        let (id, dimension) = naming::id_and_dimension(resource);
         (self.resource_ids.is_empty() || self.resource_ids.contains(&id))
-            && self.dimension.as_deref().is_none_or(|wanted| wanted == dimension)
+            && self.dimension.as_deref().is_none_or(|requested| requested == dimension)
     }
 
-    /// The page of a list, and the token of the next one.
+    /// Returns the requested page of `all`, and the `NextToken` if more results follow.
     fn page<T>(&self, all: impl Iterator<Item = T>) -> (Vec<T>, Option<String>) {
         let mut page: Vec<T> = all.skip(self.from).take(self.results_max + 1).collect();
         let more = page.len() > self.results_max;
@@ -92,7 +93,7 @@ impl Narrowing {
     }
 }
 
-/// A reply without members.
-pub fn render_nothing(out: &mut Vec<u8>) {
+/// Writes an empty JSON object as the response body.
+pub fn render_empty(out: &mut Vec<u8>) {
     out.extend_from_slice(b"{}");
 }

@@ -1,10 +1,14 @@
-//! AWS Signature Version 4 as arithmetic: who sent a request, and that nobody changed it on its way.
+//! AWS Signature Version 4: authenticates the sender of a request and detects tampering.
 //!
-//! Guarantees: [`verify`] accepts a request only if its method, path, query, signed headers and body are those that were
-//! signed with the secret of the named key, within the time allowed. `host` and `x-amz-target` must be among the signed
-//! headers; the body's own hash is always what is signed, `UNSIGNED-PAYLOAD` is not taken. Any region is taken, the service
-//! is the one whose path or target the request has. An equal request may be served again within its time, as at AWS: SDKs send equal ones in one second.
-//! No clock and no sockets; work is linear in the request's size.
+//! [`verify`] accepts a request only if its method, path, query, signed headers and body were signed with the secret of
+//! the named access key, within the allowed time window.
+//!
+//! - `host` must be signed, and so must `x-amz-target` if present.
+//! - The signature must cover the hash of the body: `UNSIGNED-PAYLOAD` is not accepted.
+//! - Any region is accepted. The service must match the request's path or target.
+//! - As in AWS, a request can be replayed within its time window, because SDKs send identical ones in the same second.
+//!
+//! This module uses no clock and no sockets. Its running time is linear in the size of the request.
 
 mod canonical;
 mod claims;
@@ -15,7 +19,7 @@ mod signing_key;
 #[cfg(test)]
 mod tests;
 
-pub use dax::{authorize_connection, is_valid_still};
+pub use dax::{authorize_connection, is_still_valid};
 pub use signer::{Signer, SignerHeaders};
 pub use signing_key::{SigningKey, SigningKeyCache};
 
@@ -28,54 +32,59 @@ use claims::{Claims, Form, Scope};
 use std::{fmt, sync::Arc};
 use subtle::ConstantTimeEq;
 
-/// The service in the scope of every signature.
+/// Service name in the credential scope of DynamoDB requests.
 const SERVICE: &str = "dynamodb";
-/// The same where the target is one of Application Auto Scaling's.
+/// Service name in the credential scope of Application Auto Scaling requests.
 const SCALING_SERVICE: &str = "application-autoscaling";
-/// The same where the path is one of the Lambda API's.
+/// Service name in the credential scope of Lambda requests.
 const LAMBDA_SERVICE: &str = "lambda";
-/// The service of requests to the Logs API.
+/// Service name in the credential scope of CloudWatch Logs requests.
 const LOGS_SERVICE: &str = "logs";
-/// The service of the accelerator: of its clients' connections, and of requests that make and describe clusters.
+/// Service name in the credential scope of DAX client connections and DAX cluster management requests.
 const DAX_SERVICE: &str = "dax";
-/// The end of every scope.
+/// The last component of every credential scope.
 const TERMINATOR: &str = "aws4_request";
-/// Longest name of a region in a scope; AWS's have at most 14 letters. Scopes are kept with their signing keys.
+/// Maximum length in bytes of the region in a credential scope. It is limited because scopes are cached with their
+/// signing keys. AWS's region names have at most 14 characters.
 const REGION_BYTES_MAX: usize = 64;
-/// Shortest id of an access key that AWS's API takes; a shorter one was typed by somebody.
+/// Minimum length of an access key id in AWS's API. A shorter id cannot be a real AWS key.
 const ACCESS_KEY_LENGTH_MIN: usize = 16;
-/// The only algorithm there is.
+/// The only supported signing algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// How far a signature's time may lie from the server's.
+/// Maximum allowed difference between the signing time and the server's clock, in milliseconds.
 pub const SKEW_MS: u64 = 15 * 60 * 1_000;
 
-/// A request as it came over the wire.
+/// An HTTP request exactly as it was received.
 #[derive(Clone, Copy, Debug)]
 pub struct SignedRequest<'a> {
+    /// The HTTP method, such as `POST`.
     pub method: &'a str,
-    /// As in the request line, escapes and all; at least `/`.
+    /// The path from the request line, still percent-encoded. At least `/`.
     pub path: &'a str,
-    /// What stands behind `?`, as sent; empty if nothing.
+    /// The raw query string after the `?`, or an empty string if there is none.
     pub query: &'a str,
-    /// Names in any case. `host` must be there: over HTTP/2, what `:authority` says.
+    /// Header names and values. Names are case-insensitive. Must include `host`, which for HTTP/2 is the value of
+    /// `:authority`.
     pub headers: &'a [(&'a str, &'a [u8])],
-    /// The bytes as sent: compressed, if they were.
+    /// The body as it was sent, before any decompression.
     pub body: &'a [u8],
 }
 
 impl<'a> SignedRequest<'a> {
-    /// The first header of that name.
+    /// Returns the value of the first header with this name, ignoring case.
     fn header(&self, name: &str) -> Option<&'a [u8]> {
         self.headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
     }
 }
 
-/// What belongs to an access key.
+/// The secret, session token and status of an access key.
 #[derive(Clone)]
 pub struct Credential {
+    /// The secret access key.
     pub secret: Arc<str>,
-    /// Set for temporary credentials: requests must carry it.
+    /// The session token of temporary credentials. If set, every request must include it.
     pub session_token: Option<Arc<str>>,
+    /// Whether the key is deactivated. Requests signed with a disabled key are rejected.
     pub disabled: bool,
 }
 
@@ -85,37 +94,42 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// Where keys are looked up.
+/// Looks up the credentials of access keys, and optionally caches derived signing keys.
 pub trait Keyring {
-    /// The credential of an access key; `None`: there is no such key.
+    /// Returns the credential of an access key, or `None` if the key does not exist.
     fn credential(&self, access_key: &str) -> Option<Credential>;
 
-    /// The signing key that was kept for `credential_scope` (`access key/date/region/service/aws4_request`) and that secret.
-    /// Deriving one costs more than verifying with it: implement this and [`Keyring::keep`] over a [`SigningKeyCache`].
-    fn kept(&self, _credential_scope: &str, _secret: &Arc<str>) -> Option<SigningKey> {
+    /// Returns the cached signing key for `credential_scope` (`access key/date/region/service/aws4_request`) and the
+    /// secret. Deriving a key costs more than verifying with it, so implement this method and
+    /// [`Keyring::cache_signing_key`] with a [`SigningKeyCache`].
+    fn cached_signing_key(&self, _credential_scope: &str, _secret: &Arc<str>) -> Option<SigningKey> {
         None
     }
 
-    /// Keeps a signing key. Called only for one with which a request was signed: strangers fill nothing.
-    fn keep(&self, _credential_scope: &str, _secret: &Arc<str>, _key: SigningKey) {}
+    /// Caches a signing key. Called only after a signature has been verified, so unauthenticated clients cannot fill
+    /// the cache.
+    fn cache_signing_key(&self, _credential_scope: &str, _secret: &Arc<str>, _key: SigningKey) {}
 }
 
-/// Who sent a request.
+/// The authenticated sender of a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
+    /// Id of the access key that signed the request.
     pub access_key: String,
 }
 
-/// The server's time, and how far a signature's may lie from it.
+/// The server's current time and the allowed clock skew of signatures.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Milliseconds since 1970.
+    /// Current time, in milliseconds since the Unix epoch.
     pub ms: u64,
+    /// Maximum allowed difference between the signing time and the current time, in milliseconds.
     pub skew_ms: u64,
 }
 
-/// What a request's head says of its sender, and what holds as far as the head can tell: the access key is known, its scope
-/// and time are right. The id of a key is no secret, so only [`Claim::prove`] tells who it was.
+/// A request whose headers passed all checks that do not need the body: the access key exists, and the scope and time
+/// are valid. Access key ids are not secret, so the sender is authenticated only after [`Claim::verify_signature`]
+/// succeeds.
 #[derive(Debug)]
 pub struct Claim<'a> {
     head: SignedRequest<'a>,
@@ -123,17 +137,18 @@ pub struct Claim<'a> {
     credential: Credential,
 }
 
-/// Says who sent the request, or why nobody can be believed to have.
+/// Verifies a request's signature. Returns the sender, or the reason why authentication failed.
 pub fn verify(request: &SignedRequest<'_>, keyring: &dyn Keyring, now: Now) -> Result<Caller, ApiError> {
-    claim(request, keyring, now)?.prove(request.body, keyring)
+    claim(request, keyring, now)?.verify_signature(request.body, keyring)
 }
 
-/// The region in the scope of a request's signature. Nothing is verified for it; `None`: the signature is malformed.
+/// Returns the region in a request's credential scope, without verifying the signature. Returns `None` if the signature
+/// is missing or malformed.
 pub fn signed_region(request: &SignedRequest<'_>) -> Option<String> {
     Claims::read(request).ok().map(|claims| claims.scope().region.to_owned())
 }
 
-/// Checks all that can be known before the body is there.
+/// Runs all authentication checks that do not need the request body.
 pub fn claim<'a>(head: &SignedRequest<'a>, keyring: &dyn Keyring, now: Now) -> Result<Claim<'a>, ApiError> {
     let claims = Claims::read(head)?;
     check_scope(&claims.scope(), &claims.date_text, service_of(head))?;
@@ -141,7 +156,7 @@ pub fn claim<'a>(head: &SignedRequest<'a>, keyring: &dyn Keyring, now: Now) -> R
     claim_of(*head, claims, keyring, now)
 }
 
-/// Checks time, access key and session token.
+/// Checks the signing time, the access key and the session token.
 fn claim_of<'a>(
     head: SignedRequest<'a>,
     claims: Claims<'a>,
@@ -151,7 +166,7 @@ fn claim_of<'a>(
     check_time(&claims, now)?;
     let access_key = claims.scope().access_key;
     let credential = keyring.credential(access_key).ok_or(match access_key.len() {
-        ..ACCESS_KEY_LENGTH_MIN => ApiError::MadeUpAccessKey,
+        ..ACCESS_KEY_LENGTH_MIN => ApiError::DummyAccessKey,
         _ => ApiError::UnrecognizedClient,
     })?;
     if credential.disabled {
@@ -159,7 +174,7 @@ fn claim_of<'a>(
     }
     match (credential.session_token.as_deref(), claims.session_token.as_deref()) {
         (None, None) => {}
-        (None, Some(_)) => return Err(ApiError::NeedlessSessionToken),
+        (None, Some(_)) => return Err(ApiError::UnexpectedSessionToken),
         (Some(expected), Some(sent)) if expected.as_bytes().ct_eq(sent.as_bytes()).into() => {}
         (Some(_), _) => return Err(ApiError::UnrecognizedClient),
     }
@@ -167,14 +182,14 @@ fn claim_of<'a>(
 }
 
 impl Claim<'_> {
-    /// Says who sent the request with that body, if the signature is that of the key's holder.
-    pub fn prove(&self, body: &[u8], keyring: &dyn Keyring) -> Result<Caller, ApiError> {
+    /// Verifies the signature over the request with `body`, and returns the authenticated sender.
+    pub fn verify_signature(&self, body: &[u8], keyring: &dyn Keyring) -> Result<Caller, ApiError> {
         let Claim { head, claims, credential } = self;
         let (scope, secret) = (claims.scope(), &credential.secret);
-        let kept = keyring.kept(&claims.credential, secret);
-        let is_new = kept.is_none();
+        let cached = keyring.cached_signing_key(&claims.credential, secret);
+        let is_new = cached.is_none();
         let key =
-            kept.or_else(|| SigningKey::derive(&claims.credential, secret)).ok_or(ApiError::UnrecognizedClient)?;
+            cached.or_else(|| SigningKey::derive(&claims.credential, secret)).ok_or(ApiError::UnrecognizedClient)?;
         let request = SignedRequest { body, ..*head };
         let text =
             canonical::string_to_sign(&request, &claims.signed_headers, scope.text, &claims.date_text, claims.form);
@@ -186,13 +201,13 @@ impl Claim<'_> {
             ));
         }
         if is_new {
-            keyring.keep(&claims.credential, secret, key);
+            keyring.cache_signing_key(&claims.credential, secret, key);
         }
         Ok(Caller { access_key: scope.access_key.to_owned() })
     }
 }
 
-/// The service that the request is for.
+/// Returns the service name that the request's credential scope must have, based on its path and target.
 fn service_of(request: &SignedRequest<'_>) -> &'static str {
     if is_lambda_path(request.path) {
         LAMBDA_SERVICE
@@ -207,7 +222,8 @@ fn service_of(request: &SignedRequest<'_>) -> &'static str {
     }
 }
 
-/// Whether a path is one of the Lambda API's, which all begin with the day of a version: `/2015-03-31/functions`.
+/// Returns whether a path belongs to the Lambda API. Lambda paths start with an API version date, as in
+/// `/2015-03-31/functions`.
 pub fn is_lambda_path(path: &str) -> bool {
     let mut bytes = path.bytes();
     "/20dd-dd-dd/".bytes().all(|expected| {
@@ -239,7 +255,8 @@ fn check_scope(scope: &Scope<'_>, date_text: &str, expected: &str) -> Result<(),
     Ok(())
 }
 
-/// What gives a request its meaning must be signed, or a signature would serve for another request.
+/// Requires `host` and `x-amz-target` to be signed. Otherwise a signature could be reused for another host or
+/// operation.
 fn check_signed_headers(request: &SignedRequest<'_>, claims: &Claims<'_>) -> Result<(), ApiError> {
     let signed = |name: &str| claims.signed_headers.iter().any(|signed| signed.eq_ignore_ascii_case(name));
     if !signed("host") {

@@ -1,6 +1,6 @@
-//! Compares the memory that requests are charged with the memory that they allocate.
+//! Checks that the memory budget charged for a request covers the memory that the request actually allocates.
 //!
-//! A program of its own, because it replaces the global allocator.
+//! This is a separate test binary because it replaces the global allocator.
 
 use proptest::prelude::*;
 use serde_json::{Map, Value as Json, json};
@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 thread_local! {
-    /// The bytes that this thread has allocated and not freed, and their maximum.
+    /// The number of bytes that this thread currently has allocated, and the peak of that number.
     static ALLOCATED: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
@@ -47,14 +47,14 @@ unsafe impl GlobalAlloc for CountingAllocator {
     }
 }
 
-/// The result of `work`, and the most bytes that it had allocated at once.
+/// Runs `work` and returns its result and its peak memory allocation in bytes.
 fn measured<T>(work: impl FnOnce() -> T) -> (T, usize) {
     ALLOCATED.set((0, 0));
     let result = work();
     (result, ALLOCATED.get().1 as usize)
 }
 
-/// A value whose tree is as large as possible for its size: many tiny elements, each deeply nested.
+/// Generates attribute values that need the most memory for their JSON size: many tiny elements, each deeply nested.
 fn worst_value() -> impl Strategy<Value = Json> {
     let leaves = vec![
         json!({"SS": [""]}),
@@ -75,7 +75,8 @@ fn worst_value() -> impl Strategy<Value = Json> {
     prop_oneof![4 => lists, 1 => (0..40_000_usize).prop_map(|length| json!({"S": "\n".repeat(length)}))]
 }
 
-/// A valid request, as its operation and body. Its items are in every index of the table `music`.
+/// Generates a valid worst-case request as its operation name and body. Its items appear in every index of the table
+/// `music`.
 fn worst_request() -> impl Strategy<Value = (&'static str, Json)> {
     (0..8_u8, worst_value(), 1..30_usize, 1..1_000_usize).prop_map(|(kind, value, uses, width)| {
         let many = |member: Json| (0..width).map(|n| (format!("a{n}"), member.clone())).collect::<Map<_, _>>();
@@ -131,7 +132,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(96) })]
 
     #[test]
-    fn a_worst_case_request_stays_within_its_charge((operation, body) in worst_request()) {
+    fn worst_case_request_allocates_no_more_than_its_memory_estimate((operation, body) in worst_request()) {
         let (target, body) = (format!("DynamoDB_20120810.{operation}"), body.to_string());
         let (messages, peak) = measured(|| {
             let commands = parse_any(&target, body.as_bytes()).expect("the request is valid");
@@ -140,21 +141,21 @@ proptest! {
         let charged = memory::of_json(body.as_bytes());
         prop_assert!(peak <= charged, "allocated {} bytes, charged {}", peak, charged);
         for message in messages {
-            let (command, peak) = measured(|| decode_command(&message).expect("it was just encoded"));
-            // Vectors that grow may be larger than the approximation.
+            let (command, peak) = measured(|| decode_command(&message).expect("an encoded command should decode"));
+            // The factor of 2 allows for the spare capacity of growing vectors, which the estimate does not include.
             let charged = message.len() + 2 * command.expression_bytes() + 4096;
             prop_assert!(peak <= charged, "forwarded: allocated {} bytes, charged {}", peak, charged);
         }
     }
 
     #[test]
-    fn any_bytes_have_a_charge(text in "([\\[\\]{}\":,#u\\\\a]|Expression|Attribute){0,40}") {
+    fn memory_estimate_of_any_request_body_is_at_least_the_body_length(text in "([\\[\\]{}\":,#u\\\\a]|Expression|Attribute){0,40}") {
         prop_assert!(memory::of_json(text.as_bytes()) >= text.len());
     }
 }
 
 #[test]
-fn a_transaction_that_repeats_placeholders_beyond_the_limit_is_refused() {
+fn transaction_is_rejected_if_repeated_expression_values_exceed_the_size_limit() {
     let any_of = format!("a IN ({})", [":v"; 100].join(","));
     let (condition, list) = ([any_of.as_str(); 6].join(" OR "), vec![json!({"S": ""}); 3_000]);
     let transaction = |items: usize| {
@@ -168,23 +169,29 @@ fn a_transaction_that_repeats_placeholders_beyond_the_limit_is_refused() {
         measured(|| parse_any("DynamoDB_20120810.TransactWriteItems", body.as_bytes()).map(drop))
     };
     let (outcome, peak) = transaction(1);
-    assert!(outcome.is_ok() && peak < 2 << 20, "600 uses share one value: {outcome:?}, {peak} bytes");
+    assert!(
+        outcome.is_ok() && peak < 2 << 20,
+        "600 uses of a placeholder must share one copy of its value: {outcome:?}, {peak} bytes"
+    );
     let (outcome, _) = transaction(2);
     assert!(outcome.is_err_and(|error| error.to_string().contains("exceed the maximum size")));
 }
 
 #[test]
-fn expressions_on_a_stored_item_decode_one_level_at_most() {
+fn evaluating_expressions_on_a_large_nested_item_does_not_decode_the_whole_item() {
     const ELEMENTS: usize = 10_000;
     let set = Value::StringSet([String::new()].into());
     let stored = item_encoding(&Item::from([("l".to_owned(), Value::List(vec![set; ELEMENTS]))]));
     let (names, values) = (BTreeMap::new(), Item::from([(":s".to_owned(), Value::String(String::new()))]));
     let placeholders = Placeholders::new(&names, &values);
-    let condition = Condition::parse("contains(l[9999], :s)", Kind::Condition, &placeholders).expect("a condition");
-    let update = Update::parse("SET l[1] = :s REMOVE l[2]", &placeholders).expect("an update");
+    let condition =
+        Condition::parse("contains(l[9999], :s)", Kind::Condition, &placeholders).expect("the condition should parse");
+    let update = Update::parse("SET l[1] = :s REMOVE l[2]", &placeholders).expect("the update expression should parse");
 
-    let (holds, peak) = measured(|| condition.evaluate(&decode_item_shallow(&stored).expect("an item")));
+    let (holds, peak) =
+        measured(|| condition.evaluate(&decode_item_shallow(&stored).expect("the stored item should decode")));
     assert!(holds && peak < 2 * stored.len(), "{peak} bytes");
-    let (updated, peak) = measured(|| update.apply(&decode_item_shallow(&stored).expect("an item")));
+    let (updated, peak) =
+        measured(|| update.apply(&decode_item_shallow(&stored).expect("the stored item should decode")));
     assert!(updated.is_ok() && peak < 2 * size_of::<Value>() * ELEMENTS, "{peak} bytes");
 }

@@ -1,27 +1,30 @@
-//! Changes folded by item, in bounded memory: what does not fit is left for another pass over the same segments.
+//! Folds (collapses) a partition's logged changes into one change per item, in bounded memory. Items that do not fit
+//! are left for another pass over the same log segments.
 
 use crate::ItemChange;
 use bytes::Bytes;
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeMap;
 
-/// What an item takes in memory beside its key and images.
+/// Approximate memory overhead of a folded item in bytes, without its key and images.
 const ITEM_BYTES: usize = 200;
 
-/// Which changes are folded, and into what. Times are milliseconds since 1970.
+/// Selects the changes to fold and the form of the result. Times are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Folding {
-    /// Each item that has any change, as it was at that moment: in `new`.
+pub enum FoldMode {
+    /// For each item with any change, yields the item's state at this time as the change's `new` image.
     At(u64),
-    /// Each item that has changes behind the first time and up to the second: before them, after them, and the time of the last.
+    /// For each item that changed after the first time and up to the second, yields the image before those changes, the
+    /// image after them, and the time of the last change.
     Between(u64, u64),
 }
 
-/// The items behind one key, as many as fit. Changes come in the order of their log; a stretch of them may come again.
+/// One combined change per item, for as many items after a given key as fit in the memory limit. Changes must be added
+/// in log order, but a range of the log may be repeated.
 #[derive(Debug)]
 pub struct Fold {
     after: Bytes,
-    /// Items from this key on were left out; `None`: none was.
+    /// Items from this key on were dropped to stay within the memory limit. `None` if no item was dropped.
     end: Option<Bytes>,
     items: BTreeMap<Bytes, ItemChange>,
     bytes: usize,
@@ -30,26 +33,28 @@ pub struct Fold {
 }
 
 impl Fold {
+    /// Creates an empty fold for the keys greater than `after`, which uses about `bytes_max` bytes of memory at most.
     pub fn new(after: Bytes, bytes_max: usize) -> Fold {
         Fold { after, end: None, items: BTreeMap::new(), bytes: 0, bytes_max, has_seen_later: false }
     }
 
-    pub fn add(&mut self, change: &ItemChange, folding: Folding) {
-        let is_later = matches!(folding, Folding::At(at_ms) if change.at_ms > at_ms)
-            || (self.has_seen_later && is(Mutant::StopAtFirstLater));
+    /// Folds in one change. If the memory limit is exceeded, drops the items with the greatest keys.
+    pub fn add(&mut self, change: &ItemChange, mode: FoldMode) {
+        let is_later = matches!(mode, FoldMode::At(at_ms) if change.at_ms > at_ms)
+            || (self.has_seen_later && is(Mutant::StopReplayAtFirstLaterChange));
         self.has_seen_later |= is_later;
         if change.key <= self.after || self.end.as_ref().is_some_and(|end| change.key >= end) {
             return;
         }
-        // Copied, or each would keep its whole segment in memory.
+        // Copy the images, because a slice would keep its whole segment in memory.
         let own = |image: &Option<Bytes>| image.as_deref().map(Bytes::copy_from_slice);
-        let (old, new) = match (folding, self.items.get(&change.key)) {
-            (Folding::At(_), Some(_)) if is_later => return,
-            (Folding::At(_), None) if is_later => (None, own(&change.old)),
-            (Folding::At(_), _) => (None, own(&change.new)),
-            (Folding::Between(after_ms, up_to_ms), _) if change.at_ms <= after_ms || change.at_ms > up_to_ms => return,
-            (Folding::Between(..), Some(known)) => (known.old.clone(), own(&change.new)),
-            (Folding::Between(..), None) => (own(&change.old), own(&change.new)),
+        let (old, new) = match (mode, self.items.get(&change.key)) {
+            (FoldMode::At(_), Some(_)) if is_later => return,
+            (FoldMode::At(_), None) if is_later => (None, own(&change.old)),
+            (FoldMode::At(_), _) => (None, own(&change.new)),
+            (FoldMode::Between(after_ms, up_to_ms), _) if change.at_ms <= after_ms || change.at_ms > up_to_ms => return,
+            (FoldMode::Between(..), Some(known)) => (known.old.clone(), own(&change.new)),
+            (FoldMode::Between(..), None) => (own(&change.old), own(&change.new)),
         };
         let folded = ItemChange { key: Bytes::copy_from_slice(&change.key), at_ms: change.at_ms, old, new };
         self.bytes += bytes_of(&folded);
@@ -63,16 +68,18 @@ impl Fold {
         }
     }
 
-    /// The key from which on another pass is needed.
+    /// Returns the first key that did not fit in memory and needs another pass over the log, or `None` if all items
+    /// fit.
     pub fn end(&self) -> Option<&Bytes> {
         self.end.as_ref()
     }
 
+    /// Returns the smallest key that has a folded change.
     pub fn first_key(&self) -> Option<&Bytes> {
         self.items.keys().next()
     }
 
-    /// Takes the item with the least key.
+    /// Removes and returns the folded change with the smallest key.
     pub fn pop(&mut self) -> Option<ItemChange> {
         self.items.pop_first().map(|(_, change)| change)
     }

@@ -1,17 +1,17 @@
-//! Where files lie in an archive:
+//! The object keys of an archive:
 //!
 //! ```text
-//! stator-archive.json                                      whose archive it is
-//! stator-lease.json                                        which processes may write
-//! manifests/TABLE/CHAIN/chain.json                         written when the copy is whole
-//! manifests/TABLE/CHAIN/backup-ID.json                     written when a listing has shown all of its files
-//! data/TABLE/CHAIN/PARTITION/copy-SHA256
-//! data/TABLE/CHAIN/PARTITION/log-AFTER-UP_TO-SETTLED-SHA256
-//! data/TABLE/CHAIN/forked-MS                               empty: behind that time the segments may be of two histories
-//! data/TABLE/CHAIN/skew-FROM-UNTIL                         empty: changes between these times have wrong times
+//! stator-archive.json                                      identifies the cluster that owns the archive
+//! stator-lease.json                                        lists the processes that may write
+//! manifests/TABLE/CHAIN/chain.json                         written when the base snapshot is complete
+//! manifests/TABLE/CHAIN/backup-ID.json                     written after a listing has shown all the backup's files
+//! data/TABLE/CHAIN/PARTITION/copy-SHA256                   a file of the base snapshot
+//! data/TABLE/CHAIN/PARTITION/log-AFTER-UP_TO-RESOLVED-SHA256
+//! data/TABLE/CHAIN/forked-MS                               empty; later segments may belong to two histories
+//! data/TABLE/CHAIN/skew-FROM-UNTIL                         empty; changes in this period have wrong timestamps
 //! ```
 //!
-//! No file lists the segments of a chain that goes on: their names say what they have.
+//! No file lists the log segments of an active backup chain. Each segment's name states the range that it covers.
 
 use crate::File;
 use serde::{Deserialize, Serialize};
@@ -21,12 +21,14 @@ use stator_catalog::{
 };
 use stator_changelog::SequenceNumber;
 
+/// The key of the object that identifies the cluster that owns the archive.
 pub const CLAIM: &str = "stator-archive.json";
+/// The key of the object that lists the processes that may write to the archive.
 pub const LEASE: &str = "stator-lease.json";
-/// What the keys of all manifests begin with.
+/// The key prefix of all manifests.
 pub const MANIFESTS: &str = "manifests/";
 
-/// The place of one chain.
+/// Builds the object keys of one backup chain.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Folder(String);
 
@@ -37,80 +39,93 @@ impl From<&Chain> for Folder {
 }
 
 impl Folder {
+    /// Returns the folder of the named table's backup chain `chain`.
     pub fn new(table: &str, chain: ChainId) -> Folder {
         Folder(format!("{table}/{chain}/"))
     }
 
-    /// What the keys of its manifests begin with.
+    /// Returns the key prefix of the backup chain's manifests.
     pub fn manifests(&self) -> String {
         format!("{MANIFESTS}{}", self.0)
     }
 
-    /// The key of the chain's own manifest, or of a backup's.
+    /// Returns the key of a backup's manifest, or of the chain's own manifest if `backup` is `None`.
     pub fn manifest(&self, backup: Option<JobId>) -> String {
         self.manifests() + &backup.map_or("chain.json".to_owned(), |backup| format!("backup-{backup}.json"))
     }
 
-    /// What the keys of all its other files begin with.
+    /// Returns the key prefix of all the backup chain's files other than manifests.
     pub fn data(&self) -> String {
         format!("data/{}", self.0)
     }
 
-    /// The key of the mark of a fork, without its time.
-    pub fn forked(&self) -> String {
+    /// Returns the key prefix of a fork marker, which records that later log segments may come from two copies of the
+    /// cluster. The time of the fork follows the prefix.
+    pub fn fork_marker_prefix(&self) -> String {
         format!("{}forked-", self.data())
     }
 
-    /// The key of the marker of a clock skew, without its times.
-    pub fn skew(&self) -> String {
+    /// Returns the key prefix of a clock skew marker. The start and end times of the skew follow the prefix.
+    pub fn skew_marker_prefix(&self) -> String {
         format!("{}skew-", self.data())
     }
 
-    /// The key of a file of a partition's copy, without the hash.
-    pub fn copy(&self, partition: u64) -> String {
+    /// Returns the key prefix of a partition's base snapshot files. A file's hash follows the prefix.
+    pub fn base_snapshot_prefix(&self, partition: u64) -> String {
         format!("{}{partition}/copy-", self.data())
     }
 
-    /// What the keys of a partition's segments begin with.
-    pub fn log(&self, partition: u64) -> String {
+    /// Returns the key prefix of a partition's log segments.
+    pub fn log_prefix(&self, partition: u64) -> String {
         format!("{}{partition}/log-", self.data())
     }
 
-    /// The same for those that begin behind this record.
-    pub fn log_after(&self, partition: u64, after: SequenceNumber) -> String {
-        format!("{}{:020}-", self.log(partition), after.0)
+    /// Returns the key prefix of the partition's log segments that start right after the record `after`.
+    pub fn log_prefix_after(&self, partition: u64, after: SequenceNumber) -> String {
+        format!("{}{:020}-", self.log_prefix(partition), after.0)
     }
 
-    /// The key of a segment, without the hash.
-    pub fn segment(&self, partition: u64, (after, up_to, settled_ms): (SequenceNumber, SequenceNumber, u64)) -> String {
-        format!("{}{:020}-{settled_ms:014}-", self.log_after(partition, after), up_to.0)
+    /// Returns the key of a log segment, without the trailing hash.
+    pub fn segment(
+        &self,
+        partition: u64,
+        (after, up_to, resolved_ms): (SequenceNumber, SequenceNumber, u64),
+    ) -> String {
+        format!("{}{:020}-{resolved_ms:014}-", self.log_prefix_after(partition, after), up_to.0)
     }
 }
 
-/// The changes of a partition behind one record and up to another.
+/// A log segment: a file with a partition's changes in a range of sequence numbers.
 ///
-/// What it says is true whoever wrote it, also a leader that was deposed, as it rests on committed entries alone. So segments may overlap.
-/// One that a copy of the cluster wrote is not: `backups/src/fork.rs` keeps the two apart.
+/// Segments may overlap. A segment is built from committed entries only, so it is correct even if a deposed leader
+/// wrote it. That does not hold for a segment written by a clone of the cluster, which the fork detection in the
+/// backups crate keeps apart.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Segment {
+    /// The start of the range of sequence numbers, exclusive.
     pub after: SequenceNumber,
+    /// The end of the range of sequence numbers, inclusive.
     pub up_to: SequenceNumber,
-    /// Whatever has happened at or before this millisecond lies at or before `up_to`.
-    pub settled_ms: u64,
+    /// The resolved timestamp, in milliseconds since the Unix epoch. Every change at or before this time has a sequence
+    /// number of at most `up_to`.
+    #[serde(rename = "settled_ms")]
+    pub resolved_ms: u64,
+    /// The checksum and size of the segment's file.
     pub file: File,
 }
 
 impl Segment {
-    /// The segment whose key goes on so behind [`Folder::log`]; `None`: the object is no segment.
+    /// Parses the part of an object key that follows the log prefix. Returns `None` if the object is not a segment.
     pub fn parse(name: &str, bytes: u64) -> Option<Segment> {
         let mut parts = name.splitn(4, '-');
         let mut number = || parts.next()?.parse().ok();
-        let (after, up_to, settled_ms) = (SequenceNumber(number()?), SequenceNumber(number()?), number()?);
+        let (after, up_to, resolved_ms) = (SequenceNumber(number()?), SequenceNumber(number()?), number()?);
         let sha256 = parts.next().filter(|hash| hash.len() == 64)?.to_owned();
-        (after <= up_to).then_some(Segment { after, up_to, settled_ms, file: File { sha256, bytes } })
+        (after <= up_to).then_some(Segment { after, up_to, resolved_ms, file: File { sha256, bytes } })
     }
 
+    /// Returns the segment's range of sequence numbers and its resolved timestamp, in the order used in its key.
     pub fn span(&self) -> (SequenceNumber, SequenceNumber, u64) {
-        (self.after, self.up_to, self.settled_ms)
+        (self.after, self.up_to, self.resolved_ms)
     }
 }

@@ -1,11 +1,14 @@
-//! The files of the archive, and the rule by which they give a table at any moment: `docs/backups.md`.
+//! The file formats of the backup archive, and the algorithm that reconstructs a table at any point in time. See
+//! `docs/backups.md`.
 //!
-//! A chain has, for each partition, a *copy* of its items, read slowly while it was written, and *segments* with all of its changes from
-//! before the copy on. An item at a moment is the new image of its last change at or before that moment; else the old image of its first
-//! change after it; else its row in the copy ([`Fold`], [`Merge`]).
+//! For each partition, a backup chain has a *base snapshot* of the items, which is read slowly while writes continue,
+//! and *log segments* with all changes since before that snapshot started. An item at time T is the new image of its
+//! last change at or before T. If there is no such change, it is the old image of its first change after T. If it has
+//! no changes at all, it is its row in the base snapshot. See [`Fold`] and [`Merge`].
 //!
-//! Files and manifests bear versions of their own. **A reader for one of them is never dropped**: `tests/data/` keeps an archive of each.
-//! Not here: object stores, and who writes when.
+//! Files and manifests have their own format versions. **Support for reading a version is never dropped**:
+//! `tests/data/` keeps an archive of each version. This crate does not access object stores or decide when files are
+//! written.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -20,26 +23,30 @@ mod records;
 mod tests;
 
 pub use file::{File, SealedFile};
-pub use fold::{Fold, Folding};
+pub use fold::{Fold, FoldMode};
 pub use keys::{DataKey, Keyring, NONCE_BYTES};
 pub use layout::{Folder, Segment};
-pub use manifest::{BackupLabel, Manifest, Part};
-pub use merge::{Merge, Step};
+pub use manifest::{BackupLabel, Manifest, PartitionFiles};
+pub use merge::{Merge, MergeStep};
 pub use records::{decode_changes, decode_rows, encode_changes, encode_rows};
 pub use stator_partition::archive::{ItemChange, Row};
 
-/// Why files do not give what is asked of them. Another attempt will not help.
+/// An error in reading the archive's files. It is permanent, so a retry will not help.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FileError {
-    #[error("it is damaged: {0}")]
+    /// The file is missing, corrupt or malformed, for the given reason.
+    #[error("the file is damaged: {0}")]
     Damaged(String),
-    #[error("it has version {0} of its format, which a later release wrote: use that one")]
+    /// The file has a format version that this release cannot read.
+    #[error("the file has format version {0}, which was written by a later release: use that release to read it")]
     UnknownVersion(u64),
+    /// The file is encrypted, and the keyring lacks the key with this fingerprint.
     #[error(
-        "it is encrypted with the key {0}, which was not given: start the nodes, or `stator archive verify`, with it in --archive-key-file"
+        "the file is encrypted with the key {0}, which was not given: pass that key in --archive-key-file to the nodes or to `stator archive verify`"
     )]
     NoKey(String),
-    #[error("it does not have all changes of partition {partition} up to that moment")]
+    /// A partition's log segments do not reach the requested point in time.
+    #[error("some changes of partition {partition} up to the requested time are missing")]
     Incomplete { partition: u64 },
 }
 

@@ -1,4 +1,5 @@
-//! Manifests: all that a restore needs beside the files that they name. Two lines of JSON: the manifest, and its SHA-256.
+//! Manifests, which list the files of a backup and hold the metadata that a restore needs. A stored manifest is two
+//! lines of JSON: the manifest and its SHA-256.
 
 use crate::{File, FileError, Folder, Segment, damaged, file::sha256};
 use serde::{Deserialize, Serialize};
@@ -11,45 +12,53 @@ use stator_mutants::{Mutant, is};
 
 const VERSION: u64 = 1;
 
+/// Describes a backup chain or one backup, and lists its files.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Without tags. Credentials and policies are no part of it.
+    /// The table's description, without tags, credentials or policies.
     pub table: TableDescription,
+    /// The backup chain that the files belong to.
     pub chain: ChainId,
-    /// Whether the chain was begun for point-in-time recovery.
+    /// Whether the backup chain was started for point-in-time recovery.
     pub is_continuous: bool,
-    /// `None`: the files are not encrypted.
+    /// The wrapped data key, or `None` if the files are not encrypted.
     pub key: Option<WrappedKey>,
-    /// The first moment that the chain has, in milliseconds since 1970.
+    /// The earliest time that the backup chain can restore, in milliseconds since the Unix epoch.
     pub from_ms: u64,
-    /// `None`: it is the chain's own manifest, which names no segments.
+    /// The backup that this manifest describes. `None` in the chain's own manifest, which lists no log segments.
     pub backup: Option<BackupLabel>,
-    /// In the order of their tokens.
-    pub parts: Vec<Part>,
+    /// The files of each partition, in token order.
+    pub parts: Vec<PartitionFiles>,
 }
 
+/// The identity and point in time of a backup, as recorded in its manifest.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BackupLabel {
+    /// The backup's ID.
     pub id: String,
+    /// The backup's name (`BackupName`).
     pub name: String,
+    /// Whether the backup was made by a user, by a schedule, or by the system when the table was deleted.
     pub kind: BackupKind,
-    /// Its moment, in milliseconds since 1970.
+    /// The point in time that the backup restores, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
-/// The files of one partition.
+/// The base snapshot files and log segments of one partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Part {
+pub struct PartitionFiles {
+    /// The partition's ID.
     pub partition: u64,
-    /// Its first token.
+    /// The first token of the partition's range.
     pub token: u64,
-    /// The chain has the records behind this one.
+    /// The backup chain contains the change records after this sequence number.
     pub after: SequenceNumber,
-    /// No row was copied later than at this record.
+    /// The sequence number at which the base snapshot ended. No row in the snapshot reflects a later change.
     pub copied_at: SequenceNumber,
-    /// In the order of their rows.
-    pub copy: Vec<File>,
-    /// In the order of the log.
+    /// The files of the base snapshot, in key order.
+    #[serde(rename = "copy")]
+    pub base_files: Vec<File>,
+    /// The log segments, in log order.
     pub segments: Vec<Segment>,
 }
 
@@ -71,28 +80,30 @@ struct Checksum {
 }
 
 impl Manifest {
+    /// Returns the folder of the manifest's backup chain.
     pub fn folder(&self) -> Folder {
         Folder::new(&self.table.name, self.chain)
     }
 
+    /// Encodes the manifest as two lines of JSON: the manifest with its format version, and its SHA-256.
     pub fn encode(&self) -> Vec<u8> {
         fn line(value: &impl Serialize) -> Vec<u8> {
-            serde_json::to_vec(value).expect("all keys of a manifest are texts")
+            serde_json::to_vec(value).expect("all map keys in a manifest are strings")
         }
         let manifest = line(&Versioned { version: VERSION, manifest: self });
         let checksum = line(&Checksum { sha256: hex::encode(sha256(&manifest)) });
         [manifest, checksum, Vec::new()].join(&b'\n')
     }
 
-    /// Guarantees: any bytes are a manifest or an error, never a panic.
+    /// Verifies and decodes a stored manifest. Never panics, whatever the input.
     pub fn decode(stored: &[u8]) -> Result<Manifest, FileError> {
         let mut lines = stored.splitn(2, |byte| *byte == b'\n');
         let (manifest, checksum) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
         let Ok(Checksum { sha256: expected }) = serde_json::from_slice(checksum) else {
-            return damaged("its last line is not its checksum");
+            return damaged("its last line is not a checksum");
         };
         if hex::encode(sha256(manifest)) != expected {
-            return damaged("it has another SHA-256 than it was written with");
+            return damaged("its SHA-256 does not match the recorded checksum");
         }
         match serde_json::from_slice::<Version>(manifest).or_else(damaged)?.version {
             VERSION => serde_json::from_slice(manifest).or_else(damaged),
@@ -100,36 +111,38 @@ impl Manifest {
         }
     }
 
-    /// The keys of all files that it names.
+    /// Returns every file that the manifest lists, with its object key.
     pub fn files(&self) -> impl Iterator<Item = (String, &File)> {
         self.parts.iter().flat_map(move |part| {
             let folder = self.folder();
-            let label = folder.copy(part.partition);
-            let copy = part.copy.iter().map(move |file| (label.clone(), file));
+            let label = folder.base_snapshot_prefix(part.partition);
+            let base_files = part.base_files.iter().map(move |file| (label.clone(), file));
             let log = part.segments.iter().map(move |one| (folder.segment(part.partition, one.span()), &one.file));
-            copy.chain(log).map(|(label, file)| (label + &file.sha256, file))
+            base_files.chain(log).map(|(label, file)| (label + &file.sha256, file))
         })
     }
 }
 
-impl Part {
-    /// Takes those of the `listed` segments that join on to each other, until they have all up to `at_ms` and all that the copy saw.
-    /// Returns the last moment that they have, which is before `at_ms` if more are needed; `None`: they do not reach the copy's end.
-    pub fn take_segments(&mut self, mut listed: Vec<Segment>, at_ms: u64) -> Option<u64> {
+impl PartitionFiles {
+    /// Selects contiguous log segments from `listed` until they cover both `at_ms` and the end of the base snapshot.
+    ///
+    /// Returns the resolved timestamp of the selected segments, which is less than `at_ms` if more are needed. Returns
+    /// `None` if they do not reach the end of the base snapshot.
+    pub fn select_segments(&mut self, mut listed: Vec<Segment>, at_ms: u64) -> Option<u64> {
         listed.sort();
         self.segments.clear();
-        let needed = if is(Mutant::LogOnlyToCut) { self.after } else { self.copied_at };
-        let (mut reached, mut settled_ms) = (self.after, 0);
+        let needed = if is(Mutant::ReplayOnlyToBarrier) { self.after } else { self.copied_at };
+        let (mut reached, mut resolved_ms) = (self.after, 0);
         for segment in listed {
-            if segment.after > reached || (settled_ms >= at_ms && reached >= needed) {
+            if segment.after > reached || (resolved_ms >= at_ms && reached >= needed) {
                 break;
             }
-            settled_ms = settled_ms.max(segment.settled_ms);
+            resolved_ms = resolved_ms.max(segment.resolved_ms);
             if segment.up_to > reached {
                 reached = segment.up_to;
                 self.segments.push(segment);
             }
         }
-        (reached >= needed).then_some(settled_ms)
+        (reached >= needed).then_some(resolved_ms)
     }
 }

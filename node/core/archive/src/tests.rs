@@ -1,4 +1,5 @@
-//! The rule against a plain model, the choice of segments, and files that were cut, changed or renamed.
+//! Tests point-in-time reconstruction against a simple model, the selection of log segments, and the detection of
+//! truncated, modified or renamed files.
 
 use super::*;
 use bytes::Bytes;
@@ -13,21 +14,23 @@ fn key(number: u8) -> Bytes {
     Bytes::from(vec![number])
 }
 
-/// Writes, each of a key, a value or none, and by how much its time lies before its turn: that of a transaction does.
+/// Generates writes as (key, value or deletion, backdating in milliseconds). Backdating models transactions, whose
+/// timestamps are earlier than their position in the log suggests.
 fn writes() -> impl Strategy<Value = Vec<(u8, Option<u8>, u64)>> {
     vec((0..12u8, any::<Option<u8>>(), 0..5u64), 0..40)
 }
 
-/// The log of these writes on a table of every other key, and the table before each of them and after the last.
+/// Applies the writes to a table that initially holds the even keys. Returns the change log, and the table's state
+/// before each write and after the last.
 fn history(writes: &[(u8, Option<u8>, u64)]) -> (Vec<ItemChange>, Vec<Table>) {
     let mut tables = vec![(0..12).step_by(2).map(|number| (key(number), key(number))).collect::<Table>()];
     let mut log: Vec<ItemChange> = Vec::new();
-    for (turn, (number, value, early_ms)) in (10..).zip(writes) {
+    for (ctx, (number, value, early_ms)) in (10..).zip(writes) {
         let (mut table, key, new) = (tables[log.len()].clone(), key(*number), value.map(key));
         let old = table.remove(&key);
         table.extend(new.clone().map(|new| (key.clone(), new)));
         let before = log.iter().rfind(|change| change.key == key).map_or(0, |change| change.at_ms);
-        log.push(ItemChange { key, at_ms: (turn - early_ms).max(before), old, new });
+        log.push(ItemChange { key, at_ms: (ctx - early_ms).max(before), old, new });
         tables.push(table);
     }
     (log, tables)
@@ -42,16 +45,16 @@ fn table_at(first: &Table, log: &[ItemChange], at_ms: u64) -> Table {
     table
 }
 
-fn folded(log: &[ItemChange], after: Bytes, bytes_max: usize, folding: Folding) -> Fold {
+fn folded(log: &[ItemChange], after: Bytes, bytes_max: usize, mode: FoldMode) -> Fold {
     let mut fold = Fold::new(after, bytes_max);
-    // A stretch comes twice, as from the segments of two leaders.
-    log[..log.len() / 2].iter().chain(&log[log.len() / 4..]).for_each(|change| fold.add(change, folding));
+    // Repeat a range of the log, as happens when the segments of two leaders overlap.
+    log[..log.len() / 2].iter().chain(&log[log.len() / 4..]).for_each(|change| fold.add(change, mode));
     fold
 }
 
 proptest! {
     #[test]
-    fn a_copy_that_was_read_at_any_times_gives_the_table_at_any_moment(
+    fn snapshot_taken_during_writes_plus_change_log_restores_table_at_any_time(
         writes in writes(),
         read_at in vec(any::<prop::sample::Index>(), 12),
         at_ms in 0..55u64,
@@ -62,26 +65,26 @@ proptest! {
         let row = |(number, at): (u8, &prop::sample::Index)| {
             Some(Row { key: key(number), item: at.get(&tables).get(&key(number))?.clone() })
         };
-        let copy: Vec<Row> = (0..).zip(&read_at).filter_map(row).collect();
+        let base_rows: Vec<Row> = (0..).zip(&read_at).filter_map(row).collect();
         let after = after.map(key).unwrap_or_default();
-        let (mut files, mut merge, mut given) = (copy.chunks(file_rows), Merge::new(after.clone()), Vec::new());
+        let (mut files, mut merge, mut merged) = (base_rows.chunks(file_rows), Merge::new(after.clone()), Vec::new());
         loop {
             match merge.next(batch_bytes) {
-                Step::Rows(rows) => given.extend(rows.into_iter().map(|row| (row.key, row.item))),
-                Step::NeedsRows => merge.add_rows(files.next().map(<[Row]>::to_vec)),
-                Step::NeedsFold(after) => merge.set_fold(folded(&log, after, fold_bytes, Folding::At(at_ms))),
-                Step::Done => break,
+                MergeStep::Rows(rows) => merged.extend(rows.into_iter().map(|row| (row.key, row.item))),
+                MergeStep::NeedsRows => merge.add_rows(files.next().map(<[Row]>::to_vec)),
+                MergeStep::NeedsFold(after) => merge.set_fold(folded(&log, after, fold_bytes, FoldMode::At(at_ms))),
+                MergeStep::Done => break,
             }
         }
         let expected: Vec<_> = table_at(&tables[0], &log, at_ms).into_iter().filter(|(key, _)| *key > after).collect();
-        prop_assert_eq!(given, expected);
+        prop_assert_eq!(merged, expected);
     }
 
     #[test]
-    fn the_changes_between_two_moments_lead_from_one_to_the_other(writes in writes(), from_ms in 0..50u64, length_ms in 0..30u64) {
+    fn applying_net_changes_between_two_times_to_the_earlier_table_gives_the_later_table(writes in writes(), from_ms in 0..50u64, length_ms in 0..30u64) {
         let (log, tables) = history(&writes);
         let mut table = table_at(&tables[0], &log, from_ms);
-        let mut fold = folded(&log, Bytes::new(), usize::MAX, Folding::Between(from_ms, from_ms + length_ms));
+        let mut fold = folded(&log, Bytes::new(), usize::MAX, FoldMode::Between(from_ms, from_ms + length_ms));
         while let Some(ItemChange { key, old, new, .. }) = fold.pop() {
             prop_assert_eq!(table.remove(&key), old);
             table.extend(new.map(|new| (key, new)));
@@ -90,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn a_file_reads_back_and_no_change_of_it_passes(writes in writes(), is_encrypted: bool, changed: prop::sample::Index) {
+    fn file_round_trips_and_any_corruption_is_detected(writes in writes(), is_encrypted: bool, changed: prop::sample::Index) {
         let (log, _) = history(&writes);
         let keyring = Keyring::new(&[Zeroizing::new([7; 32])]);
         let key = keyring.data_key(keyring.new_key(|bytes| bytes.fill(3)).as_ref()).unwrap().filter(|_| is_encrypted);
@@ -106,7 +109,7 @@ proptest! {
 }
 
 #[test]
-fn a_data_key_is_unwrapped_by_its_own_key_wherever_that_stands() {
+fn data_key_can_be_decrypted_if_its_wrapping_key_is_anywhere_in_the_keyring() {
     let [old, new] = [[1; 32], [2; 32]].map(Zeroizing::new);
     let wrapped = Keyring::new(std::slice::from_ref(&old)).new_key(|bytes| bytes.fill(9)).unwrap();
     assert!(!wrapped.wrapped.contains(&hex::encode([9; 32])));
@@ -116,29 +119,34 @@ fn a_data_key_is_unwrapped_by_its_own_key_wherever_that_stands() {
 }
 
 #[test]
-fn segments_are_taken_while_they_join_on_and_until_moment_and_copy_are_covered() {
+fn restore_selects_contiguous_log_segments_up_to_target_time_and_end_of_base_snapshot() {
     let folder = Folder::new("music", stator_catalog::archive::ChainId(1));
     let taken = |spans: &[(u64, u64, u64)], copied_at: u64, at_ms: u64| {
-        let listed = spans.iter().map(|&(after, up_to, settled_ms)| {
-            let key = folder.segment(4, (SequenceNumber(after), SequenceNumber(up_to), settled_ms)) + &"0".repeat(64);
-            Segment::parse(key.strip_prefix(&folder.log(4)).unwrap(), 1).unwrap()
+        let listed = spans.iter().map(|&(after, up_to, resolved_ms)| {
+            let key = folder.segment(4, (SequenceNumber(after), SequenceNumber(up_to), resolved_ms)) + &"0".repeat(64);
+            Segment::parse(key.strip_prefix(&folder.log_prefix(4)).unwrap(), 1).unwrap()
         });
         let (after, copied_at) = (SequenceNumber(10), SequenceNumber(copied_at));
-        let mut part = Part { partition: 4, token: 0, after, copied_at, copy: Vec::new(), segments: Vec::new() };
-        let settled_ms = part.take_segments(listed.collect(), at_ms);
-        (settled_ms, part.segments.iter().map(|segment| segment.up_to.0).collect::<Vec<_>>())
+        let mut part =
+            PartitionFiles { partition: 4, token: 0, after, copied_at, base_files: Vec::new(), segments: Vec::new() };
+        let resolved_ms = part.select_segments(listed.collect(), at_ms);
+        (resolved_ms, part.segments.iter().map(|segment| segment.up_to.0).collect::<Vec<_>>())
     };
-    // The third is a deposed leader's; the fifth says only that nothing has happened.
+    // The third segment comes from a deposed leader. The fifth is empty and only advances the resolved timestamp.
     let spans = [(10, 10, 100), (10, 20, 100), (10, 25, 100), (20, 30, 200), (30, 30, 300), (40, 50, 400)];
     assert_eq!(taken(&spans, 10, 100), (Some(100), vec![]));
     assert_eq!(taken(&spans, 22, 100), (Some(100), vec![20, 25]));
     assert_eq!(taken(&spans, 10, 150), (Some(200), vec![20, 25, 30]));
-    assert_eq!(taken(&spans, 10, 400), (Some(300), vec![20, 25, 30]), "one is missing");
-    assert_eq!(taken(&spans, 45, 100).0, None, "the copy has seen what is missing");
+    assert_eq!(taken(&spans, 10, 400), (Some(300), vec![20, 25, 30]), "selection must stop at the missing segment");
+    assert_eq!(
+        taken(&spans, 45, 100).0,
+        None,
+        "the base snapshot ends after the missing segment, so it cannot be restored"
+    );
 }
 
 #[test]
-fn a_manifest_of_a_later_release_says_so_and_a_changed_one_is_refused() {
+fn manifest_with_newer_version_or_corruption_is_rejected() {
     let stored = |line: &str| format!("{line}\n{{\"sha256\":\"{}\"}}\n", hex::encode(file::sha256(line.as_bytes())));
     let later = stored(r#"{"version":2,"what":"ever"}"#);
     assert_eq!(Manifest::decode(later.as_bytes()), Err(FileError::UnknownVersion(2)));

@@ -1,9 +1,10 @@
-//! The accelerator: how old a table's answers from memory may be, who gets them, and which nodes do nothing else.
+//! Metadata of the accelerator (the read cache): each table's consistency level, which reads use the cache, and which
+//! nodes are cache-only.
 
 mod dax;
 
 pub use dax::{
-    DaxChange, DaxCluster, DaxClusterUpdate, DaxDeed, DaxEvent, DaxKind, DaxParameterGroup, DaxRefusal, DaxResource,
+    DaxAction, DaxChange, DaxCluster, DaxClusterUpdate, DaxEvent, DaxKind, DaxParameterGroup, DaxRefusal, DaxResource,
     DaxResources, DaxSubnetGroup, DaxUpdate,
 };
 
@@ -14,55 +15,61 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 
-/// What holds for answers from memory.
+/// The consistency guarantee of reads that are served from the accelerator's cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub enum Promise {
-    /// As Amazon DynamoDB Accelerator: up to five minutes old, whatever was written meanwhile.
+pub enum ConsistencyLevel {
+    /// Like Amazon DynamoDB Accelerator: cached data may be up to five minutes stale by default, despite later writes.
     Dax,
-    /// At most 300 ms old. Writes wait for nothing.
+    /// Cached data is at most 300 ms stale. Writes do not wait for cache invalidation.
     Bounded,
-    /// Whoever reads after a write was acknowledged sees it, on any node.
+    /// A read on any node sees every write that was acknowledged before the read started.
     #[default]
     Fresh,
-    /// Strongly consistent reads are answered from memory, too.
+    /// Like `Fresh`, and strongly consistent reads are also served from the cache.
     Strong,
 }
 
-/// The accelerator's settings of a table.
+/// A table's settings for the accelerator (the read cache).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Acceleration {
-    pub promise: Promise,
-    /// Whether reads that come over HTTP are answered from memory, too.
+    /// The consistency level of the table's cached reads.
+    pub consistency: ConsistencyLevel,
+    /// Whether reads over HTTP also use the cache, in addition to reads from DAX clients.
     pub is_for_http: bool,
 }
 
-/// A change of what the accelerator does.
+/// A catalog change that configures the accelerator (the read cache).
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AcceleratorChange {
+    /// Sets a table's accelerator settings.
     Accelerate {
+        /// The table name.
         table: String,
+        /// The new settings.
         acceleration: Acceleration,
     },
-    /// As `Change::AddNode`, for a node that gets no replicas.
+    /// Like `Change::AddNode`, but adds a cache-only node, which gets no replicas.
     AddNode {
+        /// The joining node's information about itself.
         node: NodeInfo,
+        /// The hash of the join token. `None` skips the token check.
         token: Option<JoinTokenHash>,
     },
-    /// What DAX's API asks for.
+    /// A change requested through the DAX management API.
     Dax(Box<DaxChange>),
-    /// Deletes the system table of attribute lists if it has this id, so a retry cannot delete its successor. The next
-    /// list that a client defines creates a new table.
+    /// Deletes the system table that stores DAX attribute name lists. The table must have this id, so that a retry
+    /// cannot delete a newer table. The table is created again when a client next defines a list.
     ClearAttributeLists(TableId),
 }
 
-/// What a catalog says of the accelerator.
+/// A read-only view of the accelerator's metadata in a catalog.
 #[derive(Clone, Copy)]
-pub struct Accelerated<'a>(pub &'a Catalog);
+pub struct AcceleratorView<'a>(pub &'a Catalog);
 
-impl<'a> Accelerated<'a> {
-    /// The settings of a table, also for the id of one of its global indexes.
+impl<'a> AcceleratorView<'a> {
+    /// Returns a table's accelerator settings. For the id of a global index, returns the settings of its table.
     pub fn table(self, table_id: TableId) -> Acceleration {
-        let Accelerated(catalog) = self;
+        let AcceleratorView(catalog) = self;
         if catalog.accelerations.is_empty() {
             return Acceleration::default();
         }
@@ -70,24 +77,24 @@ impl<'a> Accelerated<'a> {
         catalog.accelerations.get(table_id).copied().unwrap_or_default()
     }
 
-    /// Nodes that may have replicas. The others only answer reads from memory.
-    pub fn storing_nodes(self) -> impl Iterator<Item = &'a NodeDescription> {
-        self.0.joined_nodes().filter(move |node| self.stores(node.id) && !self.0.leaving.contains(&node.id))
+    /// Returns the nodes that may get replicas: all joined nodes that are neither cache-only nor being decommissioned.
+    pub fn storage_nodes(self) -> impl Iterator<Item = &'a NodeDescription> {
+        self.0.joined_nodes().filter(move |node| self.is_storage_node(node.id) && !self.0.leaving.contains(&node.id))
     }
 
-    /// What DAX's API has made.
+    /// Returns the resources that were created through the DAX management API.
     pub fn dax(self) -> &'a DaxResources {
         &self.0.dax
     }
 
-    /// Whether a node may have replicas.
-    pub fn stores(self, node: NodeId) -> bool {
+    /// Returns whether the node may hold replicas, which is false for a cache-only node.
+    pub fn is_storage_node(self, node: NodeId) -> bool {
         !self.0.accelerators.contains(&node)
     }
 }
 
 impl AcceleratorChange {
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             AcceleratorChange::Accelerate { table, acceleration } => accelerate(catalog, &table, acceleration),
             AcceleratorChange::AddNode { node, token } => {
@@ -98,7 +105,7 @@ impl AcceleratorChange {
                 }
                 Ok(added)
             }
-            AcceleratorChange::Dax(change) => change.make(catalog, at),
+            AcceleratorChange::Dax(change) => change.apply(catalog, at),
             AcceleratorChange::ClearAttributeLists(id) => Ok(clear_attribute_lists(catalog, id)),
         }
     }
@@ -112,16 +119,16 @@ fn clear_attribute_lists(catalog: &mut Catalog, id: TableId) -> Outcome {
     }
 }
 
-fn accelerate(catalog: &mut Catalog, table: &str, wanted: Acceleration) -> Result<Outcome, CatalogRefusal> {
+fn accelerate(catalog: &mut Catalog, table: &str, settings: Acceleration) -> Result<Outcome, CatalogRefusal> {
     let table_id = catalog.table(table).ok_or_else(|| CatalogRefusal::NoSuchTable(table.to_owned()))?.id;
-    if Accelerated(catalog).table(table_id) == wanted {
+    if AcceleratorView(catalog).table(table_id) == settings {
         return Ok(Outcome::Unchanged);
     }
     // The defaults are not stored, so that older nodes can read the catalog until the accelerator is used.
-    if wanted == Acceleration::default() {
+    if settings == Acceleration::default() {
         catalog.accelerations.remove(&table_id);
     } else {
-        catalog.accelerations.insert(table_id, wanted);
+        catalog.accelerations.insert(table_id, settings);
     }
     Ok(Outcome::Done)
 }
@@ -144,13 +151,15 @@ mod tests {
     }
 
     #[test]
-    fn settings_go_with_their_table_and_defaults_leave_no_trace() {
+    fn accelerator_settings_are_stored_per_table_unless_they_are_the_defaults() {
         let mut catalog = cluster(1);
-        let Outcome::Table(table) = done(&mut catalog, create(spec("t"))) else { panic!("a table") };
-        let strong = Acceleration { promise: Promise::Strong, is_for_http: true };
+        let Outcome::Table(table) = done(&mut catalog, create(spec("t"))) else {
+            panic!("CreateTable should return the table")
+        };
+        let strong = Acceleration { consistency: ConsistencyLevel::Strong, is_for_http: true };
         assert_eq!(done(&mut catalog, accelerate("t", Acceleration::default())), Outcome::Unchanged);
         done(&mut catalog, accelerate("t", strong));
-        assert_eq!(Accelerated(&catalog).table(table.id), strong);
+        assert_eq!(AcceleratorView(&catalog).table(table.id), strong);
         assert_eq!(Catalog::decode(&catalog.encode()).as_ref(), Ok(&catalog));
         done(&mut catalog, accelerate("t", Acceleration::default()));
         assert!(catalog.accelerations.is_empty());
@@ -158,42 +167,51 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_accelerates_gets_no_replicas() {
+    fn cache_only_node_gets_no_replicas() {
         let mut catalog = cluster(1);
         let add = |number| Change::Accelerator(AcceleratorChange::AddNode { node: node(number, 1), token: None });
         assert_eq!(done(&mut catalog, add(2)), Outcome::Node(NodeId(2)));
-        assert!(!Accelerated(&catalog).stores(NodeId(2)));
+        assert!(!AcceleratorView(&catalog).is_storage_node(NodeId(2)));
         done(&mut catalog, create(spec("t")));
         let members = catalog.partitions().flat_map(|partition| &partition.members);
         assert!(members.into_iter().all(|member| member.node == NodeId(1)));
         let view = placement::ClusterView { alive: [NodeId(1), NodeId(2)].into(), ..Default::default() };
-        assert_eq!(placement::moves(&catalog, &view, 10), [], "not the catalog's own group either");
+        assert_eq!(
+            placement::moves(&catalog, &view, 10),
+            [],
+            "a cache-only node must not get a replica of the catalog either"
+        );
         done(&mut catalog, Change::AddNode { node: node(3, 1), token: None });
         let view = placement::ClusterView { alive: [1, 2, 3].map(NodeId).into(), ..Default::default() };
-        let placement::Move::Members(plan) = &placement::moves(&catalog, &view, 10)[0] else { panic!("a plan") };
+        let placement::Move::Members(plan) = &placement::moves(&catalog, &view, 10)[0] else {
+            panic!("expected a membership plan")
+        };
         assert_eq!((plan.partition, plan.add[0].0), (PartitionId::CATALOG, NodeId(3)));
     }
 
     #[test]
-    fn an_index_has_the_settings_of_its_table_and_other_tables_their_own() {
+    fn index_inherits_accelerator_settings_of_its_own_table() {
         let mut catalog = cluster(1);
         let table = active(&mut catalog, TableSpec { global_indexes: vec![plain_index("i", None)], ..spec("t") });
         let (index, other) = (catalog.tables[&table].global_indexes[0].id, active(&mut catalog, spec("u")));
         let (plain, bounded) =
-            (Acceleration::default(), Acceleration { promise: Promise::Bounded, is_for_http: false });
-        assert_eq!(plain, Acceleration { promise: Promise::Fresh, is_for_http: false });
+            (Acceleration::default(), Acceleration { consistency: ConsistencyLevel::Bounded, is_for_http: false });
+        assert_eq!(plain, Acceleration { consistency: ConsistencyLevel::Fresh, is_for_http: false });
         done(&mut catalog, accelerate("u", bounded));
-        for wanted in
+        for settings in
             [Acceleration { is_for_http: true, ..plain }, Acceleration { is_for_http: true, ..bounded }, plain]
         {
-            let outcomes = [0; 2].map(|_| done(&mut catalog, accelerate("t", wanted)));
+            let outcomes = [0; 2].map(|_| done(&mut catalog, accelerate("t", settings)));
             assert_eq!(outcomes, [Outcome::Done, Outcome::Unchanged]);
-            assert_eq!([table, index, other].map(|id| Accelerated(&catalog).table(id)), [wanted, wanted, bounded]);
+            assert_eq!(
+                [table, index, other].map(|id| AcceleratorView(&catalog).table(id)),
+                [settings, settings, bounded]
+            );
         }
     }
 
     #[test]
-    fn a_node_stays_what_it_joined_as_and_stores_until_it_leaves() {
+    fn storage_nodes_exclude_cache_only_removed_and_decommissioning_nodes() {
         let mut catalog = cluster(4);
         let add = |number, token| Change::Accelerator(AcceleratorChange::AddNode { node: node(number, 2), token });
         assert_eq!(refused(&mut catalog, add(5, Some(JoinTokenHash([1; 32])))), CatalogRefusal::BadJoinToken);
@@ -202,6 +220,6 @@ mod tests {
         }
         done(&mut catalog, Change::RemoveNode { id: NodeId(3) });
         catalog.leaving.insert(NodeId(4));
-        assert!(Accelerated(&catalog).storing_nodes().map(|node| node.id.0).eq([1, 2]));
+        assert!(AcceleratorView(&catalog).storage_nodes().map(|node| node.id.0).eq([1, 2]));
     }
 }

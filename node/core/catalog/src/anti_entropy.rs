@@ -13,144 +13,181 @@ use serde::{Deserialize, Serialize};
 use stator_item::{Key, KeyPart, RegionId, TableId, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The first cluster format that has anti-entropy.
+/// The first cluster format version that supports anti-entropy.
 pub const ANTI_ENTROPY_FORMAT: u32 = 5;
-/// Bytes of undecided items that one pass lists, and that all passes list together. Further ones are only counted.
+/// Maximum total size in bytes of the undecided items (differences between regions that the operator must resolve) that
+/// one anti-entropy pass lists. Further items are only counted.
 pub const LISTED_BYTES_MAX: usize = 64 << 10;
+/// Like [`LISTED_BYTES_MAX`], but for all anti-entropy passes together.
 const ALL_LISTED_BYTES_MAX: usize = 2 << 20;
 const PROBLEM_CHARS_MAX: usize = 500;
 
-/// The passes of all global tables.
+/// The state of the anti-entropy passes of all global tables.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct AntiEntropy {
+    /// The anti-entropy passes of each global table.
     pub tables: BTreeMap<TableId, Arc<TablePasses>>,
-    /// Differences that this region's passes have ever found, in any table. An item counts once in each pass.
+    /// The total number of differences that this region's anti-entropy passes have found in all tables. An item counts
+    /// once per pass.
     pub differences_total: u64,
 }
 
+/// The running and the last completed anti-entropy pass of one global table.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct TablePasses {
+    /// The anti-entropy pass in progress, if any.
     pub running: Option<Pass>,
-    /// The latest complete pass.
+    /// The last completed anti-entropy pass.
     pub finished: Option<Pass>,
-    /// The time of the last checkpoint, in milliseconds since 1970. Replacing a running pass is not progress.
+    /// The time of the last checkpoint, in milliseconds since 1970. Restarting the anti-entropy pass does not update
+    /// it.
     pub progress_ms: u64,
 }
 
+/// One anti-entropy pass: a comparison of all items of a global table between its regions.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Pass {
-    /// Counts the table's passes, from 1.
+    /// The sequence number of this anti-entropy pass among the table's passes, starting at 1.
     pub number: u64,
-    /// Milliseconds since 1970.
+    /// The start time of the anti-entropy pass, in milliseconds since 1970.
     pub started_ms: u64,
-    /// [`GlobalTable::version`](crate::GlobalTable::version) at the start. A pass is valid for these replicas only.
+    /// The [`GlobalTable::version`](crate::GlobalTable::version) when the anti-entropy pass started. The pass is valid
+    /// only for that set of replicas.
     pub replicas_version: u64,
-    /// The operator's choice for every undecided item of this pass. `None`: they are reported.
+    /// The operator's choice for every difference in this anti-entropy pass that item versions cannot decide. With
+    /// `None`, such items are only reported.
     pub resolution: Option<Resolution>,
-    /// Counts checkpoints. It fences off a former leader that still works on the pass.
+    /// The number of checkpoints so far. Used to fence off a former leader that still works on the anti-entropy pass.
     pub step: u64,
-    /// Only versions below this time are compared, in milliseconds since 1970. `None` before the first checkpoint.
+    /// Only items whose version timestamp is below this time are compared, in milliseconds since 1970. `None` before
+    /// the first checkpoint.
     pub watermark_ms: Option<u64>,
-    /// The token and key at which the pass continues, encoded as in row keys. Empty: at the beginning.
+    /// The token and key at which the anti-entropy pass continues, encoded as in row keys. Empty at the start of the
+    /// table.
     pub position: Bytes,
+    /// The statistics of the anti-entropy pass up to its last checkpoint.
     pub counts: PassCounts,
-    /// Repairs that were begun since the last checkpoint.
+    /// The number of repairs started since the last checkpoint.
     pub repairing: u64,
-    /// The first of `counts.undecided` items.
+    /// The first items that need the operator's decision, up to a size limit. `counts.undecided` has the full count.
     pub undecided: Vec<UndecidedItem>,
-    /// The reason why the last attempt to continue failed.
+    /// The error of the last attempt to continue the anti-entropy pass, if that attempt failed.
     pub problem: Option<String>,
 }
 
+/// Statistics of an anti-entropy pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PassCounts {
-    /// This region's items below the watermark.
+    /// The number of this region's items that were compared because their version is below the watermark.
     pub compared: u64,
-    /// This region's items at or above the watermark. A later pass compares them.
+    /// The number of this region's items with a version at or above the watermark. A later anti-entropy pass compares
+    /// them.
     pub too_new: u64,
-    /// Items that differed and were repaired by the version rule.
+    /// The number of items that differed between regions and were repaired by comparing their versions.
     pub repaired: u64,
-    /// Items that differ and wait for the operator.
+    /// The number of items that differ between regions and need the operator's decision.
     pub undecided: u64,
-    /// Undecided items to which the pass applied its [`Resolution`].
+    /// The number of undecided items to which the anti-entropy pass applied the operator's [`Resolution`].
     pub resolved: u64,
+    /// The number of tombstones that the anti-entropy pass removed.
     pub tombstones_dropped: u64,
-    /// Requests to other regions and their responses.
+    /// The total size in bytes of requests to other regions and their responses.
     pub exchanged_bytes: u64,
 }
 
-/// The operator's choice for an undecided item. It applies in all regions.
+/// The operator's choice for an item whose difference between regions cannot be decided by version. It applies in all
+/// regions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Resolution {
+    /// Keep the item in all regions.
     Keep,
+    /// Delete the item in all regions.
     Delete,
 }
 
-/// An item that differs between regions in a way that versions cannot decide.
+/// An item that differs between regions, where the versions do not show which state is correct.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UndecidedItem {
     /// A hash of key and version, the same in every region.
     pub id: u64,
+    /// The item's primary key.
     pub key: Key,
-    /// The greatest version in any region.
+    /// The item's highest version in any region.
     pub version: Timestamp,
-    /// The regions that have this version.
+    /// The regions that have the item's highest version.
     pub holders: Vec<RegionId>,
-    /// Whether the holders have different attributes under the same version.
+    /// Whether the regions in `holders` have different attributes under the same version.
     pub contents_differ: bool,
 }
 
-/// The work of a pass between two checkpoints.
+/// The progress of an anti-entropy pass since its previous checkpoint.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Checkpoint {
+    /// Only items whose version timestamp is below this time were compared, in milliseconds since 1970.
     pub watermark_ms: u64,
-    /// `None`: the pass is complete.
+    /// The position at which the anti-entropy pass continues, or `None` if the pass is complete.
     pub next: Option<Bytes>,
-    /// Without `repaired`, which [`PassChange::Repairing`] reports.
+    /// Statistics since the previous checkpoint. `repaired` is ignored, because [`PassChange::Repairing`] reports
+    /// repairs.
     pub counts: PassCounts,
+    /// The items found since the previous checkpoint that need the operator's decision.
     pub undecided: Vec<UndecidedItem>,
 }
 
-/// A change of one table's passes. It has no effect unless its numbers match the table's state.
+/// A change to one table's anti-entropy passes. It is ignored unless its `number` and `step` match the table's state.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PassChange {
-    /// Starts pass [`TablePasses::next_number`], in place of a running one.
+    /// Starts the anti-entropy pass numbered [`TablePasses::next_number`], replacing any running pass.
     Start {
+        /// The number of the new anti-entropy pass.
         number: u64,
+        /// The operator's choice for differences that item versions cannot decide. With `None`, they are only reported.
         resolution: Option<Resolution>,
     },
-    /// Saved before items are repaired, so that a crash cannot hide that they differed.
+    /// Records the number of differing items before they are repaired, so that a crash cannot hide that they differed.
     Repairing {
+        /// The number of the running anti-entropy pass.
         number: u64,
+        /// The expected [`Pass::step`].
         step: u64,
+        /// The number of items about to be repaired.
         count: u64,
     },
+    /// Saves a checkpoint of the running anti-entropy pass.
     Advance {
+        /// The number of the running anti-entropy pass.
         number: u64,
+        /// The expected [`Pass::step`].
         step: u64,
+        /// The progress since the previous checkpoint.
         checkpoint: Checkpoint,
     },
+    /// Records a failed attempt to continue the anti-entropy pass. The pass keeps running.
     Fail {
+        /// The number of the running anti-entropy pass.
         number: u64,
+        /// The expected [`Pass::step`].
         step: u64,
+        /// The error message. Only its first 500 characters are stored.
         problem: String,
     },
-    /// These undecided items do not differ any more.
+    /// Removes items from the lists of undecided differences, because they no longer differ between regions.
     Forget {
+        /// The [`UndecidedItem::id`]s of the items.
         ids: Vec<u64>,
     },
 }
 
 impl UndecidedItem {
-    /// About how many bytes it takes in the catalog.
+    /// Returns the approximate size of this entry in the catalog, in bytes.
     pub fn bytes(&self) -> usize {
         32 + self.key.hash.size() + self.key.range.as_ref().map_or(0, KeyPart::size) + 5 * self.holders.len()
     }
 }
 
 impl Pass {
-    /// The share of all tokens that was compared, from 0 to 1.
-    pub fn share_done(&self) -> f64 {
+    /// Returns the fraction of the token range that the anti-entropy pass has compared, from 0 to 1.
+    pub fn fraction_done(&self) -> f64 {
         self.position.first_chunk().map_or(0.0, |token| u64::from_be_bytes(*token) as f64 / u64::MAX as f64)
     }
 
@@ -160,22 +197,23 @@ impl Pass {
 }
 
 impl TablePasses {
+    /// Returns the number that the table's next anti-entropy pass must have.
     pub fn next_number(&self) -> u64 {
         self.passes().map(|pass| pass.number).max().unwrap_or(0) + 1
     }
 
-    /// How many items are known to wait for the operator.
+    /// Returns the number of items that are known to need the operator's decision.
     pub fn undecided_count(&self) -> u64 {
         let counted = self.passes().map(|pass| pass.counts.undecided).max().unwrap_or(0);
         counted.max(self.undecided().len() as u64)
     }
 
-    /// The listed ones among them, by id.
+    /// Returns the undecided items that the running or the last completed anti-entropy pass lists, by id.
     pub fn undecided(&self) -> BTreeMap<u64, &UndecidedItem> {
         self.passes().flat_map(|pass| &pass.undecided).map(|item| (item.id, item)).collect()
     }
 
-    /// For how long the running pass has made no progress; 0 if none is running.
+    /// Returns the milliseconds since the running anti-entropy pass last made progress, or 0 if no pass is running.
     pub fn stalled_ms(&self, now_ms: u64) -> u64 {
         self.running.as_ref().map_or(0, |_| now_ms.saturating_sub(self.progress_ms))
     }
@@ -189,7 +227,7 @@ impl TablePasses {
     }
 
     /// Returns the number of new differences, or `None` if the change is out of date.
-    fn apply(&mut self, change: PassChange, replicas_version: u64, room: usize, at: &Stamp) -> Option<u64> {
+    fn apply(&mut self, change: PassChange, replicas_version: u64, free_bytes: usize, at: &Stamp) -> Option<u64> {
         match change {
             PassChange::Start { number, resolution } => {
                 if number != self.next_number() {
@@ -202,7 +240,7 @@ impl TablePasses {
                 Some(0)
             }
             PassChange::Repairing { number, step, count } => {
-                // A retry finds those of the same items that are not repaired yet.
+                // A retry reports the items that are not yet repaired a second time, so count only the increase.
                 let pass = self.running_at(number, step)?;
                 let new = count.saturating_sub(pass.repairing);
                 pass.repairing += new;
@@ -211,7 +249,7 @@ impl TablePasses {
             PassChange::Advance { number, step, checkpoint } => {
                 let found = checkpoint.counts.undecided + checkpoint.counts.resolved;
                 let is_complete = checkpoint.next.is_none();
-                advance(self.running_at(number, step)?, checkpoint, room);
+                advance(self.running_at(number, step)?, checkpoint, free_bytes);
                 self.progress_ms = at.now_ms;
                 if is_complete {
                     self.finished = self.running.take();
@@ -235,12 +273,13 @@ impl TablePasses {
     }
 }
 
-/// `room`: the bytes that all lists together may still grow by.
-fn advance(pass: &mut Pass, Checkpoint { watermark_ms, next, counts, undecided }: Checkpoint, room: usize) {
-    let mut room = room.min(LISTED_BYTES_MAX.saturating_sub(pass.listed_bytes()));
+/// Adds a checkpoint to an anti-entropy pass. `free_bytes` is the remaining size budget for the undecided items of all
+/// passes.
+fn advance(pass: &mut Pass, Checkpoint { watermark_ms, next, counts, undecided }: Checkpoint, free_bytes: usize) {
+    let mut free_bytes = free_bytes.min(LISTED_BYTES_MAX.saturating_sub(pass.listed_bytes()));
     for item in undecided {
-        let Some(left) = room.checked_sub(item.bytes()) else { break };
-        room = left;
+        let Some(left) = free_bytes.checked_sub(item.bytes()) else { break };
+        free_bytes = left;
         pass.undecided.push(item);
     }
     let sum = &mut pass.counts;
@@ -256,18 +295,20 @@ fn advance(pass: &mut Pass, Checkpoint { watermark_ms, next, counts, undecided }
 }
 
 impl PassChange {
+    /// Wraps this change in a catalog [`Change`] for the given table.
     pub fn of(self, table: TableId) -> Change {
         Change::GlobalTable(Box::new(GlobalTableChange::AntiEntropy { table, change: self }))
     }
 
-    pub(crate) fn make(self, catalog: &mut Catalog, table: TableId, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, table: TableId, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         let Some(global) = catalog.regions().table(table).filter(|_| is_replicated(catalog, table)) else {
             return Err(CatalogRefusal::Invalid("The table has no replica in another region".to_owned()));
         };
         let (replicas_version, all) = (global.version(), &mut catalog.anti_entropy);
         let listed: usize = all.tables.values().flat_map(|passes| passes.passes()).map(Pass::listed_bytes).sum();
         let mut passes = all.tables.get(&table).map(|passes| TablePasses::clone(passes)).unwrap_or_default();
-        // A repeated `Repairing` changes nothing, but its sender must learn that it still runs the pass.
+        // A repeated `Repairing` changes nothing, but must return `Done` so that its sender knows it still owns the
+        // anti-entropy pass.
         let is_fence = matches!(self, PassChange::Repairing { .. });
         let Some(found) = passes.apply(self, replicas_version, ALL_LISTED_BYTES_MAX.saturating_sub(listed), at) else {
             return Ok(Outcome::Unchanged);
@@ -281,16 +322,20 @@ impl PassChange {
     }
 }
 
-/// Whether the table exchanges writes with another region, and so needs passes.
+/// Returns whether the table exchanges writes with another region and therefore needs anti-entropy passes.
 pub fn is_replicated(catalog: &Catalog, table: TableId) -> bool {
     let global = catalog.regions().own().zip(catalog.regions().table(table));
     global.is_some_and(|(own, global)| global.partners(own).next().is_some())
 }
 
-/// Refuses to let the replica in `leaving` go while that would decide undecided items: the remaining regions then copy
-/// all their items to each other, which keeps every one. Never refuses before [`ANTI_ENTROPY_FORMAT`], which has the
-/// first passes.
-pub(crate) fn check_departure(catalog: &Catalog, table: TableId, leaving: RegionId) -> Result<(), CatalogRefusal> {
+/// Refuses to remove the replica in region `leaving` while differences between regions await the operator's decision.
+/// After a removal, the remaining regions copy all their items to each other, which would implicitly keep every such
+/// item. Never refuses before [`ANTI_ENTROPY_FORMAT`], because no anti-entropy passes exist then.
+pub(crate) fn check_replica_removal(
+    catalog: &Catalog,
+    table: TableId,
+    leaving: RegionId,
+) -> Result<(), CatalogRefusal> {
     let (Some(passes), Some(global), Some(description)) =
         (catalog.anti_entropy.tables.get(&table), catalog.regions().table(table), catalog.table_by_id(table))
     else {
@@ -300,7 +345,8 @@ pub(crate) fn check_departure(catalog: &Catalog, table: TableId, leaving: Region
         **region != leaving && matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Active)
     });
     let only_there = passes.undecided().into_values().filter(|item| item.holders == [leaving]).count() as u64;
-    // Resolving needs all regions, so a refusal would make it impossible to remove a dead one.
+    // Allow the removal if the anti-entropy pass is failing. Resolving differences needs all regions, so a dead region
+    // could otherwise never be removed.
     let is_stalled = passes.running.as_ref().is_some_and(|pass| pass.problem.is_some());
     if only_there == passes.undecided_count() || staying.count() < 2 || is_stalled {
         return Ok(());
@@ -313,8 +359,8 @@ pub(crate) fn check_departure(catalog: &Catalog, table: TableId, leaving: Region
     )))
 }
 
-/// Forgets the passes of tables that were deleted or have no other replica any more.
-pub(crate) fn go_on(catalog: &mut Catalog) {
+/// Removes the anti-entropy passes of tables that were deleted or no longer have a replica in another region.
+pub(crate) fn reconcile(catalog: &mut Catalog) {
     let mut tables = std::mem::take(&mut catalog.anti_entropy.tables);
     tables.retain(|table, _| is_replicated(catalog, *table));
     catalog.anti_entropy.tables = tables;

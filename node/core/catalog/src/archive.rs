@@ -1,8 +1,9 @@
-//! What the cluster has in its archive, and what it does with it: `docs/backups.md`.
+//! The catalog's metadata for the archive: backups, point-in-time recovery and restores (`docs/backups.md`).
 //!
-//! All is kept in *chains*. A chain is one copy of a table's items with the changes from then on, so it has the table at every moment from
-//! its beginning to its end. A backup names one moment of a chain; point-in-time recovery is a row of chains that overlap. A chain goes as a
-//! whole, when nothing needs it.
+//! Archived data is organised in *chains*. A chain is a base snapshot of a table's items plus all later changes, so it
+//! can restore the table to any time between the chain's start and end. A backup refers to one point in time of a
+//! chain. Point-in-time recovery uses a sequence of overlapping chains. A chain is deleted as a whole once it is no
+//! longer needed.
 
 mod backup;
 mod chain;
@@ -13,12 +14,12 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 
-pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, LAST_BACKUP_ATTEMPTS_MAX, Moment};
+pub use backup::{BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, LAST_BACKUP_ATTEMPTS_MAX, PointInTime};
 pub use chain::{Chain, ChainChange, ChainId, ChainState, RECOVERED, WrappedKey};
 pub use change::{ArchiveChange, ArchiveRefusal};
-pub(crate) use change::{go_on, recovered};
+pub(crate) use change::{break_chains_after_recovery, reconcile};
 pub use clocks::{
-    ClockChange, Clocks, JUMP_TOLERANCE_MS, RetentionClock, SKEW_TOLERANCE_MS, Skew, chain_begun_by, is_new_skew,
+    ClockChange, Clocks, JUMP_TOLERANCE_MS, RetentionClock, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew,
 };
 pub use restore::{RESTORES_MAX, Restore, RestoreChange, RestoreProgress, RestoreSource, restored_spec};
 pub use schedule::{Schedule, is_backup_due};
@@ -31,96 +32,111 @@ use std::{
     sync::Arc,
 };
 
+/// One day in milliseconds.
 pub const DAY_MS: u64 = 86_400_000;
-/// The longest recovery period, and for how long the backup of a deleted table is kept. Source: AWS API reference.
+/// The longest point-in-time recovery period in days, which is also the retention of a deleted table's backup. Source:
+/// AWS API reference.
 pub const RECOVERY_DAYS_MAX: u8 = 35;
-/// The first cluster format with the lease, the protection from wrong clocks, and policies that outlive their tables.
+/// The first cluster format version that has the archive's writer lease, protection against wrong clocks, and resource
+/// policies that outlive their tables.
 pub const SAFEGUARDS_FORMAT: u32 = 5;
-/// The first cluster format in which a longer `keep_ms` applies to existing backups, and in which the last backup of a
-/// deleted table is never given up.
+/// The first cluster format in which a longer retention (`retention_ms`) applies to existing backups, and in which the
+/// final backup of a deleted table is retried without limit.
 const KEEP_BACKUPS_FORMAT: u32 = 6;
 
-/// The times to which a table can be restored, in milliseconds since 1970.
+/// The range of times to which point-in-time recovery can restore a table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Window {
+    /// The configured recovery period, in days.
     pub days: u8,
+    /// The earliest restorable time, in milliseconds since 1970.
     pub earliest_ms: u64,
-    /// All changes up to then are in the archive. A later time, up to now, is restored as soon as they are.
+    /// The time up to which all changes are archived, in milliseconds since 1970. A restore to a later time, up to now,
+    /// waits until those changes are archived.
     pub latest_ms: u64,
 }
 
-/// The catalog's part of the archive.
+/// The catalog's record of the archive's contents: chains, backups, restores and schedules.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Inventory {
-    /// A random number that also stands in the archive: by it a node knows that it has the same one as the others.
+    /// A random id that is also stored in the archive. Nodes compare the two to verify that they all use the same
+    /// archive.
     pub claim: Option<u128>,
+    /// The most recently assigned backup chain id.
     pub last_chain: ChainId,
+    /// All backup chains, including dropped chains whose files are not yet deleted.
     pub chains: BTreeMap<(TableId, ChainId), Arc<Chain>>,
-    /// The recovery period of each table with point-in-time recovery.
+    /// The recovery period in days of each table that has point-in-time recovery enabled.
     pub recovery_days: BTreeMap<TableId, u8>,
+    /// All backups by id, including deleted backups whose manifest still exists.
     pub backups: BTreeMap<JobId, Arc<Backup>>,
-    /// By the table that is made: those that run, and the latest that failed.
+    /// Running and recently failed restores, by the id of the target table.
     pub restores: BTreeMap<TableId, Arc<Restore>>,
-    /// By the name of the table, which may be deleted and made again.
+    /// Backup schedules by table name, so that a schedule survives when its table is deleted and created again.
     pub schedules: BTreeMap<String, Schedule>,
 }
 
 impl Inventory {
-    /// The chains of a table, the oldest first.
+    /// Returns the backup chains of a table, oldest first.
     pub fn chains_of(&self, table: TableId) -> impl DoubleEndedIterator<Item = &Arc<Chain>> + Clone {
         self.chains.range((table, ChainId(0))..=(table, ChainId(u64::MAX))).map(|(_, chain)| chain)
     }
 
+    /// Returns the table's backup chain with the given id.
     pub fn chain(&self, table: TableId, id: ChainId) -> Option<&Arc<Chain>> {
         self.chains.get(&(table, id))
     }
 
-    /// The chains whose files are needed.
+    /// Returns the backup chains that have not been dropped, whose files must be kept.
     pub fn kept_chains(&self) -> impl Iterator<Item = &Arc<Chain>> {
         self.chains.values().filter(|chain| !matches!(chain.state, ChainState::Dropped { .. }))
     }
 
-    /// Whether the archive has, or is getting, files that are needed.
+    /// Returns whether the archive contains, or is about to receive, files that must be kept.
     pub fn has_files(&self) -> bool {
         self.kept_chains().next().is_some()
     }
 
-    /// Whether changes of the table are still to be stored, so that its partitions must not be closed.
-    pub fn is_writing(&self, table: TableId) -> bool {
-        self.chains_of(table).any(|chain| chain.is_written())
+    /// Returns whether the table's changes are still being archived. If so, its partitions must not be closed.
+    pub fn has_active_chain(&self, table: TableId) -> bool {
+        self.chains_of(table).any(|chain| chain.is_active())
     }
 
-    /// A backup that was not deleted.
+    /// Returns the backup with the given id, unless it was deleted.
     pub fn backup(&self, id: JobId) -> Option<&Arc<Backup>> {
         self.backups.get(&id).filter(|backup| backup.state != BackupState::Deleted)
     }
 
-    /// The restore that makes this table, while it runs.
+    /// Returns the running restore whose target is the given table.
     pub fn restore(&self, table: TableId) -> Option<&Arc<Restore>> {
         self.restores.get(&table).filter(|restore| restore.failure.is_none())
     }
 
-    /// The chains that together have the table at every moment until now, the oldest first. Empty without point-in-time recovery.
+    /// Returns the backup chains that together cover the table's history without a gap until now, oldest first. Empty
+    /// if point-in-time recovery is disabled.
     fn window(&self, table: TableId) -> Vec<&Arc<Chain>> {
-        let begun = self.chains_of(table).filter(|chain| chain.is_continuous && chain.state != ChainState::Beginning);
-        let mut unbroken: Vec<_> = begun.rev().take_while(|chain| chain.failure.is_none()).collect();
+        let started = self.chains_of(table).filter(|chain| chain.is_continuous && chain.state != ChainState::Starting);
+        let mut unbroken: Vec<_> = started.rev().take_while(|chain| chain.failure.is_none()).collect();
         unbroken.reverse();
         unbroken
     }
 
-    /// `EarliestRestorableDateTime`, in milliseconds since 1970. `None`: point-in-time recovery is off, or has not begun yet.
+    /// Returns `EarliestRestorableDateTime` in milliseconds since 1970, or `None` if point-in-time recovery is disabled
+    /// or has not started yet.
     pub fn earliest_ms(&self, table: TableId, now_ms: u64) -> Option<u64> {
         Some(self.window(table).first()?.from_ms.max(self.period_from_ms(table, now_ms)?))
     }
 
-    /// Whether times before [`earliest_ms`](Inventory::earliest_ms) were once restorable. The start of the window moves
-    /// when a chain breaks, and with the clock once the recovery period is full.
+    /// Returns whether times before [`earliest_ms`](Inventory::earliest_ms) were once restorable. The start of the
+    /// recovery window moves when a backup chain fails, and advances with the clock once the window spans the whole
+    /// recovery period.
     pub fn has_window_start_moved(&self, table: TableId, now_ms: u64) -> bool {
         let has_broken_chain = self.chains_of(table).any(|chain| chain.is_continuous && chain.failure.is_some());
         has_broken_chain || self.earliest_ms(table, 0) != self.earliest_ms(table, now_ms)
     }
 
-    /// Whether point-in-time recovery is on, but has no time to restore until its next chain has begun.
+    /// Returns whether point-in-time recovery is enabled but cannot restore any time until its next backup chain has
+    /// started.
     pub fn is_recovery_starting(&self, table: TableId) -> bool {
         self.recovery_days.contains_key(&table) && self.window(table).is_empty()
     }
@@ -129,34 +145,37 @@ impl Inventory {
         self.recovery_days.get(&table).map(|days| now_ms.saturating_sub(u64::from(*days) * DAY_MS))
     }
 
-    /// The chain from which the table is restored to that moment: the latest that has it, and if possible one whose copy is whole.
+    /// Returns the backup chain from which to restore the table to `at_ms`: the latest chain that covers that time,
+    /// preferring those with a complete base snapshot.
     pub fn chain_at(&self, table: TableId, at_ms: u64) -> Option<&Arc<Chain>> {
-        self.window(table).into_iter().filter(|chain| chain.has(at_ms)).max_by_key(|chain| chain.is_copied())
+        self.window(table).into_iter().filter(|chain| chain.covers(at_ms)).max_by_key(|chain| chain.has_base_snapshot())
     }
 
-    /// The chains that have the changes behind `after_ms` and up to `up_to_ms`, each with the end of its share of that time.
+    /// Returns the backup chains that hold the changes after `after_ms` and up to `up_to_ms`, each with the time up to
+    /// which it must be read. Returns `None` if the range is not fully covered.
     pub fn chains_between(&self, table: TableId, after_ms: u64, up_to_ms: u64) -> Option<Vec<(ChainId, u64)>> {
-        let mut shares = Vec::new();
+        let mut segments = Vec::new();
         let mut from_ms = after_ms;
         for chain in self.window(table) {
-            if chain.has(from_ms) && chain.has(from_ms.saturating_add(1).min(up_to_ms)) {
+            if chain.covers(from_ms) && chain.covers(from_ms.saturating_add(1).min(up_to_ms)) {
                 from_ms = chain.until_ms().map_or(up_to_ms, |until_ms| until_ms.min(up_to_ms));
-                shares.push((chain.id, from_ms));
+                segments.push((chain.id, from_ms));
                 if from_ms == up_to_ms {
-                    return Some(shares);
+                    return Some(segments);
                 }
             }
         }
         None
     }
 
-    /// Whether point-in-time recovery needs the chain's further changes: until a later one has its copy.
+    /// Returns whether point-in-time recovery still needs this backup chain to record changes. That is the case until a
+    /// later chain has a complete base snapshot.
     pub fn is_current(&self, chain: &Chain) -> bool {
-        let takes_over = |later: &Arc<Chain>| later.id > chain.id && later.is_continuous && later.is_copied();
-        chain.is_continuous && chain.is_written() && !self.chains_of(chain.table).any(takes_over)
+        let takes_over = |later: &Arc<Chain>| later.id > chain.id && later.is_continuous && later.has_base_snapshot();
+        chain.is_continuous && chain.is_active() && !self.chains_of(chain.table).any(takes_over)
     }
 
-    /// The backups of a chain, deleted ones too.
+    /// Returns the backups that refer to a chain, including deleted backups.
     pub fn backups_of(&self, chain: ChainId) -> impl Iterator<Item = &Arc<Backup>> {
         self.backups.values().filter(move |backup| backup.chain == chain)
     }
@@ -166,15 +185,16 @@ impl Inventory {
     }
 }
 
-/// The chains whose files somebody needs at that time.
+/// Returns the chains whose files a backup, restore, export or point-in-time recovery needs at `now_ms`.
 pub fn needed_chains(catalog: &Catalog, now_ms: u64) -> BTreeSet<ChainId> {
-    let mut needed = chains_read_by_time(catalog, now_ms);
+    let mut needed = chains_needed_for_time_reads(catalog, now_ms);
     needed.extend(catalog.archive.backups.values().filter(|backup| backup.is_kept()).map(|backup| backup.chain));
     needed
 }
 
-/// The chains that are needed for other moments than those of backups: such a one ends only when all of its changes are stored.
-pub fn chains_read_by_time(catalog: &Catalog, now_ms: u64) -> BTreeSet<ChainId> {
+/// Returns the chains that point-in-time recovery, restores to a point in time or exports need. Unlike a chain used
+/// only by backups, such a chain may end only after all its changes are archived.
+pub fn chains_needed_for_time_reads(catalog: &Catalog, now_ms: u64) -> BTreeSet<ChainId> {
     let inventory = &*catalog.archive;
     let is_in_period = |chain: &&Arc<Chain>| {
         let from_ms = inventory.period_from_ms(chain.table, now_ms).filter(|_| chain.is_continuous);

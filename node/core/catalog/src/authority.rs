@@ -1,9 +1,10 @@
-//! The cluster's certificate authority, and how another one takes its place while the cluster serves.
+//! The cluster's certificate authority (CA), and its rotation without downtime.
 //!
-//! That has three steps. Each begins when all nodes and linked regions have taken the one before: so at any time each of them believes
-//! whatever certificate another one shows.
+//! A rotation has three steps. Each step starts only after all nodes and linked regions have completed the previous
+//! one, so at all times each of them trusts any certificate that another presents.
 //!
-//! The authority's key is also what codes are made with that nodes give to clients, such as shard iterators and credentials of functions.
+//! The CA's key is also used to derive the keys that authenticate tokens issued to clients, such as shard iterators and
+//! function credentials.
 
 use crate::{Catalog, Secret};
 use bytes::Bytes;
@@ -12,53 +13,55 @@ use sha2::{Digest, Sha256};
 use stator_item::{NodeId, RegionId};
 use std::{collections::BTreeSet, fmt};
 
-const KEY_BEGINS: &str = "-----BEGIN PRIVATE KEY-----";
-/// For so long codes hold that were made with the former authority. A function works on one event, and a shard iterator is good, for 15
-/// minutes; the clocks of nodes may differ.
-const FORMER_CODES_MS: u64 = 20 * 60 * 1_000;
+const PEM_KEY_HEADER: &str = "-----BEGIN PRIVATE KEY-----";
+/// The time in milliseconds for which client tokens issued under the previous CA stay valid. A function invocation and
+/// a shard iterator each last up to 15 minutes, and the rest is a margin for clock differences between nodes.
+const PREVIOUS_CA_GRACE_MS: u64 = 20 * 60 * 1_000;
 
-/// A new authority takes the place of the cluster's.
+/// A rotation of the cluster's certificate authority (CA) that is in progress.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Renewal {
-    pub step: RenewalStep,
-    /// The new authority, as [`ClusterIdentity::authority`](crate::ClusterIdentity::authority).
+pub struct CaRotation {
+    /// The current step of the rotation.
+    pub step: CaRotationStep,
+    /// The new CA, in the format of [`ClusterIdentity::authority`](crate::ClusterIdentity::authority).
     pub(crate) next: Secret<Bytes>,
-    /// Those that have taken the step.
+    /// The nodes that have completed the current step.
     pub(crate) nodes: BTreeSet<NodeId>,
     pub(crate) regions: BTreeSet<RegionId>,
 }
 
-/// What nodes and linked regions do now.
+/// A step of a CA rotation, which all nodes and linked regions must complete before the next step starts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub enum RenewalStep {
-    /// They believe the new authority beside the former one.
-    Trust,
-    /// Nodes show certificates of the new one.
-    Show,
-    /// They believe the new one alone, which is the cluster's now.
-    Forget,
+pub enum CaRotationStep {
+    /// Nodes and linked regions trust both the old and the new CA.
+    TrustBoth,
+    /// Nodes present certificates signed by the new CA.
+    PresentNew,
+    /// Nodes and linked regions trust only the new CA, which is now the cluster's CA.
+    DistrustOld,
 }
 
-/// The authority that the cluster had before.
+/// The certificate authority that the cluster used before the last rotation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct FormerAuthority {
+pub(crate) struct PreviousCa {
     pub authority: Secret<Bytes>,
-    /// Milliseconds since 1970.
+    /// The time at which this CA was replaced, in milliseconds since 1970.
     pub replaced_ms: u64,
 }
 
-/// Keys for codes of one purpose. Only the cluster's nodes know them.
+/// The keys that authenticate one kind of client token, such as shard iterators. Only the cluster's nodes know them.
 #[derive(Clone)]
 pub struct ClusterKeys {
-    /// Makes new codes.
-    pub own: [u8; 32],
-    /// What these have made holds, too: there are some during a renewal and for a while after it.
+    /// The key used to issue new tokens.
+    pub current: [u8; 32],
+    /// Additional keys whose tokens are accepted. Non-empty during a CA rotation and for a while after it.
     pub others: Vec<[u8; 32]>,
 }
 
 impl ClusterKeys {
+    /// Returns all accepted keys, starting with the current one.
     pub fn all(&self) -> impl Iterator<Item = &[u8; 32]> {
-        [&self.own].into_iter().chain(&self.others)
+        [&self.current].into_iter().chain(&self.others)
     }
 }
 
@@ -68,68 +71,72 @@ impl fmt::Debug for ClusterKeys {
     }
 }
 
-/// Changes of the cluster's authority.
+/// A catalog change that starts or advances a rotation of the cluster's certificate authority (CA).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum AuthorityChange {
-    /// Begins a renewal.
-    Renew {
-        /// As [`ClusterIdentity::authority`](crate::ClusterIdentity::authority).
+pub enum CaChange {
+    /// Starts a CA rotation.
+    Rotate {
+        /// The new CA, in the format of [`ClusterIdentity::authority`](crate::ClusterIdentity::authority).
         next: Secret<Bytes>,
     },
-    /// A node has taken the step of that [`Authorities::version`].
-    TakenByNode { node: NodeId, version: u64 },
-    /// A linked region has heard of the authorities of that version.
-    TakenByRegion { region: RegionId, version: u64 },
+    /// Records that a node has completed the rotation step with the given [`TrustedAuthorities::version`].
+    AckedByNode { node: NodeId, version: u64 },
+    /// Records that a linked region has received the trusted CAs of the given version.
+    AckedByRegion { region: RegionId, version: u64 },
 }
 
-/// Why the authority is not replaced.
+/// The reason why a CA rotation cannot start.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
-pub enum AuthorityRefusal {
-    #[error("some nodes run an older release, which cannot replace its certificate authority: upgrade them first")]
+pub enum CaRefusal {
+    /// Some nodes run a release that does not support CA rotation.
+    #[error("some nodes run an older release that cannot rotate the certificate authority: upgrade them first")]
     OldNodes,
-    #[error("the certificate authority is being replaced already: `stator authority` shows how far that is")]
-    UnderWay,
+    /// Another rotation is in progress.
+    #[error("a CA rotation is already in progress: run `stator ca` to see the progress")]
+    InProgress,
 }
 
-/// The authorities that the cluster's nodes believe: one, or two during a renewal.
+/// A view of the certificate authorities (CAs) that the cluster's nodes trust: normally one, and two during a rotation.
 #[derive(Clone, Copy)]
-pub struct Authorities<'a>(&'a Catalog);
+pub struct TrustedAuthorities<'a>(&'a Catalog);
 
-impl<'a> Authorities<'a> {
-    pub fn of(catalog: &'a Catalog) -> Authorities<'a> {
-        Authorities(catalog)
+impl<'a> TrustedAuthorities<'a> {
+    /// Returns the view of the given catalog.
+    pub fn of(catalog: &'a Catalog) -> TrustedAuthorities<'a> {
+        TrustedAuthorities(catalog)
     }
 
-    /// Rises with each step of each renewal.
+    /// Returns the version of the set of trusted CAs, which increases with every step of every rotation.
     pub fn version(self) -> u64 {
-        self.0.authority_version
+        self.0.ca_version
     }
 
-    /// Their certificates in PEM.
+    /// Returns the concatenated PEM certificates of all trusted CAs.
     pub fn certificates(self) -> String {
-        let next = self.0.renewal.as_ref().filter(|renewal| renewal.step < RenewalStep::Forget);
-        let all = self.own().into_iter().chain(next.map(|renewal| &renewal.next));
-        all.filter_map(|authority| Some(parts(authority)?.0)).collect()
+        let next = self.0.ca_rotation.as_ref().filter(|rotation| rotation.step < CaRotationStep::DistrustOld);
+        let all = self.current().into_iter().chain(next.map(|rotation| &rotation.next));
+        all.filter_map(|authority| Some(split_pem(authority)?.0)).collect()
     }
 
-    /// The one that signs certificates of nodes now: its certificate and its key in PEM. `None`: there is none yet, or it is unreadable.
+    /// Returns the PEM certificate and private key of the CA that currently signs node certificates, or `None` if there
+    /// is no CA yet or it is unreadable.
     pub fn signing(self) -> Option<(&'a str, Secret<&'a str>)> {
-        let next = self.0.renewal.as_ref().filter(|renewal| renewal.step == RenewalStep::Show);
-        let (certificate, key) = parts(next.map(|renewal| &renewal.next).or(self.own())?)?;
+        let next = self.0.ca_rotation.as_ref().filter(|rotation| rotation.step == CaRotationStep::PresentNew);
+        let (certificate, key) = split_pem(next.map(|rotation| &rotation.next).or(self.current())?)?;
         Some((certificate, Secret(key)))
     }
 
-    /// `None`: none is under way.
-    pub fn renewal(self) -> Option<&'a Renewal> {
-        self.0.renewal.as_ref()
+    /// Returns the CA rotation in progress, if any.
+    pub fn rotation(self) -> Option<&'a CaRotation> {
+        self.0.ca_rotation.as_ref()
     }
 
-    /// When the cluster's authority took the place of the former one, in milliseconds since 1970.
-    pub fn renewed_ms(self) -> Option<u64> {
-        self.0.former_authority.as_ref().map(|former| former.replaced_ms)
+    /// Returns the time at which the current CA replaced the previous one, in milliseconds since 1970.
+    pub fn rotated_ms(self) -> Option<u64> {
+        self.0.previous_ca.as_ref().map(|former| former.replaced_ms)
     }
 
-    /// The keys for codes of that purpose. `None`: the cluster is not made yet.
+    /// Derives the keys for client tokens of the given purpose. Returns `None` if the cluster is not initialised yet.
     pub fn keys(self, purpose: &str, now_ms: u64) -> Option<ClusterKeys> {
         let cluster = self.0.identity()?;
         let key = |authority: &Secret<Bytes>| {
@@ -139,35 +146,39 @@ impl<'a> Authorities<'a> {
             hash.update(&authority.0);
             hash.finalize().into()
         };
-        let next = self.0.renewal.as_ref().map(|renewal| &renewal.next).filter(|next| **next != cluster.authority);
-        let is_recent = |former: &&FormerAuthority| now_ms < former.replaced_ms.saturating_add(FORMER_CODES_MS);
-        let former = self.0.former_authority.as_ref().filter(is_recent).map(|former| &former.authority);
-        Some(ClusterKeys { own: key(&cluster.authority), others: next.into_iter().chain(former).map(key).collect() })
+        let next =
+            self.0.ca_rotation.as_ref().map(|rotation| &rotation.next).filter(|next| **next != cluster.authority);
+        let is_recent = |former: &&PreviousCa| now_ms < former.replaced_ms.saturating_add(PREVIOUS_CA_GRACE_MS);
+        let former = self.0.previous_ca.as_ref().filter(is_recent).map(|former| &former.authority);
+        Some(ClusterKeys {
+            current: key(&cluster.authority),
+            others: next.into_iter().chain(former).map(key).collect(),
+        })
     }
 
-    /// The nodes for which a renewal waits.
+    /// Returns the nodes that have not yet completed the current step of the CA rotation.
     pub fn awaited_nodes(self) -> impl Iterator<Item = NodeId> + use<'a> {
-        let awaits = move |renewal: &'a Renewal| {
-            self.0.joined_nodes().map(|node| node.id).filter(|node| !renewal.nodes.contains(node))
+        let awaits = move |rotation: &'a CaRotation| {
+            self.0.joined_nodes().map(|node| node.id).filter(|node| !rotation.nodes.contains(node))
         };
-        self.renewal().into_iter().flat_map(awaits)
+        self.rotation().into_iter().flat_map(awaits)
     }
 
-    /// The linked regions for which it waits.
+    /// Returns the linked regions that have not yet completed the current step of the CA rotation.
     pub fn awaited_regions(self) -> impl Iterator<Item = RegionId> + use<'a> {
-        let awaits = move |renewal: &'a Renewal| {
-            self.0.regions().linked().map(|region| region.id).filter(|region| !renewal.regions.contains(region))
+        let awaits = move |rotation: &'a CaRotation| {
+            self.0.regions().linked().map(|region| region.id).filter(|region| !rotation.regions.contains(region))
         };
-        self.renewal().into_iter().flat_map(awaits)
+        self.rotation().into_iter().flat_map(awaits)
     }
 
-    fn own(self) -> Option<&'a Secret<Bytes>> {
+    fn current(self) -> Option<&'a Secret<Bytes>> {
         self.0.identity().map(|cluster| &cluster.authority)
     }
 }
 
-/// An authority's certificate and its key. Without a key there is a certificate at most.
-fn parts(authority: &Secret<Bytes>) -> Option<(&str, &str)> {
+/// Splits a CA's PEM text into its certificate and its private key. The key is empty if the text contains none.
+fn split_pem(authority: &Secret<Bytes>) -> Option<(&str, &str)> {
     let text = std::str::from_utf8(&authority.0).ok()?;
-    Some(text.split_at(text.find(KEY_BEGINS).unwrap_or(text.len())))
+    Some(text.split_at(text.find(PEM_KEY_HEADER).unwrap_or(text.len())))
 }

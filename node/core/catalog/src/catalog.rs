@@ -1,8 +1,8 @@
-//! The catalog's state and its look-ups. Only [`step`](Catalog::step) changes the state.
+//! The catalog's state and its lookup methods. Only [`step`](Catalog::step) changes the state.
 
 use crate::{
     acceleration::{Acceleration, DaxResources},
-    authority::{FormerAuthority, Renewal},
+    authority::{CaRotation, PreviousCa},
     change::{ChangeId, Outcome},
     cluster::{AccessKeys, ClusterIdentity, JoinToken, JoinTokenHash, NodeDescription, NodeState},
     function::Functions,
@@ -24,174 +24,190 @@ use std::{
     sync::Arc,
 };
 
-/// The last id that was given out of each kind. Ids only grow, so none is used twice.
+/// The last assigned id of each kind. Ids only increase, so none is reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LastIds {
     pub node: NodeId,
     pub table: TableId,
     pub partition: PartitionId,
     pub replica: ReplicaId,
-    /// Shared by scalable targets, policies and activities.
+    /// The last id of a scalable target, scaling policy or scaling activity. These share one counter.
     pub scaling: u64,
     pub function: u64,
-    /// The revision of a resource policy.
+    /// The last assigned revision of a resource policy.
     pub resource_policy: u64,
 }
 
 /// A deleted table whose streams can still be read. Its partitions hold only their change logs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeletedTable {
+    /// The table's last description.
     pub description: Arc<TableDescription>,
-    /// Milliseconds since 1970.
+    /// The time of the deletion, in milliseconds since 1970.
     pub deleted_ms: u64,
 }
 
-/// The cluster's metadata. Cloning shares the descriptions.
+/// The cluster's metadata. Clones share the table and partition descriptions through `Arc`.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Catalog {
-    /// Grows with every change that was made.
+    /// A counter that increases with every change applied to the catalog.
     pub(crate) revision: u64,
-    /// The newest format of stored and sent data that all nodes can read. Never falls.
+    /// The newest format of stored and transmitted data that all nodes can read. Never decreases.
     pub(crate) format: u32,
     pub(crate) identity: Option<ClusterIdentity>,
     pub(crate) last_ids: LastIds,
     pub(crate) nodes: BTreeMap<NodeId, NodeDescription>,
     pub(crate) join_tokens: BTreeMap<JoinTokenHash, JoinToken>,
     pub(crate) tables: BTreeMap<TableId, Arc<TableDescription>>,
-    /// By the id of the table or global index.
+    /// Contributor Insights settings, by the id of the table or global index.
     pub(crate) insights: BTreeMap<TableId, ContributorInsights>,
     pub(crate) resource_policies: ResourcePolicies,
-    /// When each table last became on-demand, in milliseconds since 1970, the oldest time first. That may be done only a few times a day.
+    /// The times at which each table recently switched to on-demand billing, in milliseconds since 1970, oldest first.
+    /// Only a few switches per day are allowed.
     pub(crate) on_demand_switches: BTreeMap<TableId, Vec<u64>>,
     pub(crate) scalable_targets: BTreeMap<ScalableDimension, ScalableTarget>,
     pub(crate) partitions: BTreeMap<PartitionId, Arc<PartitionDescription>>,
     pub(crate) plans: BTreeMap<PartitionId, MembershipPlan>,
     pub(crate) lost_replicas: BTreeSet<ReplicaId>,
     pub(crate) access_keys: AccessKeys,
-    /// Outcomes of the latest [`Change::Once`](crate::Change::Once), the oldest first.
+    /// The outcomes of recent [`Change::Once`](crate::Change::Once) changes, oldest first, for deduplicating retries.
     pub(crate) recent_outcomes: VecDeque<(ChangeId, Outcome)>,
     /// Deleted tables whose streams can still be read.
     pub deleted_tables: BTreeMap<TableId, DeletedTable>,
     pub(crate) functions: Functions,
-    /// The description that `$LATEST` had when the last version was published, if that version got another one.
+    /// The description that `$LATEST` had when a Lambda function's last version was published. Stored only if that
+    /// version was given a different description.
     pub(crate) latest_descriptions: BTreeMap<crate::FunctionId, String>,
     pub(crate) mappings: Mappings,
-    /// Clusters that this one is linked with.
+    /// The other clusters (regions) that this cluster is linked with.
     pub(crate) regions: BTreeMap<RegionId, LinkedRegion>,
-    /// With which other clusters may be linked.
+    /// The tokens that allow other clusters to link with this one, by their hash.
     pub(crate) region_tokens: BTreeMap<RegionTokenHash, RegionToken>,
     pub(crate) unlinked_regions: BTreeMap<RegionId, UnlinkedRegion>,
-    /// What belongs to tables with replicas in other regions.
+    /// The replication metadata of global tables, which are tables with replicas in other regions.
     pub(crate) global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
-    /// Settings of other regions that global tables have taken over, in which version.
-    pub(crate) settings_taken: BTreeMap<TableId, SettingVersions>,
-    /// This region's overrides, as its global tables last applied them. Written from format 6 on.
+    /// For each global table, the versions of the settings that it has adopted from other regions.
+    pub(crate) adopted_settings: BTreeMap<TableId, SettingVersions>,
+    /// For each global table, this region's overrides of the shared settings, as last applied. Stored since cluster
+    /// format 6.
     pub(crate) applied_overrides: BTreeMap<TableId, ReplicaSettings>,
-    /// Global tables whose replica here may be taken out of its group.
+    /// Global tables whose replica in this region may be removed from its replication group.
     pub(crate) disassociable: BTreeSet<TableId>,
-    /// Global tables whose replica here is being deleted and never was ACTIVE.
+    /// Global tables whose replica in this region is being deleted without ever having been ACTIVE.
     pub(crate) cancelled_replicas: BTreeSet<TableId>,
-    /// This region's replicas of groups that have no table here any more, or got none; the latest last. So that other regions hear of it, and
-    /// old news does not make the table again.
+    /// This region's replica records for replication groups whose local table was deleted or never created, oldest
+    /// first. They are kept so that other regions learn of the removal, and so that a stale update does not recreate
+    /// the table.
     pub(crate) former_replicas: VecDeque<(u128, TableReplica)>,
-    /// Passes that compare global tables between regions.
+    /// The state of the anti-entropy passes, which compare global tables between regions.
     pub anti_entropy: crate::anti_entropy::AntiEntropy,
-    /// Of the authorities that nodes believe. Rises with each step of a renewal.
-    pub(crate) authority_version: u64,
-    pub(crate) renewal: Option<Renewal>,
-    pub(crate) former_authority: Option<FormerAuthority>,
-    /// Tables without the default settings.
+    /// The version of the set of trusted certificate authorities (CAs). Increases with each step of a CA rotation.
+    pub(crate) ca_version: u64,
+    pub(crate) ca_rotation: Option<CaRotation>,
+    pub(crate) previous_ca: Option<PreviousCa>,
+    /// The accelerator settings of tables that do not use the defaults.
     pub(crate) accelerations: BTreeMap<TableId, Acceleration>,
-    /// Nodes that store nothing.
+    /// Cache-only nodes, which store no replicas.
     pub(crate) accelerators: BTreeSet<NodeId>,
     pub(crate) dax: DaxResources,
-    /// Nodes that are removed as soon as they have no replicas.
+    /// Nodes that are being decommissioned. Each is removed as soon as it has no replicas.
     pub(crate) leaving: BTreeSet<NodeId>,
-    /// The latest last.
+    /// Past recoveries from a lost majority (`stator recover`), oldest first.
     pub(crate) recoveries: Vec<crate::Recovery>,
-    /// Backups, point-in-time recovery and restores.
+    /// The metadata of backups, point-in-time recovery and restores.
     pub archive: Arc<crate::archive::Inventory>,
+    /// The state that protects the archive from wrong clocks.
     pub archive_clocks: crate::archive::Clocks,
-    /// The random id of each node's running process. The archive's lease lists the ids that may write.
+    /// The random id of each node's running process. The backup archive's lease file lists the ids that may write to
+    /// the archive.
     pub archive_sessions: BTreeMap<NodeId, u64>,
-    /// Tables that wait for the items of a restore or an import.
+    /// Tables that a restore or an import is still loading with items.
     pub(crate) loading: BTreeSet<TableId>,
+    /// Running and finished table exports.
     pub exports: crate::export::Exports,
+    /// Running and finished table imports.
     pub imports: crate::import::Jobs<crate::import::TableParameters>,
+    /// Running and finished bulk operations.
     pub bulk_operations: crate::import::Jobs<crate::import::bulk::BulkSettings>,
-    /// Clients' tables by name. Derived from `tables`.
+    /// The ids of user tables by name. Derived from `tables`.
     pub(crate) table_ids: BTreeMap<String, TableId>,
-    /// Derived from `partitions`.
+    /// The map from tokens to partitions. Derived from `partitions`.
     pub(crate) routing: Routing,
-    /// System tables by name. Derived from `tables`.
+    /// The ids of system tables by name. Derived from `tables`.
     pub(crate) system_table_ids: BTreeMap<String, TableId>,
-    /// The table of each global index. Derived from `tables`.
+    /// The id of the base table of each global index. Derived from `tables`.
     pub(crate) index_owners: BTreeMap<TableId, TableId>,
 }
 
 impl Catalog {
-    /// Grows with every change that was made.
+    /// Returns the catalog's revision, which increases with every applied change.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The newest format of stored and sent data that every node of the cluster can read. Features that need a newer one are refused.
+    /// Returns the newest format of stored and transmitted data that every node can read. Features that need a newer
+    /// format are refused.
     pub fn format(&self) -> u32 {
         self.format
     }
 
-    /// `None` before the cluster's first start is over.
+    /// Returns the cluster's identity, or `None` until the cluster has been bootstrapped.
     pub fn identity(&self) -> Option<&ClusterIdentity> {
         self.identity.as_ref()
     }
 
-    /// This cluster among others.
+    /// Returns a view of this cluster's region and the regions linked with it.
     pub fn regions(&self) -> Regions<'_> {
         Regions(self)
     }
 
-    /// A client's table, whatever its status. System tables are not found by name.
+    /// Returns the user table with the given name, in any status. Never returns a system table.
     pub fn table(&self, name: &str) -> Option<&Arc<TableDescription>> {
         self.table_ids.get(name).and_then(|id| self.tables.get(id))
     }
 
-    /// `None` until the system table is first needed.
+    /// Returns a system table's description, or `None` if it does not exist yet. System tables are created on first
+    /// use.
     pub fn system_table(&self, table: SystemTable) -> Option<&Arc<TableDescription>> {
         self.system_table_ids.get(table.name()).and_then(|id| self.tables.get(id))
     }
 
+    /// Returns all Lambda functions.
     pub fn functions(&self) -> &Functions {
         &self.functions
     }
 
-    /// Event source mappings.
+    /// Returns all event source mappings.
     pub fn mappings(&self) -> &Mappings {
         &self.mappings
     }
 
+    /// Returns all access keys.
     pub fn access_keys(&self) -> &AccessKeys {
         &self.access_keys
     }
 
+    /// Returns the resource policies of all tables and streams.
     pub fn resource_policies(&self) -> &ResourcePolicies {
         &self.resource_policies
     }
 
+    /// Returns the user or system table with the given id.
     pub fn table_by_id(&self, id: TableId) -> Option<&Arc<TableDescription>> {
         self.tables.get(&id)
     }
 
-    /// The table of that id, or the table that has the global index of that id.
+    /// Returns the table with the given id, or the base table if the id belongs to a global index.
     pub fn owning_table(&self, id: TableId) -> Option<&Arc<TableDescription>> {
         self.tables.get(self.index_owners.get(&id).unwrap_or(&id))
     }
 
-    /// All tables, in the order of their ids.
+    /// Returns all tables, ordered by id.
     pub fn tables(&self) -> impl ExactSizeIterator<Item = &Arc<TableDescription>> {
         self.tables.values()
     }
 
-    /// Names of clients' tables in order, those after `after`.
+    /// Returns the names of user tables in ascending order, starting after the name `after`.
     pub fn table_names<'a>(&'a self, after: Option<&str>) -> impl Iterator<Item = &'a str> + use<'a> {
         let from = match after {
             Some(name) => Bound::Excluded(name.to_owned()),
@@ -200,15 +216,15 @@ impl Catalog {
         self.table_ids.range((from, Bound::Unbounded)).map(|(name, _)| name.as_str())
     }
 
-    /// All streams that can be read at that time, with their tables. Some of these may be deleted.
+    /// Returns all streams that are readable at `now_ms`, each with its table. Includes streams of deleted tables.
     pub fn streams(&self, now_ms: u64) -> impl Iterator<Item = (&Arc<TableDescription>, &StreamDescription)> {
         let deleted = self.deleted_tables.values().map(|table| &table.description);
         let all = self.tables.values().chain(deleted);
         let streams = all.flat_map(|table| table.streams.iter().map(move |stream| (table, stream)));
-        streams.filter(move |(_, stream)| !stream.is_over(now_ms))
+        streams.filter(move |(_, stream)| !stream.is_expired(now_ms))
     }
 
-    /// A stream, by the name of its table, which may be deleted.
+    /// Returns a readable stream by table name and stream label. The table may have been deleted.
     pub fn stream(
         &self,
         table: &str,
@@ -220,7 +236,7 @@ impl Catalog {
         self.streams(now_ms).find(is_it)
     }
 
-    /// A stream, by the id of its table, which may be deleted.
+    /// Returns a readable stream by table id and stream label. The table may have been deleted.
     pub fn stream_of(
         &self,
         table: TableId,
@@ -229,48 +245,51 @@ impl Catalog {
     ) -> Option<(&Arc<TableDescription>, &StreamDescription)> {
         let deleted = || self.deleted_tables.get(&table).map(|table| &table.description);
         let table = self.tables.get(&table).or_else(deleted)?;
-        let stream = table.stream_labelled(label).filter(|stream| !stream.is_over(now_ms))?;
+        let stream = table.stream_labelled(label).filter(|stream| !stream.is_expired(now_ms))?;
         Some((table, stream))
     }
 
-    /// Tables, some of them deleted, with streams that were disabled a day ago and can be removed.
+    /// Returns the tables, including deleted ones, with a stream that was disabled at least a day ago and can be
+    /// removed.
     pub fn tables_with_expired_streams(&self, now_ms: u64) -> impl Iterator<Item = TableId> {
         let deleted = self.deleted_tables.values().map(|table| &table.description);
-        let is_expired = move |stream: &StreamDescription| stream.is_over(now_ms);
+        let is_expired = move |stream: &StreamDescription| stream.is_expired(now_ms);
         let all = self.tables.values().chain(deleted);
         all.filter(move |table| table.streams.iter().any(is_expired)).map(|table| table.id)
     }
 
-    /// Contributor Insights of a table or global index; `None`: they were never enabled.
+    /// Returns the Contributor Insights settings of a table or global index, or `None` if they were never enabled.
     pub fn insights(&self, table_id: TableId) -> Option<&ContributorInsights> {
         self.insights.get(&table_id)
     }
 
-    /// The tables and global indexes that have Contributor Insights enabled.
+    /// Returns the tables and global indexes that have Contributor Insights enabled.
     pub fn insights_enabled(&self) -> impl Iterator<Item = (TableId, InsightsMode)> {
         self.insights.iter().filter_map(|(table_id, insights)| Some((*table_id, insights.mode?)))
     }
 
-    /// The ids for the names of a request. `None`: the table or index does not exist.
+    /// Resolves the table and index names of an auto scaling request to ids. Returns `None` if the table or index does
+    /// not exist.
     pub fn dimension(&self, resource: &ScalingResource) -> Option<ScalableDimension> {
         let table = self.table(&resource.table).filter(|table| table.status != TableStatus::Deleting)?;
         let index = match &resource.index {
             None => None,
-            Some(name) => Some(table.global_index(name).filter(|index| index.is_fed())?.id),
+            Some(name) => Some(table.global_index(name).filter(|index| index.is_maintained())?.id),
         };
         Some(ScalableDimension { table: table.id, index, capacity_kind: resource.capacity_kind })
     }
 
+    /// Returns the scalable target that is registered for an auto scaling resource.
     pub fn scalable_target(&self, resource: &ScalingResource) -> Option<&ScalableTarget> {
         self.scalable_targets.get(&self.dimension(resource)?)
     }
 
-    /// All scalable targets, in a stable order.
+    /// Returns all scalable targets, in a stable order.
     pub fn scalable_targets(&self) -> impl Iterator<Item = (ScalableDimension, &ScalableTarget)> {
         self.scalable_targets.iter().map(|(dimension, target)| (*dimension, target))
     }
 
-    /// The names for the ids.
+    /// Converts the table and index ids of a scalable dimension to names.
     pub fn scaling_resource(&self, dimension: &ScalableDimension) -> Option<ScalingResource> {
         let table = self.tables.get(&dimension.table)?;
         let index = match dimension.index {
@@ -280,77 +299,82 @@ impl Catalog {
         Some(ScalingResource { table: table.name.clone(), index, capacity_kind: dimension.capacity_kind })
     }
 
-    /// Units of a provisioned capacity; `None`: the table or index is on-demand or not active.
+    /// Returns the provisioned capacity units of a dimension, or `None` if the table or index is on-demand or not
+    /// active.
     pub fn provisioned(&self, dimension: &ScalableDimension) -> Option<u64> {
         crate::step::scaling::provisioned(self.tables.get(&dimension.table)?, dimension)
     }
 
-    /// The partition of that id; the catalog's own group is one of them.
+    /// Returns the partition with the given id. The catalog's own Raft group also counts as a partition.
     pub fn partition(&self, id: PartitionId) -> Option<&Arc<PartitionDescription>> {
         self.partitions.get(&id)
     }
 
-    /// All partitions in the order of their ids, the catalog's own group first.
+    /// Returns all partitions ordered by id, starting with the catalog's own Raft group.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = &Arc<PartitionDescription>> {
         self.partitions.values()
     }
 
-    /// Finds the partition of a token.
+    /// Returns the routing table, which maps tokens to partitions.
     pub fn routing(&self) -> &Routing {
         &self.routing
     }
 
-    /// The members that a partition will have, if they are being changed.
+    /// Returns the partition's pending membership change, if any.
     pub fn plan(&self, partition: PartitionId) -> Option<&MembershipPlan> {
         self.plans.get(&partition)
     }
 
+    /// Returns all pending membership changes.
     pub fn plans(&self) -> impl ExactSizeIterator<Item = (PartitionId, &MembershipPlan)> {
         self.plans.iter().map(|(partition, plan)| (*partition, plan))
     }
 
-    /// The partition's replica on a node, one of its plan included. `None` also if the replica is lost.
+    /// Returns the partition's current or planned replica on a node. Returns `None` if there is none or the replica has
+    /// lost its data.
     pub fn member_on(&self, partition: PartitionId, node: NodeId) -> Option<Member> {
         let planned = self.plan(partition).map(|plan| plan.members.as_slice()).unwrap_or_default();
         let mut all = self.partition(partition)?.members.iter().chain(planned);
         all.find(|member| member.node == node && !self.is_lost(member.replica)).copied()
     }
 
-    /// Whether the replica has lost its data and is to be replaced.
+    /// Returns whether the replica has lost its data and must be replaced.
     pub fn is_lost(&self, replica: ReplicaId) -> bool {
         self.lost_replicas.contains(&replica)
     }
 
+    /// Returns the node with the given id, even if it was removed.
     pub fn node(&self, id: NodeId) -> Option<&NodeDescription> {
         self.nodes.get(&id)
     }
 
-    /// All nodes that ever joined, removed ones included.
+    /// Returns all nodes that ever joined, including removed nodes.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeDescription> {
         self.nodes.values()
     }
 
-    /// Nodes that belong to the cluster.
+    /// Returns the nodes that currently belong to the cluster.
     pub fn joined_nodes(&self) -> impl Iterator<Item = &NodeDescription> {
         self.nodes.values().filter(|node| node.state == NodeState::Joined)
     }
 
-    /// Some of them may have expired.
+    /// Returns all join tokens with their hashes, including tokens that have expired.
     pub fn join_tokens(&self) -> impl ExactSizeIterator<Item = (&JoinTokenHash, &JoinToken)> {
         self.join_tokens.iter()
     }
 
-    /// Whether the node of a data directory may join with a token at that time, in milliseconds since 1970.
+    /// Returns whether the node with this data directory id may join with `token` at `now_ms` (milliseconds since
+    /// 1970).
     pub fn admits(&self, directory: u128, token: &JoinTokenHash, now_ms: u64) -> bool {
         self.join_tokens.get(token).is_some_and(|token| token.admits(self.node_of(directory), now_ms))
     }
 
-    /// The node that joined with that data directory.
+    /// Returns the node that joined with the given data directory id.
     pub(crate) fn node_of(&self, directory: u128) -> Option<NodeId> {
         self.nodes.values().find(|node| node.info.directory == directory).map(|node| node.id)
     }
 
-    /// Fills the fields that are derived from others.
+    /// Rebuilds the derived lookup fields from `tables` and `partitions`.
     pub(crate) fn derive(&mut self) {
         let named = self.tables.values().map(|table| (table.name.clone(), table.id));
         (self.system_table_ids, self.table_ids) = named.partition(|(name, _)| SystemTable::is_name(name));

@@ -1,9 +1,16 @@
-//! Changes of the catalog, and their outcomes.
+//! The commands that change the catalog, and their outcomes.
+
+mod table_requests;
+
+pub use table_requests::{
+    BillingMode, BillingSpec, CapacityUpdate, GlobalIndexSpec, IndexUpdate, LocalIndexSpec, OnDemandLimit,
+    StreamUpdate, TableSpec, TableUpdate,
+};
 
 use crate::{
     acceleration::AcceleratorChange,
     archive::{ArchiveChange, RestoreChange},
-    authority::AuthorityChange,
+    authority::CaChange,
     cluster::{ClusterIdentity, JoinTokenHash, NodeInfo},
     function::{Function, FunctionChange},
     import::{ImportChange, bulk::BulkChange},
@@ -15,194 +22,266 @@ use crate::{
     scaling::ScalingChange,
     secret::Secret,
     system_table::SystemTable,
-    table::{
-        IndexProjection, InsightsMode, KeyAttribute, KeySchema, OnDemandThroughput, StreamView, TableClass,
-        TableDescription, Throughput, VectorSchema,
-    },
+    table::{InsightsMode, TableDescription},
 };
 use serde::{Deserialize, Serialize};
-use stator_item::{KeyType, NodeId, PartitionId, ReplicaId, TableId};
+use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What the catalog's leader adds to a change when it proposes it, so that the change has the same outcome on every node.
+/// The timestamp that the catalog's leader attaches to a change when proposing it, so that the change has the same
+/// outcome on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Milliseconds since 1970.
+    /// The leader's wall clock time, in milliseconds since 1970.
     pub now_ms: u64,
 }
 
-/// A random id, the same for all attempts at one change.
+/// A random id that all retries of one catalog change share, for deduplication.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangeId(pub u128);
 
-/// One change of the catalog. Sent twice, it changes nothing or is refused the second time; see [`Change::Once`].
+/// A command of the catalog's state machine. A duplicate has no effect or is refused; see [`Change::Once`] for
+/// deduplication.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// The first start of the first node, which becomes [`FIRST_NODE`](crate::FIRST_NODE).
+    /// Bootstraps the cluster when its first node first starts. That node becomes [`FIRST_NODE`](crate::FIRST_NODE).
     InitCluster {
+        /// The identity of the new cluster.
         identity: ClusterIdentity,
+        /// The first node's information about itself.
         node: NodeInfo,
     },
-    /// A node joins; the same directory gets the same id again.
+    /// Adds a node to the cluster. A node that joins again with the same data directory gets the same id.
     AddNode {
+        /// The joining node's information about itself.
         node: NodeInfo,
-        /// `None` lets any node join, as in the simulation.
+        /// The hash of the join token. `None` skips the token check, as in the simulation.
         token: Option<JoinTokenHash>,
     },
-    /// A node has started again.
+    /// Updates a node's information after it has restarted.
     UpdateNode {
+        /// The restarted node.
         id: NodeId,
+        /// The node's current information about itself.
         node: NodeInfo,
     },
-    /// Removes a node at once, whatever becomes of its groups. For clusters whose format does not have `Decommission` yet.
+    /// Removes a node immediately, regardless of the effect on its Raft groups. Used by clusters whose format does not
+    /// support `Decommission` yet.
     RemoveNode {
+        /// The node to remove.
         id: NodeId,
     },
+    /// Registers a token with which nodes can join the cluster.
     AddJoinToken {
+        /// The hash of the token.
         token: JoinTokenHash,
-        /// Milliseconds since 1970.
+        /// The token's expiry time, in milliseconds since 1970.
         expires_ms: u64,
-        /// How many nodes may join with it; `None`: any number.
+        /// The maximum number of nodes that may join with the token, or `None` for no limit.
         nodes_max: Option<u64>,
     },
+    /// Revokes a join token.
     RemoveJoinToken {
+        /// The hash of the token.
         token: JoinTokenHash,
     },
+    /// Creates a table and places its partitions (CreateTable).
     CreateTable {
+        /// The validated request.
         table: Box<TableSpec>,
-        /// A setting that overrides what DynamoDB would give.
+        /// The configured initial number of partitions. `None` uses the number that DynamoDB would choose.
         partitions: Option<u64>,
-        /// A setting that overrides [`TABLES_MAX`](crate::TABLES_MAX).
+        /// The configured limit on the number of tables. `None` uses [`TABLES_MAX`](crate::TABLES_MAX).
         tables_max: Option<u64>,
-        /// Nodes that do not answer. They get replicas only if there are too few others.
+        /// Unresponsive nodes. They get replicas only if there are too few other nodes.
         avoid: Vec<NodeId>,
     },
+    /// Changes a table's settings or indexes (UpdateTable).
     UpdateTable {
+        /// The table name.
         name: String,
+        /// The validated request.
         update: Box<TableUpdate>,
-        /// For a new index, as in `CreateTable`.
+        /// The configured initial number of partitions for a new index, as in `CreateTable`.
         partitions: Option<u64>,
+        /// Unresponsive nodes to avoid when placing a new index.
         avoid: Vec<NodeId>,
     },
+    /// Starts deleting a table (DeleteTable).
     DeleteTable {
+        /// The table name.
         name: String,
     },
-    /// All partitions of the table have applied the description of that version.
+    /// Records that all partitions of the table have applied the given version of its description.
     TableReady {
+        /// The table's id.
         id: TableId,
+        /// The applied version of the table description.
         version: u64,
     },
-    /// All partitions of the table are closed, so its name is free.
+    /// Completes a table's deletion once all its partitions are closed, which frees its name.
     TableDeleted {
+        /// The table's id.
         id: TableId,
     },
-    /// Tags to set, and the names of those to remove.
+    /// Sets and removes tags of a table.
     ChangeTags {
+        /// The table name.
         table: String,
+        /// The tags to add or overwrite.
         set: BTreeMap<String, String>,
+        /// The keys of the tags to remove.
         remove: Vec<String>,
     },
-    /// Contributor Insights of a table or of one of its global indexes; `None`: disabled.
+    /// Enables or disables Contributor Insights for a table or one of its global indexes.
     ChangeInsights {
+        /// The table name.
         table: String,
+        /// The index name, or `None` for the table itself.
         index: Option<String>,
+        /// The new mode. `None` disables Contributor Insights.
         mode: Option<InsightsMode>,
     },
-    /// UpdateTimeToLive.
+    /// Enables or disables a table's time to live (UpdateTimeToLive).
     ChangeTimeToLive {
+        /// The table name.
         table: String,
+        /// The name of the attribute that holds each item's expiry time.
         attribute: String,
+        /// Whether to enable or disable time to live.
         enabled: bool,
-        /// A setting that allows a change within an hour of the last one.
+        /// Whether the configuration allows a time to live change within an hour of the previous one.
         at_any_time: bool,
     },
-    /// All partitions of the table have taken over the change that was made at `changed_ms`.
+    /// Records that all partitions of the table have applied the time to live change made at `changed_ms`.
     TimeToLiveReady {
+        /// The table's id.
         table: TableId,
+        /// The time of the applied change, in milliseconds since 1970.
         changed_ms: u64,
     },
-    /// Plans other members for a partition.
+    /// Plans a membership change of a partition's Raft group.
     PlanMembers(MembershipProposal),
-    /// Removes the plan of that epoch. Only programs before format 4 ask for this: nothing orders it with the group's changes.
+    /// Removes a partition's membership change plan. Only releases before cluster format 4 propose this change. Later
+    /// ones do not, because it can race with the Raft group's own membership changes.
     DropPlan {
+        /// The partition whose membership change plan is removed.
         partition: PartitionId,
+        /// The epoch of the membership change plan.
         epoch: u64,
     },
-    /// The partition's group has reached its target, which ends the plan. `epoch` follows the plan's. A late message is ignored.
+    /// Records that the partition's Raft group has reached its target membership, which completes the membership change
+    /// plan. A stale report is ignored.
     MembersChanged {
+        /// The partition whose membership changed.
         partition: PartitionId,
+        /// The partition's new epoch, which follows the epoch of the membership change plan.
         epoch: u64,
+        /// The new members of the partition's Raft group.
         members: Vec<Member>,
     },
-    /// A replica has lost its data or may have forgotten a vote. It is replaced by one with another id.
+    /// Records that a replica has lost its data or may have forgotten a Raft vote. A replica with a new id will replace
+    /// it.
     ReplicaLost {
+        /// The lost replica.
         replica: ReplicaId,
     },
+    /// Adds an access key for signing client requests.
     CreateAccessKey {
+        /// The access key id.
         id: String,
+        /// The secret access key.
         secret: Secret<Arc<str>>,
+        /// A human-readable description.
         description: String,
-        /// Made by the cluster's first start.
+        /// Whether this is the root key, which is created when the cluster is bootstrapped.
         is_root: bool,
     },
+    /// Disables or re-enables an access key.
     SetAccessKeyDisabled {
+        /// The access key id.
         id: String,
+        /// `true` disables the key, and `false` enables it.
         disabled: bool,
     },
+    /// Deletes an access key.
     DeleteAccessKey {
+        /// The access key id.
         id: String,
     },
-    /// Makes the change at most once, however many attempts arrive. Further attempts get the first one's outcome.
+    /// Applies the wrapped change at most once. Retries with the same id get the outcome of the first attempt.
     Once {
+        /// The id shared by all attempts.
         id: ChangeId,
+        /// The change to apply.
         change: Box<Change>,
     },
-    /// The index has all items that the table had when the index was created.
+    /// Records that the index's backfill is complete: it has all items that the table had when the index was created.
     IndexBackfilled {
+        /// The base table's id.
         table: TableId,
+        /// The index's id.
         index: TableId,
     },
-    /// All partitions of the index are closed.
+    /// Completes an index's deletion once all its partitions are closed.
     IndexDeleted {
+        /// The base table's id.
         table: TableId,
+        /// The index's id.
         index: TableId,
     },
-    /// Removes the streams of a table, which may be deleted, that were disabled a day before `now_ms`.
+    /// Removes a table's streams that were disabled at least a day before `now_ms`. The table may have been deleted.
     ForgetStreams {
+        /// The table's id.
         table: TableId,
-        /// Not the stamp's time, as the leader's wall clock may be wrong. `u64::MAX` removes a deleted table early.
+        /// The time in milliseconds since 1970. The proposer supplies it because the leader's wall clock may be wrong.
+        /// `u64::MAX` removes a deleted table early.
         now_ms: u64,
     },
-    /// Application Auto Scaling.
+    /// A change requested through, or made by, Application Auto Scaling.
     Scaling(ScalingChange),
     /// Creates a system table unless it exists.
     CreateSystemTable {
+        /// The system table to create.
         table: SystemTable,
+        /// Unresponsive nodes to avoid when placing replicas.
         avoid: Vec<NodeId>,
     },
+    /// A change to a Lambda function.
     Function(Box<FunctionChange>),
-    /// Event source mappings.
+    /// A change to an event source mapping.
     Mapping(Box<MappingChange>),
-    /// PutResourcePolicy and DeleteResourcePolicy.
+    /// Sets or deletes a resource policy (PutResourcePolicy, DeleteResourcePolicy).
     ResourcePolicy(Box<ResourcePolicyChange>),
+    /// A change to a global table's replicas or replication state.
     GlobalTable(Box<crate::GlobalTableChange>),
-    /// Links with other clusters.
+    /// A change to the links with other clusters (regions).
     Region(Box<RegionChange>),
-    /// Replaces the cluster's certificate authority.
-    Authority(AuthorityChange),
+    /// Starts or advances a rotation of the cluster's certificate authority.
+    Authority(CaChange),
+    /// A change to the accelerator (the read cache).
     Accelerator(AcceleratorChange),
+    /// A step in removing a node from the cluster.
     Decommission(crate::Decommission),
+    /// Recovers the cluster from a lost majority (`stator recover`).
     Recover(Box<crate::Recover>),
+    /// A change to backups, point-in-time recovery or restores.
     Archive(Box<ArchiveChange>),
+    /// Starts or advances a table export.
     Export(Box<crate::export::ExportChange>),
+    /// Starts or advances a table import.
     Import(Box<ImportChange>),
+    /// Starts or advances a bulk operation.
     Bulk(Box<BulkChange>),
-    /// Has the group go back to the partition's members or, if it is to go back, to the plan's again. Ignored if the plan has another epoch.
+    /// Reverses a membership plan, so that the Raft group returns to the partition's current members. Reversing it
+    /// again restores the planned members as the target.
     ReversePlan {
+        /// The partition whose membership change plan is reversed.
         partition: PartitionId,
+        /// The epoch of the membership change plan. The reversal is ignored if the plan has another epoch.
         epoch: u64,
     },
-    /// Makes this cluster a clone: see [`crate::clone`].
+    /// Gives a copied cluster a new identity, which makes it an independent clone. See [`crate::clone`].
     ResetIdentity(crate::clone::NewIdentity),
 }
 
@@ -213,7 +292,7 @@ impl From<ArchiveChange> for Change {
 }
 
 impl Change {
-    /// The first format of a cluster whose nodes can all read the change in their log.
+    /// Returns the lowest cluster format in which all nodes can decode this change from their Raft log.
     pub fn format(&self) -> u32 {
         match self {
             Change::Accelerator(AcceleratorChange::ClearAttributeLists(_)) => 5,
@@ -230,11 +309,11 @@ impl Change {
         }
     }
 
-    /// The table that the change makes in order to load it.
+    /// Returns the table that this change creates for a restore or an import, if any.
     pub fn new_table(&mut self) -> Option<&mut NewTable> {
         match self {
             Change::Archive(change) => match &mut **change {
-                ArchiveChange::Restore(RestoreChange::Begin { table, .. }) => Some(table),
+                ArchiveChange::Restore(RestoreChange::Start { table, .. }) => Some(table),
                 _ => None,
             },
             Change::Import(change) => match &mut **change {
@@ -245,7 +324,7 @@ impl Change {
         }
     }
 
-    /// Wraps the change in [`Change::Once`] if a second attempt would be refused or change something again.
+    /// Wraps the change in [`Change::Once`] if a retry would be refused or take effect a second time.
     pub fn once(self, id: ChangeId) -> Change {
         match self {
             Change::Archive(ref change) if !change.needs_once() => self,
@@ -300,178 +379,30 @@ impl Change {
     }
 }
 
-/// A CreateTable request, checked.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct TableSpec {
-    pub name: String,
-    pub key: KeySchema,
-    pub local_indexes: Vec<LocalIndexSpec>,
-    pub billing: BillingSpec,
-    /// 0 where the request names none.
-    pub warm_throughput: Throughput,
-    pub class: TableClass,
-    pub deletion_protection: bool,
-    pub sse: bool,
-    pub tags: BTreeMap<String, String>,
-    pub global_indexes: Vec<GlobalIndexSpec>,
-    pub stream: Option<StreamView>,
-    pub settings_replication: Option<bool>,
-    pub resource_policy: Option<Arc<str>>,
-}
-
-impl TableSpec {
-    /// A table with a string hash key and no optional features.
-    pub fn plain(name: &str, hash: &str, billing: BillingSpec) -> TableSpec {
-        TableSpec {
-            name: name.to_owned(),
-            key: KeySchema { hash: KeyAttribute { name: hash.to_owned(), key_type: KeyType::String }, range: None },
-            local_indexes: Vec::new(),
-            billing,
-            warm_throughput: Throughput::default(),
-            class: TableClass::Standard,
-            deletion_protection: false,
-            sse: false,
-            tags: BTreeMap::new(),
-            global_indexes: Vec::new(),
-            stream: None,
-            settings_replication: None,
-            resource_policy: None,
-        }
-    }
-}
-
-/// A new global secondary index or vector index.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct GlobalIndexSpec {
-    pub name: String,
-    pub hash: Vec<KeyAttribute>,
-    pub range: Vec<KeyAttribute>,
-    pub vector: Option<VectorSchema>,
-    pub projection: IndexProjection,
-    /// Must fit the table's billing mode.
-    pub capacity: CapacityUpdate,
-}
-
-/// New capacity of a global index. `None` leaves a member as it is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct CapacityUpdate {
-    pub throughput: Option<Throughput>,
-    pub on_demand_read: Option<OnDemandLimit>,
-    pub on_demand_write: Option<OnDemandLimit>,
-    pub warm_read_units: Option<u64>,
-    pub warm_write_units: Option<u64>,
-}
-
-/// One of `GlobalSecondaryIndexUpdates` or `VectorIndexUpdates`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum IndexUpdate {
-    Create(GlobalIndexSpec),
-    Update { name: String, capacity: CapacityUpdate },
-    Delete { name: String },
-    DeleteVector { name: String },
-}
-
-/// A new local secondary index.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct LocalIndexSpec {
-    pub name: String,
-    pub range: KeyAttribute,
-    pub projection: IndexProjection,
-}
-
-/// `BillingMode` of a new table, with its throughput.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum BillingSpec {
-    OnDemand { throughput: Option<OnDemandThroughput> },
-    Provisioned { throughput: Throughput },
-}
-
-/// `BillingMode`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum BillingMode {
-    OnDemand,
-    Provisioned,
-}
-
-/// An UpdateTable request, checked. `None` leaves a member as it is.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct TableUpdate {
-    pub billing_mode: Option<BillingMode>,
-    pub throughput: Option<Throughput>,
-    pub on_demand_read: Option<OnDemandLimit>,
-    pub on_demand_write: Option<OnDemandLimit>,
-    pub warm_read_units: Option<u64>,
-    pub warm_write_units: Option<u64>,
-    pub class: Option<TableClass>,
-    pub deletion_protection: Option<bool>,
-    /// `SSESpecification`: whether it is `Enabled`.
-    pub sse: Option<bool>,
-    pub indexes: Vec<IndexUpdate>,
-    pub stream: Option<StreamUpdate>,
-    pub settings_replication: Option<bool>,
-}
-
-/// `StreamSpecification` of UpdateTable.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum StreamUpdate {
-    Enable(StreamView),
-    Disable,
-}
-
-impl TableUpdate {
-    /// The members that an index's update has, too.
-    pub fn capacity(&self) -> CapacityUpdate {
-        let TableUpdate { throughput, on_demand_read, on_demand_write, warm_read_units, warm_write_units, .. } = *self;
-        CapacityUpdate { throughput, on_demand_read, on_demand_write, warm_read_units, warm_write_units }
-    }
-}
-
-impl CapacityUpdate {
-    /// The requested warm throughput; 0 where none is requested.
-    pub fn warm_throughput(&self) -> Throughput {
-        let units = |requested: Option<u64>| requested.unwrap_or_default();
-        Throughput { read_units: units(self.warm_read_units), write_units: units(self.warm_write_units) }
-    }
-
-    /// The requested on-demand limits; 0 where none is requested.
-    pub fn on_demand_limits(&self) -> Throughput {
-        let units = |requested: Option<OnDemandLimit>| match requested {
-            Some(OnDemandLimit::Units(units)) => units,
-            Some(OnDemandLimit::Unlimited) | None => 0,
-        };
-        Throughput { read_units: units(self.on_demand_read), write_units: units(self.on_demand_write) }
-    }
-}
-
-/// One member of `OnDemandThroughput`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum OnDemandLimit {
-    /// -1 on the wire.
-    Unlimited,
-    Units(u64),
-}
-
-/// The outcome of a change that was not refused.
+/// The result of a catalog change that was not refused.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The catalog was as the change would make it.
+    /// The change had no effect, for example because the catalog was already in the requested state.
     Unchanged,
+    /// The change was applied.
     Done,
-    /// The id of the node that joined, now or earlier.
+    /// The id of the joining node, whether it is new or had joined before.
     Node(NodeId),
-    /// The table after the change.
+    /// The table's description after the change.
     Table(Arc<TableDescription>),
+    /// The membership plan that the change created.
     Planned(MembershipPlan),
-    /// The function after the change.
+    /// The Lambda function after the change.
     Function(Arc<Function>),
-    /// The mapping after the change.
+    /// The event source mapping after the change.
     Mapping(Arc<Mapping>),
-    /// The revision of the new or the removed resource policy.
+    /// A resource policy was set or deleted.
     ResourcePolicy {
+        /// The revision of the new or the deleted policy.
         revision: u64,
     },
-    /// The backup, export, import or bulk operation that was begun.
+    /// The id of the backup, export, import or bulk operation that was started.
     Job(crate::JobId),
-    /// The export that was started, now or by an earlier request with the same token.
+    /// The export that this request, or an earlier request with the same client token, started.
     Export(Arc<crate::export::Export>),
 }

@@ -6,66 +6,76 @@ use serde::{Deserialize, Serialize};
 use stator_item::NodeId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Fixed at the first start of the first node.
+/// The identity of a cluster, set when its first node first starts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterIdentity {
-    /// Random; nodes of different clusters never talk.
+    /// A random id. Nodes with different cluster ids never communicate.
     pub cluster_id: u128,
-    /// Stands in ARNs. A request may be signed for any region.
+    /// The region name used in ARNs. Requests may be signed for any region.
     pub region: String,
-    /// Twelve digits; stands in ARNs.
+    /// The twelve-digit account id used in ARNs.
     pub account_id: String,
-    /// The cluster's certificate authority: its certificate, then its key, in PEM.
+    /// The cluster's certificate authority (CA): its certificate followed by its private key, in PEM.
     pub authority: Secret<Bytes>,
 }
 
-/// What a node reports about itself at each start.
+/// The information that a node reports about itself at each start.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Random, made with the data directory: the same directory is the same node.
+    /// A random id generated when the data directory is created. It identifies the node across restarts.
     pub directory: u128,
-    /// Number of starts with this data directory. If a start does not raise it, the directory is a copy or was restored from a backup.
+    /// The number of starts with this data directory. If a start does not increase it, the directory was copied or
+    /// restored from a backup.
     pub start_counter: u64,
-    /// `host:port` for other nodes.
+    /// The `host:port` at which other nodes reach this node.
     pub peer_address: String,
-    /// `host:port` for clients.
+    /// The `host:port` at which clients reach this node.
     pub client_address: String,
-    /// Failure domain, for placement; may be empty.
+    /// The node's failure domain, used for replica placement. May be empty.
     pub zone: String,
-    /// Version of the program, for people.
+    /// The node's software version, for display only.
     pub version: String,
-    /// Newest format of stored and sent data that the node can read. The cluster writes no format that some node cannot read.
+    /// The newest format of stored and transmitted data that the node can read. The cluster writes only formats that
+    /// all nodes can read.
     pub format: u32,
 }
 
-/// Whether a node belongs to the cluster. The catalog does not know whether it is up.
+/// Whether a node is a member of the cluster. The catalog does not track whether the node is running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum NodeState {
+    /// The node is a member of the cluster.
     Joined,
-    /// Removed by an operator. It can join again only under another id.
+    /// An operator removed the node. It can rejoin only with a new id.
     Removed,
 }
 
+/// The catalog's record of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NodeDescription {
+    /// The id that the catalog assigned when the node joined.
     pub id: NodeId,
+    /// The information that the node reported at its last start.
     pub info: NodeInfo,
+    /// Whether the node is still a member.
     pub state: NodeState,
-    /// Milliseconds since 1970.
+    /// The time at which the node joined, in milliseconds since 1970.
     pub joined_ms: u64,
 }
 
-/// An access key with its secret, which is not hashed, as SigV4 needs it.
+/// An access key with its secret. The secret is not hashed, because SigV4 verification needs it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AccessKey {
+    /// The access key id, which clients send with each request.
     pub id: String,
+    /// The secret access key, with which clients sign requests.
     pub secret: Secret<Arc<str>>,
-    /// Milliseconds since 1970.
+    /// The key's creation time, in milliseconds since 1970.
     pub created_ms: u64,
+    /// Whether requests signed with this key are rejected.
     pub disabled: bool,
-    /// For people.
+    /// A human-readable description of the key.
     pub description: String,
-    /// Made by the cluster's first start.
+    /// Whether this is the root key, which is created when the cluster is bootstrapped.
     pub is_root: bool,
 }
 
@@ -74,46 +84,51 @@ pub struct AccessKey {
 pub struct AccessKeys(pub(crate) BTreeMap<String, AccessKey>);
 
 impl AccessKeys {
+    /// Returns the access key with the given id.
     pub fn get(&self, id: &str) -> Option<&AccessKey> {
         self.0.get(id)
     }
 
+    /// Returns all access keys, ordered by id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &AccessKey> {
         self.0.values()
     }
 
-    /// The ids of those keys that are known here with another secret.
-    pub fn contradicted(&self, keys: &[AccessKey]) -> Vec<String> {
+    /// Returns the ids of those `keys` that already exist in this cluster with a different secret.
+    pub fn conflicting_ids(&self, keys: &[AccessKey]) -> Vec<String> {
         let differs = |key: &&AccessKey| self.get(&key.id).is_some_and(|known| known.secret != key.secret);
         keys.iter().filter(differs).map(|key| key.id.clone()).collect()
     }
 }
 
-/// SHA-256 of a join token. The token itself is not stored.
+/// The SHA-256 hash of a join token. The token itself is not stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct JoinTokenHash(pub [u8; 32]);
 
-/// Lets nodes join the cluster. Times are in milliseconds since 1970.
+/// The metadata of a token that allows nodes to join the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct JoinToken {
+    /// The token's creation time, in milliseconds since 1970.
     pub created_ms: u64,
+    /// The token's expiry time, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// How many nodes may join with it; `None`: any number.
+    /// The maximum number of nodes that may join with this token, or `None` for no limit.
     pub nodes_max: Option<u64>,
-    /// The nodes that have joined with it.
+    /// The nodes that have joined with this token.
     pub nodes: Vec<NodeId>,
 }
 
 impl JoinToken {
-    /// Whether a node may join with it now. `known` is the node's id if it joined before; it may ask again, as the reply may be lost.
+    /// Returns whether a node may join with this token at `now_ms`. `known` is the node's id if it has joined before.
+    /// Such a node may repeat its request, because the first reply may have been lost.
     pub fn admits(&self, known: Option<NodeId>, now_ms: u64) -> bool {
-        let has_room = self.nodes_max.is_none_or(|max| (self.nodes.len() as u64) < max);
-        now_ms < self.expires_ms && (has_room || known.is_some_and(|known| self.nodes.contains(&known)))
+        let is_below_limit = self.nodes_max.is_none_or(|max| (self.nodes.len() as u64) < max);
+        now_ms < self.expires_ms && (is_below_limit || known.is_some_and(|known| self.nodes.contains(&known)))
     }
 }
 
-/// For people: "node 2", "nodes 2, 3 and 4".
-pub fn name_nodes<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+/// Formats node ids for messages, such as "node 2" or "nodes 2, 3 and 4".
+pub fn format_nodes<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
     let ids: Vec<String> = nodes.into_iter().map(NodeId::to_string).collect();
     match ids.as_slice() {
         [] => "no node".to_owned(),

@@ -1,13 +1,14 @@
-//! Encodes the changes in the catalog's log, and its state for snapshots.
+//! The binary encoding of catalog changes for the Raft log, and of the catalog's state for snapshots.
 //!
-//! The state is a list of sections, each with a version of its own. Empty sections are left out, so a node without a feature can read the
-//! catalog until the feature is used.
+//! The state is a list of separately versioned sections. Empty sections are omitted, so a node that lacks a feature can
+//! read the catalog until that feature is used.
 
 use crate::{
-    Acceleration, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable, GlobalTable,
-    JoinToken, JoinTokenHash, LinkedRegion, MembershipPlan, NodeDescription, Outcome, PartitionDescription,
-    RegionToken, RegionTokenHash, Renewal, ScalableDimension, ScalableTarget, Stamp, TableDescription, TableReplica,
-    authority::FormerAuthority, catalog::LastIds, global_table::settings::SettingVersions, region::UnlinkedRegion,
+    Acceleration, CaRotation, Catalog, Change, ChangeId, ClusterIdentity, ContributorInsights, DeletedTable,
+    GlobalTable, JoinToken, JoinTokenHash, LinkedRegion, MembershipPlan, NodeDescription, Outcome,
+    PartitionDescription, RegionToken, RegionTokenHash, ScalableDimension, ScalableTarget, Stamp, TableDescription,
+    TableReplica, authority::PreviousCa, catalog::LastIds, global_table::settings::SettingVersions,
+    region::UnlinkedRegion,
 };
 use serde::{Deserialize, Serialize};
 use stator_format::{FormatError, Record, first_version};
@@ -17,20 +18,22 @@ use std::{
     sync::Arc,
 };
 
-/// A change in the log.
+/// A catalog change and its timestamp, as stored in the Raft log.
 #[derive(Serialize, Deserialize)]
 struct LoggedChange(Change, Stamp);
 
-/// The state: the number of each section, and its record.
+/// The encoded catalog state: a list of section numbers, each with the section's encoded record.
 #[derive(Serialize, Deserialize)]
 struct Sections(Vec<(u8, Vec<u8>)>);
 
-first_version!(10, LoggedChange => "change of the catalog", Sections => "catalog");
+first_version!(10, LoggedChange => "catalog change", Sections => "catalog");
 
+/// Encodes a change and its timestamp as an entry of the catalog's Raft log.
 pub fn encode_change(change: &Change, at: &Stamp) -> Vec<u8> {
     stator_format::encode_as(LoggedChange::VERSION, &(change, at), 256)
 }
 
+/// Decodes an entry of the catalog's Raft log. Fails if the entry is damaged or has an unknown version.
 pub fn decode_change(bytes: &[u8]) -> Result<(Change, Stamp), FormatError> {
     stator_format::decode(bytes).map(|LoggedChange(change, at)| (change, at))
 }
@@ -45,7 +48,8 @@ macro_rules! sections {
         )+
 
         impl Catalog {
-            /// The whole catalog, for snapshots and for nodes that watch it. Holds secrets.
+            /// Encodes the whole catalog, for snapshots and for nodes that watch the catalog. The result contains
+            /// secrets.
             pub fn encode(&self) -> Vec<u8> {
                 let mut sections = Vec::new();
                 $(
@@ -58,6 +62,7 @@ macro_rules! sections {
                 stator_format::encode(&Sections(sections), bytes)
             }
 
+            /// Decodes the output of [`Catalog::encode`]. Fails if it is damaged or has an unknown section or version.
             pub fn decode(bytes: &[u8]) -> Result<Catalog, FormatError> {
                 let mut catalog = Catalog::default();
                 let Sections(sections) = stator_format::decode(bytes)?;
@@ -67,7 +72,7 @@ macro_rules! sections {
                             let section: $section = stator_format::decode(&section)?;
                             $(catalog.$field = section.$field;)+
                         })+
-                        _ => return Err(FormatError::UnknownVersion { what: "section of the catalog", version: number }),
+                        _ => return Err(FormatError::UnknownVersion { what: "catalog section", version: number }),
                     }
                 }
                 catalog.derive();
@@ -77,7 +82,7 @@ macro_rules! sections {
     };
 }
 
-// A new one goes to the end, and is written once the cluster's format has it.
+// Append new sections at the end. A new section must stay empty until the cluster format supports it.
 sections! {
     1 Cluster { revision: u64, format: u32, identity: Option<ClusterIdentity>, last_ids: LastIds },
     2 Nodes { nodes: BTreeMap<NodeId, NodeDescription>, join_tokens: BTreeMap<JoinTokenHash, JoinToken> },
@@ -106,10 +111,10 @@ sections! {
     13 GlobalTables {
         global_tables: BTreeMap<TableId, Arc<GlobalTable>>,
         former_replicas: VecDeque<(u128, TableReplica)>,
-        settings_taken: BTreeMap<TableId, SettingVersions>,
+        adopted_settings: BTreeMap<TableId, SettingVersions>,
         disassociable: BTreeSet<TableId>,
     },
-    14 Authority { authority_version: u64, renewal: Option<Renewal>, former_authority: Option<FormerAuthority> },
+    14 Authority { ca_version: u64, ca_rotation: Option<CaRotation>, previous_ca: Option<PreviousCa> },
     15 Accelerations {
         accelerations: BTreeMap<TableId, Acceleration>,
         accelerators: BTreeSet<NodeId>,
@@ -134,7 +139,7 @@ first_version!(
     Cluster => "catalog's cluster",
     Nodes => "catalog's nodes",
     Keys => "catalog's access keys",
-    Changes => "catalog's latest changes",
+    Changes => "catalog's recent changes",
     Partitions => "catalog's partitions",
     Tables => "catalog's tables",
     Insights => "catalog's Contributor Insights",
@@ -145,17 +150,17 @@ first_version!(
     Regions => "catalog's regions",
     GlobalTables => "catalog's global tables",
     AntiEntropy => "catalog's anti-entropy",
-    Authority => "catalog's authority",
+    Authority => "catalog's certificate authority",
     Accelerations => "catalog's accelerator",
     Leaving => "catalog's leaving nodes",
     Recoveries => "catalog's recoveries",
     Archive => "catalog's archive",
-    ArchiveClocks => "catalog's clocks of the archive",
-    ArchiveSessions => "catalog's sessions of the archive",
+    ArchiveClocks => "catalog's archive clocks",
+    ArchiveSessions => "catalog's archive sessions",
     Exports => "catalog's exports",
     Imports => "catalog's imports",
     BulkOperations => "catalog's bulk operations",
-    LatestDescriptions => "catalog's descriptions of functions",
+    LatestDescriptions => "catalog's function descriptions",
     CancelledReplicas => "catalog's cancelled replicas",
-    AppliedOverrides => "catalog's applied overrides of replicas",
+    AppliedOverrides => "catalog's applied replica overrides",
 );

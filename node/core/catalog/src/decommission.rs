@@ -1,33 +1,37 @@
-//! An operator takes a node out of the cluster.
+//! Decommissioning: an operator removes a node from the cluster.
 //!
-//! Guarantees: no group loses its majority by it. A node that is alive is *leaving* at first: it goes on voting while placement gives its
-//! groups other members, and is removed when it has no replica left. A dead one is removed at once.
+//! No Raft group loses its majority through a decommission. A live node is first marked as *leaving*: it keeps voting
+//! while placement moves its replicas to other nodes, and is removed when it has none left. A dead node is removed
+//! immediately.
 
 use crate::{
-    Accelerated, Catalog, CatalogRefusal, Member, NodeState, Outcome, Role,
+    AcceleratorView, Catalog, CatalogRefusal, Member, NodeState, Outcome, Role,
     placement::{configurations, has_majority},
 };
 use serde::{Deserialize, Serialize};
 use stator_item::NodeId;
 use std::collections::BTreeSet;
 
+/// A request to remove a node from the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Decommission {
+    /// The node to remove.
     pub node: NodeId,
-    /// The nodes that answered just now.
+    /// The nodes that were responsive when the request was made.
     pub alive: BTreeSet<NodeId>,
 }
 
 impl Decommission {
-    /// Refuses if a group of the node has no living majority now, or would have none among the voters that stay.
+    /// Returns an error if a Raft group in which the node votes has no live majority now, or would have none without
+    /// the node.
     pub fn check(&self, catalog: &Catalog) -> Result<(), CatalogRefusal> {
         let node = self.node;
         let staying: BTreeSet<NodeId> =
-            Accelerated(catalog).storing_nodes().map(|other| other.id).filter(|other| *other != node).collect();
+            AcceleratorView(catalog).storage_nodes().map(|other| other.id).filter(|other| *other != node).collect();
         if staying.is_empty() {
             return Err(CatalogRefusal::LastNode(node));
         }
-        // Another command may have removed a node since it answered.
+        // Intersect with the joined nodes, because another command may have removed a node since it responded.
         let (alive, dead): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
             catalog.joined_nodes().map(|other| other.id).partition(|other| self.alive.contains(other));
         for partition in catalog.partitions() {
@@ -36,11 +40,11 @@ impl Decommission {
             for members in configurations(catalog, partition).filter(votes_in) {
                 let left: Vec<Member> =
                     members.iter().filter(|member| staying.contains(&member.node)).copied().collect();
-                // If no voter stays, placement finds new ones before the present ones go.
+                // If no current voter stays, placement adds new voters before it removes the old ones.
                 let is_replaced = left.iter().all(|member| member.role != Role::Voter);
-                let will_have =
+                let keeps_majority =
                     if is_replaced { !staying.is_disjoint(&alive) } else { has_majority(catalog, &left, &alive) };
-                if !has_majority(catalog, members, &alive) || !will_have {
+                if !has_majority(catalog, members, &alive) || !keeps_majority {
                     return Err(CatalogRefusal::NoMajorityLeft { node, partition: partition.id, silent: dead });
                 }
             }
@@ -48,7 +52,7 @@ impl Decommission {
         Ok(())
     }
 
-    pub(crate) fn make(self, catalog: &mut Catalog) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog) -> Result<Outcome, CatalogRefusal> {
         let known = catalog.node(self.node).ok_or(CatalogRefusal::NoSuchNode(self.node))?;
         let is_alive = self.alive.contains(&self.node);
         if known.state == NodeState::Removed || is_alive && is_leaving(catalog, self.node) {
@@ -64,19 +68,19 @@ impl Decommission {
     }
 }
 
-/// Whether the node is removed as soon as it has no replicas.
+/// Returns whether the node is being decommissioned. Such a node is removed as soon as it has no replicas.
 pub fn is_leaving(catalog: &Catalog, node: NodeId) -> bool {
     catalog.leaving.contains(&node)
 }
 
-/// How many groups have a member on the node, or plan to.
+/// Returns the number of Raft groups that have a current or planned member on the node.
 pub fn groups_count(catalog: &Catalog, node: NodeId) -> usize {
     let groups = catalog.partitions();
     groups.filter(|partition| configurations(catalog, partition).flatten().any(|member| member.node == node)).count()
 }
 
-/// Removes the leaving nodes that no group needs any more. Called after every change.
-pub(crate) fn go_on(catalog: &mut Catalog) {
+/// Removes the leaving nodes that no longer have any replicas. Runs after every catalog change.
+pub(crate) fn reconcile(catalog: &mut Catalog) {
     for node in catalog.leaving.clone() {
         if groups_count(catalog, node) == 0 {
             remove(catalog, node);

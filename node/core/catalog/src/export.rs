@@ -1,4 +1,4 @@
-//! Exports of tables into buckets: what was asked for, how far it has come, and how it ended.
+//! The state of table exports to buckets: each export's request, progress and result.
 
 #[cfg(test)]
 mod tests;
@@ -11,31 +11,36 @@ use stator_item::{Item, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
 const HOUR_MS: u64 = 3_600_000;
-/// Most exports in progress, DynamoDB's quota.
+/// Maximum number of concurrent exports (DynamoDB's quota).
 pub const EXPORTS_IN_PROGRESS_MAX: usize = 300;
-/// Most bytes of all requests together, as every node has a copy of the catalog: some 10,000 exports. Beyond that the oldest are forgotten.
+/// Maximum total size in bytes of all export records (about 10,000 exports), because every node has a copy of the
+/// catalog. Beyond this limit, the oldest finished exports are dropped.
 const EXPORTS_BYTES_MAX: usize = 4 << 20;
-/// What an export takes beside its request, about.
+/// Approximate size of an export record in bytes, without its request.
 const EXPORT_BYTES: usize = 200;
-/// Most data files of one export. Each takes some 24 bytes here until the export ends.
+/// Maximum number of data files per export. Each takes about 24 bytes in the catalog until the export ends.
 pub const DATA_FILES_MAX: usize = 1 << 17;
-/// How long an export that has ended is remembered, as by DynamoDB.
-const REMEMBERED_MS: u64 = 90 * 24 * HOUR_MS;
-/// How long after its export's end a client token stands for it, as with DynamoDB.
-const TOKEN_MS: u64 = 8 * HOUR_MS;
-/// Shortest and longest period of an incremental export, DynamoDB's.
+/// How long the record of a finished export is kept, in milliseconds, as in DynamoDB.
+const RETENTION_MS: u64 = 90 * 24 * HOUR_MS;
+/// How long an export's client token stays valid after the export ends, in milliseconds, as in DynamoDB.
+const TOKEN_VALIDITY_MS: u64 = 8 * HOUR_MS;
+/// The allowed length of an incremental export's period in milliseconds, as in DynamoDB.
 const PERIOD_MS: std::ops::RangeInclusive<u64> = HOUR_MS / 4..=24 * HOUR_MS;
 
+/// The file format of an export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum ExportFormat {
+    /// DynamoDB JSON, one item per line.
     #[default]
     Json,
+    /// Amazon Ion.
     Ion,
-    /// Only `stator export` writes it.
+    /// Apache Parquet. Available only through `stator export`.
     Parquet,
 }
 
 impl ExportFormat {
+    /// Returns the format's name as used in the API's `ExportFormat`.
     pub fn name(self) -> &'static str {
         match self {
             ExportFormat::Json => "DYNAMODB_JSON",
@@ -45,15 +50,18 @@ impl ExportFormat {
     }
 }
 
-/// Which images of a changed item an incremental export shows.
+/// The images of each changed item that an incremental export includes (`ExportViewType`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum ExportView {
+    /// Only the item after the change.
     NewImage,
+    /// The item both before and after the change.
     #[default]
     NewAndOldImages,
 }
 
 impl ExportView {
+    /// Returns the view's name as used in the API's `ExportViewType`.
     pub fn name(self) -> &'static str {
         match self {
             ExportView::NewImage => "NEW_IMAGE",
@@ -62,140 +70,185 @@ impl ExportView {
     }
 }
 
-/// `FilterSpecification` as it was given.
+/// The `FilterSpecification` of an export request, with its expressions unparsed.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ExportFilter {
+    /// The key condition expression that selects items.
     pub key_condition: Option<String>,
+    /// The filter expression that items must satisfy.
     pub condition: Option<String>,
+    /// The projection expression that selects attributes.
     pub projection: Option<String>,
+    /// The expression attribute names, by placeholder.
     pub names: BTreeMap<String, String>,
+    /// The expression attribute values, by placeholder.
     pub values: Item,
 }
 
-/// Where an incremental export begins, and what it shows.
+/// The start time and view type of an incremental export.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Incremental {
-    /// Milliseconds since 1970; belongs to the period.
+    /// The inclusive start of the export period, in milliseconds since 1970.
     pub from_ms: u64,
+    /// The images of each changed item to include.
     pub view: ExportView,
 }
 
-/// An ExportTableToPointInTime request. Two with one token must be equal.
+/// An ExportTableToPointInTime request. Two requests with the same client token must be equal.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ExportRequest {
+    /// The name of the table to export.
     pub table: String,
+    /// The `ClientToken` that makes the request idempotent.
     pub token: String,
+    /// The destination bucket (`S3Bucket`).
     pub bucket: String,
+    /// The account id of the bucket's owner (`S3BucketOwner`).
     pub bucket_owner: Option<String>,
+    /// The prefix of all object keys (`S3Prefix`).
     pub prefix: Option<String>,
-    /// Objects are encrypted by KMS, with the key that is named or else the bucket's own.
+    /// `Some` if objects are encrypted with KMS. The inner value is the key id, or `None` for the bucket's default key.
     pub kms: Option<Option<String>>,
+    /// The format of the data files.
     pub format: ExportFormat,
-    /// Whether it had `ExportType`: only then is that told.
+    /// Whether the request specified `ExportType`. Responses include the type only if it did.
     pub has_type: bool,
-    /// `ExportTime` or `ExportToTime`, in milliseconds since 1970. `None`: now.
+    /// `ExportTime` or `ExportToTime`, in milliseconds since 1970. `None` means the current time.
     pub time_ms: Option<u64>,
-    /// `None`: a full export.
+    /// The settings of an incremental export, or `None` for a full export.
     pub incremental: Option<Incremental>,
+    /// The filter that selects items and attributes, if any.
     pub filter: Option<ExportFilter>,
 }
 
 impl ExportRequest {
-    /// `ExportType`
+    /// Returns the API's `ExportType` for this request.
     pub fn type_name(&self) -> &'static str {
         if self.incremental.is_some() { "INCREMENTAL_EXPORT" } else { "FULL_EXPORT" }
     }
 
-    /// The key of an object in a folder of `AWSDynamoDB/`. A prefix that ends in `/` gets no second one.
+    /// Returns the key of an object in a folder under `AWSDynamoDB/`. A slash is added after the request's prefix
+    /// unless it already ends in one.
     pub fn object_key(&self, folder: impl std::fmt::Display, name: &str) -> String {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let slash = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
         format!("{prefix}{slash}AWSDynamoDB/{folder}/{name}")
     }
 
-    /// How much of the catalog it takes.
+    /// Returns the encoded size of this request in the catalog, in bytes.
     pub fn bytes(&self) -> usize {
         postcard::experimental::serialized_size(self).unwrap_or(usize::MAX)
     }
 }
 
-/// A data file that is in the bucket. Its key follows from its place among the others.
+/// A data file that an export has written to the bucket. Its object key is derived from its index in the export's file
+/// list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DataFile {
+    /// The number of items in the file.
     pub items: u64,
+    /// The size of the file in bytes.
     pub bytes: u64,
+    /// The MD5 checksum of the file.
     pub md5: [u8; 16],
 }
 
-/// Where an export goes on.
+/// The position from which an export resumes reading.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct ExportPosition {
-    /// How many partitions are done.
+    /// The number of partitions that are fully exported.
     pub partition: u64,
-    /// The key of the last item that was read of the next one, as the archive has it.
+    /// The key of the last item read from the current partition, in the archive's encoding. `None` at the start of a
+    /// partition.
     pub after: Option<Vec<u8>>,
 }
 
-/// One stretch of a table is exported.
+/// A progress report: one batch of the table's items has been exported.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ExportStep {
+    /// The position in the table at which the exported batch starts.
     pub from: ExportPosition,
-    /// `None`: it was the last one.
+    /// The position in the table at which the next batch starts, or `None` if this was the last batch.
     pub to: Option<ExportPosition>,
-    /// `None`: nothing of it was to be written.
+    /// The data file that was written, or `None` if the batch had no items to write.
     pub file: Option<DataFile>,
-    /// Of the items that were read, as DynamoDB counts.
+    /// The total size of the items read in bytes, by DynamoDB's size rules.
     pub read_bytes: u64,
 }
 
+/// The lifecycle state of an export.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ExportState {
-    /// Data files are being written.
+    /// The export is writing data files, and resumes from the given position.
     Data(ExportPosition),
-    /// Manifests are being written. Their time is fixed here, so that two nodes would write the same bytes.
+    /// The export is writing its manifests.
     Manifests {
+        /// The export's end time in milliseconds since 1970. It is fixed before the manifests are written, so that any
+        /// node writes identical ones.
         ended_ms: u64,
     },
+    /// The export has succeeded.
     Completed {
+        /// The end time, in milliseconds since 1970.
         ended_ms: u64,
     },
+    /// The export has failed.
     Failed {
+        /// The time of the failure, in milliseconds since 1970.
         ended_ms: u64,
+        /// The API's `FailureCode`.
         code: String,
+        /// The API's `FailureMessage`.
         message: String,
     },
 }
 
+/// A running or finished table export.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Export {
+    /// The export's id, which includes its start time.
     pub id: JobId,
+    /// The request that started the export.
     pub request: ExportRequest,
+    /// The id of the exported table.
     pub table: TableId,
-    /// Milliseconds since 1970.
+    /// The exported table's creation time, in milliseconds since 1970.
     pub table_created_ms: u64,
+    /// The exported table's primary key.
     pub key: KeySchema,
-    /// The moment that a full export shows, or before which an incremental one ends; milliseconds since 1970.
+    /// The point in time of a full export, or the exclusive end of an incremental export's period, in milliseconds
+    /// since 1970.
     pub time_ms: u64,
-    /// Those that are read, each with the last moment that is taken from it. They are kept while the export is in progress.
+    /// The backup chains that the export reads, each with the last time read from it. They are retained while the
+    /// export is in progress.
     pub chains: Vec<(ChainId, u64)>,
+    /// The export's lifecycle state.
     pub state: ExportState,
-    /// Emptied at the end, when the manifest has them.
+    /// The data files written so far. Cleared when the export ends, because the manifest then lists them.
     pub files: Vec<DataFile>,
+    /// The number of items written so far (`ItemCount`).
     pub items: u64,
-    /// `BilledSizeBytes`
+    /// The total size of the items read so far, in bytes (`BilledSizeBytes`).
     pub read_bytes: u64,
 }
 
 stator_format::first_version!(1, Export => "export");
 
 impl Export {
-    /// One that has written nothing yet, if the archive has its times. `cut_ms`: the moment that stands for now, if the request names none.
-    pub fn new(catalog: &Catalog, id: JobId, request: ExportRequest, cut_ms: u64) -> Result<Export, CatalogRefusal> {
+    /// Creates an export that has not written anything yet. Fails unless the archive covers the requested times. If the
+    /// request has no time, the table is exported as of `barrier_ms`, a time at or before which it accepts no more
+    /// writes.
+    pub fn new(
+        catalog: &Catalog,
+        id: JobId,
+        request: ExportRequest,
+        barrier_ms: u64,
+    ) -> Result<Export, CatalogRefusal> {
         let serves =
             |table: &&Arc<TableDescription>| matches!(table.status, TableStatus::Active | TableStatus::Updating);
         let table = catalog.table(&request.table).filter(serves);
         let table = table.ok_or_else(|| CatalogRefusal::NoSuchTable(request.table.clone()))?;
-        let time_ms = request.time_ms.unwrap_or(cut_ms.saturating_add(request.incremental.is_some().into()));
+        let time_ms = request.time_ms.unwrap_or(barrier_ms.saturating_add(request.incremental.is_some().into()));
         Ok(Export {
             id,
             table: table.id,
@@ -211,7 +264,7 @@ impl Export {
         })
     }
 
-    /// Milliseconds since 1970; `None`: it is in progress.
+    /// Returns the export's end time in milliseconds since 1970, or `None` while it is in progress.
     pub fn ended_ms(&self) -> Option<u64> {
         match self.state {
             ExportState::Data(_) | ExportState::Manifests { .. } => None,
@@ -223,17 +276,18 @@ impl Export {
         self.ended_ms().is_some_and(|ended_ms| ended_ms.saturating_add(age_ms) < now_ms)
     }
 
-    /// The key of an object in the export's own folder.
+    /// Returns the key of an object in this export's folder.
     pub fn object_key(&self, name: &str) -> String {
         self.request.object_key(self.id, name)
     }
 
-    /// `ExportManifest`
+    /// Returns the key of the summary manifest (`ExportManifest`).
     pub fn summary_key(&self) -> String {
         self.object_key("manifest-summary.json")
     }
 
-    /// Takes note of progress. `false`: it does not follow on the state, as it is known already or comes from a former leader.
+    /// Applies a progress report. Returns `false` if the report does not follow from the current state, because it is a
+    /// duplicate or comes from a former leader.
     pub fn advance(&mut self, progress: ExportProgress, now_ms: u64) -> bool {
         let ended_ms = now_ms.max(self.id.created_ms);
         self.state = match (progress, &self.state) {
@@ -256,7 +310,7 @@ impl Export {
     }
 }
 
-/// The chains that have what is asked for.
+/// Returns the backup chains that cover the requested time or period, each with the last time to read from it.
 fn chains(
     catalog: &Catalog,
     table: &TableDescription,
@@ -283,78 +337,99 @@ fn chains(
             catalog.archive.chains_between(table.id, from_ms.saturating_sub(1).max(earliest_ms), time_ms - 1)
         }
     };
-    found.ok_or(ExportRefusal::TimeOutside)
+    found.ok_or(ExportRefusal::OutsideWindow)
 }
 
-/// What whoever works on an export has done.
+/// A progress report from the node that runs an export.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ExportProgress {
+    /// One batch of the table's items has been exported.
     Step(ExportStep),
-    /// The manifests are written.
+    /// The export's manifests are written, so the export is complete.
     Completed,
+    /// The export has failed.
     Failed {
+        /// The API's `FailureCode`.
         code: String,
+        /// The API's `FailureMessage`.
         message: String,
     },
 }
 
+/// A catalog change that starts or advances an export.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ExportChange {
-    /// `number` is random. `cut_ms`: see [`Export::new`].
+    /// Starts an export, unless one with the same client token exists.
     Start {
+        /// The client's request.
         request: ExportRequest,
+        /// The random part of the export's id.
         number: u32,
-        cut_ms: u64,
+        /// The time to export if the request has none. See [`Export::new`].
+        barrier_ms: u64,
     },
+    /// Records an export's progress.
     Advance {
+        /// The export's id.
         id: JobId,
+        /// The progress report.
         progress: ExportProgress,
     },
 }
 
-/// Why an export does not start. Times are milliseconds since 1970.
+/// The reason why an export cannot start. All times are in milliseconds since 1970.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ExportRefusal {
-    #[error("the client token came with another request before")]
+    /// The client token was already used for a different request.
+    #[error("the client token was already used for a different request")]
     Conflict,
-    #[error("table {0} does not have point-in-time recovery")]
+    /// The named table has no point-in-time recovery window.
+    #[error("table {0} does not have point-in-time recovery enabled")]
     NoRecovery(String),
-    #[error("the time is outside the window of point-in-time recovery")]
-    TimeOutside,
-    #[error("the period is too short")]
+    /// The archive does not cover the requested time.
+    #[error("the export time is outside the point-in-time recovery window")]
+    OutsideWindow,
+    /// The incremental export's period is empty or shorter than 15 minutes.
+    #[error("the export period is too short")]
     PeriodTooShort,
-    #[error("the period is too long")]
+    /// The incremental export's period is longer than 24 hours.
+    #[error("the export period is too long")]
     PeriodTooLong,
-    #[error("the period begins before the table was created")]
+    /// The period starts before the table was created.
+    #[error("the export period starts before the table was created")]
     BeforeCreation { created_ms: u64 },
-    #[error("the period begins before the window of point-in-time recovery")]
+    /// The period starts before the earliest restorable time.
+    #[error("the export period starts before the point-in-time recovery window")]
     BeforeWindow { earliest_ms: u64 },
-    #[error("the period ends in the future")]
+    /// The period ends after the current time.
+    #[error("the export period ends in the future")]
     InFuture { now_ms: u64 },
-    #[error("a clock was wrong at that time")]
+    /// A requested time lies in a period with wrong timestamps.
+    #[error("the requested time cannot be exported because a node's clock was wrong at that time")]
     ClockSkew { from_ms: u64, until_ms: u64 },
 }
 
-/// All exports that are remembered.
+/// All running exports, and the finished exports whose records are still kept.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Exports(Arc<BTreeMap<JobId, Arc<Export>>>);
 
 impl Exports {
+    /// Returns the export with the given id, unless its record has expired at `now_ms`.
     pub fn get(&self, id: JobId, now_ms: u64) -> Option<&Arc<Export>> {
-        self.0.get(&id).filter(|export| !export.has_ended_before(REMEMBERED_MS, now_ms))
+        self.0.get(&id).filter(|export| !export.has_ended_before(RETENTION_MS, now_ms))
     }
 
-    /// The oldest first.
+    /// Returns all exports whose records have not expired at `now_ms`, oldest first.
     pub fn iter(&self, now_ms: u64) -> impl DoubleEndedIterator<Item = &Arc<Export>> {
-        self.0.values().filter(move |export| !export.has_ended_before(REMEMBERED_MS, now_ms))
+        self.0.values().filter(move |export| !export.has_ended_before(RETENTION_MS, now_ms))
     }
 
-    /// The oldest first.
+    /// Returns the running exports, oldest first.
     pub fn in_progress(&self) -> impl Iterator<Item = &Arc<Export>> {
         self.0.values().filter(|export| export.ended_ms().is_none())
     }
 
-    /// Adds an export, and forgets as many old ones as must go for it.
+    /// Adds an export, and drops the records of old exports as needed to stay within the size limit.
     fn add(&mut self, export: Arc<Export>, now_ms: u64) -> Result<(), CatalogRefusal> {
         if self.in_progress().count() >= EXPORTS_IN_PROGRESS_MAX {
             return Err(CatalogRefusal::LimitExceeded(format!(
@@ -365,9 +440,10 @@ impl Exports {
         let mut total = self.0.values().chain([&export]).map(bytes).fold(0, usize::saturating_add);
         let mut kept = (*self.0).clone();
         kept.retain(|_, old| {
-            let goes = old.has_ended_before(if total > EXPORTS_BYTES_MAX { TOKEN_MS } else { REMEMBERED_MS }, now_ms);
-            total -= if goes { bytes(old) } else { 0 };
-            !goes
+            let is_dropped =
+                old.has_ended_before(if total > EXPORTS_BYTES_MAX { TOKEN_VALIDITY_MS } else { RETENTION_MS }, now_ms);
+            total -= if is_dropped { bytes(old) } else { 0 };
+            !is_dropped
         });
         if total > EXPORTS_BYTES_MAX || kept.insert(export.id, export).is_some() {
             return Err(CatalogRefusal::LimitExceeded(
@@ -380,10 +456,10 @@ impl Exports {
 }
 
 impl ExportChange {
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
-            ExportChange::Start { request, number, cut_ms } => {
-                start(catalog, JobId { created_ms: at.now_ms, number }, request, cut_ms).map(Outcome::Export)
+            ExportChange::Start { request, number, barrier_ms } => {
+                start(catalog, JobId { created_ms: at.now_ms, number }, request, barrier_ms).map(Outcome::Export)
             }
             ExportChange::Advance { id, progress } => {
                 let Some(mut export) = catalog.exports.0.get(&id).map(|export| (**export).clone()) else {
@@ -399,14 +475,20 @@ impl ExportChange {
     }
 }
 
-fn start(catalog: &mut Catalog, id: JobId, request: ExportRequest, cut_ms: u64) -> Result<Arc<Export>, CatalogRefusal> {
+fn start(
+    catalog: &mut Catalog,
+    id: JobId,
+    request: ExportRequest,
+    barrier_ms: u64,
+) -> Result<Arc<Export>, CatalogRefusal> {
     let now_ms = id.created_ms;
-    let has_token =
-        |export: &&Arc<Export>| export.request.token == request.token && !export.has_ended_before(TOKEN_MS, now_ms);
+    let has_token = |export: &&Arc<Export>| {
+        export.request.token == request.token && !export.has_ended_before(TOKEN_VALIDITY_MS, now_ms)
+    };
     if let Some(earlier) = catalog.exports.0.values().find(has_token) {
         return if earlier.request == request { Ok(earlier.clone()) } else { Err(ExportRefusal::Conflict.into()) };
     }
-    let export = Arc::new(Export::new(catalog, id, request, cut_ms)?);
+    let export = Arc::new(Export::new(catalog, id, request, barrier_ms)?);
     match export.request.incremental.map(|incremental| export.time_ms - incremental.from_ms) {
         Some(period_ms) if period_ms < *PERIOD_MS.start() => Err(ExportRefusal::PeriodTooShort.into()),
         Some(period_ms) if period_ms > *PERIOD_MS.end() => Err(ExportRefusal::PeriodTooLong.into()),

@@ -1,4 +1,5 @@
-//! Tables that lie in several regions: what is asked of them, and how what regions know of them becomes one.
+//! Global tables, which have replicas in several regions: the changes to their replicas, and the merging of each
+//! region's view of them.
 
 pub mod settings;
 
@@ -12,99 +13,113 @@ use stator_item::{NodeId, RegionId, TableId};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// From this cluster format on, the partitions of a replica that is being deleted refuse writes, and a replica that is
-/// deleted before it was ACTIVE never serves.
+/// deleted before it became ACTIVE never serves requests.
 pub const REPLICA_DELETION_FORMAT: u32 = 5;
 
-/// A change of what the catalog knows of global tables.
+/// A change to the catalog's metadata of a global table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum GlobalTableChange {
-    /// `ReplicaUpdates` of UpdateTable.
+    /// Applies one element of UpdateTable's `ReplicaUpdates`.
     UpdateReplicas {
+        /// The table name.
         table: String,
+        /// The requested action and its region.
         update: ReplicaUpdate,
-        /// Random: becomes [`GlobalTable::group`] if the table is in one region so far.
+        /// A random id that becomes the table's [`GlobalTable::group`] if the table is not yet global.
         group: u128,
     },
-    /// Takes what another region knows of a global table. This region makes its own table, or deletes it, if that says so.
+    /// Merges another region's view of a global table. This region creates or deletes its own replica if the merged
+    /// state requires it.
     MergeReplicas {
+        /// The other region's view of the replicas and shared settings.
         known: GlobalTable,
-        /// The table as the other region has it, or this region's own if `known` came in an answer.
+        /// The other region's description of the table. If that region's view (`known`) arrived in a response instead
+        /// of a request, this is the local description.
         #[serde(with = "stator_format::versioned")]
         description: Box<TableDescription>,
-        /// For a table that is made: as with CreateTable.
+        /// The configured initial number of partitions if the table is created, as in CreateTable.
         partitions: Option<u64>,
+        /// Unresponsive nodes to avoid if the table is created.
         avoid: Vec<NodeId>,
     },
-    /// The other regions have what was written in this one, whose replica is to be deleted or disassociated: so its table goes, or leaves the
-    /// group.
+    /// Completes the deletion or disassociation of this region's replica once the other regions have received all its
+    /// writes. The table is deleted or leaves the replication group.
     Leave { table: TableId },
-    /// The table takes the next step towards the settings that other regions have.
-    Follow {
+    /// Applies the next step that brings the table's settings in line with the other regions.
+    SyncSettings {
+        /// The table's id.
         table: TableId,
-        /// For an index that is made: as with CreateTable.
+        /// The configured initial number of partitions if an index is created, as in CreateTable.
         partitions: Option<u64>,
+        /// Unresponsive nodes to avoid if an index is created.
         avoid: Vec<NodeId>,
     },
-    /// `DisassociationProtectionEnabled` of UpdateTable.
+    /// Sets the replica's `DisassociationProtectionEnabled` (UpdateTable).
     ProtectReplica { table: String, enabled: bool },
-    /// Since cluster format 5.
+    /// Updates the table's anti-entropy passes. Requires cluster format 5.
     AntiEntropy { table: TableId, change: crate::anti_entropy::PassChange },
 }
 
-/// What is asked of one region's replica.
+/// A request to change a global table's replica in one region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReplicaUpdate {
-    /// `RegionName`.
+    /// The replica's region (`RegionName`).
     pub region: String,
+    /// The change to make to the replica.
     pub action: ReplicaAction,
 }
 
+/// An action on a global table's replica.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ReplicaAction {
+    /// Creates the replica with the given setting overrides.
     Create(ReplicaSettings),
+    /// Changes the replica's setting overrides.
     Update(ReplicaSettings),
+    /// Deletes the replica and its table.
     Delete,
-    /// Takes this region's replica out of the group, and keeps its table.
+    /// Removes this region's replica from the replication group, but keeps its table.
     Disassociate,
 }
 
 impl TableReplica {
-    /// The first version of a replica in the region of that name.
+    /// Creates the first version of the replica record for the named region.
     pub fn new(region: String, status: ReplicaStatus) -> TableReplica {
         TableReplica { version: 1, status, region }
     }
 
-    /// The replica after a request that gives it another status.
-    pub(crate) fn with(&self, status: ReplicaStatus) -> TableReplica {
+    /// Returns the next version of this replica record, with the status that a request has set.
+    pub(crate) fn with_status(&self, status: ReplicaStatus) -> TableReplica {
         TableReplica { version: self.version + 1, status, ..self.clone() }
     }
 }
 
 impl GlobalTable {
-    /// Takes what another region knows of the same table. In whatever order regions hear of each other, and however often, all come to know
-    /// the same.
+    /// Merges another region's view of the same global table. The merge is commutative and idempotent, so all regions
+    /// converge regardless of the order and repetition of updates.
     pub fn merge(&mut self, known: &GlobalTable) {
-        for (region, told) in &known.replicas {
-            let replica = self.replicas.entry(*region).or_insert_with(|| told.clone());
-            if *replica < *told {
-                replica.clone_from(told);
+        for (region, remote) in &known.replicas {
+            let replica = self.replicas.entry(*region).or_insert_with(|| remote.clone());
+            if *replica < *remote {
+                replica.clone_from(remote);
             }
         }
         self.settings.merge(&known.settings);
         self.lost.extend(&known.lost);
     }
 
-    /// Whether merging with what another region knows would change anything.
-    fn lacks(&self, known: &GlobalTable) -> bool {
-        let is_news = |(region, told)| self.replicas.get(region).is_none_or(|replica| replica < told);
+    /// Returns whether merging the other region's view would change this one.
+    fn is_behind(&self, known: &GlobalTable) -> bool {
+        let is_newer = |(region, remote)| self.replicas.get(region).is_none_or(|replica| replica < remote);
         let is_lost = !known.lost.is_subset(&self.lost);
-        is_lost || known.replicas.iter().any(is_news) || known.settings.newer_than(&self.settings).next().is_some()
+        is_lost || known.replicas.iter().any(is_newer) || known.settings.newer_than(&self.settings).next().is_some()
     }
 
-    /// Grows with every change of a replica's status.
+    /// Returns a version number that increases with every change of any replica's status.
     pub fn version(&self) -> u64 {
-        // A request raises a replica's version by one, and may take its status from the last place back to the first.
-        let place = |status: &ReplicaStatus| match status {
+        // Weight each replica's version above its status rank. A request increases the version by one but may reset the
+        // rank from highest to lowest, and the sum must still increase.
+        let rank = |status: &ReplicaStatus| match status {
             ReplicaStatus::Creating => 0,
             ReplicaStatus::Failed(_) => 1,
             ReplicaStatus::Active => 2,
@@ -112,53 +127,56 @@ impl GlobalTable {
             ReplicaStatus::Disassociating => 4,
             ReplicaStatus::Gone => 5,
         };
-        self.replicas.values().map(|replica| replica.version * 8 + place(&replica.status)).sum()
+        self.replicas.values().map(|replica| replica.version * 8 + rank(&replica.status)).sum()
     }
 
-    /// The replicas that are there, or on their way, in other regions.
+    /// Returns the replicas in other regions, except those that have been removed.
     pub fn others(&self, own: RegionId) -> impl Iterator<Item = (RegionId, &TableReplica)> {
         let others = self.replicas.iter().filter(move |(id, _)| **id != own);
         others.filter(|(_, replica)| replica.status != ReplicaStatus::Gone).map(|(id, replica)| (*id, replica))
     }
 
-    /// Whether the replica of that region is to go.
+    /// Returns whether the given region's replica is being deleted.
     pub fn is_deleting(&self, region: RegionId) -> bool {
         self.replicas.get(&region).is_some_and(|replica| replica.status.is_deleting())
     }
 
-    /// Whether the replica of that region has that status.
-    pub fn is(&self, region: RegionId, status: &ReplicaStatus) -> bool {
+    /// Returns whether the given region's replica has the given status.
+    pub fn has_status(&self, region: RegionId, status: &ReplicaStatus) -> bool {
         self.replicas.get(&region).is_some_and(|replica| replica.status == *status)
     }
 }
 
-/// Whether the table gets what other regions have, and so serves no requests yet.
-pub fn is_being_filled(catalog: &Catalog, table: TableId) -> bool {
+/// Returns whether this region's replica is still receiving its initial data from other regions, and therefore serves
+/// no requests yet.
+pub fn is_backfilling(catalog: &Catalog, table: TableId) -> bool {
     let global = catalog.regions().own().zip(catalog.regions().table(table));
-    global.is_some_and(|(own, global)| global.is(own, &ReplicaStatus::Creating))
+    global.is_some_and(|(own, global)| global.has_status(own, &ReplicaStatus::Creating))
 }
 
-/// Whether the table goes once other regions have what was written in it.
+/// Returns whether this region's replica is being deleted. The table is removed once the other regions have received
+/// all its writes.
 pub fn is_leaving(catalog: &Catalog, table: TableId) -> bool {
     own_replica(catalog, table).is_some_and(|replica| replica.status.is_deleting())
 }
 
-/// Whether the table becomes one of this region alone, once other regions have what was written in it until then.
+/// Returns whether this region's replica is leaving its replication group. It becomes a single-region table once the
+/// other regions have received its earlier writes.
 pub fn is_disassociating(catalog: &Catalog, table: TableId) -> bool {
     own_replica(catalog, table).is_some_and(|replica| replica.status == ReplicaStatus::Disassociating)
 }
 
-/// Also of a table whose other replicas have gone meanwhile.
+/// Returns this region's replica record for the table, even if all other replicas have since been removed.
 fn own_replica(catalog: &Catalog, table: TableId) -> Option<&TableReplica> {
     catalog.global_tables.get(&table)?.replicas.get(&catalog.regions().own()?)
 }
 
-/// The table of that name as requests see it: one that is being filled is CREATING, one that is to go is DELETING, one that leaves its group
-/// is UPDATING.
+/// Returns the named table with the status that clients see: CREATING while the replica receives its initial data,
+/// DELETING while it is being deleted, and UPDATING while it leaves its replication group.
 pub fn served_table(catalog: &Catalog, name: &str) -> Option<Arc<TableDescription>> {
     let table = catalog.table(name)?;
     let status = match table.status {
-        _ if is_being_filled(catalog, table.id) => TableStatus::Creating,
+        _ if is_backfilling(catalog, table.id) => TableStatus::Creating,
         _ if is_leaving(catalog, table.id) => TableStatus::Deleting,
         _ if is_disassociating(catalog, table.id) => TableStatus::Updating,
         _ => return Some(table.clone()),
@@ -166,7 +184,8 @@ pub fn served_table(catalog: &Catalog, name: &str) -> Option<Arc<TableDescriptio
     Some(Arc::new(TableDescription { status, ..TableDescription::clone(table) }))
 }
 
-/// What this region answers another one about a group; `None`: it never had a replica of it, or forgot that.
+/// Returns this region's view of a replication group, for replying to another region. Returns `None` if this region
+/// never had a replica in the group or no longer has a record of it.
 pub fn known_group(catalog: &Catalog, group: u128) -> Option<GlobalTable> {
     if let Some((_, here)) = table_of(catalog, group) {
         return Some(GlobalTable::clone(here));
@@ -177,57 +196,59 @@ pub fn known_group(catalog: &Catalog, group: u128) -> Option<GlobalTable> {
     Some(GlobalTable { group, replicas, settings: SharedSettings::default(), lost: BTreeSet::new() })
 }
 
-/// Whether [`GlobalTableChange::Follow`] would change the table now. An error: what another region has set does not fit it.
-pub fn can_follow(catalog: &Catalog, table: TableId, now_ms: u64) -> Result<bool, CatalogRefusal> {
-    step::global_tables::next(catalog, table, &Stamp { now_ms }).map(|step| step.is_some())
+/// Returns whether [`GlobalTableChange::SyncSettings`] would change the table now. Fails if a setting from another
+/// region cannot be applied to the table.
+pub fn can_sync_settings(catalog: &Catalog, table: TableId, now_ms: u64) -> Result<bool, CatalogRefusal> {
+    step::global_tables::next_step(catalog, table, &Stamp { now_ms }).map(|step| step.is_some())
 }
 
-/// Whether [`GlobalTableChange::MergeReplicas`] with that would change anything.
-pub fn is_news(catalog: &Catalog, known: &GlobalTable) -> bool {
+/// Returns whether a [`GlobalTableChange::MergeReplicas`] with this view would change the catalog.
+pub fn needs_merge(catalog: &Catalog, known: &GlobalTable) -> bool {
     let Some(own) = catalog.regions().own() else { return false };
     match table_of(catalog, known.group) {
-        Some((_, here)) => here.lacks(known),
-        None => known.replicas.get(&own).is_some_and(|told| {
-            let concerns_us = told.status == ReplicaStatus::Creating || told.status.is_deleting();
-            concerns_us && former_replica(catalog, known.group).is_none_or(|former| former < told)
+        Some((_, here)) => here.is_behind(known),
+        None => known.replicas.get(&own).is_some_and(|remote| {
+            let concerns_us = remote.status == ReplicaStatus::Creating || remote.status.is_deleting();
+            concerns_us && former_replica(catalog, known.group).is_none_or(|former| former < remote)
         }),
     }
 }
 
-/// Whether the newest time to live setting that this region has heard of has items expire by `attribute`. The table's
-/// own description may be older than that setting. Always true for a table that never had replicas.
+/// Returns whether the newest time to live setting known to this region expires items by `attribute`. The table's own
+/// description may be older than that setting. Always true for a table that never had replicas.
 pub fn expires_by(catalog: &Catalog, table: TableId, attribute: &str) -> bool {
     let setting = catalog.global_tables.get(&table).and_then(|global| global.settings.0.get(&SettingName::TimeToLive));
     setting.is_none_or(|setting| matches!(&setting.value, SettingValue::TimeToLive(Some(name)) if name == attribute))
 }
 
-/// Whether this region has ever deleted, disassociated or failed to create a replica.
+/// Returns whether this region has ever deleted, disassociated or failed to create a replica.
 pub fn has_former_replicas(catalog: &Catalog) -> bool {
     !catalog.former_replicas.is_empty()
 }
 
-/// Whether `table` has taken the name of this region's former replica of `group`, which still exists in `region`, and
-/// is not replicated to that region. A table that was disassociated on purpose does not count.
+/// Returns whether `table` has the name of this region's former replica of `group` but is not replicated to `region`,
+/// where that global table still exists. A table that was deliberately disassociated does not count.
 pub fn is_split_from(catalog: &Catalog, table: TableId, (region, group): (RegionId, u128)) -> bool {
     let is_related = |global: &Arc<GlobalTable>| {
         let has_replica = global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone);
-        // A table that leaves its group keeps the group's number, inverted.
+        // When a table leaves its replication group, its group id becomes the bitwise complement of the old id.
         has_replica || global.group == !group
     };
     former_replica(catalog, group).is_some() && !catalog.global_tables.get(&table).is_some_and(is_related)
 }
 
-/// The table here that belongs to a group.
+/// Returns this region's table in the given replication group.
 pub fn table_of(catalog: &Catalog, group: u128) -> Option<(TableId, &Arc<GlobalTable>)> {
     catalog.regions().tables().find(|(_, global)| global.group == group)
 }
 
-/// This region's replica of a group that has no table here.
+/// Returns this region's replica record for a replication group that has no table in this region.
 fn former_replica(catalog: &Catalog, group: u128) -> Option<&TableReplica> {
     catalog.former_replicas.iter().find(|(former, _)| *former == group).map(|(_, replica)| replica)
 }
 
-/// Whether nothing stands against the table's deletion but its protection.
+/// Returns whether the table is ACTIVE and all its global indexes are queryable, so that only deletion protection could
+/// block its deletion.
 pub(crate) fn is_idle(catalog: &Catalog, table: TableId) -> bool {
     let is_idle = |table: &Arc<TableDescription>| {
         table.status == TableStatus::Active && table.global_indexes.iter().all(GlobalIndex::is_queryable)

@@ -1,4 +1,5 @@
-//! Imports: new tables that get the items of files in a bucket. Bulk puts, which bring them into tables that exist, are in [`bulk`].
+//! Imports, which create a table and load it with items from files in a bucket. Bulk operations, which load files into
+//! an existing table, are in [`bulk`].
 
 pub mod bulk;
 mod job;
@@ -17,37 +18,49 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Most imports in progress, DynamoDB's quota.
+/// Maximum number of concurrent imports (DynamoDB's quota).
 pub const IMPORTS_MAX: usize = 50;
 
+/// A running or finished table import (ImportTable).
 pub type Import = Job<TableParameters>;
 
-/// `TableCreationParameters` in JSON, as every description of the import repeats them.
+/// An import's `TableCreationParameters` in JSON. They are stored because every description of the import returns them.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct TableParameters(pub String);
 
+/// The reason why a request about an import or a bulk operation was refused.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum ImportRefusal {
-    #[error("an import of another table has that token")]
+    /// A running import of another table has the same client token.
+    #[error("the client token is in use by an import of another table")]
     Conflict,
-    #[error("another bulk operation has that token")]
+    /// A recent bulk operation has the same client token but a different request.
+    #[error("the client token was already used for a different bulk operation")]
     TokenMismatch,
-    #[error("the table has a bulk operation")]
+    /// The table already has a bulk operation in progress.
+    #[error("the table already has a bulk operation in progress")]
     BulkOngoing,
-    #[error("an index of the table is being made, changed or deleted")]
+    /// An index of the table is being created, updated or deleted.
+    #[error("an index of the table is being created, updated or deleted")]
     IndexOngoing,
-    #[error("there is no such bulk operation")]
+    /// The bulk operation does not exist, or its record has expired.
+    #[error("the bulk operation does not exist")]
     NoSuchBulk,
 }
 
+/// A catalog change that starts or advances an import.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ImportChange {
-    /// `number` is random, and ends the id.
+    /// Creates the table and starts the import.
     Start {
+        /// The client's request.
         request: Request<TableParameters>,
+        /// The table to create.
         table: Box<NewTable>,
+        /// The random part of the import's id.
         number: u32,
     },
+    /// Applies a report from the import's worker.
     Step(JobId, Step),
 }
 
@@ -58,14 +71,15 @@ impl From<ImportChange> for Change {
 }
 
 impl Import {
-    /// Only invalid items leave the table standing.
+    /// Returns whether the import's table is kept: the import has not failed, or has failed only because of invalid
+    /// items.
     pub fn keeps_table(&self) -> bool {
         self.failure.as_ref().is_none_or(|failure| failure.code == Failure::INVALID_ITEMS)
     }
 }
 
 impl ImportChange {
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             ImportChange::Start { request, table, number } => start(catalog, request, *table, number, at),
             ImportChange::Step(id, step) => {
@@ -77,7 +91,8 @@ impl ImportChange {
     }
 }
 
-/// DynamoDB knows a token only while its import runs, and compares nothing but the table's name.
+/// Starts an import. As in DynamoDB, a client token is recognised only while its import runs, and only the table name
+/// is compared.
 fn start(
     catalog: &mut Catalog,
     request: Request<TableParameters>,
@@ -93,14 +108,14 @@ fn start(
         let text = format!("Only {IMPORTS_MAX} import operations can be done simultaneously");
         return Err(CatalogRefusal::LimitExceeded(text));
     }
-    let table = loading::begin(catalog, table, at)?;
+    let table = loading::start(catalog, table, at)?;
     Ok(Outcome::Job(catalog.imports.add(request, &table, number, at)))
 }
 
-/// Once nothing more is read, the table becomes ACTIVE or goes.
+/// Once an import has finished reading, lets its table become ACTIVE or deletes the table.
 fn release_table(catalog: &mut Catalog, id: JobId) {
-    let concluded = catalog.imports.by_id(id).filter(|import| import.stage == Stage::Concluding);
-    let Some(import) = concluded.map(Arc::clone) else { return };
+    let finalizing = catalog.imports.by_id(id).filter(|import| import.stage == Stage::Finalizing);
+    let Some(import) = finalizing.map(Arc::clone) else { return };
     if import.keeps_table() {
         loading::finish(catalog, import.table);
     } else {
@@ -108,8 +123,9 @@ fn release_table(catalog: &mut Catalog, id: JobId) {
     }
 }
 
-/// After `stator recover`, items that a checkpoint counts may be lost.
-pub(crate) fn recovered(catalog: &mut Catalog) {
+/// Fails running imports and bulk operations after `stator recover`, because the recovery may have lost items that the
+/// jobs' checkpoints count as written.
+pub(crate) fn fail_jobs_after_recovery(catalog: &mut Catalog) {
     let failure =
         Failure::new(Failure::INTERNAL, "The cluster has lost its majority and was recovered. Start it again");
     catalog.bulk_operations.fail_all(&failure);

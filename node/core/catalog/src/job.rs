@@ -3,12 +3,13 @@
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// The end of an ARN: `01792884188164-1a2b3c4d`. In the order of creation.
+/// The id of a backup, export, import or bulk operation, as it appears at the end of an ARN: `01792884188164-1a2b3c4d`.
+/// Ids sort by creation time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct JobId {
-    /// Milliseconds since 1970.
+    /// The job's creation time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// Random.
+    /// A random number that distinguishes jobs created in the same millisecond.
     pub number: u32,
 }
 
@@ -18,8 +19,9 @@ impl fmt::Display for JobId {
     }
 }
 
+/// The error for a string that is not a valid [`JobId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("an id is 14 digits, a dash and 8 hexadecimal digits")]
+#[error("invalid id: expected 14 digits, a dash and 8 hexadecimal digits")]
 pub struct JobIdError;
 
 impl FromStr for JobId {
@@ -38,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_has_one_text() {
+    fn job_id_parses_only_from_its_canonical_form() {
         let id = JobId { created_ms: 1_792_884_188_164, number: 0x1a2b };
         assert_eq!(id.to_string(), "01792884188164-00001a2b");
         assert_eq!("01792884188164-00001a2b".parse(), Ok(id));

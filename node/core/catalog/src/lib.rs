@@ -1,10 +1,10 @@
 //! The cluster's metadata as a pure state machine: nodes, tables, partitions, access keys, event source mappings.
 //!
-//! The catalog decides names, ids and descriptions. A partition's own log decides its range, replicas and epoch; the catalog has a copy, in
-//! which a higher epoch wins.
+//! The catalog is the source of truth for names, ids and descriptions. A partition's own Raft log is the source of
+//! truth for its token range, replicas and epoch. The catalog keeps a copy of these, in which the higher epoch wins.
 //!
-//! [`Catalog::step`] is deterministic: the same changes give the same catalog on every node. A refused change changes nothing.
-//! [`placement`] proposes where replicas should be, and changes nothing.
+//! [`Catalog::step`] is deterministic: the same changes produce the same catalog on every node. A refused change has no
+//! effect. [`placement`] only proposes where replicas should be, and never changes the catalog itself.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -39,10 +39,11 @@ pub mod system_table;
 pub mod table;
 
 pub use acceleration::{
-    Accelerated, Acceleration, AcceleratorChange, DaxChange, DaxCluster, DaxClusterUpdate, DaxDeed, DaxEvent, DaxKind,
-    DaxParameterGroup, DaxRefusal, DaxResource, DaxResources, DaxSubnetGroup, DaxUpdate, Promise,
+    Acceleration, AcceleratorChange, AcceleratorView, ConsistencyLevel, DaxAction, DaxChange, DaxCluster,
+    DaxClusterUpdate, DaxEvent, DaxKind, DaxParameterGroup, DaxRefusal, DaxResource, DaxResources, DaxSubnetGroup,
+    DaxUpdate,
 };
-pub use authority::{Authorities, AuthorityChange, AuthorityRefusal, ClusterKeys, Renewal, RenewalStep};
+pub use authority::{CaChange, CaRefusal, CaRotation, CaRotationStep, ClusterKeys, TrustedAuthorities};
 pub use catalog::{Catalog, DeletedTable};
 pub use change::{
     BillingMode, BillingSpec, CapacityUpdate, Change, ChangeId, GlobalIndexSpec, IndexUpdate, LocalIndexSpec,
@@ -71,8 +72,8 @@ pub use placement::{PARTITION_READ_UNITS, PARTITION_WRITE_UNITS, partitions_need
 pub use recovery::{Recover, Recovery};
 pub use refusal::CatalogRefusal;
 pub use region::{
-    GlobalTable, Introduction, LinkedRegion, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal,
-    RegionToken, RegionTokenHash, Regions, ReplicaStatus, TableReplica,
+    GlobalTable, LinkOrigin, LinkedRegion, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal, RegionToken,
+    RegionTokenHash, Regions, ReplicaStatus, TableReplica,
 };
 pub use resource_policy::{ExpectedPolicy, RESOURCE_POLICIES_BYTES_MAX, ResourcePolicy, ResourcePolicyChange};
 pub use routing::Routing;
@@ -91,30 +92,32 @@ pub use table::{
 
 use stator_item::{NodeId, ReplicaId};
 
-/// The node that makes the cluster.
+/// The id of the node that bootstraps the cluster.
 pub const FIRST_NODE: NodeId = NodeId(1);
-/// The catalog's replica on [`FIRST_NODE`], which is its only one at first.
+/// The id of the catalog's initial and at first only replica, which is on [`FIRST_NODE`].
 pub const FIRST_REPLICA: ReplicaId = ReplicaId(1);
 
-/// Most tables of a cluster unless a setting says otherwise, DynamoDB's quota.
+/// Default limit on the number of tables in a cluster (DynamoDB's quota).
 pub const TABLES_MAX: usize = 2_500;
-/// Most tables that are being created, updated or deleted at once, DynamoDB's quota.
+/// Maximum number of tables that are being created, updated or deleted at the same time (DynamoDB's quota).
 pub const TABLES_BUSY_MAX: usize = 500;
-/// Most nodes that ever joined.
+/// Maximum number of nodes that can ever join a cluster, including nodes that were removed.
 pub const NODES_MAX: usize = 10_000;
-/// Most join tokens that have not expired.
+/// Maximum number of unexpired join tokens.
 pub const JOIN_TOKENS_MAX: usize = 1_000;
-/// Most access keys.
+/// Maximum number of access keys in a cluster.
 pub const ACCESS_KEYS_MAX: usize = 5_000;
-/// Most partitions that a table starts with.
+/// Maximum number of partitions of a new table.
 pub const TABLE_PARTITIONS_MAX: u64 = 1_024;
-/// Most read and write units a second of one table, DynamoDB's default quota (`DescribeLimits`).
+/// Maximum read units, and maximum write units, per second of one table (DynamoDB's default quota, see
+/// `DescribeLimits`).
 pub const TABLE_UNITS_MAX: u64 = 40_000;
-/// Warm throughput with which an on-demand table or index begins.
+/// The initial warm throughput of an on-demand table or index.
 pub const ON_DEMAND_WARM: Throughput = Throughput { read_units: 12_000, write_units: 4_000 };
-/// Most global secondary indexes of a table, DynamoDB's default quota.
+/// Maximum number of global secondary indexes per table (DynamoDB's default quota).
 pub const GLOBAL_INDEXES_MAX: usize = 20;
-/// Most vector indexes of a table, DynamoDB's default quota.
+/// Maximum number of vector indexes per table (DynamoDB's default quota).
 pub const VECTOR_INDEXES_MAX: usize = 5;
-/// Most attributes that all global and local secondary indexes of a table may include; one in two indexes counts twice.
+/// Maximum number of non-key attributes projected into all of a table's secondary indexes. An attribute in two indexes
+/// counts twice.
 pub const INCLUDED_ATTRIBUTES_MAX: usize = 100;

@@ -1,31 +1,37 @@
 //! Tables that stay CREATING until a restore or an import has written their items.
 
 use crate::{
-    Accelerated, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,
+    AcceleratorView, BillingSpec, Catalog, CatalogRefusal, ON_DEMAND_WARM, Outcome, Stamp, TableDescription, TableSpec,
     placement::partitions_of_new_table, step,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, TableId};
 use std::sync::Arc;
 
-/// A table that is to be made. The node that sends the change fills in its settings, as for [`Change::CreateTable`](crate::Change).
+/// A table that a restore or an import will create. The proposing node fills in its own configuration, as for
+/// [`Change::CreateTable`](crate::Change).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NewTable {
+    /// The table's specification.
     pub spec: TableSpec,
+    /// The initial number of partitions. `None` uses the default.
     pub partitions: Option<u64>,
+    /// The configured limit on the number of tables. `None` uses the default.
     pub tables_max: Option<u64>,
+    /// Unresponsive nodes to avoid when placing replicas.
     pub avoid: Vec<NodeId>,
 }
 
 impl NewTable {
-    /// The value of `partitions` to send, given the node's setting. A restore asks for as many partitions as its source
-    /// had. That is a minimum, so a table from a single node still gets more in a larger cluster.
+    /// Returns the initial partition count to propose to the catalog, given the node's configured count `setting`. A
+    /// restore requests as many partitions as its source table had. That number is only a minimum, so a table from a
+    /// single node still gets more partitions in a larger cluster.
     pub fn partitions_in(&self, catalog: &Catalog, setting: Option<u64>) -> Option<u64> {
         let warm = match self.spec.billing {
             BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
             BillingSpec::Provisioned { throughput } => throughput,
         };
-        let usual = partitions_of_new_table(warm, Accelerated(catalog).storing_nodes().count(), setting);
+        let usual = partitions_of_new_table(warm, AcceleratorView(catalog).storage_nodes().count(), setting);
         self.partitions.filter(|least| *least > usual).or(setting)
     }
 }
@@ -36,25 +42,25 @@ impl From<TableSpec> for NewTable {
     }
 }
 
-/// Whether the table waits for its items.
+/// Returns whether a restore or an import is still loading items into the table.
 pub fn is_loading(catalog: &Catalog, table: TableId) -> bool {
     catalog.loading.contains(&table)
 }
 
-/// Makes a table that stays CREATING until [`finish`] or [`abandon`].
-pub(crate) fn begin(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
+/// Creates a table that stays CREATING until [`finish`] or [`abandon`] is called.
+pub(crate) fn start(catalog: &mut Catalog, new: NewTable, at: &Stamp) -> Result<Arc<TableDescription>, CatalogRefusal> {
     let NewTable { spec, partitions, tables_max, avoid } = new;
     let table = catalog.create_table(spec, partitions, tables_max, &avoid, at)?;
     catalog.loading.insert(table.id);
     Ok(table)
 }
 
-/// The table has its items, and becomes ACTIVE as any new one.
+/// Marks the table as fully loaded, so that it can become ACTIVE like any new table.
 pub(crate) fn finish(catalog: &mut Catalog, table: TableId) -> Outcome {
     step::done_if(catalog.loading.remove(&table))
 }
 
-/// The table is deleted with what it has so far.
+/// Deletes a table that is still being loaded, including the items written so far.
 pub(crate) fn abandon(catalog: &mut Catalog, table: TableId) -> Outcome {
     match catalog.tables.get(&table).filter(|_| catalog.loading.remove(&table)) {
         Some(table) => step::begin_deletion(catalog, TableDescription::clone(table)),

@@ -1,28 +1,28 @@
-//! Event source mappings: which function is called with the records of which stream, and how.
+//! Event source mappings, which invoke a Lambda function with the records of a table's stream.
 //!
-//! They are not part of a table's description. The position of each mapping is stored in the stream's partitions.
+//! Mappings are not part of a table's description. Each mapping's read position is stored in the stream's partitions.
 
 use crate::table::StreamLabel;
 use serde::{Deserialize, Serialize};
 use stator_item::{TableId, Uuid};
 use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc};
 
-/// Most mappings of one stream.
+/// Maximum number of event source mappings per stream.
 pub const MAPPINGS_OF_STREAM_MAX: usize = 100;
-/// Most mappings of a cluster.
+/// Maximum number of event source mappings in a cluster.
 pub const MAPPINGS_MAX: usize = 10_000;
 
-/// `UUID` of a mapping.
+/// The id of an event source mapping (the API's `UUID`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct MappingId(pub u128);
 
-/// The text is no UUID.
+/// The error for a string that is not a valid UUID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a UUID")]
 pub struct MappingIdError;
 
 impl MappingId {
-    /// The random UUID (version 4, RFC 9562) that these bits make.
+    /// Builds a version 4 UUID (RFC 9562) from the given random bits.
     pub fn of_random(bits: u128) -> MappingId {
         MappingId(Uuid::random(bits).0)
     }
@@ -44,15 +44,18 @@ impl FromStr for MappingId {
     }
 }
 
-/// `StartingPosition`. AT_TIMESTAMP is not for DynamoDB's streams (Lambda Developer Guide, Parameters for DynamoDB).
+/// The `StartingPosition` of an event source mapping. DynamoDB streams do not support AT_TIMESTAMP (Lambda Developer
+/// Guide, "Parameters for DynamoDB").
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum StartingPosition {
+    /// Start at the oldest record in the stream.
     TrimHorizon,
+    /// Start after the newest record in the stream.
     Latest,
 }
 
 impl StartingPosition {
-    /// As the API spells it.
+    /// Returns the starting position's name in the Lambda API.
     pub fn name(self) -> &'static str {
         match self {
             StartingPosition::TrimHorizon => "TRIM_HORIZON",
@@ -61,22 +64,27 @@ impl StartingPosition {
     }
 }
 
-/// `State` of the API.
+/// The `State` of an event source mapping in the Lambda API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum MappingState {
-    /// Not all partitions have its starting position yet.
+    /// Not all partitions have recorded the mapping's starting position yet.
     Creating,
+    /// The mapping was enabled, but not all partitions have applied that yet.
     Enabling,
+    /// The mapping delivers records to its function.
     Enabled,
+    /// The settings were changed, but not all partitions have applied them yet.
     Updating,
+    /// The mapping was disabled, but not all partitions have applied that yet.
     Disabling,
+    /// The mapping is paused.
     Disabled,
-    /// Not all partitions have removed it yet.
+    /// Not all partitions have removed the mapping yet.
     Deleting,
 }
 
 impl MappingState {
-    /// As the API spells it.
+    /// Returns the state's name in the Lambda API.
     pub fn name(self) -> &'static str {
         match self {
             MappingState::Creating => "Creating",
@@ -90,46 +98,47 @@ impl MappingState {
     }
 }
 
-/// Where records go that the function could not process (`DestinationConfig.OnFailure`).
+/// The destination for records that the function could not process (`DestinationConfig.OnFailure`).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Destination {
-    /// A function's ARN. It is called with a report about the batch.
+    /// The ARN of a function, which is invoked with a report about the failed batch.
     Function(String),
-    /// A table's name. It gets an item for each record.
+    /// The name of a table, which receives one item for each failed record.
     Table(String),
 }
 
-/// The settings of a mapping that can be changed. Source of ranges and defaults: Lambda Developer Guide, "DynamoDB event source mapping
-/// parameters".
+/// The modifiable settings of an event source mapping. Source of ranges and defaults: Lambda Developer Guide, "DynamoDB
+/// event source mapping parameters".
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MappingSettings {
-    /// The function's ARN, maybe with a version or alias.
+    /// The ARN of the function to invoke, optionally with a version or alias.
     pub function: String,
-    /// Most records of one call, 1 to 10,000.
+    /// The maximum number of records per invocation, from 1 to 10,000.
     pub batch_size: u32,
-    /// How long a call waits for more records, in seconds, up to 300.
+    /// How long to gather records before invoking the function, in seconds, up to 300.
     pub batching_window_s: u32,
-    /// Calls at a time for one shard, 1 to 10.
+    /// The number of concurrent invocations per shard, from 1 to 10.
     pub parallelization: u32,
-    /// Most retries of a call, up to 10,000; `None`: no limit.
+    /// The maximum number of retries of a failed invocation, up to 10,000. `None` means no limit.
     pub retries_max: Option<u32>,
-    /// Records that are older, in seconds, are skipped; `None`: none are.
+    /// The age in seconds above which records are skipped. `None` means no limit.
     pub age_max_s: Option<u32>,
-    /// `BisectBatchOnFunctionError`: halves a batch that failed.
+    /// Whether a failed batch is split in half and retried (`BisectBatchOnFunctionError`).
     pub bisects: bool,
-    /// Length of a tumbling window in seconds, up to 900; 0: there are none.
+    /// The length of a tumbling window in seconds, up to 900. 0 disables tumbling windows.
     pub tumbling_window_s: u32,
-    /// `ReportBatchItemFailures`: the function's reply names the records that failed.
+    /// Whether the function's response lists the records that failed (`ReportBatchItemFailures`).
     pub reports_failures: bool,
+    /// The destination for records that could not be processed, if any.
     pub on_failure: Option<Destination>,
-    /// A record must match one of these patterns, unless there are none.
+    /// Filter patterns, of which a record must match at least one. If empty, all records pass.
     pub filters: Vec<String>,
-    /// `MetricsConfig` has `EventCount`.
+    /// Whether `MetricsConfig` includes `EventCount`.
     pub counts_events: bool,
 }
 
 impl MappingSettings {
-    /// The defaults of CreateEventSourceMapping.
+    /// Returns the default settings of CreateEventSourceMapping for the given function ARN.
     pub fn new(function: String) -> MappingSettings {
         MappingSettings {
             function,
@@ -148,18 +157,21 @@ impl MappingSettings {
     }
 }
 
-/// The outcome of the latest calls (`LastProcessingResult`).
+/// The result of a mapping's most recent invocations (`LastProcessingResult`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ProcessingResult {
+    /// No records have been processed yet.
     NoRecords,
+    /// The function processed the records successfully.
     Ok,
+    /// The invocation failed.
     Problem,
-    /// The stream's policy denies it to the function's role.
+    /// The stream's resource policy does not allow the function's IAM role to read the stream.
     Denied,
 }
 
 impl ProcessingResult {
-    /// As the API spells it.
+    /// Returns the text that the Lambda API reports as `LastProcessingResult`.
     pub fn text(self) -> &'static str {
         match self {
             ProcessingResult::NoRecords => "No records processed",
@@ -172,36 +184,44 @@ impl ProcessingResult {
     }
 }
 
-/// One event source mapping.
+/// An event source mapping, which invokes a function with the records of a stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Mapping {
+    /// The mapping's UUID.
     pub id: MappingId,
-    /// The stream's table, which may be deleted.
+    /// The id of the stream's table, which may have been deleted.
     pub table: TableId,
     /// The table's name, which is part of the stream's ARN.
     pub table_name: String,
+    /// The label that identifies the stream among the table's streams.
     pub stream: StreamLabel,
+    /// The position at which the mapping starts to read the stream.
     pub starting: StartingPosition,
+    /// The function to invoke, and the batching and retry settings.
     pub settings: MappingSettings,
+    /// The mapping's lifecycle state.
     pub state: MappingState,
-    /// Whether the client wants it to run.
+    /// Whether the client has enabled the mapping. `state` may lag behind this.
     pub enabled: bool,
-    /// Grows with every change of state or settings.
+    /// A version number that increases with every change of the mapping's state or settings.
     pub version: u64,
-    /// Milliseconds since 1970.
+    /// The time of the last change, in milliseconds since 1970.
     pub modified_ms: u64,
+    /// The result of the most recent invocations.
     pub result: ProcessingResult,
+    /// Tag values by tag key.
     pub tags: BTreeMap<String, String>,
 }
 
 impl Mapping {
-    /// Whether the function gets records. It does while the mapping is being updated.
+    /// Returns whether the mapping delivers records to its function, which it also does during an update.
     pub fn runs(&self) -> bool {
         matches!(self.state, MappingState::Enabling | MappingState::Enabled | MappingState::Updating)
     }
 
-    /// Whether all partitions have its starting position.
-    pub fn has_begun(&self) -> bool {
+    /// Returns whether all partitions have recorded the mapping's starting position, and the mapping is not being
+    /// deleted.
+    pub fn has_started(&self) -> bool {
         !matches!(self.state, MappingState::Creating | MappingState::Deleting)
     }
 }
@@ -211,45 +231,63 @@ impl Mapping {
 pub struct Mappings(pub(crate) BTreeMap<MappingId, Arc<Mapping>>);
 
 impl Mappings {
+    /// Returns the mapping with the given id.
     pub fn get(&self, id: MappingId) -> Option<&Arc<Mapping>> {
         self.0.get(&id)
     }
 
-    /// In the order of their ids.
+    /// Returns all mappings, ordered by id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Mapping>> {
         self.0.values()
     }
 }
 
-/// Changes of mappings.
+/// A catalog change to an event source mapping.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum MappingChange {
+    /// Creates a mapping (CreateEventSourceMapping).
     Create {
+        /// The new mapping's UUID.
         id: MappingId,
+        /// The id of the stream's table.
         table: TableId,
+        /// The label of the stream to read.
         stream: StreamLabel,
+        /// The position at which to start reading.
         starting: StartingPosition,
+        /// The function to invoke, and the batching and retry settings.
         settings: MappingSettings,
+        /// Whether the mapping starts enabled.
         enabled: bool,
+        /// Tag values by tag key.
         tags: BTreeMap<String, String>,
     },
-    /// `settings` replace all present ones. `enabled` stays as it is if it is `None`.
+    /// Changes a mapping (UpdateEventSourceMapping).
     Update {
+        /// The mapping's UUID.
         id: MappingId,
+        /// The new settings, which replace all current ones.
         settings: MappingSettings,
+        /// Whether to enable the mapping. `None` leaves this unchanged.
         enabled: Option<bool>,
     },
+    /// Starts deleting a mapping (DeleteEventSourceMapping).
     Delete {
+        /// The mapping's UUID.
         id: MappingId,
     },
-    /// All partitions of the table have taken over the mapping of that version.
+    /// Records that all partitions of the table have applied the given version of the mapping.
     Ready {
+        /// The mapping's UUID.
         id: MappingId,
+        /// The applied version.
         version: u64,
     },
-    /// The outcome of its latest calls.
+    /// Records the result of the mapping's most recent invocations.
     Result {
+        /// The mapping's UUID.
         id: MappingId,
+        /// The new `LastProcessingResult`.
         result: ProcessingResult,
     },
 }
@@ -261,7 +299,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_are_uuids_and_read_back(bits in any::<u128>()) {
+        fn mapping_id_is_a_v4_uuid_and_round_trips_through_text(bits in any::<u128>()) {
             let id = MappingId::of_random(bits);
             let text = id.to_string();
             prop_assert_eq!(text.len(), 36);
@@ -272,7 +310,7 @@ mod tests {
         }
 
         #[test]
-        fn other_texts_are_no_ids(text in "[0-9a-f-]{0,40}") {
+        fn mapping_id_parses_only_from_well_formed_uuid(text in "[0-9a-f-]{0,40}") {
             if let Ok(id) = text.parse::<MappingId>() {
                 prop_assert_eq!(id.to_string(), text);
             }

@@ -1,96 +1,114 @@
-//! A partition's tokens, epoch and replicas.
+//! The description of a partition: its token range, epoch and replicas.
 
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId, Token};
 
-/// Tokens from `first` to `last`, both included.
+/// An inclusive range of tokens (partition key hashes).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TokenRange {
+    /// The lowest token in the range.
     pub first: Token,
+    /// The highest token in the range.
     pub last: Token,
 }
 
 impl TokenRange {
-    /// Every token.
+    /// The range that contains all tokens.
     pub const ALL: TokenRange = TokenRange { first: Token(0), last: Token(u64::MAX) };
 
+    /// Returns whether the token lies in this range.
     pub fn contains(&self, token: Token) -> bool {
         self.first <= token && token <= self.last
     }
 
-    /// The `number`th of `count` ranges of about equal size that cover all tokens without overlap (0 <= number < count).
+    /// Splits the token space into `count` non-overlapping ranges of about equal size, and returns the range with the
+    /// zero-based index `number`.
     pub fn slice(number: u64, count: u64) -> TokenRange {
-        debug_assert!(number < count, "a slice beyond the last");
-        let cut = |n: u64| ((u128::from(n) << 64) / u128::from(count.max(1))) as u64;
-        let last = if number + 1 >= count { u64::MAX } else { cut(number + 1) - 1 };
-        TokenRange { first: Token(cut(number)), last: Token(last) }
+        debug_assert!(number < count, "the slice index must be less than the slice count");
+        let boundary = |n: u64| ((u128::from(n) << 64) / u128::from(count.max(1))) as u64;
+        let last = if number + 1 >= count { u64::MAX } else { boundary(number + 1) - 1 };
+        TokenRange { first: Token(boundary(number)), last: Token(last) }
     }
 
-    /// The tokens in both, if any.
+    /// Returns the tokens that both ranges contain, or `None` if the ranges are disjoint.
     pub fn intersection(&self, other: &TokenRange) -> Option<TokenRange> {
         let (first, last) = (self.first.max(other.first), self.last.min(other.last));
         (first <= last).then_some(TokenRange { first, last })
     }
 }
 
-/// What a replica does in its group.
+/// A replica's role in its Raft group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Role {
-    /// Votes, and counts for the quorum.
+    /// The replica votes and counts towards the quorum.
     Voter,
-    /// Receives the log, but does not vote.
+    /// The replica receives the Raft log but does not vote.
     Learner,
 }
 
 /// One replica of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Member {
+    /// The replica's id, which is never reused.
     pub replica: ReplicaId,
+    /// The node that hosts the replica.
     pub node: NodeId,
+    /// Whether the replica is a voter or a learner.
     pub role: Role,
 }
 
-/// The replicas that vote, each with its node.
+/// Returns the voting replicas among `members`, each with its node.
 pub fn voters(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
     members.iter().filter(|member| member.role == Role::Voter).map(|member| (member.replica, member.node))
 }
 
-/// The replicas that do not.
+/// Returns the non-voting replicas among `members`, each with its node.
 pub fn learners(members: &[Member]) -> impl Iterator<Item = (ReplicaId, NodeId)> {
     members.iter().filter(|member| member.role == Role::Learner).map(|member| (member.replica, member.node))
 }
 
-/// Where a partition is: all that routing needs.
+/// A partition's token range and replicas, which is all the information needed to route a request to it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PartitionDescription {
+    /// The partition's id, which is never reused.
     pub id: PartitionId,
+    /// The table or global index that the partition belongs to.
     pub table: TableId,
+    /// The tokens that the partition owns.
     pub tokens: TokenRange,
-    /// Grows with every split, merge or change of replicas.
+    /// A version number that increases with every split, merge or membership change.
     pub epoch: u64,
+    /// The members of the partition's Raft group.
     pub members: Vec<Member>,
 }
 
-/// Proposed members of a partition: present ones to keep, with their new roles, and nodes that get new replicas.
+/// A proposed membership change of a partition: the current members to keep, and the nodes that get new replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MembershipProposal {
+    /// The partition to change.
     pub partition: PartitionId,
     /// The partition's epoch when the proposal was made.
     pub epoch: u64,
+    /// The current members to keep, with their new roles.
     pub keep: Vec<Member>,
+    /// The nodes that get new replicas, with their roles.
     pub add: Vec<(NodeId, Role)>,
 }
 
-/// The members that a partition will have, unless the plan is reversed. Their nodes may already open the replicas.
+/// A membership change plan: the Raft members that a partition will have unless the change is reversed (rolled back).
+/// The nodes of these members may already open the new replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MembershipPlan {
-    /// The partition's epoch, and one more for each reversal. The plan ends with the next epoch, so no epoch ever stands for two targets.
+    /// The partition's epoch plus the number of times that this plan was reversed. The membership change completes with
+    /// the next epoch, so an epoch never refers to two different target memberships.
     pub epoch: u64,
+    /// The Raft members that the partition will have after the change.
     pub members: Vec<Member>,
 }
 
 impl MembershipPlan {
-    /// Whether the group is to go back to the members that the partition has.
+    /// Returns whether the membership change is being rolled back, so that the Raft group must return to the
+    /// partition's current members.
     pub fn is_reversed(&self, partition: &PartitionDescription) -> bool {
         self.epoch.abs_diff(partition.epoch) % 2 == 1
     }
@@ -117,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn both_ends_belong_to_a_range() {
+    fn token_range_includes_both_ends() {
         let range = |first, last| TokenRange { first: Token(first), last: Token(last) };
         assert_eq!([2, 3, 5, 6].map(|token| range(3, 5).contains(Token(token))), [false, true, true, false]);
         for (other, common) in [(range(0, 2), None), (range(0, 3), Some(range(3, 3))), (range(4, 9), Some(range(4, 5)))]

@@ -1,4 +1,5 @@
-//! Decides where replicas should be. Changes nothing itself: the results are proposed to the catalog, which may refuse them.
+//! Replica placement: decides which nodes should hold each partition's replicas. The results are only proposals, which
+//! the catalog may refuse.
 
 mod moves;
 #[cfg(test)]
@@ -6,34 +7,38 @@ mod tests;
 
 pub use moves::{ClusterView, Move, moves};
 
-use crate::{Accelerated, Catalog, Member, PartitionDescription, Role, TABLE_PARTITIONS_MAX, Throughput, TokenRange};
+use crate::{
+    AcceleratorView, Catalog, Member, PartitionDescription, Role, TABLE_PARTITIONS_MAX, Throughput, TokenRange,
+};
 use stator_item::{NodeId, PartitionId, TableId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-/// Replicas of a partition if there are enough nodes.
+/// The number of replicas per partition, if the cluster has enough nodes.
 pub const REPLICAS_MAX: usize = 3;
-/// Replicas of the catalog's own group on a larger cluster.
+/// The number of replicas of the catalog's Raft group, if the cluster has at least this many nodes.
 pub const CATALOG_REPLICAS_MAX: usize = 5;
 
-/// The first format of a cluster whose nodes go on voting while they leave.
+/// The first cluster format version in which a node keeps voting in its Raft groups while it is being decommissioned.
 const LEAVING_FORMAT: u32 = 3;
-/// The first format of a cluster whose new partitions have no learners.
+/// The first cluster format version in which new partitions start without Raft learners.
 const ONLY_VOTERS_FORMAT: u32 = 4;
 
-/// Read and write units a second of one partition at DynamoDB.
+/// The read units per second that one DynamoDB partition can serve.
 pub const PARTITION_READ_UNITS: u64 = 3_000;
+/// The write units per second that one DynamoDB partition can serve.
 pub const PARTITION_WRITE_UNITS: u64 = 1_000;
 
-/// How many partitions DynamoDB has for that throughput.
+/// Returns the number of partitions that DynamoDB would use for the given throughput.
 pub fn partitions_needed(warm: Throughput) -> u64 {
     let read = warm.read_units.div_ceil(PARTITION_READ_UNITS);
     read.max(warm.write_units.div_ceil(PARTITION_WRITE_UNITS)).max(1)
 }
 
-/// How many partitions a new table or index gets: as many as at DynamoDB, but only one on a single node, as more would not be faster.
+/// Returns the number of partitions for a new table or index. Unless `setting` overrides it, this is the number that
+/// DynamoDB would use. A single-node cluster uses 1, because more partitions would not be faster there.
 pub(crate) fn partitions_of_new_table(warm: Throughput, nodes_count: usize, setting: Option<u64>) -> u64 {
     let needed = match setting {
         Some(count) => count,
@@ -43,7 +48,7 @@ pub(crate) fn partitions_of_new_table(warm: Throughput, nodes_count: usize, sett
     needed.clamp(1, TABLE_PARTITIONS_MAX)
 }
 
-/// How many replicas a partition should have on a cluster of `nodes_count` nodes.
+/// Returns the number of replicas that a partition should have in a cluster of `nodes_count` nodes.
 fn replicas_wanted(partition: PartitionId, nodes_count: usize) -> usize {
     let most = if partition == PartitionId::CATALOG && nodes_count >= CATALOG_REPLICAS_MAX {
         CATALOG_REPLICAS_MAX
@@ -53,7 +58,8 @@ fn replicas_wanted(partition: PartitionId, nodes_count: usize) -> usize {
     nodes_count.min(most)
 }
 
-/// The members of a partition, and those of its plan. While there is a plan, the group may go by either or by both.
+/// Returns the partition's current Raft membership and, during a membership change, also the planned one. Until the
+/// change completes, the Raft group may use either of them or both (joint consensus).
 pub fn configurations<'a>(
     catalog: &'a Catalog,
     partition: &'a PartitionDescription,
@@ -61,14 +67,15 @@ pub fn configurations<'a>(
     std::iter::once(&partition.members[..]).chain(catalog.plan(partition.id).map(|plan| &plan.members[..]))
 }
 
-/// The only members to which the partition's group may change now. A group that could go either way might do so while the catalog hears of
-/// the other one.
+/// Returns the only membership to which the partition's Raft group may change now: the planned one, or the current one
+/// if the change is being rolled back. If both were allowed, the group could reach one while the catalog records the
+/// other.
 pub fn target<'a>(catalog: &'a Catalog, partition: &'a PartitionDescription) -> &'a [Member] {
     let plan = catalog.plan(partition.id).filter(|plan| !plan.is_reversed(partition));
     plan.map_or(&partition.members, |plan| &plan.members)
 }
 
-/// Whether more than half of the voters among these members have their data, on nodes that are alive.
+/// Returns whether more than half of the voters in `members` are on live nodes and have not lost their data.
 pub fn has_majority(catalog: &Catalog, members: &[Member], alive: &BTreeSet<NodeId>) -> bool {
     let voters = || members.iter().filter(|member| member.role == Role::Voter);
     let living = voters().filter(|voter| alive.contains(&voter.node) && !catalog.is_lost(voter.replica));
@@ -79,23 +86,23 @@ pub fn has_majority(catalog: &Catalog, members: &[Member], alive: &BTreeSet<Node
 #[derive(Clone, Debug)]
 struct Candidate {
     zone: String,
-    /// The node does not answer. It gets a replica only if there is no other node.
+    /// Whether the node is unresponsive. Such a node gets a replica only if no other node is available.
     avoided: bool,
     replicas_count: u64,
 }
 
-/// Chooses nodes for new replicas. Counts the replicas that it has placed before.
+/// Chooses nodes for new replicas. It counts the replicas on each node, including those that it has just placed.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplicaPlacer {
     nodes: BTreeMap<NodeId, Candidate>,
-    /// On a cluster of two nodes, the one that has all voters.
+    /// In a two-node cluster, the node that gets the only voter of each new partition.
     voter_of_two: Option<NodeId>,
 }
 
 impl ReplicaPlacer {
     pub(crate) fn of(catalog: &Catalog, avoid: &[NodeId]) -> ReplicaPlacer {
-        let mut nodes: BTreeMap<NodeId, Candidate> = Accelerated(catalog)
-            .storing_nodes()
+        let mut nodes: BTreeMap<NodeId, Candidate> = AcceleratorView(catalog)
+            .storage_nodes()
             .map(|node| {
                 let candidate =
                     Candidate { zone: node.info.zone.clone(), avoided: avoid.contains(&node.id), replicas_count: 0 };
@@ -116,9 +123,10 @@ impl ReplicaPlacer {
             .and_then(|group| group.members.iter().find(|member| member.role == Role::Voter))
             .map(|member| member.node)
             .filter(|node| nodes.contains_key(node));
-        // A leaving third node may keep the catalog going while that one is dead.
-        let answers = |node: &NodeId| !avoid.contains(node) || catalog.format() < LEAVING_FORMAT;
-        let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(answers);
+        // Skip unresponsive nodes. Even the catalog's first voter may be dead, if a third node that is being
+        // decommissioned keeps the catalog's Raft group available.
+        let is_responsive = |node: &NodeId| !avoid.contains(node) || catalog.format() < LEAVING_FORMAT;
+        let voter_of_two = catalogs_voter.into_iter().chain(nodes.keys().copied()).find(is_responsive);
         ReplicaPlacer { nodes, voter_of_two }
     }
 
@@ -126,14 +134,15 @@ impl ReplicaPlacer {
         self.nodes.len()
     }
 
-    /// Adds a new partition to the catalog, as a step of a change.
+    /// Creates a partition, places its replicas, and adds it to the catalog. Called while a change is being applied.
     pub(crate) fn add_partition(&mut self, catalog: &mut Catalog, table: TableId, tokens: TokenRange, number: u64) {
         catalog.last_ids.partition.0 += 1;
         let mut members = Vec::new();
-        // A group is founded by its voters, and would never hear of a learner. That one comes later, by a plan.
-        let founds = |role| role == Role::Voter || catalog.format < ONLY_VOTERS_FORMAT;
+        // Only voters bootstrap a Raft group, so the group would never know about a learner listed at creation. A later
+        // membership change adds the learner.
+        let is_initial_member = |role| role == Role::Voter || catalog.format < ONLY_VOTERS_FORMAT;
         let mut placed = self.place_partition(number);
-        placed.retain(|(_, role)| founds(*role));
+        placed.retain(|(_, role)| is_initial_member(*role));
         for (node, role) in placed {
             catalog.last_ids.replica.0 += 1;
             members.push(Member { replica: catalog.last_ids.replica, node, role });
@@ -144,8 +153,8 @@ impl ReplicaPlacer {
         catalog.partitions.insert(partition.id, partition);
     }
 
-    /// Nodes for the replicas of a new partition. The first one is the first leader; `number`, the partition's position in its table,
-    /// spreads these leaders over the nodes.
+    /// Returns the nodes for a new partition's replicas, starting with its initial leader. `number` is the partition's
+    /// index in its table, and is used to spread the initial leaders over the nodes.
     fn place_partition(&mut self, number: u64) -> Vec<(NodeId, Role)> {
         let mut taken: BTreeSet<NodeId> = BTreeSet::new();
         while taken.len() < REPLICAS_MAX
@@ -155,7 +164,8 @@ impl ReplicaPlacer {
         }
         let mut nodes: Vec<NodeId> = taken.into_iter().collect();
         if self.count() == 2 {
-            // With two voters the partition would stop when either node fails.
+            // Use one voter and one learner, because with two voters the partition would be unavailable when either
+            // node fails.
             nodes.sort_by_key(|node| Some(*node) != self.voter_of_two);
             return nodes.into_iter().zip([Role::Voter, Role::Learner]).collect();
         }
@@ -164,8 +174,8 @@ impl ReplicaPlacer {
         nodes.into_iter().map(|node| (node, Role::Voter)).collect()
     }
 
-    /// The best node for one more replica of a partition that has replicas on `taken`: if possible one that answers and is in another zone,
-    /// then the one with the fewest replicas. None of `excluded`.
+    /// Picks the node for another replica of a partition that already has replicas on `taken`. Prefers responsive
+    /// nodes, then unused zones, then the node with the fewest replicas. Never picks a node in `excluded`.
     fn next_node(&mut self, taken: &BTreeSet<NodeId>, excluded: &BTreeSet<NodeId>) -> Option<NodeId> {
         let zones: BTreeSet<&str> =
             taken.iter().filter_map(|node| self.nodes.get(node)).map(|candidate| candidate.zone.as_str()).collect();

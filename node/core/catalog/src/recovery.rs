@@ -1,7 +1,8 @@
-//! Nodes are lost for good, and with them the majorities of groups: the catalog takes note of the replicas from which these began anew.
+//! Recovery from a lost majority (`stator recover`). When nodes are permanently lost, the catalog records the surviving
+//! replica from which each affected Raft group restarts.
 
 use crate::{
-    Accelerated, Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, Stamp, TableStatus,
+    AcceleratorView, Catalog, CatalogRefusal, Member, Outcome, PartitionDescription, Role, Stamp, TableStatus,
     decommission, placement::ReplicaPlacer,
 };
 use serde::{Deserialize, Serialize};
@@ -11,62 +12,69 @@ use std::{
     sync::Arc,
 };
 
-/// Recoveries that are remembered.
+/// Maximum number of past recoveries that the catalog keeps.
 const RECOVERIES_MAX: usize = 16;
-/// More ids of one kind than the changes that a surviving replica of the catalog lacks can have given out.
+/// The number by which a recovery advances each id counter. The surviving catalog replica may lack the latest changes,
+/// and this exceeds the number of ids that those changes can have assigned.
 const IDS_SKIPPED: u64 = 1_000_000;
 
+/// The catalog change that recovers the cluster from a lost majority.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recover {
+    /// The nodes that are permanently lost.
     pub lost: BTreeSet<NodeId>,
-    /// The groups without a majority. `None`: no replica has survived, and an empty partition takes its place.
+    /// The Raft groups without a majority, each with its surviving replica. `None` means that no replica survived, and
+    /// an empty partition replaces the group.
     pub groups: BTreeMap<PartitionId, Option<Survivor>>,
-    /// The newest revision that any surviving node has known. The surviving replica of the catalog may not have come so far.
+    /// The highest catalog revision that any surviving node has seen. The surviving catalog replica may have a lower
+    /// revision.
     pub known_revision: u64,
 }
 
-/// The replica from which a group begins anew.
+/// The surviving replica from which a Raft group restarts after losing its majority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Survivor {
+    /// The replica and its node.
     pub member: Member,
-    /// It has all writes up to this time at least, in milliseconds since 1970; 0: not known.
+    /// The time up to which the replica is known to have all writes, in milliseconds since 1970. 0 if unknown.
     pub written_ms: u64,
 }
 
-/// The record of a recovery.
+/// The record of one recovery from a lost majority.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Recovery {
-    /// Milliseconds since 1970.
+    /// The time of the recovery, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The nodes that were declared lost.
     pub lost: BTreeSet<NodeId>,
-    /// Whether the catalog itself began anew.
+    /// Whether the catalog's own Raft group was restarted from a surviving replica.
     pub of_catalog: bool,
-    /// By the name of the table.
+    /// The possible data loss of each affected table, by table name.
     pub losses: BTreeMap<String, Loss>,
 }
 
-/// What a table may have lost. Partitions of its global indexes are not counted.
+/// The data that a table may have lost in a recovery. The counts exclude partitions of its global indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Loss {
-    /// Partitions that began anew from one replica.
+    /// The number of partitions that restarted from a single surviving replica.
     pub restarted: u64,
-    /// The earliest [`Survivor::written_ms`] of these.
+    /// The earliest [`Survivor::written_ms`] of the restarted partitions.
     pub written_ms: u64,
-    /// Partitions of which nothing was left.
+    /// The number of partitions with no surviving replica, which are now empty.
     pub emptied: u64,
-    /// Global indexes that may no longer agree with the table.
+    /// The names of the global indexes that may now be inconsistent with the table.
     pub indexes: BTreeSet<String>,
-    /// Whether the table has replicas in other regions, which may no longer agree with it either.
+    /// Whether the table has replicas in other regions, which may now be inconsistent with it.
     pub is_global: bool,
 }
 
-/// The latest recoveries of the cluster, the last one last.
+/// Returns the cluster's most recent recoveries from a lost majority, oldest first.
 pub fn recoveries(catalog: &Catalog) -> &[Recovery] {
     &catalog.recoveries
 }
 
 impl Recover {
-    /// What it would cost.
+    /// Returns the record of the possible data loss that this recovery would cause, without applying it.
     pub fn record(&self, catalog: &Catalog, at_ms: u64) -> Recovery {
         let mut losses: BTreeMap<String, Loss> = BTreeMap::new();
         for (partition, survivor) in &self.groups {
@@ -88,8 +96,8 @@ impl Recover {
         Recovery { at_ms, lost: self.lost.clone(), of_catalog: self.groups.contains_key(&PartitionId::CATALOG), losses }
     }
 
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
-        let survives = |node: NodeId| !self.lost.contains(&node) && Accelerated(catalog).stores(node);
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+        let survives = |node: NodeId| !self.lost.contains(&node) && AcceleratorView(catalog).is_storage_node(node);
         if !catalog.joined_nodes().any(|node| survives(node.id))
             || self.groups.get(&PartitionId::CATALOG) == Some(&None)
         {
@@ -99,15 +107,15 @@ impl Recover {
             catalog.recoveries.remove(0);
         }
         catalog.recoveries.push(self.record(catalog, at.now_ms));
-        // Copies of the catalog only go forward, and ids are never used again.
+        // Skip ahead, because nodes accept only higher catalog revisions and ids must never be reused.
         if self.known_revision > catalog.revision {
             catalog.revision = self.known_revision;
             let ids = &mut catalog.last_ids;
             [&mut ids.table.0, &mut ids.partition.0, &mut ids.replica.0].into_iter().for_each(|id| *id += IDS_SKIPPED);
         }
-        crate::archive::recovered(catalog, at);
-        crate::import::recovered(catalog);
-        // Every survivor is needed now.
+        crate::archive::break_chains_after_recovery(catalog, at);
+        crate::import::fail_jobs_after_recovery(catalog);
+        // Cancel all decommissions, because every surviving node is needed now.
         catalog.leaving.clear();
         self.lost.iter().for_each(|node| decommission::remove(catalog, *node));
         let mut placer = ReplicaPlacer::of(catalog, &[]);
@@ -124,14 +132,15 @@ impl Recover {
                 }
                 None => placer.add_partition(catalog, former.table, former.tokens, id.0),
             }
-            describe_again(catalog, &former);
+            resend_description(catalog, &former);
         }
         Ok(Outcome::Done)
     }
 }
 
-/// The partition may lack its table's description. That of an updating table is brought to all of its partitions.
-fn describe_again(catalog: &mut Catalog, partition: &PartitionDescription) {
+/// Marks the partition's table as UPDATING, so that the table description is sent to all of the table's partitions
+/// again. A recovered partition may lack the description.
+fn resend_description(catalog: &mut Catalog, partition: &PartitionDescription) {
     let active = catalog.owning_table(partition.table).filter(|table| table.status == TableStatus::Active);
     if let Some(table) = active.map(|table| table.id).and_then(|id| catalog.tables.get_mut(&id)) {
         let table = Arc::make_mut(table);

@@ -1,114 +1,157 @@
-//! The reasons to refuse a change of the catalog.
+//! The errors with which the catalog refuses a change.
 
 use crate::{
-    AuthorityRefusal, DaxRefusal, FunctionRefusal, MappingId, RegionRefusal, ScalingResource, TableStatus,
-    cluster::name_nodes,
+    CaRefusal, DaxRefusal, FunctionRefusal, MappingId, RegionRefusal, ScalingResource, TableStatus,
+    cluster::format_nodes,
 };
 use serde::{Deserialize, Serialize};
 use stator_item::{NodeId, PartitionId};
 use std::collections::BTreeSet;
 
-/// Why a change was refused. It changed nothing.
+/// The reason why a catalog change was refused. A refused change has no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum CatalogRefusal {
-    #[error("the cluster was made already")]
+    /// The cluster was already bootstrapped.
+    #[error("the cluster is already bootstrapped")]
     AlreadyInitialised,
-    #[error("the cluster is not made yet")]
+    /// The cluster has not been bootstrapped yet.
+    #[error("the cluster is not bootstrapped yet")]
     NotInitialised,
+    /// The join token is unknown, used up or expired.
     #[error("the join token is unknown, used up or has expired")]
     BadJoinToken,
-    #[error("there are {max} join secrets already: revoke some, as `stator join-secret list` shows them")]
+    /// The limit on unexpired join tokens is reached.
+    #[error(
+        "the limit of {max} join secrets has been reached: revoke some of those that `stator join-secret list` shows"
+    )]
     JoinTokensMax { max: usize },
+    /// The node never joined or was removed.
     #[error("node {0} does not exist or was removed")]
     NoSuchNode(NodeId),
-    #[error("node {id} has started {known} times already, not {shown}: its data directory was copied or rolled back")]
-    DirectorySetBack { id: NodeId, known: u64, shown: u64 },
+    /// The node's start counter did not increase, so its data directory is a copy or was rolled back.
+    #[error(
+        "node {id} reports start number {shown}, but has started {known} times already: its data directory was copied or rolled back"
+    )]
+    DirectoryRolledBack { id: NodeId, known: u64, shown: u64 },
+    /// The node's release cannot read the cluster's data format.
     #[error("the data has format {needed}, this program reads up to {reads}: start the version that wrote it or later")]
-    OldProgram { reads: u32, needed: u32 },
-    #[error("node {0} has another data directory")]
-    OtherDirectory(NodeId),
-    #[error("node {0} is the last one and cannot be removed")]
+    ReleaseTooOld { reads: u32, needed: u32 },
+    /// The node's id belongs to a different data directory.
+    #[error("node {0} joined with a different data directory")]
+    DirectoryMismatch(NodeId),
+    /// Removing the node would leave no node to store replicas.
+    #[error("node {0} is the last storage node and cannot be removed")]
     LastNode(NodeId),
     #[error(
-        "node {node} has the only voting replica of partition {partition}: remove it when others have replicas, as `stator status` shows"
+        "node {node} has the only voting replica of partition {partition}: wait until `stator status` shows replicas on other nodes, then remove it"
     )]
+    /// The node has the only voting replica of a partition.
     OnlyVoter { node: NodeId, partition: PartitionId },
-    #[error("there are {max} nodes already")]
+    /// The limit on nodes that ever joined is reached.
+    #[error("the limit of {max} nodes has been reached")]
     NodesMax { max: usize },
+    /// A table with this name already exists.
     #[error("Table already exists: {0}")]
     TableExists(String),
+    /// No table with this name exists.
     #[error("Table: {0} not found")]
     NoSuchTable(String),
     /// The table is being created, updated or deleted.
     #[error("table {name} is busy: {status:?}")]
     TableBusy { name: String, status: TableStatus },
+    /// The named table has deletion protection enabled.
     #[error("the table is protected against deletion")]
     DeletionProtected(String),
+    /// The table has no index with this name.
     #[error("index {0} does not exist")]
     NoSuchIndex(String),
-    /// The text is DynamoDB's.
+    /// A quota would be exceeded. Holds the message for the client, which is DynamoDB's where one exists.
     #[error("{0}")]
     LimitExceeded(String),
-    /// The update does not fit the table. The text is DynamoDB's.
+    /// The request is not valid for the table's current state. Holds the message for the client, which is DynamoDB's
+    /// where one exists.
     #[error("{0}")]
     Invalid(String),
+    /// No partition with this id exists.
     #[error("partition {0} does not exist")]
     NoSuchPartition(PartitionId),
-    #[error("partition {partition} is at epoch {current}")]
+    /// The partition has changed since the proposal was made.
+    #[error("partition {partition} has changed and is now at epoch {current}")]
     StaleEpoch { partition: PartitionId, current: u64 },
-    #[error("partition {0} has a plan already")]
+    /// The partition already has a pending membership change.
+    #[error("partition {0} already has a pending membership change")]
     PlanExists(PartitionId),
-    #[error("the plan for partition {0} is not a possible one")]
+    /// The proposed membership of the partition is invalid.
+    #[error("the planned membership of partition {0} is invalid")]
     BadPlan(PartitionId),
-    #[error("access key {0} exists already")]
+    /// An access key with this id exists and has a different secret.
+    #[error("access key {0} already exists")]
     AccessKeyExists(String),
+    /// No access key with this id exists.
     #[error("access key {0} does not exist")]
     NoSuchAccessKey(String),
-    #[error("there are {max} access keys already")]
+    /// The limit on access keys is reached.
+    #[error("the limit of {max} access keys has been reached")]
     AccessKeysMax { max: usize },
-    #[error("there is no such capacity to scale")]
+    /// The table or index has no capacity that auto scaling can manage.
+    #[error("the table or index has no capacity that can be scaled")]
     NothingToScale(ScalingResource),
-    #[error("there is no such scalable target")]
+    /// No scalable target is registered for the resource.
+    #[error("the scalable target does not exist")]
     NoSuchTarget(ScalingResource),
+    /// No scalable target has this numeric id.
     #[error("scalable target {0} does not exist")]
     NoSuchTargetNumber(u64),
+    /// The scalable target has no policy with this name.
     #[error("scaling policy {name} does not exist")]
     NoSuchPolicy { resource: ScalingResource, name: String },
+    /// No event source mapping with this id exists.
     #[error("event source mapping {0} does not exist")]
     NoSuchMapping(MappingId),
+    /// The event source mapping with this id already connects the same stream and function.
     #[error("event source mapping {0} has the same source and function")]
     MappingExists(MappingId),
+    /// A previous change of the event source mapping is still in progress.
     #[error("event source mapping {0} is being changed")]
     MappingBusy(MappingId),
-    /// The stream of a new mapping does not exist or is disabled.
-    #[error("there is no such stream")]
+    /// The stream of a new event source mapping does not exist or is disabled.
+    #[error("the stream does not exist or is disabled")]
     NoSuchStream,
-    /// The resource has no policy, or another one than expected.
-    #[error("there is no such resource policy")]
+    /// The resource has no policy, or its policy is not the expected revision.
+    #[error("the resource has no policy with the expected revision")]
     NoSuchResourcePolicy,
-    #[error("there would be more than {max} tags")]
+    /// The resource would have too many tags.
+    #[error("the limit of {max} tags would be exceeded")]
     TooManyTags { max: usize },
+    /// A change to a Lambda function was refused.
     #[error(transparent)]
     Function(#[from] FunctionRefusal),
-    #[error("a replica in another region is being made or deleted")]
+    /// A replica of the global table is being created or deleted.
+    #[error("a replica in another region is being created or deleted")]
     ReplicasBusy,
+    /// A change to the links between regions was refused.
     #[error(transparent)]
     Region(#[from] RegionRefusal),
+    /// A rotation of the certificate authority was refused.
     #[error(transparent)]
-    Authority(#[from] AuthorityRefusal),
+    Authority(#[from] CaRefusal),
+    /// A change to a DAX resource was refused.
     #[error(transparent)]
     Dax(#[from] DaxRefusal),
     #[error(
-        "without node {node}, {} would have no majority of living voters: no answer from {}. Start what is down. What is gone \
-         for good is removed before any node that runs; if even that is refused, see `stator recover`",
+        "without node {node}, {} would have no majority of live voters: no answer from {}. Start the nodes that are down, or remove permanently lost nodes before any running node. If that is also refused, see `stator recover`",
         if *.partition == PartitionId::CATALOG { "the catalog".to_owned() } else { format!("partition {}", .partition) },
-        name_nodes(.silent)
+        format_nodes(.silent)
     )]
+    /// Removing the node would leave a Raft group without a live majority. `silent` lists the unresponsive nodes.
     NoMajorityLeft { node: NodeId, partition: PartitionId, silent: BTreeSet<NodeId> },
+    /// A backup or restore request was refused.
     #[error(transparent)]
     Archive(#[from] crate::archive::ArchiveRefusal),
+    /// An export request was refused.
     #[error(transparent)]
     Export(#[from] crate::export::ExportRefusal),
+    /// A request about an import or a bulk operation was refused.
     #[error(transparent)]
     Import(#[from] crate::import::ImportRefusal),
 }

@@ -1,4 +1,4 @@
-//! Other clusters, each a region: which of them this one is linked with, and the tables that they have together.
+//! Links to other clusters, each of which is a region, and the global tables shared with them.
 
 use crate::{AccessKey, Catalog, global_table::settings::SharedSettings};
 use serde::{Deserialize, Serialize};
@@ -8,240 +8,282 @@ use std::{
     sync::Arc,
 };
 
-/// A cluster that this one is linked with.
+/// Another cluster (region) that this cluster is linked with.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LinkedRegion {
-    /// Made of `cluster_id`.
+    /// The region's id, derived from `cluster_id`.
     pub id: RegionId,
+    /// The other cluster's random id.
     pub cluster_id: u128,
-    /// As in ARNs and `RegionName`. Two linked clusters never have the same.
+    /// The region name, as in ARNs and `RegionName`. It is unique among linked clusters.
     pub name: String,
-    /// The certificates of its authorities in PEM: one, or two while it replaces the first. Whoever they prove may use the region service,
-    /// and nothing else.
-    pub authority_pem: String,
-    /// Of `authority_pem`: the region itself counts it.
-    pub authority_version: u64,
-    /// `host:port` for other nodes, of some of its nodes or of a balancer before them.
+    /// The PEM certificates of the region's certificate authorities (CAs): one, or two during a CA rotation. Peers with
+    /// a certificate from these CAs may use only the RPC service for cross-region requests.
+    pub ca_pem: String,
+    /// The version of `ca_pem`, assigned by the other region.
+    pub ca_version: u64,
+    /// The peer addresses (`host:port`) of some of the region's nodes, or of a load balancer in front of them.
     pub contacts: Vec<String>,
-    /// Milliseconds since 1970.
+    /// The time at which the link was created, in milliseconds since 1970.
     pub linked_ms: u64,
 }
 
-/// What the catalog knows of this cluster as one region among others.
+/// A view of the catalog's multi-region metadata: this cluster's region, its linked regions and its global tables.
 #[derive(Clone, Copy)]
 pub struct Regions<'a>(pub(crate) &'a Catalog);
 
 impl<'a> Regions<'a> {
-    /// This cluster; `None` before its first start is over.
+    /// Returns this cluster's region id, or `None` until the cluster has been bootstrapped.
     pub fn own(self) -> Option<RegionId> {
         self.0.identity().map(|cluster| RegionId::of_cluster(cluster.cluster_id))
     }
 
-    /// The clusters that this one is linked with.
+    /// Returns the clusters (regions) that this cluster is linked with.
     pub fn linked(self) -> impl ExactSizeIterator<Item = &'a LinkedRegion> {
         self.0.regions.values()
     }
 
+    /// Returns the linked region with the given name.
     pub fn named(self, name: &str) -> Option<&'a LinkedRegion> {
         self.linked().find(|region| region.name == name)
     }
 
-    /// Whether a region of that name was linked once, and none is now.
+    /// Returns whether a region with this name was linked in the past, but none is linked now.
     pub fn was_linked(self, name: &str) -> bool {
         self.named(name).is_none() && self.0.unlinked_regions.values().any(|region| region.name == name)
     }
 
+    /// Returns the linked region with the given id.
     pub fn with_id(self, id: RegionId) -> Option<&'a LinkedRegion> {
         self.0.regions.get(&id)
     }
 
-    /// The tables that have or had replicas in other regions.
+    /// Returns the tables that have or had replicas in other regions.
     pub fn tables(self) -> impl ExactSizeIterator<Item = (TableId, &'a Arc<GlobalTable>)> {
         self.0.global_tables.iter().map(|(id, table)| (*id, table))
     }
 
-    /// Whether the table's replica here may be taken out of its group.
+    /// Returns whether this region's replica of the global table may be disassociated: leave the replication group but
+    /// keep its table.
     pub fn may_disassociate(self, table: TableId) -> bool {
         self.0.disassociable.contains(&table)
     }
 
-    /// `None`: the table lies in this region alone.
+    /// Returns the table's global table metadata, or `None` if the table exists only in this region.
     pub fn table(self, table: TableId) -> Option<&'a Arc<GlobalTable>> {
         let own = self.own()?;
         self.0.global_tables.get(&table).filter(|global| global.others(own).next().is_some())
     }
 }
 
-/// A cluster that this one was linked with. Others may still speak of it, and clients sign requests for it.
+/// A cluster that used to be linked with this one. The record is kept because other regions may still refer to it, and
+/// clients may still sign requests for it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnlinkedRegion {
+    /// The region's name.
     pub name: String,
-    /// Milliseconds since 1970.
+    /// The time at which the link was removed, in milliseconds since 1970.
     pub unlinked_ms: u64,
 }
 
-/// Most clusters that one is linked with.
+/// Maximum number of regions that a cluster can be linked with.
 pub const REGIONS_MAX: usize = 32;
-/// Most contacts of a linked region.
+/// Maximum number of contact addresses of a linked region.
 pub const REGION_CONTACTS_MAX: usize = 8;
 
-/// SHA-256 of the token in a region secret; the token itself is shown once and kept nowhere.
+/// The SHA-256 hash of the token with which another cluster links to this one. The token itself is displayed once, as
+/// part of the region secret, and is never stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct RegionTokenHash(pub [u8; 32]);
 
-/// For whom a region token is good: for the first cluster that comes with it.
+/// A token that allows another cluster to link with this one. It is valid only for the first cluster that presents it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RegionToken {
-    /// Milliseconds since 1970.
+    /// The token's expiry time, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// The cluster that came. It may come again, as the reply may have been lost.
+    /// The cluster that has used the token, if any. That cluster may present it again, because the reply may have been
+    /// lost.
     pub cluster_id: Option<u128>,
     /// Whether the clusters copy each other's access keys.
     pub with_keys: bool,
 }
 
-/// How a cluster came to be linked.
+/// The way in which a link with another cluster was initiated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Introduction {
-    /// An operator had this cluster go there.
+pub enum LinkOrigin {
+    /// An operator instructed this cluster to link with the other one.
     Operator,
-    /// It came with a token of this cluster.
+    /// The other cluster presented a token that this cluster had issued.
     Token(RegionTokenHash),
-    /// A linked region told of it. That may be old news: a cluster that was unlinked since stays so.
+    /// The other cluster was learned from an already linked region. That region's information may be stale, so it does
+    /// not relink a cluster that was unlinked later.
     Region,
 }
 
-/// Changes of links with other clusters.
+/// A catalog change to the links with other clusters (regions).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RegionChange {
+    /// Registers a token with which another cluster can link with this one.
     AddToken {
+        /// The hash of the token.
         token: RegionTokenHash,
-        /// Milliseconds since 1970.
+        /// The token's expiry time, in milliseconds since 1970.
         expires_ms: u64,
-        /// Whether the cluster that comes with it gets the access keys, and gives its own.
+        /// Whether this cluster and the cluster that presents the token exchange their access keys.
         with_keys: bool,
     },
-    /// Links with all of these clusters or with none. Those that are linked already stay as they are, but for new contacts.
+    /// Links with all of the given clusters atomically. For clusters that are already linked, only the contact
+    /// addresses are updated.
     Link {
-        /// A cluster, and maybe those that it is linked with, this one among them.
+        /// The cluster to link with, optionally followed by that cluster's own linked regions. The list may include the
+        /// local cluster.
         regions: Vec<LinkedRegion>,
-        /// Of all of them.
+        /// The account id of all clusters in `regions`.
         account_id: String,
-        by: Introduction,
+        /// The way in which the link was initiated.
+        by: LinkOrigin,
     },
+    /// Removes the link with a region.
     Unlink {
+        /// The region to unlink.
         id: RegionId,
     },
-    /// Takes in another region's access keys. Those whose ids are known stay as they are here.
+    /// Adds another region's access keys. Keys whose ids already exist in this cluster are left unchanged.
     CopyAccessKeys(Vec<AccessKey>),
-    /// A region has replaced its authorities, as it has told itself.
-    ReplaceAuthority {
+    /// Updates a linked region's certificate authorities (CAs) after that region has reported a CA rotation.
+    ReplaceCa {
+        /// The reporting region.
         id: RegionId,
-        authority_pem: String,
-        /// Lower than the known one: it is old news.
+        /// The PEM certificates of the region's current CAs.
+        ca_pem: String,
+        /// The version of the certificates. A report with a version below the stored one is stale and is ignored.
         version: u64,
     },
 }
 
-/// Why a cluster is not linked or unlinked. Each text says what to do.
+/// The reason why a cluster cannot be linked or unlinked. Each message tells the operator how to proceed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum RegionRefusal {
-    #[error("some nodes run an older release, which knows no regions: upgrade them first")]
+    /// Some nodes run a release that does not support regions.
+    #[error("some nodes run an older release that does not support regions: upgrade them first")]
     OldNodes,
     #[error(
-        "the region secret is unknown, was used by another cluster, or has expired: `stator regions secret` makes another one"
+        "the region secret is unknown, was used by another cluster, or has expired: create a new one with `stator regions secret`"
     )]
+    /// The region token is unknown, used by another cluster, or expired.
     BadToken,
-    #[error("there are {max} region secrets already: wait until some have expired")]
+    /// The limit on unexpired region tokens is reached.
+    #[error("the limit of {max} region secrets has been reached: wait until some have expired")]
     TokensMax { max: usize },
-    #[error("both are the same cluster: give the address of a node of the other one")]
+    /// The cluster tried to link with itself.
+    #[error("both are the same cluster: give the address of a node in the other cluster")]
     SameCluster,
     #[error(
         "two clusters would be region {0}. If that region was rebuilt, first run `stator regions remove {0}` in every \
          region that is still linked with the old cluster. Otherwise start one of them with an empty data directory \
          and another --region, because a cluster's region is fixed at its first start"
     )]
+    /// Two different clusters have this region name.
     SameName(String),
-    #[error("region {0} has the same id as another one, {1}: begin one of the clusters anew")]
+    /// Two different clusters have the same region id.
+    #[error("region {0} has the same id, {1}, as another region: recreate one of the two clusters")]
     SameId(String, RegionId),
-    #[error("region {0} shows another authority than before: remove it, then link with it again")]
-    OtherAuthority(String),
-    #[error("this cluster has the account {own}, the other one {other}: begin one of them anew with --account-id")]
-    OtherAccount { own: String, other: String },
-    #[error("there would be more than {max} regions: `stator regions remove` takes one away")]
+    /// An already linked region presented a different certificate authority.
+    #[error(
+        "region {0} presents a different certificate authority than before: remove the region, then link with it again"
+    )]
+    CaMismatch(String),
+    /// The two clusters have different account ids.
+    #[error(
+        "this cluster has account id {own}, but the other cluster has {other}: recreate one of them with a matching --account-id"
+    )]
+    AccountMismatch { own: String, other: String },
+    /// The limit on linked regions would be exceeded.
+    #[error("the limit of {max} regions would be exceeded: remove a region with `stator regions remove`")]
     RegionsMax { max: usize },
+    /// The description of the named region is invalid.
     #[error("the description of region {0:?} is not valid")]
     Malformed(String),
     #[error(
-        "region {region} has replicas of tables ({}). Take each out first: UpdateTable with ReplicaUpdates `Delete={{RegionName={region}}}`. \
-         If that region has removed this one already, it keeps its tables",
+        "region {region} has replicas of tables ({}). Remove each replica first: UpdateTable with ReplicaUpdates `Delete={{RegionName={region}}}`. If that region has already removed this region, it keeps its tables",
         .tables.join(", ")
     )]
+    /// The region cannot be unlinked while it has replicas of global tables.
     HasReplicas { region: String, tables: Vec<String> },
-    #[error("there would be more than {max} access keys: delete some")]
+    /// Copying the other region's access keys would exceed the limit.
+    #[error("the limit of {max} access keys would be exceeded: delete some access keys")]
     AccessKeysMax { max: usize },
 }
 
-/// A table that lies in several regions.
+/// The replication metadata of a global table, which is a table with replicas in several regions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GlobalTable {
-    /// Names it in all of them. Made with the first replica; a table that is made again under its old name has another.
+    /// The id of the replication group, which identifies the global table in all regions. The id is generated when the
+    /// first replica is added, so a table recreated under the same name gets a new one.
     pub group: u128,
-    /// Every region that has or had a replica, this one too.
+    /// The replica record of every region that has or had a replica, including this region.
     pub replicas: BTreeMap<RegionId, TableReplica>,
+    /// The settings that are synchronised between the replicas.
     pub settings: SharedSettings,
-    /// Regions that were given up: some of what they wrote may be in one other region only.
+    /// Regions that were declared permanently lost. Some of their writes may have reached only one other region.
     pub lost: BTreeSet<RegionId>,
 }
 
-/// What a region knows of a replica. Regions exchange this; of two that differ, the greater is right.
+/// The state of one region's replica of a global table. Regions exchange these records. In a conflict, the record with
+/// the higher version, and then the later status, wins.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct TableReplica {
-    /// Grows with every change of the status that a request makes.
+    /// A version number that increases whenever a request changes the replica's status.
     pub version: u64,
+    /// The replica's lifecycle status.
     pub status: ReplicaStatus,
-    /// `RegionName`.
+    /// The replica's region (`RegionName`).
     pub region: String,
 }
 
-/// `ReplicaStatus` of the API. Of one version, a later one is further on.
+/// The `ReplicaStatus` of a global table's replica. If two replica records have the same version, the status that is
+/// declared later in this enum wins.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum ReplicaStatus {
-    /// The region makes its table, or gets what the others have.
+    /// The region is creating its table or receiving the existing items from other regions.
     Creating,
-    /// The region cannot make the table; says why.
+    /// The region cannot create the table, for the given reason.
     Failed(String),
+    /// The replica serves requests and replicates writes.
     Active,
-    /// The region deletes its table.
+    /// The region is deleting its table.
     Deleting {
-        /// A client has asked for it there. What another region asks for is taken back if it would be the last replica.
-        here: bool,
+        /// Whether a client requested the deletion in the replica's own region. A deletion requested from another
+        /// region is cancelled if it would remove the last replica.
+        is_local_request: bool,
     },
-    /// The region takes its table out of the group. Comes behind `Deleting`: if both are asked for at once, the table stays.
+    /// The region is leaving the replication group but keeps its table. This status sorts after `Deleting`, so that it
+    /// wins if deletion and disassociation are requested concurrently.
     Disassociating,
-    /// There is none any more.
+    /// The region no longer has a replica.
     Gone,
 }
 
 impl ReplicaStatus {
+    /// Returns whether the status is `Deleting`.
     pub fn is_deleting(&self) -> bool {
         matches!(self, ReplicaStatus::Deleting { .. })
     }
 }
 
 impl GlobalTable {
-    /// The other regions with which this one exchanges what is written: also those whose replicas are to be deleted, until they have sent all
-    /// that they have.
+    /// Returns the other regions with which this region exchanges writes. This includes regions whose replicas are
+    /// being deleted, until they have sent all their writes.
     pub fn partners(&self, own: RegionId) -> impl Iterator<Item = RegionId> {
         let leaving = self.replicas.iter().filter(move |(id, replica)| **id != own && replica.status.is_deleting());
         self.receivers(own).chain(leaving.map(|(id, _)| *id))
     }
 
-    /// The other regions that are to have what is written here.
+    /// Returns the other regions that must receive this region's writes.
     pub fn receivers(&self, own: RegionId) -> impl Iterator<Item = RegionId> {
-        let takes = |replica: &TableReplica| {
+        let receives_writes = |replica: &TableReplica| {
             matches!(replica.status, ReplicaStatus::Creating | ReplicaStatus::Active | ReplicaStatus::Disassociating)
         };
-        self.replicas.iter().filter(move |(id, replica)| **id != own && takes(replica)).map(|(id, _)| *id)
+        self.replicas.iter().filter(move |(id, replica)| **id != own && receives_writes(replica)).map(|(id, _)| *id)
     }
 }

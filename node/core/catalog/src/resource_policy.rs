@@ -1,50 +1,55 @@
-//! Resource-based policies of tables and streams. The catalog stores their text without reading it.
+//! Resource-based policies of tables and streams. The catalog stores their text without parsing it.
 
 use crate::StreamLabel;
 use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most bytes of all policies together, as every node has a copy of the catalog.
+/// Maximum total size of all resource policies in bytes, because every node has a copy of the catalog.
 pub const RESOURCE_POLICIES_BYTES_MAX: usize = 16 << 20;
 
-/// The policy of a table or stream.
+/// The resource-based policy of a table or stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResourcePolicy {
+    /// The policy document, in JSON.
     pub document: Arc<str>,
-    /// `RevisionId`, unique in the cluster.
+    /// The policy's `RevisionId`, which is unique in the cluster.
     pub revision: u64,
 }
 
 /// A PutResourcePolicy or DeleteResourcePolicy request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ResourcePolicyChange {
+    /// The table name.
     pub table: String,
-    /// `None`: the policy is the table's own.
+    /// The stream whose policy is changed, or `None` for the table's own policy.
     pub stream: Option<StreamLabel>,
-    /// The change is refused if the present policy is another one.
+    /// If set, the change is refused unless the current policy matches this expectation.
     pub expected: Option<ExpectedPolicy>,
-    /// `None`: removes the policy.
+    /// The new policy document, or `None` to delete the policy.
     pub document: Option<Arc<str>>,
 }
 
-/// The policy that must be present for a change.
+/// A precondition on the current resource policy, which must hold for a change to apply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ExpectedPolicy {
+    /// The resource must have no policy.
     Nothing,
+    /// The resource's policy must have this `RevisionId`.
     Revision(u64),
 }
 
-/// The policies of all tables and streams, by table, and by stream for the policy of a stream.
+/// The resource policies of all tables and streams, keyed by table id and, for a stream's policy, the stream label.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ResourcePolicies(pub(crate) BTreeMap<(TableId, Option<StreamLabel>), ResourcePolicy>);
 
 impl ResourcePolicies {
-    /// The policy of a table, or of one of its streams.
+    /// Returns the resource policy of a table, or of one of its streams.
     pub fn get(&self, table: TableId, stream: Option<StreamLabel>) -> Option<&ResourcePolicy> {
         self.0.get(&(table, stream))
     }
 
+    /// Returns whether no table or stream has a policy.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,17 +1,17 @@
-//! Finds the partition of a token.
+//! The routing table, which maps a token (partition key hash) to the partition that owns it.
 
 use crate::partition::PartitionDescription;
 use stator_item::{PartitionId, TableId, Token};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The partitions of all tables and global indexes in token order.
+/// The routing table: the partitions of all tables and global indexes, ordered by token.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Routing {
     by_token: BTreeMap<(TableId, Token), Arc<PartitionDescription>>,
 }
 
 impl Routing {
-    /// The catalog's own group holds no table's tokens and is left out.
+    /// Builds the routing table from the given partitions. The catalog's own Raft group owns no tokens and is skipped.
     pub(crate) fn of<'a>(partitions: impl Iterator<Item = &'a Arc<PartitionDescription>>) -> Routing {
         let mut routing = Routing::default();
         partitions.for_each(|partition| routing.put(partition));
@@ -28,13 +28,13 @@ impl Routing {
         self.by_token.remove(&(partition.table, partition.tokens.first));
     }
 
-    /// The partition of a token; `None`: there is no such table or index.
+    /// Returns the partition that owns the token, or `None` if the table or index does not exist.
     pub fn partition(&self, table: TableId, token: Token) -> Option<&Arc<PartitionDescription>> {
         let (_, partition) = self.by_token.range((table, Token::MIN)..=(table, token)).next_back()?;
         partition.tokens.contains(token).then_some(partition)
     }
 
-    /// A table's partitions in token order.
+    /// Returns a table's partitions in token order.
     pub fn partitions(&self, table: TableId) -> impl DoubleEndedIterator<Item = &Arc<PartitionDescription>> {
         self.by_token.range((table, Token::MIN)..=(table, Token::MAX)).map(|(_, partition)| partition)
     }

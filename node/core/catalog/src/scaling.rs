@@ -1,4 +1,5 @@
-//! Application Auto Scaling: scalable targets with their policies and activities, and the decision when to scale.
+//! Application Auto Scaling: scalable targets with their policies and activities, and the logic that decides when to
+//! scale.
 //!
 //! Sources: Amazon DynamoDB Developer Guide, "Managing throughput capacity automatically with DynamoDB auto scaling"; Application
 //! Auto Scaling User Guide, "Target tracking scaling policies".
@@ -14,104 +15,122 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Activities of a target that are remembered.
+/// Maximum number of scaling activities kept per scalable target.
 pub const SCALING_ACTIVITIES_MAX: usize = 50;
-/// Most policies of a target.
+/// Maximum number of scaling policies per scalable target.
 pub const SCALING_POLICIES_MAX: usize = 50;
-/// Most tags of a target.
+/// Maximum number of tags per scalable target.
 pub const SCALING_TAGS_MAX: usize = 50;
 
-/// The read or write capacity of a table or global index by its names, as in `ResourceId` and `ScalableDimension`.
+/// Identifies the read or write capacity of a table or global index by name, like the API's `ResourceId` and
+/// `ScalableDimension`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ScalingResource {
+    /// The table name.
     pub table: String,
-    /// A global index's name.
+    /// The name of a global index, or `None` for the table itself.
     pub index: Option<String>,
+    /// Whether this is the read or the write capacity.
     pub capacity_kind: CapacityKind,
 }
 
-/// The read or write capacity of a table or global index by its ids.
+/// Identifies the read or write capacity of a table or global index by id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct ScalableDimension {
+    /// The table's id.
     pub table: TableId,
+    /// The id of a global index, or `None` for the table itself.
     pub index: Option<TableId>,
+    /// Whether this is the read or the write capacity.
     pub capacity_kind: CapacityKind,
 }
 
 impl ScalableDimension {
-    /// The id of the table or global index that has the capacity.
+    /// Returns the id of the table or global index that this capacity belongs to.
     pub fn table_id(&self) -> TableId {
         self.index.unwrap_or(self.table)
     }
 }
 
-/// `SuspendedState`.
+/// The kinds of auto scaling that are suspended for a target (`SuspendedState`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SuspendedState {
+    /// Whether capacity decreases are suspended (`DynamicScalingInSuspended`).
     pub scaling_in: bool,
+    /// Whether capacity increases are suspended (`DynamicScalingOutSuspended`).
     pub scaling_out: bool,
+    /// Whether scheduled scaling is suspended (`ScheduledScalingSuspended`).
     pub scheduled: bool,
 }
 
 /// A capacity that Application Auto Scaling may change, with its limits and policies.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScalableTarget {
-    /// Unique for ever, as the target's ARN is derived from it.
+    /// The target's id. Ids are never reused, because the target's ARN is derived from the id.
     pub number: u64,
-    /// Least and most units.
+    /// The minimum capacity, in units.
     pub min: u64,
+    /// The maximum capacity, in units.
     pub max: u64,
-    /// Only stored and shown.
+    /// The target's `RoleARN`, which is only stored and reported back.
     pub role_arn: Option<String>,
-    /// Milliseconds since 1970, as all times here.
+    /// The time at which the target was registered, in milliseconds since 1970.
     pub created_ms: u64,
+    /// The kinds of scaling that are suspended.
     pub suspended: SuspendedState,
+    /// Tag values by tag key.
     pub tags: BTreeMap<String, String>,
-    /// By name.
+    /// The target's scaling policies, by name.
     pub policies: BTreeMap<String, ScalingPolicy>,
-    /// The oldest first.
+    /// The most recent scaling activities, oldest first.
     pub activities: VecDeque<ScalingActivity>,
-    /// When the capacity was last increased (scaled out) and decreased (scaled in).
+    /// The time of the last capacity increase (scale-out), in milliseconds since 1970.
     pub last_out_ms: Option<u64>,
+    /// The time of the last capacity decrease (scale-in), in milliseconds since 1970.
     pub last_in_ms: Option<u64>,
-    /// When scaling last failed.
+    /// The time of the last failed scaling attempt, in milliseconds since 1970.
     pub last_failed_ms: Option<u64>,
 }
 
-/// `TargetTrackingScalingPolicyConfiguration`, with the predefined metric of the target's dimension.
+/// A `TargetTrackingScalingPolicyConfiguration`. Its metric is always the predefined one for the target's dimension.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TargetTracking {
-    /// Wanted percentage of consumed in provisioned units, from 20 to 90.
+    /// The target utilisation: consumed units as a percentage of provisioned units, from 20 to 90.
     pub target_percent: f64,
-    /// Seconds.
+    /// The minimum time between two capacity increases, in seconds.
     pub scale_out_cooldown: Option<u64>,
+    /// The minimum time between any scaling and the next capacity decrease, in seconds.
     pub scale_in_cooldown: Option<u64>,
+    /// Whether this policy never decreases the capacity.
     pub disable_scale_in: Option<bool>,
 }
 
 /// A target tracking policy.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ScalingPolicy {
+    /// The policy's unique id.
     pub number: u64,
+    /// The policy's creation time, in milliseconds since 1970.
     pub created_ms: u64,
+    /// The target utilisation and the cooldowns.
     pub tracking: TargetTracking,
 }
 
-/// Why a capacity was scaled.
+/// The reason why auto scaling changed a capacity.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ScalingCause {
-    /// It was below the target's minimum.
+    /// The capacity was below the target's minimum.
     Minimum,
-    /// It was above the target's maximum.
+    /// The capacity was above the target's maximum.
     Maximum,
-    /// Consumption was above the target of a policy.
+    /// Utilisation was above the named policy's target.
     High { policy: String },
-    /// Consumption was far below the target of a policy.
+    /// Utilisation was far below the named policy's target.
     Low { policy: String },
 }
 
 impl ScalingCause {
-    fn is_out(&self) -> bool {
+    fn is_scale_out(&self) -> bool {
         matches!(self, ScalingCause::Minimum | ScalingCause::High { .. })
     }
 }
@@ -119,19 +138,24 @@ impl ScalingCause {
 /// One attempt to scale a capacity.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ScalingActivity {
+    /// The activity's unique id.
     pub number: u64,
+    /// The reason for the attempt.
     pub cause: ScalingCause,
+    /// The capacity before the attempt, in units.
     pub from: u64,
+    /// The requested capacity, in units.
     pub to: u64,
+    /// The time of the attempt, in milliseconds since 1970.
     pub at_ms: u64,
-    /// `None`: the capacity was changed.
+    /// The error message if the attempt failed, or `None` if the capacity was changed.
     pub failure: Option<String>,
 }
 
 impl ScalableTarget {
     pub(crate) fn record(&mut self, activity: ScalingActivity) {
         let at_ms = Some(activity.at_ms);
-        match (&activity.failure, activity.cause.is_out()) {
+        match (&activity.failure, activity.cause.is_scale_out()) {
             (Some(_), _) => self.last_failed_ms = at_ms,
             (None, true) => self.last_out_ms = at_ms,
             (None, false) => self.last_in_ms = at_ms,
@@ -143,42 +167,63 @@ impl ScalableTarget {
     }
 }
 
-/// A request of Application Auto Scaling, or the scaling of a capacity.
+/// An Application Auto Scaling API request, or a capacity change that auto scaling has decided on.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ScalingChange {
-    /// Creates or updates a target. `None` leaves a member as it is.
+    /// Creates or updates a scalable target. Fields that are `None` stay unchanged.
     Register {
+        /// The capacity to manage.
         resource: ScalingResource,
+        /// The minimum capacity, in units.
         min: Option<u64>,
+        /// The maximum capacity, in units.
         max: Option<u64>,
+        /// The target's `RoleARN`.
         role_arn: Option<String>,
+        /// The kinds of scaling to suspend.
         suspended: Option<SuspendedState>,
-        /// Only for a new target.
+        /// The target's tags. Used only when the target is created.
         tags: BTreeMap<String, String>,
     },
-    /// Removes a target with its policies.
+    /// Removes a scalable target and its policies.
     Deregister {
+        /// The capacity that the target manages.
         resource: ScalingResource,
     },
+    /// Creates or replaces a scaling policy.
     PutPolicy {
+        /// The capacity that the policy manages.
         resource: ScalingResource,
+        /// The policy name.
         name: String,
+        /// The target utilisation and the cooldowns.
         tracking: TargetTracking,
     },
+    /// Deletes a scaling policy.
     DeletePolicy {
+        /// The capacity that the policy manages.
         resource: ScalingResource,
+        /// The policy name.
         name: String,
     },
+    /// Sets and removes tags of a scalable target.
     ChangeTags {
+        /// The target's [`ScalableTarget::number`].
         target: u64,
+        /// The tags to add or overwrite.
         set: BTreeMap<String, String>,
+        /// The keys of the tags to remove.
         remove: Vec<String>,
     },
-    /// Changes a capacity from `from` to `to` units. Does nothing if it has other units by now.
+    /// Changes a capacity from `from` to `to` units. Ignored if the capacity is no longer `from`.
     Scale {
+        /// The capacity to change.
         dimension: ScalableDimension,
+        /// The expected current capacity, in units.
         from: u64,
+        /// The new capacity, in units.
         to: u64,
+        /// The reason for the change.
         cause: ScalingCause,
     },
 }

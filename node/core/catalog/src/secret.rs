@@ -1,9 +1,9 @@
-//! What must not reach a log.
+//! A wrapper that keeps secret values out of logs.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A secret: encoded and compared like its content, and never shown.
+/// A secret value. It is encoded and compared like its content, but its `Debug` output hides the content.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Secret<T>(pub T);
 

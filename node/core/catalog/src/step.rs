@@ -1,4 +1,4 @@
-//! Makes one change of the catalog.
+//! The catalog's state machine, which applies one change at a time.
 
 mod access_keys;
 mod authority;
@@ -25,11 +25,13 @@ mod vector_indexes;
 use crate::{AccessKey, Catalog, CatalogRefusal, Change, ChangeId, JoinToken, Outcome, Stamp};
 pub(crate) use tables::begin_deletion;
 
-/// Outcomes of `Change::Once` that are remembered: more than there are changes in the seconds within which an attempt is repeated.
+/// Maximum number of `Change::Once` outcomes kept to deduplicate retries. The limit exceeds the number of catalog
+/// changes expected in the few seconds during which a change is retried.
 const RECENT_OUTCOMES_MAX: usize = 256;
 
 impl Catalog {
-    /// Makes a change, or refuses it and changes nothing. Deterministic: the outcome depends only on `self` and the arguments.
+    /// Applies a change, or refuses it and leaves the catalog unchanged. Deterministic: the outcome depends only on
+    /// `self` and the arguments.
     pub fn step(&mut self, change: Change, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         if self.identity.is_none() && !matches!(change, Change::InitCluster { .. }) {
             return Err(CatalogRefusal::NotInitialised);
@@ -40,12 +42,12 @@ impl Catalog {
             Change::AddNode { node, token } => self.add_node(node, token.as_ref(), at),
             Change::UpdateNode { id, node } => self.update_node(id, node),
             Change::RemoveNode { id } => self.remove_node(id),
-            Change::Decommission(change) => change.make(self),
-            Change::Recover(change) => change.make(self, at),
-            Change::ResetIdentity(identity) => identity.make(self, at),
+            Change::Decommission(change) => change.apply(self),
+            Change::Recover(change) => change.apply(self, at),
+            Change::ResetIdentity(identity) => identity.apply(self, at),
             Change::AddJoinToken { token, expires_ms, nodes_max } => {
-                let made = JoinToken { created_ms: at.now_ms, expires_ms, nodes_max, nodes: Vec::new() };
-                self.add_join_token(token, made)
+                let join_token = JoinToken { created_ms: at.now_ms, expires_ms, nodes_max, nodes: Vec::new() };
+                self.add_join_token(token, join_token)
             }
             Change::RemoveJoinToken { token } => Ok(done_if(self.join_tokens.remove(&token).is_some())),
             Change::CreateTable { table, partitions, tables_max, avoid } => {
@@ -53,7 +55,7 @@ impl Catalog {
             }
             Change::UpdateTable { name, update, partitions, avoid } => {
                 let change = |catalog: &mut Catalog| catalog.update_table(&name, &update, partitions, &avoid, at);
-                global_tables::request(self, &name, at, change)
+                global_tables::apply_client_change(self, &name, at, change)
             }
             Change::DeleteTable { name } => self.delete_table(&name),
             Change::TableReady { id, version } => Ok(self.table_ready(id, version, at)),
@@ -63,7 +65,7 @@ impl Catalog {
             Change::ChangeTimeToLive { table, attribute, enabled, at_any_time } => {
                 let wanted = (attribute, enabled);
                 let change = |catalog: &mut Catalog| catalog.change_time_to_live(&table, wanted, at_any_time, at);
-                global_tables::request(self, &table, at, change)
+                global_tables::apply_client_change(self, &table, at, change)
             }
             Change::TimeToLiveReady { table, changed_ms } => Ok(self.time_to_live_ready(table, changed_ms)),
             Change::PlanMembers(plan) => self.plan_members(&plan),
@@ -80,30 +82,31 @@ impl Catalog {
             Change::IndexBackfilled { table, index } => Ok(self.index_backfilled(table, index)),
             Change::Mapping(change) => self.mappings.change(*change, &self.tables, at),
             Change::ResourcePolicy(change) => self.change_resource_policy(*change, at),
-            Change::Region(change) => change.make(self, at).map_err(CatalogRefusal::from),
-            Change::Authority(change) => change.make(self).map_err(CatalogRefusal::from),
+            Change::Region(change) => change.apply(self, at).map_err(CatalogRefusal::from),
+            Change::Authority(change) => change.apply(self).map_err(CatalogRefusal::from),
             Change::Scaling(change) => scaling::change(self, change, at),
             Change::CreateSystemTable { table, avoid } => self.create_system_table(table, &avoid, at),
             Change::Function(change) => Ok(function_descriptions::change_function(self, *change, at)?),
             Change::IndexDeleted { table, index } => Ok(self.index_deleted(table, index)),
             Change::ForgetStreams { table, now_ms } => Ok(self.forget_streams(table, now_ms)),
-            Change::Accelerator(change) => change.make(self, at),
-            Change::Archive(change) => change.make(self, at),
-            Change::Export(change) => change.make(self, at),
-            Change::Import(change) => change.make(self, at),
-            Change::Bulk(change) => change.make(self, at),
+            Change::Accelerator(change) => change.apply(self, at),
+            Change::Archive(change) => change.apply(self, at),
+            Change::Export(change) => change.apply(self, at),
+            Change::Import(change) => change.apply(self, at),
+            Change::Bulk(change) => change.apply(self, at),
             Change::GlobalTable(change) => global_tables::change(self, *change, at),
         }?;
         if outcome != Outcome::Unchanged {
             self.revision += 1;
-            go_on(self, at);
+            reconcile(self, at);
         }
         Ok(outcome)
     }
 
-    /// Refusals are not remembered: they changed nothing, so the next attempt may be made.
+    /// Applies a change unless an attempt with the same id was already applied. Refusals are not recorded, because they
+    /// had no effect and a retry is safe.
     fn once(&mut self, id: ChangeId, change: Change, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
-        if let Some((_, outcome)) = self.recent_outcomes.iter().find(|(made, _)| *made == id) {
+        if let Some((_, outcome)) = self.recent_outcomes.iter().find(|(applied_id, _)| *applied_id == id) {
             return Ok(outcome.clone());
         }
         let outcome = self.step(change, at)?;
@@ -117,12 +120,12 @@ impl Catalog {
     }
 }
 
-/// What follows by itself from any change.
-fn go_on(catalog: &mut Catalog, at: &Stamp) {
-    crate::decommission::go_on(catalog);
-    crate::anti_entropy::go_on(catalog);
-    authority::go_on(catalog, at);
-    crate::archive::go_on(catalog, at);
+/// Applies the automatic follow-up updates that any change may trigger.
+fn reconcile(catalog: &mut Catalog, at: &Stamp) {
+    crate::decommission::reconcile(catalog);
+    crate::anti_entropy::reconcile(catalog);
+    authority::reconcile(catalog, at);
+    crate::archive::reconcile(catalog, at);
 }
 
 pub(crate) fn done_if(changed: bool) -> Outcome {

@@ -4,32 +4,34 @@ use crate::{BillingSpec, KeyAttribute, TableSpec};
 use serde::{Deserialize, Serialize};
 use stator_item::KeyType;
 
-/// A system table. Its hash key is a string `h`; most have a string `r` as their range key.
+/// A table for the cluster's internal data. Its hash key is the string `h`, and most system tables also have the string
+/// range key `r`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum SystemTable {
-    /// Code of functions by its SHA-256, in pieces.
+    /// Lambda function code, keyed by its SHA-256 hash and split into chunks.
     FunctionCode,
-    /// Events of asynchronous invocations that are still to be made.
+    /// The queue of pending asynchronous Lambda invocations.
     FunctionEvents,
-    /// Transactions by their `ClientRequestToken`. No range key.
+    /// Transactions, keyed by their `ClientRequestToken`. This table has no range key.
     RequestTokens,
-    /// Logs of functions: groups, streams, and events in batches.
+    /// Lambda function logs: log groups, log streams and batches of log events.
     FunctionLogs,
-    /// Names of attributes that clients of the accelerator know by a number. No range key.
+    /// Lists of attribute names that DAX clients refer to by a numeric id. This table has no range key.
     AttributeLists,
 }
 
 impl SystemTable {
-    /// Name of the hash key.
+    /// Name of the hash key attribute of every system table.
     pub const HASH: &str = "h";
-    /// Name of the range key.
+    /// Name of the range key attribute, for system tables that have one.
     pub const RANGE: &str = "r";
-    /// The time-to-live attribute of tables whose items expire.
+    /// Name of the time to live attribute, for system tables whose items expire.
     pub const EXPIRES: &str = "e";
-    /// Begins the name of every system table. Names of clients' tables have no colon.
+    /// Prefix of every system table name. It cannot clash with client tables, whose names cannot contain a colon.
     const PREFIX: &str = "stator:";
 
-    /// The name in the table's description. [`Catalog::table`](crate::Catalog::table) does not find it.
+    /// Returns the name in the system table's description. [`Catalog::table`](crate::Catalog::table) does not look up
+    /// system tables by name.
     pub fn name(self) -> &'static str {
         match self {
             SystemTable::FunctionCode => "stator:function-code",
@@ -40,7 +42,7 @@ impl SystemTable {
         }
     }
 
-    /// Whether a table's name is one that only a system table may have.
+    /// Returns whether `name` is reserved for system tables.
     pub fn is_name(name: &str) -> bool {
         name.starts_with(SystemTable::PREFIX)
     }
@@ -60,12 +62,12 @@ impl SystemTable {
         }
     }
 
-    /// The first format of a cluster whose nodes all know the table.
+    /// Returns the first cluster format that supports this system table.
     pub(crate) fn format(self) -> u32 {
         if self == SystemTable::AttributeLists { 2 } else { 1 }
     }
 
-    /// Whether the table has time to live, by [`SystemTable::EXPIRES`].
+    /// Returns whether items of this table expire, using [`SystemTable::EXPIRES`] as the time to live attribute.
     pub(crate) fn expires(self) -> bool {
         match self {
             SystemTable::FunctionCode | SystemTable::FunctionEvents | SystemTable::AttributeLists => false,

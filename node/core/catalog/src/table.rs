@@ -1,4 +1,4 @@
-//! The description of a table: all that DescribeTable shows, except for counts of items and bytes.
+//! Table descriptions: everything that DescribeTable returns, except for item counts and sizes.
 
 use crate::OnDemandLimit;
 use serde::{Deserialize, Serialize};
@@ -6,17 +6,21 @@ use stator_format::first_version;
 use stator_item::{IndexNumber, KeyType, TableId};
 use std::collections::BTreeMap;
 
-/// `TableStatus` of the API.
+/// The lifecycle state of a table (`TableStatus` in the DynamoDB API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TableStatus {
+    /// The table is being created and is not ready for use yet.
     Creating,
+    /// The table is ready for use.
     Active,
+    /// An update has not reached all partitions yet. The table stays available.
     Updating,
+    /// The table's partitions are being closed, after which the table is removed.
     Deleting,
 }
 
 impl TableStatus {
-    /// As the API spells it.
+    /// Returns the status as it is spelled in the DynamoDB API, such as `ACTIVE`.
     pub fn name(self) -> &'static str {
         match self {
             TableStatus::Creating => "CREATING",
@@ -27,30 +31,37 @@ impl TableStatus {
     }
 }
 
-/// An attribute of a key schema.
+/// The name and type of a key attribute.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeyAttribute {
+    /// The attribute's name (`AttributeName`).
     pub name: String,
+    /// The attribute's scalar type (`AttributeType`).
     pub key_type: KeyType,
 }
 
-/// A primary key: HASH, and RANGE where there is one.
+/// A table's primary key: a hash key and an optional range key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeySchema {
+    /// The partition key (`HASH`).
     pub hash: KeyAttribute,
+    /// The sort key (`RANGE`), if the table has one.
     pub range: Option<KeyAttribute>,
 }
 
-/// Which attributes an index holds beside the keys of table and index.
+/// The attributes that an index stores in addition to the table's and the index's keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum IndexProjection {
+    /// `KEYS_ONLY`: no additional attributes.
     KeysOnly,
+    /// `INCLUDE`: the listed `NonKeyAttributes`.
     Include(Vec<String>),
+    /// `ALL`: every attribute of the item.
     All,
 }
 
 impl IndexProjection {
-    /// The attributes that it names.
+    /// Returns the attribute names of an `INCLUDE` projection, or an empty slice for the other kinds.
     pub fn included(&self) -> &[String] {
         match self {
             IndexProjection::Include(names) => names,
@@ -59,115 +70,142 @@ impl IndexProjection {
     }
 }
 
-/// A local secondary index: the table's hash key with another range key.
+/// A local secondary index. It has the table's hash key and a different range key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LocalIndex {
-    /// 1 and up, unique in the table for ever.
+    /// Identifies the index within its table. Numbers start at 1 and are never reused.
     pub number: IndexNumber,
+    /// The index's name (`IndexName`).
     pub name: String,
+    /// The index's sort key.
     pub range: KeyAttribute,
+    /// The non-key attributes that the index stores.
     pub projection: IndexProjection,
 }
 
-/// `IndexStatus` of the API, with `Backfilling` as a status of its own.
+/// The lifecycle state of a global index. This is the DynamoDB API's `IndexStatus`, with the `Backfilling` flag as a
+/// separate state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum IndexStatus {
-    /// Not all partitions of the table have its description yet.
+    /// Not all partitions of the table have the index's description yet.
     Creating,
-    /// CREATING with `Backfilling`: new writes reach the index, and older items are being added.
+    /// New writes reach the index while existing items are being added. The API shows this as CREATING with
+    /// `Backfilling` set.
     Backfilling,
+    /// The index is complete and can be queried.
     Active,
+    /// A capacity change has not reached all partitions yet. The index can still be queried.
     Updating,
-    /// The table's partitions stop sending changes to it.
+    /// The index is being deleted, and the table's partitions stop sending changes to it.
     Deleting,
 }
 
-/// `DistanceFunction` of a vector index.
+/// How a vector index measures the similarity of two vectors (`DistanceFunction` in the DynamoDB API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DistanceFunction {
+    /// Compares vectors by the cosine of the angle between them.
     Cosine,
+    /// Compares vectors by the straight-line distance between them.
     Euclidean,
+    /// Compares vectors by their dot product.
     DotProduct,
 }
 
-/// The additional schema of a vector index, which finds the vectors that are nearest to a given one.
+/// The settings specific to a vector index, which supports nearest-neighbour search.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VectorSchema {
-    /// The attribute with an item's vector: a list of `dimensions` numbers.
+    /// Name of the attribute that holds an item's vector, as a list of `dimensions` numbers.
     pub attribute: String,
+    /// The number of elements in each vector.
     pub dimensions: usize,
+    /// The function by which search results are ranked.
     pub distance: DistanceFunction,
     /// Attributes by which a search can filter (`INLINE_FILTER`).
     pub filters: Vec<KeyAttribute>,
 }
 
-/// A global secondary index or a vector index. Its partitions get their rows from the change logs of the table's partitions.
+/// A global secondary index or a vector index. It has its own partitions, which are updated from the change logs of the
+/// table's partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct GlobalIndex {
-    /// Ids of tables and global indexes are of one kind, so partitions of both are routed and placed alike. Never used again.
+    /// The index's id, which is never reused. Tables and global indexes share one id space, so their partitions are
+    /// routed and placed in the same way.
     pub id: TableId,
+    /// The index's name (`IndexName`), unique within its table.
     pub name: String,
-    /// One to four; of a vector index one or none.
+    /// The partition key attributes: one to four for a global secondary index, and at most one for a vector index.
     pub hash: Vec<KeyAttribute>,
-    /// Up to four; of a vector index none.
+    /// The sort key attributes: up to four for a global secondary index, and none for a vector index.
     pub range: Vec<KeyAttribute>,
+    /// The vector settings, or `None` for a global secondary index.
     pub vector: Option<VectorSchema>,
+    /// The non-key attributes that the index stores.
     pub projection: IndexProjection,
+    /// The index's lifecycle state.
     pub status: IndexStatus,
-    /// Has the table's billing mode.
+    /// The index's capacity settings. The billing mode is always the same as the table's.
     pub billing: Billing,
+    /// The index's `WarmThroughput`, which never decreases.
     pub warm_throughput: Throughput,
 }
 
 impl GlobalIndex {
-    /// The attributes of its key, in their order.
+    /// Returns the index's key attributes in order: first the hash attributes, then the range attributes.
     pub fn key(&self) -> impl Iterator<Item = &KeyAttribute> + Clone {
         self.hash.iter().chain(&self.range)
     }
 
-    /// How many parts of a row's key decide its token: those of the index's hash key or, without one, the item's hash key, which
-    /// comes next.
+    /// Returns how many leading parts of an index row's key are hashed to choose the row's partition. These are the
+    /// index's partition key attributes. If the index has none, the row key starts with the item's own partition key,
+    /// which is hashed instead.
     pub fn token_parts(&self) -> usize {
         self.hash.len().max(1)
     }
 
-    /// Whether the table's partitions send their changes to the index.
-    pub fn is_fed(&self) -> bool {
+    /// Returns whether the table's partitions send their changes to the index.
+    pub fn is_maintained(&self) -> bool {
         self.status != IndexStatus::Deleting
     }
 
-    /// Whether clients can query the index.
+    /// Returns whether clients can query the index.
     pub fn is_queryable(&self) -> bool {
         matches!(self.status, IndexStatus::Active | IndexStatus::Updating)
     }
 }
 
-/// Read and write units a second.
+/// Read and write throughput, in units per second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Throughput {
+    /// Read units per second.
     pub read_units: u64,
+    /// Write units per second.
     pub write_units: u64,
 }
 
-/// A table or global index has read capacity and write capacity, each with limits of its own.
+/// Selects the read or the write capacity of a table or global index. The two are limited independently.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum CapacityKind {
+    /// The capacity consumed by reads.
     Read,
+    /// The capacity consumed by writes.
     Write,
 }
 
-/// Most request units a second of an on-demand table; `None`: unlimited (-1 on the wire).
+/// The maximum request units per second of an on-demand table or index. `None` means unlimited (-1 in the API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OnDemandThroughput {
+    /// Maximum read request units per second (`MaxReadRequestUnits`).
     pub read_units_max: Option<u64>,
+    /// Maximum write request units per second (`MaxWriteRequestUnits`).
     pub write_units_max: Option<u64>,
 }
 
 impl OnDemandThroughput {
-    /// With the limits that a request names; one that it leaves out stays. `None`: nothing is limited.
+    /// Returns the limits after applying a request. A limit that the request omits stays unchanged. Returns `None` if
+    /// both limits end up unlimited.
     pub fn with(self, read: Option<OnDemandLimit>, write: Option<OnDemandLimit>) -> Option<OnDemandThroughput> {
-        let capped = |asked: Option<OnDemandLimit>, now: Option<u64>| match asked {
-            None => now,
+        let capped = |requested: Option<OnDemandLimit>, current: Option<u64>| match requested {
+            None => current,
             Some(OnDemandLimit::Unlimited) => None,
             Some(OnDemandLimit::Units(units)) => Some(units),
         };
@@ -178,8 +216,8 @@ impl OnDemandThroughput {
         (changed != OnDemandThroughput::default()).then_some(changed)
     }
 
-    /// Both limits; 0 stands for unlimited.
-    pub fn known(&self) -> Throughput {
+    /// Returns both limits as a `Throughput`, with 0 meaning unlimited.
+    pub fn to_throughput(&self) -> Throughput {
         Throughput {
             read_units: self.read_units_max.unwrap_or_default(),
             write_units: self.write_units_max.unwrap_or_default(),
@@ -187,75 +225,90 @@ impl OnDemandThroughput {
     }
 }
 
-/// `BillingMode` with its throughput.
+/// The billing mode (`BillingMode`) and throughput settings of a table or global index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Billing {
-    /// PAY_PER_REQUEST.
+    /// `PAY_PER_REQUEST` mode, with optional throughput limits.
     OnDemand { throughput: Option<OnDemandThroughput> },
-    /// PROVISIONED, and when its throughput last rose and fell (milliseconds since 1970).
+    /// `PROVISIONED` mode, with the throughput and the times of its last changes.
     Provisioned {
+        /// The provisioned read and write capacity units.
         throughput: Throughput,
+        /// Time of the last throughput increase, in milliseconds since the Unix epoch (`LastIncreaseDateTime`).
         last_increase_ms: Option<u64>,
+        /// Time of the last throughput decrease, in milliseconds since the Unix epoch (`LastDecreaseDateTime`).
         last_decrease_ms: Option<u64>,
+        /// Number of decreases on the UTC day of the last decrease (`NumberOfDecreasesToday`).
         decreases_today: u64,
     },
 }
 
-/// `TableClass` of the API. Makes no difference to how a table is stored.
+/// A table's class (`TableClass` in the DynamoDB API). It has no effect on how the table is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TableClass {
+    /// `STANDARD`, the default class.
     Standard,
+    /// `STANDARD_INFREQUENT_ACCESS`, AWS's class for rarely accessed data.
     StandardInfrequentAccess,
 }
 
-/// `StreamViewType`: which images a change record shows.
+/// The item images that a stream's records contain (`StreamViewType` in the DynamoDB API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum StreamView {
+    /// `KEYS_ONLY`: only the key attributes of the changed item.
     KeysOnly,
+    /// `NEW_IMAGE`: the item after the change.
     NewImage,
+    /// `OLD_IMAGE`: the item before the change.
     OldImage,
+    /// `NEW_AND_OLD_IMAGES`: the item both before and after the change.
     NewAndOldImages,
 }
 
-/// `StreamLabel` of the API: when the stream was enabled, in milliseconds since 1970. Unique among the streams of all tables that ever had
-/// the table's name.
+/// A stream's `StreamLabel`: the time at which the stream was enabled, in milliseconds since the Unix epoch. It is
+/// unique among the streams of all tables that have had the same name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct StreamLabel(pub u64);
 
-/// `StreamStatus` of the API.
+/// The lifecycle state of a stream (`StreamStatus` in the DynamoDB Streams API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum StreamStatus {
-    /// Not all partitions have enabled it yet.
+    /// Not all partitions have enabled the stream yet.
     Enabling,
+    /// All partitions add their changes to the stream.
     Enabled,
-    /// Not all partitions have disabled it yet.
+    /// Not all partitions have disabled the stream yet.
     Disabling,
-    /// Can be read until [`STREAM_RETENTION_MS`] after `since_ms` (milliseconds since 1970).
+    /// The stream gets no new records. It stays readable for [`STREAM_RETENTION_MS`] after `since_ms`.
     Disabled {
+        /// Time at which the stream was disabled, in milliseconds since the Unix epoch.
         since_ms: u64,
     },
 }
 
-/// A stream of a table: the part of its change log from when the stream was enabled until it was disabled.
+/// A table's stream: the part of the table's change log written while the stream was enabled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StreamDescription {
+    /// Identifies the stream, together with the table's name.
     pub label: StreamLabel,
+    /// The item images that the stream's records contain.
     pub view: StreamView,
+    /// The stream's lifecycle state.
     pub status: StreamStatus,
 }
 
-/// How long records are kept, and disabled streams. Source: Amazon DynamoDB Developer
-/// Guide, "Data retention limit for DynamoDB Streams".
+/// How long stream records and disabled streams are kept, in milliseconds. Source: Amazon DynamoDB Developer Guide,
+/// "Data retention limit for DynamoDB Streams".
 pub const STREAM_RETENTION_MS: u64 = 24 * 60 * 60 * 1_000;
 
 impl StreamDescription {
-    /// Whether new changes are added to the stream.
+    /// Returns whether new changes are added to the stream.
     pub fn is_enabled(&self) -> bool {
         matches!(self.status, StreamStatus::Enabling | StreamStatus::Enabled)
     }
 
-    /// Whether it was disabled so long ago that it cannot be read any more.
-    pub fn is_over(&self, now_ms: u64) -> bool {
+    /// Returns whether the stream is disabled and its retention period has passed, so that it can no longer be read.
+    pub fn is_expired(&self, now_ms: u64) -> bool {
         match self.status {
             StreamStatus::Disabled { since_ms } => since_ms.saturating_add(STREAM_RETENTION_MS) <= now_ms,
             StreamStatus::Enabling | StreamStatus::Enabled | StreamStatus::Disabling => false,
@@ -263,19 +316,21 @@ impl StreamDescription {
     }
 }
 
-/// `TimeToLiveStatus` of the API.
+/// The state of a table's time to live setting (`TimeToLiveStatus` in the DynamoDB API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TimeToLiveStatus {
-    /// Not all partitions have enabled it yet, which includes sorting the present items by expiry.
+    /// Not all partitions have enabled time to live yet. Enabling includes indexing the existing items by expiry time.
     Enabling,
+    /// All partitions delete expired items.
     Enabled,
-    /// Not all partitions have disabled it yet.
+    /// Not all partitions have disabled time to live yet.
     Disabling,
+    /// No partition deletes expired items.
     Disabled,
 }
 
 impl TimeToLiveStatus {
-    /// As the API spells it.
+    /// Returns the status as it is spelled in the DynamoDB API, such as `ENABLED`.
     pub fn name(self) -> &'static str {
         match self {
             TimeToLiveStatus::Enabling => "ENABLING",
@@ -286,135 +341,156 @@ impl TimeToLiveStatus {
     }
 }
 
-/// Time to live of a table. Kept when it is disabled.
+/// A table's time to live setting. It is kept after time to live is disabled.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TimeToLive {
-    /// The attribute with the time at which an item expires, in seconds since 1970.
+    /// Name of the attribute that holds an item's expiry time, in seconds since the Unix epoch.
     pub attribute: String,
+    /// Whether time to live is enabled, disabled or changing.
     pub status: TimeToLiveStatus,
-    /// When it was last enabled or disabled, in milliseconds since 1970.
+    /// Time at which time to live was last enabled or disabled, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
 }
 
 impl TimeToLive {
-    /// Whether items expire.
+    /// Returns whether items expire, which is also the case while the status is ENABLING.
     pub fn is_enabled(&self) -> bool {
         matches!(self.status, TimeToLiveStatus::Enabling | TimeToLiveStatus::Enabled)
     }
 
-    /// Whether some partitions have not taken over the last change yet.
+    /// Returns whether some partitions have not applied the latest time to live change yet.
     pub fn is_changing(&self) -> bool {
         matches!(self.status, TimeToLiveStatus::Enabling | TimeToLiveStatus::Disabling)
     }
 }
 
-/// `ContributorInsightsMode`: which requests for a key are counted.
+/// The requests that Contributor Insights counts per key (`ContributorInsightsMode` in the DynamoDB API).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum InsightsMode {
+    /// `ACCESSED_AND_THROTTLED_KEYS`: counts all requests, and throttled requests.
     AccessedAndThrottledKeys,
+    /// `THROTTLED_KEYS`: counts only throttled requests.
     ThrottledKeys,
 }
 
-/// Contributor Insights of a table or global index. They are not part of the table's description, as partitions do not use them.
+/// The Contributor Insights setting of a table or global index. It is stored outside the table's description, because
+/// partitions do not use it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ContributorInsights {
-    /// `None`: disabled again.
+    /// The counting mode, or `None` if Contributor Insights was enabled and later disabled.
     pub mode: Option<InsightsMode>,
-    /// Milliseconds since 1970.
+    /// Time of the last change of the mode, in milliseconds since the Unix epoch.
     pub changed_ms: u64,
 }
 
 first_version!(1, TableDescription => "table's description");
 
-/// The description of a table. Its partitions have copies, with which they evaluate commands.
+/// A table's schema and settings. Each partition has a copy, which it uses to evaluate commands.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TableDescription {
+    /// The table's id, which is never reused.
     pub id: TableId,
+    /// The table's name (`TableName`).
     pub name: String,
-    /// Grows with every change that partitions have to know. They ignore descriptions with a lower version.
+    /// Incremented by every change that partitions must know about. Partitions ignore descriptions with a lower
+    /// version.
     pub version: u64,
+    /// The table's lifecycle state.
     pub status: TableStatus,
-    /// Milliseconds since 1970.
+    /// Time at which the table was created, in milliseconds since the Unix epoch.
     pub created_ms: u64,
+    /// The table's primary key (`KeySchema`).
     pub key: KeySchema,
+    /// The table's local secondary indexes, which are fixed at creation.
     pub local_indexes: Vec<LocalIndex>,
+    /// The table's billing mode and throughput settings.
     pub billing: Billing,
-    /// When the table last became on-demand (`LastUpdateToPayPerRequestDateTime`).
+    /// Time at which the table last switched to on-demand mode, in milliseconds since the Unix epoch
+    /// (`LastUpdateToPayPerRequestDateTime`).
     pub on_demand_since_ms: Option<u64>,
+    /// The table's `WarmThroughput`, which never decreases.
     pub warm_throughput: Throughput,
+    /// The table's `TableClass`.
     pub class: TableClass,
+    /// Time of the last change of the table class, in milliseconds since the Unix epoch. `None` if it never changed.
     pub class_changed_ms: Option<u64>,
+    /// Whether DeleteTable is rejected (`DeletionProtectionEnabled`).
     pub deletion_protection: bool,
-    /// Whether `SSESpecification` is enabled. Only stored: it encrypts nothing.
+    /// Whether `SSESpecification` is enabled. The flag is only stored and does not encrypt anything.
     pub sse: bool,
+    /// The table's tags, as a map from key to value.
     pub tags: BTreeMap<String, String>,
-    /// Streams that can be read, the oldest first. Only the last one can be enabled.
+    /// The table's readable streams, oldest first. Only the last one can be enabled.
     pub streams: Vec<StreamDescription>,
+    /// The table's global secondary indexes and vector indexes, in order of creation.
     pub global_indexes: Vec<GlobalIndex>,
-    /// `None`: it was never enabled.
+    /// The time to live setting, or `None` if time to live was never enabled.
     pub time_to_live: Option<TimeToLive>,
-    /// Whether replicas in other accounts may copy the settings. Only stored and shown, as there are no such replicas.
+    /// Whether replicas in other accounts may copy the table's settings. The flag is only stored and reported, because
+    /// cross-account replicas are not supported.
     pub settings_replication: Option<bool>,
 }
 
 impl TableDescription {
-    /// The local secondary index of that name.
+    /// Returns the local secondary index with the given name.
     pub fn local_index(&self, name: &str) -> Option<&LocalIndex> {
         self.local_indexes.iter().find(|index| index.name == name)
     }
 
-    /// The local secondary index of that number.
+    /// Returns the local secondary index with the given number.
     pub fn local_index_numbered(&self, number: IndexNumber) -> Option<&LocalIndex> {
         self.local_indexes.iter().find(|index| index.number == number)
     }
 
-    /// Whether the key is a single string. Only such a table can be a destination of events, which it stores by their ids.
+    /// Returns whether the primary key is a single string attribute. Only such a table can be a destination for Lambda
+    /// events, because each event is stored under its id.
     pub fn has_only_string_hash_key(&self) -> bool {
         self.key.range.is_none() && self.key.hash.key_type == KeyType::String
     }
 
-    /// The global secondary index of that name.
+    /// Returns the global secondary index with the given name. Vector indexes are not considered.
     pub fn global_index(&self, name: &str) -> Option<&GlobalIndex> {
         self.global_indexes.iter().find(|index| index.name == name && index.vector.is_none())
     }
 
-    /// The vector index of that name.
+    /// Returns the vector index with the given name, and its vector settings.
     pub fn vector_index(&self, name: &str) -> Option<(&GlobalIndex, &VectorSchema)> {
         self.vector_indexes().find(|(index, _)| index.name == name)
     }
 
-    /// All vector indexes.
+    /// Returns all vector indexes, each with its vector settings.
     pub fn vector_indexes(&self) -> impl Iterator<Item = (&GlobalIndex, &VectorSchema)> {
         self.global_indexes.iter().filter_map(|index| Some((index, index.vector.as_ref()?)))
     }
 
-    /// The global secondary index or vector index of that id.
+    /// Returns the global secondary index or vector index with the given id.
     pub fn global_index_by_id(&self, id: TableId) -> Option<&GlobalIndex> {
         self.global_indexes.iter().find(|index| index.id == id)
     }
 
-    /// The enabled stream.
+    /// Returns the table's enabled stream, if there is one.
     pub fn stream(&self) -> Option<&StreamDescription> {
         self.streams.last().filter(|stream| stream.is_enabled())
     }
 
-    /// The stream of that label, enabled or not.
+    /// Returns the stream with the given label, whether or not it is enabled.
     pub fn stream_labelled(&self, label: StreamLabel) -> Option<&StreamDescription> {
         self.streams.iter().find(|stream| stream.label == label)
     }
 
-    /// The attribute with the time at which an item expires; `None` without time to live.
+    /// Returns the name of the attribute that holds an item's expiry time, or `None` if time to live is not enabled.
     pub fn expiry_attribute(&self) -> Option<&str> {
         let time_to_live = self.time_to_live.as_ref().filter(|time_to_live| time_to_live.is_enabled());
         time_to_live.map(|time_to_live| time_to_live.attribute.as_str())
     }
 
-    /// Whether the table needs a change log: a stream or global index reads it.
+    /// Returns whether the table needs a change log, because a stream or global index reads it.
     pub fn has_consumer(&self) -> bool {
-        self.stream().is_some() || self.global_indexes.iter().any(GlobalIndex::is_fed)
+        self.stream().is_some() || self.global_indexes.iter().any(GlobalIndex::is_maintained)
     }
 
-    /// The attributes of all keys and filters, those of the table's key first. May have duplicates.
+    /// Returns the attributes of all keys and vector filters, starting with the table's primary key. May contain
+    /// duplicates.
     pub fn defined_attributes(&self) -> impl Iterator<Item = &KeyAttribute> {
         let local = self.local_indexes.iter().map(|index| &index.range);
         let global = self.global_indexes.iter().flat_map(GlobalIndex::key);

@@ -1,7 +1,9 @@
-//! The stored form of a change record. Its sequence number is in the row's key and not repeated here.
+//! The storage encoding of a change record. The sequence number is part of the row key, so it is not encoded here.
 //!
-//! version | kind | by | origin | timestamp (16) | created (8) | images present | length of the old image (4, if both are) | images.
-//! Guarantees: what was encoded is decoded to the same record; any other bytes are an error, never a panic.
+//! Layout, with sizes in bytes: version (1) | kind (1) | writer (1) | origin (1) | timestamp (16) | creation time (8) |
+//! flags for the images present (1) | old image length (4, only if both images are present) | images.
+//!
+//! Decoding an encoded record returns the same record. Invalid bytes return an error and never cause a panic.
 
 use crate::{
     record::{ChangeKind, ChangeRecord, ChangedBy, FUNCTION_TAG},
@@ -10,37 +12,38 @@ use crate::{
 use bytes::Bytes;
 use stator_item::Timestamp;
 
-/// The version that is written. Earlier ones were never released.
+/// The format version of the change records that this release writes. Earlier versions were never released.
 pub const RECORD_VERSION: u8 = 4;
 
-/// What lies before the creation time, and before the images.
-const HEAD_BYTES: usize = 1 + 1 + 1 + 1 + Timestamp::BYTES;
-const HEADER_BYTES: usize = HEAD_BYTES + 8 + 1;
+/// Size of the fields before the creation time. `HEADER_BYTES` adds the creation time and the image flags.
+const PREFIX_BYTES: usize = 1 + 1 + 1 + 1 + Timestamp::BYTES;
+const HEADER_BYTES: usize = PREFIX_BYTES + 8 + 1;
 const OLD_IMAGE: u8 = 1;
 const NEW_IMAGE: u8 = 2;
 
-/// Why bytes are no record.
+/// An error from decoding a change record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordError {
-    /// Written by a newer release: the reader must stop, not guess.
-    #[error("change record version {0} is not known to this release")]
+    /// The record was written by a newer release. The reader must stop instead of guessing the format.
+    #[error("change record version {0} is not supported by this release")]
     UnknownVersion(u8),
-    /// No release has written this.
-    #[error("the change record is damaged: {0}")]
+    /// The bytes are corrupt. The string describes the defect.
+    #[error("the change record is corrupt: {0}")]
     Damaged(&'static str),
 }
 
-/// The stored form of a record.
+/// Encodes a change record for storage, without its sequence number.
 pub fn encode_record(record: &ChangeRecord) -> Vec<u8> {
     let (old, new) = (record.old_image.as_deref(), record.new_image.as_deref());
     let images_bytes = old.map_or(0, <[u8]>::len) + new.map_or(0, <[u8]>::len);
     let mut out = Vec::with_capacity(HEADER_BYTES + 4 + images_bytes);
-    out.extend_from_slice(&[RECORD_VERSION, kind_tag(record.kind), by_tag(record.by), record.origin]);
+    out.extend_from_slice(&[RECORD_VERSION, kind_tag(record.kind), writer_tag(record.by), record.origin]);
     out.extend_from_slice(&record.timestamp.to_bytes());
     out.extend_from_slice(&record.created_ms.to_be_bytes());
     out.push(if old.is_some() { OLD_IMAGE } else { 0 } | if new.is_some() { NEW_IMAGE } else { 0 });
     if let (Some(old), Some(_)) = (old, new) {
-        let old_bytes = u32::try_from(old.len()).expect("an image is an item, and items have a greatest size");
+        let old_bytes =
+            u32::try_from(old.len()).expect("an image is an item, and the item size limit is far below u32::MAX");
         out.extend_from_slice(&old_bytes.to_be_bytes());
     }
     out.extend_from_slice(old.unwrap_or_default());
@@ -48,40 +51,40 @@ pub fn encode_record(record: &ChangeRecord) -> Vec<u8> {
     out
 }
 
-/// The record of that sequence number from its stored form.
+/// Decodes a stored change record. The caller passes `sequence`, which is stored in the row key.
 pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRecord, RecordError> {
-    const SHORT: RecordError = RecordError::Damaged("it ends early");
-    let version = *stored.first().ok_or(SHORT)?;
+    const TRUNCATED: RecordError = RecordError::Damaged("it is truncated");
+    let version = *stored.first().ok_or(TRUNCATED)?;
     if version != RECORD_VERSION {
         return Err(RecordError::UnknownVersion(version));
     }
-    let (head, rest) = stored.split_first_chunk::<HEAD_BYTES>().ok_or(SHORT)?;
+    let (head, rest) = stored.split_first_chunk::<PREFIX_BYTES>().ok_or(TRUNCATED)?;
     let [_, kind, by, origin, timestamp @ ..] = *head;
-    let (created_ms, rest) = rest.split_first_chunk::<8>().ok_or(SHORT)?;
-    let (&present, images) = rest.split_first().ok_or(SHORT)?;
+    let (created_ms, rest) = rest.split_first_chunk::<8>().ok_or(TRUNCATED)?;
+    let (&present, images) = rest.split_first().ok_or(TRUNCATED)?;
     let (old_image, new_image) = match present {
-        0 => return Err(RecordError::Damaged("it has no image")),
+        0 => return Err(RecordError::Damaged("it has neither an old nor a new image")),
         OLD_IMAGE => (Some(images), None),
         NEW_IMAGE => (None, Some(images)),
         3 => {
-            let (old_bytes, images) = images.split_first_chunk::<4>().ok_or(SHORT)?;
-            let (old, new) = images.split_at_checked(u32::from_be_bytes(*old_bytes) as usize).ok_or(SHORT)?;
+            let (old_bytes, images) = images.split_first_chunk::<4>().ok_or(TRUNCATED)?;
+            let (old, new) = images.split_at_checked(u32::from_be_bytes(*old_bytes) as usize).ok_or(TRUNCATED)?;
             (Some(old), Some(new))
         }
-        _ => return Err(RecordError::Damaged("it has an unknown image")),
+        _ => return Err(RecordError::Damaged("its image flags are invalid")),
     };
-    let kind = kind_of(kind).ok_or(RecordError::Damaged("it is of no known kind"))?;
+    let kind = kind_from_tag(kind).ok_or(RecordError::Damaged("its change kind is unknown"))?;
     let fits = match ChangeKind::between(old_image.as_ref(), new_image.as_ref()) {
         Some(ChangeKind::Insert) => kind == ChangeKind::Insert,
         between => kind == ChangeKind::Touch || between == Some(kind),
     };
     if !fits {
-        return Err(RecordError::Damaged("its kind does not fit its images"));
+        return Err(RecordError::Damaged("its change kind does not match its images"));
     }
     Ok(ChangeRecord {
         sequence,
         kind,
-        by: by_of(by).ok_or(RecordError::Damaged("it was made by nobody known"))?,
+        by: writer_from_tag(by).ok_or(RecordError::Damaged("its writer tag is unknown"))?,
         timestamp: Timestamp::from_bytes(timestamp),
         created_ms: u64::from_be_bytes(*created_ms),
         origin,
@@ -90,7 +93,7 @@ pub fn decode_record(sequence: SequenceNumber, stored: &[u8]) -> Result<ChangeRe
     })
 }
 
-/// Stored: a tag is never given a second meaning.
+/// Returns the byte that encodes a change kind. These tags are persisted, so never reuse one.
 fn kind_tag(kind: ChangeKind) -> u8 {
     match kind {
         ChangeKind::Insert => 1,
@@ -100,7 +103,7 @@ fn kind_tag(kind: ChangeKind) -> u8 {
     }
 }
 
-fn kind_of(tag: u8) -> Option<ChangeKind> {
+fn kind_from_tag(tag: u8) -> Option<ChangeKind> {
     match tag {
         1 => Some(ChangeKind::Insert),
         2 => Some(ChangeKind::Modify),
@@ -110,8 +113,8 @@ fn kind_of(tag: u8) -> Option<ChangeKind> {
     }
 }
 
-/// Stored: a tag is never given a second meaning.
-fn by_tag(by: ChangedBy) -> u8 {
+/// Returns the byte that encodes the writer of a change. These tags are persisted, so never reuse one.
+fn writer_tag(by: ChangedBy) -> u8 {
     match by {
         ChangedBy::Client => 0,
         ChangedBy::TimeToLive => 1,
@@ -119,7 +122,7 @@ fn by_tag(by: ChangedBy) -> u8 {
     }
 }
 
-fn by_of(tag: u8) -> Option<ChangedBy> {
+fn writer_from_tag(tag: u8) -> Option<ChangedBy> {
     match tag {
         0 => Some(ChangedBy::Client),
         1 => Some(ChangedBy::TimeToLive),
@@ -139,7 +142,7 @@ mod tests {
             kind: ChangeKind::between(old.as_ref(), new.as_ref()).unwrap_or(ChangeKind::Remove),
             by: match origin {
                 1 => ChangedBy::TimeToLive,
-                hops => ChangedBy::at(hops),
+                hops => ChangedBy::from_hops(hops),
             },
             timestamp: Timestamp { wall_ms: 1_700_000_000_000, counter: 3, node: 9 },
             created_ms: 1_700_000_000_123,
@@ -151,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn records_survive_encoding(
+        fn record_encoding_round_trips(
             old in any::<Option<Vec<u8>>>(),
             new in any::<Option<Vec<u8>>>(),
             origin in any::<u8>(),
@@ -162,7 +165,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_a_record_or_an_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), known in any::<bool>()) {
+        fn decoding_arbitrary_bytes_round_trips_or_returns_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..64), known in any::<bool>()) {
             if let (Some(first), true) = (bytes.first_mut(), known) {
                 *first = RECORD_VERSION;
             }
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_touch_has_an_old_image() {
+    fn decoding_a_record_of_a_version_only_change_fails_without_an_old_image() {
         let touch = |old, new| ChangeRecord { kind: ChangeKind::Touch, ..record(old, new, 0) };
         let read = |record: &ChangeRecord| decode_record(record.sequence, &encode_record(record));
         for touch in [touch(Some(vec![1]), None), touch(Some(vec![1]), Some(vec![1]))] {
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn decoding_newer_version_returns_unknown_version_error() {
         let mut bytes = encode_record(&record(Some(vec![1]), None, 0));
         bytes[0] = 9;
         assert_eq!(decode_record(SequenceNumber(1), &bytes), Err(RecordError::UnknownVersion(9)));

@@ -1,7 +1,8 @@
-//! The change log: what every consumer reads (indexes, streams, triggers, regions, archive).
+//! Types of the per-partition change log, which feeds indexes, streams, triggers, cross-region replication and the
+//! archive.
 //!
-//! Arithmetic only: records and their stored form, sequence numbers, shards and their lineage. Who consumes, and where records are
-//! stored, is decided elsewhere.
+//! This crate does no I/O. It defines change records and their encoding, sequence numbers, and shards with their
+//! lineage. Other crates store and consume the records.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -13,4 +14,4 @@ pub mod shard;
 pub use codec::{RecordError, decode_record, encode_record};
 pub use record::{ChangeKind, ChangeRecord, ChangedBy, HOPS_MAX};
 pub use sequence::{SequenceNumber, SequenceNumberError};
-pub use shard::{Closed, Lineage, LineageError, Shard, ShardId, ShardIdError};
+pub use shard::{Lineage, LineageError, Shard, ShardClose, ShardId, ShardIdError};

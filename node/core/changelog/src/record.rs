@@ -1,49 +1,55 @@
-//! One item-level modification.
+//! The change record, which describes one modification of one item.
 
 use crate::sequence::SequenceNumber;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_item::Timestamp;
 
-/// `eventName` of the Streams API.
+/// The kind of change to an item: `eventName` in the Streams API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ChangeKind {
+    /// A new item was created (`INSERT`).
     Insert,
+    /// An existing item was changed (`MODIFY`).
     Modify,
+    /// An existing item was deleted (`REMOVE`).
     Remove,
-    /// An item of a global table was written as it was, so that nothing but its version is new; or it was deleted where it was not, and the
-    /// old image has nothing but its key. Streams do not show it.
+    /// A write to a global table that changed only the item's version: it wrote identical content, or it deleted an
+    /// item that did not exist. In the latter case the old image holds only the key. Streams omit these records.
     Touch,
 }
 
-/// Who made a change: `userIdentity` of the Streams API.
+/// The writer that made a change: `userIdentity` in the Streams API.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum ChangedBy {
+    /// An ordinary client request.
     #[default]
     Client,
-    /// The item expired.
+    /// The item was deleted because its time to live (TTL) expired.
     TimeToLive,
-    /// A function that was called because of a change of another function, or of its own, and so on: so many calls in a row, at least 1.
+    /// A Lambda function. `hops` (at least 1) is the length of the chain of function invocations that led to the write,
+    /// where each invocation was caused by the previous one.
     Function { hops: u8 },
 }
 
-/// The stored form of a function's hops is above this, and fits a byte.
+/// Offset added to the hop count when `ChangedBy::Function` is encoded. The sum must fit in one byte.
 pub(crate) const FUNCTION_TAG: u8 = 2;
 
-/// A chain of functions that call each other by what they write is stopped after so many calls, as a loop (AWS: about 16).
+/// Maximum length of a chain of functions that trigger each other through their writes. A longer chain is stopped as a
+/// recursive loop. AWS's limit is about 16.
 pub const HOPS_MAX: u8 = 16;
 
 impl ChangedBy {
-    /// Whoever writes at the end of a chain of so many calls.
-    pub fn at(hops: u8) -> ChangedBy {
+    /// Returns the writer at the end of a chain of `hops` function invocations. Zero hops means a client.
+    pub fn from_hops(hops: u8) -> ChangedBy {
         match hops {
             0 => ChangedBy::Client,
-            // One byte says who it was.
+            // Clamp the hop count, because the writer is encoded in one byte.
             hops => ChangedBy::Function { hops: hops.min(u8::MAX - FUNCTION_TAG) },
         }
     }
 
-    /// Calls of functions in a row that led to the change.
+    /// Returns the number of chained function invocations that led to the change, or 0 if no function made it.
     pub fn hops(self) -> u8 {
         match self {
             ChangedBy::Function { hops } => hops,
@@ -52,32 +58,37 @@ impl ChangedBy {
     }
 }
 
-/// What happened to one item. An image has the item's key and the attributes that the log's consumers read.
+/// One change to one item. Each image holds the item's key and the attributes that the change log's consumers need.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangeRecord {
-    /// Given when the record is applied; 0 while it is in flight.
+    /// Position in the change log. It is assigned when the record is applied, and is 0 until then.
     pub sequence: SequenceNumber,
+    /// Whether the item was inserted, modified, removed or only given a new version.
     pub kind: ChangeKind,
+    /// The writer that made the change.
     pub by: ChangedBy,
-    /// Version of the write: its HLC timestamp.
+    /// The hybrid logical clock (HLC) timestamp of the write, which serves as its version.
     pub timestamp: Timestamp,
-    /// When the record was applied, in milliseconds since 1970; never falls along a log. Given then; 0 while it is in flight.
+    /// Time at which the record was applied, in milliseconds since the Unix epoch, or 0 until then. It never decreases
+    /// within a change log.
     pub created_ms: u64,
-    /// Where the time in `timestamp` comes from: 0, or [`ChangeRecord::BACKDATED`].
+    /// The source of `timestamp`: 0 for an ordinary write, or [`ChangeRecord::BACKDATED`].
     pub origin: u8,
-    /// The item before and after, as `stator_item::row` encodes items; `None` where there was or is none.
+    /// The item before the change, in the `stator_item::row` encoding, or `None` if it did not exist.
     pub old_image: Option<Bytes>,
+    /// The item after the change, in the `stator_item::row` encoding, or `None` if it no longer exists.
     pub new_image: Option<Bytes>,
 }
 
 impl ChangeRecord {
-    /// The `origin` of a write to a global table whose version may be much older than the write: a merge, a repair, or
-    /// a write that got the time of the other regions because this region's clock was ahead of theirs.
+    /// The value of `origin` for a global table write whose timestamp may be much older than the time at which it was
+    /// applied. This covers writes replicated from other regions, repair writes, and writes that used the other
+    /// regions' time because this region's clock was ahead.
     pub const BACKDATED: u8 = 1;
 }
 
 impl ChangeKind {
-    /// What it is to go from one image to the other; `None`: there is no item before or after.
+    /// Returns the kind of change that turns `old_image` into `new_image`, or `None` if both are absent.
     pub fn between<T>(old_image: Option<&T>, new_image: Option<&T>) -> Option<ChangeKind> {
         match (old_image, new_image) {
             (None, Some(_)) => Some(ChangeKind::Insert),

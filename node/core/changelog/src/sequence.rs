@@ -1,14 +1,14 @@
-//! Sequence numbers: places in a change log, and how the Streams API writes them.
+//! Sequence numbers, which are positions in a change log, and their text format in the Streams API.
 
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// Place in a partition's change log. Grows strictly along a shard and from parent to child. The Streams API shows it as
-/// a decimal of 21 digits or more (AWS model: 21 to 40), so it is printed above an offset of 10^20.
+/// A position in a partition's change log. It increases strictly within a shard and from a parent shard to its
+/// children. AWS's API model requires 21 to 40 digits, so 10^20 is added when the number is formatted.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct SequenceNumber(pub u64);
 
-/// The text is no sequence number that this log could have given out.
+/// The error returned when a string is not a sequence number that Stator could have issued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a sequence number")]
 pub struct SequenceNumberError;
@@ -16,14 +16,16 @@ pub struct SequenceNumberError;
 const OFFSET: u128 = 100_000_000_000_000_000_000;
 const DIGITS: usize = 21;
 
-const _: () =
-    assert!(OFFSET + (u64::MAX as u128) < OFFSET * 10, "all sequence numbers have 21 digits, so that texts sort");
+const _: () = assert!(
+    OFFSET + (u64::MAX as u128) < OFFSET * 10,
+    "all sequence numbers must have 21 digits, so that they sort as strings"
+);
 
 impl SequenceNumber {
-    /// The place behind this one.
+    /// Returns the next sequence number.
     ///
     /// # Panics
-    /// After 2^64 records, which no log lives to see.
+    /// Panics on overflow, which would take 2^64 records.
     pub fn next(self) -> SequenceNumber {
         SequenceNumber(self.0.checked_add(1).expect("a log has fewer than 2^64 records"))
     }
@@ -42,9 +44,9 @@ impl FromStr for SequenceNumber {
         if text.len() != DIGITS || !text.bytes().all(|byte| byte.is_ascii_digit()) {
             return Err(SequenceNumberError);
         }
-        let shown: u128 = text.parse().map_err(|_| SequenceNumberError)?;
-        let place = shown.checked_sub(OFFSET).ok_or(SequenceNumberError)?;
-        u64::try_from(place).map(SequenceNumber).map_err(|_| SequenceNumberError)
+        let formatted: u128 = text.parse().map_err(|_| SequenceNumberError)?;
+        let position = formatted.checked_sub(OFFSET).ok_or(SequenceNumberError)?;
+        u64::try_from(position).map(SequenceNumber).map_err(|_| SequenceNumberError)
     }
 }
 
@@ -53,17 +55,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_21_digits_and_read_back() {
-        for place in [0, 1, 9, 10, 12_345, u64::MAX - 1, u64::MAX] {
-            let text = SequenceNumber(place).to_string();
+    fn sequence_number_formats_as_21_digits_and_parses_back() {
+        for position in [0, 1, 9, 10, 12_345, u64::MAX - 1, u64::MAX] {
+            let text = SequenceNumber(position).to_string();
             assert_eq!(text.len(), DIGITS, "{text}");
-            assert_eq!(text.parse(), Ok(SequenceNumber(place)));
+            assert_eq!(text.parse(), Ok(SequenceNumber(position)));
         }
         assert_eq!(SequenceNumber(7).to_string(), "100000000000000000007");
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn parsing_invalid_sequence_number_fails() {
         for text in [
             "",
             "7",

@@ -1,21 +1,26 @@
-//! Shards: how the Streams API shows a partition's change log, and how they descend from one another.
+//! Shards, the segments in which the Streams API exposes a partition's change log, and their parent-child relations.
 //!
-//! Guarantees of a [`Lineage`]: a shard has at most one parent; a parent stands before its children and is closed by the
-//! same step that opens them (readers give up on an open parent with children); sequence numbers grow from parent to child.
+//! A [`Lineage`] guarantees that:
+//! - a shard has at most one parent, which is listed before it;
+//! - a parent is closed in the same step that opens its children, because stream readers fail on an open parent that
+//!   has children;
+//! - sequence numbers increase from parent to child.
 
 use crate::sequence::SequenceNumber;
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
-/// `shardId-<milliseconds since 1970, 20 digits>-<8 hex digits>`: readers take the creation time out of it.
+/// A shard ID, formatted as `shardId-<Unix time in milliseconds, 20 digits>-<8 hex digits>`. Stream readers parse the
+/// creation time out of this string.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ShardId {
+    /// Creation time of the shard, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// Tells shards of one millisecond apart.
+    /// Distinguishes shards that were created in the same millisecond.
     pub tail: u32,
 }
 
-/// The text is no shard id.
+/// The error returned when a string is not a valid shard ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("not a shard id")]
 pub struct ShardIdError;
@@ -34,67 +39,76 @@ impl FromStr for ShardId {
             let (created, tail) = text.strip_prefix("shardId-")?.split_once('-')?;
             Some(ShardId { created_ms: created.parse().ok()?, tail: u32::from_str_radix(tail, 16).ok()? })
         })();
-        // Only the form that is printed: signs, capitals and other lengths are somebody else's ids.
+        // Accept only the canonical format. Stator never issues IDs with signs, uppercase digits or other lengths.
         parsed.filter(|id| id.to_string() == text).ok_or(ShardIdError)
     }
 }
 
-/// The end of a shard.
+/// The position and time at which a shard was closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Closed {
-    /// No record of the shard lies above. The place before its first one if it has none.
+pub struct ShardClose {
+    /// Inclusive upper bound of the shard's sequence numbers. For an empty shard it is the starting number minus 1.
     pub ending: SequenceNumber,
-    /// Milliseconds since 1970.
+    /// Time at which the shard was closed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
 }
 
-/// One stretch of a change log.
+/// A contiguous range of a partition's change log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shard {
+    /// `ShardId` in the Streams API.
     pub id: ShardId,
+    /// `ParentShardId` in the Streams API, or `None` for a root shard.
     pub parent: Option<ShardId>,
-    /// No record of the shard lies below. At least 1.
+    /// Inclusive lower bound of the shard's sequence numbers. It is at least 1.
     pub starting: SequenceNumber,
-    /// `None` while the shard is open.
-    pub closed: Option<Closed>,
+    /// The position and time at which the shard was closed, or `None` while it is open.
+    pub closed: Option<ShardClose>,
 }
 
 impl Shard {
-    /// The end as the Streams API shows it, where an end does not lie before its beginning; `None` while the shard is open.
-    pub fn shown_ending(&self) -> Option<SequenceNumber> {
+    /// Returns `EndingSequenceNumber` for the Streams API, or `None` while the shard is open. The result is never below
+    /// the starting sequence number, even for an empty shard.
+    pub fn ending_sequence_number(&self) -> Option<SequenceNumber> {
         self.closed.map(|closed| closed.ending.max(self.starting))
     }
 }
 
-/// All shards of a stream that are still listed, parents before children.
+/// The shards of a stream that have not been dropped yet, ordered so that parents precede their children.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Lineage {
     shards: Vec<Shard>,
 }
 
-/// Why a lineage does not change.
+/// The reason why a change to a `Lineage` was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LineageError {
-    #[error("the shard is not listed")]
+    /// The shard to split is not in the lineage.
+    #[error("the shard is not in the lineage")]
     Unknown,
-    #[error("the shard is closed")]
+    /// The shard to split is already closed.
+    #[error("the shard is already closed")]
     Closed,
-    #[error("a shard of that id is listed already")]
-    Repeated,
-    #[error("a child's id or sequence numbers do not lie behind its parent's")]
+    /// A new shard has the ID of an existing shard.
+    #[error("a shard with this ID already exists")]
+    DuplicateId,
+    /// The split would break the order of shard IDs or sequence numbers.
+    #[error("a child shard's ID and sequence numbers must be greater than its parent's")]
     OutOfOrder,
 }
 
 impl Lineage {
-    /// In the order of their creation.
+    /// Returns the shards in creation order.
     pub fn shards(&self) -> &[Shard] {
         &self.shards
     }
 
+    /// Returns the shard with this ID, if it is in the lineage.
     pub fn get(&self, id: ShardId) -> Option<&Shard> {
         self.shards.iter().find(|shard| shard.id == id)
     }
 
+    /// Returns the direct children of the shard `parent`.
     pub fn children(&self, parent: ShardId) -> impl Iterator<Item = &Shard> {
         self.shards.iter().filter(move |shard| shard.parent == Some(parent))
     }
@@ -104,16 +118,16 @@ impl Lineage {
         self.insert(Shard { id, parent: None, starting, closed: None })
     }
 
-    /// Opens a shard whose parent another partition lists.
+    /// Opens a shard whose parent shard belongs to another partition.
     pub fn open_child(&mut self, id: ShardId, parent: ShardId, starting: SequenceNumber) -> Result<(), LineageError> {
         self.insert(Shard { id, parent: Some(parent), starting, closed: None })
     }
 
-    /// Closes a shard and opens its children, in one step.
+    /// Atomically closes the shard `parent` and opens its children.
     pub fn split(
         &mut self,
         parent: ShardId,
-        closed: Closed,
+        closed: ShardClose,
         children: &[(ShardId, SequenceNumber)],
     ) -> Result<(), LineageError> {
         let closing = self.get(parent).ok_or(LineageError::Unknown)?;
@@ -135,16 +149,16 @@ impl Lineage {
         Ok(())
     }
 
-    /// Takes shards off the list that were closed before that millisecond. Parents go first, or a reader would take a child for
-    /// a root. Whether any went.
+    /// Drops the shards that were closed before `before_ms`, and returns whether any were dropped. A child is kept as
+    /// long as its parent is, because readers must see parents disappear before their children.
     pub fn drop_closed_before(&mut self, before_ms: u64) -> bool {
         let listed = self.shards.len();
-        // Parents stand before their children, so one pass from the front sees each parent's fate first.
+        // Parents precede their children, so a single pass decides on each parent before it reaches the children.
         let mut kept: Vec<Shard> = Vec::with_capacity(listed);
         for shard in self.shards.drain(..) {
-            let is_over = shard.closed.is_some_and(|closed| closed.at_ms < before_ms);
+            let is_expired = shard.closed.is_some_and(|closed| closed.at_ms < before_ms);
             let parent_stays = shard.parent.is_some_and(|parent| kept.iter().any(|other| other.id == parent));
-            if !is_over || parent_stays {
+            if !is_expired || parent_stays {
                 kept.push(shard);
             }
         }
@@ -154,9 +168,9 @@ impl Lineage {
 
     fn insert(&mut self, shard: Shard) -> Result<(), LineageError> {
         match self.shards.binary_search_by_key(&shard.id, |listed| listed.id) {
-            Ok(_) => Err(LineageError::Repeated),
-            Err(place) => {
-                self.shards.insert(place, shard);
+            Ok(_) => Err(LineageError::DuplicateId),
+            Err(index) => {
+                self.shards.insert(index, shard);
                 Ok(())
             }
         }
@@ -172,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_look_as_readers_expect() {
+    fn shard_id_uses_aws_format_and_rejects_other_formats() {
         let shard = id(1_541_626_099_285, 0xf35f_62ef);
         assert_eq!(shard.to_string(), "shardId-00000001541626099285-f35f62ef");
         assert_eq!(shard.to_string().parse(), Ok(shard));
@@ -184,20 +198,20 @@ mod tests {
         assert!((28..=65).contains(&id(u64::MAX, u32::MAX).to_string().len()));
     }
 
-    fn closed(ending: u64, at_ms: u64) -> Closed {
-        Closed { ending: SequenceNumber(ending), at_ms }
+    fn closed(ending: u64, at_ms: u64) -> ShardClose {
+        ShardClose { ending: SequenceNumber(ending), at_ms }
     }
 
     #[test]
-    fn a_split_closes_the_parent_and_opens_children_behind_it() {
+    fn split_closes_parent_and_opens_children_after_it() {
         let mut lineage = Lineage::default();
         lineage.open(id(1, 1), SequenceNumber(1)).unwrap();
         let children = [(id(5, 1), SequenceNumber(10)), (id(5, 2), SequenceNumber(10))];
         assert_eq!(lineage.split(id(9, 9), closed(9, 5), &children), Err(LineageError::Unknown));
         assert_eq!(lineage.split(id(1, 1), closed(10, 5), &children), Err(LineageError::OutOfOrder));
-        let twins = [children[0], children[0]];
-        assert_eq!(lineage.split(id(1, 1), closed(9, 5), &twins), Err(LineageError::Repeated));
-        assert_eq!(lineage.shards().len(), 1, "a refused split changes nothing");
+        let duplicates = [children[0], children[0]];
+        assert_eq!(lineage.split(id(1, 1), closed(9, 5), &duplicates), Err(LineageError::DuplicateId));
+        assert_eq!(lineage.shards().len(), 1, "a rejected split must not change the lineage");
 
         lineage.split(id(1, 1), closed(9, 5), &children).unwrap();
         assert_eq!(lineage.split(id(1, 1), closed(9, 5), &children), Err(LineageError::Closed));
@@ -208,23 +222,23 @@ mod tests {
     }
 
     #[test]
-    fn a_shard_without_records_ends_where_it_begins() {
+    fn empty_shard_reports_ending_equal_to_starting_sequence_number() {
         let mut lineage = Lineage::default();
         lineage.open(id(1, 1), SequenceNumber(4)).unwrap();
         assert_eq!(lineage.split(id(1, 1), closed(2, 5), &[]), Err(LineageError::OutOfOrder));
         lineage.split(id(1, 1), closed(3, 5), &[]).unwrap();
-        assert_eq!(lineage.get(id(1, 1)).unwrap().shown_ending(), Some(SequenceNumber(4)));
+        assert_eq!(lineage.get(id(1, 1)).unwrap().ending_sequence_number(), Some(SequenceNumber(4)));
     }
 
     #[test]
-    fn parents_leave_the_list_before_their_children() {
+    fn expired_child_shard_is_kept_until_its_parent_is_dropped() {
         let mut lineage = Lineage::default();
         lineage.open(id(1, 1), SequenceNumber(1)).unwrap();
-        assert!(!lineage.drop_closed_before(u64::MAX), "it is open");
-        // The clock was set back between the two.
+        assert!(!lineage.drop_closed_before(u64::MAX), "an open shard must not be dropped");
+        // The clock is set back between the two splits, so the child has an earlier closing time than its parent.
         lineage.split(id(1, 1), closed(9, 8), &[(id(5, 1), SequenceNumber(10))]).unwrap();
         lineage.split(id(5, 1), closed(12, 6), &[(id(6, 1), SequenceNumber(13))]).unwrap();
-        assert!(!lineage.drop_closed_before(8), "the parent of what is over is not");
+        assert!(!lineage.drop_closed_before(8), "an expired child must be kept while its parent has not expired");
         assert!(lineage.drop_closed_before(9));
         let left: Vec<ShardId> = lineage.shards().iter().map(|shard| shard.id).collect();
         assert_eq!(left, [id(6, 1)]);

@@ -1,14 +1,16 @@
-//! Attribute lists: clients send and get the values of items without names. A number stands in front of them for the names of all.
+//! Attribute lists: lists of attribute names, each with a numeric id. DAX clients send and receive an item as such an
+//! id followed by the attribute values, without the names.
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// The list without names, which clients know and never ask for.
+/// The id of the empty attribute list. Clients have it built in and never request it.
 pub const EMPTY_LIST: u64 = 1;
-/// The ids of all other lists have this bit. JavaScript counts no further than to twice as much.
-const LIST: u64 = 1 << 52;
+/// This bit is set in the id of every non-empty list. Ids stay below 2^53, the limit of exact integers in JavaScript.
+const NON_EMPTY_LIST_BIT: u64 = 1 << 52;
 
-/// The id of a list. It is kept by clients for ever, so it depends on nothing but the names and their order. `salt` is 0, unless another
-/// list has that id already: then it is the next number whose id is free.
+/// Returns the id of an attribute list. Clients cache ids forever, so the id depends only on the names and their order.
+///
+/// `salt` resolves hash collisions: start with 0, and increment it while the resulting id belongs to another list.
 pub fn attribute_list_id<N: AsRef<str>>(names: &[N], salt: u64) -> u64 {
     if names.is_empty() {
         return EMPTY_LIST;
@@ -19,16 +21,16 @@ pub fn attribute_list_id<N: AsRef<str>>(names: &[N], salt: u64) -> u64 {
         hash.update(&(name.len() as u64).to_be_bytes());
         hash.update(name);
     }
-    LIST | hash.digest() >> 12
+    NON_EMPTY_LIST_BIT | hash.digest() >> 12
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Clients hold on to ids over restarts and new releases.
+    /// Ids must be stable, because clients keep them across server restarts and upgrades.
     #[test]
-    fn ids_never_change_and_javascript_can_count_them() {
+    fn attribute_list_ids_are_stable_and_fit_in_a_javascript_integer() {
         assert_eq!(attribute_list_id::<&str>(&[], 0), 1);
         assert_eq!(attribute_list_id(&["title"], 0), 6_351_066_005_723_709);
         assert_eq!(attribute_list_id(&["a", "bc"], 0), 8_095_793_685_484_441);
@@ -41,6 +43,6 @@ mod tests {
         assert!(ids.iter().all(|id| (1 << 52..1 << 53).contains(id)));
         ids.sort_unstable();
         ids.dedup();
-        assert_eq!(ids.len(), 4, "cut and order of the names count");
+        assert_eq!(ids.len(), 4, "the id must depend on name boundaries, name order and the salt");
     }
 }

@@ -1,11 +1,11 @@
-//! Counts the values of a request without building them, so that their memory can be reserved first.
+//! Counts the values in a DAX request without decoding them, so that memory for them can be reserved first.
 
 use crate::cbor::{Head, Reader};
-use crate::expression::heads;
+use crate::expression::opcodes;
 use bytes::Bytes;
 use stator_expression::REPEATED_BYTES_MAX;
 
-/// Upper bounds for one request.
+/// Upper bounds on the values in one request, used to reserve memory before the request is parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ValueCounts {
     /// CBOR items, including those in the byte strings that hold items and expressions.
@@ -14,20 +14,23 @@ pub struct ValueCounts {
     pub repeated_bytes: usize,
 }
 
-/// Counts the arguments of a request. Accepts any bytes: counting stops where parsing would.
+/// Counts the values in the arguments of a request. Accepts any input: counting stops at the point where parsing would
+/// fail.
 pub fn count_values(arguments: &[Bytes]) -> ValueCounts {
     let mut counts = ValueCounts::default();
     for argument in arguments {
         count(argument, true, &mut counts);
     }
-    // A query has a key condition and a filter, and an update has a condition. Each has its own limit.
+    // A request has up to two expressions with values (key condition and filter, or update and condition), and each has
+    // its own limit on the bytes of repeatedly used values.
     ValueCounts { repeated_bytes: counts.repeated_bytes.min(2 * REPEATED_BYTES_MAX), ..counts }
 }
 
-/// The byte strings of an argument hold CBOR again. Those inside them are binary values.
+/// Adds the CBOR items in `bytes` to `counts`. Byte strings directly in an argument hold nested CBOR and are counted
+/// recursively. Deeper byte strings are opaque binary values.
 fn count(bytes: &[u8], is_argument: bool, counts: &mut ValueCounts) {
     let (mut reader, mut previous) = (Reader::new(bytes), Head::Null);
-    // The first 64 values of an expression, as bits. A reference to a later one counts as a repeat.
+    // `used` is a bitmap of the expression's first 64 values. Any reference to a later value counts as a repeated use.
     let (mut used, mut is_reference) = (0_u64, false);
     while let Ok(head) = reader.head() {
         counts.values += 1;
@@ -47,7 +50,7 @@ fn count(bytes: &[u8], is_argument: bool, counts: &mut ValueCounts) {
             }
             _ => {}
         }
-        is_reference = (previous, head) == (Head::Array(Some(2)), Head::Unsigned(heads::VALUE));
+        is_reference = (previous, head) == (Head::Array(Some(2)), Head::Unsigned(opcodes::VALUE));
         previous = head;
     }
 }

@@ -1,5 +1,6 @@
-//! Expressions arrive as trees, which the client has made of their text: `[1, tree, [values]]`, a tree being `[head, operand...]`. They become
-//! the plans that text becomes, with the same checks.
+//! Decodes expressions. DAX clients parse the expression text themselves and send a syntax tree, `[1, tree, [values]]`,
+//! in which each node is `[opcode, operand...]`. A tree yields the same parsed expression as the text would, and passes
+//! the same validation.
 
 use crate::{
     cbor::{Head, Reader, WireError},
@@ -12,15 +13,15 @@ use stator_expression::{
 use stator_item::{Value, size::heap_bytes};
 use std::cell::Cell;
 
-/// Most operators of an expression, as of its text. No tree is deeper.
+/// Maximum number of operators in an expression, the same as for expression text. This also bounds the depth of a tree.
 const OPERATORS_MAX: usize = 300;
-/// The tag of a place in a list, in a path.
+/// The CBOR tag that marks a list index in a document path.
 const LIST_INDEX: u64 = 3324;
-/// The form of all trees.
-const FORM: u64 = 1;
+/// The format version, which is the first element of every encoded expression.
+const FORMAT_VERSION: u64 = 1;
 
-/// What a node of a tree is.
-pub(crate) mod heads {
+/// The opcodes of the nodes in an expression tree.
+pub(crate) mod opcodes {
     pub const EQUAL: u64 = 0;
     pub const NOT_EQUAL: u64 = 1;
     pub const LESS: u64 = 2;
@@ -50,122 +51,128 @@ pub(crate) mod heads {
     pub const MINUS: u64 = 26;
 }
 
-const UNKNOWN: WireError = WireError::Unexpected("an unknown operator");
+const UNKNOWN_OPERATOR: WireError = WireError::Unexpected("unknown operator in an expression");
 
-/// The plan of a condition, filter or key condition.
+/// Decodes and validates a condition, filter or key condition expression, as selected by `kind`.
 pub fn read_condition(bytes: &[u8], kind: Kind) -> Result<Condition, WireError> {
     read_condition_counting(bytes, kind, &Cell::new(0))
 }
 
-/// Like [`read_condition`]. `repeated_bytes` counts repeated uses of values over all expressions of a transaction.
+/// Like [`read_condition`], but adds the size of repeatedly used values to `repeated_bytes`, so that all expressions of
+/// a transaction share one limit.
 pub(crate) fn read_condition_counting(
     bytes: &[u8],
     kind: Kind,
     repeated_bytes: &Cell<usize>,
 ) -> Result<Condition, WireError> {
-    let (mut trees, mut steps) = (Trees::read(bytes, kind, repeated_bytes)?, Vec::new());
-    trees.condition(&mut steps)?;
-    trees.end()?;
-    Condition::from_steps(steps).ok_or(UNKNOWN)
+    let (mut tree_reader, mut steps) = (TreeReader::read(bytes, kind, repeated_bytes)?, Vec::new());
+    tree_reader.condition(&mut steps)?;
+    tree_reader.end()?;
+    Condition::from_steps(steps).ok_or(UNKNOWN_OPERATOR)
 }
 
-/// The plan of a key condition.
+/// Decodes and validates a key condition expression.
 pub fn read_key_condition(bytes: &[u8]) -> Result<KeyCondition, WireError> {
     Ok(KeyCondition::of(read_condition(bytes, Kind::KeyCondition)?)?)
 }
 
-/// The plan of an update expression.
+/// Decodes and validates an update expression.
 pub fn read_update(bytes: &[u8]) -> Result<Update, WireError> {
     read_update_counting(bytes, &Cell::new(0))
 }
 
-/// Like [`read_update`], with the count of [`read_condition_counting`].
+/// Like [`read_update`], but adds the size of repeatedly used values to `repeated_bytes`, so that all expressions of a
+/// transaction share one limit.
 pub(crate) fn read_update_counting(bytes: &[u8], repeated_bytes: &Cell<usize>) -> Result<Update, WireError> {
-    let mut trees = Trees::read(bytes, Kind::Update, repeated_bytes)?;
+    let mut tree_reader = TreeReader::read(bytes, Kind::Update, repeated_bytes)?;
     let mut update = Update::default();
-    for _ in 0..trees.tree.array()? {
-        trees.action(&mut update)?;
+    for _ in 0..tree_reader.tree.array()? {
+        tree_reader.action(&mut update)?;
     }
-    trees.end()?;
+    tree_reader.end()?;
     Ok(update.checked()?)
 }
 
-/// The plan of a projection expression. Replies count its paths from zero on.
+/// Decodes and validates a projection expression. Replies refer to the projected paths by their zero-based index.
 pub fn read_projection(bytes: &[u8]) -> Result<Projection, WireError> {
     let mut tree = Reader::new(bytes);
-    check_form(&mut tree, 2)?;
+    check_header(&mut tree, 2)?;
     let repeated_bytes = &Cell::new(0);
-    let mut trees = Trees { kind: Kind::Projection, tree, values: Vec::new(), repeated_bytes, operators: 0 };
+    let mut tree_reader = TreeReader { kind: Kind::Projection, tree, values: Vec::new(), repeated_bytes, operators: 0 };
     let mut paths = Vec::new();
-    for _ in 0..trees.tree.array()? {
-        paths.push(trees.whole_path()?);
+    for _ in 0..tree_reader.tree.array()? {
+        paths.push(tree_reader.path_node()?);
     }
-    trees.end()?;
+    tree_reader.end()?;
     Ok(Projection::checked(paths)?)
 }
 
-fn check_form(reader: &mut Reader<'_>, length: u64) -> Result<(), WireError> {
+fn check_header(reader: &mut Reader<'_>, length: u64) -> Result<(), WireError> {
     reader.array_of(length)?;
-    if reader.unsigned()? == FORM { Ok(()) } else { Err(WireError::Unexpected("an expression of an unknown form")) }
+    if reader.unsigned()? == FORMAT_VERSION {
+        Ok(())
+    } else {
+        Err(WireError::Unexpected("unknown expression format version"))
+    }
 }
 
-/// The trees of one expression, as far as they are not read yet.
-struct Trees<'b> {
+/// A recursive-descent reader for the syntax tree of one expression.
+struct TreeReader<'b> {
     kind: Kind,
     tree: Reader<'b>,
-    /// What [`heads::VALUE`] refers to, and whether each has been used.
+    /// The values that [`opcodes::VALUE`] nodes refer to by index, each with a flag that is set on first use.
     values: Vec<(Value, bool)>,
     repeated_bytes: &'b Cell<usize>,
     operators: usize,
 }
 
-impl<'b> Trees<'b> {
-    /// Finds the values, which stand behind the trees.
-    fn read(bytes: &'b [u8], kind: Kind, repeated_bytes: &'b Cell<usize>) -> Result<Trees<'b>, WireError> {
+impl<'b> TreeReader<'b> {
+    /// Creates a reader for an encoded expression. First decodes the value list, which follows the tree.
+    fn read(bytes: &'b [u8], kind: Kind, repeated_bytes: &'b Cell<usize>) -> Result<TreeReader<'b>, WireError> {
         let mut tree = Reader::new(bytes);
-        check_form(&mut tree, 3)?;
-        let mut behind = tree.clone();
-        behind.skip()?;
-        let length = tree.rest().len() - behind.rest().len();
+        check_header(&mut tree, 3)?;
+        let mut values_reader = tree.clone();
+        values_reader.skip()?;
+        let length = tree.rest().len() - values_reader.rest().len();
         let tree = Reader::new(tree.take(length as u64)?);
         let mut values = Vec::new();
-        for _ in 0..behind.array()? {
-            values.push((value::read(&mut behind)?, false));
+        for _ in 0..values_reader.array()? {
+            values.push((value::read(&mut values_reader)?, false));
         }
-        behind.end()?;
-        Ok(Trees { kind, tree, values, repeated_bytes, operators: 0 })
+        values_reader.end()?;
+        Ok(TreeReader { kind, tree, values, repeated_bytes, operators: 0 })
     }
 
     fn end(&self) -> Result<(), WireError> {
         self.tree.end()
     }
 
-    /// The next node's head, and how many operands it has.
+    /// Reads the start of the next tree node and returns its opcode and number of operands.
     fn node(&mut self) -> Result<(u64, u64), WireError> {
         let length = self.tree.array()?;
-        let operands = length.checked_sub(1).ok_or(UNKNOWN)?;
-        let head = self.tree.unsigned()?;
-        if !matches!(head, heads::VALUE | heads::PATH) {
+        let operands = length.checked_sub(1).ok_or(UNKNOWN_OPERATOR)?;
+        let opcode = self.tree.unsigned()?;
+        if !matches!(opcode, opcodes::VALUE | opcodes::PATH) {
             self.operators += 1;
             if self.operators > OPERATORS_MAX {
                 return Err(WireError::TooDeep { max: OPERATORS_MAX });
             }
         }
-        Ok((head, operands))
+        Ok((opcode, operands))
     }
 
-    /// Adds a condition in postfix order. Recursion ends with the operators.
+    /// Reads a condition and appends it to `steps` in postfix order. `OPERATORS_MAX` bounds the recursion.
     fn condition(&mut self, steps: &mut Vec<ConditionStep>) -> Result<(), WireError> {
         let connective = match self.node()? {
-            (heads::AND, 2) => ConditionStep::And,
-            (heads::OR, 2) => ConditionStep::Or,
-            (heads::NOT, 1) => {
+            (opcodes::AND, 2) => ConditionStep::And,
+            (opcodes::OR, 2) => ConditionStep::Or,
+            (opcodes::NOT, 1) => {
                 self.condition(steps)?;
                 steps.push(ConditionStep::Not);
                 return Ok(());
             }
-            (head, operands) => {
-                let test = self.test(head, operands)?;
+            (opcode, operands) => {
+                let test = self.test(opcode, operands)?;
                 let invalid = |problem| ExpressionError::Invalid { kind: self.kind, problem };
                 steps.push(ConditionStep::Test(test.checked().map_err(invalid)?));
                 return Ok(());
@@ -177,57 +184,57 @@ impl<'b> Trees<'b> {
         Ok(())
     }
 
-    fn test(&mut self, head: u64, operands: u64) -> Result<Test, WireError> {
-        Ok(match (head, operands) {
-            (heads::EXISTS, 1) => Test::Exists(self.whole_path()?),
-            (heads::NOT_EXISTS, 1) => Test::NotExists(self.whole_path()?),
-            (heads::HAS_TYPE, 2) => {
-                let (path, wanted) = (self.whole_path()?, ValueType::wanted(&self.operand()?));
+    fn test(&mut self, opcode: u64, operands: u64) -> Result<Test, WireError> {
+        Ok(match (opcode, operands) {
+            (opcodes::EXISTS, 1) => Test::Exists(self.path_node()?),
+            (opcodes::NOT_EXISTS, 1) => Test::NotExists(self.path_node()?),
+            (opcodes::HAS_TYPE, 2) => {
+                let (path, wanted) = (self.path_node()?, ValueType::from_operand(&self.operand()?));
                 let invalid = |problem| ExpressionError::Invalid { kind: self.kind, problem };
                 Test::HasType(path, wanted.map_err(invalid)?)
             }
-            (heads::BEGINS_WITH, 2) => Test::BeginsWith(self.operand()?, self.operand()?),
-            (heads::CONTAINS, 2) => Test::Contains(self.operand()?, self.operand()?),
-            (heads::BETWEEN, 3) => Test::Between(self.operand()?, self.operand()?, self.operand()?),
-            (heads::IN, 2) => {
+            (opcodes::BEGINS_WITH, 2) => Test::BeginsWith(self.operand()?, self.operand()?),
+            (opcodes::CONTAINS, 2) => Test::Contains(self.operand()?, self.operand()?),
+            (opcodes::BETWEEN, 3) => Test::Between(self.operand()?, self.operand()?, self.operand()?),
+            (opcodes::IN, 2) => {
                 let (operand, mut list) = (self.operand()?, Vec::new());
                 for _ in 0..self.tree.array()? {
                     list.push(self.operand()?);
                 }
                 Test::In(operand, list)
             }
-            (head, 2) => Test::Compare(comparator(head).ok_or(UNKNOWN)?, self.operand()?, self.operand()?),
-            _ => return Err(UNKNOWN),
+            (opcode, 2) => Test::Compare(comparator(opcode).ok_or(UNKNOWN_OPERATOR)?, self.operand()?, self.operand()?),
+            _ => return Err(UNKNOWN_OPERATOR),
         })
     }
 
     fn operand(&mut self) -> Result<Operand, WireError> {
         match self.node()? {
-            (heads::VALUE, 1) => self.value().map(Operand::Value),
-            (heads::PATH, elements) => self.path(elements).map(Operand::Path),
-            (heads::SIZE, 1) => self.whole_path().map(Operand::Size),
-            _ => Err(UNKNOWN),
+            (opcodes::VALUE, 1) => self.value().map(Operand::Value),
+            (opcodes::PATH, elements) => self.path(elements).map(Operand::Path),
+            (opcodes::SIZE, 1) => self.path_node().map(Operand::Size),
+            _ => Err(UNKNOWN_OPERATOR),
         }
     }
 
     fn value(&mut self) -> Result<Value, WireError> {
-        let place = usize::try_from(self.tree.unsigned()?).ok();
-        let value = place.and_then(|place| self.values.get_mut(place));
-        let (value, is_used) = value.ok_or(WireError::Unexpected("a value that is missing"))?;
+        let value_index = usize::try_from(self.tree.unsigned()?).ok();
+        let value = value_index.and_then(|value_index| self.values.get_mut(value_index));
+        let (value, is_used) = value.ok_or(WireError::Unexpected("an expression refers to a missing value"))?;
         if std::mem::replace(is_used, true) {
             self.repeated_bytes.set(self.repeated_bytes.get() + heap_bytes(value));
         }
         if self.repeated_bytes.get() > REPEATED_BYTES_MAX {
-            let problem = Problem::SubstitutesTooLarge { bytes_max: REPEATED_BYTES_MAX };
+            let problem = Problem::ExpandedPlaceholdersTooLarge { bytes_max: REPEATED_BYTES_MAX };
             return Err(ExpressionError::Invalid { kind: self.kind, problem }.into());
         }
         Ok(value.clone())
     }
 
-    fn whole_path(&mut self) -> Result<Path, WireError> {
+    fn path_node(&mut self) -> Result<Path, WireError> {
         match self.node()? {
-            (heads::PATH, elements) => self.path(elements),
-            _ => Err(WireError::Unexpected("something else than a path")),
+            (opcodes::PATH, elements) => self.path(elements),
+            _ => Err(WireError::Unexpected("expected a document path")),
         }
     }
 
@@ -243,70 +250,70 @@ impl<'b> Trees<'b> {
                 Head::Text(length) => Step::Name(self.tree.utf8(length)?.to_owned()),
                 Head::Tag(LIST_INDEX) => {
                     let index = u32::try_from(self.tree.unsigned()?);
-                    Step::Index(index.map_err(|_| WireError::Unexpected("a place behind every list's end"))?)
+                    Step::Index(index.map_err(|_| WireError::Unexpected("a list index is too large"))?)
                 }
-                _ => return Err(WireError::Unexpected("a path of something else than names")),
+                _ => return Err(WireError::Unexpected("a path element is neither a name nor a list index")),
             });
         }
         Path::new(name, steps).map_err(|_| too_deep)
     }
 
     fn action(&mut self, update: &mut Update) -> Result<(), WireError> {
-        let (head, operands) = self.node()?;
-        let path = self.whole_path()?;
-        match (head, operands) {
-            (heads::SET, 2) => {
+        let (opcode, operands) = self.node()?;
+        let path = self.path_node()?;
+        match (opcode, operands) {
+            (opcodes::SET, 2) => {
                 let mut value = Vec::new();
                 self.right_side(&mut value)?;
                 update.sets.push(Assignment { path, value });
             }
-            (heads::REMOVE, 1) => update.removes.push(path),
-            (heads::ADD | heads::DELETE, 2) => {
+            (opcodes::REMOVE, 1) => update.removes.push(path),
+            (opcodes::ADD | opcodes::DELETE, 2) => {
                 let Operand::Value(value) = self.operand()? else {
-                    return Err(WireError::Unexpected("an operand that is no value"));
+                    return Err(WireError::Unexpected("the operand of ADD or DELETE is not a value"));
                 };
-                let actions = if head == heads::ADD { &mut update.adds } else { &mut update.deletes };
+                let actions = if opcode == opcodes::ADD { &mut update.adds } else { &mut update.deletes };
                 actions.push((path, value));
             }
-            _ => return Err(UNKNOWN),
+            _ => return Err(UNKNOWN_OPERATOR),
         }
         Ok(())
     }
 
-    /// Adds the steps of a value in postfix order.
+    /// Reads the right-hand side of a SET action and appends it to `steps` in postfix order.
     fn right_side(&mut self, steps: &mut Vec<ValueStep>) -> Result<(), WireError> {
         let step = match self.node()? {
-            (heads::VALUE, 1) => ValueStep::Value(self.value()?),
-            (heads::PATH, elements) => ValueStep::Path(self.path(elements)?),
-            (heads::IF_NOT_EXISTS, 2) => {
-                let path = self.whole_path()?;
+            (opcodes::VALUE, 1) => ValueStep::Value(self.value()?),
+            (opcodes::PATH, elements) => ValueStep::Path(self.path(elements)?),
+            (opcodes::IF_NOT_EXISTS, 2) => {
+                let path = self.path_node()?;
                 self.right_side(steps)?;
                 ValueStep::IfNotExists(path)
             }
-            (head @ (heads::LIST_APPEND | heads::PLUS | heads::MINUS), 2) => {
+            (opcode @ (opcodes::LIST_APPEND | opcodes::PLUS | opcodes::MINUS), 2) => {
                 self.right_side(steps)?;
                 self.right_side(steps)?;
-                match head {
-                    heads::LIST_APPEND => ValueStep::ListAppend,
-                    heads::PLUS => ValueStep::Plus,
+                match opcode {
+                    opcodes::LIST_APPEND => ValueStep::ListAppend,
+                    opcodes::PLUS => ValueStep::Plus,
                     _ => ValueStep::Minus,
                 }
             }
-            _ => return Err(UNKNOWN),
+            _ => return Err(UNKNOWN_OPERATOR),
         };
         steps.push(step);
         Ok(())
     }
 }
 
-fn comparator(head: u64) -> Option<Comparator> {
-    Some(match head {
-        heads::EQUAL => Comparator::Equal,
-        heads::NOT_EQUAL => Comparator::NotEqual,
-        heads::LESS => Comparator::Less,
-        heads::LESS_OR_EQUAL => Comparator::LessOrEqual,
-        heads::GREATER => Comparator::Greater,
-        heads::GREATER_OR_EQUAL => Comparator::GreaterOrEqual,
+fn comparator(opcode: u64) -> Option<Comparator> {
+    Some(match opcode {
+        opcodes::EQUAL => Comparator::Equal,
+        opcodes::NOT_EQUAL => Comparator::NotEqual,
+        opcodes::LESS => Comparator::Less,
+        opcodes::LESS_OR_EQUAL => Comparator::LessOrEqual,
+        opcodes::GREATER => Comparator::Greater,
+        opcodes::GREATER_OR_EQUAL => Comparator::GreaterOrEqual,
         _ => return None,
     })
 }

@@ -1,4 +1,5 @@
-//! Keys, each a string of bytes. A number may be spelled in many ways: equal keys need not have equal bytes.
+//! Encodes and decodes primary keys, which DAX sends as byte strings. A number has several encodings, so equal keys can
+//! have different bytes.
 
 use crate::{
     cbor::{Reader, WireError, write_bytes, write_text},
@@ -11,14 +12,17 @@ use stator_item::{Key, KeyPart, KeyType};
 /// The types of a table's key attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyTypes {
+    /// The type of the partition key.
     pub hash: KeyType,
+    /// The type of the sort key, if the table has one.
     pub range: Option<KeyType>,
 }
 
-/// Reads a key. Its emptiness and length are for the table to check.
+/// Decodes a primary key. Does not check for empty or oversized key values: the caller validates those against the
+/// table.
 pub fn read_key(bytes: &[u8], types: KeyTypes) -> Result<Key, WireError> {
     let Some(range_type) = types.range else {
-        return Ok(Key { hash: read_hash_alone(bytes, types.hash)?, range: None });
+        return Ok(Key { hash: read_hash_only_key(bytes, types.hash)?, range: None });
     };
     let mut reader = Reader::new(bytes);
     let hash = read_hash(&mut reader, types.hash)?;
@@ -29,9 +33,9 @@ pub fn read_key(bytes: &[u8], types: KeyTypes) -> Result<Key, WireError> {
     Ok(Key { hash, range: Some(range) })
 }
 
-/// Writes a key in the one form that all clients read well.
+/// Encodes a primary key in the canonical form, which all DAX clients decode correctly.
 pub fn write_key(key: &Key, out: &mut Vec<u8>) {
-    let Some(range) = &key.range else { return write_alone(&key.hash, out) };
+    let Some(range) = &key.range else { return write_hash_only_key(&key.hash, out) };
     match &key.hash {
         KeyPart::String(text) => write_text(text, out),
         KeyPart::Number(number) => write_number(*number, out),
@@ -44,7 +48,7 @@ pub fn write_key(key: &Key, out: &mut Vec<u8>) {
     }
 }
 
-fn write_alone(hash: &KeyPart, out: &mut Vec<u8>) {
+fn write_hash_only_key(hash: &KeyPart, out: &mut Vec<u8>) {
     match hash {
         KeyPart::String(text) => out.extend(text.as_bytes()),
         KeyPart::Number(number) => write_number(*number, out),
@@ -52,7 +56,7 @@ fn write_alone(hash: &KeyPart, out: &mut Vec<u8>) {
     }
 }
 
-fn read_hash_alone(bytes: &[u8], key_type: KeyType) -> Result<KeyPart, WireError> {
+fn read_hash_only_key(bytes: &[u8], key_type: KeyType) -> Result<KeyPart, WireError> {
     if key_type != KeyType::Number {
         return read_raw(bytes, key_type);
     }
@@ -73,11 +77,11 @@ fn read_hash(reader: &mut Reader<'_>, key_type: KeyType) -> Result<KeyPart, Wire
     })
 }
 
-/// A string or binary without a head, up to the end.
+/// Decodes all of `bytes` as a string or binary key value that has no CBOR head.
 fn read_raw(bytes: &[u8], key_type: KeyType) -> Result<KeyPart, WireError> {
     if key_type == KeyType::Binary {
         return Ok(KeyPart::Binary(Bytes::copy_from_slice(bytes)));
     }
-    let text = std::str::from_utf8(bytes).map_err(|_| WireError::Unexpected("a key that is not UTF-8"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| WireError::Unexpected("a key is not valid UTF-8"))?;
     Ok(KeyPart::String(text.to_owned()))
 }

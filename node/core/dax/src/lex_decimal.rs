@@ -1,33 +1,35 @@
-//! Numbers in sort keys: bytes whose order is that of the numbers.
+//! The order-preserving encoding of numeric sort keys: the bytes sort in the same order as the numbers.
 //!
-//! A number is 0.DIGITS * 10^power. First comes the power, then ten bits for each three digits, their value and 12, the last ones filled
-//! with zeros; then ten bits that say how many digits the last three really are, less one. Of negative numbers all bits are inverted.
+//! A number is written as 0.DIGITS * 10^power. The power comes first. Each group of three digits follows in ten bits,
+//! as its value plus 12, and the last group is padded with zeros. A final ten bits hold the number of real digits in
+//! the last group, minus one. For negative numbers, all bits are inverted.
 
 use crate::{
     cbor::WireError,
-    number::{parse, spelled_out},
+    number::{as_plain_integer, parse},
 };
 use stator_item::{Number, NumberError, ValueError};
 
 const ZERO: u8 = 0x80;
-/// Powers from -62 to 61 take one byte.
+/// Decimal exponents from -62 to 61 are encoded in one byte, as this bias plus the exponent.
 const SHORT_POWER: i64 = 0xc0;
-/// Greater and lower powers take four more.
-const GREAT_POWER: u8 = 0xfe;
+/// Marker for a decimal exponent above the one-byte range (`LOW_POWER` marks one below that range). The exponent
+/// follows in four bytes.
+const HIGH_POWER: u8 = 0xfe;
 const LOW_POWER: u8 = 0x81;
 const POWER_BIAS: i64 = 1 << 31;
-/// What three digits are more than their value: less than that ends the digits.
+/// Added to the value of each three-digit group. A ten-bit value below this bias terminates the digits.
 const GROUP_BIAS: u32 = 12;
-/// More digits than any number has, spelled out.
+/// Limit on the decoded digits. No valid number has this many, even when written without an exponent.
 const DIGITS_MAX: usize = 300;
 
-/// Writes a number, whole ones of up to 38 digits spelled out.
+/// Encodes a numeric sort key. Integers of up to 38 digits keep their trailing zeros.
 pub(crate) fn write(number: Number, out: &mut Vec<u8>) {
     let (is_negative, coefficient, exponent) = number.parts();
     if coefficient == 0 {
         return out.push(ZERO);
     }
-    let (mut digits, exponent) = match spelled_out(number) {
+    let (mut digits, exponent) = match as_plain_integer(number) {
         Some(value) => (value.to_string(), 0),
         None => (coefficient.to_string(), exponent),
     };
@@ -36,7 +38,7 @@ pub(crate) fn write(number: Number, out: &mut Vec<u8>) {
     match power {
         -62..62 => out.push((SHORT_POWER + power) as u8),
         _ => {
-            out.push(if power > 0 { GREAT_POWER } else { LOW_POWER });
+            out.push(if power > 0 { HIGH_POWER } else { LOW_POWER });
             out.extend(((power + POWER_BIAS) as u32).to_be_bytes());
         }
     }
@@ -61,21 +63,21 @@ pub(crate) fn write(number: Number, out: &mut Vec<u8>) {
         out[start..end].iter_mut().for_each(|byte| *byte = !*byte);
     }
     if count > 0 {
-        // What fills the last byte is zero for negative numbers, too.
+        // The padding bits of the last byte are zero, even for negative numbers.
         out.push(if is_negative { !rest >> padding << padding } else { rest });
     }
 }
 
-/// Reads what stands between these bytes and their end.
+/// Decodes a numeric sort key from `bytes`.
 pub(crate) fn read(bytes: &[u8]) -> Result<Number, WireError> {
-    const MALFORMED: WireError = WireError::Unexpected("a sort key that is no number");
+    const MALFORMED: WireError = WireError::Unexpected("a sort key is not a valid number");
     let (first, rest) = bytes.split_first().ok_or(MALFORMED)?;
     if [ZERO, !ZERO].contains(first) {
         return Ok(Number::ZERO);
     }
     let flip = if *first < ZERO { 0xff } else { 0 };
     let (power, rest) = match first ^ flip {
-        GREAT_POWER | LOW_POWER => {
+        HIGH_POWER | LOW_POWER => {
             let (power, rest) = rest.split_first_chunk::<4>().ok_or(MALFORMED)?;
             (i64::from(u32::from_be_bytes(power.map(|byte| byte ^ flip))) - POWER_BIAS, rest)
         }
@@ -99,10 +101,30 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Number, WireError> {
             let (sign, exponent) = (if flip == 0 { "" } else { "-" }, power - length as i64);
             return parse(&format!("{sign}{digits}E{exponent}"));
         }
+        if group - GROUP_BIAS > 999 {
+            return Err(MALFORMED);
+        }
         if digits.len() > DIGITS_MAX {
             return Err(ValueError::Number(NumberError::TooManyDigits).into());
         }
         digits += &format!("{:03}", group - GROUP_BIAS);
     }
     Err(MALFORMED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decoding_a_sort_key_rejects_a_digit_group_above_999() {
+        // The input encodes the exponent 3, one digit group, the terminator for a three-digit group, and four bits of
+        // padding.
+        let encoded = |group: u32| ((0xc3_u32 << 24) | (group << 14) | (2 << 4)).to_be_bytes();
+        assert_eq!(read(&encoded(1011)).expect("a valid group"), parse("999").expect("a number"));
+        for group in 1012..=1023 {
+            assert!(read(&encoded(group)).is_err(), "{group}");
+            assert!(read(&encoded(group).map(|byte| !byte)).is_err(), "{group}, negative");
+        }
+    }
 }

@@ -1,10 +1,11 @@
-//! The wire protocol of DynamoDB Accelerator (DAX), as AWS's clients speak it: bytes -> requests with
-//! keys, values and checked plans of expressions.
+//! The wire protocol of DynamoDB Accelerator (DAX), as used by AWS's clients. Decodes bytes into requests with keys,
+//! values and parsed, validated expressions.
 //!
-//! Guarantees: reading never panics, takes memory in proportion to the bytes that came, and nests no deeper than a limit, whatever the bytes
-//! are. Knows no table, no connection and no cache.
+//! Guarantees: for any input, decoding never panics, uses memory proportional to the bytes received, and has a bounded
+//! nesting depth. This crate does not depend on tables, connections or the cache.
 //!
-//! Source: no public specification exists. What is said here was observed with AWS's clients for Python, JavaScript and Go.
+//! Source: there is no public specification. The behaviour was observed with AWS's clients for Python, JavaScript and
+//! Go.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

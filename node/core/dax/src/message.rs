@@ -1,4 +1,5 @@
-//! What a client sends over a connection: a greeting, then requests, each some items one after another.
+//! The messages that a DAX client sends on a connection: a handshake, then requests. Each message is a sequence of CBOR
+//! items.
 
 use crate::{
     cbor::{Head, Reader, WireError},
@@ -6,26 +7,26 @@ use crate::{
 };
 use bytes::Bytes;
 
-/// The first item of a greeting.
+/// The magic string that starts the client's handshake.
 const MAGIC: &str = "J7yne5G";
-/// Magic, layering, session, user agent, mode.
-const GREETING_ITEMS: usize = 5;
-/// The first item of a request.
+/// The number of CBOR items in the handshake: magic, layering, session, user agent and mode.
+const HANDSHAKE_ITEMS: usize = 5;
+/// The constant that every request starts with.
 const REQUEST: u64 = 1;
 
 macro_rules! methods {
     ($($method:ident = $id:literal, $arguments:literal;)+) => {
-        /// What is asked for.
+        /// The operation that a DAX request invokes.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Method {
             $($method),+
         }
 
         impl Method {
-            /// All of them, for metrics.
+            /// All methods, for use in metrics.
             pub const ALL: &'static [Method] = &[$(Method::$method),+];
 
-            /// The name, for metrics and log: DynamoDB's, where it has the operation.
+            /// Returns the method's name for metrics and logs. It matches the DynamoDB operation name, if there is one.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Method::$method => stringify!($method)),+
@@ -39,7 +40,7 @@ macro_rules! methods {
                 }
             }
 
-            /// How many arguments it has.
+            /// Returns the number of arguments that the method takes.
             fn arguments(self) -> usize {
                 match self {
                     $(Method::$method => $arguments),+
@@ -67,54 +68,58 @@ methods! {
     UpdateItem = 1_425_579_023, 3;
 }
 
-/// Looks for the end of a message. Each byte is looked at once, in however many pieces they come.
+/// Incrementally finds the end of a DAX message. Each call resumes where the previous one stopped, so the total work
+/// does not depend on how the input is chunked.
 #[derive(Debug)]
 pub struct MessageFramer {
     bytes_max: usize,
     framer: Framer,
-    /// Where each item ends, as far as they are whole.
+    /// The end offset of each CBOR item that is complete so far.
     ends: Vec<usize>,
     method: Option<Method>,
 }
 
 impl MessageFramer {
-    /// For a message of at most so many bytes.
+    /// Creates a framer for a message of at most `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> MessageFramer {
         MessageFramer { bytes_max, framer: Framer::new(bytes_max), ends: Vec::new(), method: None }
     }
 
-    /// The length of the greeting, and the user agent in it; `None`: it is not whole yet. `bytes` are all that have come.
-    pub fn greeting(&mut self, bytes: &[u8]) -> Result<Option<(usize, String)>, WireError> {
-        // Who speaks another protocol is not waited for.
-        if self.reach(bytes, 1)? && item(bytes, &self.ends, 0)?.text()? != MAGIC {
-            return Err(WireError::Unexpected("something else than a greeting"));
+    /// Returns the length in bytes of the client's handshake and its user agent, or `None` if the handshake is still
+    /// incomplete. `bytes` must hold everything received so far.
+    pub fn handshake(&mut self, bytes: &[u8]) -> Result<Option<(usize, String)>, WireError> {
+        // Check the magic string first, so that a client with another protocol is rejected without waiting for more
+        // input.
+        if self.scan_items(bytes, 1)? && item(bytes, &self.ends, 0)?.text()? != MAGIC {
+            return Err(WireError::Unexpected("expected a DAX handshake"));
         }
-        if !self.reach(bytes, GREETING_ITEMS)? {
+        if !self.scan_items(bytes, HANDSHAKE_ITEMS)? {
             return Ok(None);
         }
         Ok(Some((self.end(), user_agent(item(bytes, &self.ends, 3)?)?)))
     }
 
-    /// The length of the request, and its method; `None`: it is not whole yet. `bytes` are all that have come, from its beginning on.
+    /// Returns the length in bytes of the request and its method, or `None` if the request is still incomplete. `bytes`
+    /// must hold everything received since the start of the request.
     pub fn request(&mut self, bytes: &[u8]) -> Result<Option<(usize, Method)>, WireError> {
-        if !self.reach(bytes, 2)? {
+        if !self.scan_items(bytes, 2)? {
             return Ok(None);
         }
         let method = match self.method {
             Some(method) => method,
             None => {
                 if item(bytes, &self.ends, 0)?.unsigned()? != REQUEST {
-                    return Err(WireError::Unexpected("something else than a request"));
+                    return Err(WireError::Unexpected("expected a request"));
                 }
                 *self.method.insert(read_method(item(bytes, &self.ends, 1)?)?)
             }
         };
-        let is_whole = self.reach(bytes, 2 + method.arguments())?;
-        Ok(is_whole.then(|| (self.end(), method)))
+        let is_complete = self.scan_items(bytes, 2 + method.arguments())?;
+        Ok(is_complete.then(|| (self.end(), method)))
     }
 
-    /// Whether so many items are whole.
-    fn reach(&mut self, bytes: &[u8], count: usize) -> Result<bool, WireError> {
+    /// Scans `bytes` until `count` CBOR items are complete. Returns `false` if more input is needed.
+    fn scan_items(&mut self, bytes: &[u8], count: usize) -> Result<bool, WireError> {
         while self.ends.len() < count {
             let start = self.end();
             let Some(length) = self.framer.end(bytes.get(start..).unwrap_or_default())? else { return Ok(false) };
@@ -128,34 +133,35 @@ impl MessageFramer {
         self.ends.last().copied().unwrap_or_default()
     }
 
-    /// The arguments of a request that is whole.
+    /// Splits a complete request into its arguments.
     pub fn arguments(&self, request: &Bytes) -> Vec<Bytes> {
         let starts = self.ends.iter().skip(1);
         starts.zip(self.ends.iter().skip(2)).map(|(start, end)| request.slice(*start..*end)).collect()
     }
 }
 
-fn item<'b>(bytes: &'b [u8], ends: &[usize], place: usize) -> Result<Reader<'b>, WireError> {
-    let start = place.checked_sub(1).and_then(|before| ends.get(before)).copied().unwrap_or_default();
-    let end = ends.get(place).copied().unwrap_or_default();
+fn item<'b>(bytes: &'b [u8], ends: &[usize], index: usize) -> Result<Reader<'b>, WireError> {
+    let start = index.checked_sub(1).and_then(|before| ends.get(before)).copied().unwrap_or_default();
+    let end = ends.get(index).copied().unwrap_or_default();
     bytes.get(start..end).map(Reader::new).ok_or(WireError::Truncated)
 }
 
 fn read_method(mut item: Reader<'_>) -> Result<Method, WireError> {
     let id = match item.head()? {
         Head::Unsigned(id) => i64::try_from(id).ok(),
-        Head::Negative(below) => i64::try_from(below).ok().map(|below| -1 - below),
+        Head::Negative(magnitude) => i64::try_from(magnitude).ok().map(|magnitude| -1 - magnitude),
         _ => None,
     };
-    id.and_then(Method::from_id).ok_or(WireError::Unexpected("an unknown method"))
+    id.and_then(Method::from_id).ok_or(WireError::Unexpected("unknown method id"))
 }
 
-/// Of a map with nothing else in it, or with more than that.
+/// Returns the `UserAgent` entry of the handshake's map, ignoring other entries. Returns an empty string if there is
+/// none.
 fn user_agent(mut item: Reader<'_>) -> Result<String, WireError> {
     let Head::Map(Some(pairs)) = item.head()? else { return Ok(String::new()) };
     for _ in 0..pairs {
-        let is_it = item.name()? == "UserAgent";
-        if is_it {
+        let is_user_agent = item.name()? == "UserAgent";
+        if is_user_agent {
             return item.name().map(str::to_owned);
         }
         item.skip()?;
@@ -167,32 +173,32 @@ fn user_agent(mut item: Reader<'_>) -> Result<String, WireError> {
 mod tests {
     use super::*;
 
-    const GREETING: &[u8] = b"\x67J7yne5G\x00\x50................\xa1\x69UserAgent\x75DaxPythonClient-2.1.0\x00";
-    /// Of the song ("a", 1).
+    const HANDSHAKE: &[u8] = b"\x67J7yne5G\x00\x50................\xa1\x69UserAgent\x75DaxPythonClient-2.1.0\x00";
+    /// A GetItem request for the key ("a", 1) in the table `songs`.
     const GET: &[u8] = b"\x01\x1a\x0f\xb0\xcc\x6a\x45songs\x46\x61a\xc1\x1c\x00\x00\xf6";
 
     #[test]
-    fn a_greeting_names_its_client_in_however_many_pieces_it_comes() {
-        let bytes = [GREETING, GET].concat();
+    fn handshake_yields_the_user_agent_for_any_chunking() {
+        let bytes = [HANDSHAKE, GET].concat();
         let mut framer = MessageFramer::new(100);
-        for cut in 0..GREETING.len() {
-            assert_eq!(framer.greeting(&bytes[..cut]), Ok(None), "{cut}");
+        for prefix_len in 0..HANDSHAKE.len() {
+            assert_eq!(framer.handshake(&bytes[..prefix_len]), Ok(None), "{prefix_len}");
         }
-        let expected = Ok(Some((GREETING.len(), "DaxPythonClient-2.1.0".to_owned())));
-        assert_eq!(framer.greeting(&bytes), expected);
-        assert_eq!(MessageFramer::new(100).greeting(&bytes), expected);
-        // Go's session is a text.
+        let expected = Ok(Some((HANDSHAKE.len(), "DaxPythonClient-2.1.0".to_owned())));
+        assert_eq!(framer.handshake(&bytes), expected);
+        assert_eq!(MessageFramer::new(100).handshake(&bytes), expected);
+        // The Go client sends the session as a text string instead of a byte string.
         let go = b"\x67J7yne5G\x00\x610\xa1\x69UserAgent\x74DaxGoV2Client-1.0.3.\x00";
-        assert!(MessageFramer::new(100).greeting(go).is_ok_and(|greeting| greeting.is_some()));
-        assert!(MessageFramer::new(100).greeting(b"GET / HTTP/1.1\r\n").is_err());
+        assert!(MessageFramer::new(100).handshake(go).is_ok_and(|handshake| handshake.is_some()));
+        assert!(MessageFramer::new(100).handshake(b"GET / HTTP/1.1\r\n").is_err());
     }
 
     #[test]
-    fn a_request_ends_with_its_last_argument() {
+    fn request_frame_ends_after_its_last_argument() {
         let bytes = [GET, GET].concat();
         let mut framer = MessageFramer::new(100);
-        for cut in 0..GET.len() {
-            assert_eq!(framer.request(&bytes[..cut]), Ok(None), "{cut}");
+        for prefix_len in 0..GET.len() {
+            assert_eq!(framer.request(&bytes[..prefix_len]), Ok(None), "{prefix_len}");
         }
         assert_eq!(framer.request(&bytes), Ok(Some((GET.len(), Method::GetItem))));
         let arguments = framer.arguments(&Bytes::copy_from_slice(&bytes[..GET.len()]));
@@ -200,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_refused_before_the_rest_comes() {
+    fn invalid_request_is_rejected_before_it_is_complete() {
         for bytes in [&b"\x02\x00"[..], b"\x01\x07", b"\x01\x60", b"\x01\x1b\xff\xff\xff\xff\xff\xff\xff\xff"] {
             assert!(matches!(MessageFramer::new(100).request(bytes), Err(WireError::Unexpected(_))), "{bytes:02x?}");
         }

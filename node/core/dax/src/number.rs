@@ -1,19 +1,20 @@
-//! Numbers: clients send them as their users spelled them, and show them best in one form each.
+//! Encodes and decodes numbers. Clients send a number in whichever form their user wrote it. Replies use one canonical
+//! form that all clients display correctly.
 
 use crate::cbor::{Head, Reader, WireError, write_bytes, write_head};
 use stator_item::{Number, NumberError, ValueError};
 
-/// The tags of a whole number of any length, and of its negative counterpart.
+/// The CBOR tag of a positive bignum. `BIG_NEGATIVE` is the tag of a negative one.
 const BIG: u64 = 2;
 const BIG_NEGATIVE: u64 = 3;
-/// The tag of `[exponent, mantissa]`, to the base of ten.
+/// The CBOR tag of a decimal fraction, `[exponent, mantissa]` in base ten.
 const DECIMAL: u64 = 4;
-/// Bytes of the longest number there is, when it is spelled out.
+/// Maximum size of a bignum in bytes. It fits the largest valid number written without an exponent.
 const BIG_BYTES_MAX: usize = 64;
-/// Whole numbers with more digits are shown with an exponent: clients take others for too precise.
-pub(crate) const WHOLE_DIGITS_MAX: i32 = 38;
+/// Integers with more digits are encoded with an exponent, because clients would otherwise reject them as too precise.
+pub(crate) const INTEGER_DIGITS_MAX: i32 = 38;
 
-/// The number whose head was just read.
+/// Decodes the number whose CBOR head was just read from `reader`.
 pub(crate) fn read_number(head: Head, reader: &mut Reader<'_>) -> Result<Number, WireError> {
     let text = match head {
         Head::Tag(DECIMAL) => {
@@ -21,17 +22,18 @@ pub(crate) fn read_number(head: Head, reader: &mut Reader<'_>) -> Result<Number,
             let exponent = match reader.head()? {
                 Head::Unsigned(exponent) => i128::from(exponent),
                 Head::Negative(exponent) => -1 - i128::from(exponent),
-                _ => return Err(WireError::Unexpected("an exponent that is no number")),
+                _ => return Err(WireError::Unexpected("the exponent of a number is not an integer")),
             };
             let mantissa = reader.head()?;
-            format!("{}E{exponent}", whole(mantissa, reader)?)
+            format!("{}E{exponent}", read_integer(mantissa, reader)?)
         }
-        // From JavaScript, which sends only what it would show as its user has spelled it: the shortest digits that mean this number.
+        // The JavaScript client sends a float only if formatting the float reproduces the user's text, so use the
+        // shortest decimal digits that round-trip.
         Head::Float(bits) => match f64::from_bits(bits) {
             number if number.is_finite() => format!("{number:e}"),
-            _ => return Err(WireError::Unexpected("a number without an end")),
+            _ => return Err(WireError::Unexpected("a number is infinite or NaN")),
         },
-        other => whole(other, reader)?,
+        other => read_integer(other, reader)?,
     };
     parse(&text)
 }
@@ -40,8 +42,8 @@ pub(crate) fn parse(text: &str) -> Result<Number, WireError> {
     Number::parse(text).map_err(|error| ValueError::Number(error).into())
 }
 
-/// The digits of a whole number.
-fn whole(head: Head, reader: &mut Reader<'_>) -> Result<String, WireError> {
+/// Decodes an integer or bignum and returns it in decimal notation.
+fn read_integer(head: Head, reader: &mut Reader<'_>) -> Result<String, WireError> {
     match head {
         Head::Unsigned(value) => Ok(value.to_string()),
         Head::Negative(value) => Ok((-1 - i128::from(value)).to_string()),
@@ -53,14 +55,14 @@ fn whole(head: Head, reader: &mut Reader<'_>) -> Result<String, WireError> {
             }
             Ok(digits(bytes, tag == BIG_NEGATIVE))
         }
-        _ => Err(WireError::Unexpected("something else than a number")),
+        _ => Err(WireError::Unexpected("expected a number")),
     }
 }
 
-/// The decimal digits of a number in bytes, the greatest first; of the negative one that is -1 less it.
+/// Converts the big-endian integer `n` in `bytes` to decimal notation. If `negative`, converts `-1 - n` instead.
 fn digits(bytes: &[u8], negative: bool) -> String {
     const BILLION: u64 = 1_000_000_000;
-    // Nine digits each, the lowest first.
+    // Groups of nine decimal digits, least significant first.
     let mut groups = vec![0_u64];
     let mut shift_in = |factor: u64, add: u64| {
         let mut carry = add;
@@ -81,41 +83,42 @@ fn digits(bytes: &[u8], negative: bool) -> String {
     format!("{}{highest}{lower}", if negative { "-" } else { "" })
 }
 
-/// Writes the form that every client shows well: whole numbers below 2^64 as such, longer ones as decimals without exponent.
+/// Encodes a number in the form that all clients display correctly. Integers below 2^64 become CBOR integers, and other
+/// integers of up to 38 digits become decimal fractions with exponent 0.
 pub(crate) fn write_number(number: Number, out: &mut Vec<u8>) {
     let (is_negative, coefficient, exponent) = number.parts();
-    match spelled_out(number) {
+    match as_plain_integer(number) {
         Some(value) => match u64::try_from(value) {
-            Ok(value) => write_whole(is_negative, value.into(), out),
+            Ok(value) => write_integer(is_negative, value.into(), out),
             Err(_) => write_decimal(is_negative, value, 0, out),
         },
         None => write_decimal(is_negative, coefficient, exponent, out),
     }
 }
 
-/// The absolute value, if it is whole and has at most 38 digits.
-pub(crate) fn spelled_out(number: Number) -> Option<u128> {
+/// Returns the absolute value of `number` if it is an integer with at most 38 digits.
+pub(crate) fn as_plain_integer(number: Number) -> Option<u128> {
     let (_, coefficient, exponent) = number.parts();
-    let is_short = exponent >= 0 && number.digits().cast_signed() + exponent <= WHOLE_DIGITS_MAX;
+    let is_short = exponent >= 0 && number.digits().cast_signed() + exponent <= INTEGER_DIGITS_MAX;
     is_short.then(|| coefficient * 10_u128.pow(exponent.unsigned_abs()))
 }
 
 fn write_decimal(is_negative: bool, mantissa: u128, exponent: i32, out: &mut Vec<u8>) {
     write_head(Head::Tag(DECIMAL), out);
     write_head(Head::Array(Some(2)), out);
-    write_whole(exponent < 0, exponent.unsigned_abs().into(), out);
-    write_whole(is_negative, mantissa, out);
+    write_integer(exponent < 0, exponent.unsigned_abs().into(), out);
+    write_integer(is_negative, mantissa, out);
 }
 
-fn write_whole(is_negative: bool, value: u128, out: &mut Vec<u8>) {
-    let below = if is_negative { value.saturating_sub(1) } else { value };
-    match (u64::try_from(below), is_negative) {
-        (Ok(below), false) => write_head(Head::Unsigned(below), out),
-        (Ok(below), true) => write_head(Head::Negative(below), out),
+fn write_integer(is_negative: bool, value: u128, out: &mut Vec<u8>) {
+    let argument = if is_negative { value.saturating_sub(1) } else { value };
+    match (u64::try_from(argument), is_negative) {
+        (Ok(argument), false) => write_head(Head::Unsigned(argument), out),
+        (Ok(argument), true) => write_head(Head::Negative(argument), out),
         (Err(_), _) => {
             write_head(Head::Tag(if is_negative { BIG_NEGATIVE } else { BIG }), out);
-            let bytes = below.to_be_bytes();
-            write_bytes(&bytes[below.leading_zeros() as usize / 8..], out);
+            let bytes = argument.to_be_bytes();
+            write_bytes(&bytes[argument.leading_zeros() as usize / 8..], out);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The options of a request: a map from numbers to values.
+//! Decodes the optional parameters of a DAX request, which arrive as a map from option ids to values.
 
 use crate::{
     cbor::{Head, Reader, WireError},
@@ -7,67 +7,75 @@ use crate::{
 use bytes::Bytes;
 use stator_expression::{Condition, Kind, Projection, Update};
 
-/// An option that DynamoDB's API has as a member with a scalar.
+/// The value of a DAX option that corresponds to a scalar request field in DynamoDB's API.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Setting {
+    /// A boolean, such as `ConsistentRead`.
     Flag(bool),
+    /// An integer, such as `Limit`.
     Number(i64),
+    /// A string or an enum value, such as `IndexName` or `Select`.
     Text(String),
 }
 
-/// What a request has beside its table and keys.
+/// The optional parameters of a request, that is, everything except its table, keys and item.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Options {
-    /// By the names that DynamoDB's API has for them.
+    /// The scalar options, each with its field name in DynamoDB's API.
     pub settings: Vec<(&'static str, Setting)>,
+    /// The decoded `ProjectionExpression`.
     pub projection: Option<Projection>,
+    /// The decoded `ConditionExpression`.
     pub condition: Option<Condition>,
+    /// The decoded `FilterExpression`.
     pub filter: Option<Condition>,
+    /// The decoded `UpdateExpression`.
     pub update: Option<Update>,
-    /// As the page before gave it: a key, or with an index a map.
+    /// The `ExclusiveStartKey`, as the previous page returned it: an encoded key, or an attribute map when reading an
+    /// index.
     pub start_key: Option<Bytes>,
 }
 
 const CONDITION: u64 = 4;
 
-/// How an option's value is to be read.
-enum Form {
+/// The encoding of a scalar option's value.
+enum OptionType {
     Flag,
     Number,
     Text,
-    /// A number that stands for one of these.
-    Named(&'static [&'static str]),
+    /// An enum, encoded as an index into these names.
+    Enum(&'static [&'static str]),
 }
 
-/// The member of DynamoDB's API that an option is; `None`: it is no scalar.
-fn member(option: u64) -> Option<(&'static str, Form)> {
+/// Returns the DynamoDB request field name and the type of a scalar option, or `None` for any other option id.
+fn member(option: u64) -> Option<(&'static str, OptionType)> {
     Some(match option {
-        2 => ("ConsistentRead", Form::Flag),
-        3 => ("ReturnConsumedCapacity", Form::Named(&["NONE", "TOTAL", "INDEXES"])),
-        6 => ("ReturnItemCollectionMetrics", Form::Named(&["NONE", "SIZE"])),
-        7 => ("ReturnValues", Form::Named(&["", "NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"])),
-        11 => ("IndexName", Form::Text),
-        13 => ("Limit", Form::Number),
-        14 => ("ScanIndexForward", Form::Flag),
+        2 => ("ConsistentRead", OptionType::Flag),
+        3 => ("ReturnConsumedCapacity", OptionType::Enum(&["NONE", "TOTAL", "INDEXES"])),
+        6 => ("ReturnItemCollectionMetrics", OptionType::Enum(&["NONE", "SIZE"])),
+        7 => ("ReturnValues", OptionType::Enum(&["", "NONE", "ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"])),
+        11 => ("IndexName", OptionType::Text),
+        13 => ("Limit", OptionType::Number),
+        14 => ("ScanIndexForward", OptionType::Flag),
         15 => {
             let names = &["", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES", "COUNT", "SPECIFIC_ATTRIBUTES"];
-            ("Select", Form::Named(names))
+            ("Select", OptionType::Enum(names))
         }
-        16 => ("Segment", Form::Number),
-        17 => ("TotalSegments", Form::Number),
-        19 => ("ClientRequestToken", Form::Text),
+        16 => ("Segment", OptionType::Number),
+        17 => ("TotalSegments", OptionType::Number),
+        19 => ("ClientRequestToken", OptionType::Text),
         _ => return None,
     })
 }
 
-/// Reads a request's last argument.
+/// Decodes the options map, which is the last argument of a request.
 pub(crate) fn read_options(bytes: &[u8]) -> Result<Options, WireError> {
     let mut reader = Reader::new(bytes);
     let (mut options, mut has_condition) = (Options::default(), false);
     let mut pairs = match reader.head()? {
         Head::Null => Some(0),
         Head::Map(pairs) => pairs,
-        _ => return Err(WireError::Unexpected("options that are no map")),
+        _ => return Err(WireError::Unexpected("the request options are not a map")),
     };
     while pairs != Some(0) {
         pairs = pairs.map(|pairs| pairs - 1);
@@ -77,20 +85,20 @@ pub(crate) fn read_options(bytes: &[u8]) -> Result<Options, WireError> {
                 has_condition |= option == CONDITION;
                 options.read(option, &mut reader)?;
             }
-            _ => return Err(WireError::Unexpected("an option that is no number")),
+            _ => return Err(WireError::Unexpected("an option id is not an unsigned integer")),
         }
     }
     reader.end()?;
     if has_condition && options.condition.is_none() {
-        return Err(WireError::Unexpected("a condition without its tree"));
+        return Err(WireError::Unexpected("a condition was sent as text only, without its syntax tree"));
     }
     Ok(options)
 }
 
 impl Options {
     fn read(&mut self, option: u64, reader: &mut Reader<'_>) -> Result<(), WireError> {
-        if let Some((name, form)) = member(option) {
-            let setting = form.read(reader)?;
+        if let Some((name, option_type)) = member(option) {
+            let setting = option_type.read(reader)?;
             self.settings.push((name, setting));
             return Ok(());
         }
@@ -98,7 +106,7 @@ impl Options {
             0 => self.projection = Some(read_projection(&reader.bytes()?)?),
             CONDITION => {
                 let bytes = reader.bytes()?;
-                // Python sends the text as well, in front of the tree.
+                // The Python client sends this option twice: first as expression text, then as a syntax tree.
                 if is_tree(&bytes) {
                     self.condition = Some(read_condition(&bytes, Kind::Condition)?);
                 }
@@ -106,38 +114,39 @@ impl Options {
             8 => self.update = Some(read_update(&reader.bytes()?)?),
             9 => self.start_key = Some(reader.bytes()?),
             10 => self.filter = Some(read_condition(&reader.bytes()?, Kind::Filter)?),
-            // Names and values of placeholders, which the trees have already.
+            // Skip other options, such as placeholder names and values, which the syntax trees already contain.
             _ => reader.skip()?,
         }
         Ok(())
     }
 }
 
-/// Whether it is a tree, an array, and not the text of an expression, whose first character is none of those.
+/// Returns whether `bytes` holds a syntax tree (a CBOR array) rather than expression text. Text never starts with the
+/// byte of an array head.
 fn is_tree(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|first| first >> 5 == 4)
 }
 
-impl Form {
+impl OptionType {
     fn read(&self, reader: &mut Reader<'_>) -> Result<Setting, WireError> {
-        if matches!(self, Form::Text) {
+        if matches!(self, OptionType::Text) {
             return reader.name().map(|text| Setting::Text(text.to_owned()));
         }
         let number = match reader.head()? {
             Head::False => 0,
             Head::True => 1,
             Head::Unsigned(number) => i64::try_from(number).unwrap_or(i64::MAX),
-            Head::Negative(below) => i64::try_from(below).map_or(i64::MIN, |below| -1 - below),
-            _ => return Err(WireError::Unexpected("an option that is no number")),
+            Head::Negative(magnitude) => i64::try_from(magnitude).map_or(i64::MIN, |magnitude| -1 - magnitude),
+            _ => return Err(WireError::Unexpected("an option value is neither an integer nor a boolean")),
         };
         Ok(match self {
-            Form::Flag => Setting::Flag(number != 0),
-            Form::Named(names) => {
+            OptionType::Flag => Setting::Flag(number != 0),
+            OptionType::Enum(names) => {
                 let name = usize::try_from(number).ok().and_then(|number| names.get(number));
-                // Whatever is none of them is refused with what it says.
+                // Pass an unknown enum index on as text, so that the validation error shows the value.
                 Setting::Text(name.map_or_else(|| number.to_string(), |name| (*name).to_owned()))
             }
-            Form::Number | Form::Text => Setting::Number(number),
+            OptionType::Number | OptionType::Text => Setting::Number(number),
         })
     }
 }
@@ -147,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_have_the_names_of_dynamodbs_api() {
+    fn option_ids_are_mapped_to_dynamodb_request_field_names() {
         let options = read_options(b"\xbf\x02\x01\x03\x02\x0b\x43abc\x0d\x20\x0f\x18\x63\xff").expect("options");
         let text = |text: &str| Setting::Text(text.to_owned());
         let expected = [
@@ -166,12 +175,15 @@ mod tests {
     }
 
     #[test]
-    fn the_text_of_a_condition_is_passed_over() {
+    fn condition_is_read_from_its_syntax_tree_and_rejected_if_sent_only_as_text() {
         let tree = b"\x83\x01\x82\x0c\x82\x12\x62pk\x80";
         let bytes = [b"\xbf\x04\x58\x18attribute_not_exists(pk)\x04\x4a", &tree[..], b"\xff"].concat();
         let options = read_options(&bytes).expect("options");
-        assert_eq!(options.condition, Some(read_condition(tree, Kind::Condition).expect("a condition")));
-        // Else a write would be done that has a condition.
+        assert_eq!(
+            options.condition,
+            Some(read_condition(tree, Kind::Condition).expect("the condition should be valid"))
+        );
+        // A condition without a syntax tree must be rejected, or the write would run unconditionally.
         assert!(read_options(b"\xbf\x04\x41a\xff").is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! Requests as far as they can be read without their tables: keys are strings of bytes, and values have no names.
+//! Decodes DAX requests as far as is possible without the table schema: keys remain byte strings, and item values have
+//! no names yet.
 
 use crate::{
     cbor::{Reader, WireError},
@@ -16,114 +17,158 @@ use stator_item::{
 };
 use std::{cell::Cell, collections::BTreeSet};
 
-/// Who says that he sends the requests of a connection.
+/// The credentials that a client presents to authenticate a connection. They have not been verified yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Authorization {
+    /// The id of the client's access key.
     pub access_key: String,
+    /// The Signature Version 4 signature.
     pub signature: String,
+    /// The string that the client claims to have signed.
     pub string_to_sign: String,
+    /// The session token, if the credentials are temporary.
     pub session_token: Option<String>,
 }
 
-/// The values of an item but those of its key, and the id of the list that has their names.
+/// The non-key attribute values of an item, with the id of the attribute list that holds their names.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Values {
+    /// The id of the attribute list.
     pub list: u64,
+    /// The values, in the order of the names in the attribute list.
     pub values: Vec<Value>,
 }
 
-/// GetItem, PutItem, UpdateItem or DeleteItem.
+/// The arguments of a GetItem, PutItem, UpdateItem or DeleteItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ItemRequest {
+    /// The `TableName` of the request.
     pub table: String,
+    /// The encoded primary key.
     pub key: Bytes,
-    /// Of a put.
+    /// The item's non-key values. Present only for PutItem.
     pub values: Option<Values>,
+    /// The optional parameters, including expressions.
     pub options: Options,
 }
 
-/// Query or Scan.
+/// The arguments of a Query or Scan request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PageRequest {
+    /// The `TableName` of the request.
     pub table: String,
-    /// Of a Query, which must have one.
+    /// The key condition, which a valid Query must have. Always `None` for a Scan.
     pub key_condition: Option<KeyCondition>,
+    /// The optional parameters, including expressions.
     pub options: Options,
 }
 
-/// What a BatchGetItem asks of one table.
+/// The keys that a BatchGetItem request reads from one table.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TableKeys {
+    /// The name of the table to read from.
     pub table: String,
+    /// Whether the reads are strongly consistent (`ConsistentRead`).
     pub consistent_read: bool,
+    /// The decoded `ProjectionExpression`.
     pub projection: Option<Projection>,
+    /// The encoded primary keys.
     pub keys: Vec<Bytes>,
 }
 
-/// What a BatchWriteItem does to one table: puts with values, deletes without.
+/// The writes of a BatchWriteItem request to one table.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TableWrites {
+    /// The name of the table to write to.
     pub table: String,
+    /// The encoded primary key of each write, with the item's values for a put or `None` for a delete.
     pub writes: Vec<(Bytes, Option<Values>)>,
 }
 
-/// One item of a TransactGetItems.
+/// One read of a TransactGetItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionGet {
+    /// The name of the table to read from.
     pub table: String,
+    /// The encoded primary key.
     pub key: Bytes,
+    /// The decoded `ProjectionExpression`.
     pub projection: Option<Projection>,
 }
 
-/// What a transaction does with an item.
+/// The action that a write transaction performs on one item.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TransactionAction {
+    /// Creates or replaces the item with these values.
     Put(Values),
+    /// Deletes the item.
     Delete,
+    /// Applies an update expression to the item.
     Update(Update),
+    /// Only evaluates the condition (`ConditionCheck`).
     Check,
 }
 
-/// One item of a TransactWriteItems.
+/// One write of a TransactWriteItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactionWrite {
+    /// The name of the table to write to.
     pub table: String,
+    /// The encoded primary key.
     pub key: Bytes,
+    /// The action to perform on the item.
     pub action: TransactionAction,
+    /// The decoded `ConditionExpression`.
     pub condition: Option<Condition>,
+    /// Whether `ReturnValuesOnConditionCheckFailure` is `ALL_OLD`.
     pub old_item_on_failure: bool,
 }
 
-/// A request, by its method.
+/// A decoded DAX request, with one variant for each method.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
+    /// Authenticates the connection.
     AuthorizeConnection(Authorization),
+    /// Reads several items from one or more tables.
     BatchGetItem(Vec<TableKeys>, Options),
+    /// Puts or deletes several items in one or more tables.
     BatchWriteItem(Vec<TableWrites>, Options),
+    /// Looks up the names in the attribute list with this id.
     DefineAttributeList(u64),
+    /// Looks up or assigns the id of the attribute list with these names.
     DefineAttributeListId(Vec<String>),
+    /// Looks up the key schema of the table with this name.
     DefineKeySchema(String),
+    /// Deletes one item.
     DeleteItem(ItemRequest),
+    /// Lists the endpoints of the DAX cluster's nodes.
     Endpoints,
+    /// Reads one item.
     GetItem(ItemRequest),
+    /// Creates or replaces one item.
     PutItem(ItemRequest),
+    /// Reads a page of the items that match a key condition.
     Query(PageRequest),
+    /// Reads a page of all items in a table or index.
     Scan(PageRequest),
+    /// Reads several items atomically.
     TransactGetItems(Vec<TransactionGet>, Options),
+    /// Writes several items atomically.
     TransactWriteItems(Vec<TransactionWrite>, Options),
+    /// Applies an update expression to one item.
     UpdateItem(ItemRequest),
 }
 
 impl Request {
-    /// Reads the arguments of a method.
+    /// Decodes a request from its method and its framed arguments.
     pub fn read(method: Method, arguments: &[Bytes]) -> Result<Request, WireError> {
-        let argument = |place: usize| arguments.get(place).map(|bytes| Reader::new(bytes)).ok_or(WireError::Truncated);
-        let options = |place: usize| read_options(argument(place)?.rest());
+        let argument = |index: usize| arguments.get(index).map(|bytes| Reader::new(bytes)).ok_or(WireError::Truncated);
+        let options = |index: usize| read_options(argument(index)?.rest());
         let table = || argument(0)?.name().map(str::to_owned);
-        let item = |options_place| {
+        let item = |options_index| {
             let (table, key) = (table()?, argument(1)?.bytes()?);
             let values = if method == Method::PutItem { Some(read_values(&argument(2)?.bytes()?)?) } else { None };
-            Ok::<_, WireError>(ItemRequest { table, key, values, options: options(options_place)? })
+            Ok::<_, WireError>(ItemRequest { table, key, values, options: options(options_index)? })
         };
         Ok(match method {
             Method::AuthorizeConnection => Request::AuthorizeConnection(Authorization {
@@ -152,7 +197,7 @@ impl Request {
         })
     }
 
-    /// The tables that the request names, with repetitions.
+    /// Returns the names of the tables that the request refers to. A name may occur more than once.
     pub fn tables(&self) -> Vec<&str> {
         match self {
             Request::AuthorizeConnection(_)
@@ -171,7 +216,7 @@ impl Request {
         }
     }
 
-    /// The attribute lists that the request's values refer to.
+    /// Returns the ids of the attribute lists that the request's items refer to.
     pub fn attribute_lists(&self) -> BTreeSet<u64> {
         let of_batch = |writes: &TableWrites| -> Vec<u64> {
             writes.writes.iter().filter_map(|(_, values)| Some(values.as_ref()?.list)).collect()
@@ -203,7 +248,7 @@ impl<'b> Reader<'b> {
         (0..self.array()?).map(|_| read(self)).collect()
     }
 
-    /// A map from names, each of whose entries is read from its name on.
+    /// Reads a map by calling `read` once for each entry. `read` must consume both the key and the value.
     fn map_of<T>(&mut self, read: impl Fn(&mut Reader<'b>) -> Result<T, WireError>) -> Result<Vec<T>, WireError> {
         (0..self.map()?).map(|_| read(self)).collect()
     }
@@ -224,16 +269,16 @@ fn read_values(bytes: &[u8]) -> Result<Values, WireError> {
     Ok(Values { list, values })
 }
 
-/// The names of a new attribute list.
+/// Decodes and validates the attribute names of a DefineAttributeListId request.
 fn read_names(mut reader: Reader<'_>) -> Result<Vec<String>, WireError> {
-    // No item could have them all.
+    // No item could hold all of these names without exceeding the item size limit.
     if reader.rest().len() > ITEM_BYTES_MAX {
         return Err(WireError::TooLong { max: ITEM_BYTES_MAX });
     }
     let names = reader.array_all(|name| name.name().map(str::to_owned))?;
     names.iter().try_for_each(|name| check_name(name)).map_err(ValueError::from)?;
     if names.iter().collect::<BTreeSet<_>>().len() < names.len() {
-        return Err(WireError::Unexpected("a name twice"));
+        return Err(WireError::Unexpected("an attribute list contains a duplicate name"));
     }
     Ok(names)
 }
@@ -255,7 +300,7 @@ fn read_table_writes(reader: &mut Reader<'_>) -> Result<TableWrites, WireError> 
     Ok(TableWrites { table, writes })
 }
 
-/// Arrays with an element for each item of a transaction.
+/// The arguments of a transaction request, which are parallel arrays with one element for each item.
 struct Columns<'b> {
     arguments: &'b [Bytes],
     rows: usize,
@@ -264,25 +309,30 @@ struct Columns<'b> {
 impl<'b> Columns<'b> {
     fn column<T>(
         &self,
-        place: usize,
+        index: usize,
         read: impl Fn(&mut Reader<'b>) -> Result<T, WireError>,
     ) -> Result<Vec<T>, WireError> {
-        let mut reader = self.arguments.get(place).map(|bytes| Reader::new(bytes)).ok_or(WireError::Truncated)?;
+        let mut reader = self.arguments.get(index).map(|bytes| Reader::new(bytes)).ok_or(WireError::Truncated)?;
         let column = reader.array_all(read)?;
-        if column.len() == self.rows { Ok(column) } else { Err(WireError::Unexpected("arrays of unequal lengths")) }
+        if column.len() == self.rows {
+            Ok(column)
+        } else {
+            Err(WireError::Unexpected("the argument arrays of a transaction differ in length"))
+        }
     }
 
-    /// The same of a column that may be null as a whole, or for some.
+    /// Reads one of a transaction's parallel argument arrays. Either the whole array or individual elements may be
+    /// null.
     fn optional<T>(
         &self,
-        place: usize,
+        index: usize,
         read: impl Fn(&mut Reader<'b>) -> Result<T, WireError>,
     ) -> Result<Vec<Option<T>>, WireError> {
-        let is_null = self.arguments.get(place).is_some_and(|bytes| Reader::new(bytes).null() == Ok(true));
+        let is_null = self.arguments.get(index).is_some_and(|bytes| Reader::new(bytes).null() == Ok(true));
         if is_null {
             return Ok((0..self.rows).map(|_| None).collect());
         }
-        self.column(place, |reader| reader.unless_null(&read))
+        self.column(index, |reader| reader.unless_null(&read))
     }
 }
 
@@ -303,7 +353,7 @@ fn read_writes(arguments: &[Bytes]) -> Result<Vec<TransactionWrite>, WireError> 
     let tables = columns.column(1, |name| name.name().map(str::to_owned))?;
     let keys = columns.column(2, Reader::bytes)?;
     let values = columns.optional(3, |values| read_values(&values.bytes()?))?;
-    // The fourth is for `ReturnValues`, which transactions do not have.
+    // Argument 4 is skipped: it holds `ReturnValues`, which transactions do not support.
     let on_failure = columns.optional(5, Reader::unsigned)?;
     let repeated_bytes = Cell::new(0);
     let conditions = columns
@@ -320,7 +370,7 @@ fn read_writes(arguments: &[Bytes]) -> Result<Vec<TransactionWrite>, WireError> 
             (DELETE, _) => TransactionAction::Delete,
             (UPDATE, (_, Some(update))) => TransactionAction::Update(update),
             (CHECK, _) => TransactionAction::Check,
-            _ => return Err(WireError::Unexpected("an unknown write")),
+            _ => return Err(WireError::Unexpected("unknown or incomplete write in a transaction")),
         };
         writes.push(TransactionWrite {
             table,
@@ -333,10 +383,10 @@ fn read_writes(arguments: &[Bytes]) -> Result<Vec<TransactionWrite>, WireError> 
     Ok(writes)
 }
 
-/// Writes of a transaction.
+/// The operation code of a put in TransactWriteItems. The codes of the other operations follow.
 const PUT: u64 = 2;
 const DELETE: u64 = 7;
 const UPDATE: u64 = 9;
 const CHECK: u64 = 12;
-/// `ReturnValuesOnConditionCheckFailure`.
+/// The code for `ALL_OLD` in `ReturnValuesOnConditionCheckFailure`.
 const ALL_OLD: u64 = 2;

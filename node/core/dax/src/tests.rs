@@ -1,4 +1,4 @@
-//! Bytes as AWS's clients send and expect them.
+//! Tests the encoding against the bytes that AWS's DAX clients send and expect.
 
 mod repeats;
 
@@ -21,7 +21,7 @@ fn bytes(hex: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
-fn written(value: &Value) -> Vec<u8> {
+fn encode(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
     write_value(value, &mut out);
     out
@@ -36,7 +36,7 @@ fn sort_key(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn numbers_are_shown_as_all_clients_show_them_well() {
+fn numbers_are_encoded_in_canonical_form() {
     for (text, hex) in [
         ("7", "07"),
         ("100", "1864"),
@@ -48,12 +48,12 @@ fn numbers_are_shown_as_all_clients_show_them_well() {
         ("18446744073709551616", "c48200c249010000000000000000"),
         ("-18446744073709551616", "c482003bffffffffffffffff"),
     ] {
-        assert_eq!(written(&Value::Number(number(text))), bytes(hex), "{text}");
+        assert_eq!(encode(&Value::Number(number(text))), bytes(hex), "{text}");
     }
 }
 
 #[test]
-fn numbers_are_read_however_they_are_spelled() {
+fn numbers_are_decoded_from_every_valid_encoding() {
     for (hex, text) in [
         ("c48220 1846", "7"),
         ("c4820101", "10"),
@@ -65,7 +65,7 @@ fn numbers_are_read_however_they_are_spelled() {
         ("fb3fb999999999999a", "0.1"),
         ("fbbe7ad7f29abcaf48", "-1E-7"),
         ("3bffffffffffffffff", "-18446744073709551616"),
-        // 10^38, spelled out.
+        // 10^38 as a bignum, without an exponent.
         ("c2504b3b4ca85a86c47a098a224000000000", "1E38"),
     ] {
         assert_eq!(read_value(&bytes(hex)), Ok((Value::Number(number(text)), &[][..])), "{hex}");
@@ -76,7 +76,7 @@ fn numbers_are_read_however_they_are_spelled() {
 }
 
 #[test]
-fn sort_keys_are_numbers_in_order() {
+fn numeric_sort_keys_match_known_encodings() {
     for (text, hex) in [
         ("0", "80"),
         ("1", "c11c0000"),
@@ -91,7 +91,7 @@ fn sort_keys_are_numbers_in_order() {
         assert_eq!(sort_key(text), [bytes("6161"), bytes(hex)].concat(), "{text}");
     }
     for (hex, text) in [("c21c0020", "10"), ("c21c0000", "10"), ("7f", "0")] {
-        let key = read_key(&[bytes("6161"), bytes(hex)].concat(), NUMBERS).expect("a key");
+        let key = read_key(&[bytes("6161"), bytes(hex)].concat(), NUMBERS).expect("the key should be valid");
         assert_eq!(key.range, Some(KeyPart::Number(number(text))), "{hex}");
     }
     for hex in ["", "c1", "c100", "c11c", "c100c000", "fe80"] {
@@ -100,7 +100,7 @@ fn sort_keys_are_numbers_in_order() {
 }
 
 #[test]
-fn a_partition_key_alone_has_no_head_unless_it_is_a_number() {
+fn key_without_sort_key_is_encoded_as_cbor_if_numeric_and_as_raw_bytes_otherwise() {
     for (key_type, hex, part) in [
         (KeyType::String, "6263", KeyPart::String("bc".into())),
         (KeyType::Binary, "0001", KeyPart::Binary(vec![0, 1].into())),
@@ -114,45 +114,47 @@ fn a_partition_key_alone_has_no_head_unless_it_is_a_number() {
     }
 }
 
-/// The plans of text: what the trees have to become.
+/// Runs a text expression parser with these placeholder values, to get the parsed expression that a syntax tree should
+/// decode to.
 fn with_values<T>(values: &[(&str, Value)], parse: impl Fn(&Placeholders<'_>) -> T) -> T {
     let values: Item = values.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
     parse(&Placeholders::new(&BTreeMap::new(), &values))
 }
 
 #[test]
-fn trees_become_the_plans_of_their_text() {
+fn decoding_a_syntax_tree_gives_the_same_result_as_parsing_the_expression_text() {
     let text = |text: &str| Value::String(text.into());
-    let whole = |value| Value::Number(Number::from_u64(value));
+    let integer = |value| Value::Number(Number::from_u64(value));
     assert_eq!(
         read_condition(&bytes("8301 820c 8212 62706b 80"), Kind::Condition),
         Ok(with_values(&[], |given| Condition::parse("attribute_not_exists(pk)", Kind::Condition, given))
-            .expect("a condition"))
+            .expect("the condition should parse"))
     );
     assert_eq!(
         read_key_condition(&bytes("8301 8306 8300 821262706b 821100 830e 821262736b 821101 82 627531 626f23")),
         Ok(with_values(&[(":p", text("u1")), (":s", text("o#"))], |given| {
             KeyCondition::parse("pk = :p AND begins_with(sk, :s)", given)
         })
-        .expect("a key condition"))
+        .expect("the key condition should parse"))
     );
     assert_eq!(
         read_condition(&bytes("8301 830a 82126161 82 821100 821101 82 01 02"), Kind::Filter),
-        Ok(with_values(&[(":x", whole(1)), (":y", whole(2))], |given| Condition::parse(
+        Ok(with_values(&[(":x", integer(1)), (":y", integer(2))], |given| Condition::parse(
             "a IN (:x, :y)",
             Kind::Filter,
             given
         ))
-        .expect("a condition"))
+        .expect("the filter should parse"))
     );
     assert_eq!(
         read_update(&bytes("8301 81 8313 841261616162d90cfc02 831819 83178212616e821100 821101 82 00 01")),
-        Ok(with_values(&[(":z", whole(0)), (":one", whole(1))], |given| {
+        Ok(with_values(&[(":z", integer(0)), (":one", integer(1))], |given| {
             Update::parse("SET a.b[2] = if_not_exists(n, :z) + :one", given)
         })
-        .expect("an update"))
+        .expect("the update expression should parse"))
     );
-    let nested = Path::new("m", vec![Step::Name("l".into()), Step::Index(1)]).expect("a short path");
+    let nested = Path::new("m", vec![Step::Name("l".into()), Step::Index(1)])
+        .expect("the path should be within the depth limit");
     assert_eq!(
         read_projection(&bytes("8201 82 8212657469746c65 8412616d616cd90cfc01")),
         Ok(Projection::of(vec![Path::attribute("title"), nested]))
@@ -160,24 +162,26 @@ fn trees_become_the_plans_of_their_text() {
 }
 
 #[test]
-fn trees_that_no_text_becomes_are_refused() {
+fn invalid_syntax_trees_and_values_are_rejected() {
     let too_deep: Vec<u8> = [&bytes("8301")[..], &bytes("8208").repeat(400), &bytes("820c8212616180")].concat();
     assert_eq!(read_condition(&too_deep, Kind::Condition), Err(WireError::TooDeep { max: 300 }));
     for (hex, reason) in [
-        ("8301 8300 82126161 821105 80", "a value that is missing"),
-        ("8301 8300 82126161 82121861 80", "something else than text"),
-        ("8302 820c 82126161 80", "an expression of an unknown form"),
-        ("8301 8318ff 82126161 82126162 80", "an unknown operator"),
-        ("8301 820c 82126161 80 00", "more behind its end"),
+        ("8301 8300 82126161 821105 80", "an expression refers to a missing value"),
+        ("8301 8300 82126161 82121861 80", "expected a text string"),
+        ("8302 820c 82126161 80", "unknown expression format version"),
+        ("8301 8318ff 82126161 82126162 80", "unknown operator in an expression"),
+        ("8301 820c 82126161 80 00", "trailing bytes after the last CBOR item"),
     ] {
         assert_eq!(read_condition(&bytes(hex), Kind::Condition), Err(WireError::Unexpected(reason)), "{hex}");
     }
-    let refusal = read_condition(&bytes("8301 8300 82126161 82126161 80"), Kind::Filter).expect_err("a = a");
+    let refusal = read_condition(&bytes("8301 8300 82126161 82126161 80"), Kind::Filter)
+        .expect_err("comparing a path with itself should be rejected");
     assert!(
         refusal.to_string().starts_with("Invalid FilterExpression: The first operand must be distinct"),
         "{refusal}"
     );
-    let refusal = read_update(&bytes("8301 82 8216 82126161 8216 82126161 80")).expect_err("twice the same");
+    let refusal = read_update(&bytes("8301 82 8216 82126161 8216 82126161 80"))
+        .expect_err("removing the same path twice should be rejected");
     assert!(refusal.to_string().contains("Two document paths overlap"), "{refusal}");
     for (hex, refusal) in [
         ("d90cf980", ValueError::EmptyStringSet),
@@ -191,7 +195,9 @@ fn trees_that_no_text_becomes_are_refused() {
 
 fn numbers() -> impl Strategy<Value = Number> {
     ("-?[0-9]{1,38}", -120_i32..80)
-        .prop_filter_map("within the limits", |(digits, exponent)| Number::parse(&format!("{digits}E{exponent}")).ok())
+        .prop_filter_map("the number must be within DynamoDB's limits", |(digits, exponent)| {
+            Number::parse(&format!("{digits}E{exponent}")).ok()
+        })
 }
 
 fn values() -> impl Strategy<Value = Value> {
@@ -214,20 +220,20 @@ fn values() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn values_are_read_as_they_were_written(value in values()) {
-        let out = written(&value);
+    fn values_round_trip_through_the_encoding(value in values()) {
+        let out = encode(&value);
         prop_assert_eq!(read_value(&out), Ok((value, &[][..])));
     }
 
     #[test]
-    fn sort_keys_have_the_order_of_their_numbers(one in numbers(), other in numbers()) {
+    fn encoded_sort_keys_preserve_numeric_order(one in numbers(), other in numbers()) {
         let key = |number: Number| sort_key(&number.to_string());
         prop_assert_eq!(key(one).cmp(&key(other)), one.cmp(&other));
         prop_assert_eq!(read_key(&key(one), NUMBERS).map(|key| key.range), Ok(Some(KeyPart::Number(one))));
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = read_value(&bytes);
         let _ = read_key(&bytes, NUMBERS);
         let _ = read_condition(&bytes, Kind::Condition);

@@ -1,4 +1,4 @@
-//! Attribute values.
+//! Encodes and decodes DynamoDB attribute values as CBOR.
 
 use crate::{
     cbor::{Head, Reader, WireError, write_bytes, write_head, write_text},
@@ -10,24 +10,24 @@ use stator_item::{
     value::{NESTING_LEVELS_MAX, check_name},
 };
 
-/// Tags of sets, each on an array.
+/// The CBOR tag of a string set. Like the other set tags, it precedes an array of the members.
 const STRING_SET: u64 = 3321;
 const NUMBER_SET: u64 = 3322;
 const BINARY_SET: u64 = 3323;
 
-/// Reads one value from the beginning of these bytes. Returns it with what is behind it.
+/// Decodes one attribute value from the start of `bytes` and returns it with the remaining bytes.
 pub fn read_value(bytes: &[u8]) -> Result<(Value, &[u8]), WireError> {
     let mut reader = Reader::new(bytes);
     let value = read_nested(&mut reader, NESTING_LEVELS_MAX, std::convert::identity)?;
     Ok((value, reader.rest()))
 }
 
-/// Reads a value of a request. A list, map or set is a [`Value::Encoded`].
+/// Decodes an attribute value of a request. Lists, maps and sets are returned as [`Value::Encoded`].
 pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Value, WireError> {
     read_nested(reader, NESTING_LEVELS_MAX, Value::into_encoded)
 }
 
-/// `levels`: the most levels that are left. `finish` is applied to every value, innermost first.
+/// Decodes a value that is nested at most `levels` deep. Applies `finish` to every decoded value, innermost first.
 fn read_nested(reader: &mut Reader<'_>, levels: usize, finish: fn(Value) -> Value) -> Result<Value, WireError> {
     let levels = levels.checked_sub(1).ok_or(ValueError::NestedTooDeep)?;
     let value = match reader.head()? {
@@ -37,7 +37,7 @@ fn read_nested(reader: &mut Reader<'_>, levels: usize, finish: fn(Value) -> Valu
         Head::True => Value::Bool(true),
         Head::Null => Value::Null,
         Head::Array(Some(length)) => {
-            // A length is believed only as far as elements come.
+            // The declared length is untrusted, so do not preallocate: grow the list as elements are decoded.
             let mut list = Vec::new();
             for _ in 0..length {
                 list.push(read_nested(reader, levels, finish)?);
@@ -58,7 +58,7 @@ fn read_nested(reader: &mut Reader<'_>, levels: usize, finish: fn(Value) -> Valu
             Value::Number(read_number(number, reader)?)
         }
         Head::Array(None) | Head::Map(None) | Head::Break => {
-            return Err(WireError::Unexpected("a value without a length"));
+            return Err(WireError::Unexpected("expected a value of definite length"));
         }
     };
     Ok(finish(value))
@@ -68,7 +68,7 @@ fn read_set(tag: u64, reader: &mut Reader<'_>) -> Result<Value, WireError> {
     let length = reader.array()?;
     let mut members = Vec::new();
     for _ in 0..length {
-        // No set has sets, lists or maps.
+        // Set members are scalars, so allow only one nesting level.
         members.push(read_nested(reader, 1, std::convert::identity)?);
     }
     let set = match (tag, Value::set_of(members.clone())) {
@@ -78,7 +78,7 @@ fn read_set(tag: u64, reader: &mut Reader<'_>) -> Result<Value, WireError> {
         (STRING_SET, Some(set @ Value::StringSet(_)))
         | (NUMBER_SET, Some(set @ Value::NumberSet(_)))
         | (BINARY_SET, Some(set @ Value::BinarySet(_))) => set,
-        _ => return Err(WireError::Unexpected("a set of other types")),
+        _ => return Err(WireError::Unexpected("a set has members of the wrong type")),
     };
     let duplicates = match &set {
         Value::StringSet(set) if set.len() < members.len() => {
@@ -95,18 +95,18 @@ fn read_set(tag: u64, reader: &mut Reader<'_>) -> Result<Value, WireError> {
     Err(duplicates.into())
 }
 
-/// Reads a map from names to values: the place in an index where a page is to begin. It has no length.
+/// Decodes the start key of an index page, which is an indefinite-length map from attribute names to values.
 pub fn read_attributes(bytes: &[u8]) -> Result<Item, WireError> {
     let mut reader = Reader::new(bytes);
     if reader.head()? != Head::Map(None) {
-        return Err(WireError::Unexpected("a map with a length"));
+        return Err(WireError::Unexpected("expected a map of indefinite length"));
     }
     let mut attributes = Item::new();
     loop {
         let name = match reader.head()? {
             Head::Text(length) => reader.utf8(length)?,
             Head::Break => break,
-            _ => return Err(WireError::Unexpected("a name that is no text")),
+            _ => return Err(WireError::Unexpected("an attribute name is not a text string")),
         };
         check_name(name).map_err(ValueError::from)?;
         attributes.insert(name.to_owned(), read(&mut reader)?);
@@ -115,7 +115,7 @@ pub fn read_attributes(bytes: &[u8]) -> Result<Item, WireError> {
     Ok(attributes)
 }
 
-/// Writes what [`read_attributes`] reads.
+/// Encodes attributes as an indefinite-length map. The inverse of [`read_attributes`].
 pub fn write_attributes(attributes: &[(&str, Value)]) -> Vec<u8> {
     let mut out = Vec::new();
     write_head(Head::Map(None), &mut out);
@@ -127,7 +127,7 @@ pub fn write_attributes(attributes: &[(&str, Value)]) -> Vec<u8> {
     out
 }
 
-/// Writes one value.
+/// Appends the CBOR encoding of an attribute value to `out`.
 pub fn write_value(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::String(text) => write_text(text, out),

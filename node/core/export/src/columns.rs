@@ -1,4 +1,5 @@
-//! Items have no schema and Parquet has one: it is found by looking at all items first, so that all files of an export have the same.
+//! Infers a Parquet schema from schemaless items. All items are scanned first, so that all files of an export have the
+//! same schema.
 
 use crate::{FileError, ItemChange, ion::write_all};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -6,7 +7,8 @@ use stator_catalog::KeySchema;
 use stator_item::{Item, KeyType, Number, Value, json::write_string, number::DIGITS_MAX, row::decode_item};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Most attributes with a column of their own, and the longest name of one. All others share the column [`OTHER`].
+/// The maximum number of attributes that get their own column. Further attributes, and those whose names exceed
+/// `NAME_BYTES_MAX`, share the column [`OTHER`].
 const COLUMNS_MAX: usize = 1_000;
 const NAME_BYTES_MAX: usize = 255;
 const OTHER: &str = "_other";
@@ -14,17 +16,23 @@ const OTHER: &str = "_other";
 /// The narrowest type that holds all values of an attribute exactly. NULL counts as absent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ColumnType {
-    /// Only NULL was seen.
+    /// The attribute was NULL wherever it occurred.
     Unknown,
+    /// All values are booleans.
     Bool,
+    /// All values are strings.
     String,
+    /// All values are binary.
     Binary,
-    /// With at most so many digits before and behind the point; 38 together.
+    /// All values are numbers that fit one decimal type of at most 38 digits.
     Number {
-        whole: u32,
+        /// The maximum number of digits before the decimal point.
+        integer_digits: u32,
+        /// The maximum number of digits after the decimal point.
         scale: u32,
     },
-    /// Lists, maps, sets, numbers too far apart, and values of several types.
+    /// Values are written as JSON. Used for lists, maps, sets, mixed types, and numbers that do not fit one decimal
+    /// type.
     Json,
 }
 
@@ -43,66 +51,76 @@ impl ColumnType {
         }
     }
 
-    fn number(whole: u32, scale: u32) -> ColumnType {
-        if whole + scale <= DIGITS_MAX { ColumnType::Number { whole, scale } } else { ColumnType::Json }
+    fn number(integer_digits: u32, scale: u32) -> ColumnType {
+        if integer_digits + scale <= DIGITS_MAX {
+            ColumnType::Number { integer_digits, scale }
+        } else {
+            ColumnType::Json
+        }
     }
 
     fn join(self, other: ColumnType) -> ColumnType {
         match (self, other) {
             (ColumnType::Unknown, known) | (known, ColumnType::Unknown) => known,
-            (ColumnType::Number { whole, scale }, ColumnType::Number { whole: other_whole, scale: other_scale }) => {
-                ColumnType::number(whole.max(other_whole), scale.max(other_scale))
-            }
+            (
+                ColumnType::Number { integer_digits, scale },
+                ColumnType::Number { integer_digits: other_integer_digits, scale: other_scale },
+            ) => ColumnType::number(integer_digits.max(other_integer_digits), scale.max(other_scale)),
             _ if self == other => self,
             _ => ColumnType::Json,
         }
     }
 }
 
+/// A column of a Parquet export.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Column {
-    /// Unlike all others also if case is ignored, as DuckDB and Spark ignore it.
+    /// The column's name. It is unique even if case is ignored, because DuckDB and Spark ignore case.
     pub name: String,
-    /// `None`: a map of all attributes without a column.
+    /// The attribute that the column holds. `None` for the column with a map of all remaining attributes.
     pub attribute: Option<String>,
+    /// The type that holds all of the column's values.
     pub column_type: ColumnType,
 }
 
-/// What was seen of a table's attributes.
-pub struct Survey {
+/// Collects the names and types of a table's attributes, to derive the Parquet columns from them.
+pub struct SchemaInference {
     key_names: Vec<String>,
     types: BTreeMap<String, ColumnType>,
     has_others: bool,
 }
 
-impl Survey {
-    pub fn new(key: &KeySchema) -> Survey {
+impl SchemaInference {
+    /// Starts with only the table's key attributes.
+    pub fn new(key: &KeySchema) -> SchemaInference {
         let parts = || std::iter::once(&key.hash).chain(&key.range);
         let of = |key_type| match key_type {
             KeyType::String => ColumnType::String,
             KeyType::Number => ColumnType::number(0, 0),
             KeyType::Binary => ColumnType::Binary,
         };
-        Survey {
+        SchemaInference {
             key_names: parts().map(|part| part.name.clone()).collect(),
             types: parts().map(|part| (part.name.clone(), of(part.key_type))).collect(),
             has_others: false,
         }
     }
 
-    pub fn see(&mut self, entry: &ItemChange) -> Result<(), FileError> {
+    /// Records the attribute names and types of one exported item (the entry's new image).
+    pub fn observe(&mut self, entry: &ItemChange) -> Result<(), FileError> {
         for (name, value) in entry.new.as_deref().map(decode_item).transpose()?.unwrap_or_default() {
-            let has_room = self.types.len() < COLUMNS_MAX && name.len() <= NAME_BYTES_MAX;
+            let can_add_column = self.types.len() < COLUMNS_MAX && name.len() <= NAME_BYTES_MAX;
             match self.types.get_mut(&name) {
                 Some(seen) => *seen = seen.join(ColumnType::of(&value)),
-                None if has_room => drop(self.types.insert(name, ColumnType::of(&value))),
+                None if can_add_column => drop(self.types.insert(name, ColumnType::of(&value))),
                 None => self.has_others = true,
             }
         }
         Ok(())
     }
 
-    /// The key first, then by name. A name that is taken gets underscores behind it.
+    /// Returns the columns: key attributes first, then the others by name. Underscores are appended to a name that is
+    /// already in use.
     pub fn columns(mut self) -> Vec<Column> {
         let keys: Vec<_> = self.key_names.iter().filter_map(|name| self.types.remove_entry(name)).collect();
         let named = keys.into_iter().chain(self.types).map(|(name, column_type)| (Some(name), column_type));
@@ -118,7 +136,7 @@ impl Survey {
     }
 }
 
-/// The number as a whole one, with its point moved `scale` digits to the right. `None`: it does not fit.
+/// Returns `number` times 10^`scale` as an integer, or `None` if the result has a fraction or overflows.
 pub fn scaled(number: &Number, scale: u32) -> Option<i128> {
     let (is_negative, coefficient, exponent) = number.parts();
     let factor = 10_i128.checked_pow(scale.checked_add_signed(exponent)?)?;
@@ -126,7 +144,8 @@ pub fn scaled(number: &Number, scale: u32) -> Option<i128> {
     Some(if is_negative { -magnitude } else { magnitude })
 }
 
-/// JSON without DynamoDB's types, which is what SQL's functions take: sets are arrays, binaries base64, and numbers have all their digits.
+/// Writes a value as JSON without DynamoDB's type descriptors, as SQL's JSON functions expect. Sets become arrays,
+/// binary values become base64, and numbers keep all their digits.
 pub fn write_plain_json(value: &Value, out: &mut Vec<u8>) {
     let binary = |bytes: &[u8], out: &mut Vec<u8>| write_string(&STANDARD.encode(bytes), out);
     match value {
@@ -159,13 +178,13 @@ mod tests {
     use serde_json::json;
 
     fn columns(items: &[serde_json::Value]) -> Vec<(String, ColumnType)> {
-        let mut survey = Survey::new(&export(Default::default()).key);
-        items.iter().for_each(|json| survey.see(&entry(None, Some(&item(json)))).unwrap());
-        survey.columns().into_iter().map(|column| (column.name, column.column_type)).collect()
+        let mut inference = SchemaInference::new(&export(Default::default()).key);
+        items.iter().for_each(|json| inference.observe(&entry(None, Some(&item(json)))).unwrap());
+        inference.columns().into_iter().map(|column| (column.name, column.column_type)).collect()
     }
 
     #[test]
-    fn a_column_holds_all_values_of_its_attribute() {
+    fn inferred_column_type_fits_all_values_of_its_attribute() {
         let found = columns(&[
             json!({"far": {"N": "1e30"}, "mixed": {"S": "a"}, "price": {"N": "-1200"}, "Size": {"BOOL": true}}),
             json!({"far": {"N": "1e-9"}, "mixed": {"N": "1"}, "price": {"N": "0.005"}, "Size": {"NULL": true}, "size": {"B": ""}}),
@@ -175,7 +194,7 @@ mod tests {
             ("Size", ColumnType::Bool),
             ("far", ColumnType::Json),
             ("mixed", ColumnType::Json),
-            ("price", ColumnType::Number { whole: 4, scale: 3 }),
+            ("price", ColumnType::Number { integer_digits: 4, scale: 3 }),
             ("size_", ColumnType::Binary),
         ];
         assert_eq!(found, expected.map(|(name, column_type)| (name.to_owned(), column_type)));
@@ -184,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_beyond_the_limit_share_a_column() {
+    fn attributes_beyond_the_parquet_column_limit_share_one_catch_all_column() {
         let items: Vec<_> = (0..COLUMNS_MAX).map(|number| json!({format!("a{number}"): {"S": ""}})).collect();
         let found = columns(&items);
         assert_eq!((found.len(), found.last()), (COLUMNS_MAX + 1, Some(&(OTHER.to_owned(), ColumnType::Json))));

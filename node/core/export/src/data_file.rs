@@ -1,4 +1,4 @@
-//! A stretch of a partition becomes a data file.
+//! Encodes a range of a partition's items as one data file of an export.
 
 use crate::{FileError, ItemChange};
 use bytes::Bytes;
@@ -6,15 +6,17 @@ use md5::{Digest, Md5};
 use stator_catalog::export::{DataFile, ExportFormat};
 use stator_item::size::item_size_encoded;
 
-/// The format of a data file.
+/// Encodes exported items, or item changes in an incremental export, in the format of a data file.
 pub trait Encoder: Send {
-    /// `false`: the entry is not to be exported.
+    /// Writes one entry. Returns `false` if the entry is left out of the export.
     fn write(&mut self, entry: &ItemChange) -> Result<bool, FileError>;
 
+    /// Completes the file and returns its content.
     fn finish(self: Box<Self>) -> Result<Vec<u8>, FileError>;
 }
 
-/// Takes entries until it has read its share of bytes, however few of them pass the filter.
+/// Builds one data file. The file is full after a fixed amount of input, no matter how few items pass the export's
+/// filter.
 pub struct FileWriter {
     encoder: Box<dyn Encoder>,
     bytes_left: usize,
@@ -23,24 +25,26 @@ pub struct FileWriter {
     last_key: Option<Bytes>,
 }
 
-/// A stretch that is encoded.
-pub struct Stretch {
+/// A finished data file, with the progress that the export made by writing it.
+pub struct EncodedFile {
+    /// The content to upload.
     pub body: Bytes,
+    /// The file's item count, size and MD5, for the manifest.
     pub file: DataFile,
-    /// Of all images that were read, as DynamoDB counts.
+    /// The total size in bytes of all item images that were read, by DynamoDB's item size rules.
     pub read_bytes: u64,
-    /// `None`: it had no entries.
+    /// The key of the last entry that was read, or `None` if there were no entries.
     pub last_key: Option<Bytes>,
 }
 
 impl FileWriter {
-    /// `stretch_bytes`: of keys and encoded items.
-    pub fn new(encoder: Box<dyn Encoder>, stretch_bytes: usize) -> FileWriter {
-        FileWriter { encoder, bytes_left: stretch_bytes.max(1), items: 0, read_bytes: 0, last_key: None }
+    /// Creates a writer that is full after `input_bytes_max` bytes of keys and encoded items.
+    pub fn new(encoder: Box<dyn Encoder>, input_bytes_max: usize) -> FileWriter {
+        FileWriter { encoder, bytes_left: input_bytes_max.max(1), items: 0, read_bytes: 0, last_key: None }
     }
 
-    /// Takes entries from the front, until it is full or there are no more.
-    pub fn take(&mut self, entries: &mut impl Iterator<Item = ItemChange>) -> Result<(), FileError> {
+    /// Consumes and encodes entries until the file is full or the iterator ends.
+    pub fn write_entries(&mut self, entries: &mut impl Iterator<Item = ItemChange>) -> Result<(), FileError> {
         while self.bytes_left > 0
             && let Some(entry) = entries.next()
         {
@@ -55,21 +59,24 @@ impl FileWriter {
         Ok(())
     }
 
-    pub fn finish(self) -> Result<Stretch, FileError> {
+    /// Completes the data file.
+    pub fn finish(self) -> Result<EncodedFile, FileError> {
         let body = Bytes::from(self.encoder.finish()?);
         let file = DataFile { items: self.items, bytes: body.len() as u64, md5: md5(&body) };
-        Ok(Stretch { body, file, read_bytes: self.read_bytes, last_key: self.last_key })
+        Ok(EncodedFile { body, file, read_bytes: self.read_bytes, last_key: self.last_key })
     }
 }
 
+/// Returns the MD5 digest of `bytes`.
 pub fn md5(bytes: &[u8]) -> [u8; 16] {
     Md5::digest(bytes).into()
 }
 
-/// Whether a data file that an earlier attempt has stored holds what ours does. Another processor or release may compress otherwise.
+/// Returns whether a data file stored by an earlier attempt has the same items as `ours`. The bytes may differ, because
+/// another CPU or release may compress differently.
 pub fn has_same_items(format: ExportFormat, stored: &[u8], ours: &[u8]) -> bool {
     match format {
-        // Gzip ends with the CRC-32 and the length of what is in it, and its decoder checks both.
+        // A gzip stream ends with the CRC-32 and the length of the uncompressed data, and the decoder verifies both.
         ExportFormat::Json | ExportFormat::Ion => {
             stored.last_chunk::<8>() == ours.last_chunk::<8>()
                 && std::io::copy(&mut flate2::read::GzDecoder::new(stored), &mut std::io::sink()).is_ok()

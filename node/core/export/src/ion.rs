@@ -1,4 +1,5 @@
-//! Items as Ion text. Names are always in quotes, as `null`, `a.b` or `$10` would mean something else without; JSON's escapes are Ion's too.
+//! Writes items as Ion text. Names are always quoted, because unquoted `null`, `a.b` or `$10` would mean something
+//! else. JSON's string escapes are also valid in Ion.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_item::{Item, Number, Value, json::write_string};
@@ -11,11 +12,12 @@ pub(crate) fn write_item(item: &Item, out: &mut Vec<u8>) {
     });
 }
 
-/// In single quotes. Ion also allows double ones, but then amazon.ion 0.15 takes `"$4"` for the number of a symbol.
+/// Writes a field name in single quotes. Ion also allows double quotes, but amazon.ion 0.15 then misreads `"$4"` as a
+/// symbol ID.
 fn write_symbol(name: &str, out: &mut Vec<u8>) {
     out.push(b'\'');
-    for (place, part) in name.split('\'').enumerate() {
-        if place > 0 {
+    for (index, part) in name.split('\'').enumerate() {
+        if index > 0 {
             out.extend_from_slice(b"\\'");
         }
         let start = out.len();
@@ -26,7 +28,8 @@ fn write_symbol(name: &str, out: &mut Vec<u8>) {
     out.push(b'\'');
 }
 
-/// Recurses as deep as the decoder of items has.
+/// Writes a value as Ion text. The recursion is bounded, because the item decoder has already recursed to the same
+/// depth.
 fn write_value(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::String(text) => write_string(text, out),
@@ -51,8 +54,8 @@ pub(crate) fn write_all<T>(
     write: impl Fn(T, &mut Vec<u8>),
 ) {
     out.extend_from_slice(open.as_bytes());
-    for (place, element) in elements.into_iter().enumerate() {
-        if place > 0 {
+    for (index, element) in elements.into_iter().enumerate() {
+        if index > 0 {
             out.push(b',');
         }
         write(element, out);
@@ -60,7 +63,8 @@ pub(crate) fn write_all<T>(
     out.push(close);
 }
 
-/// `1.`, `2.5`, `6d2`: never `1`, which is an integer, and no type of DynamoDB's.
+/// Writes a number as an Ion decimal, such as `1.`, `2.5` or `6d2`. A plain `1` would be an Ion integer, which DynamoDB
+/// does not use.
 fn write_decimal(number: &Number, out: &mut Vec<u8>) {
     match number.parts() {
         (is_negative, coefficient, exponent @ 1..) => {

@@ -1,9 +1,9 @@
-//! The files of an export, as DynamoDB writes them: data files, their keys, and the manifests.
+//! The files of a table export, as DynamoDB writes them: data files, their object keys, and the manifests.
 //!
-//! Guarantee: where a data file ends, and what it holds, follows from the export and the entries alone, not from the batches in which these
-//! come. So whoever does a step again writes the same items under the same key.
+//! The boundaries and content of a data file depend only on the export and its items, not on how the items are batched.
+//! Retrying a part of an export therefore writes the same items under the same object key.
 //!
-//! Knows no archive, no bucket and no clock.
+//! This crate does not access the backup archive, a bucket or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -18,21 +18,25 @@ pub mod parquet;
 #[cfg(test)]
 mod tests;
 
-pub use data_file::{Encoder, FileWriter, Stretch, has_same_items, md5};
-pub use lines::Lines;
-/// An *entry*: all that has happened to an item in the period of an incremental export; or, as `new` alone, an item of a full one.
+pub use data_file::{EncodedFile, Encoder, FileWriter, has_same_items, md5};
+pub use lines::LinesEncoder;
+/// An *entry* of an export. In an incremental export, it is the net change of an item during the export period. In a
+/// full export, only `new` is set, and holds the item.
 pub use stator_partition::archive::ItemChange;
 
 use stator_expression::ExpressionError;
 use stator_item::RowError;
 
-/// Why a file cannot be made. Another attempt would end alike.
+/// An error in building a data file. It is permanent, so a retry will not help.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum FileError {
+    /// A stored item cannot be decoded.
     #[error("an item cannot be read: {0}")]
     Item(#[from] RowError),
-    #[error("the filter cannot be read: {0}")]
+    /// An expression of the export's filter cannot be parsed.
+    #[error("the export's filter cannot be parsed: {0}")]
     Filter(#[from] ExpressionError),
+    /// Compression or Parquet encoding failed.
     #[error("a data file cannot be encoded: {0}")]
     Encoding(String),
 }

@@ -1,5 +1,6 @@
-//! The keys of an export's objects, and its manifests. Where AWS's guide and real exports differ, these follow the real ones: checksums are
-//! in `.md5` files, keys include the prefix, times have milliseconds, and the summary has all of its fields.
+//! The object keys and manifests of an export. Where AWS's guide differs from real exports, this module follows the
+//! real exports: checksums are in `.md5` files, keys include the prefix, times have milliseconds, and the summary has
+//! all of its fields.
 
 use crate::md5;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -9,12 +10,13 @@ use stator_catalog::export::{DataFile, Export, ExportFormat};
 
 const FILES: &str = "manifest-files.json";
 
-/// Of an empty object that is written first, and proves that the bucket takes objects.
+/// Returns the key of the empty `_started` object, which is written first to verify that the bucket is writable.
 pub fn started_key(export: &Export) -> String {
     export.object_key("_started")
 }
 
-/// What the keys of this export's data files begin with, and those of no other. Incremental exports share a folder.
+/// Returns the key prefix of this export's data files. It is unique to the export, although incremental exports share a
+/// folder.
 pub fn data_prefix(export: &Export) -> String {
     let folder = match export.request.incremental {
         None => export.object_key("data/"),
@@ -23,7 +25,8 @@ pub fn data_prefix(export: &Export) -> String {
     folder + &base32(u128::from_be_bytes(md5(export.id.to_string().as_bytes())), 21)
 }
 
-/// The key of the data file that has so many before it. Its name has 26 characters of `a-z2-7`, as DynamoDB's have.
+/// Returns the key of the data file with this zero-based number. As in DynamoDB, the name has 26 characters of
+/// `a-z2-7`.
 pub fn data_key(export: &Export, number: usize) -> String {
     let extension = match export.request.format {
         ExportFormat::Json => "json.gz",
@@ -33,10 +36,11 @@ pub fn data_key(export: &Export, number: usize) -> String {
     format!("{}{}.{extension}", data_prefix(export), base32(number as u128, 5))
 }
 
-/// The lowest digits of a number. They are in the order of their bytes, so a listing shows files in the order of their numbers.
+/// Returns the lowest `digits` base-32 digits of `number`. The alphabet is in byte order, so a listing returns files in
+/// numerical order.
 fn base32(number: u128, digits: usize) -> String {
     const DIGITS: &[u8; 32] = b"234567abcdefghijklmnopqrstuvwxyz";
-    (0..digits).rev().map(|place| char::from(DIGITS[(number >> (5 * place)) as usize % 32])).collect()
+    (0..digits).rev().map(|position| char::from(DIGITS[(number >> (5 * position)) as usize % 32])).collect()
 }
 
 #[derive(Serialize)]
@@ -76,7 +80,8 @@ struct Summary<'a> {
     export_type: &'static str,
 }
 
-/// Keys and bodies of the manifests and their checksums, in the order in which they are written. `etags`: one for each data file.
+/// Returns the keys and contents of the manifests and their checksum files, in the order in which to write them.
+/// `etags` has one entry per data file.
 pub fn manifests(export: &Export, etags: &[String], owner: &Owner, ended_ms: u64) -> [(String, Vec<u8>); 4] {
     debug_assert_eq!(etags.len(), export.files.len());
     let mut files = Vec::new();
@@ -96,7 +101,7 @@ pub fn manifests(export: &Export, etags: &[String], owner: &Owner, ended_ms: u64
 }
 
 fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("texts and numbers are JSON")
+    serde_json::to_vec(value).expect("strings and numbers always serialize to JSON")
 }
 
 fn summary<'a>(export: &'a Export, owner: &Owner, ended_ms: u64) -> Summary<'a> {

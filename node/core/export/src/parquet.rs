@@ -1,4 +1,4 @@
-//! Data files of Parquet: a row for each item, compressed by Snappy.
+//! Encodes data files in Parquet: one row per item, compressed with Snappy.
 
 use crate::{
     Encoder, FileError, ItemChange,
@@ -15,14 +15,15 @@ use parquet::{
 use stator_item::{Item, Value, number::DIGITS_MAX, row::decode_item};
 use std::sync::Arc;
 
-/// A row group is decoded in memory until it has so many items, or bytes of encoded items.
+/// The maximum number of items in a row group. A group is buffered in memory until it reaches this count, or
+/// `GROUP_BYTES_MAX` bytes of encoded items.
 const GROUP_ITEMS_MAX: usize = 1 << 16;
 const GROUP_BYTES_MAX: usize = 8 << 20;
-/// Every whole number of so many digits fits 64 bits.
+/// Every integer with at most this many digits fits in an `i64`.
 const INT64_DIGITS: u32 = 18;
 
-/// One data file in the making.
-pub struct Parquet {
+/// Encodes one data file in Parquet.
+pub struct ParquetEncoder {
     columns: Vec<Column>,
     file: SerializedFileWriter<Vec<u8>>,
     group: Vec<Item>,
@@ -35,13 +36,14 @@ impl From<ParquetError> for FileError {
     }
 }
 
-impl Parquet {
-    pub fn new(columns: &[Column]) -> Result<Parquet, FileError> {
+impl ParquetEncoder {
+    /// Starts a data file with these columns.
+    pub fn new(columns: &[Column]) -> Result<ParquetEncoder, FileError> {
         let fields = columns.iter().map(|column| field(column).map(Arc::new)).collect::<Result<_, _>>()?;
         let schema = Type::group_type_builder("item").with_fields(fields).build()?;
         let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
         let file = SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties))?;
-        Ok(Parquet { columns: columns.to_vec(), file, group: Vec::new(), group_bytes: 0 })
+        Ok(ParquetEncoder { columns: columns.to_vec(), file, group: Vec::new(), group_bytes: 0 })
     }
 
     fn write_group(&mut self) -> Result<(), FileError> {
@@ -54,11 +56,11 @@ impl Parquet {
         for column in &self.columns {
             let take = |item: &mut Item| match &column.attribute {
                 Some(name) => item.remove(name).filter(|value| *value != Value::Null),
-                // It is the last column.
+                // The catch-all column comes last, so the item now holds only the attributes that have no column.
                 None => (!item.is_empty()).then(|| Value::Map(std::mem::take(item))),
             };
             let cells: Vec<Option<Value>> = items.iter_mut().map(take).collect();
-            let mut writer = group.next_column()?.ok_or_else(|| unfit(column))?;
+            let mut writer = group.next_column()?.ok_or_else(|| type_mismatch(column))?;
             write_column(column, &cells, writer.untyped())?;
             writer.close()?;
         }
@@ -67,7 +69,7 @@ impl Parquet {
     }
 }
 
-impl Encoder for Parquet {
+impl Encoder for ParquetEncoder {
     fn write(&mut self, entry: &ItemChange) -> Result<bool, FileError> {
         let Some(item) = &entry.new else { return Ok(false) };
         self.group.push(decode_item(item)?);
@@ -92,7 +94,7 @@ fn field(column: &Column) -> Result<Type, ParquetError> {
         ColumnType::Binary => of(Physical::BYTE_ARRAY),
         ColumnType::String | ColumnType::Unknown => text(LogicalType::String),
         ColumnType::Json => text(LogicalType::Json),
-        ColumnType::Number { whole: 0..=INT64_DIGITS, scale: 0 } => of(Physical::INT64),
+        ColumnType::Number { integer_digits: 0..=INT64_DIGITS, scale: 0 } => of(Physical::INT64),
         ColumnType::Number { scale, .. } => of(Physical::FIXED_LEN_BYTE_ARRAY)
             .with_length(size_of::<i128>() as i32)
             .with_logical_type(Some(LogicalType::decimal(scale as i32, DIGITS_MAX as i32)))
@@ -102,13 +104,13 @@ fn field(column: &Column) -> Result<Type, ParquetError> {
     builder.build()
 }
 
-fn unfit(column: &Column) -> FileError {
+fn type_mismatch(column: &Column) -> FileError {
     FileError::Encoding(format!("a value does not fit the column {}", column.name))
 }
 
 fn write_column(column: &Column, cells: &[Option<Value>], writer: &mut ColumnWriter<'_>) -> Result<(), FileError> {
     fn all<T>(column: &Column, cells: &[Option<Value>], of: impl Fn(&Value) -> Option<T>) -> Result<Vec<T>, FileError> {
-        cells.iter().flatten().map(of).collect::<Option<_>>().ok_or_else(|| unfit(column))
+        cells.iter().flatten().map(of).collect::<Option<_>>().ok_or_else(|| type_mismatch(column))
     }
     let number = |value: &Value| match (value, column.column_type) {
         (Value::Number(number), ColumnType::Number { scale, .. }) => scaled(number, scale),
@@ -139,7 +141,7 @@ fn write_column(column: &Column, cells: &[Option<Value>], writer: &mut ColumnWri
             writer.write_batch(&all(column, cells, decimal)?, levels, None)
         }
         ColumnWriter::ByteArrayColumnWriter(writer) => writer.write_batch(&all(column, cells, bytes)?, levels, None),
-        _ => return Err(unfit(column)),
+        _ => return Err(type_mismatch(column)),
     }?;
     Ok(())
 }

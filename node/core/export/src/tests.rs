@@ -34,7 +34,7 @@ pub(crate) fn entry(old: Option<&Item>, new: Option<&Item>) -> ItemChange {
 }
 
 fn writer(request: ExportRequest, bytes: usize) -> FileWriter {
-    FileWriter::new(Box::new(Lines::new(&export(request)).unwrap()), bytes)
+    FileWriter::new(Box::new(LinesEncoder::new(&export(request)).unwrap()), bytes)
 }
 
 fn unzip(body: &[u8]) -> String {
@@ -45,10 +45,10 @@ fn unzip(body: &[u8]) -> String {
 
 fn lines(request: ExportRequest, entries: impl IntoIterator<Item = ItemChange>) -> Vec<String> {
     let mut writer = writer(request, usize::MAX);
-    writer.take(&mut entries.into_iter()).unwrap();
-    let stretch = writer.finish().unwrap();
-    let lines: Vec<String> = unzip(&stretch.body).split_terminator('\n').map(str::to_owned).collect();
-    assert_eq!(lines.len() as u64, stretch.file.items);
+    writer.write_entries(&mut entries.into_iter()).unwrap();
+    let encoded = writer.finish().unwrap();
+    let lines: Vec<String> = unzip(&encoded.body).split_terminator('\n').map(str::to_owned).collect();
+    assert_eq!(lines.len() as u64, encoded.file.items);
     lines
 }
 
@@ -61,7 +61,7 @@ fn version(number: u8) -> Item {
 }
 
 #[test]
-fn ion_has_decimals_quoted_names_and_annotated_sets() {
+fn ion_export_writes_decimals_quoted_names_and_annotated_sets() {
     let all = item(&json!({
         "null": {"L": [{"NULL": true}, {"BOOL": false}, {"M": {"a'\"b": {"S": "\"\n\u{2028}\u{e9}\u{20ac}"}}}]},
         "b": {"B": "AP4="}, "bs": {"BS": [""]}, "ss": {"SS": ["x"]}, "ns": {"NS": ["-600", "0", "0.05", "1", "1e125"]},
@@ -75,7 +75,7 @@ fn ion_has_decimals_quoted_names_and_annotated_sets() {
 }
 
 #[test]
-fn a_change_has_the_images_that_it_has_and_its_view_shows() {
+fn incremental_export_writes_only_the_item_images_selected_by_its_view_type() {
     let (one, two) = (version(1), version(2));
     let pairs =
         [(None, Some(&one)), (Some(&one), Some(&two)), (Some(&two), None), (Some(&one), Some(&one)), (None, None)];
@@ -105,7 +105,7 @@ fn a_change_has_the_images_that_it_has_and_its_view_shows() {
 }
 
 #[test]
-fn a_filter_sees_the_whole_item_and_either_image() {
+fn export_filter_is_evaluated_before_projection_and_may_match_the_old_or_new_image() {
     let filter = Some(ExportFilter {
         key_condition: Some("pk = :a".into()),
         condition: Some("#v < :three".into()),
@@ -129,15 +129,18 @@ fn a_filter_sees_the_whole_item_and_either_image() {
 }
 
 #[test]
-fn an_empty_file_is_a_gzip_of_nothing_and_a_damaged_item_is_an_error() {
+fn empty_file_is_valid_gzip_and_corrupt_item_is_an_error() {
     let empty = writer(ExportRequest::default(), 1).finish().unwrap();
     assert_eq!((empty.file.bytes, unzip(&empty.body).as_str()), (20, ""));
     let damaged = ItemChange { new: Some(vec![9, 9].into()), ..entry(None, None) };
-    assert!(matches!(writer(ExportRequest::default(), 1).take(&mut [damaged].into_iter()), Err(FileError::Item(_))));
+    assert!(matches!(
+        writer(ExportRequest::default(), 1).write_entries(&mut [damaged].into_iter()),
+        Err(FileError::Item(_))
+    ));
 }
 
 #[test]
-fn a_stored_file_is_ours_if_it_has_our_lines_however_compressed() {
+fn data_files_with_the_same_items_compare_equal_despite_different_compression_levels() {
     let zipped = |text: &str, level| {
         let mut body = Vec::new();
         flate2::read::GzEncoder::new(text.as_bytes(), flate2::Compression::new(level)).read_to_end(&mut body).unwrap();
@@ -151,7 +154,7 @@ fn a_stored_file_is_ours_if_it_has_our_lines_however_compressed() {
 }
 
 #[test]
-fn manifests_have_whole_keys_milliseconds_and_every_field() {
+fn manifests_contain_prefixed_object_keys_millisecond_times_and_all_fields() {
     let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
     let mut full = export(ExportRequest { prefix: Some("pre/".into()), ..Default::default() });
     (full.files, full.items, full.read_bytes) = (vec![DataFile { items: 8, bytes: 1, md5: md5(b"") }], 8, 99);
@@ -180,8 +183,9 @@ fn manifests_have_whole_keys_milliseconds_and_every_field() {
     let key = manifest::data_key(&incremental, 0);
     assert!(key.starts_with("AWSDynamoDB/data/") && key.ends_with(".ion.gz"), "{key}");
     let summary: Json = serde_json::from_slice(&manifest::manifests(&incremental, &[], &owner, 0)[2].1).unwrap();
-    let told = ["version", "exportFromTime", "exportToTime", "outputView"].map(|name| summary[name].as_str().unwrap());
-    assert_eq!(told, ["2023-08-01", "2026-10-24T23:03:20.000Z", "2026-10-24T23:20:00.000Z", "NEW_IMAGE"]);
+    let actual =
+        ["version", "exportFromTime", "exportToTime", "outputView"].map(|name| summary[name].as_str().unwrap());
+    assert_eq!(actual, ["2023-08-01", "2026-10-24T23:03:20.000Z", "2026-10-24T23:20:00.000Z", "NEW_IMAGE"]);
     assert_eq!((summary.get("exportTime"), summary.get("s3Prefix")), (None, Some(&Json::Null)));
 }
 
@@ -204,23 +208,23 @@ fn any_item() -> impl Strategy<Value = Item> {
 
 proptest! {
     #[test]
-    fn an_item_is_one_line_for_every_reader_and_comes_back(given in any_item()) {
+    fn exported_item_is_a_single_line_and_round_trips(original in any_item()) {
         for format in [ExportFormat::Json, ExportFormat::Ion] {
-            let found = lines(ExportRequest { format, ..Default::default() }, [entry(None, Some(&given))]);
+            let found = lines(ExportRequest { format, ..Default::default() }, [entry(None, Some(&original))]);
             let ends_line = |character: char| character < ' ' || "\u{85}\u{2028}\u{2029}".contains(character);
             prop_assert!(found.len() == 1 && !found[0].contains(ends_line));
             if format == ExportFormat::Json {
-                prop_assert_eq!(&item(&serde_json::from_str::<Json>(&found[0]).unwrap()["Item"]), &given);
+                prop_assert_eq!(&item(&serde_json::from_str::<Json>(&found[0]).unwrap()["Item"]), &original);
             }
         }
     }
 
     #[test]
-    fn a_file_does_not_depend_on_batches(items in prop::collection::vec(any_item(), 0..8), batch in 1..4_usize, bytes in 0..400_usize) {
+    fn data_file_content_is_independent_of_batch_size(items in prop::collection::vec(any_item(), 0..8), batch in 1..4_usize, bytes in 0..400_usize) {
         let entries: Vec<ItemChange> = items.iter().map(|item| entry(None, Some(item))).collect();
         let [one, other] = [batch, 8].map(|batch| {
             let mut writer = writer(ExportRequest::default(), bytes);
-            entries.chunks(batch).for_each(|batch| writer.take(&mut batch.iter().cloned()).unwrap());
+            entries.chunks(batch).for_each(|batch| writer.write_entries(&mut batch.iter().cloned()).unwrap());
             writer.finish().unwrap().file
         });
         prop_assert_eq!(one, other);
@@ -228,7 +232,7 @@ proptest! {
     }
 
     #[test]
-    fn data_files_are_listed_in_their_order(one in 0..DATA_FILES_MAX, other in 0..DATA_FILES_MAX) {
+    fn data_file_keys_sort_in_file_number_order(one in 0..DATA_FILES_MAX, other in 0..DATA_FILES_MAX) {
         let export = export(ExportRequest::default());
         prop_assert_eq!(manifest::data_key(&export, one).cmp(&manifest::data_key(&export, other)), one.cmp(&other));
     }

@@ -1,6 +1,6 @@
-//! What an UpdateItem's condition and update cost, from text to the changed item, in nanoseconds.
+//! Measures the time in nanoseconds to parse and evaluate the condition and update expressions of an UpdateItem.
 //!
-//! `cargo bench -p stator-expression`.
+//! Run with `cargo bench -p stator-expression`.
 
 use stator_expression::{Condition, Kind, Placeholders, Update};
 use stator_item::{Item, Number, Value};
@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, hint::black_box, time::Instant};
 const CONDITION: &str = "attribute_exists(pk) AND #v = :old AND size(title) < :most";
 const UPDATE: &str = "SET plays = if_not_exists(plays, :zero) + :one, #v = :new, label.#v = :new REMOVE draft";
 const RUNS: usize = 200;
-const TIMES: u32 = 2_000;
+const ITERATIONS: u32 = 2_000;
 
 fn main() {
     let number = |number| Value::Number(Number::from_u64(number));
@@ -26,16 +26,16 @@ fn main() {
         ("label".into(), Value::Map(label)),
     ]);
     let (mut parsed, mut both) = (f64::MAX, f64::MAX);
-    // The quickest of many runs: whatever else the machine does only makes it slower.
+    // Report the fastest of many runs, because other load on the machine can only slow a run down.
     for _ in 0..RUNS {
         let start = Instant::now();
-        (0..TIMES).for_each(|_| drop(black_box(plan(&names, &values))));
+        (0..ITERATIONS).for_each(|_| drop(black_box(plan(&names, &values))));
         parsed = parsed.min(nanos(start));
         let start = Instant::now();
-        for _ in 0..TIMES {
+        for _ in 0..ITERATIONS {
             let (condition, update) = plan(&names, &values);
             assert!(condition.evaluate(black_box(&item)), "the condition holds");
-            black_box(update.apply(&item).expect("the update fits the item"));
+            black_box(update.apply(&item).expect("the update applies to the item"));
         }
         both = both.min(nanos(start));
     }
@@ -44,12 +44,13 @@ fn main() {
 
 fn plan(names: &BTreeMap<String, String>, values: &BTreeMap<String, Value>) -> (Condition, Update) {
     let placeholders = Placeholders::new(names, values);
-    let condition = Condition::parse(black_box(CONDITION), Kind::Condition, &placeholders).expect("a condition");
-    let update = Update::parse(black_box(UPDATE), &placeholders).expect("an update");
-    placeholders.unused().expect("all are used");
+    let condition = Condition::parse(black_box(CONDITION), Kind::Condition, &placeholders)
+        .expect("the condition expression is valid");
+    let update = Update::parse(black_box(UPDATE), &placeholders).expect("the update expression is valid");
+    placeholders.unused().expect("all placeholders are used");
     (condition, update)
 }
 
 fn nanos(start: Instant) -> f64 {
-    start.elapsed().as_nanos() as f64 / f64::from(TIMES)
+    start.elapsed().as_nanos() as f64 / f64::from(ITERATIONS)
 }

@@ -1,4 +1,4 @@
-//! Checks of a parsed expression that need no item: types of given values, order of bounds, distance of paths.
+//! Static checks of a parsed expression: the types of literal values, the order of bounds, and overlapping paths.
 
 use crate::error::Problem;
 use crate::evaluate::order;
@@ -7,18 +7,18 @@ use crate::plan::path::{Path, Step};
 use stator_item::Value;
 use std::cmp::Ordering;
 
-/// Refuses paths of which one lies inside another, or which take one place for a list and for a map. They come with
-/// their places in the expression, for the order in which they are named.
-pub(crate) fn paths_apart<'p>(paths: impl IntoIterator<Item = (usize, &'p Path)>) -> Result<(), Problem> {
-    let mut sorted: Vec<(&Path, usize)> = paths.into_iter().map(|(place, path)| (path, place)).collect();
-    // In this order whatever lies inside a path follows it at once, and indexes stand before names: so neighbours
-    // suffice.
+/// Rejects paths that overlap (one is a prefix of another) or conflict (they treat one value as both a list and a map).
+/// Each path comes with its position in the expression, which determines the order in the error message.
+pub(crate) fn check_paths_disjoint<'p>(paths: impl IntoIterator<Item = (usize, &'p Path)>) -> Result<(), Problem> {
+    let mut sorted: Vec<(&Path, usize)> = paths.into_iter().map(|(position, path)| (path, position)).collect();
+    // Comparing adjacent paths is enough: after sorting, a path is directly followed by the paths nested in it, and
+    // list indexes come before map keys.
     sorted.sort();
-    for ((first, first_place), (second, second_place)) in sorted.iter().zip(sorted.iter().skip(1)) {
+    for ((first, first_position), (second, second_position)) in sorted.iter().zip(sorted.iter().skip(1)) {
         if first.name() != second.name() {
             continue;
         }
-        let (one, two) = if first_place < second_place { (first, second) } else { (second, first) };
+        let (one, two) = if first_position < second_position { (first, second) } else { (second, first) };
         let fork = first.steps().iter().zip(second.steps()).find(|(first, second)| first != second);
         match fork {
             None => return Err(Problem::PathsOverlap((*one).clone(), (*two).clone())),
@@ -31,7 +31,7 @@ pub(crate) fn paths_apart<'p>(paths: impl IntoIterator<Item = (usize, &'p Path)>
     Ok(())
 }
 
-/// Refuses an operand that is the same path as the first one.
+/// Rejects an operator whose first operand is a path that appears again among the other operands.
 fn operands_distinct<'o>(
     operator: &'static str,
     first: &Operand,
@@ -44,7 +44,7 @@ fn operands_distinct<'o>(
     Ok(())
 }
 
-/// Refuses a given value whose type can never be fit for the operator.
+/// Rejects a literal operand whose type the operator does not accept.
 fn operand_type(operator: &'static str, operand: &Operand, fits: impl Fn(&Value) -> bool) -> Result<(), Problem> {
     match operand {
         Operand::Value(value) if !fits(value) => {
@@ -54,15 +54,15 @@ fn operand_type(operator: &'static str, operand: &Operand, fits: impl Fn(&Value)
     }
 }
 
-/// Whether values of this type have an order: strings, numbers, binaries.
+/// Returns whether the value is of an ordered type: string, number or binary.
 pub(crate) fn is_ordered(value: &Value) -> bool {
     matches!(value, Value::String(_) | Value::Number(_) | Value::Binary(_))
 }
 
-/// Most operands in the list of IN.
+/// Maximum number of operands in an `IN` list.
 pub(crate) const IN_OPERANDS_MAX: usize = 100;
 
-/// Refuses given values that can never be fit for their test.
+/// Rejects a predicate whose operands are invalid regardless of the item.
 pub(crate) fn test(test: &Test) -> Result<(), Problem> {
     match test {
         Test::Exists(_) | Test::NotExists(_) | Test::HasType(..) => Ok(()),
@@ -85,13 +85,14 @@ pub(crate) fn test(test: &Test) -> Result<(), Problem> {
     }
 }
 
-/// As [`test`], of a search: one whole attribute, compared with given values.
+/// Checks a predicate of a vector search condition. In addition to the rules for ordinary predicates, it must compare
+/// exactly one top-level attribute with literal values.
 pub(crate) fn search_test(test: &Test) -> Result<(), Problem> {
-    let named = |operand: &Operand| operand.path().is_some();
+    let is_path = |operand: &Operand| operand.path().is_some();
     match test {
-        Test::Compare(_, first, second) if named(first) && named(second) => Err(Problem::SearchAttributesSeveral),
-        Test::Between(_, lower, upper) if named(lower) || named(upper) => Err(Problem::SearchBoundsOfNames),
-        Test::In(_, list) if list.iter().any(named) => Err(Problem::SearchListOfNames),
+        Test::Compare(_, first, second) if is_path(first) && is_path(second) => Err(Problem::SearchAttributesSeveral),
+        Test::Between(_, lower, upper) if is_path(lower) || is_path(upper) => Err(Problem::SearchBoundsOfNames),
+        Test::In(_, list) if list.iter().any(is_path) => Err(Problem::SearchListOfNames),
         Test::In(_, list) if list.len() > IN_OPERANDS_MAX => {
             Err(Problem::SearchListTooLong { operands_count: list.len() })
         }
@@ -119,14 +120,16 @@ fn between(operand: &Operand, lower: &Operand, upper: &Operand) -> Result<(), Pr
     }
     let (Operand::Value(lower), Operand::Value(upper)) = (lower, upper) else { return Ok(()) };
     match order(lower, upper) {
-        None => Err(Problem::BoundsOfDifferentTypes { lower: shown(lower), upper: shown(upper) }),
-        Some(Ordering::Greater) => Err(Problem::BoundsReversed { lower: shown(lower), upper: shown(upper) }),
+        None => Err(Problem::BoundsOfDifferentTypes { lower: format_bound(lower), upper: format_bound(upper) }),
+        Some(Ordering::Greater) => {
+            Err(Problem::BoundsReversed { lower: format_bound(lower), upper: format_bound(upper) })
+        }
         Some(Ordering::Less | Ordering::Equal) => Ok(()),
     }
 }
 
-/// A bound as DynamoDB's texts show it: `{N:5}`.
-fn shown(value: &Value) -> String {
+/// Formats a `BETWEEN` bound as in DynamoDB's error messages, such as `{N:5}`.
+fn format_bound(value: &Value) -> String {
     match value {
         Value::String(text) => format!("{{S:{text}}}"),
         Value::Number(number) => format!("{{N:{number}}}"),

@@ -1,18 +1,24 @@
-//! Why an expression is refused, in DynamoDB's words. All of it is the caller's mistake: a ValidationException.
+//! Expression errors, with DynamoDB's messages. All of them are client errors, returned as a ValidationException.
 
 use crate::plan::path::Path;
 use serde::{Deserialize, Serialize};
 use stator_item::{NameError, NumberError};
 use std::fmt;
 
-/// Which of a request's expressions; the prefix of its errors.
+/// The request parameter that an expression came from. Its name is the prefix of the expression's error messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
+    /// `ConditionExpression`.
     Condition,
+    /// `FilterExpression`.
     Filter,
+    /// `KeyConditionExpression`.
     KeyCondition,
+    /// `ProjectionExpression`.
     Projection,
+    /// `SearchConditionExpression`.
     SearchCondition,
+    /// `UpdateExpression`.
     Update,
 }
 
@@ -30,7 +36,7 @@ impl fmt::Display for Kind {
 }
 
 impl Kind {
-    /// The expression's kind inside a sentence.
+    /// Returns the name of this expression kind as it is written in the middle of an error message.
     fn phrase(self) -> &'static str {
         match self {
             Kind::Condition => "a condition expression",
@@ -43,187 +49,247 @@ impl Kind {
     }
 }
 
-/// A refusal of an expression, or of the placeholders of a request. Its text is DynamoDB's.
+/// A validation error in an expression or in a request's placeholders. It displays as DynamoDB's error message.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ExpressionError {
+    /// The expression of the given `kind` has a syntax error or another `problem`.
     #[error("Invalid {kind}: {problem}")]
     Invalid { kind: Kind, problem: Problem },
+    /// The key condition has no predicate on the named key attribute.
     #[error("Query condition missed key schema element: {0}")]
     KeyMissing(String),
+    /// The key condition does not fit the key schema, for example because it has a range on the partition key.
     #[error("Query key condition not supported")]
     KeyConditionNotSupported,
-    /// Ours, as is the next: DynamoDB names the attribute, the kind of key and what it misses in other words.
+    /// An attribute of a multi-attribute partition key is not compared with `=`. The wording is Stator's own: DynamoDB
+    /// gives the same information in other words.
     #[error(
         "Query key condition not supported: every HASH key attribute must have an equality condition; HASH key attribute: {0}"
     )]
     KeyHashNotEqual(String),
+    /// An attribute of a multi-attribute sort key has no `=` predicate, although a later attribute has a predicate. The
+    /// wording is Stator's own.
     #[error(
         "Query key condition not supported: every RANGE key attribute before the last one in the conditions must have an \
          equality condition; RANGE key attribute: {0}"
     )]
     KeyRangeNotEqual(String),
+    /// The key condition has more predicates than the key has attributes.
     #[error(
         "The number of query conditions ({conditions_count}) exceeds the number of key attributes defined in the schema \
          ({attributes_count})"
     )]
     KeyConditionsCount { conditions_count: usize, attributes_count: usize },
+    /// The key condition uses an unsupported operator or function.
     #[error("Invalid operator used in KeyConditionExpression: {0}")]
     KeyOperator(&'static str),
+    /// The first operand of `BETWEEN` or `begins_with` in a key condition is not an attribute.
     #[error(
         "Invalid condition in KeyConditionExpression: {0} operator must have the key attribute as its first operand"
     )]
     KeyNotFirst(&'static str),
+    /// A predicate of a key condition names more than one attribute.
     #[error("Invalid condition in KeyConditionExpression: Multiple attribute names used in one condition")]
     KeyAttributesSeveral,
+    /// A predicate of a key condition names no attribute.
     #[error("Invalid condition in KeyConditionExpression: No key attribute specified")]
     KeyAttributeMissing,
+    /// A key condition refers to a nested attribute.
     #[error("Invalid KeyConditionExpression: KeyConditionExpressions cannot have conditions on nested attributes")]
     KeyNested,
+    /// A key condition uses `size` as an operand.
     #[error("Invalid KeyConditionExpression: KeyConditionExpressions cannot contain nested operations")]
     KeyNestedOperation,
+    /// A key condition has several predicates on the same attribute.
     #[error("Invalid KeyConditionExpression: KeyConditionExpressions must only contain one condition per key")]
     KeyRepeated,
-    /// For who finds no expression to parse.
+    /// A vector search has no condition, although the index has a partition key. The caller raises this error, because
+    /// there is no expression to parse.
     #[error("SearchConditionExpression must be provided when SearchSchema has a HASH key")]
     SearchConditionMissing,
+    /// The search condition has no predicate on the vector index's partition key.
     #[error("SearchConditionExpression must have all HASH attributes in configured SearchSchema")]
     SearchHashMissing,
+    /// The search condition does not compare the partition key with `=` outside of `OR` and `NOT`.
     #[error("SearchConditionExpression must use = on the HASH attribute, not inside OR or NOT; HASH attribute: {0}")]
     SearchHashNotEqual(String),
+    /// The search condition has several predicates on the partition key.
     #[error(
         "SearchConditionExpression must contain only one condition on the HASH attribute; to search more than one HASH \
          value, make one SearchVectors call for each value"
     )]
     SearchHashRepeated,
+    /// The search condition names an attribute that is not in the `SearchSchema`.
     #[error(
         "SearchConditionExpression must not contain any attributes that is not in SearchSchema. Invalid attribute: {0}"
     )]
     SearchAttributeUnknown(String),
+    /// The search condition applies a range operator to an attribute that is not a number.
     #[error(
         "SearchConditionExpression allows this operator only on Number (N) attributes; operator: {operator}, \
          attribute: {name}, attribute type: {schema_type}"
     )]
     SearchRangeType { operator: &'static str, name: String, schema_type: &'static str },
+    /// A value in the search condition does not have the type that the `SearchSchema` declares.
     #[error(
         "Type of '{name}' attribute in SearchConditionExpression ({value_type}) does not match type in search schema \
          ({schema_type})"
     )]
     SearchValueType { name: String, value_type: &'static str, schema_type: &'static str },
+    /// The named placeholder map is present but empty.
     #[error("{0} must not be empty")]
     PlaceholdersEmpty(&'static str),
+    /// The request has the named placeholder map but no expression.
     #[error("{0} can only be specified when using expressions")]
     PlaceholdersWithoutExpression(&'static str),
+    /// A key of a placeholder map is not a well-formed `#name` or `:value`.
     #[error("{map} contains invalid key: Syntax error; key: \"{key}\"")]
     PlaceholderKey { map: &'static str, key: String },
+    /// A key of a placeholder map is too long.
     #[error(
         "{map} contains invalid key: The expression attribute map key exceeded its maximum length; \
          maximum length: {bytes_max}, key: \"{key}\""
     )]
     PlaceholderKeyTooLong { map: &'static str, key: String, bytes_max: usize },
-    /// Of an attribute that a `#name` stands for.
+    /// The attribute name that a `#name` placeholder maps to is invalid.
     #[error(transparent)]
     Name(#[from] NameError),
+    /// The placeholder maps together exceed the size limit.
     #[error(
         "{map} exceeds max size; size of the attribute names and values in all expressions: {bytes}, limit: {bytes_max}"
     )]
     PlaceholdersTooLarge { map: &'static str, bytes: usize, bytes_max: usize },
+    /// Some placeholders are not used by any expression of the request.
     #[error("Value provided in {map} unused in expressions: keys: {{{}}}", keys.join(", "))]
     PlaceholdersUnused { map: &'static str, keys: Vec<String> },
 }
 
-/// What is wrong with an expression.
+/// The specific error in an invalid expression.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum Problem {
+    /// The expression is an empty string.
     #[error("The expression can not be empty;")]
     Empty,
+    /// The expression exceeds the length limit.
     #[error("Expression size has exceeded the maximum allowed size; expression size: {bytes}")]
     TooLong { bytes: usize },
+    /// An update expression exceeds the length limit. Its message omits the size.
     #[error("Expression size has exceeded the maximum allowed size;")]
     UpdateTooLong,
+    /// The expression has too many operators and functions.
     #[error("The expression contains too many operators; operator count: {operators_count}")]
     TooManyOperators { operators_count: usize },
+    /// The parser did not expect `token`. `near` is that token with the tokens before and after it.
     #[error("Syntax error; token: \"{token}\", near: \"{near}\"")]
     Syntax { token: String, near: String },
+    /// A pair of parentheses directly encloses another pair.
     #[error("The expression has redundant parentheses;")]
     RedundantParentheses,
+    /// A reserved word is used as an attribute name.
     #[error("Attribute name is a reserved keyword; reserved keyword: {0}")]
     ReservedWord(String),
+    /// A `#name` placeholder is missing from `ExpressionAttributeNames`.
     #[error("An expression attribute name used in the document path is not defined; attribute name: {0}")]
     NameNotDefined(String),
+    /// A `:value` placeholder is missing from `ExpressionAttributeValues`.
     #[error("An expression attribute value used in expression is not defined; attribute value: {0}")]
     ValueNotDefined(String),
-    /// Ours: a plan holds what placeholders stand for once for each time that they are written.
+    /// The expanded placeholders are too large. This limit is Stator's own: a parsed expression holds a placeholder's
+    /// value once for each use.
     #[error(
         "The expression attribute names and values that the expression uses exceed the maximum size; limit: {bytes_max}"
     )]
-    SubstitutesTooLarge { bytes_max: usize },
+    ExpandedPlaceholdersTooLarge { bytes_max: usize },
+    /// A document path has too many elements.
     #[error("The document path has too many nesting elements; nesting levels: {0}")]
     PathTooDeep(usize),
+    /// A list index does not fit in 32 bits.
     #[error("List index is not within the allowable range; index: [{0}]")]
     IndexOutOfRange(String),
+    /// The expression calls a function that does not exist.
     #[error("Invalid function name; function: {0}")]
     UnknownFunction(String),
+    /// The function exists, but not in this kind of expression.
     #[error("The function is not allowed in {}; function: {function}", kind.phrase())]
     FunctionNotAllowed { kind: Kind, function: &'static str },
+    /// The function is not allowed at this position in the expression.
     #[error("The function is not allowed to be used this way in an expression; function: {0}")]
     FunctionMisplaced(&'static str),
+    /// An operator or function has the wrong number of operands.
     #[error(
         "Incorrect number of operands for operator or function; operator or function: {operator}, \
          number of operands: {operands_count}"
     )]
     OperandsCount { operator: &'static str, operands_count: usize },
+    /// An operand has a type that its operator or function does not accept.
     #[error(
         "Incorrect operand type for operator or function; operator or function: {operator}, operand type: {operand_type}"
     )]
     OperandType { operator: &'static str, operand_type: &'static str },
+    /// The value of an `ADD` or `DELETE` action has an unsupported type.
     #[error(
         "Incorrect operand type for operator or function; operator: {operator}, operand type: {operand_type}, \
          typeSet: ALLOWED_FOR_{operator}_OPERAND"
     )]
     SectionOperandType { operator: &'static str, operand_type: &'static str },
+    /// The named function requires a document path as its first operand.
     #[error("Operator or function requires a document path; operator or function: {0}")]
     PathRequired(&'static str),
+    /// `attribute_type` was given an unknown type name.
     #[error("Invalid attribute type name found; type: {0}, valid types: {{B,NULL,SS,BOOL,L,BS,N,NS,S,M}}")]
     UnknownType(String),
+    /// The path in the first operand appears again in another operand.
     #[error(
         "The first operand must be distinct from the remaining operands for this operator or function; \
          operator: {operator}, first operand: {operand}"
     )]
     OperandsNotDistinct { operator: &'static str, operand: Path },
+    /// The bounds of `BETWEEN` have different types.
     #[error(
         "The BETWEEN operator requires same data type for lower and upper bounds; \
          lower bound operand: AttributeValue: {lower}, upper bound operand: AttributeValue: {upper}"
     )]
     BoundsOfDifferentTypes { lower: String, upper: String },
+    /// The lower bound of `BETWEEN` is greater than the upper bound.
     #[error(
         "The BETWEEN operator requires upper bound to be greater than or equal to lower bound; \
          lower bound operand: AttributeValue: {lower}, upper bound operand: AttributeValue: {upper}"
     )]
     BoundsReversed { lower: String, upper: String },
+    /// A search condition refers to a nested attribute.
     #[error("SearchConditionExpression cannot have conditions on nested attributes")]
     SearchNested,
+    /// A comparison in a search condition names two attributes.
     #[error("Invalid condition in SearchConditionExpression: Multiple attribute names used in one condition")]
     SearchAttributesSeveral,
-    /// Ours, after that of key conditions.
+    /// A predicate of a search condition names no attribute. The message is Stator's own, modeled on DynamoDB's message
+    /// for key conditions.
     #[error("Invalid condition in SearchConditionExpression: No attribute specified")]
     SearchAttributeMissing,
+    /// An `IN` list in a search condition contains an attribute name.
     #[error("The IN operator list must contain only expression attribute values (:value), not attribute names")]
     SearchListOfNames,
+    /// An `IN` list in a search condition has too many operands.
     #[error("The IN operator is provided with too many operands; number of operands: {operands_count}")]
     SearchListTooLong { operands_count: usize },
+    /// A `BETWEEN` bound in a search condition is an attribute name.
     #[error("The BETWEEN operator bounds must be expression attribute values (:value), not attribute names")]
     SearchBoundsOfNames,
+    /// A search condition has too many predicates.
     #[error(
         "The expression contains too many conditions; number of conditions: {conditions_count}, maximum: {conditions_max}"
     )]
     TooManyConditions { conditions_count: usize, conditions_max: usize },
+    /// An update expression repeats a `SET`, `REMOVE`, `ADD` or `DELETE` section.
     #[error("The \"{0}\" section can only be used once in an update expression;")]
     SectionRepeated(&'static str),
+    /// Two paths are equal, or one is a prefix of the other.
     #[error(
         "Two document paths overlap with each other; must remove or rewrite one of these paths; \
          path one: {0}, path two: {1}"
     )]
     PathsOverlap(Path, Path),
+    /// One path treats a value as a list, and the other treats it as a map.
     #[error(
         "Two document paths conflict with each other; must remove or rewrite one of these paths; \
          path one: {0}, path two: {1}"
@@ -231,23 +297,31 @@ pub enum Problem {
     PathsConflict(Path, Path),
 }
 
-/// Why an update does not fit the item that it met. Its text is DynamoDB's.
+/// The reason why an update cannot be applied to a particular item. It displays as DynamoDB's error message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum UpdateError {
+    /// The parent of an updated path is missing, or is not the map or list that the path requires.
     #[error("The document path provided in the update expression is invalid for update")]
     InvalidPath,
+    /// An operand has the wrong type for its operator, function or action.
     #[error("An operand in the update expression has an incorrect data type")]
     OperandType,
+    /// An operand refers to an attribute that the item does not have.
     #[error("The provided expression refers to an attribute that does not exist in the item")]
     AttributeMissing,
+    /// The magnitude of an arithmetic result is too large.
     #[error("Number overflow. Attempting to store a number with magnitude larger than supported range")]
     NumberOverflow,
+    /// The magnitude of a nonzero arithmetic result is too small.
     #[error("Number underflow. Attempting to store a number with magnitude smaller than supported range")]
     NumberUnderflow,
+    /// An arithmetic result has more than 38 significant digits.
     #[error("Attempting to store more than 38 significant digits in a Number")]
     NumberDigits,
+    /// The updated item would exceed the item size limit.
     #[error("Item size to update has exceeded the maximum allowed size")]
     ItemTooLarge,
+    /// The updated item would exceed the nesting limit.
     #[error("Nesting Levels have exceeded supported limits")]
     TooDeep,
 }

@@ -1,5 +1,5 @@
-//! Plans over items. Total: whatever a plan or an item holds, there is an answer, and nothing recurses deeper than
-//! paths and values may be nested.
+//! Evaluates parsed expressions (plans) against items. Evaluation returns a result for every plan and item, and its
+//! recursion depth is bounded by the nesting limits of paths and values.
 
 mod compare;
 mod condition;
@@ -8,5 +8,5 @@ mod search_filter;
 mod update;
 
 pub(crate) use compare::{order, size};
-pub(crate) use search_filter::double;
+pub(crate) use search_filter::number_as_f64;
 pub use update::Updated;

@@ -1,8 +1,8 @@
-//! The parameters that expressions replaced: `Expected`, `ConditionalOperator`, `AttributeUpdates`, `KeyConditions`,
-//! `QueryFilter`, `ScanFilter`, `AttributesToGet`. They become the same plans.
+//! Converts the legacy parameters that predate expressions into the same parsed form as expressions: `Expected`,
+//! `ConditionalOperator`, `AttributeUpdates`, `KeyConditions`, `QueryFilter`, `ScanFilter` and `AttributesToGet`.
 //!
-//! Guarantees: what DynamoDB refuses of them is refused in its words ([`LegacyError`]); what becomes a plan costs no more
-//! than an expression may.
+//! Invalid parameters are rejected with DynamoDB's messages ([`LegacyError`]). An accepted parameter costs no more to
+//! evaluate than the largest allowed expression.
 
 mod condition;
 mod update;
@@ -16,78 +16,99 @@ use crate::parser::OPERATORS_MAX;
 use crate::plan::path::Path;
 use crate::plan::projection::Projection;
 
-/// A refusal of legacy parameters. Its text is DynamoDB's.
+/// A validation error in legacy parameters. It displays as DynamoDB's error message.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum LegacyError {
+    /// The request has both legacy and expression parameters, which the fields list by name.
     #[error(
         "Can not use both expression and non-expression parameters in the same request: Non-expression parameters: \
          {{{}}} Expression parameters: {{{}}}",
         legacy.join(", "), expressions.join(", ")
     )]
     Mixed { legacy: Vec<&'static str>, expressions: Vec<&'static str> },
+    /// `AttributeValueList` has the wrong number of values for the operator.
     #[error("One or more parameter values were invalid: Invalid number of argument(s) for the {0} ComparisonOperator")]
     ArgumentsCount(Operator),
+    /// A value has a type that the operator does not accept.
     #[error(
         "One or more parameter values were invalid: ComparisonOperator {operator} is not valid for {value_type} \
          AttributeValue type"
     )]
     ArgumentType { operator: Operator, value_type: &'static str },
+    /// The values in `AttributeValueList` have different types.
     #[error(
         "One or more parameter values were invalid: AttributeValues inside AttributeValueList must be of same type"
     )]
     ArgumentTypesDiffer,
+    /// The lower bound of `BETWEEN` is greater than the upper bound.
     #[error("The BETWEEN condition was provided a range where the lower bound is greater than the upper bound")]
     BoundsReversed,
+    /// `ConditionalOperator` is set, but there are no conditions.
     #[error("ConditionalOperator cannot be used without Filter or Expected")]
     OperatorWithoutConditions,
+    /// `ConditionalOperator` is set, but there is only one condition.
     #[error("ConditionalOperator can only be used when Filter or Expected has two or more elements")]
     OperatorWithOneCondition,
+    /// An `Expected` entry has `AttributeValueList` but no `ComparisonOperator`.
     #[error(
         "One or more parameter values were invalid: AttributeValueList can only be used with a ComparisonOperator for \
          Attribute: {0}"
     )]
     ListWithoutOperator(String),
+    /// An `Expected` entry has both `Value` and `AttributeValueList`.
     #[error(
         "One or more parameter values were invalid: Value and AttributeValueList cannot be used together for \
          Attribute: {0}"
     )]
     ValueWithList(String),
+    /// An `Expected` entry has both `Exists` and `ComparisonOperator`.
     #[error(
         "One or more parameter values were invalid: Exists and ComparisonOperator cannot be used together for \
          Attribute: {0}"
     )]
     ExistsWithOperator(String),
+    /// An `Expected` entry has a `ComparisonOperator` that needs a value, but no value.
     #[error(
         "One or more parameter values were invalid: Value or AttributeValueList must be used with ComparisonOperator: \
          {operator} for Attribute: {name}"
     )]
     OperatorWithoutValue { operator: Operator, name: String },
+    /// An `Expected` entry has no `Value`, although `Exists` is true or unset.
     #[error(
         "One or more parameter values were invalid: Value must be provided when Exists is {exists} for Attribute: {name}"
     )]
     ValueMissing { exists: &'static str, name: String },
+    /// An `Expected` entry has a `Value`, although `Exists` is false.
     #[error("One or more parameter values were invalid: Value cannot be used when Exists is false for Attribute: {0}")]
-    ValueNotWanted(String),
+    ValueNotAllowed(String),
+    /// A `PUT` or `ADD` action has no value.
     #[error(
         "One or more parameter values were invalid: Only DELETE action is allowed when no attribute value is specified"
     )]
     ActionWithoutValue,
+    /// The value of an `ADD` action is not a number, set or list.
     #[error("One or more parameter values were invalid: ADD action is not supported for the type {0}")]
     AddType(&'static str),
+    /// The value of a `DELETE` action is not a set.
     #[error("One or more parameter values were invalid: DELETE action with value is not supported for the type {0}")]
     DeleteType(&'static str),
+    /// `KeyConditions` is empty.
     #[error("Conditions can be of length 1 or 2 only")]
     KeyConditionsMissing,
+    /// `KeyConditions` uses an operator that does not select a key range.
     #[error("Attempted conditional constraint is not an indexable operation")]
     KeyOperator,
+    /// `AttributesToGet` lists the same name twice.
     #[error("One or more parameter values were invalid: Duplicate value in attribute name: {0}")]
     DuplicateName(String),
-    /// Ours: as many as an expression may have, as each is evaluated for each item.
+    /// The request has more conditions than an expression may have operators. This limit is Stator's own, because every
+    /// condition is evaluated for every item.
     #[error("The request has too many conditions; number of conditions: {conditions_count}, limit: {OPERATORS_MAX}")]
     TooManyConditions { conditions_count: usize },
 }
 
-/// Refuses a request that has parameters of both kinds; each of them by its name, in the order in which DynamoDB tells them.
+/// Rejects a request that has both legacy and expression parameters. Pass the names of the parameters that are present,
+/// in the order in which DynamoDB's error message lists them.
 pub fn refuse_mixed(legacy: Vec<&'static str>, expressions: Vec<&'static str>) -> Result<(), LegacyError> {
     if legacy.is_empty() || expressions.is_empty() {
         return Ok(());
@@ -95,7 +116,7 @@ pub fn refuse_mixed(legacy: Vec<&'static str>, expressions: Vec<&'static str>) -
     Err(LegacyError::Mixed { legacy, expressions })
 }
 
-/// `AttributesToGet`.
+/// Converts `AttributesToGet` into a projection. Rejects duplicate names.
 pub fn attributes_to_get<'n>(names: impl IntoIterator<Item = &'n str>) -> Result<Projection, LegacyError> {
     let mut seen = std::collections::BTreeSet::new();
     let mut paths = Vec::new();

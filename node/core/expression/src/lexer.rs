@@ -1,5 +1,5 @@
-//! Text -> tokens with their places. Never fails: what belongs to no token is a token of one character, for the parser
-//! to refuse with its surroundings.
+//! Splits an expression into tokens with byte offsets. The lexer never fails: an invalid character becomes a token of
+//! its own, so that the parser can report it together with the adjacent tokens.
 
 use crate::plan::condition::Comparator;
 use std::ops::Range;
@@ -8,27 +8,27 @@ use std::ops::Range;
 pub(crate) enum TokenKind {
     /// A word: attribute name, keyword or function name.
     Word,
-    /// `#name`
+    /// An attribute name placeholder, such as `#name`.
     NamePlaceholder,
-    /// `:value`
+    /// An attribute value placeholder, such as `:value`.
     ValuePlaceholder,
     /// Decimal digits.
     Digits,
-    /// `=` is the sign of an assignment, too.
+    /// A comparison operator. `=` also serves as the assignment operator.
     Comparator(Comparator),
     /// Any other operator or punctuation mark of the grammar.
     Symbol(char),
-    /// A character that no expression may have.
-    Stray,
+    /// A character that is not valid in any expression.
+    Invalid,
     End,
 }
 
-/// A piece of the text. The end is a token too, as error texts name it.
+/// A token of an expression. The end of input is also a token, because syntax errors can name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Token<'t> {
     pub kind: TokenKind,
     pub text: &'t str,
-    /// Byte at which the token starts in the expression.
+    /// Byte offset of the token in the expression.
     pub start: usize,
 }
 
@@ -41,10 +41,10 @@ impl Token<'_> {
     }
 }
 
-/// What error texts call the end of the expression.
+/// The name of the end-of-input token in syntax errors.
 const END: &str = "<EOF>";
 
-/// A text of which the tokens before some place are taken.
+/// Produces the tokens of an expression one at a time.
 pub(crate) struct Lexer<'t> {
     text: &'t str,
     rest: &'t str,
@@ -55,7 +55,7 @@ impl<'t> Lexer<'t> {
         Lexer { text, rest: text }
     }
 
-    /// Takes the next token: behind the last one [`TokenKind::End`], however often it is asked for.
+    /// Returns the next token. After the last one, every call returns [`TokenKind::End`].
     pub fn next(&mut self) -> Token<'t> {
         let blanks = bytes_while(self.rest, |byte| matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0xb | 0xc));
         let (_, rest) = self.rest.split_at(blanks);
@@ -67,7 +67,7 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// Kind and length of the token at the start of `rest`. It ends between characters.
+/// Returns the kind and byte length of the first token in `rest`. The token ends on a character boundary.
 fn first_token(rest: &str) -> (TokenKind, usize) {
     let mut characters = rest.chars();
     let Some(first) = characters.next() else { return (TokenKind::End, 0) };
@@ -76,7 +76,7 @@ fn first_token(rest: &str) -> (TokenKind, usize) {
         'a'..='z' | 'A'..='Z' => (TokenKind::Word, 1 + word_bytes(after_first)),
         '0'..='9' => (TokenKind::Digits, 1 + bytes_while(after_first, |byte| byte.is_ascii_digit())),
         '#' | ':' => match word_bytes(after_first) {
-            0 => (TokenKind::Stray, 1),
+            0 => (TokenKind::Invalid, 1),
             bytes if first == '#' => (TokenKind::NamePlaceholder, 1 + bytes),
             bytes => (TokenKind::ValuePlaceholder, 1 + bytes),
         },
@@ -87,7 +87,7 @@ fn first_token(rest: &str) -> (TokenKind, usize) {
         '>' if after_first.starts_with('=') => (TokenKind::Comparator(Comparator::GreaterOrEqual), 2),
         '>' => (TokenKind::Comparator(Comparator::Greater), 1),
         '(' | ')' | '[' | ']' | ',' | '.' | '+' | '-' => (TokenKind::Symbol(first), 1),
-        _ => (TokenKind::Stray, first.len_utf8()),
+        _ => (TokenKind::Invalid, first.len_utf8()),
     }
 }
 

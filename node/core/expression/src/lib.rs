@@ -1,11 +1,12 @@
-//! DynamoDB's expressions: text -> checked plan -> evaluation over an item.
+//! Parses and validates DynamoDB expressions, and evaluates their parsed form (a *plan*) against items.
 //!
-//! Guarantees: parsing refuses what DynamoDB refuses, in its words ([`ExpressionError`]); a plan evaluates over any
-//! item, whatever is stored in it, without failing ([`UpdateError`] is an answer, not a failure), without panicking and
-//! without recursion that input can deepen. Plans are flat, so that decoding one from another node is bounded as well.
+//! The parser rejects the same expressions as DynamoDB, with the same messages ([`ExpressionError`]). A plan can be
+//! evaluated against any stored item without panicking and without unbounded recursion. [`UpdateError`] is a normal
+//! result for the client, not an internal failure. Plans are flat, so decoding one from another node needs no unbounded
+//! recursion either.
 //!
-//! Knows no table, no partition and no JSON; key attributes only by the names given to [`KeyCondition::resolve`]
-//! and [`SearchCondition::resolve`].
+//! This crate does not depend on tables, partitions or JSON. It learns about key attributes only from the names passed
+//! to [`KeyCondition::resolve`] and [`SearchCondition::resolve`].
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -25,7 +26,7 @@ pub use error::{ExpressionError, Kind, Problem, UpdateError};
 pub use evaluate::Updated;
 pub use placeholders::{Expressions, Placeholders, REPEATED_BYTES_MAX, check_names, check_values};
 pub use plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType};
-pub use plan::joining::Joining;
+pub use plan::condition_builder::ConditionBuilder;
 pub use plan::key_condition::{KeyCondition, KeyTest, RangeCondition, ResolvedCompound, ResolvedKeyCondition};
 pub use plan::path::{PATH_DEPTH_MAX, Path, PathTooDeep, Step};
 pub use plan::projection::Projection;

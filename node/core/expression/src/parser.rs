@@ -1,10 +1,10 @@
-//! Tokens -> checked plans. One cursor over the tokens; each grammar stands in a file of its own and adds methods to
-//! it.
+//! Parses tokens into validated expressions (plans). `Parser` is a cursor over the tokens, and each submodule adds the
+//! methods for one grammar.
 //!
-//! Nothing recurses but right-hand sides of SET, and those at most [`OPERATORS_MAX`] deep.
+//! Only right-hand sides of `SET` are parsed recursively, to a depth of at most [`OPERATORS_MAX`].
 //!
-//! A syntax error ends the parse. Other mistakes are noted and the parse goes on with something in their place, because
-//! DynamoDB looks for them only in what is an expression at all; the first one noted is then the answer.
+//! A syntax error stops parsing. After any other error, the parser records it and continues with a dummy value, because
+//! DynamoDB reports syntax errors first. If the syntax is valid, the first recorded error is returned.
 
 mod condition;
 mod key_condition;
@@ -15,49 +15,49 @@ mod update;
 
 use crate::error::{ExpressionError, Kind, Problem};
 use crate::lexer::{Lexer, Token, TokenKind};
-use crate::placeholders::{Placeholders, REPEATED_BYTES_MAX, SUBSTITUTES_BYTES_MAX};
+use crate::placeholders::{PLACEHOLDERS_TOTAL_BYTES_MAX, Placeholders, REPEATED_BYTES_MAX};
 
-/// Longest expression.
+/// Maximum length of an expression in bytes.
 pub(crate) const EXPRESSION_BYTES_MAX: usize = 4096;
-/// Most operators and functions of an expression, counted together.
+/// Maximum total number of operators and functions in an expression.
 pub(crate) const OPERATORS_MAX: usize = 300;
 
-/// Words of the grammars: where an operand is expected, they are out of place rather than a name.
-const KEYWORDS_OF_CONDITIONS: [&str; 5] = ["AND", "OR", "NOT", "BETWEEN", "IN"];
-const KEYWORDS_OF_UPDATES: [&str; 4] = ["SET", "REMOVE", "ADD", "DELETE"];
+/// Keywords of the condition grammar. A keyword in operand position is a syntax error, not an attribute name.
+const CONDITION_KEYWORDS: [&str; 5] = ["AND", "OR", "NOT", "BETWEEN", "IN"];
+const UPDATE_KEYWORDS: [&str; 4] = ["SET", "REMOVE", "ADD", "DELETE"];
 
-type Parsed<T> = Result<T, Problem>;
+type ParseResult<T> = Result<T, Problem>;
 
 struct Parser<'t, 'p> {
     text: &'t str,
     kind: Kind,
     lexer: Lexer<'t>,
-    /// The token to read now, and the one behind it.
+    /// The current token. `next` is one token of lookahead.
     token: Token<'t>,
     next: Token<'t>,
-    /// How many tokens are read.
+    /// Number of tokens consumed so far.
     position: usize,
-    /// Where the last of them begins; before that, where the first token does.
+    /// Byte offset of the last consumed token, or of the first token if none has been consumed.
     last_start: usize,
     placeholders: &'t Placeholders<'p>,
     operators_count: usize,
-    /// Positions of the pair of parentheses closed last.
+    /// Token positions of the most recently closed pair of parentheses.
     closed: Option<(usize, usize)>,
-    /// Names and values put in for placeholders so far.
-    substitutes_bytes: usize,
-    /// The first mistake that is no syntax error.
-    noted: Option<Problem>,
+    /// Total size in bytes of the names and values substituted for placeholders so far.
+    substituted_bytes: usize,
+    /// The first error that is not a syntax error. It is reported only if the syntax turns out to be valid.
+    deferred_error: Option<Problem>,
 }
 
-/// Reads the whole text by one grammar, then checks what belongs to every expression.
+/// Parses the entire text with `grammar`, then runs the checks that apply to all kinds of expression.
 fn parse_whole<'t, 'p, T>(
     text: &'t str,
     kind: Kind,
     placeholders: &'t Placeholders<'p>,
-    grammar: impl FnOnce(&mut Parser<'t, 'p>) -> Parsed<T>,
+    grammar: impl FnOnce(&mut Parser<'t, 'p>) -> ParseResult<T>,
 ) -> Result<T, ExpressionError> {
     let parse = || {
-        let mut parser = Parser::over(text, kind, placeholders)?;
+        let mut parser = Parser::new(text, kind, placeholders)?;
         let plan = grammar(&mut parser)?;
         parser.end()?;
         Ok(plan)
@@ -66,7 +66,7 @@ fn parse_whole<'t, 'p, T>(
 }
 
 impl<'t, 'p> Parser<'t, 'p> {
-    fn over(text: &'t str, kind: Kind, placeholders: &'t Placeholders<'p>) -> Parsed<Parser<'t, 'p>> {
+    fn new(text: &'t str, kind: Kind, placeholders: &'t Placeholders<'p>) -> ParseResult<Parser<'t, 'p>> {
         if text.is_empty() {
             return Err(Problem::Empty);
         }
@@ -89,17 +89,17 @@ impl<'t, 'p> Parser<'t, 'p> {
             placeholders,
             operators_count: 0,
             closed: None,
-            substitutes_bytes: 0,
-            noted: None,
+            substituted_bytes: 0,
+            deferred_error: None,
         })
     }
 
-    /// Refuses what is left over, and answers what was noted.
-    fn end(&self) -> Parsed<()> {
+    /// Finishes parsing. Fails on leftover tokens, on a deferred error, or on too many operators, in that order.
+    fn end(&self) -> ParseResult<()> {
         if self.token.kind != TokenKind::End {
             return Err(self.syntax_error());
         }
-        if let Some(problem) = &self.noted {
+        if let Some(problem) = &self.deferred_error {
             return Err(problem.clone());
         }
         if self.operators_count > OPERATORS_MAX {
@@ -108,15 +108,15 @@ impl<'t, 'p> Parser<'t, 'p> {
         Ok(())
     }
 
-    fn note(&mut self, problem: Problem) {
-        self.noted.get_or_insert(problem);
+    fn defer_error(&mut self, problem: Problem) {
+        self.deferred_error.get_or_insert(problem);
     }
 
-    /// Notes a mistake and goes on with something else in its place.
-    fn noting<T>(&mut self, checked: Parsed<T>, in_its_place: T) -> T {
+    /// Returns the value of `checked`. On an error, defers the error and returns `fallback` so that parsing continues.
+    fn unwrap_or_defer<T>(&mut self, checked: ParseResult<T>, fallback: T) -> T {
         checked.unwrap_or_else(|problem| {
-            self.note(problem);
-            in_its_place
+            self.defer_error(problem);
+            fallback
         })
     }
 
@@ -139,11 +139,11 @@ impl<'t, 'p> Parser<'t, 'p> {
         eaten
     }
 
-    fn expect_symbol(&mut self, symbol: char) -> Parsed<()> {
+    fn expect_symbol(&mut self, symbol: char) -> ParseResult<()> {
         self.expect(TokenKind::Symbol(symbol))
     }
 
-    fn expect(&mut self, kind: TokenKind) -> Parsed<()> {
+    fn expect(&mut self, kind: TokenKind) -> ParseResult<()> {
         if self.token.kind != kind {
             return Err(self.syntax_error());
         }
@@ -151,18 +151,19 @@ impl<'t, 'p> Parser<'t, 'p> {
         Ok(())
     }
 
-    /// Goes on behind a closing parenthesis, by the position of its opening one. A pair right around another is one too many.
-    fn close_pair(&mut self, opening: usize) -> Parsed<()> {
+    /// Consumes the `)` that matches the `(` at token position `opening`. Defers an error if this pair directly
+    /// encloses another pair.
+    fn close_pair(&mut self, opening: usize) -> ParseResult<()> {
         let closing = self.position;
         self.expect_symbol(')')?;
         if self.closed == Some((opening + 1, closing.wrapping_sub(1))) {
-            self.note(Problem::RedundantParentheses);
+            self.defer_error(Problem::RedundantParentheses);
         }
         self.closed = Some((opening, closing));
         Ok(())
     }
 
-    /// Keywords are written in any case.
+    /// Returns whether the current token is `keyword`, ignoring case.
     fn at_keyword(&self, keyword: &str) -> bool {
         self.token.kind == TokenKind::Word && self.token.text.eq_ignore_ascii_case(keyword)
     }
@@ -177,26 +178,27 @@ impl<'t, 'p> Parser<'t, 'p> {
 
     fn at_any_keyword(&self) -> bool {
         let keywords: &[&str] = match self.kind {
-            Kind::Condition | Kind::Filter | Kind::KeyCondition | Kind::SearchCondition => &KEYWORDS_OF_CONDITIONS,
-            Kind::Update => &KEYWORDS_OF_UPDATES,
+            Kind::Condition | Kind::Filter | Kind::KeyCondition | Kind::SearchCondition => &CONDITION_KEYWORDS,
+            Kind::Update => &UPDATE_KEYWORDS,
             Kind::Projection => &[],
         };
         keywords.iter().any(|keyword| self.at_keyword(keyword))
     }
 
-    /// Whether a function's call begins here.
+    /// Returns whether a function call starts at the current token.
     fn at_call(&self) -> bool {
         self.token.kind == TokenKind::Word && self.next.kind == TokenKind::Symbol('(') && !self.at_any_keyword()
     }
 
-    /// Bounds what a short text can make of a large value by naming it again and again.
-    fn count_substitute(&mut self, bytes: usize) -> Parsed<()> {
-        self.substitutes_bytes += bytes;
-        if self.substitutes_bytes > SUBSTITUTES_BYTES_MAX {
-            return Err(Problem::SubstitutesTooLarge { bytes_max: SUBSTITUTES_BYTES_MAX });
+    /// Counts one placeholder substitution against the size limits. This stops a short expression from multiplying a
+    /// large value by referring to it many times.
+    fn count_substitution(&mut self, bytes: usize) -> ParseResult<()> {
+        self.substituted_bytes += bytes;
+        if self.substituted_bytes > PLACEHOLDERS_TOTAL_BYTES_MAX {
+            return Err(Problem::ExpandedPlaceholdersTooLarge { bytes_max: PLACEHOLDERS_TOTAL_BYTES_MAX });
         }
         if self.placeholders.repeated_bytes() > REPEATED_BYTES_MAX {
-            return Err(Problem::SubstitutesTooLarge { bytes_max: REPEATED_BYTES_MAX });
+            return Err(Problem::ExpandedPlaceholdersTooLarge { bytes_max: REPEATED_BYTES_MAX });
         }
         Ok(())
     }
@@ -205,7 +207,8 @@ impl<'t, 'p> Parser<'t, 'p> {
         self.operators_count += 1;
     }
 
-    /// The token here does not fit. DynamoDB shows it with its neighbours, as they are written.
+    /// Returns a syntax error for the current token. Like DynamoDB, it quotes the source text from the previous token
+    /// to the next one.
     fn syntax_error(&self) -> Problem {
         let near = self.text.get(self.last_start..self.next.range().end).unwrap_or_default();
         Problem::Syntax { token: self.token.text.to_owned(), near: near.trim_end().to_owned() }

@@ -1,4 +1,4 @@
-//! The `#names` and `:values` of a request: what they stand for, and which of them its expressions used.
+//! Resolves the `#name` and `:value` placeholders of a request, and tracks which ones its expressions use.
 
 use crate::error::ExpressionError;
 use stator_item::value::check_name;
@@ -9,35 +9,42 @@ use std::collections::BTreeMap;
 const NAMES: &str = "ExpressionAttributeNames";
 const VALUES: &str = "ExpressionAttributeValues";
 
-/// Longest placeholder, its `#` or `:` included.
+/// Maximum length of a placeholder in bytes, including the leading `#` or `:`.
 const PLACEHOLDER_BYTES_MAX: usize = 255;
-/// All names and all values of a request together: "the sum of the lengths of all ExpressionAttributeNames and
+/// Maximum size in bytes of a request's placeholders: "the sum of the lengths of all ExpressionAttributeNames and
 /// ExpressionAttributeValues" (Developer Guide, Constraints).
-pub(crate) const SUBSTITUTES_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// The most bytes that the second and later uses of placeholders may add to a request, over all of its expressions.
-/// Uses share a collection in memory, but a command that is hashed or sent to another node has a copy for each use.
+pub(crate) const PLACEHOLDERS_TOTAL_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Maximum number of bytes that repeated uses of placeholders may add to a request, across all of its expressions. In
+/// memory, all uses share one list, map or set. But when a command is hashed or sent to another node, the value is
+/// copied for each use.
 pub const REPEATED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Placeholders of one request, shared by all of its expressions.
 #[derive(Debug)]
 pub struct Placeholders<'a> {
-    names: Substitutes<'a, String>,
-    values: Substitutes<'a, Value>,
+    names: PlaceholderMap<'a, String>,
+    values: PlaceholderMap<'a, Value>,
     repeated_bytes: Cell<usize>,
 }
 
 impl<'a> Placeholders<'a> {
-    /// The maps' keys have their `#` or `:`; see [`check_names`] and [`check_values`].
+    /// Wraps a request's placeholder maps, whose keys include the leading `#` or `:`. Validate the maps with
+    /// [`check_names`] and [`check_values`].
     pub fn new(names: &'a BTreeMap<String, String>, values: &'a BTreeMap<String, Value>) -> Placeholders<'a> {
-        Placeholders { names: Substitutes::new(names), values: Substitutes::new(values), repeated_bytes: Cell::new(0) }
+        Placeholders {
+            names: PlaceholderMap::new(names),
+            values: PlaceholderMap::new(values),
+            repeated_bytes: Cell::new(0),
+        }
     }
 
     /// Continues the count of [`repeated_bytes`](Placeholders::repeated_bytes) from the earlier items of a transaction.
-    pub fn after_repeats(self, repeated_bytes: usize) -> Placeholders<'a> {
+    pub fn with_repeated_bytes(self, repeated_bytes: usize) -> Placeholders<'a> {
         Placeholders { repeated_bytes: Cell::new(repeated_bytes), ..self }
     }
 
-    /// The bytes that repeated uses have added so far. Parsing fails above [`REPEATED_BYTES_MAX`].
+    /// Returns the bytes that repeated uses of placeholders have added so far. Parsing fails above
+    /// [`REPEATED_BYTES_MAX`].
     pub fn repeated_bytes(&self) -> usize {
         self.repeated_bytes.get()
     }
@@ -46,7 +53,7 @@ impl<'a> Placeholders<'a> {
         self.repeated_bytes.set(self.repeated_bytes.get().saturating_add(bytes));
     }
 
-    /// What `#name` stands for; it counts as used from now on.
+    /// Returns the attribute name for a `#name` placeholder, and marks the placeholder as used.
     pub(crate) fn name(&self, placeholder: &str) -> Option<&'a str> {
         let (name, is_repeat) = self.names.get(placeholder)?;
         if is_repeat {
@@ -55,7 +62,7 @@ impl<'a> Placeholders<'a> {
         Some(name.as_str())
     }
 
-    /// What `:value` stands for; it counts as used from now on.
+    /// Returns the value for a `:value` placeholder, and marks the placeholder as used.
     pub(crate) fn value(&self, placeholder: &str) -> Option<&'a Value> {
         let (value, is_repeat) = self.values.get(placeholder)?;
         if is_repeat {
@@ -64,27 +71,28 @@ impl<'a> Placeholders<'a> {
         Some(value)
     }
 
-    /// Refuses placeholders that no expression parsed so far has used, names before values.
+    /// Fails if a placeholder has not been used by any expression parsed so far. Checks names before values.
     pub fn unused(&self) -> Result<(), ExpressionError> {
         self.names.all_used(NAMES)?;
         self.values.all_used(VALUES)
     }
 }
 
-/// What placeholders of one kind stand for, in the order of their keys, and whether they were used.
+/// The name or value placeholders of a request, sorted by key. Each entry has the key, its replacement and a "used"
+/// flag.
 #[derive(Debug)]
-struct Substitutes<'a, T>(Vec<(&'a str, &'a T, Cell<bool>)>);
+struct PlaceholderMap<'a, T>(Vec<(&'a str, &'a T, Cell<bool>)>);
 
-impl<'a, T> Substitutes<'a, T> {
-    fn new(map: &'a BTreeMap<String, T>) -> Substitutes<'a, T> {
-        Substitutes(map.iter().map(|(key, substitute)| (key.as_str(), substitute, Cell::new(false))).collect())
+impl<'a, T> PlaceholderMap<'a, T> {
+    fn new(map: &'a BTreeMap<String, T>) -> PlaceholderMap<'a, T> {
+        PlaceholderMap(map.iter().map(|(key, replacement)| (key.as_str(), replacement, Cell::new(false))).collect())
     }
 
-    /// The substitute, and whether it was used before.
+    /// Marks a placeholder as used. Returns its replacement and whether it had been used before.
     fn get(&self, placeholder: &str) -> Option<(&'a T, bool)> {
-        let place = self.0.binary_search_by(|(key, ..)| (*key).cmp(placeholder)).ok()?;
-        let (_, substitute, used) = self.0.get(place)?;
-        Some((*substitute, used.replace(true)))
+        let index = self.0.binary_search_by(|(key, ..)| (*key).cmp(placeholder)).ok()?;
+        let (_, replacement, used) = self.0.get(index)?;
+        Some((*replacement, used.replace(true)))
     }
 
     fn all_used(&self, map: &'static str) -> Result<(), ExpressionError> {
@@ -94,21 +102,24 @@ impl<'a, T> Substitutes<'a, T> {
     }
 }
 
-/// Whether a request has an expression at all; without one it may have no placeholders.
+/// Whether a request has any expression. A request without one must not have placeholders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expressions {
+    /// The request has at least one expression.
     Present,
+    /// The request has no expression.
     Absent,
 }
 
-/// Refuses `ExpressionAttributeNames` as DynamoDB does before it looks at any expression.
+/// Validates `ExpressionAttributeNames`, as DynamoDB does before it parses any expression.
 pub fn check_names(names: &BTreeMap<String, String>, expressions: Expressions) -> Result<(), ExpressionError> {
     check_keys(NAMES, '#', names.keys(), expressions)?;
     names.values().try_for_each(|name| check_name(name))?;
     check_bytes(NAMES, names_bytes(names))
 }
 
-/// Refuses `ExpressionAttributeValues` as DynamoDB does before it looks at any expression. `names` count for the size.
+/// Validates `ExpressionAttributeValues`, as DynamoDB does before it parses any expression. `names` counts toward the
+/// shared size limit.
 pub fn check_values(
     values: &Item,
     names: &BTreeMap<String, String>,
@@ -150,8 +161,8 @@ fn check_keys<'k>(
 }
 
 fn check_bytes(map: &'static str, bytes: usize) -> Result<(), ExpressionError> {
-    if bytes > SUBSTITUTES_BYTES_MAX {
-        return Err(ExpressionError::PlaceholdersTooLarge { map, bytes, bytes_max: SUBSTITUTES_BYTES_MAX });
+    if bytes > PLACEHOLDERS_TOTAL_BYTES_MAX {
+        return Err(ExpressionError::PlaceholdersTooLarge { map, bytes, bytes_max: PLACEHOLDERS_TOTAL_BYTES_MAX });
     }
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! Plans: what a checked expression becomes. Data only; they can be built without text, as legacy parameters need it.
+//! Plans: the parsed and validated form of expressions. They are plain data and can also be built directly, which the
+//! legacy parameters need.
 //!
-//! Nothing here nests: boolean and arithmetic structure is kept in postfix order. So building, decoding, evaluating and
-//! dropping a plan needs no recursion, however the expression was written.
+//! Plans are flat, with boolean and arithmetic operators in postfix order. Building, decoding, evaluating and dropping
+//! a plan therefore needs no recursion, however deeply the expression was nested.
 
 pub mod condition;
-pub mod joining;
+pub mod condition_builder;
 pub mod key_condition;
 mod memory;
 pub mod path;

@@ -1,28 +1,29 @@
-//! Words that may not stand for an attribute in an expression (AWS developer guide, "Reserved words in DynamoDB").
+//! Words that cannot be used as attribute names in an expression (Developer Guide, "Reserved words in DynamoDB").
 
-/// Whether the word is reserved, in any case.
+/// Returns whether `word` is reserved, ignoring case.
 pub fn is_reserved(word: &str) -> bool {
     packed(word).is_some_and(|word| PACKED.binary_search(&word).is_ok())
 }
 
-/// Bytes of the longest of them.
-const LONGEST: usize = 14;
+/// Length in bytes of the longest reserved word.
+const WORD_BYTES_MAX: usize = 14;
 
-/// The list in numbers: asked of each name in each expression, it is searched several times as fast as texts are.
+/// The reserved words packed into integers. Every name in every expression is looked up here, and searching integers is
+/// several times faster than searching strings.
 static PACKED: [u128; RESERVED.len()] = {
     let mut words = [0; RESERVED.len()];
-    let mut place = 0;
-    while place < words.len() {
-        words[place] = packed(RESERVED[place]).expect("no word is longer than the longest");
-        place += 1;
+    let mut index = 0;
+    while index < words.len() {
+        words[index] = packed(RESERVED[index]).expect("no reserved word exceeds the maximum word length");
+        index += 1;
     }
     words
 };
 
-/// A word as a number, in capitals: its bytes, then their count, so that numbers have the order of the words. `None`: it is
-/// longer than any that is reserved.
+/// Packs a word into an integer: its uppercase bytes, then its length, so that the integers sort like the words.
+/// Returns `None` if the word is longer than every reserved word.
 const fn packed(word: &str) -> Option<u128> {
-    if word.len() > LONGEST {
+    if word.len() > WORD_BYTES_MAX {
         return None;
     }
     let mut bytes = [0; 16];
@@ -33,7 +34,7 @@ const fn packed(word: &str) -> Option<u128> {
     Some(u128::from_be_bytes(bytes))
 }
 
-/// In alphabetical order, AWS's own misspellings (FLATTERN, INNTER, LOGED) included.
+/// The reserved words in alphabetical order, including AWS's own misspellings (FLATTERN, INNTER, LOGED).
 #[rustfmt::skip]
 const RESERVED: [&str; 573] = [
     "ABORT", "ABSOLUTE", "ACTION", "ADD", "AFTER", "AGENT", "AGGREGATE", "ALL", "ALLOCATE", "ALTER", "ANALYZE", "AND",
@@ -96,15 +97,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_573_words_stand_in_order() {
+    fn all_573_reserved_words_are_sorted_and_uppercase() {
         assert_eq!(RESERVED.len(), 573);
         assert!(RESERVED.is_sorted_by(|first, second| first < second));
         assert!(RESERVED.iter().all(|word| word.bytes().all(|byte| byte.is_ascii_uppercase())));
-        assert_eq!(RESERVED.iter().map(|word| word.len()).max(), Some(LONGEST));
+        assert_eq!(RESERVED.iter().map(|word| word.len()).max(), Some(WORD_BYTES_MAX));
     }
 
     #[test]
-    fn case_does_not_matter() {
+    fn reserved_word_lookup_ignores_case() {
         for word in ["name", "NAME", "Name", "abort", "zone", "size", "ttl"] {
             assert!(is_reserved(word), "{word}");
         }

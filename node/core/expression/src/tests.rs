@@ -1,8 +1,8 @@
-//! Expressions by example: text and item in, truth, item or DynamoDB's words out. One set of placeholders serves all
-//! tables.
+//! Table-driven tests of expressions. Each case gives an expression and the expected boolean, item or DynamoDB error
+//! message. All cases share one set of placeholders.
 
 mod condition;
-mod hostile;
+mod fuzz;
 mod key_condition;
 mod legacy;
 mod limits;
@@ -36,7 +36,7 @@ fn item(json: &str) -> Item {
 fn json(item: &Item) -> String {
     let mut out = Vec::new();
     stator_item::json::write_item_json(item, &mut out);
-    String::from_utf8(out).expect("JSON is text")
+    String::from_utf8(out).expect("JSON output is valid UTF-8")
 }
 
 fn names() -> BTreeMap<String, String> {
@@ -47,23 +47,24 @@ fn values() -> BTreeMap<String, Value> {
     item(VALUES)
 }
 
-/// Runs something with the placeholders of all tables.
+/// Calls `run` with the placeholders that all test cases share.
 fn with_placeholders<T>(run: impl FnOnce(&Placeholders<'_>) -> T) -> T {
     let (names, values) = (names(), values());
     run(&Placeholders::new(&names, &values))
 }
 
-/// A table: on each line an expression, `=>`, and what it gives. Lines that end with `\` go on in the next one.
+/// Runs a table of test cases, one `expression => expected result` per line. A line that ends with `\` continues on the
+/// next line.
 fn check_lines(table: &str, run: impl Fn(&str) -> String) {
     let table: String = table.split("\\\n").map(str::trim_start).collect();
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for line in table.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (text, wanted) = line.split_once("=>").unwrap_or_else(|| panic!("no => in {line}"));
-        let (text, wanted) = (text.trim(), wanted.trim());
-        let got = run(text);
-        if got != wanted {
-            wrong.push(format!("{text}\n    wanted: {wanted}\n    got:    {got}"));
+        let (text, expected) = line.split_once("=>").unwrap_or_else(|| panic!("the test case has no `=>`: {line}"));
+        let (text, expected) = (text.trim(), expected.trim());
+        let actual = run(text);
+        if actual != expected {
+            failures.push(format!("{text}\n    expected: {expected}\n    actual:   {actual}"));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -1,8 +1,9 @@
-//! Formats that can age: whatever is stored, or sent from node to node, bears the version of its own form. `docs/design/formats.md` says what to
-//! do when one changes.
+//! Versioned encoding for records that are stored or sent between nodes. Each record carries its own format version.
+//! `docs/design/formats.md` explains how to change a format.
 //!
-//! A record is written in the oldest version that can hold it, and versions before the newest can be read. So while a cluster is being
-//! upgraded nobody has to know which nodes are old: they can read everything, as long as nobody asks for what only the new ones know.
+//! A record is written in the oldest version that can represent it, and older versions remain readable. So during a
+//! rolling upgrade, writers need not know which nodes are old: old nodes can read every record as long as no feature of
+//! the new release is used.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -10,27 +11,28 @@ pub mod versioned;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// The newest form of all that is stored and sent. Rises by one with each release that brings a new version of any record; what needs such
-/// a version is asked for only once all nodes of the cluster can read it.
+/// The newest cluster format version that this release supports. The number increases by one in each release that adds
+/// a format version to any record type. Features that need the new record version are enabled only once all nodes can
+/// read it.
 pub const CLUSTER_FORMAT: u32 = 6;
 
-/// Something that is stored, or sent from node to node.
+/// A versioned type that is stored or sent between nodes.
 pub trait Record: Serialize + DeserializeOwned {
-    /// Names it in errors.
+    /// The name of the record type in error messages.
     const NAME: &'static str;
-    /// The version of this form.
+    /// The format version of this type.
     const VERSION: u8;
-    /// The form before this one; [`Never`]: there is none, or none is read any more.
+    /// The type of the previous format version, or [`Never`] if there is none or it is no longer supported.
     type Former: Record;
 
-    /// The value that a record of the former version stands for.
+    /// Upgrades a record from the previous format version.
     fn from_former(former: Self::Former) -> Self;
 
-    /// The value in the former version; `None`: that cannot hold it.
+    /// Downgrades the record to the previous format version, or returns `None` if that version cannot represent it.
     fn to_former(&self) -> Option<Self::Former>;
 }
 
-/// The former version of a record that has none.
+/// An uninhabited type that serves as `Record::Former` for records without a previous version.
 #[derive(Serialize, Deserialize)]
 pub enum Never {}
 
@@ -62,7 +64,7 @@ impl<T: Record> Record for Box<T> {
     }
 }
 
-/// Makes records of types whose forms have no version before them: `first_version!(1, Type => "name", ...)`.
+/// Implements `Record` for types that have no previous format version: `first_version!(1, Type => "name", ...)`.
 #[macro_export]
 macro_rules! first_version {
     ($version:literal, $($record:ty => $name:literal),+ $(,)?) => {$(
@@ -82,18 +84,20 @@ macro_rules! first_version {
     )+};
 }
 
-/// Why bytes are not what they should be.
+/// An error from decoding a versioned record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FormatError {
-    /// Written by a newer release: a replica must stop at it, a receiver must refuse it.
-    #[error("version {version} of a {what} is not known to this release")]
+    /// The record's version is not supported, usually because a newer release wrote it. A replica must stop at such a
+    /// record, and a receiver must reject it.
+    #[error("version {version} of a {what} is not supported by this release")]
     UnknownVersion { what: &'static str, version: u8 },
-    /// No release has written this.
-    #[error("a {what} is damaged: {reason}")]
+    /// The bytes are corrupt: they are not a valid encoding of the record.
+    #[error("a {what} is corrupt: {reason}")]
     Damaged { what: &'static str, reason: String },
 }
 
-/// The version, one byte, then the value in postcard.
+/// Encodes a record in the oldest version that can represent it: one version byte, then the value in postcard format.
+/// `bytes_expected` is a capacity hint for the buffer.
 pub fn encode<T: Record>(value: &T, bytes_expected: usize) -> Vec<u8> {
     match value.to_former() {
         Some(former) => encode(&former, bytes_expected),
@@ -101,20 +105,20 @@ pub fn encode<T: Record>(value: &T, bytes_expected: usize) -> Vec<u8> {
     }
 }
 
-/// The same for a value that borrows the parts of a record of that version.
+/// Encodes `value` as a record of the given version. Use it for a borrowed type that serializes like that record.
 pub fn encode_as(version: u8, value: &impl Serialize, bytes_expected: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + bytes_expected);
     out.push(version);
-    postcard::to_extend(value, out).expect("memory takes any value whose lengths are known")
+    postcard::to_extend(value, out).expect("serializing to memory cannot fail when all lengths are known")
 }
 
-/// Guarantees: any bytes are a value or an error, never a panic.
+/// Decodes a record that spans all of `bytes`. Invalid input returns an error and never causes a panic.
 pub fn decode<T: Record>(bytes: &[u8]) -> Result<T, FormatError> {
     let (value, rest) = take(bytes)?;
-    if rest.is_empty() { Ok(value) } else { Err(damaged::<T>("it goes on after its end")) }
+    if rest.is_empty() { Ok(value) } else { Err(damaged::<T>("it has trailing bytes")) }
 }
 
-/// The same for a record with something else behind it.
+/// Decodes a record from the start of `bytes`, and returns it with the remaining bytes.
 pub fn take<T: Record>(bytes: &[u8]) -> Result<(T, &[u8]), FormatError> {
     let (&version, body) = bytes.split_first().ok_or_else(|| damaged::<T>("it is empty"))?;
     take_version(version, body)

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The first form of a street.
+/// Format version 1 of the `Street` test record.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 struct OldStreet {
     name: String,
@@ -40,17 +40,21 @@ fn street(is_closed: bool) -> Street {
 }
 
 #[test]
-fn a_record_is_written_in_the_oldest_version_that_holds_it() {
+fn encode_uses_oldest_version_that_can_represent_the_record() {
     let (open, closed) = (encode(&street(false), 9), encode(&street(true), 9));
     assert_eq!((open[0], closed[0]), (1, 2));
-    assert_eq!(decode::<OldStreet>(&open), Ok(OldStreet { name: "Elm".to_owned() }), "the release before reads it");
+    assert_eq!(
+        decode::<OldStreet>(&open),
+        Ok(OldStreet { name: "Elm".to_owned() }),
+        "the previous release must be able to decode the record"
+    );
     assert_eq!(decode(&open), Ok(street(false)));
     assert_eq!(decode(&closed), Ok(street(true)));
     assert_eq!(decode::<OldStreet>(&closed), Err(FormatError::UnknownVersion { what: "street", version: 2 }));
 }
 
 #[test]
-fn a_record_within_another_has_a_version_of_its_own() {
+fn nested_record_is_versioned_independently() {
     for is_closed in [false, true] {
         let town = Town { street: street(is_closed), people: 300 };
         let bytes = encode(&town, 9);
@@ -63,7 +67,7 @@ fn a_record_within_another_has_a_version_of_its_own() {
 }
 
 #[test]
-fn other_bytes_are_errors() {
+fn decoding_empty_input_unknown_version_or_trailing_bytes_fails() {
     assert!(matches!(decode::<Street>(&[]), Err(FormatError::Damaged { .. })));
     assert_eq!(decode::<Street>(&[0, 1]), Err(FormatError::UnknownVersion { what: "street", version: 0 }));
     let mut longer = encode(&street(true), 9);

@@ -1,59 +1,65 @@
-//! Stored bytes -> text, a bounded piece at a time.
+//! Streaming decompression of import files, in bounded steps.
 
 use flate2::bufread::MultiGzDecoder;
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, Read};
 
-/// The largest window of zstd, which is held in memory: that of level 21. Levels up to 19 have 8 MB.
+/// The largest zstd window that is accepted, because the window is held in memory. Compression level 21 uses this size,
+/// and levels up to 19 use 8 MB.
 const WINDOW_BYTES_MAX: u64 = 64 << 20;
-/// gzip is handed stored bytes in steps of this size, so that damage costs the same text however they came.
+/// The gzip decoder gets its input in aligned steps of this size, so that a damaged file yields the same text however
+/// its bytes were chunked.
 const STEP_BYTES: u64 = 4_096;
-/// Of a frame of zstd.
+/// The maximum size of a zstd frame header.
 const HEADER_BYTES_MAX: usize = 18;
 
-/// How a file is stored. Both kinds may have several members (frames), one behind the other.
+/// The compression of an import file. A gzip or zstd file may consist of several concatenated members (frames).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Compression {
+    /// The file is not compressed.
     None,
+    /// The gzip format (`GZIP`).
     Gzip,
+    /// The Zstandard format (`ZSTD`).
     Zstd,
 }
 
-/// Stored bytes that have come and are not used yet.
+/// Buffers the file's raw bytes that have been received but not yet consumed.
 #[derive(Default)]
-pub(crate) struct Stored {
+pub(crate) struct InputBuffer {
     bytes: Vec<u8>,
     at: usize,
-    /// Of the whole file.
-    pub used: u64,
+    /// The number of bytes consumed since the start of the file.
+    pub consumed: u64,
     pub is_ended: bool,
 }
 
-impl Stored {
+impl InputBuffer {
     pub(crate) fn push(&mut self, chunk: &[u8]) {
         self.bytes.drain(..std::mem::take(&mut self.at));
         self.bytes.extend_from_slice(chunk);
     }
 
-    /// The next `count` bytes; fewer only at the end of the file.
+    /// Returns the next `count` bytes without consuming them, or fewer at the end of the file. Fails with `WouldBlock`
+    /// if more input is needed.
     fn peek(&self, count: usize) -> io::Result<&[u8]> {
         let rest = &self.bytes[self.at..];
         rest.get(..count).or(self.is_ended.then_some(rest)).ok_or(io::ErrorKind::WouldBlock.into())
     }
 }
 
-impl BufRead for Stored {
+impl BufRead for InputBuffer {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        self.peek((STEP_BYTES - self.used % STEP_BYTES) as usize)
+        self.peek((STEP_BYTES - self.consumed % STEP_BYTES) as usize)
     }
 
     fn consume(&mut self, count: usize) {
         self.at += count;
-        self.used += count as u64;
+        self.consumed += count as u64;
     }
 }
 
-impl Read for Stored {
+impl Read for InputBuffer {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let count = self.fill_buf()?.read(out)?;
         self.consume(count);
@@ -62,21 +68,21 @@ impl Read for Stored {
 }
 
 pub(crate) enum Decompressor {
-    None(Stored),
-    Gzip(Box<MultiGzDecoder<Stored>>),
+    None(InputBuffer),
+    Gzip(Box<MultiGzDecoder<InputBuffer>>),
     Zstd(Box<Zstd>),
 }
 
 impl Decompressor {
     pub(crate) fn new(compression: Compression) -> Decompressor {
         match compression {
-            Compression::None => Decompressor::None(Stored::default()),
-            Compression::Gzip => Decompressor::Gzip(Box::new(MultiGzDecoder::new(Stored::default()))),
+            Compression::None => Decompressor::None(InputBuffer::default()),
+            Compression::Gzip => Decompressor::Gzip(Box::new(MultiGzDecoder::new(InputBuffer::default()))),
             Compression::Zstd => Decompressor::Zstd(Box::default()),
         }
     }
 
-    pub(crate) fn stored(&self) -> &Stored {
+    pub(crate) fn stored(&self) -> &InputBuffer {
         match self {
             Decompressor::None(stored) => stored,
             Decompressor::Gzip(gzip) => gzip.get_ref(),
@@ -84,7 +90,7 @@ impl Decompressor {
         }
     }
 
-    pub(crate) fn stored_mut(&mut self) -> &mut Stored {
+    pub(crate) fn stored_mut(&mut self) -> &mut InputBuffer {
         match self {
             Decompressor::None(stored) => stored,
             Decompressor::Gzip(gzip) => gzip.get_mut(),
@@ -92,10 +98,10 @@ impl Decompressor {
         }
     }
 
-    /// As [`Read::read`]; `WouldBlock` asks for more stored bytes.
+    /// Reads decompressed text like [`Read::read`]. Fails with `WouldBlock` if more input is needed.
     pub(crate) fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        // A file without bytes holds nothing, whatever it was said to be.
-        if self.stored().used == 0 && self.stored().peek(1)?.is_empty() {
+        // A zero-byte file is valid and empty, whichever compression was specified.
+        if self.stored().consumed == 0 && self.stored().peek(1)?.is_empty() {
             return Ok(0);
         }
         let named = |name: &str, error: io::Error| match error.kind() {
@@ -110,19 +116,20 @@ impl Decompressor {
     }
 }
 
-/// Hands the library whole headers and blocks (RFC 8878, section 3.1): it cannot wait in the middle of one.
+/// A streaming zstd decoder. It passes only complete headers and blocks (RFC 8878, section 3.1) to `ruzstd`, which
+/// cannot pause in the middle of one.
 #[derive(Default)]
 pub(crate) struct Zstd {
-    stored: Stored,
+    stored: InputBuffer,
     frame: FrameDecoder,
-    place: Place,
+    state: ZstdState,
 }
 
 #[derive(Clone, Copy, Default)]
-enum Place {
+enum ZstdState {
     #[default]
     BetweenFrames,
-    /// In a skippable frame, of which so many bytes are left.
+    /// Inside a skippable frame, with the number of bytes left to skip.
     Skipping(usize),
     InFrame {
         has_checksum: bool,
@@ -132,46 +139,46 @@ enum Place {
 impl Zstd {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         loop {
-            match self.place {
-                Place::BetweenFrames if self.stored.peek(1)?.is_empty() => return Ok(0),
-                Place::BetweenFrames => self.begin_frame()?,
-                Place::Skipping(0) => self.place = Place::BetweenFrames,
-                Place::Skipping(left) => {
+            match self.state {
+                ZstdState::BetweenFrames if self.stored.peek(1)?.is_empty() => return Ok(0),
+                ZstdState::BetweenFrames => self.begin_frame()?,
+                ZstdState::Skipping(0) => self.state = ZstdState::BetweenFrames,
+                ZstdState::Skipping(left) => {
                     let count = self.stored.fill_buf()?.len().min(left);
                     if count == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
                     self.stored.consume(count);
-                    self.place = Place::Skipping(left - count);
+                    self.state = ZstdState::Skipping(left - count);
                 }
-                Place::InFrame { .. } if self.frame.can_collect() > 0 => return self.frame.read(out),
-                Place::InFrame { has_checksum } if self.frame.is_finished() => {
+                ZstdState::InFrame { .. } if self.frame.can_collect() > 0 => return self.frame.read(out),
+                ZstdState::InFrame { has_checksum } if self.frame.is_finished() => {
                     if has_checksum && self.frame.get_checksum_from_data() != self.frame.get_calculated_checksum() {
-                        return Err(io::Error::other("the checksum is wrong"));
+                        return Err(io::Error::other("checksum mismatch"));
                     }
-                    self.place = Place::BetweenFrames;
+                    self.state = ZstdState::BetweenFrames;
                 }
-                Place::InFrame { has_checksum } => self.decode_block(has_checksum)?,
+                ZstdState::InFrame { has_checksum } => self.decode_block(has_checksum)?,
             }
         }
     }
 
     fn begin_frame(&mut self) -> io::Result<()> {
         let header = self.stored.peek(HEADER_BYTES_MAX)?;
-        let (place, length) = match *header {
+        let (state, length) = match *header {
             [0x50..=0x5f, 0x2a, 0x4d, 0x18, a, b, c, d, ..] => {
-                (Place::Skipping(u32::from_le_bytes([a, b, c, d]) as usize), 8)
+                (ZstdState::Skipping(u32::from_le_bytes([a, b, c, d]) as usize), 8)
             }
             _ => {
                 let mut rest = header;
                 self.frame.set_max_window_size(WINDOW_BYTES_MAX);
                 self.frame.reset(&mut rest).map_err(io::Error::other)?;
                 let has_checksum = header.get(4).is_some_and(|descriptor| descriptor & 0b100 != 0);
-                (Place::InFrame { has_checksum }, header.len() - rest.len())
+                (ZstdState::InFrame { has_checksum }, header.len() - rest.len())
             }
         };
         self.stored.consume(length);
-        self.place = place;
+        self.state = state;
         Ok(())
     }
 

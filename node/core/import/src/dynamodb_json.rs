@@ -1,6 +1,6 @@
-//! A record in DynamoDB JSON: `{"Item":{"pk":{"S":"a"}}}`.
+//! Parses records in DynamoDB JSON, such as `{"Item":{"pk":{"S":"a"}}}`.
 
-use crate::record::{Fault, Record};
+use crate::record::{ParseError, Record};
 use serde::{Deserialize, de::IgnoredAny};
 use stator_api::operation::RecordCondition;
 use stator_item::{
@@ -9,20 +9,22 @@ use stator_item::{
 };
 use std::collections::BTreeMap;
 
-/// How a file other than an export arranges items in DynamoDB JSON. `ITEM` stands for `{"pk":{"S":"a"}}`.
+/// The layout of a DynamoDB JSON file that was not written by an export. In the variants' examples, `ITEM` stands for
+/// an item such as `{"pk":{"S":"a"}}`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Layout {
-    /// `ITEM` on each line, or in an array.
+    /// Bare items, one per line or in an array.
     Items,
-    /// `[{"Item":ITEM}]`
+    /// An array of wrapped items: `[{"Item":ITEM}]`.
     WrappedItems,
-    /// `{"Items":[ITEM],"Count":1}`: one or more pages of Scan or Query.
+    /// One or more pages of Scan or Query output: `{"Items":[ITEM],"Count":1}`.
     ScanOutput,
-    /// `{"table":[{"PutRequest":{"Item":ITEM}}]}`, alone or as `RequestItems`: BatchWriteItem's input for one table.
+    /// BatchWriteItem input for one table, alone or inside `RequestItems`: `{"table":[{"PutRequest":{"Item":ITEM}}]}`.
     BatchWriteInput,
 }
 
-/// Refuses members that are unknown or come twice, as AWS does here and not in requests.
+/// The JSON fields of a record. Unknown and duplicate fields are rejected, as AWS does in import files but not in API
+/// requests.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 struct Members<'t> {
@@ -48,27 +50,27 @@ struct PutRequest<'t> {
     item: Entries<'t>,
 }
 
-fn parse<'t, T: Deserialize<'t>>(text: &'t str) -> Result<T, Fault> {
+fn parse<'t, T: Deserialize<'t>>(text: &'t str) -> Result<T, ParseError> {
     serde_json::from_str(text).map_err(|error| match Json::is_too_deep(text.as_bytes()) {
         true => ValueError::NestedTooDeep.into(),
-        false => Fault::malformed(format!("A record is no DynamoDB JSON: {error} of the record")),
+        false => ParseError::malformed(format!("A record is not valid DynamoDB JSON: {error} of the record")),
     })
 }
 
 /// Parses `{"pk":{"S":"a"}}`.
-pub(crate) fn bare_item(text: &str) -> Result<Record, Fault> {
+pub(crate) fn bare_item(text: &str) -> Result<Record, ParseError> {
     Ok(Record { item: item_from_json(&parse::<Entries<'_>>(text)?)?, ..Record::default() })
 }
 
 /// Parses `{"PutRequest":{"Item":{"pk":{"S":"a"}}}}`.
-pub(crate) fn write_request(text: &str) -> Result<Record, Fault> {
+pub(crate) fn write_request(text: &str) -> Result<Record, ParseError> {
     match parse(text)? {
         WriteRequest::PutRequest(put) => Ok(Record { item: item_from_json(&put.item)?, ..Record::default() }),
-        WriteRequest::DeleteRequest(IgnoredAny) => Err(Fault::invalid("A DeleteRequest cannot be imported")),
+        WriteRequest::DeleteRequest(IgnoredAny) => Err(ParseError::invalid("A DeleteRequest cannot be imported")),
     }
 }
 
-pub(crate) fn record(text: &str) -> Result<Record, Fault> {
+pub(crate) fn record(text: &str) -> Result<Record, ParseError> {
     let members: Members<'_> = parse(text)?;
     let condition = RecordCondition {
         expression: members.condition_expression,

@@ -1,12 +1,12 @@
-//! Reads the JSON around the records of a file, without holding the file in memory: arrays, the output of Scan, the
-//! input of BatchWriteItem.
+//! Parses the JSON that surrounds the records of a file (an array, Scan output or BatchWriteItem input) without holding
+//! the file in memory.
 //!
-//! It checks all that could hide records: brackets that never close, unknown members, a second table, a scan that has
-//! more pages. Misplaced commas and colons lose nothing, and are tolerated.
+//! Anything that could cause records to be missed is an error: unclosed brackets, unknown members, a second table, or a
+//! scan with more pages. Misplaced commas and colons are harmless, and are tolerated.
 
-use crate::record::Fault;
+use crate::record::ParseError;
 
-/// The members of a page of Scan or Query, with those that the AWS CLI and SDKs add.
+/// The field names of a Scan or Query response, including those that the AWS CLI and SDKs add.
 pub(crate) const SCAN_MEMBERS: [&str; 8] = [
     "Items",
     "Count",
@@ -17,17 +17,17 @@ pub(crate) const SCAN_MEMBERS: [&str; 8] = [
     "ResponseMetadata",
     "$metadata",
 ];
-/// Longer than a table's ARN. The rest of a longer string is dropped.
+/// JSON field names are truncated to this length, which is enough for any table ARN.
 const NAME_BYTES_MAX: usize = 1_100;
 
-/// Where the records are.
+/// The JSON structure that contains a file's records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Container {
-    /// At the top, or in arrays there.
+    /// Records are at the top level or in top-level arrays.
     Sequence,
-    /// In `Items` of one or more objects.
+    /// Records are in the `Items` array of one or more objects.
     ScanPages,
-    /// In the table's array of one or more objects, which may be inside `RequestItems`.
+    /// Records are in an array under the table's name, in one or more objects, optionally inside `RequestItems`.
     BatchRequests,
 }
 
@@ -41,13 +41,13 @@ enum Lexer {
 pub(crate) struct Envelope {
     container: Container,
     lexer: Lexer,
-    /// Open brackets, without those of arrays of records.
+    /// The number of open brackets, not counting the arrays that contain records.
     depth: u64,
     open_arrays: u64,
     last_string: Vec<u8>,
-    /// The current member of the top-level object.
+    /// The name of the top-level JSON field that is being read.
     member: Vec<u8>,
-    /// Of the current top-level object.
+    /// Whether the current top-level object has had an array of records.
     has_records_array: bool,
     has_next_page: bool,
     table: Option<Vec<u8>>,
@@ -68,8 +68,8 @@ impl Envelope {
         }
     }
 
-    /// Consumes `rest` up to the first byte of the next record, or all of it.
-    pub(crate) fn skip(&mut self, rest: &mut &[u8]) -> Result<(), Fault> {
+    /// Consumes `rest` up to the first byte of the next record, or entirely if no record starts in it.
+    pub(crate) fn skip(&mut self, rest: &mut &[u8]) -> Result<(), ParseError> {
         while let Some((&byte, after)) = rest.split_first() {
             if self.open_arrays > 0 || self.container == Container::Sequence {
                 match byte {
@@ -88,13 +88,13 @@ impl Envelope {
         Ok(())
     }
 
-    /// Checks that the file may end here.
-    pub(crate) fn finish(&self) -> Result<(), Fault> {
+    /// Called at the end of the file. Fails if the file is truncated or holds an incomplete scan.
+    pub(crate) fn finish(&self) -> Result<(), ParseError> {
         if self.depth > 0 || self.open_arrays > 0 {
-            return Err(Fault::malformed("The file is truncated: it ends before its closing bracket"));
+            return Err(ParseError::malformed("The file is truncated: it ends before its closing bracket"));
         }
         if self.has_next_page {
-            return Err(Fault::malformed(
+            return Err(ParseError::malformed(
                 "The scan is incomplete: its last page has LastEvaluatedKey or NextToken. Scan all pages",
             ));
         }
@@ -112,14 +112,14 @@ impl Envelope {
         }
     }
 
-    fn outside_string(&mut self, byte: u8) -> Result<(), Fault> {
+    fn outside_string(&mut self, byte: u8) -> Result<(), ParseError> {
         if self.depth == 1 && matches!(byte, b'{' | b'"') && self.member_is(&["LastEvaluatedKey", "NextToken"]) {
             self.has_next_page = true;
         }
         match (byte, self.depth) {
             _ if byte.is_ascii_whitespace() => {}
             (b'{', 0) => (self.depth, self.has_records_array, self.has_next_page) = (1, false, false),
-            (_, 0) => return Err(Fault::malformed("The file must consist of JSON objects")),
+            (_, 0) => return Err(ParseError::malformed("The file must consist of JSON objects")),
             (b'"', _) => {
                 self.last_string.clear();
                 self.lexer = Lexer::InString;
@@ -129,11 +129,11 @@ impl Envelope {
             (b'[', _) if self.is_at_records() => self.begin_records()?,
             (b'{', 1) if self.member_is(&["RequestItems"]) => self.depth += 1,
             (b'{', _) if self.container == Container::BatchRequests => {
-                return Err(Fault::malformed("The requests for a table must be an array"));
+                return Err(ParseError::malformed("The requests for a table must be an array"));
             }
             (b'{' | b'[', _) => self.depth += 1,
             (b'}' | b']', 1) if !self.has_records_array => {
-                return Err(Fault::malformed("An object in the file has no array of items"));
+                return Err(ParseError::malformed("An object in the file has no array of items"));
             }
             (b'}' | b']', depth) => {
                 self.depth -= 1;
@@ -150,11 +150,11 @@ impl Envelope {
         names.iter().any(|name| name.as_bytes() == self.member)
     }
 
-    fn begin_member(&mut self) -> Result<(), Fault> {
+    fn begin_member(&mut self) -> Result<(), ParseError> {
         self.member.clone_from(&self.last_string);
         if self.container == Container::ScanPages && !self.member_is(&SCAN_MEMBERS) {
             let name = String::from_utf8_lossy(&self.member);
-            return Err(Fault::malformed(format!("The output of a scan has no member {name}")));
+            return Err(ParseError::malformed(format!("Unexpected member {name} in the Scan output")));
         }
         Ok(())
     }
@@ -167,11 +167,11 @@ impl Envelope {
         }
     }
 
-    fn begin_records(&mut self) -> Result<(), Fault> {
+    fn begin_records(&mut self) -> Result<(), ParseError> {
         let first = self.table.get_or_insert_with(|| self.last_string.clone());
         if *first != self.last_string {
             let (first, second) = (String::from_utf8_lossy(first), String::from_utf8_lossy(&self.last_string));
-            return Err(Fault::malformed(format!(
+            return Err(ParseError::malformed(format!(
                 "The file has requests for two tables, {first} and {second}. Split it into one file for each table"
             )));
         }

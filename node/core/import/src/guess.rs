@@ -1,13 +1,15 @@
-//! What a file is, by how it begins. For people at a command line: the API is always told.
+//! Detects the compression and format of a file from its first bytes. Only the command line needs this, because API
+//! requests always specify both.
 
 mod typed_json;
 
-use crate::{Compression, Csv, Format, compression::Decompressor, reader::BYTE_ORDER_MARK};
+use crate::{Compression, CsvOptions, Format, compression::Decompressor, reader::BYTE_ORDER_MARK};
 use std::collections::BTreeMap;
 
-/// So much text is looked at.
+/// The number of decompressed bytes that format detection examines.
 const SAMPLE_BYTES: usize = 4_096;
 
+/// Detects the compression from the magic number at the start of a file.
 pub fn guess_compression(beginning: &[u8]) -> Compression {
     match beginning {
         [0x1f, 0x8b, ..] => Compression::Gzip,
@@ -16,7 +18,8 @@ pub fn guess_compression(beginning: &[u8]) -> Compression {
     }
 }
 
-/// By the first stored bytes, which are the whole file if `is_whole`. `None`: more are needed. Of CSV only the delimiter is guessed.
+/// Detects the format from the first raw bytes of a file. `is_whole` says that they are the entire file. Returns `None`
+/// if more bytes are needed. For CSV, only the delimiter is detected.
 pub fn guess_format(beginning: &[u8], is_whole: bool, compression: Compression) -> Option<Format> {
     let mut decompressor = Decompressor::new(compression);
     decompressor.stored_mut().push(beginning);
@@ -26,15 +29,15 @@ pub fn guess_format(beginning: &[u8], is_whole: bool, compression: Compression) 
         match decompressor.read(&mut sample[length..]) {
             Ok(count @ 1..) => length += count,
             Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return None,
-            // Whoever reads the file is told of its damage.
+            // Ignore decompression errors here. They are reported when the file is actually read.
             Ok(_) | Err(_) => break,
         }
     }
     let text = &sample[..length];
-    Some(of_text(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)))
+    Some(guess_from_text(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)))
 }
 
-fn of_text(text: &[u8]) -> Format {
+fn guess_from_text(text: &[u8]) -> Format {
     let dense: Vec<u8> = text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let begins = |beginnings: &[&str]| beginnings.iter().any(|beginning| dense.starts_with(beginning.as_bytes()));
     if begins(&["$ion_", "{Item:", "{'Item':"]) {
@@ -50,9 +53,10 @@ fn of_text(text: &[u8]) -> Format {
         return Format::Json;
     }
     let header = text.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
-    // Of equals the last wins. Colons and spaces are in too many names to be guessed.
+    // Pick the most frequent delimiter, preferring the last one on a tie. Colons and spaces are not candidates, because
+    // many column names contain them.
     let most = b"|;\t,".iter().max_by_key(|delimiter| header.iter().filter(|byte| byte == delimiter).count());
-    Format::Csv(Csv {
+    Format::Csv(CsvOptions {
         delimiter: most.copied().unwrap_or(b','),
         has_quoting: true,
         header: None,

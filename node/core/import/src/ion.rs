@@ -1,9 +1,9 @@
-//! Records in the part of Ion's text that DynamoDB uses, and in plain JSON, which is a part of Ion as well. A JSON library would round
-//! numbers to floats.
+//! Parses records in the subset of Ion text that DynamoDB uses, and in plain JSON, which is also a subset of Ion. A
+//! JSON library is not used, because it would round numbers to floats.
 
 mod strings;
 
-use crate::record::{Fault, Record};
+use crate::record::{ParseError, Record};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_api::operation::RecordCondition;
 use stator_item::{
@@ -12,10 +12,11 @@ use stator_item::{
 };
 use std::collections::BTreeMap;
 
-/// `$ion_1_0 {Item:{pk:"a",n:1.}}`. `None`: the text has nothing but version markers and comments.
-pub(crate) fn record(text: &str) -> Result<Option<Record>, Fault> {
+/// Parses an Ion record such as `$ion_1_0 {Item:{pk:"a",n:1.}}`. Returns `None` if the text has only version markers
+/// and comments.
+pub(crate) fn record(text: &str) -> Result<Option<Record>, ParseError> {
     let mut parser = Parser { rest: text, is_ion: true };
-    while parser.take("$ion_1_0") {}
+    while parser.consume("$ion_1_0") {}
     if parser.rest.is_empty() {
         return Ok(None);
     }
@@ -26,28 +27,28 @@ pub(crate) fn record(text: &str) -> Result<Option<Record>, Fault> {
             "ConditionExpression" => condition.expression.replace(string(parser.value(1)?)?).is_some(),
             "ExpressionAttributeNames" => condition.names.replace(strings_of(parser.map(1)?)?).is_some(),
             "ExpressionAttributeValues" => condition.values.replace(parser.map(NESTING_LEVELS_MAX)?).is_some(),
-            _ => return Err(Fault::malformed(format!("A record has the unknown field {name}"))),
+            _ => return Err(ParseError::malformed(format!("A record has the unknown field {name}"))),
         };
-        if is_repeated { Err(Fault::malformed(format!("A record has the field {name} twice"))) } else { Ok(()) }
+        if is_repeated { Err(ParseError::malformed(format!("A record has the field {name} twice"))) } else { Ok(()) }
     })?;
-    let item = item.ok_or_else(|| Fault::malformed("A record has no field Item"))?;
+    let item = item.ok_or_else(|| ParseError::malformed("A record has no Item field"))?;
     Ok(Some(Record { item, condition }))
 }
 
-/// `{"pk":"a","n":1}`: the object is the item. It has no binaries and no sets.
-pub(crate) fn plain_json(text: &str) -> Result<Record, Fault> {
+/// Parses a plain JSON object such as `{"pk":"a","n":1}` as an item. Plain JSON cannot express binary values or sets.
+pub(crate) fn plain_json(text: &str) -> Result<Record, ParseError> {
     let item = Parser { rest: text, is_ion: false }.map(NESTING_LEVELS_MAX)?;
     Ok(Record { item, ..Record::default() })
 }
 
-fn string(value: Value) -> Result<String, Fault> {
+fn string(value: Value) -> Result<String, ParseError> {
     match value {
         Value::String(text) => Ok(text),
-        _ => Err(Fault::malformed("Expressions and attribute names must be strings")),
+        _ => Err(ParseError::malformed("Expressions and attribute names must be strings")),
     }
 }
 
-fn strings_of(map: Item) -> Result<BTreeMap<String, String>, Fault> {
+fn strings_of(map: Item) -> Result<BTreeMap<String, String>, ParseError> {
     map.into_iter().map(|(name, value)| Ok((name, string(value)?))).collect()
 }
 
@@ -57,61 +58,61 @@ struct Parser<'t> {
 }
 
 impl<'t> Parser<'t> {
-    fn expected(&self, what: &str) -> Fault {
-        let format = if self.is_ion { "Ion of DynamoDB's" } else { "JSON" };
+    fn expected(&self, expectation: &str) -> ParseError {
+        let format = if self.is_ion { "DynamoDB Ion" } else { "JSON" };
         let found: String = self.rest.chars().take(20).collect();
-        Fault::malformed(format!("A record is no {format}: expected {what} at {found:?}"))
+        ParseError::malformed(format!("A record is not valid {format}: expected {expectation} at {found:?}"))
     }
 
-    fn skip_gap(&mut self) {
+    fn skip_whitespace_and_comments(&mut self) {
         loop {
             self.rest = self.rest.trim_start_matches([' ', '\t', '\n', '\r', '\x0b', '\x0c']);
-            let behind = match self.rest.as_bytes() {
+            let tail = match self.rest.as_bytes() {
                 [b'/', b'/', ..] if self.is_ion => Some(self.rest.split_once(['\n', '\r']).map_or("", |split| split.1)),
                 [b'/', b'*', ..] if self.is_ion => self.rest[2..].split_once("*/").map(|split| split.1),
                 _ => None,
             };
-            let Some(behind) = behind else { return };
-            self.rest = behind;
+            let Some(tail) = tail else { return };
+            self.rest = tail;
         }
     }
 
-    /// Takes a token if it comes next.
-    fn take(&mut self, token: &str) -> bool {
-        self.skip_gap();
-        self.rest.strip_prefix(token).map(|behind| self.rest = behind).is_some()
+    /// Consumes `token` if it comes next, and returns whether it did.
+    fn consume(&mut self, token: &str) -> bool {
+        self.skip_whitespace_and_comments();
+        self.rest.strip_prefix(token).map(|tail| self.rest = tail).is_some()
     }
 
-    fn require(&mut self, token: &str) -> Result<(), Fault> {
-        if self.take(token) { Ok(()) } else { Err(self.expected(token)) }
+    fn require(&mut self, token: &str) -> Result<(), ParseError> {
+        if self.consume(token) { Ok(()) } else { Err(self.expected(token)) }
     }
 
-    /// Takes a number, a keyword or a symbol without quotes.
+    /// Consumes and returns a number, a keyword or an unquoted symbol.
     fn word(&mut self) -> &'t str {
         let length =
             self.rest.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || b"_$.+-".contains(byte)).count();
-        let (word, behind) = self.rest.split_at(length);
-        self.rest = behind;
+        let (word, tail) = self.rest.split_at(length);
+        self.rest = tail;
         word
     }
 
-    /// Reads what stands between two brackets and is separated by commas.
+    /// Parses a comma-separated sequence between two brackets, calling `each` for every element.
     fn sequence(
         &mut self,
         (open, close): (&str, &str),
-        mut each: impl FnMut(&mut Self) -> Result<(), Fault>,
-    ) -> Result<(), Fault> {
+        mut each: impl FnMut(&mut Self) -> Result<(), ParseError>,
+    ) -> Result<(), ParseError> {
         self.require(open)?;
-        while !self.take(close) {
+        while !self.consume(close) {
             each(self)?;
-            if !self.take(",") {
+            if !self.consume(",") {
                 return self.require(close);
             }
         }
         Ok(())
     }
 
-    fn fields(&mut self, mut each: impl FnMut(&mut Self, String) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn fields(&mut self, mut each: impl FnMut(&mut Self, String) -> Result<(), ParseError>) -> Result<(), ParseError> {
         self.sequence(("{", "}"), |parser| {
             let name = match parser.string()? {
                 Some(name) => name,
@@ -122,21 +123,21 @@ impl<'t> Parser<'t> {
         })
     }
 
-    fn symbol(&mut self) -> Result<String, Fault> {
+    fn symbol(&mut self) -> Result<String, ParseError> {
         if !self.is_ion {
             return Err(self.expected("a name in quotes"));
         }
-        if self.take("'") {
+        if self.consume("'") {
             return self.quoted("'");
         }
         let word = self.word();
-        // `$10` stands for an entry of a symbol table, and there is none.
+        // Reject symbol IDs such as `$10`, because there is no symbol table to look them up in.
         let is_number = word.len() > 1 && word.starts_with('$') && word[1..].bytes().all(|byte| byte.is_ascii_digit());
         let is_name = word.starts_with(|first: char| !first.is_ascii_digit()) && !word.contains(['.', '+', '-']);
         if is_name && !is_number { Ok(word.to_owned()) } else { Err(self.expected("a name")) }
     }
 
-    fn map(&mut self, levels_left: usize) -> Result<Item, Fault> {
+    fn map(&mut self, levels_left: usize) -> Result<Item, ParseError> {
         let mut map = Item::new();
         self.fields(|parser, name| {
             check_name(&name)?;
@@ -146,14 +147,14 @@ impl<'t> Parser<'t> {
         Ok(map)
     }
 
-    fn list(&mut self, levels_left: usize) -> Result<Vec<Value>, Fault> {
+    fn list(&mut self, levels_left: usize) -> Result<Vec<Value>, ParseError> {
         let mut list = Vec::new();
         self.sequence(("[", "]"), |parser| parser.value(levels_left).map(|value| list.push(value)))?;
         Ok(list)
     }
 
-    /// A value that may have `levels_left` values inside of one another, itself counted.
-    fn value(&mut self, levels_left: usize) -> Result<Value, Fault> {
+    /// Parses a value that may be nested `levels_left` levels deep, counting the value itself.
+    fn value(&mut self, levels_left: usize) -> Result<Value, ParseError> {
         let levels_inside = levels_left.checked_sub(1).ok_or(ValueError::NestedTooDeep)?;
         if let Some(text) = self.string()? {
             return Ok(Value::String(text));
@@ -176,12 +177,15 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn number(&mut self) -> Result<Number, Fault> {
+    fn number(&mut self) -> Result<Number, ParseError> {
         let word = self.word();
         let parsed = match self.is_ion {
-            // Without point or `d` it is an integer, with `e` a float.
+            // In Ion, a number without `.` or `d` is an integer, and one with `e` is a float. Only decimals are
+            // accepted.
             true if word.contains(['e', 'E']) || !word.contains(['.', 'd', 'D']) => {
-                return Err(Fault::malformed(format!("A number in Ion must be a decimal, such as 1. or 1d2: {word}")));
+                return Err(ParseError::malformed(format!(
+                    "A number in Ion must be a decimal, such as 1. or 1d2: {word}"
+                )));
             }
             true => Number::parse(&word.replace(['d', 'D'], "e").replace('_', "")),
             false => Number::parse(word),
@@ -192,29 +196,35 @@ impl<'t> Parser<'t> {
         })
     }
 
-    fn blob(&mut self) -> Result<Value, Fault> {
-        let (base64, behind) = self.rest[2..].split_once("}}").ok_or_else(|| self.expected("}}"))?;
+    fn blob(&mut self) -> Result<Value, ParseError> {
+        let (base64, tail) = self.rest[2..].split_once("}}").ok_or_else(|| self.expected("}}"))?;
         let base64: Vec<u8> = base64.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
         let bytes = STANDARD.decode(base64).map_err(|_| self.expected("base64"))?;
-        self.rest = behind;
+        self.rest = tail;
         Ok(Value::Binary(bytes.into()))
     }
 
-    /// `$dynamodb_SS::["x"]`
-    fn set(&mut self) -> Result<Value, Fault> {
+    /// Parses a set, which is an annotated list such as `$dynamodb_SS::["x"]`.
+    fn set(&mut self) -> Result<Value, ParseError> {
         let annotation = self.symbol()?;
         let (member, if_empty) = match annotation.as_str() {
             "$dynamodb_SS" => ("S", ValueError::EmptyStringSet),
             "$dynamodb_NS" => ("N", ValueError::EmptyNumberSet),
             "$dynamodb_BS" => ("B", ValueError::EmptyBinarySet),
-            _ => return Err(Fault::malformed(format!("{annotation} is no value and no annotation of DynamoDB's"))),
+            _ => {
+                return Err(ParseError::malformed(format!(
+                    "{annotation} is neither a value nor a DynamoDB set annotation"
+                )));
+            }
         };
         self.require("::")?;
-        let other = || Fault::malformed(format!("A list with the annotation {annotation} has a value of another type"));
+        let other = || {
+            ParseError::malformed(format!("A list with the annotation {annotation} contains a value of the wrong type"))
+        };
         let mut members = Vec::new();
         self.sequence(("[", "]"), |parser| {
-            parser.skip_gap();
-            // Sets in sets would recurse without a bound.
+            parser.skip_whitespace_and_comments();
+            // Reject a nested set before parsing it, because the recursion would be unbounded.
             if parser.rest.starts_with(['$', '\'']) && !parser.rest.starts_with("'''") {
                 return Err(other());
             }
@@ -223,7 +233,7 @@ impl<'t> Parser<'t> {
         })?;
         members.sort();
         if members.windows(2).any(|pair| pair[0] == pair[1]) {
-            return Err(Fault::invalid("Input collection contains duplicates"));
+            return Err(ParseError::invalid("Input collection contains duplicates"));
         }
         Ok(Value::set_of(members).ok_or(if_empty)?)
     }

@@ -1,8 +1,10 @@
-//! Files that are brought into tables: stored bytes -> records. DynamoDB JSON, Ion text, CSV and plain JSON, as they are or in gzip or
-//! zstd. The manifests of exports, and the reports of records that were not written.
+//! Parses import files into records. The formats are DynamoDB JSON, Ion text, CSV and plain JSON, either uncompressed
+//! or compressed with gzip or zstd. This crate also verifies export manifests, and formats the reports of records that
+//! were not written.
 //!
-//! Guarantees: what a [`Reader`] gives does not depend on how the bytes were cut into chunks. Its memory and the work of one call are
-//! bounded, whatever the bytes are. Knows no tables but the types of their keys, no stores and no clock.
+//! The output of a [`Reader`] does not depend on how its input is split into chunks. Its memory use and its work per
+//! call are bounded for any input. This crate knows only the key types of a table, and does not access object stores or
+//! the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -22,8 +24,8 @@ mod splitter;
 mod tests;
 
 pub use compression::Compression;
-pub use csv::Csv;
+pub use csv::CsvOptions;
 pub use dynamodb_json::Layout;
 pub use guess::{guess_compression, guess_format};
-pub use reader::{Format, Next, Reader};
-pub use record::{Entry, Record, Unreadable};
+pub use reader::{Format, ReadStep, Reader};
+pub use record::{Entry, FileReadError, Record};

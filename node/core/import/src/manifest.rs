@@ -1,4 +1,4 @@
-//! The manifests of an export, which show whether all its data files are there and intact.
+//! Parses the manifests of an export, to verify that all its data files are present and intact.
 //!
 //! Source: Amazon DynamoDB Developer Guide, "DynamoDB table export output format". Data files are identified by their
 //! names, because an export that was copied or downloaded no longer has the keys that its manifest lists.
@@ -15,7 +15,8 @@ const STARTED: &str = "_started";
 const FILES: &str = "manifest-files.json";
 const SUMMARY: &str = "manifest-summary.json";
 
-/// The files beside an export's `data` folder. Real exports have `.md5` files; AWS's guide calls them `.checksum`.
+/// The names of the files next to an export's `data` folder. Real exports have `.md5` files, which AWS's guide calls
+/// `.checksum`.
 pub const METADATA_FILES: [&str; 7] = [
     STARTED,
     FILES,
@@ -25,41 +26,50 @@ pub const METADATA_FILES: [&str; 7] = [
     "manifest-summary.md5",
     "manifest-summary.checksum",
 ];
-/// The most bytes to read of one metadata file: enough for some 150,000 data files.
+/// The maximum size of a metadata file. It is enough to list about 150,000 data files.
 pub const METADATA_BYTES_MAX: u64 = 32 << 20;
-/// An error names at most so many files.
+/// The maximum number of file names in one error message.
 const NAMED_FILES_MAX: usize = 10;
 
-/// Why an export cannot be imported. Each text continues "the export ...".
+/// The reason why an export cannot be imported. Each message completes the sentence "The export ...".
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ManifestError {
-    #[error("is an incremental export, which has changes and no table: import a full export")]
+    /// The export is incremental, so it does not contain the whole table.
+    #[error("is an incremental export, which contains only changes: import a full export")]
     Incremental,
+    /// The export is in Parquet, which cannot be imported.
     #[error("is in Parquet, which cannot be imported: export the table as JSON or Ion")]
     Parquet,
+    /// The named manifest file is missing.
     #[error("is incomplete: it has no {0}. Wait until the export has finished, and copy all its files")]
     NoManifest(&'static str),
+    /// The named manifest file is damaged, for the given reason.
     #[error("has a damaged {0}: {1}. Copy the file again")]
     BadManifest(&'static str, String),
+    /// These data files are listed in the manifest, but are missing or empty.
     #[error("is incomplete: these data files are missing or empty: {0}. Copy them again")]
     Missing(String),
+    /// These data files are present, but are not listed in the manifest.
     #[error("has files that its manifest does not list: {0}. Move them elsewhere")]
     Unlisted(String),
+    /// These data files do not have the MD5 that the manifest lists.
     #[error("is damaged: these data files do not have the MD5 that its manifest lists: {0}. Copy them again")]
     WrongChecksum(String),
 }
 
 impl ManifestError {
+    /// Returns the error for the named data files whose MD5 does not match the manifest.
     pub fn wrong_checksum(names: &[&str]) -> ManifestError {
         ManifestError::WrongChecksum(name_list(names))
     }
 }
 
-/// A data file, as the manifest lists it.
+/// A data file's entry in an export's manifest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DataFile {
+    /// The number of items in the file (`itemCount`).
     pub items: u64,
-    /// Of the stored, compressed bytes.
+    /// The MD5 of the file as stored, before decompression (`md5Checksum`).
     pub md5: [u8; 16],
 }
 
@@ -84,13 +94,16 @@ struct FileLine {
 }
 
 impl Manifest {
-    /// `metadata`: the contents of those [`METADATA_FILES`] that a folder has, by name. `None`: it is not an export.
+    /// Parses an export's manifests. `metadata` maps the name of each of the [`METADATA_FILES`] in a folder to its
+    /// content. Returns `None` if the folder is not an export.
     ///
     /// # Errors
     ///
-    /// A manifest is missing or damaged, the counts do not add up, or this kind of export cannot be imported.
+    /// Fails if a manifest is missing or damaged, the item counts do not add up, or the export is incremental or in
+    /// Parquet.
     pub fn parse(metadata: &BTreeMap<&str, Vec<u8>>) -> Result<Option<Manifest>, ManifestError> {
-        // `_started` is written, and downloaded, first. So it marks an export whose manifests have not arrived.
+        // The empty `_started` object is written and downloaded first, so it identifies an export even if the manifests
+        // have not arrived yet.
         if ![STARTED, FILES, SUMMARY].iter().any(|name| metadata.contains_key(name)) {
             return Ok(None);
         }
@@ -106,7 +119,8 @@ impl Manifest {
         let mut files = BTreeMap::new();
         for line in serde_json::Deserializer::from_slice(verified(metadata, FILES)?).into_iter::<FileLine>() {
             let line = line.map_err(|error| bad(error.to_string()))?;
-            let md5 = decode_md5(line.md5_checksum.as_bytes()).ok_or_else(|| bad("a checksum is no MD5".to_owned()))?;
+            let md5 = decode_md5(line.md5_checksum.as_bytes())
+                .ok_or_else(|| bad("a checksum is not a base64-encoded MD5".to_owned()))?;
             files.insert(file_name(&line.data_file_s3_key).to_owned(), DataFile { items: line.item_count, md5 });
         }
         let listed = files.values().map(|file| file.items).fold(0, u64::saturating_add);
@@ -116,13 +130,13 @@ impl Manifest {
         Ok(Some(Manifest(files)))
     }
 
-    /// The entry for a file's key or path.
+    /// Returns the manifest's entry for the file with this key or path.
     pub fn file(&self, key: &str) -> Option<DataFile> {
         self.0.get(file_name(key)).copied()
     }
 
-    /// Checks that the files that were found, given as key or path and size in bytes, are exactly the listed ones.
-    /// Files without bytes count as absent: an interrupted download leaves them, and S3 consoles mark folders so.
+    /// Checks that the files in `found` (key or path, and size in bytes) are exactly those in the manifest. Zero-byte
+    /// files count as absent, because interrupted downloads leave them behind and S3 consoles use them to mark folders.
     pub fn check_listing<'a>(&self, found: impl Iterator<Item = (&'a str, u64)>) -> Result<(), ManifestError> {
         let found: BTreeSet<&str> = found.filter(|(_, bytes)| *bytes > 0).map(|(key, _)| file_name(key)).collect();
         let missing: Vec<&str> = self.0.keys().map(String::as_str).filter(|name| !found.contains(name)).collect();
@@ -134,13 +148,13 @@ impl Manifest {
     }
 }
 
-/// The content of a manifest, checked against its `.md5` file if there is one.
+/// Returns the content of a manifest, after verifying it against its `.md5` file if there is one.
 fn verified<'a>(metadata: &'a BTreeMap<&str, Vec<u8>>, name: &'static str) -> Result<&'a [u8], ManifestError> {
     let content = metadata.get(name).ok_or(ManifestError::NoManifest(name))?;
     let checksum_name = name.replace(".json", ".md5");
     match metadata.get(checksum_name.as_str()) {
         Some(checksum) if decode_md5(checksum) != Some(Md5::digest(content).into()) => {
-            Err(ManifestError::BadManifest(name, format!("it does not have the MD5 in {checksum_name}")))
+            Err(ManifestError::BadManifest(name, format!("its content does not match the MD5 in {checksum_name}")))
         }
         _ => Ok(content),
     }
@@ -154,7 +168,8 @@ fn file_name(key: &str) -> &str {
     key.rsplit('/').next().unwrap_or(key)
 }
 
-/// Without control characters, because the names come from a file and go to a terminal.
+/// Formats file names for an error message. Control characters are replaced, because the names are untrusted and are
+/// printed to a terminal.
 fn name_list(names: &[&str]) -> String {
     let (named, others) = names.split_at(names.len().min(NAMED_FILES_MAX));
     let list = named.join(", ").replace(char::is_control, " ");

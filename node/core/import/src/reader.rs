@@ -1,64 +1,68 @@
-//! One file, from its stored bytes to its records.
+//! A streaming reader that turns the raw bytes of one import file into records.
 
 use crate::{
     compression::{Compression, Decompressor},
-    csv::{Csv, Rows},
+    csv::{CsvOptions, Rows},
     dynamodb_json::{self, Layout},
     envelope::Container,
     ion,
-    record::{Entry, Fault, Record, Unreadable},
+    record::{Entry, FileReadError, ParseError, Record},
     splitter::{Splitter, Syntax},
 };
 use md5::{Digest, Md5};
 use stator_api::operation::RecordCondition;
 use std::{io::ErrorKind, ops::Range};
 
-/// The most text that one call of [`Reader::read`] looks at.
-const PIECE_BYTES: usize = 32 << 10;
+/// The maximum number of decompressed bytes that one call of [`Reader::read`] processes.
+const BUFFER_BYTES: usize = 32 << 10;
 pub(crate) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// How records are written.
+/// The format of the records in an import file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Format {
-    /// `{"Item":{"pk":{"S":"a"}}}`
+    /// DynamoDB JSON as written by exports: `{"Item":{"pk":{"S":"a"}}}`.
     DynamoDbJson,
     /// DynamoDB JSON as other tools write it. The API does not offer this format.
     TypedJson(Layout),
-    /// `{Item:{pk:"a"}}`, as text.
+    /// Amazon Ion text: `{Item:{pk:"a"}}`.
     Ion,
-    Csv(Csv),
-    /// `{"pk":"a"}`: JSON Lines, or one list of objects.
+    /// Comma-separated values, with the options for reading them.
+    Csv(CsvOptions),
+    /// Plain JSON objects such as `{"pk":"a"}`, as JSON Lines or in one array.
     Json,
 }
 
-/// What comes next in a file.
+/// The result of one call of [`Reader::read`].
 #[derive(Clone, PartialEq, Debug)]
-pub enum Next {
+pub enum ReadStep {
+    /// The next record of the file, which may be invalid.
     Entry(Entry),
-    /// No record has ended yet, and there is more to read in what was pushed.
+    /// No record is complete yet, but buffered input remains. Call [`Reader::read`] again.
     More,
-    /// The next chunk is needed, or word that there is none.
+    /// The caller must push the next chunk of the file, or an empty chunk at its end.
     NeedsChunk,
+    /// The file was read to its end.
     Ended,
-    Unreadable(Unreadable),
+    /// The rest of the file cannot be read.
+    Unreadable(FileReadError),
 }
 
-/// Reads one file. Push a chunk whenever it asks for one.
+/// A streaming parser for one import file. The caller pushes a chunk of the file whenever the reader asks for one.
 pub struct Reader {
     decompressor: Decompressor,
     records: Records,
-    piece: Vec<u8>,
-    /// The text in `piece` that has not been looked at.
+    buffer: Vec<u8>,
+    /// The range of `buffer` that has not been parsed yet.
     unread: Range<usize>,
     text_bytes: u64,
     is_text_ended: bool,
-    /// The MD5 of the stored bytes so far, and the one that the whole file must have.
+    /// The running MD5 of the raw bytes, and the expected MD5 of the whole file.
     md5: Option<(Md5, [u8; 16])>,
-    /// An error in the text, held back until the file's checksums are verified: damage often shows first as bad text,
-    /// and then the records before it may be wrong too.
-    text_error: Option<Unreadable>,
-    /// `Ended` or `Unreadable`, which stay.
-    end: Option<Next>,
+    /// A syntax error that is held back until the file's checksums are verified. Corruption often shows up first as a
+    /// syntax error, and in that case the earlier records may be wrong too.
+    text_error: Option<FileReadError>,
+    /// The final result, `Ended` or `FileReadError`, which every later read returns again.
+    end: Option<ReadStep>,
 }
 
 struct Records {
@@ -73,9 +77,10 @@ enum Source {
     Csv(Box<Rows>),
 }
 
-type Parse = fn(&str) -> Result<Option<Record>, Fault>;
+type Parse = fn(&str) -> Result<Option<Record>, ParseError>;
 
 impl Reader {
+    /// Creates a reader for a file with this format and compression.
     pub fn new(format: Format, compression: Compression) -> Reader {
         let json_in =
             |container, parse: Parse| Source::Split(Box::new(Splitter::new(Syntax::JsonIn(container))), parse);
@@ -95,11 +100,11 @@ impl Reader {
         };
         let records = Records { source, allows_conditions: false, skipped: 0, next: 0 };
         let decompressor = Decompressor::new(compression);
-        let piece = vec![0; PIECE_BYTES];
+        let buffer = vec![0; BUFFER_BYTES];
         Reader {
             decompressor,
             records,
-            piece,
+            buffer,
             unread: 0..0,
             text_bytes: 0,
             is_text_ended: false,
@@ -109,25 +114,27 @@ impl Reader {
         }
     }
 
-    /// The file ends as [`Unreadable::Damaged`] unless its stored bytes have this MD5. Call it before the first push.
+    /// Makes reading fail with [`FileReadError::Damaged`] unless the file's raw bytes have this MD5. Call this before
+    /// the first push.
     pub fn with_md5(mut self, expected: [u8; 16]) -> Reader {
         self.md5 = Some((Md5::new(), expected));
         self
     }
 
-    /// Records may have conditions, as those of bulk puts.
+    /// Allows records to have condition expressions. Only bulk put operations support them, and imports do not.
     pub fn with_conditions(mut self) -> Reader {
         self.records.allows_conditions = true;
         self
     }
 
-    /// Passes over the first `count` records, which an earlier reader of the same bytes has given, without parsing them.
+    /// Skips the first `count` records without parsing them, to resume where an earlier reader of the same file
+    /// stopped.
     pub fn skipping(mut self, count: u64) -> Reader {
         self.records.skipped = count;
         self
     }
 
-    /// The next stored bytes. An empty chunk is the end of the file.
+    /// Supplies the next raw bytes of the file. An empty chunk marks the end of the file.
     pub fn push(&mut self, chunk: &[u8]) {
         if let Some((md5, _)) = &mut self.md5 {
             md5.update(chunk);
@@ -137,25 +144,25 @@ impl Reader {
         stored.is_ended |= chunk.is_empty();
     }
 
-    /// One record at a time: a short row of CSV may become a large item.
-    pub fn read(&mut self) -> Next {
+    /// Advances by at most one record. This bounds memory, because even a short CSV row can expand into a large item.
+    pub fn read(&mut self) -> ReadStep {
         if let Some(end) = &self.end {
             return end.clone();
         }
-        self.step().unwrap_or_else(|unreadable| self.end.insert(Next::Unreadable(unreadable)).clone())
+        self.step().unwrap_or_else(|unreadable| self.end.insert(ReadStep::Unreadable(unreadable)).clone())
     }
 
-    /// How many of the stored bytes have been used.
+    /// Returns the number of raw bytes consumed so far.
     pub fn stored_bytes(&self) -> u64 {
-        self.decompressor.stored().used
+        self.decompressor.stored().consumed
     }
 
-    /// How many bytes they have become.
+    /// Returns the number of decompressed bytes produced so far.
     pub fn text_bytes(&self) -> u64 {
         self.text_bytes
     }
 
-    fn step(&mut self) -> Result<Next, Unreadable> {
+    fn step(&mut self) -> Result<ReadStep, FileReadError> {
         if let Some(error) = &self.text_error {
             let has_checksum = self.md5.is_some() || !matches!(self.decompressor, Decompressor::None(_));
             if self.is_text_ended || !has_checksum {
@@ -164,9 +171,9 @@ impl Reader {
             self.unread = 0..0;
             return self.decompress();
         }
-        let may_be_mark = self.text_bytes < BYTE_ORDER_MARK.len() as u64 && !self.is_text_ended;
-        let entry = if !self.unread.is_empty() && !may_be_mark {
-            let mut text = &self.piece[self.unread.clone()];
+        let may_be_bom = self.text_bytes < BYTE_ORDER_MARK.len() as u64 && !self.is_text_ended;
+        let entry = if !self.unread.is_empty() && !may_be_bom {
+            let mut text = &self.buffer[self.unread.clone()];
             let entry = self.records.next(&mut text);
             self.unread.start = self.unread.end - text.len();
             entry.unwrap_or_else(|error| {
@@ -174,51 +181,51 @@ impl Reader {
                 None
             })
         } else if self.is_text_ended {
-            self.end = Some(Next::Ended);
+            self.end = Some(ReadStep::Ended);
             self.records.last()?
         } else {
             return self.decompress();
         };
-        Ok(entry.map_or(Next::More, Next::Entry))
+        Ok(entry.map_or(ReadStep::More, ReadStep::Entry))
     }
 
-    fn decompress(&mut self) -> Result<Next, Unreadable> {
-        // The first few bytes wait until it is known whether they are a byte order mark.
+    fn decompress(&mut self) -> Result<ReadStep, FileReadError> {
+        // Keep the first bytes in the buffer until there are enough to detect a byte order mark.
         let held = self.unread.len();
-        let count = match self.decompressor.read(&mut self.piece[held..]) {
+        let count = match self.decompressor.read(&mut self.buffer[held..]) {
             Ok(count) => count,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Next::NeedsChunk),
-            Err(error) => return Err(Unreadable::Damaged(error.to_string())),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(ReadStep::NeedsChunk),
+            Err(error) => return Err(FileReadError::Damaged(error.to_string())),
         };
         if count == 0 && self.md5.take().is_some_and(|(md5, expected)| <[u8; 16]>::from(md5.finalize()) != expected) {
-            return Err(Unreadable::Damaged(
+            return Err(FileReadError::Damaged(
                 "The file does not have the MD5 that the export's manifest lists".to_owned(),
             ));
         }
-        let has_mark = self.text_bytes == held as u64 && self.piece[..held + count].starts_with(BYTE_ORDER_MARK);
-        self.unread = if has_mark { BYTE_ORDER_MARK.len() } else { 0 }..held + count;
+        let has_bom = self.text_bytes == held as u64 && self.buffer[..held + count].starts_with(BYTE_ORDER_MARK);
+        self.unread = if has_bom { BYTE_ORDER_MARK.len() } else { 0 }..held + count;
         self.text_bytes += count as u64;
         self.is_text_ended = count == 0;
-        Ok(Next::More)
+        Ok(ReadStep::More)
     }
 }
 
 impl Records {
-    /// Takes bytes off `text` up to the end of the next record.
-    fn next(&mut self, text: &mut &[u8]) -> Result<Option<Entry>, Unreadable> {
-        let is_wanted = self.next >= self.skipped;
+    /// Consumes `text` up to the end of the next record.
+    fn next(&mut self, text: &mut &[u8]) -> Result<Option<Entry>, FileReadError> {
+        let should_parse = self.next >= self.skipped;
         let record = match &mut self.source {
-            Source::Csv(rows) => rows.next(text, is_wanted).transpose(),
+            Source::Csv(rows) => rows.next(text, should_parse).transpose(),
             Source::Split(splitter, parse) => match splitter.next(text) {
                 None => Ok(None),
-                Some(text) if is_wanted => parsed(text, *parse),
+                Some(text) if should_parse => parsed(text, *parse),
                 Some(text) => text.map(|_| Some(Record::default())),
             },
         };
         self.entry(record)
     }
 
-    fn last(&mut self) -> Result<Option<Entry>, Unreadable> {
+    fn last(&mut self) -> Result<Option<Entry>, FileReadError> {
         let record = match &mut self.source {
             Source::Csv(rows) => rows.last(self.next >= self.skipped).transpose(),
             Source::Split(splitter, parse) => splitter.rest().map_or(Ok(None), |text| parsed(text, *parse)),
@@ -226,16 +233,16 @@ impl Records {
         self.entry(record)
     }
 
-    fn entry(&mut self, record: Result<Option<Record>, Fault>) -> Result<Option<Entry>, Unreadable> {
+    fn entry(&mut self, record: Result<Option<Record>, ParseError>) -> Result<Option<Entry>, FileReadError> {
         let record = match record {
             Ok(None) => return Ok(None),
             Ok(Some(record)) if !self.allows_conditions && record.condition != RecordCondition::default() => {
-                return Err(Unreadable::Text("Only the records of bulk puts may have conditions".to_owned()));
+                return Err(FileReadError::Text("Only the records of bulk puts may have conditions".to_owned()));
             }
             Ok(Some(record)) => Ok(record),
-            Err(Fault::Invalid(text)) => Err(text),
-            Err(Fault::Malformed(text)) => return Err(Unreadable::Text(text)),
-            Err(Fault::Quoting(text)) => return Err(Unreadable::Quoting(text)),
+            Err(ParseError::Invalid(text)) => Err(text),
+            Err(ParseError::Malformed(text)) => return Err(FileReadError::Text(text)),
+            Err(ParseError::Quoting(text)) => return Err(FileReadError::Quoting(text)),
         };
         let index = self.next;
         self.next += 1;
@@ -243,6 +250,6 @@ impl Records {
     }
 }
 
-fn parsed(text: Result<&[u8], Fault>, parse: Parse) -> Result<Option<Record>, Fault> {
-    parse(std::str::from_utf8(text?).map_err(|_| Fault::malformed("A record is not text in UTF-8"))?)
+fn parsed(text: Result<&[u8], ParseError>, parse: Parse) -> Result<Option<Record>, ParseError> {
+    parse(std::str::from_utf8(text?).map_err(|_| ParseError::malformed("A record is not valid UTF-8"))?)
 }

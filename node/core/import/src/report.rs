@@ -1,4 +1,5 @@
-//! What is told of records that were not written, and of the objects that were read: a line of JSON each.
+//! Formats the reports of imports and bulk operations: one line of JSON for each record that was not written, and for
+//! each input object.
 
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
@@ -6,12 +7,14 @@ use stator_catalog::{JobId, import::Progress};
 use stator_item::json::write_row_item_json;
 use std::io::Write;
 
-/// Where a record is.
+/// The location of a record in an input bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct Location<'a> {
+    /// The name of the bucket.
     pub bucket: &'a str,
+    /// The key of the object that contains the record.
     pub key: &'a str,
-    /// `None`: the rest of the object is meant.
+    /// The record's zero-based index in the object. `None` refers to the whole remainder of the object.
     pub index: Option<u64>,
 }
 
@@ -20,13 +23,15 @@ impl Location<'_> {
         format!("arn:aws:s3:::{}/{}", self.bucket, self.key)
     }
 
-    /// An event of an import's log. Source: Amazon DynamoDB Developer Guide, "Import format quotas and validation".
+    /// Returns the log event for an import error at this location. Source: Amazon DynamoDB Developer Guide, "Import
+    /// format quotas and validation".
     pub fn import_error(&self, import_arn: &str, message: &str) -> String {
         let pointer = json!({ "bucket": self.bucket, "key": self.key, "itemIndex": self.index });
         json!({ "itemS3Pointer": pointer, "importArn": import_arn, "errorMessages": [message] }).to_string()
     }
 
-    /// Adds a line to the output of a bulk operation. The images are encoded items; one that is damaged is left out.
+    /// Appends an error line to the output of a bulk operation. `new` and `old` are encoded items, and are omitted if
+    /// they cannot be decoded.
     pub fn bulk_error(&self, message: &str, (new, old): (Option<&[u8]>, Option<&[u8]>), out: &mut Vec<u8>) {
         let mut location = json!({ "inputSourceArn": self.arn() });
         if let Some(index) = self.index {
@@ -43,41 +48,45 @@ impl Location<'_> {
     }
 }
 
-/// The keys of a bulk operation's output.
+/// Builds the object keys of a bulk operation's output files.
 #[derive(Clone, Debug)]
 pub struct OutputKeys {
-    /// With which all of them begin.
-    pub beginning: String,
+    /// The common prefix of all output keys of the operation.
+    pub key_prefix: String,
 }
 
-/// The two kinds of output files, by the names of their folders.
+/// The folder names of the two kinds of output file of a bulk operation.
 pub const OUTPUT_KINDS: [&str; 2] = ["errors", "condition-check-failures"];
 
 impl OutputKeys {
+    /// Returns the keys for the bulk operation `id`, under the output prefix of its request.
     pub fn new(prefix: Option<&str>, account: &str, id: JobId) -> OutputKeys {
         let folder =
             prefix.map(|prefix| format!("{}/", prefix.strip_suffix('/').unwrap_or(prefix))).unwrap_or_default();
-        OutputKeys { beginning: format!("{folder}AWSDynamoDB/BulkOperation/{account}:{id}") }
+        OutputKeys { key_prefix: format!("{folder}AWSDynamoDB/BulkOperation/{account}:{id}") }
     }
 
+    /// Returns the key of the output manifest.
     pub fn manifest(&self) -> String {
-        format!("{}/manifest-files.json", self.beginning)
+        format!("{}/manifest-files.json", self.key_prefix)
     }
 
-    /// Each attempt has a folder of its own, so that a late write of one replaces nothing of the next.
+    /// Returns the key of an output file. Each attempt has its own folder, so that a delayed write of one attempt
+    /// cannot overwrite a file of the next.
     pub fn file(&self, attempt: u64, kind: &str, checkpoint: u64) -> String {
-        format!("{}-{attempt}/output/{kind}/output-{checkpoint}.json.gz", self.beginning)
+        format!("{}-{attempt}/output/{kind}/output-{checkpoint}.json.gz", self.key_prefix)
     }
 }
 
-/// A line for each object of the listing, which comes as keys and etags.
+/// Builds the output manifest, with one line of processing status per input object. `listed` yields each object's key
+/// and ETag.
 pub fn manifest<'a>(bucket: &str, listed: impl Iterator<Item = (&'a str, &'a str)>, progress: &Progress) -> Vec<u8> {
     let mut out = Vec::new();
-    for (place, (key, etag)) in listed.enumerate() {
-        let (records, status) = match progress.objects.get(place) {
-            Some(read) if read.is_whole => (read.records, "FULLY_PROCESSED"),
+    for (position, (key, etag)) in listed.enumerate() {
+        let (records, status) = match progress.objects.get(position) {
+            Some(read) if read.is_complete => (read.records, "FULLY_PROCESSED"),
             Some(read) => (read.records, "PARTIALLY_PROCESSED"),
-            None if place == progress.objects.len() => (progress.records, "PARTIALLY_PROCESSED"),
+            None if position == progress.objects.len() => (progress.records, "PARTIALLY_PROCESSED"),
             None => (0, "NOT_PROCESSED"),
         };
         let status = if records == 0 && status != "FULLY_PROCESSED" { "NOT_PROCESSED" } else { status };
@@ -92,7 +101,8 @@ pub fn manifest<'a>(bucket: &str, listed: impl Iterator<Item = (&'a str, &'a str
     out
 }
 
+/// Compresses `text` with gzip at the fastest level.
 pub fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(text).and_then(|()| encoder.finish()).expect("writing to memory does not fail")
+    encoder.write_all(text).and_then(|()| encoder.finish()).expect("writing to memory cannot fail")
 }

@@ -1,49 +1,51 @@
-//! Finds where the records of JSON and Ion end: where the brackets close. So one may take several lines, and a line may have several.
+//! Splits JSON or Ion text into records by matching brackets. A record may therefore span several lines, and a line may
+//! hold several records.
 
 use crate::{
     envelope::{Container, Envelope},
-    record::{Fault, RECORD_BYTES_MAX, RECORD_VALUES_MAX},
+    record::{ParseError, RECORD_BYTES_MAX, RECORD_VALUES_MAX},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Syntax {
-    /// Objects, one behind the other.
+    /// A sequence of top-level JSON objects.
     Json,
-    /// Objects inside other JSON.
+    /// JSON objects inside an enclosing JSON structure.
     JsonIn(Container),
-    /// Version markers and comments before a record are part of its text.
+    /// Ion text. Version markers and comments before a record are included in its text.
     Ion,
 }
 
-/// What the last byte was part of.
+/// The lexer's state: the construct that the last byte belonged to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Within {
-    Nothing,
-    /// Between two of this quote.
+enum LexerState {
+    Outside,
+    /// Inside a string that is delimited by this quote character.
     Quotes(u8),
     Escape(u8),
-    /// The rest is Ion's. So many single quotes have come, which may begin a long string.
+    /// After this number of opening single quotes, which may start a long string. This state and the following ones
+    /// occur only in Ion.
     Opening(u8),
-    /// In a long string, behind so many single quotes.
+    /// Inside a long (triple-quoted) string, after this number of consecutive single quotes.
     Long(u8),
     LongEscape,
     Brace,
-    /// Base64 has slashes.
+    /// Inside an Ion blob, where slashes are base64 characters and do not start comments.
     Blob,
     Slash,
     LineComment,
     Comment {
-        is_behind_star: bool,
+        is_after_star: bool,
     },
 }
 
 pub(crate) struct Splitter {
     syntax: Syntax,
     envelope: Option<Envelope>,
-    within: Within,
+    state: LexerState,
     depth: u64,
     commas: usize,
-    /// Of the record that has begun; nothing once it is too large.
+    /// The text of the current record so far. It is discarded once the record is too large.
     text: Vec<u8>,
     is_too_large: bool,
     has_begun: bool,
@@ -56,7 +58,7 @@ impl Splitter {
         Splitter {
             syntax,
             envelope,
-            within: Within::Nothing,
+            state: LexerState::Outside,
             depth: 0,
             commas: 0,
             text,
@@ -65,22 +67,23 @@ impl Splitter {
         }
     }
 
-    /// Takes bytes off `rest` up to the end of the next record. `None`: all are taken, and it has not ended.
-    pub(crate) fn next(&mut self, rest: &mut &[u8]) -> Option<Result<&[u8], Fault>> {
+    /// Consumes `rest` up to the end of the next record, and returns the record's text. Returns `None` if the input ran
+    /// out before the record ended.
+    pub(crate) fn next(&mut self, rest: &mut &[u8]) -> Option<Result<&[u8], ParseError>> {
         if !self.has_begun {
             if let Some(Err(fault)) = self.envelope.as_mut().map(|envelope| envelope.skip(rest)) {
                 return Some(Err(fault));
             }
             *rest = rest.trim_ascii_start();
             if *rest.first()? != b'{' && self.syntax != Syntax::Ion {
-                return Some(Err(Fault::malformed("A record must be a JSON object")));
+                return Some(Err(ParseError::malformed("A record must be a JSON object")));
             }
             self.text.clear();
             (self.has_begun, self.is_too_large, self.commas) = (true, false, 0);
         }
         let end = self.find_end(rest);
-        let (taken, behind) = rest.split_at(end.unwrap_or(rest.len()));
-        *rest = behind;
+        let (taken, tail) = rest.split_at(end.unwrap_or(rest.len()));
+        *rest = tail;
         self.is_too_large |= self.text.len() + taken.len() > RECORD_BYTES_MAX || self.commas > RECORD_VALUES_MAX;
         if self.is_too_large {
             self.text = Vec::new();
@@ -89,16 +92,16 @@ impl Splitter {
         }
         end?;
         self.has_begun = false;
-        Some(if self.is_too_large { Err(Fault::too_large()) } else { Ok(&self.text) })
+        Some(if self.is_too_large { Err(ParseError::too_large()) } else { Ok(&self.text) })
     }
 
-    /// What stands behind the last record, at the end of the file.
-    pub(crate) fn rest(&self) -> Option<Result<&[u8], Fault>> {
+    /// Called at the end of the file. Returns the text after the last record, or an error if the file is incomplete.
+    pub(crate) fn rest(&self) -> Option<Result<&[u8], ParseError>> {
         if !self.has_begun {
             return self.envelope.as_ref()?.finish().err().map(Err);
         }
         Some(match self.depth > 0 || self.is_too_large {
-            true => Err(Fault::malformed("A record is not closed before the end of the file")),
+            true => Err(ParseError::malformed("A record is not closed before the end of the file")),
             false => Ok(self.text.as_slice()),
         })
     }
@@ -106,16 +109,16 @@ impl Splitter {
     fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut at = 0;
         loop {
-            if let Within::Quotes(quote) = self.within {
+            if let LexerState::Quotes(quote) = self.state {
                 at += memchr::memchr2(quote, b'\\', &bytes[at..])?;
             }
             let byte = *bytes.get(at)?;
             at += 1;
-            self.within = match self.inside(byte) {
-                Some(within) => within,
+            self.state = match self.inside(byte) {
+                Some(state) => state,
                 None => match byte {
                     b'}' | b']' if self.depth <= 1 => {
-                        (self.depth, self.within) = (0, Within::Nothing);
+                        (self.depth, self.state) = (0, LexerState::Outside);
                         return Some(at);
                     }
                     byte => self.outside(byte),
@@ -124,36 +127,38 @@ impl Splitter {
         }
     }
 
-    /// Where a byte leads that belongs to a string, a blob or a comment. `None`: it belongs to none.
-    fn inside(&mut self, byte: u8) -> Option<Within> {
-        Some(match (self.within, byte) {
-            (Within::Quotes(quote), b'\\') => Within::Escape(quote),
-            (Within::Quotes(_), _) => Within::Nothing,
-            (Within::Escape(quote), _) => Within::Quotes(quote),
-            (Within::Opening(1), b'\'') => Within::Opening(2),
-            (Within::Opening(1), b'\\') => Within::Escape(b'\''),
-            (Within::Opening(1), _) => Within::Quotes(b'\''),
-            (Within::Opening(_), b'\'') | (Within::LongEscape, _) => Within::Long(0),
-            (Within::Long(2), b'\'') => Within::Nothing,
-            (Within::Long(quotes), b'\'') => Within::Long(quotes + 1),
-            (Within::Long(_), b'\\') => Within::LongEscape,
-            (Within::Long(_), _) => Within::Long(0),
-            (Within::Brace, b'{') => {
+    /// Returns the next lexer state if `byte` belongs to a string, a blob or a comment, and `None` otherwise.
+    fn inside(&mut self, byte: u8) -> Option<LexerState> {
+        Some(match (self.state, byte) {
+            (LexerState::Quotes(quote), b'\\') => LexerState::Escape(quote),
+            (LexerState::Quotes(_), _) => LexerState::Outside,
+            (LexerState::Escape(quote), _) => LexerState::Quotes(quote),
+            (LexerState::Opening(1), b'\'') => LexerState::Opening(2),
+            (LexerState::Opening(1), b'\\') => LexerState::Escape(b'\''),
+            (LexerState::Opening(1), _) => LexerState::Quotes(b'\''),
+            (LexerState::Opening(_), b'\'') | (LexerState::LongEscape, _) => LexerState::Long(0),
+            (LexerState::Long(2), b'\'') => LexerState::Outside,
+            (LexerState::Long(quotes), b'\'') => LexerState::Long(quotes + 1),
+            (LexerState::Long(_), b'\\') => LexerState::LongEscape,
+            (LexerState::Long(_), _) => LexerState::Long(0),
+            (LexerState::Brace, b'{') => {
                 self.depth += 1;
-                Within::Blob
+                LexerState::Blob
             }
-            (Within::Blob, b'}') => return None,
-            (Within::Blob, _) => Within::Blob,
-            (Within::Slash, b'/') => Within::LineComment,
-            (Within::Slash, b'*') => Within::Comment { is_behind_star: false },
-            (Within::LineComment, b'\n' | b'\r') | (Within::Comment { is_behind_star: true }, b'/') => Within::Nothing,
-            (Within::LineComment, _) => Within::LineComment,
-            (Within::Comment { .. }, _) => Within::Comment { is_behind_star: byte == b'*' },
-            (Within::Nothing | Within::Opening(_) | Within::Brace | Within::Slash, _) => return None,
+            (LexerState::Blob, b'}') => return None,
+            (LexerState::Blob, _) => LexerState::Blob,
+            (LexerState::Slash, b'/') => LexerState::LineComment,
+            (LexerState::Slash, b'*') => LexerState::Comment { is_after_star: false },
+            (LexerState::LineComment, b'\n' | b'\r') | (LexerState::Comment { is_after_star: true }, b'/') => {
+                LexerState::Outside
+            }
+            (LexerState::LineComment, _) => LexerState::LineComment,
+            (LexerState::Comment { .. }, _) => LexerState::Comment { is_after_star: byte == b'*' },
+            (LexerState::Outside | LexerState::Opening(_) | LexerState::Brace | LexerState::Slash, _) => return None,
         })
     }
 
-    fn outside(&mut self, byte: u8) -> Within {
+    fn outside(&mut self, byte: u8) -> LexerState {
         match byte {
             b'{' | b'[' => self.depth += 1,
             b'}' | b']' => self.depth -= 1,
@@ -161,11 +166,11 @@ impl Splitter {
             _ => {}
         }
         match (byte, self.syntax) {
-            (b'"', _) => Within::Quotes(b'"'),
-            (b'\'', Syntax::Ion) => Within::Opening(1),
-            (b'{', Syntax::Ion) => Within::Brace,
-            (b'/', Syntax::Ion) => Within::Slash,
-            _ => Within::Nothing,
+            (b'"', _) => LexerState::Quotes(b'"'),
+            (b'\'', Syntax::Ion) => LexerState::Opening(1),
+            (b'{', Syntax::Ion) => LexerState::Brace,
+            (b'/', Syntax::Ion) => LexerState::Slash,
+            _ => LexerState::Outside,
         }
     }
 }

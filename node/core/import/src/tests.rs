@@ -12,7 +12,7 @@ use stator_item::{
 fn csv(header: Option<&[&str]>) -> Format {
     let types = [("n".to_owned(), KeyType::Number), ("b".to_owned(), KeyType::Binary)].into();
     let header = header.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
-    Format::Csv(Csv { delimiter: b',', has_quoting: true, header, types })
+    Format::Csv(CsvOptions { delimiter: b',', has_quoting: true, header, types })
 }
 
 fn item(json: &str) -> Item {
@@ -23,12 +23,12 @@ fn zstd(text: &[u8]) -> Vec<u8> {
     ruzstd::encoding::compress_to_vec(text, ruzstd::encoding::CompressionLevel::Fastest)
 }
 
-fn read_stored(format: Format, compression: Compression, stored: &[u8]) -> (Vec<Entry>, Next) {
+fn read_stored(format: Format, compression: Compression, stored: &[u8]) -> (Vec<Entry>, ReadStep) {
     read_all(Reader::new(format, compression).with_conditions(), stored, || 1 << 20)
 }
 
-fn read(format: Format, text: &str) -> (Vec<Entry>, Next) {
-    // Members of one byte bring the text byte by byte, so that every token is cut somewhere.
+fn read(format: Format, text: &str) -> (Vec<Entry>, ReadStep) {
+    // Compress the text as many tiny concatenated gzip members, so that tokens are split across reads.
     let whole = read_stored(format.clone(), Compression::None, text.as_bytes());
     let members: Vec<u8> = text.as_bytes().chunks(1 + text.len() / 300).flat_map(gzip).collect();
     assert_eq!(read_stored(format, Compression::Gzip, &members), whole);
@@ -38,22 +38,23 @@ fn read(format: Format, text: &str) -> (Vec<Entry>, Next) {
 #[track_caller]
 fn items(format: Format, text: &str) -> Vec<Item> {
     let (entries, end) = read(format, text);
-    assert_eq!(end, Next::Ended, "{text}");
+    assert_eq!(end, ReadStep::Ended, "{text}");
     entries.into_iter().map(|entry| entry.record.expect("a valid record").item).collect()
 }
 
-/// `.` for a record, `x` for an invalid one, and `!` if the rest is unreadable.
-fn outline((entries, end): (Vec<Entry>, Next)) -> String {
+/// Summarizes a read as a string: `.` for a valid record, `x` for an invalid one, and `!` if the rest of the file is
+/// unreadable.
+fn outline((entries, end): (Vec<Entry>, ReadStep)) -> String {
     assert!(entries.iter().zip(0..).all(|(entry, index)| entry.index == index));
     let marks = entries.iter().map(|entry| if entry.record.is_ok() { '.' } else { 'x' });
-    marks.chain((end != Next::Ended).then_some('!')).collect()
+    marks.chain((end != ReadStep::Ended).then_some('!')).collect()
 }
 
 const ALL_TYPES: &str = r#"{"pk":{"S":"a}\"\u2028😀"},"n":{"N":"1"},"h":{"N":"-100"},"b":{"B":"//8="},"t":{"BOOL":true},
     "null":{"NULL":true},"a.b":{"L":[{"M":{"é":{"S":""}}}]},"ss":{"SS":["x","y"]},"ns":{"NS":["1","2.5"]},"bs":{"BS":["AP4="]}}"#;
 
 #[test]
-fn all_types_are_read_from_dynamodb_json_and_ion() {
+fn all_attribute_types_are_read_from_dynamodb_json_and_ion() {
     assert_eq!(items(Format::DynamoDbJson, &format!("\u{feff}{{\"Item\":{ALL_TYPES}}}")), [item(ALL_TYPES)]);
     let ion = r#"$ion_1_0 /* } */ {Item:{pk:"a}\"\u2028\ud83d\ude00",n:1.,h:-1d2,b:{{ //8= }},t:true, // }
         'null':null,"a.b":[{'\xe9':''''''},],ss:$dynamodb_SS::['''x''' '''''',"y"],ns:'$dynamodb_NS' :: [1.,2.5],
@@ -73,13 +74,13 @@ fn plain_json_keeps_all_digits() {
 }
 
 #[test]
-fn lines_mean_nothing() {
+fn line_breaks_do_not_affect_record_boundaries() {
     let text = "\r\n{\"Item\":{}}\r\n\r\n{\"Item\":\n{}}{\"Item\":{}}";
     assert_eq!(outline(read(Format::DynamoDbJson, text)), "...");
 }
 
 #[test]
-fn some_faults_cost_a_record_and_others_the_rest_of_the_file() {
+fn invalid_value_skips_one_record_but_syntax_error_aborts_the_file() {
     let deep = |levels: usize| format!(r#"{}{{"N":"1"}}{}"#, r#"{"L":["#.repeat(levels - 1), "]}".repeat(levels - 1));
     let of_json = |value: &str| {
         outline(read(
@@ -115,7 +116,7 @@ fn some_faults_cost_a_record_and_others_the_rest_of_the_file() {
 }
 
 #[test]
-fn conditions_are_for_bulk_puts_only() {
+fn record_with_a_condition_expression_is_accepted_in_bulk_puts_but_not_in_imports() {
     let json = r##"{"Item":{},"ConditionExpression":"#v < :n","ExpressionAttributeNames":{"#v":"ver"},
         "ExpressionAttributeValues":{":n":{"N":"6"}}}"##;
     let ion = r##"{Item:{},ConditionExpression:"#v < :n",ExpressionAttributeNames:{'#v':"ver"},ExpressionAttributeValues:{':n':6.}}"##;
@@ -132,7 +133,7 @@ fn conditions_are_for_bulk_puts_only() {
 }
 
 #[test]
-fn csv_has_typed_keys_quotes_and_no_empty_attributes() {
+fn csv_key_columns_get_their_declared_type_quotes_are_parsed_and_empty_fields_are_omitted() {
     let expected = [
         item(r#"{"n":{"N":"1"},"b":{"B":"AP4="},"s":{"S":"a,\"b\"\r\nc"}}"#),
         item(r#"{"n":{"N":"2"},"s":{"S":"7"}}"#),
@@ -149,7 +150,7 @@ fn csv_has_typed_keys_quotes_and_no_empty_attributes() {
 }
 
 #[test]
-fn a_record_of_any_length_costs_only_itself() {
+fn oversized_record_is_rejected_and_reading_continues() {
     let long = "a".repeat(17 << 20);
     for (format, text) in [
         (Format::Json, format!(r#"{{"a":"{long}"}} {{}}"#)),
@@ -161,7 +162,8 @@ fn a_record_of_any_length_costs_only_itself() {
     }
 }
 
-/// A frame whose window has 2 to the power of `window_log` bytes, of blocks of 128 KB of one byte.
+/// Builds a zstd frame with a window of 2^`window_log` bytes. Each of its blocks expands to 128 KB of one repeated
+/// byte.
 fn zstd_bomb(window_log: u8, blocks: usize) -> Vec<u8> {
     let mut stored = vec![0x28, 0xb5, 0x2f, 0xfd, 0, (window_log - 10) << 3];
     stored.extend([0x02, 0x00, 0x10, b' '].repeat(blocks));
@@ -169,14 +171,14 @@ fn zstd_bomb(window_log: u8, blocks: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_bomb_is_read_piece_by_piece() {
+fn decompression_bomb_is_read_in_bounded_steps() {
     for (compression, stored) in
         [(Compression::Zstd, zstd_bomb(20, 100_000)), (Compression::Gzip, gzip(&[b' '; 1 << 20]).repeat(9))]
     {
         let mut reader = Reader::new(Format::Json, compression);
         reader.push(&stored);
         for calls in 1..=100_u64 {
-            assert_eq!(reader.read(), Next::More);
+            assert_eq!(reader.read(), ReadStep::More);
             assert!(reader.text_bytes() <= calls * (32 << 10));
         }
         assert!(reader.stored_bytes() < stored.len() as u64 / 2);
@@ -185,7 +187,7 @@ fn a_bomb_is_read_piece_by_piece() {
 }
 
 #[test]
-fn compression_is_checked() {
+fn truncated_or_corrupt_compressed_file_is_reported_as_damaged() {
     let text = b"{}\n{}\n";
     for (compression, stored) in [(Compression::Gzip, gzip(text)), (Compression::Zstd, zstd(text))] {
         let read = |stored: &[u8]| read_stored(Format::Json, compression, stored);
@@ -195,7 +197,7 @@ fn compression_is_checked() {
         changed[stored.len() - 1] ^= 1;
         let cut = (1..stored.len()).map(|length| stored[..length].to_vec());
         for damaged in cut.chain([changed, text.to_vec(), [&stored, b"more".as_slice()].concat()]) {
-            assert!(matches!(read(&damaged).1, Next::Unreadable(Unreadable::Damaged(_))), "{damaged:?}");
+            assert!(matches!(read(&damaged).1, ReadStep::Unreadable(FileReadError::Damaged(_))), "{damaged:?}");
         }
     }
     let skippable = [&[0x53, 0x2a, 0x4d, 0x18, 2, 0, 0, 0, 9, 9], zstd(text).as_slice()].concat();
@@ -203,19 +205,25 @@ fn compression_is_checked() {
 }
 
 #[test]
-fn damage_that_shows_first_as_bad_text_is_reported_as_damage() {
+fn checksum_failure_takes_precedence_over_earlier_syntax_error() {
     let text = format!("{{}}\nbroken{}", " ".repeat(100_000));
     for (compression, mut stored) in
         [(Compression::Gzip, gzip(text.as_bytes())), (Compression::Zstd, zstd(text.as_bytes()))]
     {
-        assert!(matches!(read_stored(Format::Json, compression, &stored).1, Next::Unreadable(Unreadable::Text(_))));
-        *stored.last_mut().expect("it has a trailer") ^= 1;
-        assert!(matches!(read_stored(Format::Json, compression, &stored).1, Next::Unreadable(Unreadable::Damaged(_))));
+        assert!(matches!(
+            read_stored(Format::Json, compression, &stored).1,
+            ReadStep::Unreadable(FileReadError::Text(_))
+        ));
+        *stored.last_mut().expect("the compressed file has a trailer") ^= 1;
+        assert!(matches!(
+            read_stored(Format::Json, compression, &stored).1,
+            ReadStep::Unreadable(FileReadError::Damaged(_))
+        ));
     }
 }
 
 #[test]
-fn a_file_with_another_md5_than_expected_is_damaged() {
+fn file_with_wrong_md5_is_reported_as_damaged() {
     use md5::{Digest, Md5};
     for (compression, stored, is_valid) in [
         (Compression::Gzip, gzip(b"{}\n{}"), true),
@@ -224,18 +232,18 @@ fn a_file_with_another_md5_than_expected_is_damaged() {
     ] {
         let end = |md5| read_all(Reader::new(Format::Json, compression).with_md5(md5), &stored, || 3).1;
         match end(Md5::digest(&stored).into()) {
-            Next::Ended if is_valid => {}
-            Next::Unreadable(Unreadable::Text(_)) if !is_valid => {}
+            ReadStep::Ended if is_valid => {}
+            ReadStep::Unreadable(FileReadError::Text(_)) if !is_valid => {}
             other => panic!("{other:?}"),
         }
-        assert!(matches!(end([0; 16]), Next::Unreadable(Unreadable::Damaged(_))));
+        assert!(matches!(end([0; 16]), ReadStep::Unreadable(FileReadError::Damaged(_))));
     }
 }
 
 #[test]
-fn formats_are_guessed() {
+fn format_and_compression_are_detected_from_file_content() {
     let delimited =
-        |delimiter| Format::Csv(Csv { delimiter, has_quoting: true, header: None, types: Default::default() });
+        |delimiter| Format::Csv(CsvOptions { delimiter, has_quoting: true, header: None, types: Default::default() });
     for (text, format) in [
         ("{ \"Item\": {\"a\":{\"S\":\"b\"}}}", Format::DynamoDbJson),
         ("$ion_1_0 {Item:{}}", Format::Ion),
@@ -286,7 +294,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_text_is_read_alike_however_it_is_cut(text in tokens()) {
+    fn parse_result_is_independent_of_how_the_file_is_split_into_chunks(text in tokens()) {
         for format in fuzz::formats() {
             read(format, &text);
         }
@@ -294,7 +302,7 @@ proptest! {
     }
 
     #[test]
-    fn items_come_back_from_any_chunks_and_behind_any_record(
+    fn items_round_trip_with_any_chunk_sizes_and_resume_position(
         texts in prop::collection::vec(".{0,600}", 0..30),
         sizes in prop::collection::vec(1_usize..6_000, 1..5),
         skipped in 0_usize..30,
@@ -309,7 +317,7 @@ proptest! {
             text.extend(b"}\n");
             expected.push(Entry { index, record: Ok(Record { item, ..Record::default() }) });
         }
-        let expected = (expected.into_iter().skip(skipped).collect(), Next::Ended);
+        let expected = (expected.into_iter().skip(skipped).collect(), ReadStep::Ended);
         for (compression, mut stored) in [(Compression::Gzip, gzip(&text)), (Compression::Zstd, zstd(&text)), (Compression::None, text)] {
             let reader = || Reader::new(Format::DynamoDbJson, compression).skipping(skipped as u64);
             let mut sizes = sizes.iter().copied().cycle();

@@ -1,4 +1,4 @@
-//! Random values for the property tests of this crate: small, with the bytes in them that encodings care for.
+//! Proptest strategies for this crate. The values are small and favor bytes that are special in the encodings.
 
 use crate::key::KeyPart;
 use crate::number::Number;
@@ -28,7 +28,7 @@ pub fn text() -> impl Strategy<Value = String> {
     ]
 }
 
-/// An attribute's name.
+/// Generates a valid (non-empty) attribute name.
 fn name() -> impl Strategy<Value = String> {
     text().prop_map(|text| if text.is_empty() { "a".to_owned() } else { text })
 }
@@ -43,7 +43,7 @@ pub fn number() -> impl Strategy<Value = Number> {
     let large = (any::<u128>(), -120..80_i32, any::<bool>()).prop_map(|(coefficient, exponent, negative)| {
         let sign = if negative { "-" } else { "" };
         Number::parse(&format!("{sign}{}e{exponent}", coefficient % 10_u128.pow(38)))
-            .expect("38 digits, well within range")
+            .expect("the number has at most 38 digits and is within range")
     });
     prop_oneof![small, large]
 }
@@ -79,7 +79,7 @@ pub fn item() -> impl Strategy<Value = Item> {
     prop::collection::btree_map(name(), value(), 0..5)
 }
 
-/// `depth` lists inside one another.
+/// Returns a null value wrapped in `depth` nested lists.
 pub fn nested_lists(depth: usize) -> Value {
     (0..depth).fold(Value::Null, |inner, _| Value::List(vec![inner]))
 }

@@ -1,6 +1,6 @@
-//! Identifiers that are given out once and never again.
+//! Identifiers that are never reused.
 //!
-//! A table made again under its old name is another table, and so is a replica that lost its data.
+//! A table that is recreated under the same name gets a new ID, and so does a replica that lost its data.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,30 +20,33 @@ macro_rules! id {
 }
 
 id!(
-    /// A process with a data directory of its own.
+    /// Identifies a node: a server process with its own data directory.
     NodeId
 );
 id!(
-    /// A table, for as long as it exists.
+    /// Identifies a table. A recreated table gets a new ID.
     TableId
 );
 id!(
-    /// A token range of one table, replicated by one Raft group. `PartitionId::CATALOG` is the catalog's group.
+    /// Identifies a partition: a token range of one table, replicated by one Raft group. `PartitionId::CATALOG` is the
+    /// catalog's group.
     PartitionId
 );
 id!(
-    /// One copy of one partition on one node: the member id inside its Raft group, and the key of its log.
+    /// Identifies one replica of a partition on one node. It is the member ID in the Raft group and the key of the
+    /// replica's log.
     ReplicaId
 );
 
-/// A cluster, as all clusters that are linked with it know it. The last part of the versions of items that it writes in global tables, so
-/// that all regions order the same versions alike.
+/// Identifies a cluster among its linked clusters (regions). It is the last component of the item versions that the
+/// cluster writes in global tables, so that all regions break ties in the same way.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct RegionId(pub u32);
 
 impl RegionId {
-    /// Nobody gives these ids out: they are the first bits of a cluster's own id, which is random. The highest bit is set, so none is the
-    /// number of a replica, which stands in its place in versions of other tables.
+    /// Derives the region ID from the top bits of the random cluster ID, so regions need not coordinate. The highest
+    /// bit is set so that a region ID never equals a replica number. Item versions hold a region ID in global tables,
+    /// and a replica number in other tables.
     pub fn of_cluster(cluster_id: u128) -> RegionId {
         RegionId((cluster_id >> 96) as u32 | 1 << 31)
     }
@@ -55,17 +58,18 @@ impl fmt::Display for RegionId {
     }
 }
 
-/// A UUID (RFC 9562), for what other programs know by one. Shown in its parts of 8, 4, 4, 4 and 12 digits.
+/// A UUID (RFC 9562), for identifiers that external programs expect in that format. It displays as groups of 8, 4, 4, 4
+/// and 12 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Uuid(pub u128);
 
 impl Uuid {
-    /// Made of random bits: version 4.
+    /// Creates a version 4 UUID from random bits.
     pub fn random(bits: u128) -> Uuid {
         Uuid::of_version(bits, 4)
     }
 
-    /// Made of a hash: version 8.
+    /// Creates a version 8 UUID from the bits of a hash.
     pub fn hashed(bits: u128) -> Uuid {
         Uuid::of_version(bits, 8)
     }
@@ -86,16 +90,16 @@ impl fmt::Display for Uuid {
 }
 
 impl PartitionId {
-    /// The group that holds the cluster's metadata.
+    /// The Raft group of the catalog, which holds the cluster's metadata.
     pub const CATALOG: PartitionId = PartitionId(0);
 }
 
-/// Which ordering of a table a row belongs to: 0 is the items themselves, 1 and up its local secondary indexes.
+/// Identifies the index that a row belongs to within a table: 0 for the items, 1 and above for local secondary indexes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct IndexNumber(pub u16);
 
 impl IndexNumber {
-    /// The items of the table.
+    /// The index number of the rows that hold the table's items.
     pub const ITEMS: IndexNumber = IndexNumber(0);
 }
 
@@ -104,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuids_are_shown_in_parts() {
+    fn uuid_displays_in_hyphenated_format_with_version_bits() {
         assert_eq!(Uuid(0x1234).to_string(), "00000000-0000-0000-0000-000000001234");
         assert_eq!(Uuid(u128::MAX).to_string().len(), 36);
         assert_eq!(Uuid(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef).to_string(), "01234567-89ab-cdef-0123-456789abcdef");

@@ -1,7 +1,8 @@
-//! DynamoDB JSON: attribute values as `{"S": "text"}` and items as objects of them.
+//! Reads and writes DynamoDB JSON, in which an attribute value looks like `{"S": "text"}` and an item is an object of
+//! such values.
 //!
-//! Guarantees: reading never recurses deeper than items may be nested; what is written from stored bytes and what is
-//! written from the decoded item are the same bytes.
+//! When values are read, the recursion depth is bounded by the nesting limit for items. Writing an item directly from
+//! its stored encoding produces the same bytes as writing the decoded item.
 
 mod error;
 mod read;

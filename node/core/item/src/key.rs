@@ -1,4 +1,4 @@
-//! Keys: what may be one, how they are ordered as bytes, and which token they hash to.
+//! Primary keys: their types, their order-preserving byte encoding, and the token that they hash to.
 
 mod layout;
 mod ordered;
@@ -20,13 +20,16 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Type of a key attribute (`AttributeType` of AttributeDefinition).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum KeyType {
+    /// Type `S`.
     String,
+    /// Type `N`.
     Number,
+    /// Type `B`.
     Binary,
 }
 
 impl KeyType {
-    /// `S`, `N` or `B`.
+    /// Returns the DynamoDB type descriptor: `S`, `N` or `B`.
     pub fn name(self) -> &'static str {
         match self {
             KeyType::String => "S",
@@ -35,6 +38,7 @@ impl KeyType {
         }
     }
 
+    /// Parses the type descriptor `S`, `N` or `B`.
     pub fn from_name(name: &str) -> Option<KeyType> {
         match name {
             "S" => Some(KeyType::String),
@@ -48,13 +52,17 @@ impl KeyType {
 /// The value of one key attribute. Values of one type are ordered as DynamoDB orders them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum KeyPart {
+    /// A string, ordered by its UTF-8 bytes.
     String(String),
+    /// A number, ordered numerically.
     Number(Number),
+    /// A binary, ordered by its unsigned bytes.
     Binary(Bytes),
 }
 
 impl KeyPart {
-    /// The value as a key, if its type may be one. Emptiness and length are not looked at.
+    /// Converts a string, number or binary into a key value, or returns `None` for other types. Does not check that the
+    /// value is non-empty or within the length limit.
     pub fn from_value(value: &Value) -> Option<KeyPart> {
         match value {
             Value::String(text) => Some(KeyPart::String(text.clone())),
@@ -64,6 +72,7 @@ impl KeyPart {
         }
     }
 
+    /// Converts the key value into an attribute value.
     pub fn to_value(&self) -> Value {
         match self {
             KeyPart::String(text) => Value::String(text.clone()),
@@ -72,6 +81,7 @@ impl KeyPart {
         }
     }
 
+    /// Returns the type of the key value.
     pub fn key_type(&self) -> KeyType {
         match self {
             KeyPart::String(_) => KeyType::String,
@@ -80,7 +90,7 @@ impl KeyPart {
         }
     }
 
-    /// Bytes that the value counts for, without its attribute's name.
+    /// Returns the size of the value in bytes as DynamoDB counts it, excluding the attribute name.
     pub fn size(&self) -> usize {
         match self {
             KeyPart::String(text) => text.len(),
@@ -89,7 +99,7 @@ impl KeyPart {
         }
     }
 
-    /// An empty string or binary, which no key may be.
+    /// Returns whether this is an empty string or binary, which is not allowed in a key.
     pub fn is_empty(&self) -> bool {
         match self {
             KeyPart::String(text) => text.is_empty(),
@@ -102,32 +112,37 @@ impl KeyPart {
 /// An item's primary key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Key {
+    /// The partition key value.
     pub hash: KeyPart,
+    /// The sort key value, if the table has a sort key.
     pub range: Option<KeyPart>,
 }
 
 impl Key {
+    /// Returns the token (hash) of the partition key.
     pub fn token(&self) -> Token {
         Token::of(&self.hash)
     }
 }
 
-/// XXH3-64 of an item's encoded partition key: decides the partition.
+/// The XXH3-64 hash of an item's encoded partition key. It determines the partition that holds the item.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Token(pub u64);
 
 impl Token {
+    /// The lowest token.
     pub const MIN: Token = Token(0);
+    /// The highest token.
     pub const MAX: Token = Token(u64::MAX);
 
-    /// The token of all items with this partition key.
+    /// Returns the token of a partition key value.
     pub fn of(hash: &KeyPart) -> Token {
         let mut encoded = Vec::with_capacity(hash.encoded_capacity());
         hash.encode_into(&mut encoded);
         Token::of_encoded(&encoded)
     }
 
-    /// The token of all index entries whose hash key has these parts.
+    /// Returns the token of an index's partition key, which may consist of several attributes.
     pub fn of_all(hash: &[KeyPart]) -> Token {
         let mut encoded = Vec::with_capacity(hash.iter().map(KeyPart::encoded_capacity).sum());
         hash.iter().for_each(|part| part.encode_into(&mut encoded));
@@ -139,21 +154,28 @@ impl Token {
     }
 }
 
-/// Why stored bytes are no key of this table.
+/// An error from decoding a stored row key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum KeyError {
-    #[error("the key ends early")]
+    /// The bytes end in the middle of the key.
+    #[error("the key is truncated")]
     Truncated,
+    /// A string part is not valid UTF-8.
     #[error("a string in the key is not UTF-8")]
     NotUtf8,
-    #[error("a string or binary in the key has an unknown escape")]
+    /// A zero byte is followed by neither the escape marker nor the end marker.
+    #[error("a string or binary in the key has an invalid escape sequence")]
     BadEscape,
+    /// A number part is not a canonical encoding.
     #[error("a number in the key is not in normal form")]
     BadNumber,
-    #[error("the key goes on after its last part")]
+    /// Bytes remain after the last part.
+    #[error("the key has trailing bytes after its last part")]
     TrailingBytes,
-    #[error("the key's token is not that of its partition key")]
+    /// The stored token is not the hash of the partition key.
+    #[error("the key's token does not match its partition key")]
     WrongToken,
+    /// The key has too few parts to contain a partition key.
     #[error("the key has no partition key")]
     NoParts,
 }

@@ -1,6 +1,6 @@
-//! Items and what they are made of: values, numbers, keys, rows, sizes, tokens and timestamps.
+//! DynamoDB items and their building blocks: values, numbers, keys, rows, sizes, tokens and timestamps.
 //!
-//! Pure: no I/O, no clock, no async. Knows no tables and no expressions.
+//! This crate uses no I/O, clock or async code, and does not depend on tables or expressions.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 

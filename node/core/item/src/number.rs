@@ -1,7 +1,8 @@
-//! DynamoDB's numbers: 38 significant digits, magnitude 1E-130 to 9.9999999999999999999999999999999999999E+125, exact.
+//! DynamoDB's exact decimal numbers: up to 38 significant digits, with magnitudes from 1E-130 to
+//! 9.9999999999999999999999999999999999999E+125.
 //!
-//! Guarantees: equal numbers are equal values (`1.0` is `1`, `-0` is `0`), so `Eq`, `Hash` and sets go by the number and
-//! not by its spelling; `Ord` is numeric; arithmetic never rounds, it fails instead.
+//! Numbers are normalized (`1.0` is `1`, and `-0` is `0`), so `Eq`, `Hash` and sets depend on the value and not on its
+//! notation. `Ord` is numeric. Arithmetic fails instead of rounding.
 
 mod arithmetic;
 mod codec;
@@ -13,14 +14,15 @@ mod text;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::cmp::Ordering;
 
-/// Most significant digits.
+/// Maximum number of significant digits in a number.
 pub const DIGITS_MAX: u32 = 38;
-/// Exponent of the leading digit of the largest magnitude.
+/// Largest allowed decimal exponent of a number's leading digit.
 pub const MAGNITUDE_MAX: i32 = 125;
-/// Exponent of the leading digit of the smallest magnitude.
+/// Smallest allowed decimal exponent of a nonzero number's leading digit.
 pub const MAGNITUDE_MIN: i32 = -130;
 
-/// A decimal number: `coefficient * 10^exponent`, with no trailing zero in the coefficient; zero has exponent 0 and no sign.
+/// A decimal number, `coefficient * 10^exponent`. In normal form, the coefficient has no trailing zeros, and zero has
+/// exponent 0 and no sign.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Number {
     negative: bool,
@@ -28,23 +30,28 @@ pub struct Number {
     exponent: i16,
 }
 
-/// Why a text or a result is no number. The texts are DynamoDB's.
+/// The reason why a string or arithmetic result is not a valid number. It displays as DynamoDB's error message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NumberError {
+    /// The string is not in decimal number syntax.
     #[error("The parameter cannot be converted to a numeric value")]
     NotANumber,
+    /// The number has more than 38 significant digits.
     #[error("Attempting to store more than 38 significant digits in a Number")]
     TooManyDigits,
+    /// The magnitude is 1E126 or more.
     #[error("Number overflow. Attempting to store a number with magnitude larger than supported range")]
     Overflow,
+    /// The magnitude is nonzero and below 1E-130.
     #[error("Number underflow. Attempting to store a number with magnitude smaller than supported range")]
     Underflow,
 }
 
 impl Number {
+    /// The number 0.
     pub const ZERO: Number = Number { negative: false, coefficient: 0, exponent: 0 };
 
-    /// `coefficient * 10^exponent`, checked against the limits and brought to normal form.
+    /// Creates the number `coefficient * 10^exponent` in normal form. Fails if it exceeds DynamoDB's limits.
     fn new(negative: bool, coefficient: u128, exponent: i32) -> Result<Number, NumberError> {
         if coefficient == 0 {
             return Ok(Number::ZERO);
@@ -62,37 +69,39 @@ impl Number {
         if digits > DIGITS_MAX {
             return Err(NumberError::TooManyDigits);
         }
-        let exponent = i16::try_from(exponent).expect("a magnitude within the limits has a small exponent");
+        let exponent = i16::try_from(exponent).expect("the exponent of a number within range fits in i16");
         Ok(Number { negative, coefficient, exponent })
     }
 
-    /// Whether it is negative, its significant digits without zeros at the end, and their exponent.
+    /// Returns `(negative, coefficient, exponent)`. The coefficient has no trailing zeros.
     pub fn parts(&self) -> (bool, u128, i32) {
         (self.negative, self.coefficient, self.exponent.into())
     }
 
+    /// Converts an unsigned integer exactly.
     pub fn from_u64(value: u64) -> Number {
         let (coefficient, zeros) = without_trailing_zeros(u128::from(value));
         Number { negative: false, coefficient, exponent: zeros as i16 }
     }
 
+    /// Converts a signed integer exactly.
     pub fn from_i64(value: i64) -> Number {
         Number { negative: value < 0, ..Number::from_u64(value.unsigned_abs()) }
     }
 
-    /// The value, if it is an integer in range: for TTL times and the like.
+    /// Returns the value as an `i64`, or `None` if it is fractional or out of range. Used for values such as TTL times.
     pub fn to_i64(&self) -> Option<i64> {
         let scale = 10_i128.checked_pow(u32::try_from(self.exponent).ok()?)?;
         let value = i128::try_from(self.coefficient).ok()?.checked_mul(scale)?;
         i64::try_from(if self.negative { -value } else { value }).ok()
     }
 
-    /// The least integer that is not below the value, if it is in range.
+    /// Rounds up to an integer. Returns `None` if the result does not fit in an `i64`.
     pub fn to_i64_ceil(&self) -> Option<i64> {
         let Some(decimals) = u32::try_from(-i32::from(self.exponent)).ok().filter(|decimals| *decimals > 0) else {
             return self.to_i64();
         };
-        // A divisor beyond the range is above every coefficient.
+        // If the divisor overflows `u128`, it exceeds every coefficient, so the integer part is 0.
         let (whole, rest) = match 10_u128.checked_pow(decimals) {
             Some(divisor) => (self.coefficient / divisor, self.coefficient % divisor),
             None => (0, self.coefficient),
@@ -102,32 +111,34 @@ impl Number {
         i64::try_from(ceiling).ok()
     }
 
+    /// Returns whether the number is 0.
     pub fn is_zero(&self) -> bool {
         self.coefficient == 0
     }
 
+    /// Returns whether the number is less than 0.
     pub fn is_negative(&self) -> bool {
         self.negative
     }
 
-    /// Significant digits: none for zero.
+    /// Returns the number of significant digits, which is 0 for zero.
     pub fn digits(&self) -> u32 {
         digits_of(self.coefficient)
     }
 
-    /// The number with the other sign.
+    /// Returns the number with the opposite sign.
     pub fn negated(self) -> Number {
         Number { negative: !self.negative && self.coefficient != 0, ..self }
     }
 
-    /// Exponent of the leading digit: 2 for 123.
+    /// Returns the decimal exponent of the leading digit, such as 2 for 123.
     fn magnitude(&self) -> i32 {
         i32::from(self.exponent) + self.digits() as i32 - 1
     }
 
-    /// Bytes that the number counts for, as DynamoDB counts: one for each base-100 digit from the first to the last that is
-    /// not zero, one for sign and exponent, one more below zero, at most 21. As base-100 digits lie on even powers of ten,
-    /// 12 has one of them and 1.2 has two.
+    /// Returns the size in bytes as DynamoDB counts it: one byte for each significant base-100 digit, one for sign and
+    /// exponent, and one more if negative, up to 21 in total. Base-100 digits are aligned to even powers of ten, so 12
+    /// has one such digit and 1.2 has two.
     pub fn size(&self) -> usize {
         if self.coefficient == 0 {
             return 1;
@@ -137,7 +148,8 @@ impl Number {
     }
 }
 
-/// Decimal digits; none for zero. The logarithm of 64 bits is several times quicker than that of 128.
+/// Returns the number of decimal digits, which is 0 for zero. Prefers the 64-bit logarithm, which is several times
+/// faster than the 128-bit one.
 fn digits_of(coefficient: u128) -> u32 {
     match u64::try_from(coefficient) {
         Ok(short) => short.checked_ilog10().map_or(0, |power| power + 1),
@@ -149,7 +161,7 @@ fn without_trailing_zeros(coefficient: u128) -> (u128, i32) {
     if coefficient == 0 {
         return (0, 0);
     }
-    // Division of 128 bits is slow and nearly all numbers are short.
+    // Use 64 bits where possible, because 128-bit division is slow and nearly all coefficients are small.
     if let Ok(mut short) = u64::try_from(coefficient) {
         let mut zeros = 0;
         while short % 10 == 0 {
@@ -197,7 +209,7 @@ impl Number {
         }
         let (left, right) = (self.digits(), other.digits());
         let magnitudes = self.magnitude().cmp(&other.magnitude());
-        // Both coefficients as numbers of equally many digits, at most 38, which fit.
+        // Scale both coefficients to the same number of digits. That is at most 38, so they fit in `u128`.
         magnitudes.then_with(|| {
             let left_scaled = self.coefficient * 10_u128.pow(right.saturating_sub(left));
             let right_scaled = other.coefficient * 10_u128.pow(left.saturating_sub(right));
@@ -218,7 +230,7 @@ impl From<i64> for Number {
     }
 }
 
-/// Text in formats for people, the compact encoding in all others.
+/// Serializes as a decimal string in human-readable formats, and in the compact encoding otherwise.
 impl Serialize for Number {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -248,7 +260,7 @@ impl<'de> Deserialize<'de> for Number {
             fn visit_bytes<E: de::Error>(self, mut bytes: &[u8]) -> Result<Number, E> {
                 match Number::decode_compact(&mut bytes) {
                     Some(number) if bytes.is_empty() => Ok(number),
-                    _ => Err(E::custom("not a compact number")),
+                    _ => Err(E::custom("invalid compact number encoding")),
                 }
             }
         }

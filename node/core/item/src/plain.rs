@@ -1,7 +1,8 @@
-//! Plain texts: printable ASCII without quote and backslash. Most texts are, and JSON has them as they are.
+//! Detects "plain" strings: printable ASCII without quotes or backslashes. Most strings are plain, and they need no
+//! escaping in JSON.
 
-/// Whole blocks, then the last bytes once more as one block: so the compiler looks at all bytes of a block at once, and leaves
-/// none to be looked at alone.
+/// Returns whether `text` is ASCII that needs no escaping in JSON. It checks fixed-size blocks and then one overlapping
+/// block at the end, so that the compiler can vectorize the check without a byte-by-byte remainder loop.
 pub(crate) fn is_plain(text: &[u8]) -> bool {
     match text.len() {
         32.. => are_blocks_plain::<32>(text),
@@ -16,8 +17,9 @@ fn are_blocks_plain<const BYTES: usize>(text: &[u8]) -> bool {
         & text.last_chunk::<BYTES>().is_none_or(|last| are_all_plain(last))
 }
 
-/// Without an early end. All but a backslash lie above 0x20, as signed numbers, once the second lowest bit is turned over: that puts
-/// the quote below and the space above.
+/// Returns whether no byte needs escaping or is non-ASCII, without an early exit. Flipping bit 1 swaps the quote (0x22)
+/// with the space (0x20). After that, one signed comparison with 0x20 rejects quotes, control characters and non-ASCII
+/// bytes. The backslash is checked separately.
 #[inline(always)]
 fn are_all_plain(bytes: &[u8]) -> bool {
     let (lowest, nearest) = bytes.iter().fold((i8::MAX, u8::MAX), |(lowest, nearest), byte| {
@@ -31,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_byte_counts_wherever_it_stands() {
+    fn check_for_json_escaping_is_correct_for_every_byte_value_at_every_position() {
         for length in [1, 7, 8, 9, 31, 32, 33, 64, 100] {
             let mut text = vec![b'a'; length];
             assert!(is_plain(&text));
@@ -39,7 +41,7 @@ mod tests {
                 for byte in 0..=u8::MAX {
                     text[position] = byte;
                     let expected = (0x20..0x80).contains(&byte) && byte != b'"' && byte != b'\\';
-                    assert_eq!(is_plain(&text), expected, "{byte:#x} at {position} of {length}");
+                    assert_eq!(is_plain(&text), expected, "byte {byte:#x} at position {position} of {length}");
                 }
                 text[position] = b'a';
             }

@@ -1,11 +1,11 @@
-//! Rows: what is stored of an item under its row key.
+//! Rows: the stored form of an item under its row key.
 //!
-//! A row is a version byte, its header (when and where it was last written), the item's size as DynamoDB counts it, so that a
-//! page of a query need not count again, then the encoded item. An encoded item also travels alone, in replies and overlays;
-//! the version of what bears it covers it.
+//! A row consists of a version byte, a header (when and where the item was last written), the item's size as DynamoDB
+//! counts it, and the encoded item. The size is stored so that queries need not recompute it. Replies and overlays of
+//! unapplied writes hold encoded items without a header, and there the format version of the enclosing record applies.
 //!
-//! Guarantees: equal items have equal encodings; the decoders take hostile bytes, accept only what the encoders write,
-//! and neither recurse nor allocate beyond what the input's length allows.
+//! Equal items have equal encodings. The decoders are safe on untrusted input: they accept only the bytes that the
+//! encoders produce, and their recursion and allocation are bounded by the input length.
 
 mod damage;
 pub(crate) mod decode;
@@ -25,32 +25,35 @@ use crate::size::{item_size, item_size_encoded};
 use crate::timestamp::Timestamp;
 use crate::value::{Item, NESTING_LEVELS_MAX, Value};
 
-/// The version that is written.
+/// The format version of the rows that this release writes.
 pub const ROW_VERSION: u8 = 3;
-/// Bytes before the encoded item.
+/// Number of bytes in a row before the encoded item.
 pub const ROW_HEADER_BYTES: usize = 1 + Timestamp::BYTES + 1 + size_of::<u32>();
-/// Deepest nesting that decoders follow. Above what an item may have, so that no limit of a request can make a row unreadable.
+/// Maximum nesting depth that the row decoders accept. It is above the limit for items, so that a limit on requests can
+/// never make a stored row unreadable.
 pub const DECODED_LEVELS_MAX: usize = 2 * NESTING_LEVELS_MAX;
 
-/// When and where an item was last written.
+/// Metadata about the last write to an item.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RowHeader {
-    /// The item's version: grows with every write.
+    /// The timestamp of the last write, which is the item's version. It increases with every write.
     pub written: Timestamp,
-    /// The region that wrote it; 0 is this one.
+    /// The region that wrote the item, where 0 means the local region. Currently always 0.
     pub origin: u8,
 }
 
-/// A row whose item is not looked at yet.
+/// A row with a parsed header and an item that is not decoded or validated yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Row<'a> {
+    /// Metadata about the last write.
     pub header: RowHeader,
     /// The item's size in bytes, as DynamoDB counts it.
     pub item_bytes: usize,
+    /// The item in the row encoding.
     pub encoded_item: &'a [u8],
 }
 
-/// The row of an item.
+/// Encodes a header and an item as a row.
 pub fn encode_row(header: &RowHeader, item: &Item) -> Vec<u8> {
     let mut row = Vec::with_capacity(ROW_HEADER_BYTES + 256);
     write_header(header, item_size(item), &mut row);
@@ -58,9 +61,9 @@ pub fn encode_row(header: &RowHeader, item: &Item) -> Vec<u8> {
     row
 }
 
-/// The row of an item that is encoded already and takes `item_bytes` as DynamoDB counts.
+/// Builds a row from an item that is already encoded. `item_bytes` is the item's size as DynamoDB counts it.
 pub fn encode_row_of(header: &RowHeader, item_bytes: usize, encoded_item: &[u8]) -> Vec<u8> {
-    debug_assert_eq!(item_size_encoded(encoded_item), Ok(item_bytes), "a row tells its item's size");
+    debug_assert_eq!(item_size_encoded(encoded_item), Ok(item_bytes), "the size in the row header must match the item");
     let mut row = Vec::with_capacity(ROW_HEADER_BYTES + encoded_item.len());
     write_header(header, item_bytes, &mut row);
     row.extend_from_slice(encoded_item);
@@ -71,24 +74,25 @@ fn write_header(header: &RowHeader, item_bytes: usize, row: &mut Vec<u8>) {
     row.push(ROW_VERSION);
     row.extend_from_slice(&header.written.to_bytes());
     row.push(header.origin);
-    let item_bytes = u32::try_from(item_bytes).expect("an item is far below four gigabytes");
+    let item_bytes = u32::try_from(item_bytes).expect("the item size limit is far below u32::MAX");
     row.extend_from_slice(&item_bytes.to_be_bytes());
 }
 
-/// What stands in a row. The encoded item is not looked at, and its size is believed.
+/// Splits a row into header, item size and encoded item. Neither the item nor its stored size is validated.
 pub fn split_row(row: &[u8]) -> Result<Row<'_>, RowError> {
-    const SHORT: RowError = RowError::Damaged(Damage::ShortHeader);
-    let (&version, rest) = row.split_first().ok_or(SHORT)?;
+    const TRUNCATED: RowError = RowError::Damaged(Damage::TruncatedHeader);
+    let (&version, rest) = row.split_first().ok_or(TRUNCATED)?;
     if version != ROW_VERSION {
         return Err(RowError::UnknownVersion(version));
     }
-    let (written, rest) = rest.split_first_chunk().ok_or(SHORT)?;
-    let (&origin, rest) = rest.split_first().ok_or(SHORT)?;
-    let (item_bytes, encoded_item) = rest.split_first_chunk().ok_or(SHORT)?;
+    let (written, rest) = rest.split_first_chunk().ok_or(TRUNCATED)?;
+    let (&origin, rest) = rest.split_first().ok_or(TRUNCATED)?;
+    let (item_bytes, encoded_item) = rest.split_first_chunk().ok_or(TRUNCATED)?;
     let header = RowHeader { written: Timestamp::from_bytes(*written), origin };
     Ok(Row { header, item_bytes: u32::from_be_bytes(*item_bytes) as usize, encoded_item })
 }
 
+/// Decodes and fully validates a row, including its stored item size.
 pub fn decode_row(row: &[u8]) -> Result<(RowHeader, Item), RowError> {
     let Row { header, item_bytes, encoded_item } = split_row(row)?;
     let item = decode_item(encoded_item)?;
@@ -98,7 +102,7 @@ pub fn decode_row(row: &[u8]) -> Result<(RowHeader, Item), RowError> {
     Ok((header, item))
 }
 
-/// One top-level attribute of a row. The rest is skipped, and not checked.
+/// Decodes one top-level attribute of a row. The other attributes are skipped without validation.
 pub fn get_attribute(row: &[u8], name: &str) -> Result<Option<Value>, RowError> {
     get_item_attribute(split_row(row)?.encoded_item, name)
 }

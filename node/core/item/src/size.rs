@@ -1,4 +1,4 @@
-//! Sizes as DynamoDB counts them: for limits and for capacity, not what is stored.
+//! Item sizes as DynamoDB counts them for limits and capacity units. They differ from the sizes in storage.
 //!
 //! Source: Amazon DynamoDB Developer Guide, "DynamoDB item sizes and formats".
 
@@ -8,30 +8,32 @@ use crate::row::view::{Attributes, View, tagged_string, utf8};
 use crate::row::{DECODED_LEVELS_MAX, RowError};
 use crate::value::{Item, Value};
 
-/// Largest item, names and values.
+/// Maximum size of an item in bytes, including attribute names and values.
 pub const ITEM_BYTES_MAX: usize = 400 * 1024;
-/// Largest value of a partition key.
+/// Maximum size of a partition key value in bytes.
 pub const HASH_KEY_BYTES_MAX: usize = 2048;
-/// Largest value of a sort key.
+/// Maximum size of a sort key value in bytes.
 pub const RANGE_KEY_BYTES_MAX: usize = 1024;
 
-/// The most bytes that [`item_encoding`](crate::row::item_encoding) takes for an item that counts `counted_bytes`.
+/// Returns an upper bound on the length of [`item_encoding`](crate::row::item_encoding) for an item whose DynamoDB size
+/// is `counted_bytes`.
 ///
-/// The worst case is a list of `{"SS": [""]}`: each element counts one byte and takes four. The constant covers the
-/// number of attributes, and those with a name of one byte, which take up to six.
+/// The worst case is a list of `{"SS": [""]}`, where each element counts as one byte but is encoded in four. The
+/// constant term covers the attribute count, and attributes with one-byte names, which are encoded in up to six bytes.
 pub const fn encoded_bytes_max(counted_bytes: usize) -> usize {
     4 * counted_bytes + 512
 }
 
-/// What a list or map counts for before its elements, and then for each of them.
+/// Fixed overhead of a list or map in DynamoDB's size rules. Each element adds `ELEMENT_BYTES`.
 const COLLECTION_BYTES: usize = 3;
 const ELEMENT_BYTES: usize = 1;
 
-/// Names and values of all attributes.
+/// Returns the size of an item in bytes as DynamoDB counts it: the sum of all attribute names and values.
 pub fn item_size(item: &Item) -> usize {
     item.iter().map(|(name, value)| name.len() + value_size(value)).sum()
 }
 
+/// Returns the size of an attribute value in bytes as DynamoDB counts it.
 pub fn value_size(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),
@@ -49,9 +51,10 @@ pub fn value_size(value: &Value) -> usize {
     }
 }
 
-/// The approximate bytes that a value has allocated. Unlike the other sizes here, this is not DynamoDB's measure.
+/// Returns the approximate heap memory of a value in bytes. Unlike the other sizes here, this is not DynamoDB's
+/// measure.
 pub fn heap_bytes(value: &Value) -> usize {
-    // An entry of a collection, in a vector or B-tree node that may be half empty.
+    // Estimated memory per collection entry, assuming that its vector or B-tree node is half empty.
     const ENTRY_BYTES: usize = 2 * size_of::<Value>();
     match value {
         Value::String(text) => text.len(),
@@ -66,12 +69,12 @@ pub fn heap_bytes(value: &Value) -> usize {
     }
 }
 
-/// The values of a key, without the names of its attributes.
+/// Returns the size of a key's values in bytes, excluding the attribute names.
 pub fn key_size(key: &Key) -> usize {
     key.hash.size() + key.range.as_ref().map_or(0, |range| range.size())
 }
 
-/// `item_size` of an encoded item, without decoding it into a tree.
+/// Computes `item_size` directly from an encoded item, without decoding it into values.
 pub fn item_size_encoded(encoded_item: &[u8]) -> Result<usize, RowError> {
     attributes_size(Attributes::of(encoded_item)?, DECODED_LEVELS_MAX)
 }

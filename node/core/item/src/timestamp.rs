@@ -1,24 +1,27 @@
-//! Hybrid logical clock values: physical time where it can be had, order always.
+//! Hybrid logical clock (HLC) timestamps. They follow the wall clock where possible, and always increase.
 
 use serde::{Deserialize, Serialize};
 
-/// Physical milliseconds since 1970, a counter inside the millisecond, and the node that made it. Ordered in that order.
+/// A hybrid logical clock timestamp, ordered by wall time, then counter, then node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Timestamp {
+    /// Physical time in milliseconds since the Unix epoch.
     pub wall_ms: u64,
+    /// Logical counter that orders timestamps within one millisecond.
     pub counter: u32,
+    /// Identifies the issuer of the timestamp, to break ties.
     pub node: u32,
 }
 
 impl Timestamp {
-    /// Length of the encoding.
+    /// Length of an encoded timestamp in bytes.
     pub const BYTES: usize = 16;
 
-    /// Before every timestamp that a node gives out.
+    /// A timestamp that is earlier than every timestamp that a node issues.
     pub const MIN: Timestamp = Timestamp { wall_ms: 0, counter: 0, node: 0 };
 
-    /// The smallest timestamp above `self` that a node with this wall clock may give out.
-    /// Guarantees: the result is greater than `self`, whatever the wall clock says, up to the last millisecond of 64 bits.
+    /// Returns the next timestamp that `node` may issue after `self` when its wall clock reads `wall_ms`. The result is
+    /// greater than `self` even if the wall clock is behind, unless the 64-bit time overflows.
     pub fn next(self, wall_ms: u64, node: u32) -> Timestamp {
         if wall_ms > self.wall_ms {
             return Timestamp { wall_ms, counter: 0, node };
@@ -29,17 +32,19 @@ impl Timestamp {
         }
     }
 
-    /// Milliseconds since 1970. Ahead of the wall clock where the node had to stay behind a faster one's timestamps.
+    /// Returns the physical time in milliseconds since the Unix epoch. It can be ahead of the local wall clock if the
+    /// timestamp had to exceed one from a node with a faster clock.
     pub fn physical_ms(self) -> u64 {
         self.wall_ms
     }
 
-    /// Big endian, so that byte order is the order of timestamps.
+    /// Encodes the timestamp as big-endian bytes, so that byte order equals timestamp order.
     pub fn to_bytes(self) -> [u8; Timestamp::BYTES] {
         let low = u64::from(self.counter) << 32 | u64::from(self.node);
         (u128::from(self.wall_ms) << 64 | u128::from(low)).to_be_bytes()
     }
 
+    /// Decodes a timestamp that `to_bytes` encoded.
     pub fn from_bytes(bytes: [u8; Timestamp::BYTES]) -> Timestamp {
         let value = u128::from_be_bytes(bytes);
         Timestamp { wall_ms: (value >> 64) as u64, counter: (value >> 32) as u32, node: value as u32 }

@@ -7,25 +7,27 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An item, or a nested map: attribute names to values. Ordered, so that equal items have equal encodings.
+/// An item or nested map: attribute names with their values. It is sorted, so that equal items have equal encodings.
 pub type Item = BTreeMap<String, Value>;
 
-/// Most values inside of one another, from an attribute's own to the innermost: 31 lists or maps around a scalar (AWS:
-/// "Attributes nested up to 32 levels deep").
+/// Maximum nesting depth of an attribute value, counting the outermost and innermost values. It allows 31 lists or maps
+/// around a scalar (AWS: "Attributes nested up to 32 levels deep").
 pub const NESTING_LEVELS_MAX: usize = 32;
-/// Longest name of an attribute.
+/// Maximum length of an attribute name in bytes.
 pub const NAME_BYTES_MAX: usize = 65_535;
 
-/// Why a text cannot be an attribute's name, at whatever depth. The texts are DynamoDB's.
+/// The reason why a string is not a valid attribute name or map key. It displays as DynamoDB's error message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NameError {
+    /// The name is an empty string.
     #[error("Empty attribute name")]
     Empty,
+    /// The name is longer than [`NAME_BYTES_MAX`].
     #[error("1 validation error detected: Attribute name is too large, must be less than {} bytes", NAME_BYTES_MAX + 1)]
     TooLong,
 }
 
-/// Refuses what no attribute can be called. Stored items may still have such names inside of maps.
+/// Rejects an attribute name that is empty or too long. Stored items may still have such names inside maps.
 pub fn check_name(name: &str) -> Result<(), NameError> {
     match name.len() {
         0 => Err(NameError::Empty),
@@ -34,22 +36,32 @@ pub fn check_name(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// An attribute's value.
+/// A DynamoDB attribute value.
 #[derive(Clone, Debug)]
 pub enum Value {
+    /// Type `S`: a UTF-8 string.
     String(String),
+    /// Type `N`: an exact decimal number.
     Number(Number),
+    /// Type `B`: raw bytes.
     Binary(Bytes),
+    /// Type `BOOL`: true or false.
     Bool(bool),
+    /// Type `NULL`.
     Null,
+    /// Type `L`: an ordered list of values of any types.
     List(Vec<Value>),
+    /// Type `M`: a map from names to values.
     Map(Item),
+    /// Type `SS`: a set of strings.
     StringSet(BTreeSet<String>),
+    /// Type `NS`: a set of numbers.
     NumberSet(BTreeSet<Number>),
+    /// Type `BS`: a set of binaries.
     BinarySet(BTreeSet<Bytes>),
-    /// A list, map or set that is not decoded, and equals its decoded form. The collections of requests, of commands
-    /// and of [`decode_item_shallow`](crate::row::decode_item_shallow) have this form. Call [`Value::expanded`] before
-    /// matching on one of the five collection types.
+    /// A list, map or set that is still in the row encoding. It compares equal to its decoded form. Collections in
+    /// requests, in commands and from [`decode_item_shallow`](crate::row::decode_item_shallow) have this form, so call
+    /// [`Value::expanded`] before matching on one of the five collection variants.
     Encoded(EncodedValue),
 }
 
@@ -70,7 +82,8 @@ impl PartialOrd for Value {
     }
 }
 
-/// An order for sets of values: by type, then by content. Expressions have their own order.
+/// A total order by type and then by content, so that values can be kept in sets. Expressions compare values
+/// differently.
 impl Ord for Value {
     fn cmp(&self, other: &Value) -> Ordering {
         const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "L", "M", "SS", "NS", "BS"];
@@ -93,7 +106,7 @@ impl Ord for Value {
 }
 
 impl Value {
-    /// The type's descriptor on the wire: `S`, `N`, `B`, `BOOL`, `NULL`, `L`, `M`, `SS`, `NS` or `BS`.
+    /// Returns the DynamoDB type descriptor: `S`, `N`, `B`, `BOOL`, `NULL`, `L`, `M`, `SS`, `NS` or `BS`.
     pub fn type_name(&self) -> &'static str {
         match self {
             Value::String(_) => "S",
@@ -133,7 +146,7 @@ impl Value {
         self
     }
 
-    /// This value with its outermost level decoded.
+    /// Returns this value with its outermost level decoded.
     pub fn expanded(&self) -> Cow<'_, Value> {
         match self {
             Value::Encoded(encoded) => Cow::Owned(encoded.expand()),
@@ -147,7 +160,8 @@ impl Value {
         self
     }
 
-    /// The set of these values; `None`: they are not all strings, all numbers or all binaries, or there are none.
+    /// Builds a set from `values`. Returns `None` if there are none, or if they are not all strings, all numbers or all
+    /// binaries.
     pub fn set_of(values: Vec<Value>) -> Option<Value> {
         fn all<T: Ord>(values: Vec<Value>, member: impl Fn(Value) -> Option<T>) -> Option<BTreeSet<T>> {
             values.into_iter().map(member).collect()
@@ -165,7 +179,8 @@ impl Value {
         }
     }
 
-    /// Whether more values than this are inside of one another, this one counted; looks no deeper.
+    /// Returns whether the value has more than `levels` nesting levels, including its own. Does not descend beyond that
+    /// depth.
     pub fn nests_deeper(&self, levels: usize) -> bool {
         let Some(levels_inside) = levels.checked_sub(1) else { return true };
         match self {

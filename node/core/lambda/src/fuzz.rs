@@ -1,4 +1,4 @@
-//! The way in for fuzzers: any request.
+//! The fuzzing entry point, which parses an arbitrary Lambda API request.
 
 use crate::{
     error_table::LambdaError,
@@ -8,7 +8,7 @@ use crate::{
 };
 use stator_api::arn::Owner;
 
-/// Reads a request as its operation does. `headers` have lower-case names.
+/// Routes a request and parses it with the parser of its operation. Header names must be in lower case.
 pub fn parse_any(
     (method, path, query): (&str, &str, &str),
     headers: &Vec<(String, String)>,

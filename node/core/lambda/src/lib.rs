@@ -1,8 +1,9 @@
-//! The Lambda API as pure functions: method, path, query, headers and body -> checked input -> changes of the catalog; what the
-//! catalog says -> response bytes.
+//! The Lambda API as pure functions. Turns an HTTP request (method, path, query, headers and body) into validated input
+//! and catalog changes, and turns catalog state into response bytes.
 //!
-//! Guarantees: whatever the bytes are, parsing ends, does not panic, and refuses in Lambda's words: JSON and types first, then
-//! the model's constraints, then what the operation means. Runs no function, and knows no network, no clock and no nodes.
+//! Guarantees: for any input, parsing terminates, does not panic, and fails with Lambda's error messages. JSON syntax
+//! and types are checked first, then the constraints of the API model, then the rules of the operation. This crate runs
+//! no functions and does not use the network, the clock or other nodes.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -17,9 +18,9 @@ pub mod request;
 mod route;
 mod session;
 
-pub use error_table::{LambdaError, ThrottleReason, Wire};
+pub use error_table::{LambdaError, LambdaErrorResponse, ThrottleReason};
 pub use names::FunctionReference;
 pub use operation::Reply;
 pub use request::HttpRequest;
-pub use route::{CODE_BODY_BYTES_MAX, Operation, Routed, query, route};
+pub use route::{CODE_BODY_BYTES_MAX, Operation, RouteMatch, query, route};
 pub use session::{Session, SessionKey};

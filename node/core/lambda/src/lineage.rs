@@ -1,36 +1,38 @@
-//! How many calls of functions lie behind a request: the `Lineage` of the trace that AWS's SDKs pass on from a function's environment in
-//! `X-Amzn-Trace-Id` (Lambda Developer Guide, "Use Lambda recursive loop detection to prevent infinite loops").
+//! Counts the function invocations that led to a request, to detect recursive loops. The count is the `Lineage` field
+//! of the `X-Amzn-Trace-Id` header, which AWS SDKs forward from a function's environment (Lambda Developer Guide, "Use
+//! Lambda recursive loop detection to prevent infinite loops").
 //!
-//! `Lineage=1:NAME:COUNT`, NAME in hexadecimal digits that tell functions apart; where there are several, separated by `|`, the highest
-//! counts. Stator counts the calls of a chain, whichever functions they are of.
+//! The format is `Lineage=1:NAME:COUNT`, where NAME is a hexadecimal identifier of the function. If there are several
+//! entries, separated by `|`, the highest count applies. Stator counts all invocations in a chain, regardless of the
+//! function.
 
 use sha2::{Digest, Sha256};
 
-/// Bears the trace.
+/// The HTTP header that carries the trace.
 pub const TRACE_HEADER: &str = "x-amzn-trace-id";
 const PREFIX: &str = "Lineage=";
 
-/// The calls behind a request with this trace.
+/// Returns the number of invocations that led to a request with this trace header.
 pub fn hops(trace: &str) -> u8 {
     let lineages = trace.split(';').filter_map(|part| part.trim().strip_prefix(PREFIX));
     let counts = lineages.flat_map(|lineage| lineage.split('|')).filter_map(|one| one.rsplit(':').next()?.parse().ok());
     counts.map(|count: u64| u8::try_from(count).unwrap_or(u8::MAX)).max().unwrap_or(0)
 }
 
-/// The trace for a call of that function with so many calls behind what it does.
+/// Returns the trace header for an invocation of `function`, with the lineage count set to `hops`.
 pub fn with_hops(trace: &str, function: &str, hops: u8) -> String {
     let name = Sha256::digest(function);
     let lineage = format!("{PREFIX}1:{}:{hops}", hex::encode(&name[..4]));
-    others(trace).chain([&*lineage]).collect::<Vec<_>>().join(";")
+    non_lineage_fields(trace).chain([&*lineage]).collect::<Vec<_>>().join(";")
 }
 
-/// The trace of a client that is not believed to be a function: it says nothing of calls.
+/// Removes the lineage from a trace header. Used for clients that are not trusted to be functions.
 pub fn without_hops(trace: &str) -> String {
-    others(trace).collect::<Vec<_>>().join(";")
+    non_lineage_fields(trace).collect::<Vec<_>>().join(";")
 }
 
-/// The parts of a trace that are no lineage.
-fn others(trace: &str) -> impl Iterator<Item = &str> {
+/// Returns the fields of a trace header other than `Lineage`.
+fn non_lineage_fields(trace: &str) -> impl Iterator<Item = &str> {
     trace.split(';').filter(|part| !part.is_empty() && !part.trim().starts_with(PREFIX))
 }
 
@@ -39,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hops_are_counted_over_calls() {
+    fn hop_count_is_read_from_and_written_to_the_trace_header() {
         assert_eq!(hops("Root=1-5759e988-bd862e3fe1be46a994272793;Sampled=1"), 0);
         let aws = "Root=1-5759e988-bd862e3fe1be46a994272793;Parent=3995c3f42cd8ad8;Sampled=1;Lineage=25:a87bd80c:0|68fd508a:5|c512fbe3:2";
         assert_eq!(hops(aws), 5);
@@ -55,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_may_be_anything() {
+    fn hop_count_tolerates_malformed_trace_headers() {
         for (trace, expected) in [
             ("", 0),
             (";;", 0),

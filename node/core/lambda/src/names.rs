@@ -1,4 +1,4 @@
-//! How a request names a function: by its name, by a part of its ARN or all of it, maybe with a version or an alias.
+//! Parses function references: a name, a partial ARN or a full ARN, optionally followed by a version or alias.
 
 use crate::{
     error_table::LambdaError,
@@ -7,22 +7,23 @@ use crate::{
 use stator_api::{ApiError, arn::Owner};
 use stator_catalog::LATEST;
 
-/// Longest name of a function.
+/// Maximum length of a function name.
 const NAME_CHARACTERS_MAX: usize = 64;
 
-/// A function as a request names it.
+/// A reference to a function, as given in a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FunctionReference {
+    /// The function's name, without ARN prefix or qualifier.
     pub name: String,
-    /// A version's number, an alias or `$LATEST`; `None`: the function itself.
+    /// A version number, an alias or `$LATEST`. `None` refers to the unqualified function.
     pub qualifier: Option<String>,
     region: Option<String>,
     account_id: Option<String>,
 }
 
 impl FunctionReference {
-    /// `name`, `function:name`, `123456789012:name`, `us-east-1:123456789012:function:name` or an ARN, each also with
-    /// `:qualifier`; `None`: it is none of those.
+    /// Parses `name`, `function:name`, `123456789012:name`, `us-east-1:123456789012:function:name` or a full ARN, each
+    /// with an optional `:qualifier`. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<FunctionReference> {
         let mut parts: Vec<&str> = text.split(':').collect();
         if let ["arn", partition, "lambda", ..] = parts[..] {
@@ -30,9 +31,9 @@ impl FunctionReference {
             parts.drain(..3);
         }
         let mut parts = parts.as_slice();
-        // What stands in front of a name is not the name, however it looks.
-        let mut take = |is_it: fn(&str) -> bool| match parts {
-            [first, rest @ ..] if !rest.is_empty() && is_it(first) => {
+        // A part that looks like a region, an account or `function` is a prefix only if another part follows it.
+        let mut take = |matches_prefix: fn(&str) -> bool| match parts {
+            [first, rest @ ..] if !rest.is_empty() && matches_prefix(first) => {
                 parts = rest;
                 Some((*first).to_owned())
             }
@@ -54,8 +55,8 @@ impl FunctionReference {
         })
     }
 
-    /// A checked name with the qualifier that came beside it.
-    pub(crate) fn with(text: &str, qualifier: Option<&str>) -> Result<FunctionReference, LambdaError> {
+    /// Builds a reference from a pattern-checked function name and the request's separate `Qualifier` parameter.
+    pub(crate) fn with_qualifier(text: &str, qualifier: Option<&str>) -> Result<FunctionReference, LambdaError> {
         let mut reference = FunctionReference::parse(text).ok_or_else(LambdaError::internal)?;
         if reference.name.len() > NAME_CHARACTERS_MAX {
             return Err(LambdaError::Shared(ApiError::validation(format!(
@@ -64,7 +65,7 @@ impl FunctionReference {
             ))));
         }
         let Some(qualifier) = qualifier.filter(|qualifier| !qualifier.is_empty()) else { return Ok(reference) };
-        debug_assert!(is_qualifier(qualifier), "the pattern was checked before");
+        debug_assert!(is_qualifier(qualifier), "the qualifier should already have been checked against its pattern");
         if reference.qualifier.as_deref().is_some_and(|derived| derived != qualifier) {
             return Err(LambdaError::invalid(
                 "The derived qualifier from the function name does not match the specified qualifier.",
@@ -74,7 +75,7 @@ impl FunctionReference {
         Ok(reference)
     }
 
-    /// Refuses functions of other regions and accounts.
+    /// Rejects a reference to a function in another region or account.
     pub fn check(&self, owner: &Owner) -> Result<(), LambdaError> {
         if let Some(region) = self.region.as_ref().filter(|region| **region != owner.region) {
             return Err(LambdaError::ResourceNotFound(format!(
@@ -91,7 +92,7 @@ impl FunctionReference {
         Ok(())
     }
 
-    /// Refuses a qualifier where the operation is on the function itself.
+    /// Rejects any qualifier except `$LATEST`, which it removes. For operations that apply to the whole function.
     pub(crate) fn unqualified(self) -> Result<FunctionReference, LambdaError> {
         match &self.qualifier {
             Some(qualifier) if qualifier != LATEST => Err(LambdaError::invalid(format!(
@@ -108,7 +109,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn functions_are_named_in_all_forms() {
+    fn function_reference_parses_names_partial_arns_and_full_arns() {
         for (text, expected) in [
             ("f", Some(("f", None))),
             ("f:live", Some(("f", Some("live")))),
@@ -130,14 +131,15 @@ mod tests {
             ("a b", None),
         ] {
             let found = FunctionReference::parse(text);
-            let shown = found.as_ref().map(|found| (found.name.as_str(), found.qualifier.as_deref()));
-            assert_eq!(shown, expected, "{text}");
+            let actual = found.as_ref().map(|found| (found.name.as_str(), found.qualifier.as_deref()));
+            assert_eq!(actual, expected, "{text}");
         }
     }
 
     #[test]
-    fn qualifiers_agree_or_are_refused() {
-        let with = |name: &str, qualifier| FunctionReference::with(name, qualifier).map(|found| found.qualifier);
+    fn conflicting_qualifiers_and_overlong_names_are_rejected() {
+        let with =
+            |name: &str, qualifier| FunctionReference::with_qualifier(name, qualifier).map(|found| found.qualifier);
         assert_eq!(with("f:a", Some("a")), Ok(Some("a".to_owned())));
         assert_eq!(with("f", Some("a")), Ok(Some("a".to_owned())));
         assert_eq!(with("f", None), Ok(None));
@@ -147,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in ".{0,80}") {
+        fn parsing_arbitrary_text_yields_a_valid_name_or_none(text in ".{0,80}") {
             if let Some(found) = FunctionReference::parse(&text) {
                 prop_assert!(is_word(&found.name));
                 prop_assert!(text.contains(&found.name));

@@ -1,4 +1,5 @@
-//! The operations, a file each family: input from a request, the change that it asks for, and the reply's body.
+//! The Lambda API operations, one module for each family. Each operation parses its request, builds the catalog change
+//! and renders the response body.
 
 mod aliases;
 mod code;
@@ -40,26 +41,29 @@ use crate::{
     error_table::LambdaError,
     names::FunctionReference,
     patterns,
-    request::{HttpRequest, InQuery, QueryType},
+    request::{HttpRequest, QueryMembers, QueryType},
 };
 use serde_json::{Value, json};
 use stator_api::reader::{Member, Members, Shape};
 use stator_item::Uuid;
 
-/// A reply with JSON, or with nothing.
+/// A successful HTTP response with a JSON body or no body.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Reply {
+    /// The HTTP status code.
     pub status: u16,
+    /// The serialized JSON, or empty for no content.
     pub body: Vec<u8>,
 }
 
 impl Reply {
+    /// Creates a response with a JSON body.
     pub fn json(status: u16, body: &Value) -> Reply {
         Reply { status, body: body.to_string().into_bytes() }
     }
 
-    /// 204.
-    pub fn nothing() -> Reply {
+    /// Creates a `204 No Content` response.
+    pub fn no_content() -> Reply {
         Reply { status: 204, body: Vec::new() }
     }
 }
@@ -70,42 +74,48 @@ const REVISION: Member = Member::optional("RevisionId", &Shape::TEXT);
 const MARKER: Member = Member::optional("Marker", &Shape::TEXT);
 static PAGE_ITEMS: Shape = Shape::Integer { min: Some(1), max: Some(10_000) };
 const MAX_ITEMS: Member = Member::optional("MaxItems", &PAGE_ITEMS);
-const IN_QUERY_QUALIFIER: InQuery = &[("Qualifier", QueryType::Text)];
-const IN_QUERY_PAGE: InQuery = &[("Marker", QueryType::Text), ("MaxItems", QueryType::Number)];
-/// Most entries of a list at once, whatever was asked for (Lambda: 50).
+const IN_QUERY_QUALIFIER: QueryMembers = &[("Qualifier", QueryType::Text)];
+const IN_QUERY_PAGE: QueryMembers = &[("Marker", QueryType::Text), ("MaxItems", QueryType::Number)];
+/// Maximum number of entries in one page of a list, even if `MaxItems` is higher. Lambda has the same limit.
 const PAGE_ITEMS_MAX: usize = 50;
 
-/// The function that a request is on.
+/// Reads the function reference from the `FunctionName` and `Qualifier` fields of a request.
 fn function(members: Members<'_>) -> Result<FunctionReference, LambdaError> {
-    FunctionReference::with(members.text("FunctionName").unwrap_or_default(), members.text("Qualifier"))
+    FunctionReference::with_qualifier(members.text("FunctionName").unwrap_or_default(), members.text("Qualifier"))
 }
 
-/// A `RevisionId` as it is stored; one that was never given out matches none.
+/// Parses the request's `RevisionId` into its stored form. A malformed id becomes 0, so it matches no revision.
 fn revision(members: Members<'_>) -> Option<u128> {
     let text = members.text("RevisionId").filter(|text| !text.is_empty())?;
-    Some(u128::from_str_radix(&text.replace('-', ""), 16).unwrap_or_default())
+    Some(parse_revision(text).unwrap_or_default())
 }
 
-/// A `RevisionId` as it is shown: a UUID.
+fn parse_revision(text: &str) -> Option<u128> {
+    let digits = text.replace('-', "");
+    // `from_str_radix` alone would accept a leading `+`.
+    u128::from_str_radix(&digits, 16).ok().filter(|_| !digits.starts_with('+'))
+}
+
+/// Formats a stored revision as a `RevisionId`, which is a UUID.
 fn revision_text(revision: u128) -> String {
     Uuid(revision).to_string()
 }
 
-/// A version as an alias names it; `None` is `$LATEST`.
+/// Parses the `FunctionVersion` of an alias. Returns `None` for `$LATEST`.
 fn version(text: &str) -> Result<Option<u64>, LambdaError> {
     if text == stator_catalog::LATEST {
         return Ok(None);
     }
-    // Beyond all numbers there is no version either.
+    // A number that overflows is mapped to `u64::MAX`, a version that does not exist either.
     Ok(Some(text.parse().unwrap_or(u64::MAX)))
 }
 
-/// `$LATEST` or a number.
+/// Formats a version as its number, or as `$LATEST` for `None`.
 fn version_text(version: Option<u64>) -> String {
     version.map_or_else(|| stator_catalog::LATEST.to_owned(), |number| number.to_string())
 }
 
-/// Which part of a list is asked for.
+/// The pagination parameters of a list request (`Marker` and `MaxItems`).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Paging {
     marker: Option<String>,
@@ -114,14 +124,15 @@ pub struct Paging {
 
 impl Paging {
     fn read(members: Members<'_>) -> Paging {
-        let asked = members.unsigned("MaxItems").and_then(|items| usize::try_from(items).ok());
+        let requested = members.unsigned("MaxItems").and_then(|items| usize::try_from(items).ok());
         Paging {
             marker: members.text("Marker").filter(|marker| !marker.is_empty()).map(str::to_owned),
-            items_max: asked.unwrap_or(PAGE_ITEMS_MAX).min(PAGE_ITEMS_MAX),
+            items_max: requested.unwrap_or(PAGE_ITEMS_MAX).min(PAGE_ITEMS_MAX),
         }
     }
 
-    /// The page of what is there in the order of its names, as members of a reply. A marker is the last name that was shown.
+    /// Builds the response body for one page of `all`, which must be sorted by name. The marker is the last name of the
+    /// previous page.
     fn page(&self, member: &str, all: impl Iterator<Item = (String, Value)>) -> Value {
         let mut page: Vec<Value> = Vec::new();
         let mut last = None;
@@ -142,15 +153,15 @@ impl Paging {
     }
 }
 
-/// A number as text that sorts as numbers do.
+/// Pads a number with zeros, so that the strings sort in numeric order.
 fn sortable(number: u64) -> String {
     format!("{number:020}")
 }
 
-/// Reads a request whose body says nothing.
+/// Reads the function reference of a request that has no body.
 fn read_function(
     request: &HttpRequest<'_>,
-    in_query: InQuery,
+    in_query: QueryMembers,
     input: &'static stator_api::reader::Structure,
 ) -> Result<FunctionReference, LambdaError> {
     function(request.read_head(in_query, input)?.members())

@@ -1,46 +1,46 @@
-//! A zip as it is uploaded: what is no zip, or could do harm where it is unpacked, is refused.
+//! Validates an uploaded zip file. Rejects files that are not zips or that would be unsafe to unpack.
 //!
-//! Guarantees: a zip that passes unpacks within [`UNPACKED_BYTES_MAX`] into one folder, with plain files and folders only, no
-//! path of which leaves it, comes twice as a file, or is a file and a folder. Sizes that the zip tells of itself are not believed:
-//! they are counted.
+//! Guarantees: an accepted zip unpacks to at most [`UNPACKED_BYTES_MAX`] bytes and contains only regular files and
+//! directories. No path escapes the target directory, names two files, or names both a file and a directory. The sizes
+//! declared in the zip are not trusted: the inflated bytes are counted.
 
 use crate::error_table::LambdaError;
 use std::io::{Cursor, Read};
 use zip::ZipArchive;
 
-/// Most bytes that a zip may unpack to (Lambda: 250 MB).
+/// Maximum unpacked size of a zip in bytes (Lambda's limit of 250 MB).
 pub const UNPACKED_BYTES_MAX: u64 = 262_144_000;
-/// Most files and folders of a zip.
+/// Maximum number of files and directories in a zip.
 pub const ENTRIES_MAX: usize = 100_000;
-/// Longest path within a zip.
+/// Maximum length in bytes of a path in a zip.
 pub const PATH_BYTES_MAX: usize = 1_024;
-/// Longest name of a file or folder: that of Linux.
+/// Maximum length in bytes of a file or directory name, as on Linux.
 const NAME_BYTES_MAX: usize = 255;
-/// Size of the pieces in which entries are inflated and counted.
-const PIECE_BYTES: usize = 64 << 10;
+/// Size of the buffer that entries are inflated into to measure them.
+const CHUNK_BYTES: usize = 64 << 10;
 
-/// Checks a whole zip; inflates all of it. Takes as long as that takes: up to seconds.
+/// Validates a zip by inflating all of it. This can block for several seconds.
 pub fn check(zip: &[u8]) -> Result<(), LambdaError> {
-    let mut archive = ZipArchive::new(Cursor::new(zip)).map_err(|_| not_unzipped())?;
+    let mut archive = ZipArchive::new(Cursor::new(zip)).map_err(|_| unzip_error())?;
     if archive.len() > ENTRIES_MAX {
-        return Err(not_unzipped());
+        return Err(unzip_error());
     }
     let mut left = UNPACKED_BYTES_MAX;
-    // The folder itself is there already.
+    // Start with the root directory, which always exists.
     let mut entries = vec![(String::new(), true)];
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     for index in 0..archive.len() {
-        let mut entry = archive.by_index(index).map_err(|_| not_unzipped())?;
-        let name = entry.name().map_err(|_| not_unzipped())?.into_owned();
+        let mut entry = archive.by_index(index).map_err(|_| unzip_error())?;
+        let name = entry.name().map_err(|_| unzip_error())?.into_owned();
         if entry.is_symlink() || !stays_inside(&name) {
-            return Err(not_unzipped());
+            return Err(unzip_error());
         }
         entries.push((name, entry.is_dir()));
         if entry.is_dir() {
             continue;
         }
         loop {
-            let count = entry.read(&mut piece).map_err(|_| not_unzipped())?;
+            let count = entry.read(&mut chunk).map_err(|_| unzip_error())?;
             if count == 0 {
                 break;
             }
@@ -49,10 +49,10 @@ pub fn check(zip: &[u8]) -> Result<(), LambdaError> {
             })?;
         }
     }
-    if have_places(&mut entries) { Ok(()) } else { Err(not_unzipped()) }
+    if paths_do_not_conflict(&mut entries) { Ok(()) } else { Err(unzip_error()) }
 }
 
-/// Whether a path names something in the folder in which it is unpacked.
+/// Returns whether `path` stays inside the target directory and respects the length limits.
 fn stays_inside(path: &str) -> bool {
     let is_plain = |part: &str| part != ".." && part.len() <= NAME_BYTES_MAX;
     !path.is_empty()
@@ -62,22 +62,23 @@ fn stays_inside(path: &str) -> bool {
         && path.split('/').all(is_plain)
 }
 
-/// Whether no file is where another entry is, or a folder of others. Entries: paths, and whether they are folders.
-fn have_places(entries: &mut [(String, bool)]) -> bool {
+/// Returns whether no file has the same path as another entry or as a parent directory of one. Each entry is a path and
+/// whether it is a directory.
+fn paths_do_not_conflict(entries: &mut [(String, bool)]) -> bool {
     fn names(path: &str) -> impl Iterator<Item = &str> {
         path.split('/').filter(|name| !name.is_empty() && *name != ".")
     }
-    // What lies in a folder comes right behind it.
+    // Sort by path components, so that the contents of a directory directly follow it.
     entries.sort_unstable_by(|(one, _), (other, _)| names(one).cmp(names(other)));
     entries.iter().zip(entries.iter().skip(1)).all(|((one, is_folder), (next, is_next_folder))| {
-        let mut behind = names(next);
-        let is_within = names(one).all(|name| behind.next() == Some(name));
-        let is_same = is_within && behind.next().is_none();
+        let mut next_names = names(next);
+        let is_within = names(one).all(|name| next_names.next() == Some(name));
+        let is_same = is_within && next_names.next().is_none();
         !is_within || *is_folder && (!is_same || *is_next_folder)
     })
 }
 
-fn not_unzipped() -> LambdaError {
+fn unzip_error() -> LambdaError {
     LambdaError::invalid("Could not unzip uploaded file. Please check your file, then try to upload again.")
 }
 
@@ -90,32 +91,32 @@ mod tests {
     fn zipped(write: impl FnOnce(&mut ZipWriter<Cursor<Vec<u8>>>)) -> Vec<u8> {
         let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
         write(&mut writer);
-        writer.finish().expect("memory takes whatever is written").into_inner()
+        writer.finish().expect("writing to memory cannot fail").into_inner()
     }
 
     fn file(name: &str, bytes: &[u8]) -> Vec<u8> {
         zipped(|writer| {
             let options = SimpleFileOptions::default().compression_method(CompressionMethod::Deflated);
-            writer.start_file(name, options).expect("a file");
-            writer.write_all(bytes).expect("memory takes whatever is written");
+            writer.start_file(name, options).expect("the file should be added");
+            writer.write_all(bytes).expect("writing to memory cannot fail");
         })
     }
 
-    /// Empty files, and folders where a name ends with a slash.
+    /// Returns a zip of empty files. A name that ends with a slash becomes a directory.
     fn files(names: &[&str]) -> Vec<u8> {
         zipped(|writer| {
             for name in names {
                 let options = SimpleFileOptions::default();
                 if name.ends_with('/') {
-                    writer.add_directory(*name, options).expect("a folder");
+                    writer.add_directory(*name, options).expect("the directory should be added");
                 } else {
-                    writer.start_file(*name, options).expect("a file");
+                    writer.start_file(*name, options).expect("the file should be added");
                 }
             }
         })
     }
 
-    fn told(zip: &[u8]) -> String {
+    fn error_message(zip: &[u8]) -> String {
         match check(zip) {
             Err(LambdaError::InvalidParameterValue(text)) => text,
             other => panic!("{other:?}"),
@@ -123,55 +124,57 @@ mod tests {
     }
 
     #[test]
-    fn good_zips_pass() {
+    fn valid_zips_are_accepted() {
         assert_eq!(check(&file("app.py", b"def handle(event, context): return event")), Ok(()));
         assert_eq!(check(&file("package/deep/__init__.py", b"")), Ok(()));
         assert_eq!(check(&files(&["./", "./a/", "./a/x", "a/", "./a.b", "a-b/x", "a/b/x"])), Ok(()));
     }
 
     #[test]
-    fn what_is_no_zip_or_would_do_harm_is_refused() {
-        let words = "Could not unzip uploaded file. Please check your file, then try to upload again.";
+    fn corrupt_or_unsafe_zips_are_rejected() {
+        let expected = "Could not unzip uploaded file. Please check your file, then try to upload again.";
         let good = file("app.py", &[7; 10_000]);
         let mut broken = good.clone();
-        // Inside the compressed bytes, behind the first header.
+        // Corrupt the compressed data, which follows the first header.
         broken[45] ^= 0xff;
         let link = zipped(|writer| {
-            writer.add_symlink("link", "/etc/passwd", SimpleFileOptions::default()).expect("a link");
+            writer
+                .add_symlink("link", "/etc/passwd", SimpleFileOptions::default())
+                .expect("the symlink should be added");
         });
-        for (zip, what) in [
-            (b"".to_vec(), "nothing"),
-            (b"not a zip".to_vec(), "no zip"),
-            (good[..good.len() / 2].to_vec(), "half a zip"),
-            (broken, "a zip with other bytes"),
-            (file("../out", b"x"), "a path that leaves its folder"),
-            (file("a/../../out", b"x"), "a path that leaves its folder later"),
-            (file("/etc/out", b"x"), "a path from the root"),
-            (file("a\\..\\out", b"x"), "a path of another system"),
-            (file(&"a".repeat(PATH_BYTES_MAX + 1), b"x"), "a long path"),
-            (file(&format!("a/{}", "b".repeat(NAME_BYTES_MAX + 1)), b"x"), "a long name"),
+        for (zip, case) in [
+            (b"".to_vec(), "an empty upload"),
+            (b"not a zip".to_vec(), "data that is not a zip"),
+            (good[..good.len() / 2].to_vec(), "a truncated zip"),
+            (broken, "a zip with corrupt data"),
+            (file("../out", b"x"), "a path that escapes the target directory"),
+            (file("a/../../out", b"x"), "a path that escapes the target directory through a subdirectory"),
+            (file("/etc/out", b"x"), "an absolute path"),
+            (file("a\\..\\out", b"x"), "a path with backslashes"),
+            (file(&"a".repeat(PATH_BYTES_MAX + 1), b"x"), "a path that is too long"),
+            (file(&format!("a/{}", "b".repeat(NAME_BYTES_MAX + 1)), b"x"), "a file name that is too long"),
             (link, "a symbolic link"),
-            (files(&["a/b", "./a//b"]), "a file that comes twice"),
-            (files(&["a/b/c", "a-b", "a/b"]), "a file that is a folder of others"),
-            (files(&["a/b/", "a/b"]), "a file that is a folder"),
-            (files(&["."]), "a file in the place of all"),
+            (files(&["a/b", "./a//b"]), "two files with the same path"),
+            (files(&["a/b/c", "a-b", "a/b"]), "a file that is also the parent of another entry"),
+            (files(&["a/b/", "a/b"]), "a file and a directory with the same path"),
+            (files(&["."]), "a file with the path of the root directory"),
         ] {
-            assert_eq!(told(&zip), words, "{what}");
+            assert_eq!(error_message(&zip), expected, "{case}");
         }
     }
 
     #[test]
-    fn bombs_are_found_while_they_are_inflated() {
+    fn zip_bomb_is_rejected_while_inflating() {
         let bomb = zipped(|writer| {
             let options = SimpleFileOptions::default().compression_method(CompressionMethod::Deflated);
             for number in 0..3 {
-                writer.start_file(format!("zeros-{number}"), options).expect("a file");
+                writer.start_file(format!("zeros-{number}"), options).expect("the file should be added");
                 for _ in 0..100 {
-                    writer.write_all(&[0; 1 << 20]).expect("memory takes whatever is written");
+                    writer.write_all(&[0; 1 << 20]).expect("writing to memory cannot fail");
                 }
             }
         });
         assert!(bomb.len() < 1 << 20);
-        assert_eq!(told(&bomb), "Unzipped size must be smaller than 262144000 bytes");
+        assert_eq!(error_message(&bomb), "Unzipped size must be smaller than 262144000 bytes");
     }
 }

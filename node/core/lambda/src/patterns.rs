@@ -1,14 +1,14 @@
-//! The regular expressions of the service's model, as functions: each says whether a whole text matches.
+//! The regular expressions of Lambda's API model, implemented as functions that test whether a whole string matches.
 
 use crate::names::FunctionReference;
-use stator_api::reader::{Names, Shape};
+use stator_api::reader::{Shape, StringRule};
 
-/// What error texts show of a function's name.
+/// The pattern for function names, as quoted in validation errors.
 const FUNCTION_NAME: &str = "(arn:(aws[a-zA-Z-]*)?:lambda:)?((eusc-)?[a-z]{2}((-gov)|(-iso([a-z]?)))?-[a-z]+-\\d{1}:)?\
                              (\\d{12}:)?(function:)?([a-zA-Z0-9-_]+)(:(\\$LATEST|[a-zA-Z0-9-_]+))?";
 
-const fn pattern(shown: &'static str, matches: fn(&str) -> bool, min: usize, max: usize) -> Shape {
-    Shape::String(Names::Pattern { shown, matches, min, max })
+const fn pattern(regex: &'static str, matches: fn(&str) -> bool, min: usize, max: usize) -> Shape {
+    Shape::String(StringRule::Pattern { regex, matches, min, max })
 }
 
 pub(crate) static FUNCTION: Shape = pattern(FUNCTION_NAME, is_function, 1, 140);
@@ -18,8 +18,8 @@ pub(crate) static VERSION: Shape = pattern("(\\$LATEST|[0-9]+)", is_version, 1, 
 pub(crate) static NUMBERED_VERSION: Shape = pattern("[0-9]+", is_digits, 1, 1_024);
 pub(crate) static ROLE: Shape =
     pattern("arn:(aws[a-zA-Z-]*)?:iam::\\d{12}:role/?[a-zA-Z_0-9+=,.@\\-_/]+", is_role, 0, usize::MAX);
-pub(crate) static HANDLER: Shape = pattern("[^\\s]+", has_no_blank, 0, 128);
-pub(crate) static PRINCIPAL: Shape = pattern("[^\\s]+", has_no_blank, 0, 2_048);
+pub(crate) static HANDLER: Shape = pattern("[^\\s]+", has_no_whitespace, 0, 128);
+pub(crate) static PRINCIPAL: Shape = pattern("[^\\s]+", has_no_whitespace, 0, 2_048);
 pub(crate) static VARIABLE: Shape = pattern("[a-zA-Z]([a-zA-Z0-9_])+", is_variable, 0, usize::MAX);
 pub(crate) static RESOURCE_ARN: Shape = pattern("(arn:(aws[a-zA-Z-]*)?:[a-z0-9-.]+:.*)|()", is_resource_arn, 0, 10_000);
 pub(crate) static DESTINATION_ARN: Shape = pattern(DESTINATION, is_resource_arn, 0, 350);
@@ -42,7 +42,7 @@ fn is_function(text: &str) -> bool {
     FunctionReference::parse(text).is_some()
 }
 
-/// `[a-zA-Z0-9-_]+`
+/// Returns whether `text` matches `[a-zA-Z0-9-_]+`.
 pub(crate) fn is_word(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(is_word_byte)
 }
@@ -84,7 +84,7 @@ pub(crate) fn is_account(text: &str) -> bool {
     text.len() == 12 && is_digits(text)
 }
 
-/// `us-east-1`
+/// Returns whether `text` has the form of a region name, such as `us-east-1`.
 pub(crate) fn is_region(text: &str) -> bool {
     let text = text.strip_prefix("eusc-").unwrap_or(text);
     let parts: Vec<&str> = text.split('-').collect();
@@ -103,7 +103,7 @@ pub(crate) fn is_region(text: &str) -> bool {
         && is_digits(number)
 }
 
-fn has_no_blank(text: &str) -> bool {
+fn has_no_whitespace(text: &str) -> bool {
     !text.is_empty() && !text.chars().any(char::is_whitespace)
 }
 
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_what_the_model_means() {
+    fn pattern_functions_accept_valid_and_reject_invalid_strings() {
         for (matches, good, bad) in [
             (is_role as fn(&str) -> bool, "arn:aws:iam::123456789012:role/service-role/a", "arn:aws:iam::1:role/a"),
             (is_role, "arn:aws:iam::123456789012:rolex", "role"),

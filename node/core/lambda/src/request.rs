@@ -1,6 +1,6 @@
-//! A request as it came over HTTP, and its members, wherever they stood.
+//! An HTTP request to the Lambda API. Collects the request's fields from its path, query string and body.
 
-use crate::{error_table::LambdaError, route::Routed};
+use crate::{error_table::LambdaError, route::RouteMatch};
 use stator_api::reader::{self, Structure};
 use stator_item::json::Json;
 use std::borrow::Cow;
@@ -8,18 +8,19 @@ use std::borrow::Cow;
 /// The parts of a request that an operation reads.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpRequest<'a> {
-    /// Members in the path, by name.
+    /// The path parameters, as pairs of request field name and value.
     pub path: &'a [(&'static str, String)],
-    /// Unescaped, in the order sent.
+    /// The percent-decoded query parameters, in request order.
     pub query: &'a [(String, String)],
-    /// The value of a header that came once, by its lower-case name.
+    /// The request headers, looked up by lower-case name.
     pub header: &'a dyn Header,
+    /// The raw request body.
     pub body: &'a [u8],
 }
 
-/// Where headers are looked up.
+/// A source of request headers.
 pub trait Header: std::fmt::Debug + Sync {
-    /// The first value of that name, if it is text. Names are asked for in lower case.
+    /// Returns the first value of the header `name`, if it is valid text. `name` must be in lower case.
     fn text(&self, name: &str) -> Option<&str>;
 }
 
@@ -29,8 +30,8 @@ impl Header for Vec<(String, String)> {
     }
 }
 
-/// Members of a request that stand in its query: name there, name in the model, and whether it is a number.
-pub(crate) type InQuery = &'static [(&'static str, QueryType)];
+/// The request fields that an operation reads from the query string, each with its name and type.
+pub(crate) type QueryMembers = &'static [(&'static str, QueryType)];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum QueryType {
@@ -39,9 +40,9 @@ pub(crate) enum QueryType {
 }
 
 impl<'a> HttpRequest<'a> {
-    /// Of what was routed.
+    /// Creates a request that takes its path parameters from `routed`.
     pub fn new(
-        routed: &'a Routed,
+        routed: &'a RouteMatch,
         query: &'a [(String, String)],
         header: &'a dyn Header,
         body: &'a [u8],
@@ -49,27 +50,28 @@ impl<'a> HttpRequest<'a> {
         HttpRequest { path: &routed.members, query, header, body }
     }
 
-    /// Reads path, query and body against the operation's input.
+    /// Reads the request fields from the path, query string and JSON body, and validates them against the operation's
+    /// `input` shape.
     pub(crate) fn read(
         &self,
-        in_query: InQuery,
+        query_members: QueryMembers,
         input: &'static Structure,
     ) -> Result<reader::Request<'a>, LambdaError> {
-        self.read_body(in_query, self.body, input)
+        self.read_body(query_members, self.body, input)
     }
 
-    /// As [`read`](Self::read), where the body is no JSON.
+    /// Like [`read`](Self::read), but ignores the body. For operations without a JSON body.
     pub(crate) fn read_head(
         &self,
-        in_query: InQuery,
+        query_members: QueryMembers,
         input: &'static Structure,
     ) -> Result<reader::Request<'a>, LambdaError> {
-        self.read_body(in_query, &[], input)
+        self.read_body(query_members, &[], input)
     }
 
     fn read_body(
         &self,
-        in_query: InQuery,
+        query_members: QueryMembers,
         body: &'a [u8],
         input: &'static Structure,
     ) -> Result<reader::Request<'a>, LambdaError> {
@@ -77,11 +79,11 @@ impl<'a> HttpRequest<'a> {
         for (name, value) in self.path {
             located.push((name, Json::String(Cow::Borrowed(value))));
         }
-        for (name, query_type) in in_query {
+        for (name, query_type) in query_members {
             let Some(value) = self.query(name) else { continue };
             let json = match query_type {
                 QueryType::Text => Json::String(Cow::Borrowed(value)),
-                // A number that is none is told by its type.
+                // Keep an unparsable number as a string, so that validation reports a type error.
                 QueryType::Number => match value.parse::<i64>() {
                     Ok(number) => Json::Number(number.into()),
                     Err(_) => Json::String(Cow::Borrowed(value)),
@@ -92,7 +94,7 @@ impl<'a> HttpRequest<'a> {
         Ok(reader::read_located(located, body, input)?)
     }
 
-    /// The first parameter of that name.
+    /// Returns the value of the first query parameter called `name`.
     pub(crate) fn query(&self, name: &str) -> Option<&'a str> {
         self.query.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }

@@ -1,52 +1,94 @@
-//! Which operation a method and a path name. Every family of operations has a date of its own.
+//! Maps an HTTP method and path to a Lambda operation. Each family of operations has its own API version date in the
+//! path.
 
-/// An operation of the Lambda API that is served.
+/// A supported operation of the Lambda API.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Operation {
+    /// Creates a function.
     CreateFunction,
+    /// Returns a function's configuration, tags and code download URL.
     GetFunction,
+    /// Returns the configuration of a function version.
     GetFunctionConfiguration,
+    /// Lists the functions.
     ListFunctions,
+    /// Replaces the code of `$LATEST`.
     UpdateFunctionCode,
+    /// Changes the configuration of `$LATEST`.
     UpdateFunctionConfiguration,
+    /// Deletes a function or one of its versions.
     DeleteFunction,
+    /// Invokes a function, synchronously or asynchronously.
     Invoke,
+    /// Invokes a function asynchronously.
     InvokeAsync,
+    /// Publishes `$LATEST` as a numbered version.
     PublishVersion,
+    /// Lists the versions of a function.
     ListVersionsByFunction,
+    /// Creates an alias for a version.
     CreateAlias,
+    /// Describes an alias.
     GetAlias,
+    /// Changes an alias.
     UpdateAlias,
+    /// Deletes an alias.
     DeleteAlias,
+    /// Lists the aliases of a function.
     ListAliases,
+    /// Sets a function's reserved concurrency.
     PutFunctionConcurrency,
+    /// Returns a function's reserved concurrency.
     GetFunctionConcurrency,
+    /// Removes a function's reserved concurrency.
     DeleteFunctionConcurrency,
+    /// Adds a statement to a function's policy.
     AddPermission,
+    /// Removes a statement from a function's policy.
     RemovePermission,
+    /// Returns a function's policy.
     GetPolicy,
+    /// Adds tags to a function.
     TagResource,
+    /// Removes tags from a function.
     UntagResource,
+    /// Returns a function's tags.
     ListTags,
+    /// Returns a function's code signing configuration.
     GetFunctionCodeSigningConfig,
+    /// Returns the account's limits and usage.
     GetAccountSettings,
+    /// Replaces the settings for asynchronous invocation.
     PutFunctionEventInvokeConfig,
+    /// Changes some of the settings for asynchronous invocation.
     UpdateFunctionEventInvokeConfig,
+    /// Returns the settings for asynchronous invocation.
     GetFunctionEventInvokeConfig,
+    /// Deletes the settings for asynchronous invocation.
     DeleteFunctionEventInvokeConfig,
+    /// Lists a function's settings for asynchronous invocation.
     ListFunctionEventInvokeConfigs,
+    /// Sets whether a function may run in a recursive loop.
     PutFunctionRecursionConfig,
+    /// Returns whether a function may run in a recursive loop.
     GetFunctionRecursionConfig,
+    /// Sets a function's runtime update mode.
     PutRuntimeManagementConfig,
+    /// Returns a function's runtime update mode.
     GetRuntimeManagementConfig,
+    /// Connects a table's stream to a function.
     CreateEventSourceMapping,
+    /// Describes an event source mapping.
     GetEventSourceMapping,
+    /// Lists the event source mappings.
     ListEventSourceMappings,
+    /// Changes an event source mapping.
     UpdateEventSourceMapping,
+    /// Deletes an event source mapping.
     DeleteEventSourceMapping,
 }
 
-/// Method, path and operation. A part in braces is a member of the request.
+/// The HTTP method and path pattern of each operation. A segment in braces is a path parameter.
 const ROUTES: &[(&str, &str, Operation)] = &[
     ("POST", "/2015-03-31/functions", Operation::CreateFunction),
     ("GET", "/2015-03-31/functions", Operation::ListFunctions),
@@ -91,16 +133,18 @@ const ROUTES: &[(&str, &str, Operation)] = &[
     ("DELETE", "/2015-03-31/event-source-mappings/{UUID}", Operation::DeleteEventSourceMapping),
 ];
 
-/// What a request's head names.
+/// The result of routing a request: its operation and path parameters.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Routed {
+pub struct RouteMatch {
+    /// The operation that the method and path select.
     pub operation: Operation,
-    /// Members in the path, unescaped.
+    /// The percent-decoded path parameters, as pairs of request field name and value.
     pub members: Vec<(&'static str, String)>,
 }
 
 impl Operation {
-    /// As the model spells it, where an error text names it.
+    /// Returns the operation's name for use in error messages, or `requested` if those messages do not name the
+    /// operation.
     pub fn name(self) -> &'static str {
         match self {
             Operation::CreateFunction => "CreateFunction",
@@ -111,7 +155,8 @@ impl Operation {
         }
     }
 
-    /// Most bytes of the request's body: code makes them large.
+    /// Returns the maximum size of the request body in bytes. Operations that carry code or a payload have higher
+    /// limits.
     pub fn body_bytes_max(self) -> usize {
         match self {
             Operation::CreateFunction | Operation::UpdateFunctionCode => CODE_BODY_BYTES_MAX,
@@ -121,21 +166,22 @@ impl Operation {
     }
 }
 
-/// 50 MB of code in base64, and some for the rest: what Lambda itself names in its refusal.
+/// Maximum size in bytes of a request body that carries code: 50 MB in base64, plus a small allowance. Lambda's error
+/// message states the same number.
 pub const CODE_BODY_BYTES_MAX: usize = 69_905_067;
-/// Any other body.
+/// Maximum size in bytes of a request body that carries neither code nor a payload.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// The operation of a method and a path as sent; `None`: there is none.
-pub fn route(method: &str, path: &str) -> Option<Routed> {
+/// Finds the operation for an HTTP method and a percent-encoded path. Returns `None` if no route matches.
+pub fn route(method: &str, path: &str) -> Option<RouteMatch> {
     let parts: Vec<&str> = path.strip_prefix('/')?.trim_end_matches('/').split('/').collect();
     ROUTES.iter().filter(|(of, ..)| *of == method).find_map(|(_, pattern, operation)| {
-        let members = matched(pattern, &parts)?;
-        Some(Routed { operation: *operation, members })
+        let members = match_path(pattern, &parts)?;
+        Some(RouteMatch { operation: *operation, members })
     })
 }
 
-fn matched(pattern: &'static str, parts: &[&str]) -> Option<Vec<(&'static str, String)>> {
+fn match_path(pattern: &'static str, parts: &[&str]) -> Option<Vec<(&'static str, String)>> {
     let mut expected = pattern.strip_prefix('/')?.split('/');
     let mut members = Vec::new();
     for (position, part) in parts.iter().enumerate() {
@@ -143,41 +189,42 @@ fn matched(pattern: &'static str, parts: &[&str]) -> Option<Vec<(&'static str, S
         match expected.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {
             None if expected == *part => {}
             None => return None,
-            // The ARN of a tagged resource may stand there with its slashes unescaped.
+            // The resource ARN of a tag operation may contain unescaped slashes, so it takes the rest of the path.
             Some(name) if name == "Resource" => {
-                members.push((name, unescaped(&parts.get(position..)?.join("/"))?));
+                members.push((name, percent_decode(&parts.get(position..)?.join("/"))?));
                 return Some(members);
             }
             Some(_) if part.is_empty() => return None,
-            Some(name) => members.push((name, unescaped(part)?)),
+            Some(name) => members.push((name, percent_decode(part)?)),
         }
     }
     expected.next().is_none().then_some(members)
 }
 
-/// `%XX` become bytes, which must be UTF-8.
-fn unescaped(text: &str) -> Option<String> {
+/// Percent-decodes `text`. Returns `None` if an escape is malformed or the result is not UTF-8.
+fn percent_decode(text: &str) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    while let Some((&byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&byte, tail)) = rest.split_first() {
+        rest = tail;
         if byte != b'%' {
             bytes.push(byte);
             continue;
         }
-        let (digits, behind) = rest.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?);
-        rest = behind;
+        let (&[high, low], tail) = rest.split_first_chunk::<2>()?;
+        let digit = |byte: u8| char::from(byte).to_digit(16);
+        bytes.push((digit(high)? * 16 + digit(low)?) as u8);
+        rest = tail;
     }
     String::from_utf8(bytes).ok()
 }
 
-/// The parameters of a query, unescaped; what is no UTF-8 is left out.
+/// Parses a query string into percent-decoded pairs. Drops any pair that is malformed or not UTF-8.
 pub fn query(text: &str) -> Vec<(String, String)> {
     let pairs = text.split('&').filter(|pair| !pair.is_empty());
     let read = pairs.map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        Some((unescaped(name)?, unescaped(&value.replace('+', " "))?))
+        Some((percent_decode(name)?, percent_decode(&value.replace('+', " "))?))
     });
     read.flatten().collect()
 }
@@ -187,7 +234,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_name_operations_and_their_members() {
+    fn route_returns_the_operation_and_path_parameters() {
         let routed = |method, path| route(method, path).map(|routed| (routed.operation, routed.members));
         let function = |name: &str| vec![("FunctionName", name.to_owned())];
         for path in ["/2015-03-31/functions", "/2015-03-31/functions/"] {
@@ -218,7 +265,13 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_unescaped() {
+    fn percent_decode_rejects_a_sign_in_an_escape() {
+        assert_eq!(percent_decode("%+f"), None);
+        assert_eq!(percent_decode("%0f%4A").as_deref(), Some("\x0fJ"));
+    }
+
+    #[test]
+    fn query_parameters_are_percent_decoded() {
         let pairs = query("Qualifier=%24LATEST&MaxItems=10&&x&tagKeys=a+b&bad=%f");
         let expected = [("Qualifier", "$LATEST"), ("MaxItems", "10"), ("x", ""), ("tagKeys", "a b")];
         assert_eq!(pairs, expected.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -1,29 +1,35 @@
-//! Credentials of functions: an access key's id says whose it is and until when, and secret and token follow from it and from
-//! what only the cluster's nodes know. So every node can check them, and nothing is stored for them.
+//! Temporary credentials for functions. The access key id encodes the function and the expiry time. The secret and the
+//! session token are derived from the id and a key that only the cluster's nodes know. Any node can therefore verify
+//! the credentials, and nothing is stored.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use stator_catalog::{Authorities, Catalog, ClusterKeys, FunctionId};
+use stator_catalog::{Catalog, ClusterKeys, FunctionId, TrustedAuthorities};
 use std::fmt;
 
-/// What ids begin with: that of temporary keys at AWS, then a letter that tells functions' from others'.
+/// The prefix of a function's access key id: AWS's prefix for temporary keys, plus `F` for function.
 const PREFIX: &str = "ASIAF";
-/// Function, end and a random number, each of so many digits. The last four tell which key has made the session.
+/// The number of hex digits in each field of an access key id: function id, expiry time and a random number. The last
+/// four digits identify the cluster key that issued the session.
 const DIGITS: [usize; 3] = [16, 16, 16];
 
-/// Makes and knows a cluster's sessions.
+/// Issues and verifies the temporary credentials of a cluster's functions.
 #[derive(Clone, Debug)]
 pub struct SessionKey(ClusterKeys);
 
-/// What a function signs its requests with.
+/// The temporary credentials that a function signs its requests with.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Session {
+    /// The function that the credentials were issued to.
     pub function: FunctionId,
-    /// Milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
+    /// The access key id (`AWS_ACCESS_KEY_ID`).
     pub access_key: String,
+    /// The secret access key (`AWS_SECRET_ACCESS_KEY`).
     pub secret: String,
+    /// The session token (`AWS_SESSION_TOKEN`).
     pub token: String,
 }
 
@@ -34,45 +40,46 @@ impl fmt::Debug for Session {
 }
 
 impl SessionKey {
-    /// `None`: the cluster is not made yet.
+    /// Derives the key from the cluster CA. Returns `None` if the cluster is not initialized yet.
     pub fn of(catalog: &Catalog, now_ms: u64) -> Option<SessionKey> {
-        Authorities::of(catalog).keys("sessions of functions", now_ms).map(SessionKey)
+        TrustedAuthorities::of(catalog).keys("sessions of functions", now_ms).map(SessionKey)
     }
 
-    /// A new session; `random` tells it from others.
+    /// Issues credentials for `function`, valid until `expires_ms`. `random` makes the access key id unique.
     pub fn issue(&self, function: FunctionId, expires_ms: u64, random: u64) -> Session {
-        let number = random & !0xFFFF | mark(&self.0.own);
+        let number = random & !0xFFFF | key_fingerprint(&self.0.current);
         let access_key = format!("{PREFIX}{:016X}{expires_ms:016X}{number:016X}", function.0);
-        derive(&self.0.own, function, expires_ms, access_key)
+        derive(&self.0.current, function, expires_ms, access_key)
     }
 
-    /// The session of an access key's id, if it is one and not over. Its secret is not yet believed to be the caller's.
+    /// Reconstructs the session for an access key id. Returns `None` if the id is malformed or expired. This does not
+    /// authenticate the client, whose signature must still be checked against the secret.
     pub fn open(&self, access_key: &str, now_ms: u64) -> Option<Session> {
         let digits = access_key.strip_prefix(PREFIX)?;
         (digits.len() == DIGITS.iter().sum::<usize>()).then_some(())?;
         digits.bytes().all(|digit| digit.is_ascii_digit() || (b'A'..=b'F').contains(&digit)).then_some(())?;
         let number = |from: usize| u64::from_str_radix(digits.get(from..from + 16)?, 16).ok();
         let (function, expires_ms, random) = (FunctionId(number(0)?), number(16)?, number(32)?);
-        // The release before this one marks none.
-        let key = self.0.all().find(|key| mark(key) == random & 0xFFFF).unwrap_or(&self.0.own);
+        // Ids issued by the previous release carry no key fingerprint, so fall back to the current key.
+        let key = self.0.all().find(|key| key_fingerprint(key) == random & 0xFFFF).unwrap_or(&self.0.current);
         (now_ms < expires_ms).then(|| derive(key, function, expires_ms, access_key.to_owned()))
     }
 }
 
 fn derive(key: &[u8; 32], function: FunctionId, expires_ms: u64, access_key: String) -> Session {
-    let code = |what: &str| STANDARD.encode(code(key, what, &access_key));
+    let code = |purpose: &str| STANDARD.encode(code(key, purpose, &access_key));
     Session { function, expires_ms, secret: code("secret "), token: code("token "), access_key }
 }
 
-/// Two bytes that tell one key from another.
-fn mark(key: &[u8; 32]) -> u64 {
+/// Returns a 16-bit fingerprint that identifies a cluster key.
+fn key_fingerprint(key: &[u8; 32]) -> u64 {
     let [first, second, ..] = code(key, "mark", "");
     u64::from_be_bytes([0, 0, 0, 0, 0, 0, first, second])
 }
 
-fn code(key: &[u8; 32], what: &str, access_key: &str) -> [u8; 32] {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(what.as_bytes());
+fn code(key: &[u8; 32], purpose: &str, access_key: &str) -> [u8; 32] {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length");
+    mac.update(purpose.as_bytes());
     mac.update(access_key.as_bytes());
     mac.finalize().into_bytes().into()
 }
@@ -82,22 +89,27 @@ mod tests {
     use super::*;
 
     fn key(own: u8) -> SessionKey {
-        SessionKey(ClusterKeys { own: [own; 32], others: Vec::new() })
+        SessionKey(ClusterKeys { current: [own; 32], others: Vec::new() })
     }
 
     #[test]
-    fn sessions_are_known_again_until_they_are_over() {
+    fn session_is_reconstructed_from_its_access_key_until_it_expires() {
         let session = key(1).issue(FunctionId(7), 5_000, 42);
         assert_eq!(key(1).open(&session.access_key, 4_999), Some(session.clone()));
         assert_eq!(key(1).open(&session.access_key, 5_000), None);
-        let elsewhere = key(2).open(&session.access_key, 0).expect("its form is right");
-        assert_ne!(elsewhere.secret, session.secret);
+        let other_cluster = key(2).open(&session.access_key, 0).expect("the access key id should be well-formed");
+        assert_ne!(other_cluster.secret, session.secret);
         let longer = session.access_key.replace("1388", "ffff");
-        assert_eq!(key(1).open(&longer, 0), None, "only capital digits are given out");
-        let longer = key(1).open(&session.access_key.replace("1388", "FFFF"), 0).expect("its form is right");
-        assert!(longer.secret != session.secret && longer.token != session.token, "another end, another secret");
-        // While the cluster replaces its authority, and for a while after it.
-        let both = SessionKey(ClusterKeys { own: [2; 32], others: vec![[3; 32], [1; 32]] });
+        assert_eq!(key(1).open(&longer, 0), None, "lower-case hex digits should be rejected");
+        let longer = key(1)
+            .open(&session.access_key.replace("1388", "FFFF"), 0)
+            .expect("the access key id should be well-formed");
+        assert!(
+            longer.secret != session.secret && longer.token != session.token,
+            "changing the expiry time should change the secret and the token"
+        );
+        // During a CA rotation, and for a while afterwards, sessions issued with the other key remain valid.
+        let both = SessionKey(ClusterKeys { current: [2; 32], others: vec![[3; 32], [1; 32]] });
         assert_eq!(both.open(&session.access_key, 0), Some(session.clone()));
         assert_ne!(both.issue(FunctionId(7), 5_000, 42), session);
         for other in ["", "ASIAF", "AKIATESTROOT00000001", &"ASIAF".repeat(10)] {

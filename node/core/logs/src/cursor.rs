@@ -1,44 +1,45 @@
-//! Places among events, and the tokens that clients get for them. A place is between two events: in front of the one that it names,
-//! whether or not that one is there.
+//! Positions among log events, and the pagination tokens that encode them for clients. A position is immediately before
+//! the event that it identifies, whether or not that event exists.
 
 use crate::error_table::LogsError;
 
-/// A place in a stream. Events of a stream have rising times and numbers.
+/// A position in a log stream. A stream's events are ordered by timestamp and then by number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Cursor {
-    /// Milliseconds since 1970.
+    /// The event's timestamp, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// Tells events of one moment apart.
+    /// A sequence number that distinguishes events with the same timestamp.
     pub number: u64,
 }
 
-/// Beyond all times that anybody stores, and few enough digits for all keys of batches.
+/// The greatest timestamp in a cursor. It is later than any real event, and fits in the 15 digits that the key of a
+/// stored event batch has for it.
 const AT_MS_MAX: u64 = 999_999_999_999_999;
 const NUMBER_MAX: u64 = 999_999_999_999;
 
 impl Cursor {
-    /// In front of all events of a moment.
+    /// Returns the position before all events with this timestamp.
     pub fn at(at_ms: u64) -> Cursor {
         Cursor { at_ms: at_ms.min(AT_MS_MAX), number: 0 }
     }
 
-    /// Behind the event that this names.
+    /// Returns the position immediately after the event that this cursor identifies.
     pub fn next(self) -> Cursor {
         Cursor { number: (self.number + 1).min(NUMBER_MAX), ..self }
     }
 
-    /// As text that sorts as cursors do.
+    /// Returns the cursor as a string that sorts in the same order as cursors.
     pub fn key(self) -> String {
         format!("{:015}/{:012}", self.at_ms.min(AT_MS_MAX), self.number.min(NUMBER_MAX))
     }
 
-    /// Of a text that [`key`](Cursor::key) made.
+    /// Parses a string produced by [`key`](Cursor::key).
     pub fn from_key(text: &str) -> Option<Cursor> {
         let (at_ms, number) = text.split_once('/')?;
         Some(Cursor { at_ms: digits(at_ms, 15)?, number: digits(number, 12)? })
     }
 
-    /// The id of an event: a number of 56 digits, which no other event of any stream has.
+    /// Returns the event's ID (`eventId`): a 56-digit number that is unique across all streams.
     pub fn event_id(self, stream_id: &str) -> String {
         let stream = u64::from_str_radix(stream_id, 16).unwrap_or_default();
         format!("{:020}{stream:020}{:016}", self.at_ms, self.number)
@@ -49,22 +50,27 @@ fn digits(text: &str, count: usize) -> Option<u64> {
     (text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().ok())?
 }
 
-/// Where reading goes on.
+/// The direction in which a log stream is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
+    /// From older to newer events.
     Forward,
+    /// From newer to older events.
     Backward,
 }
 
-/// `nextForwardToken` and `nextBackwardToken` of GetLogEvents.
+/// A pagination token of GetLogEvents (`nextForwardToken` or `nextBackwardToken`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamToken {
+    /// The direction in which reading continues.
     pub direction: Direction,
+    /// The position from which reading continues.
     pub cursor: Cursor,
 }
 
 impl StreamToken {
-    pub fn text(self) -> String {
+    /// Encodes the token for the client.
+    pub fn encode(self) -> String {
         let letter = match self.direction {
             Direction::Forward => 'f',
             Direction::Backward => 'b',
@@ -72,7 +78,8 @@ impl StreamToken {
         format!("{letter}/{}", self.cursor.key())
     }
 
-    pub fn read(text: &str) -> Result<StreamToken, LogsError> {
+    /// Parses a token that a client sent. A malformed token is an `InvalidParameterException`.
+    pub fn parse(text: &str) -> Result<StreamToken, LogsError> {
         let read = || {
             let (letter, key) = text.split_once('/')?;
             let direction = match letter {
@@ -86,16 +93,20 @@ impl StreamToken {
     }
 }
 
-/// A place among the events of all streams of a group, which are told by their times, then by their streams' names.
+/// A position among the events of all streams of a log group. Events are ordered by timestamp, then by stream name,
+/// then by number.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub struct Place {
+pub struct GroupCursor {
+    /// The event's timestamp, in milliseconds since the Unix epoch.
     pub at_ms: u64,
+    /// The name of the event's stream.
     pub stream: String,
+    /// The event's sequence number in its stream.
     pub number: u64,
 }
 
-impl Place {
-    /// Where reading of a stream begins so that nothing in front of this place is read.
+impl GroupCursor {
+    /// Returns the cursor at which to start reading `stream`, so that all events before this position are skipped.
     pub fn in_stream(&self, stream: &str) -> Cursor {
         match stream.cmp(&self.stream) {
             std::cmp::Ordering::Less => Cursor::at(self.at_ms.saturating_add(1)),
@@ -105,21 +116,23 @@ impl Place {
     }
 }
 
-/// `nextToken` of FilterLogEvents.
+/// The pagination token of FilterLogEvents (`nextToken`).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PlaceToken(pub Place);
+pub struct SearchToken(pub GroupCursor);
 
-impl PlaceToken {
-    pub fn text(&self) -> String {
+impl SearchToken {
+    /// Encodes the token for the client.
+    pub fn encode(&self) -> String {
         let cursor = Cursor { at_ms: self.0.at_ms, number: self.0.number };
         format!("{}/{}", cursor.key(), self.0.stream)
     }
 
-    pub fn read(text: &str) -> Result<PlaceToken, LogsError> {
+    /// Parses a token that a client sent. A malformed token is an `InvalidParameterException`.
+    pub fn parse(text: &str) -> Result<SearchToken, LogsError> {
         let read = || {
             let (key, stream) = text.split_at_checked(28)?;
             let Cursor { at_ms, number } = Cursor::from_key(key)?;
-            Some(PlaceToken(Place { at_ms, number, stream: stream.strip_prefix('/')?.to_owned() }))
+            Some(SearchToken(GroupCursor { at_ms, number, stream: stream.strip_prefix('/')?.to_owned() }))
         };
         read().ok_or_else(LogsError::bad_token)
     }
@@ -132,39 +145,39 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_sort_as_cursors_and_are_read_again(a in (0..3_u64, 0..3_u64), b in (0..3_u64, 0..3_u64)) {
+        fn cursor_keys_preserve_order_and_round_trip(a in (0..3_u64, 0..3_u64), b in (0..3_u64, 0..3_u64)) {
             let [a, b] = [a, b].map(|(at_ms, number)| Cursor { at_ms, number });
             prop_assert_eq!(a.key().cmp(&b.key()), a.cmp(&b));
             prop_assert_eq!(Cursor::from_key(&a.key()), Some(a));
         }
 
         #[test]
-        fn tokens_are_read_again(at_ms in 0..=AT_MS_MAX, number in 0..=NUMBER_MAX, stream in "[^:*]{0,20}") {
-            let place = PlaceToken(Place { at_ms, number, stream });
-            prop_assert_eq!(PlaceToken::read(&place.text()), Ok(place));
+        fn pagination_tokens_round_trip(at_ms in 0..=AT_MS_MAX, number in 0..=NUMBER_MAX, stream in "[^:*]{0,20}") {
+            let position = SearchToken(GroupCursor { at_ms, number, stream });
+            prop_assert_eq!(SearchToken::parse(&position.encode()), Ok(position));
             for direction in [Direction::Forward, Direction::Backward] {
                 let token = StreamToken { direction, cursor: Cursor { at_ms, number } };
-                prop_assert_eq!(StreamToken::read(&token.text()), Ok(token));
+                prop_assert_eq!(StreamToken::parse(&token.encode()), Ok(token));
             }
         }
 
-        /// Whatever stands in front of a place was told already.
+        /// Events before a group cursor were already returned, so the stream's cursor must skip exactly those.
         #[test]
-        fn a_place_in_a_stream_is_where_it_is_among_all(
-            place in (0..3_u64, "[ab]", 0..3_u64),
+        fn resuming_a_log_group_search_skips_exactly_the_earlier_events_of_each_stream(
+            position in (0..3_u64, "[ab]", 0..3_u64),
             event in (0..3_u64, "[ab]", 0..3_u64),
         ) {
-            let [place, event] = [place, event].map(|(at_ms, stream, number)| Place { at_ms, stream, number });
+            let [position, event] = [position, event].map(|(at_ms, stream, number)| GroupCursor { at_ms, stream, number });
             let at = Cursor { at_ms: event.at_ms, number: event.number };
-            prop_assert_eq!(at >= place.in_stream(&event.stream), event >= place);
+            prop_assert_eq!(at >= position.in_stream(&event.stream), event >= position);
         }
     }
 
     #[test]
-    fn what_was_never_given_out_is_no_token() {
+    fn malformed_pagination_tokens_are_rejected() {
         for text in ["", "f", "f/", "x/000000000000001/000000000001", "f/1/1", "f/00000000000000é/000000000001"] {
-            assert!(StreamToken::read(text).is_err(), "{text}");
-            assert!(PlaceToken::read(text).is_err(), "{text}");
+            assert!(StreamToken::parse(text).is_err(), "{text}");
+            assert!(SearchToken::parse(text).is_err(), "{text}");
         }
     }
 }

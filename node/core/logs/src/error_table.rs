@@ -1,4 +1,5 @@
-//! What the Logs API refuses, and how it is told on the wire: the one place where such an error gets its status, type and words.
+//! The errors of the Logs API. This is the only place that maps them to an HTTP status, an exception type and a
+//! message.
 
 use crate::pattern::PatternError;
 use serde_json::json;
@@ -6,37 +7,46 @@ use stator_api::ApiError;
 use stator_catalog::CatalogRefusal;
 use stator_partition::Refusal;
 
-/// Why a request is not answered with a result. Variants are exceptions of the Logs API.
+/// An error response of the Logs API. The variants correspond to the API's exceptions.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum LogsError {
-    /// Said in words that all services share: types, constraints, signatures.
+    /// An error that is common to all services, such as a wrong type, a violated constraint or a bad signature.
     #[error(transparent)]
     Shared(#[from] ApiError),
+    /// An `InvalidParameterException` with this message.
     #[error("{0}")]
     InvalidParameter(String),
+    /// A `ResourceNotFoundException` with this message.
     #[error("{0}")]
     ResourceNotFound(String),
+    /// A `ResourceAlreadyExistsException` with this message.
     #[error("{0}")]
     ResourceAlreadyExists(String),
+    /// A `LimitExceededException` with this message.
     #[error("{0}")]
     LimitExceeded(String),
+    /// An `UnknownOperationException`: the request names no supported operation.
     #[error("no such operation")]
     UnknownOperation,
 }
 
 impl LogsError {
+    /// Returns an `InvalidParameterException` with this message.
     pub fn invalid(text: impl Into<String>) -> LogsError {
         LogsError::InvalidParameter(text.into())
     }
 
+    /// Returns the error for a log group that does not exist.
     pub fn no_such_group() -> LogsError {
         LogsError::ResourceNotFound("The specified log group does not exist.".to_owned())
     }
 
+    /// Returns the error for a log stream that does not exist.
     pub fn no_such_stream() -> LogsError {
         LogsError::ResourceNotFound("The specified log stream does not exist.".to_owned())
     }
 
+    /// Returns the error for creating a log group that already exists.
     pub fn group_exists() -> LogsError {
         LogsError::ResourceAlreadyExists("The specified log group already exists".to_owned())
     }
@@ -45,7 +55,7 @@ impl LogsError {
         LogsError::invalid("The specified nextToken is invalid.")
     }
 
-    /// A mistake of ours, or an unknown outcome; SDKs send the request again.
+    /// Returns the error for an internal failure or an unknown outcome. SDKs retry the request.
     pub fn internal() -> LogsError {
         LogsError::Shared(ApiError::internal())
     }
@@ -69,21 +79,24 @@ impl From<CatalogRefusal> for LogsError {
     }
 }
 
-/// An error as it goes out.
+/// A Logs API error in the form in which it is sent to the client.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Wire {
+pub struct LogsWireError {
+    /// The HTTP status code.
     pub status: u16,
-    /// `__type`.
+    /// The exception's name, sent as `__type`.
     pub type_name: &'static str,
+    /// The error message. It is omitted from the body if empty.
     pub message: String,
 }
 
-impl From<LogsError> for Wire {
-    fn from(error: LogsError) -> Wire {
-        let wire = |status, type_name, message: String| Wire { status, type_name, message };
+impl From<LogsError> for LogsWireError {
+    fn from(error: LogsError) -> LogsWireError {
+        let wire = |status, type_name, message: String| LogsWireError { status, type_name, message };
         match error {
             LogsError::InvalidParameter(text) => wire(400, "InvalidParameterException", text),
-            // Where others tell of constraints of the model as `ValidationException`.
+            // The Logs API uses this type for constraint violations, which other services report as
+            // `ValidationException`.
             LogsError::Shared(ApiError::Validation(text)) => wire(400, "InvalidParameterException", text),
             LogsError::Shared(ApiError::Throttled(_) | ApiError::ThroughputExceeded(_)) => {
                 wire(400, "ThrottlingException", "Rate exceeded".to_owned())
@@ -95,7 +108,7 @@ impl From<LogsError> for Wire {
                 wire(500, "ServiceUnavailableException", text)
             }
             LogsError::Shared(error) => {
-                let shared = stator_api::Wire::from(error);
+                let shared = stator_api::ErrorResponse::from(error);
                 wire(shared.status, shared.short_name(), shared.message.clone().unwrap_or_default())
             }
             LogsError::ResourceNotFound(text) => wire(400, "ResourceNotFoundException", text),
@@ -106,7 +119,8 @@ impl From<LogsError> for Wire {
     }
 }
 
-impl Wire {
+impl LogsWireError {
+    /// Returns the JSON body of the error response.
     pub fn body(&self) -> Vec<u8> {
         let body = match self.message.as_str() {
             "" => json!({ "__type": self.type_name }),
@@ -121,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_have_status_and_type() {
+    fn errors_map_to_http_status_and_exception_type() {
         for (error, status, type_name) in [
             (LogsError::no_such_group(), 400, "ResourceNotFoundException"),
             (LogsError::group_exists(), 400, "ResourceAlreadyExistsException"),
@@ -132,7 +146,7 @@ mod tests {
             (Refusal::Overloaded.into(), 400, "ThrottlingException"),
             (Refusal::DeadlinePassed.into(), 500, "ServiceUnavailableException"),
         ] {
-            let wire = Wire::from(error);
+            let wire = LogsWireError::from(error);
             assert_eq!((wire.status, wire.type_name), (status, type_name));
             let body: serde_json::Value = serde_json::from_slice(&wire.body()).expect("JSON");
             assert_eq!(body["__type"], type_name);

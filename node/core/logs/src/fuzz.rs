@@ -1,4 +1,4 @@
-//! The way in for fuzzers: any request.
+//! The fuzzing entry point for Logs API requests.
 
 use crate::{
     error_table::LogsError,
@@ -8,7 +8,7 @@ use crate::{
     },
 };
 
-/// Reads a request as its operation does.
+/// Parses a request body as the operation that `target` names, and discards the result.
 pub fn parse_any(target: &str, body: &[u8]) -> Result<(), LogsError> {
     match Operation::from_target(target)? {
         Operation::CreateLogGroup => CreateLogGroup::parse(body).map(drop),

@@ -1,8 +1,8 @@
-//! The part of the CloudWatch Logs API that reads what functions wrote, as pure functions: body -> checked input; groups, streams
-//! and events -> response bytes; what a filter pattern lets through; how events stand in an item.
+//! The subset of the CloudWatch Logs API that is needed to read the output of functions. This crate validates requests,
+//! builds responses, evaluates filter patterns, and encodes events for storage in items.
 //!
-//! Guarantees: whatever the bytes are, reading ends, does not panic, and refuses in the API's words. Knows no tables, no network
-//! and no clock.
+//! Parsing terminates and never panics for any input, and errors use the API's own types and messages. All code is
+//! pure: it does not access tables, the network or the clock.
 //!
 //! Source: Amazon CloudWatch Logs API Reference and User Guide ("Filter pattern syntax").
 
@@ -17,53 +17,61 @@ pub mod operation;
 mod pattern;
 
 pub use batch::{BATCH_OVERHEAD, BatchError, decode_batch, encode_batch};
-pub use cursor::{Cursor, Direction, Place, PlaceToken, StreamToken};
-pub use error_table::{LogsError, Wire};
+pub use cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken};
+pub use error_table::{LogsError, LogsWireError};
 pub use operation::Operation;
 pub use pattern::{FilterPattern, PatternError};
 
 /// A log group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Group {
+    /// The group's name (`logGroupName`).
     pub name: String,
-    /// Another one for each group that had the name.
+    /// A unique ID, which distinguishes this group from deleted groups of the same name.
     pub id: String,
-    /// Milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// `None`: its events do not expire.
+    /// The number of days for which events are kept (`retentionInDays`), or `None` if they never expire.
     pub retention_days: Option<u32>,
 }
 
 impl Group {
-    /// What happened before this moment is not shown any more.
-    pub fn kept_since_ms(&self, now_ms: u64) -> u64 {
+    /// Returns the retention cutoff in milliseconds since the Unix epoch. Earlier events have expired and are not
+    /// returned.
+    pub fn retention_cutoff_ms(&self, now_ms: u64) -> u64 {
         self.retention_days.map_or(0, |days| now_ms.saturating_sub(u64::from(days) * DAY_MS))
     }
 }
 
-/// Milliseconds of a day.
+/// The number of milliseconds in a day.
 pub const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// A log stream. All times are milliseconds since 1970.
+/// A log stream. All times are in milliseconds since the Unix epoch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stream {
+    /// The stream's name (`logStreamName`).
     pub name: String,
-    /// Another one for each stream that had the name.
+    /// A unique ID, which distinguishes this stream from deleted streams of the same name.
     pub id: String,
+    /// The time at which the stream was created (`creationTime`).
     pub created_ms: u64,
+    /// The timestamp of the first event (`firstEventTimestamp`).
     pub first_ms: u64,
-    /// The last event when this was written down; later ones may be there.
+    /// The timestamp of the last event when this metadata was saved (`lastEventTimestamp`). Later events may exist.
     pub last_ms: u64,
+    /// The time of the last ingestion when this metadata was saved (`lastIngestionTime`).
     pub ingested_ms: u64,
-    /// No event is later than this: before one is stored that would be, this is raised.
+    /// An upper bound on the timestamps of the stream's events. It is raised before a later event is stored.
     pub until_ms: u64,
 }
 
-/// An event of a stream.
+/// An event in a log stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// Where it stands in its stream.
+    /// The event's position in its stream, which includes its timestamp.
     pub at: Cursor,
+    /// The time at which the event was stored (`ingestionTime`), in milliseconds since the Unix epoch.
     pub ingested_ms: u64,
+    /// The logged text.
     pub message: String,
 }

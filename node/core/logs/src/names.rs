@@ -1,18 +1,18 @@
-//! Names of groups and streams as the model allows them.
+//! Validates the names of log groups and streams against the constraints of AWS's API model.
 
 use crate::error_table::LogsError;
-use stator_api::reader::{Member, Members, Names, Shape};
+use stator_api::reader::{Member, Members, Shape, StringRule};
 
-const fn pattern(shown: &'static str, matches: fn(&str) -> bool, min: usize, max: usize) -> Shape {
-    Shape::String(Names::Pattern { shown, matches, min, max })
+const fn pattern(regex: &'static str, matches: fn(&str) -> bool, min: usize, max: usize) -> Shape {
+    Shape::String(StringRule::Pattern { regex, matches, min, max })
 }
 
 pub(crate) static GROUP: Shape = pattern("[\\.\\-_/#A-Za-z0-9]+", is_group, 1, 512);
 pub(crate) static GROUP_PART: Shape = pattern("[\\.\\-_/#A-Za-z0-9]*", is_group, 0, 512);
 pub(crate) static IDENTIFIER: Shape = pattern("[\\w#+=/:,.@-]*", is_identifier, 1, 2_048);
 pub(crate) static STREAM: Shape = pattern("[^:*]*", is_stream, 1, 512);
-pub(crate) static TOKEN: Shape = Shape::String(Names::Length(1, 4_096));
-pub(crate) static MOMENT: Shape = Shape::Long { min: Some(0), max: None };
+pub(crate) static TOKEN: Shape = Shape::String(StringRule::Length(1, 4_096));
+pub(crate) static TIMESTAMP: Shape = Shape::Long { min: Some(0), max: None };
 
 pub(crate) const GROUP_NAME: Member = Member::optional("logGroupName", &GROUP);
 pub(crate) const GROUP_NAME_REQUIRED: Member = Member::required("logGroupName", &GROUP);
@@ -31,11 +31,11 @@ fn is_stream(text: &str) -> bool {
     !text.contains([':', '*'])
 }
 
-/// The group that a request names, by its name, or by name or ARN as its identifier.
+/// Returns the name of the log group that a request specifies in either `logGroupName` or `logGroupIdentifier`.
 pub(crate) fn group(members: Members<'_>) -> Result<String, LogsError> {
     match (members.text("logGroupName"), members.text("logGroupIdentifier")) {
         (Some(name), None) => Ok(name.to_owned()),
-        (None, Some(identifier)) => Ok(identified(identifier).to_owned()),
+        (None, Some(identifier)) => Ok(group_name_of(identifier).to_owned()),
         (None, None) => {
             Err(LogsError::invalid("Either logGroupName or logGroupIdentifier must be specified in the request."))
         }
@@ -45,8 +45,9 @@ pub(crate) fn group(members: Members<'_>) -> Result<String, LogsError> {
     }
 }
 
-/// `name`, or `arn:aws:logs:region:account:log-group:name`, maybe with `:*`. There is one account, so who owns it is not asked.
-pub(crate) fn identified(identifier: &str) -> &str {
+/// Extracts the group name from an identifier, which is a name or `arn:aws:logs:region:account:log-group:name` with an
+/// optional `:*`. The ARN's account is not checked, because there is only one account.
+pub(crate) fn group_name_of(identifier: &str) -> &str {
     let mut parts = identifier.splitn(7, ':');
     match (parts.next(), parts.nth(1), parts.nth(2), parts.next()) {
         (Some("arn"), Some("logs"), Some("log-group"), Some(name)) => name.strip_suffix(":*").unwrap_or(name),
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_named_or_identified() {
+    fn group_name_is_extracted_from_name_or_arn() {
         for (identifier, name) in [
             ("/aws/lambda/f", "/aws/lambda/f"),
             ("arn:aws:logs:us-east-1:000000000000:log-group:/aws/lambda/f", "/aws/lambda/f"),
@@ -67,7 +68,7 @@ mod tests {
             ("arn:aws:s3:::bucket", "arn:aws:s3:::bucket"),
             ("arn:aws:logs:us-east-1", "arn:aws:logs:us-east-1"),
         ] {
-            assert_eq!(identified(identifier), name);
+            assert_eq!(group_name_of(identifier), name);
         }
     }
 }

@@ -1,32 +1,41 @@
-//! The operations: input from a body, and the reply's body.
+//! The operations of the Logs API. Each parses its request body and builds its response body.
 
 mod events;
 mod groups;
 mod streams;
 
-pub use events::{FilterLogEvents, GetLogEvents, Searched, StreamPage};
+pub use events::{EventSearch, FilterLogEvents, GetLogEvents, StreamPage};
 pub use groups::{CreateLogGroup, DescribeLogGroups, GroupReference, PutRetentionPolicy, RETENTION_DAYS};
 pub use streams::{DeleteLogStream, DescribeLogStreams, STREAMS_MAX};
 
 use crate::error_table::LogsError;
 use stator_api::operation::logs_operation;
 
-/// An operation that is served.
+/// A supported operation of the Logs API.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Operation {
+    /// Creates a log group.
     CreateLogGroup,
+    /// Deletes a log group with its streams and events.
     DeleteLogGroup,
+    /// Deletes a log stream with its events.
     DeleteLogStream,
+    /// Removes a log group's retention period, so that its events no longer expire.
     DeleteRetentionPolicy,
+    /// Lists log groups.
     DescribeLogGroups,
+    /// Lists the streams of a log group.
     DescribeLogStreams,
+    /// Searches the events of a log group's streams.
     FilterLogEvents,
+    /// Reads the events of one log stream.
     GetLogEvents,
+    /// Sets a log group's retention period.
     PutRetentionPolicy,
 }
 
 impl Operation {
-    /// All of them, with their names on the wire.
+    /// All supported operations, with their names in the `X-Amz-Target` header.
     pub const ALL: [(&'static str, Operation); 9] = [
         ("CreateLogGroup", Operation::CreateLogGroup),
         ("DeleteLogGroup", Operation::DeleteLogGroup),
@@ -39,11 +48,11 @@ impl Operation {
         ("PutRetentionPolicy", Operation::PutRetentionPolicy),
     ];
 
-    /// The operation that an `X-Amz-Target` header names.
+    /// Returns the operation that an `X-Amz-Target` header names.
     pub fn from_target(target: &str) -> Result<Operation, LogsError> {
         let name = logs_operation(target).ok_or(LogsError::UnknownOperation)?;
         if name == "StartLiveTail" {
-            // Refused by its name: clients that know it take no other one instead.
+            // Return a specific error, because clients that use StartLiveTail do not fall back to another operation.
             return Err(LogsError::invalid("The operation StartLiveTail is not supported yet"));
         }
         let found = Operation::ALL.iter().find(|(known, _)| *known == name);

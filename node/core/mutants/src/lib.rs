@@ -1,22 +1,24 @@
-//! Mistakes that the product could have made, to see that its tests would notice.
+//! Mutants: deliberate bugs that can be switched on to verify that the tests detect them.
 //!
-//! Where one could have been made stands `mutants::is(Mutant::...)`. In a release that is `false` at compile time, and nothing of it
-//! is in the binary. In a development build one thread makes one mistake at a time, if told to: a simulated cluster lives on a thread.
+//! Each bug is guarded by `mutants::is(Mutant::...)`. In a release build that is `false` at compile time, so the bug is
+//! not in the binary. In a development build, at most one mutant is active per thread, because each simulated cluster
+//! runs on one thread.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)+) => {
-        /// A mistake.
+        /// A deliberate bug that the simulation can switch on to verify that its checks detect it.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Mutant {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Mutant {
+            /// All mutants, in declaration order.
             pub const ALL: &'static [Mutant] = &[$(Mutant::$name),+];
 
-            /// The name by which it is asked for.
+            /// Returns the name that selects this mutant, such as `skip-deduplication`.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Mutant::$name => $text,)+
@@ -27,244 +29,248 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// A log entry counts as durable before it is.
+    /// Injected bug: a log entry is treated as durable before it is synced.
     AcknowledgeBeforeSync = "acknowledge-before-sync",
-    /// A replica votes right after its start, though its former life may have promised not to.
+    /// Injected bug: a restarted replica votes at once, although it may have promised a leader not to vote.
     VoteAfterRestart = "vote-after-restart",
-    /// A lease lasts as long as followers refuse to vote, whatever the clocks.
+    /// Injected bug: a leader's lease lasts as long as followers refuse to vote, with no margin for clock drift.
     LeaseWithoutMargin = "lease-without-margin",
-    /// A lease does not end by itself: it ignores that the process stood still.
-    LeaseForEver = "lease-for-ever",
-    /// A leader keeps its lease while it hands over.
-    LeaseInTransfer = "lease-in-transfer",
-    /// A cache stores what it read, whatever it was told since.
-    StoreOutdated = "store-outdated",
-    /// A cache counts the time that it was lent from when it heard of that.
-    LentFromAnswer = "lent-from-answer",
-    /// A leader that starts again does not wait for what it may have lent before.
-    ForgetLent = "forget-lent",
-    /// A cache keeps that an item is not there when the item is made.
-    KeepMissing = "keep-missing",
-    /// A cache stores an item on which a transaction's intent stands.
-    StoreThroughIntent = "store-through-intent",
-    /// A cache keeps pages of a partition key when one of its items is written.
-    KeepPages = "keep-pages",
-    /// A cache goes on where it was not told everything.
-    KeepAfterGap = "keep-after-gap",
-    /// A write is acknowledged before caches have confirmed that they know of it.
-    AcknowledgeUnconfirmed = "acknowledge-unconfirmed",
-    /// A cache is filled by any replica.
-    FillFromFollower = "fill-from-follower",
-    /// A group keeps its lease for as long as it sleeps.
-    LeaseAsleep = "lease-asleep",
-    /// A leader that hears no majority goes on to hold its followers.
-    SpeakUnheard = "speak-unheard",
-    /// Whoever has forwarded a command to a leader that is gone waits for its answer, though another leads by now.
+    /// Injected bug: a leader's lease never expires, even if the process was paused.
+    LeaseNeverExpires = "lease-never-expires",
+    /// Injected bug: a leader keeps its lease during a leadership transfer.
+    LeaseDuringTransfer = "lease-during-transfer",
+    /// Injected bug: a cache stores a loaded item even if the item was invalidated during the load.
+    CacheStaleLoad = "cache-stale-load",
+    /// Injected bug: a cache counts its lease from the arrival of the response, not from the sending of the request.
+    CacheLeaseFromResponse = "cache-lease-from-response",
+    /// Injected bug: a restarted leader does not wait for the cache leases that it may have granted earlier.
+    ForgetCacheLeases = "forget-cache-leases",
+    /// Injected bug: a cache keeps a "not found" entry after the item is created.
+    KeepNegativeEntry = "keep-negative-entry",
+    /// Injected bug: a cache stores an item that has a transaction's write intent.
+    CacheIgnoresIntent = "cache-ignores-intent",
+    /// Injected bug: a cache keeps a partition key's query pages when one of its items is written.
+    KeepStaleQueryPages = "keep-stale-query-pages",
+    /// Injected bug: a cache keeps its entries after it has missed invalidations.
+    KeepCacheAfterGap = "keep-cache-after-gap",
+    /// Injected bug: a write is acknowledged before the caches have confirmed its invalidation.
+    AcknowledgeBeforeInvalidation = "acknowledge-before-invalidation",
+    /// Injected bug: a cache is filled from any replica, not only from the leader.
+    FillCacheFromFollower = "fill-cache-from-follower",
+    /// Injected bug: a leader's lease does not expire while its Raft group is quiescent.
+    LeaseWhileQuiescent = "lease-while-quiescent",
+    /// Injected bug: a leader that has lost contact with the majority keeps its followers from electing another.
+    SkipCheckQuorum = "skip-check-quorum",
+    /// Injected bug: a node keeps waiting for a command forwarded to a dead leader, although there is a new leader.
     WaitForFormerLeader = "wait-for-former-leader",
-    /// Strong reads are answered by whoever is asked.
+    /// Injected bug: any replica answers strongly consistent reads, even a follower.
     ReadOnFollower = "read-on-follower",
-    /// Strong reads are answered as if they were eventual.
+    /// Injected bug: strongly consistent reads are served as eventually consistent reads.
     StrongAsEventual = "strong-as-eventual",
-    /// A leader answers strong reads before it has applied an entry of its own term.
+    /// Injected bug: a leader serves strong reads before it has applied an entry of its own term.
     ReadBeforeOwnTerm = "read-before-own-term",
-    /// A leader evaluates commands before it has applied an entry of its own term.
+    /// Injected bug: a leader evaluates commands before it has applied an entry of its own term.
     EvaluateBeforeOwnTerm = "evaluate-before-own-term",
-    /// A refusal goes out without asking whether this replica still leads.
+    /// Injected bug: a leader rejects a command without confirming that it is still the leader.
     RefuseWithoutLease = "refuse-without-lease",
-    /// A reply goes out before what it was evaluated on is applied.
+    /// Injected bug: a reply is sent before the log entries that it depends on are applied.
     ReplyBeforeApplied = "reply-before-applied",
-    /// An entry takes effect in another term than it was evaluated in.
+    /// Injected bug: a log entry takes effect in a different term than the one in which it was evaluated.
     SkipTermGuard = "skip-term-guard",
-    /// An entry takes effect on another entry than it was evaluated on.
+    /// Injected bug: a log entry takes effect although it was evaluated on top of a different preceding entry.
     SkipPredecessorCheck = "skip-predecessor-check",
-    /// Ids of commands are not remembered.
-    ForgetIds = "forget-ids",
-    /// Each attempt of a command has an id of its own.
+    /// Injected bug: command IDs are not recorded, so retries are not deduplicated.
+    SkipDeduplication = "skip-deduplication",
+    /// Injected bug: each retry of a command gets a new ID.
     NewIdForEachAttempt = "new-id-for-each-attempt",
-    /// The log is purged up to what is applied, not to what is durable.
+    /// Injected bug: the Raft log is purged up to the applied index, although that state is not durable yet.
     PurgeTooEarly = "purge-too-early",
-    /// The applied position is written before the rows that it speaks of.
-    AppliedApart = "applied-apart",
-    /// A snapshot ends a piece too early.
-    SnapshotWithoutTail = "snapshot-without-tail",
-    /// A page goes on one row too far behind the place where the last one ended.
+    /// Injected bug: the applied index is written before the rows that it covers.
+    AppliedIndexBeforeRows = "applied-index-before-rows",
+    /// Injected bug: a snapshot transfer ends too early and omits its last data.
+    TruncateSnapshot = "truncate-snapshot",
+    /// Injected bug: pagination skips one row between two pages.
     SkipRowBetweenPages = "skip-row-between-pages",
-    /// What an item had in a local index stays there when it changes.
-    LeaveIndexEntry = "leave-index-entry",
-    /// An index takes a delivery again, or one that others have overtaken.
-    TakeDeliveryTwice = "take-delivery-twice",
-    /// A delivery that failed is left out, and the index takes the next one all the same.
-    TakeDeliveryAcrossGap = "take-delivery-across-gap",
-    /// An index is filled with the second half of what was there before it.
+    /// Injected bug: an item's old entry stays in a local index after the item changes.
+    KeepStaleIndexEntry = "keep-stale-index-entry",
+    /// Injected bug: a global index applies a duplicate or outdated delivery of changes.
+    ApplyDeliveryTwice = "apply-delivery-twice",
+    /// Injected bug: a failed batch of changes is skipped, and the global index still accepts the next batch.
+    ApplyDeliveryAfterGap = "apply-delivery-after-gap",
+    /// Injected bug: an index backfill covers only the second half of the token range.
     SkipRangeInBackfill = "skip-range-in-backfill",
-    /// A feed's cursor moves before the index has what it passes.
-    MoveCursorEarly = "move-cursor-early",
-    /// Change records go though a consumer has not passed them.
+    /// Injected bug: a change feed's cursor advances before the index has received the changes.
+    AdvanceCursorEarly = "advance-cursor-early",
+    /// Injected bug: change records are deleted before every consumer has read them.
     TrimUnread = "trim-unread",
-    /// A write takes no notice of another transaction's intent on its item.
-    WriteThroughIntent = "write-through-intent",
-    /// A strong read takes no notice of an intent: it answers the row as applied.
-    ReadThroughIntent = "read-through-intent",
-    /// TransactGetItems takes no notice of a write that is under way.
-    TransactGetThroughIntent = "transact-get-through-intent",
-    /// A decision replaces the one that stands.
+    /// Injected bug: a write ignores another transaction's write intent on its item.
+    WriteIgnoresIntent = "write-ignores-intent",
+    /// Injected bug: a strong read ignores a write intent and returns the applied row.
+    ReadIgnoresIntent = "read-ignores-intent",
+    /// Injected bug: TransactGetItems ignores a write that is in progress.
+    TransactGetIgnoresIntent = "transact-get-ignores-intent",
+    /// Injected bug: a second commit or abort decision overwrites a transaction's first one.
     DecideTwice = "decide-twice",
-    /// A transaction commits though not all participants have prepared.
+    /// Injected bug: a transaction commits although not all participants have prepared.
     CommitUnprepared = "commit-unprepared",
-    /// A partition that is opened again knows none of its intents.
+    /// Injected bug: a partition loses its write intents when it is reopened.
     DropIntentsAtRestart = "drop-intents-at-restart",
-    /// An abort is forgotten as soon as it is decided.
+    /// Injected bug: a transaction's abort record is dropped as soon as the abort is decided.
     ForgetAborts = "forget-aborts",
-    /// Participants make rows of their intents before the transaction is decided.
+    /// Injected bug: participants apply their write intents before the transaction is decided.
     FinishBeforeDecision = "finish-before-decision",
-    /// A commit is forgotten before its participants have applied it.
+    /// Injected bug: a commit record is dropped before all participants have applied the commit.
     ForgetBeforeFinished = "forget-before-finished",
-    /// An old intent is dropped without asking what was decided.
+    /// Injected bug: an old write intent is dropped without looking up its transaction's outcome.
     DropOldIntents = "drop-old-intents",
-    /// A strong read that meets an intent answers the old item without asking what was decided.
+    /// Injected bug: a strong read that finds an intent returns the old item without looking up the outcome.
     ReadOldWithoutDecision = "read-old-without-decision",
-    /// A strong read that hears of no commit answers the old item without looking whether the intent still stands.
-    ReadOldWithoutLookingAgain = "read-old-without-looking-again",
-    /// TransactGetItems does not look whether its items changed while it read them.
-    ReadOnce = "read-once",
-    /// Whatever is missing has the same version, also where it was there meanwhile.
-    MissingAsEver = "missing-as-ever",
-    /// A write that is throttled has its effects all the same.
+    /// Injected bug: a strong read that finds no commit record returns the old item without rechecking the intent.
+    ReadOldWithoutRecheck = "read-old-without-recheck",
+    /// Injected bug: TransactGetItems does not check whether its items changed while it read them.
+    SkipReadValidation = "skip-read-validation",
+    /// Injected bug: a missing item always has the same version, even if it was created and deleted in between.
+    ConstantMissingVersion = "constant-missing-version",
+    /// Injected bug: a throttled write still takes effect.
     ThrottleTooLate = "throttle-too-late",
-    /// What is lent to another node can still be consumed here.
-    LendAndKeep = "lend-and-keep",
-    /// Request tokens are not remembered.
+    /// Injected bug: capacity that was granted to another node can still be consumed locally.
+    GrantAndKeepCapacity = "grant-and-keep-capacity",
+    /// Injected bug: the client request tokens of transactions are not recorded.
     ForgetRequestTokens = "forget-request-tokens",
-    /// Request tokens are remembered where their transactions begin, and nowhere else.
-    ClaimNoTokens = "claim-no-tokens",
-    /// A write that changes an item leaves no change record.
+    /// Injected bug: a client request token is recorded only in the partition where its transaction starts.
+    SkipRequestTokenClaim = "skip-request-token-claim",
+    /// Injected bug: a write that changes an item produces no change record.
     SkipChangeRecord = "skip-change-record",
-    /// Change records are written behind the batch that has their rows.
+    /// Injected bug: change records are written after the write batch with their rows, not atomically with it.
     ChangeRecordOutsideBatch = "change-record-outside-batch",
-    /// A child shard is listed while its parent is still open.
+    /// Injected bug: a child shard is listed while its parent is still open.
     ChildBeforeParentClosed = "child-before-parent-closed",
-    /// Whoever goes on with a trigger leaves out the record that comes next.
+    /// Injected bug: a resumed trigger skips the next record.
     ResumeTriggerLate = "resume-trigger-late",
-    /// A trigger's position moves before the function has answered.
-    MoveTriggerEarly = "move-trigger-early",
-    /// An item that was due when it was looked for is deleted, whatever it is by now.
+    /// Injected bug: a trigger's checkpoint advances before the function has responded.
+    CheckpointTriggerEarly = "checkpoint-trigger-early",
+    /// Injected bug: an item that the TTL scan found expired is deleted even if it has changed since.
     TtlUnconditional = "ttl-unconditional",
-    /// What a transaction wrote is not put in the order of expiry when the transaction is finished.
-    FinishWithoutExpiry = "finish-without-expiry",
-    /// An item that expires leaves its entry in a local index.
-    LeaveExpiredEntry = "leave-expired-entry",
-    /// A finish that was too large for one entry counts as done after its first.
+    /// Injected bug: the items of a committed transaction are not added to the TTL index.
+    CommitSkipsTtlIndex = "commit-skips-ttl-index",
+    /// Injected bug: an expired item leaves its entry behind in a local index.
+    KeepExpiredIndexEntry = "keep-expired-index-entry",
+    /// Injected bug: a transaction whose writes need several log entries counts as finished after the first.
     FinishFirstEntryOnly = "finish-first-entry-only",
-    /// What comes from another region replaces what stands, whichever is later.
+    /// Injected bug: a write from another region overwrites the local item, even if the local item is newer.
     MergeByArrival = "merge-by-arrival",
-    /// What comes from another region counts as written when it came.
-    StampOnArrival = "stamp-on-arrival",
-    /// A region stamps its writes by its own clock, however far that is ahead of the others'.
-    StampByOwnClock = "stamp-by-own-clock",
-    /// Nothing is kept of an item that was deleted from a global table.
-    ForgetDeletes = "forget-deletes",
-    /// What was deleted from a global table is forgotten though others may still send what they wrote before.
+    /// Injected bug: a write from another region is timestamped with its arrival time.
+    TimestampOnArrival = "timestamp-on-arrival",
+    /// Injected bug: a region timestamps writes with its own clock, however far that is ahead of other regions.
+    TimestampFromOwnClock = "timestamp-from-own-clock",
+    /// Injected bug: deleting an item from a global table leaves no tombstone.
+    SkipTombstones = "skip-tombstones",
+    /// Injected bug: a global table drops tombstones while other regions may still send older writes.
     DropTombstonesEarly = "drop-tombstones-early",
-    /// What another region did not take counts as sent.
+    /// Injected bug: writes that another region did not accept count as replicated.
     CountUnsentAsSent = "count-unsent-as-sent",
-    /// A node is removed at once, whatever becomes of its groups.
-    RemoveAtOnce = "remove-at-once",
-    /// A group keeps the voters of removed nodes unless other nodes take their places.
-    NeverShrink = "never-shrink",
-    /// The log is purged without regard to a snapshot on its way.
-    PurgeUnderSnapshot = "purge-under-snapshot",
-    /// A replica that receives a snapshot does not vote.
+    /// Injected bug: a node is removed immediately, without regard to its Raft groups.
+    RemoveWithoutDraining = "remove-without-draining",
+    /// Injected bug: a Raft group keeps the voters of removed nodes unless other nodes replace them.
+    KeepRemovedVoters = "keep-removed-voters",
+    /// Injected bug: the Raft log is purged without regard to a snapshot that is being sent.
+    PurgeDuringSnapshot = "purge-during-snapshot",
+    /// Injected bug: a replica does not vote while it receives a snapshot.
     NoVoteWhileInstalling = "no-vote-while-installing",
-    /// A replica answers eventually consistent reads as soon as it hears a leader.
+    /// Injected bug: a replica serves eventually consistent reads once it knows a leader, before it has caught up.
     ReadBeforeCaughtUp = "read-before-caught-up",
-    /// A read goes on over the rows of a replica that is being dropped.
+    /// Injected bug: a read continues over the rows of a replica that is being deleted.
     ReadDroppedRows = "read-dropped-rows",
-    /// A replica that was removed is opened again if an old catalog names it.
+    /// Injected bug: a removed replica is reopened if an outdated catalog still lists it.
     ReopenRemoved = "reopen-removed",
-    /// A node whose disk hangs goes on as if it did not.
+    /// Injected bug: a node with a stalled disk continues as if it were healthy.
     IgnoreStall = "ignore-stall",
-    /// A node goes by its own wall clock, whatever the others show.
+    /// Injected bug: a node trusts its own wall clock even if the other nodes disagree with it.
     TrustOwnClock = "trust-own-clock",
-    /// A leader drops a voter while it is about to transfer its leadership to that one.
-    TransferBesideChange = "transfer-beside-change",
-    /// A quiescent replica stays so when leadership is transferred to it.
-    SuccessorAsleep = "successor-asleep",
-    /// A leader changes its group's members as it is asked to, whatever the catalog says by now.
-    FollowOldPlan = "follow-old-plan",
-    /// The catalog believes a report of a group's members that was made before the plan was reversed.
-    BelieveLateReport = "believe-late-report",
-    /// A leader reports its group's members without asking whether it still leads.
+    /// Injected bug: a leader removes a voter while it is about to transfer leadership to that voter.
+    TransferDuringMembershipChange = "transfer-during-membership-change",
+    /// Injected bug: a quiescent replica stays quiescent when leadership is transferred to it.
+    SuccessorStaysQuiescent = "successor-stays-quiescent",
+    /// Injected bug: a leader carries out a membership change plan that the catalog has since changed.
+    FollowStalePlan = "follow-stale-plan",
+    /// Injected bug: the catalog accepts a Raft membership report from before the membership change plan was reversed.
+    AcceptStaleReport = "accept-stale-report",
+    /// Injected bug: a leader reports its group's membership without confirming that it is still the leader.
     ReportWhenDeposed = "report-when-deposed",
-    /// A message of another region is refused as a whole if its own first items have filled the queue.
+    /// Injected bug: a replication message from another region is rejected as a whole if its own first items have
+    /// filled the partition's queue.
     MergeAllOrNothing = "merge-all-or-nothing",
-    /// A group changes to voters of which most have just died.
+    /// Injected bug: a Raft group switches to a set of voters of which the majority has just failed.
     ChangeToDeadVoters = "change-to-dead-voters",
-    /// A node waits for its own replica of the catalog, though that finds no leader.
+    /// Injected bug: a node waits for its local catalog replica, although that replica finds no leader.
     WaitForOwnCatalog = "wait-for-own-catalog",
-    /// A node refuses to read an index that its copy of the catalog does not have yet.
-    RefuseByOldCopy = "refuse-by-old-copy",
-    /// Commands are born by the clock, also when partitions have been further than that.
-    BirthByClock = "birth-by-clock",
-    /// The sweep of transactions takes the oldest ones, also if they wait for a partition that does not answer.
-    SweepOldestOnly = "sweep-oldest-only",
-    /// A partition that is cut goes on to write at or before the time of the cut.
-    CutWithoutLifting = "cut-without-lifting",
-    /// A moment counts as stored while transactions that may have happened before it are not finished.
-    SettleThroughIntents = "settle-through-intents",
-    /// A moment is read with the log up to its cut, though rows were copied later.
-    LogOnlyToCut = "log-only-to-cut",
-    /// A moment is read with the log up to its first later change, though transactions may stand behind that.
-    StopAtFirstLater = "stop-at-first-later",
-    /// A file whose upload has failed counts as stored.
+    /// Injected bug: a node rejects reads of an index that its outdated copy of the catalog does not list yet.
+    RefuseFromStaleCatalog = "refuse-from-stale-catalog",
+    /// Injected bug: a command's start timestamp comes from the clock, even if the partition's timestamps are ahead.
+    StartTsFromClockOnly = "start-ts-from-clock-only",
+    /// Injected bug: transaction recovery always picks the oldest transactions, even if their partition is down.
+    RecoverOldestOnly = "recover-oldest-only",
+    /// Injected bug: after a backup barrier, a partition still writes with timestamps at or before the barrier.
+    BarrierWithoutAdvancingClock = "barrier-without-advancing-clock",
+    /// Injected bug: the archive's resolved timestamp advances past transactions that are still unfinished.
+    ResolvedTsIgnoresIntents = "resolved-ts-ignores-intents",
+    /// Injected bug: a restore replays changes only up to the backup barrier, although the base snapshot is newer.
+    ReplayOnlyToBarrier = "replay-only-to-barrier",
+    /// Injected bug: a restore stops at the first change past its target time, and misses transactions logged later.
+    StopReplayAtFirstLaterChange = "stop-replay-at-first-later-change",
+    /// Injected bug: a file whose upload failed counts as stored.
     CountFailedUpload = "count-failed-upload",
-    /// A transaction happens right after its last prepare, though the partition that decides may have been cut later than that.
+    /// Injected bug: a transaction commits just after its last prepare timestamp, ignoring a later backup barrier.
     CommitAtPrepare = "commit-at-prepare",
-    /// A table that was sealed still takes the items of a restore.
+    /// Injected bug: a table still accepts a restore's items after the restore was marked complete.
     FillAfterSeal = "fill-after-seal",
-    /// A chain ends before the time of a restore that reads it.
-    EndBeforeRestore = "end-before-restore",
-    /// A node that goes on with a restore after its end takes the deletion of the backup for damage of the chain.
-    BreakForDeletedBackup = "break-for-deleted-backup",
-    /// A new replica becomes ACTIVE when the first partition has sent its items.
-    ActivateByOnePartition = "activate-by-one-partition",
-    /// A replica leaves when the other regions have the writes of its first partition.
-    LeaveByOnePartition = "leave-by-one-partition",
-    /// A restore or export begins when the first partition has stored its changes.
-    RestoreByOnePartition = "restore-by-one-partition",
-    /// A restored table becomes ACTIVE when the global indexes have the items of its first partition.
-    SealByOnePartition = "seal-by-one-partition",
-    /// A restore or export that was interrupted in the middle of a file resumes at the next file.
+    /// Injected bug: a backup chain ends before the target time of a restore that is reading it.
+    EndChainBeforeRestore = "end-chain-before-restore",
+    /// Injected bug: a node that continues an already finished restore marks the backup chain as damaged, because the
+    /// backup has since been deleted.
+    BreakChainForDeletedBackup = "break-chain-for-deleted-backup",
+    /// Injected bug: a new global table replica becomes ACTIVE once the first partition has sent its items.
+    ActivateAfterFirstPartition = "activate-after-first-partition",
+    /// Injected bug: a global table replica is removed once other regions have just its first partition's writes.
+    LeaveAfterFirstPartition = "leave-after-first-partition",
+    /// Injected bug: a restore or export starts once the first partition has archived its changes.
+    RestoreAfterFirstPartition = "restore-after-first-partition",
+    /// Injected bug: a restored table becomes ACTIVE once its global indexes have just the first partition's items.
+    SealAfterFirstPartition = "seal-after-first-partition",
+    /// Injected bug: a restore or export that was interrupted in the middle of a file resumes at the next file.
     ResumeAtNextFile = "resume-at-next-file",
-    /// An interrupted export resumes at the beginning of its partition.
+    /// Injected bug: an interrupted export resumes at the beginning of its partition.
     ResumeExportAtPartition = "resume-export-at-partition",
-    /// An import that was interrupted in the middle of a file skips one record.
+    /// Injected bug: an import that was interrupted in the middle of a file skips one record.
     ResumeImportLate = "resume-import-late",
-    /// A page of a copy for another region skips the remaining items of the previous page's last partition key.
+    /// Injected bug: a table copy to another region skips the rest of the last partition key of each page.
     ResumeCopyAtNextToken = "resume-copy-at-next-token",
-    /// Items that another region refuses because of a transaction are not sent again.
+    /// Injected bug: items that another region rejects because of a transaction are not sent again.
     DropBusyItems = "drop-busy-items",
-    /// A region reports refused items by their positions in one partition's command, not in the message.
+    /// Injected bug: a region reports the replicated items that it rejects by their index in one partition's command,
+    /// instead of their index in the sender's message.
     MisnumberBusyItems = "misnumber-busy-items",
-    /// The items of a restore or import that an overloaded partition refuses count as written.
+    /// Injected bug: the items of a restore or import that an overloaded partition rejects count as written.
     DropRefusedFill = "drop-refused-fill",
-    /// A cached read takes the result of a load that began before it.
-    ShareOutdatedLoad = "share-outdated-load",
-    /// An item that was cached under one promise is served under a stricter one.
-    KeepAcrossLevels = "keep-across-levels",
-    /// Under the promise `dax`, a write invalidates its item without waiting for a load that is in flight.
+    /// Injected bug: a cached read uses the result of a cache load that started before the read.
+    CoalesceStaleLoad = "coalesce-stale-load",
+    /// Injected bug: an item that was cached at one consistency level is served at a stricter one.
+    IgnoreCacheConsistencyLevel = "ignore-cache-consistency-level",
+    /// Injected bug: at the cache consistency level `dax`, a write invalidates its item without waiting for a running
+    /// cache load.
     InvalidateDuringLoad = "invalidate-during-load",
-    /// A region expires items although another region has not confirmed that time to live is still enabled.
+    /// Injected bug: a region expires items although another region has not confirmed that TTL is still enabled.
     ExpireWithoutLease = "expire-without-lease",
-    /// A table is restored to a time at which its timestamps were ahead of the clock.
+    /// Injected bug: a table is restored to a point in time at which its write timestamps were ahead of the clock.
     IgnoreClockSkew = "ignore-clock-skew",
 }
 
-/// The answers of all partitions, or only the first if `mutant` is active.
+/// Returns the responses of all partitions, or only the first one if `mutant` is active.
 pub fn first_only<T>(answers: &[T], mutant: Mutant) -> &[T] {
     if is(mutant) { &answers[..answers.len().min(1)] } else { answers }
 }
 
-/// Whether the mistake is to be made here and now.
+/// Returns whether this deliberate bug is active, which it never is in a release build.
 #[cfg(not(debug_assertions))]
 #[inline(always)]
 pub const fn is(_mutant: Mutant) -> bool {
@@ -274,13 +280,13 @@ pub const fn is(_mutant: Mutant) -> bool {
 #[cfg(debug_assertions)]
 thread_local!(static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) });
 
-/// Whether the mistake is to be made here and now.
+/// Returns whether this deliberate bug is active on the current thread.
 #[cfg(debug_assertions)]
 pub fn is(mutant: Mutant) -> bool {
     ACTIVE.get() == Some(mutant)
 }
 
-/// From now on this thread makes that mistake, and no other.
+/// Makes `mutant` the only active deliberate bug on the current thread. `None` deactivates it.
 #[cfg(debug_assertions)]
 pub fn activate(mutant: Option<Mutant>) {
     ACTIVE.set(mutant);

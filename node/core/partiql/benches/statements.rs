@@ -1,9 +1,9 @@
-//! What a statement costs from text to plan, in nanoseconds.
+//! Measures the time, in nanoseconds, to parse and plan a PartiQL statement.
 //!
 //! `cargo bench -p stator-partiql [-- NAME [TIMES]]`.
 
 use stator_item::{Number, Value};
-use stator_partiql::{KeyNames, Statement, keyed};
+use stator_partiql::{KeyNames, Statement, extract_key};
 use std::hint::black_box;
 use std::time::Instant;
 
@@ -39,7 +39,7 @@ fn main() {
             continue;
         }
         let parameters = parameters.get(..count).unwrap_or_default();
-        // The quickest of many runs: whatever else the machine does only makes it slower.
+        // Report the fastest run, because other load on the machine can only slow a run down.
         let quickest = (0..RUNS).map(|_| {
             let start = Instant::now();
             for _ in 0..times {
@@ -52,18 +52,18 @@ fn main() {
 }
 
 fn lower(text: &str, parameters: &[Value]) {
-    match Statement::parse(text, parameters).expect("a valid statement") {
+    match Statement::parse(text, parameters).expect("the statement should be valid") {
         Statement::Select(select) | Statement::Exists(select) => {
-            black_box(select.plan(&NAMES).expect("a valid statement"));
+            black_box(select.plan(&NAMES).expect("the statement should be valid"));
         }
         Statement::Insert(insert) => {
             black_box(insert);
         }
         Statement::Update(update) => {
-            black_box((update.update, keyed(update.condition, &NAMES).expect("a valid statement")));
+            black_box((update.update, extract_key(update.condition, &NAMES).expect("the statement should be valid")));
         }
         Statement::Delete(delete) => {
-            black_box(keyed(delete.condition, &NAMES).expect("a valid statement"));
+            black_box(extract_key(delete.condition, &NAMES).expect("the statement should be valid"));
         }
     }
 }

@@ -1,78 +1,100 @@
-//! Why a statement is refused. All of it is the caller's mistake: a ValidationException.
+//! Errors for invalid PartiQL statements. All of them are client errors, reported as a `ValidationException`.
 
 use stator_item::{NameError, NumberError};
 
-/// A refusal of a statement. Its text is DynamoDB's, as far as it is known.
+/// The reason why a PartiQL statement is rejected. The messages match DynamoDB's, where those are known.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum PartiqlError {
-    /// With the place of the first token that does not fit, both counted from 1; DynamoDB does not tell it.
+    /// A syntax error, with the 1-based line and column of the offending token. The message omits the position, as
+    /// DynamoDB's does.
     #[error("Statement wasn't well formed, can't be processed: {problem}")]
     Malformed { problem: Problem, line: usize, column: usize },
-    /// A function as a column: there are no aggregates. Place and length of its name.
+    /// A function call in the SELECT list, which is invalid because there are no aggregates. Holds the position and
+    /// length of the function name.
     #[error("Unexpected path component at {line}:{column}:{length}")]
     FunctionAsColumn { line: usize, column: usize, length: usize },
+    /// The number of `?` placeholders differs from the number of parameters.
     #[error("Number of parameters in request and statement don't match.")]
     ParametersCount,
+    /// An INSERT has a list or set of items instead of a single item.
     #[error(
         "Unsupported operation: Inserting multiple items in a single statement is not supported, use \"INSERT INTO \
          tableName VALUE item\" instead"
     )]
-    InsertsSeveral,
-    /// A number that cannot be held.
+    InsertMultipleItems,
+    /// A number literal is outside DynamoDB's range or precision.
     #[error(transparent)]
     Number(NumberError),
+    /// A set literal is empty. Holds the set type to name in the message.
     #[error("One or more parameter values were invalid: An {0} set  may not be empty")]
     SetEmpty(&'static str),
+    /// The members of a set are not all strings, all numbers or all binaries.
     #[error(
         "One or more parameter values were invalid: All members of a set must be strings, numbers or binaries of one type"
     )]
     SetMixed,
+    /// A set literal contains the same member twice.
     #[error("One or more parameter values were invalid: Input collection contains duplicates.")]
     SetDuplicates,
+    /// Values or function calls are nested too deeply.
     #[error(
         "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit"
     )]
     NestedTooDeep,
-    /// Of an attribute, at whatever depth.
+    /// An attribute name is invalid, at any nesting level.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// What is wrong with a test or an update, as it is said of expressions.
+    /// A condition or update is invalid. The message is the same as for the equivalent expression.
     #[error(transparent)]
     Plan(#[from] stator_expression::Problem),
+    /// The WHERE clause of a single-item statement lacks an equality for a key attribute.
     #[error("Where clause does not contain a mandatory equality on all key attributes")]
     KeyNotGiven,
+    /// The statement has ORDER BY but no WHERE clause.
     #[error("Must have WHERE clause in the statement when using ORDER BY clause.")]
     OrderWithoutWhere,
+    /// The statement has ORDER BY, but its WHERE clause does not fix the partition key.
     #[error("Must have at least one non-optional hash key condition in WHERE clause when using ORDER BY clause.")]
     OrderWithoutHash,
+    /// ORDER BY names this attribute, which is not part of the key.
     #[error("Variable reference {0} in ORDER BY clause must be part of the primary key")]
-    OrderByOther(String),
+    OrderByNonKey(String),
+    /// A DELETE has a RETURNING clause other than `ALL OLD *`.
     #[error("Only RETURNING ALL OLD * is supported for DELETE statement")]
-    ReturningOfDelete,
+    InvalidDeleteReturning,
 }
 
-/// What is malformed in a statement.
+/// The kind of syntax error in a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Problem {
+    /// The statement is longer than this limit, in bytes.
     #[error("The statement exceeds the maximum length of {0} bytes")]
     TooLong(usize),
-    /// No statement begins so, or nothing is done with the table of an UPDATE.
+    /// The statement does not start like any supported statement, or an UPDATE has no SET or REMOVE clause.
     #[error("Expected data manipulation")]
     DataManipulation,
+    /// The table or index name is missing or invalid, or a write names an index.
     #[error("Unexpected from source")]
     FromSource,
+    /// A keyword is misplaced, or a required keyword is missing.
     #[error("Unexpected keyword")]
     Keyword,
+    /// An operator or punctuation symbol is misplaced.
     #[error("Unexpected operator")]
     Operator,
+    /// A string or number literal is misplaced.
     #[error("Unexpected literal")]
     Literal,
+    /// An identifier is misplaced, or a character is invalid.
     #[error("Unexpected term")]
     Term,
+    /// The statement ends too early.
     #[error("Unexpected end of statement")]
     End,
+    /// A string or quoted identifier has no closing quote.
     #[error("Unterminated string or identifier")]
     Unterminated,
+    /// A document path has an invalid component.
     #[error("Unexpected path component")]
     PathComponent,
 }

@@ -1,23 +1,25 @@
-//! The way in for fuzzers: any text with any parameters, against keys that statements may name.
+//! The fuzzing entry point, which parses and plans arbitrary text and parameters against fixed key schemas.
 
 use crate::error::PartiqlError;
-use crate::lower::{KeyNames, keyed};
+use crate::lower::{KeyNames, extract_key};
 use crate::statement::Statement;
 use stator_item::{Item, Value};
 
-/// Parses a statement and lowers it. What it comes to is shown, so that equal inputs can be seen to give equal results.
+/// Parses and plans a statement. Returns the result as debug text, so that callers can check that it is deterministic.
 pub fn parse_any(text: &str, parameters: &[Value]) -> Result<String, PartiqlError> {
     let names = KeyNames { hash: &["pk"], range: &["sk"] };
     let several = KeyNames { hash: &["pk", "a"], range: &["sk", "b"] };
     match Statement::parse(text, parameters)? {
         Statement::Select(select) | Statement::Exists(select) => {
             let plan = select.clone().plan(&several);
-            let single = keyed(select.condition.clone(), &names);
+            let single = extract_key(select.condition.clone(), &names);
             let shaped = select.clone().plan(&names).map(|plan| plan.shape(&Item::new()));
             Ok(format!("{plan:?} {single:?} {shaped:?}"))
         }
         Statement::Insert(insert) => Ok(format!("{insert:?}")),
-        Statement::Update(update) => Ok(format!("{:?} {:?}", update.update, keyed(update.condition, &names))),
-        Statement::Delete(delete) => Ok(format!("{:?} {:?}", delete.returning, keyed(delete.condition, &several))),
+        Statement::Update(update) => Ok(format!("{:?} {:?}", update.update, extract_key(update.condition, &names))),
+        Statement::Delete(delete) => {
+            Ok(format!("{:?} {:?}", delete.returning, extract_key(delete.condition, &several)))
+        }
     }
 }

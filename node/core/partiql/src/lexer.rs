@@ -1,22 +1,23 @@
-//! Text -> tokens with their places. Never fails: what belongs to no token is a token too, for the parser to refuse.
+//! Splits a statement into tokens with their byte offsets. Never fails: invalid input becomes a token that the parser
+//! rejects.
 
 use std::borrow::Cow;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TokenKind {
-    /// An identifier.
+    /// An unquoted identifier.
     Word,
     Keyword(Keyword),
-    /// `"identifier"`, with its quotes.
+    /// A quoted identifier, `"identifier"`, including the quotes.
     Quoted,
-    /// `'string'`, with its quotes.
+    /// A string literal, `'string'`, including the quotes.
     Text,
-    /// Without a sign.
+    /// A number literal, without its sign.
     Number,
     Symbol,
-    /// `'` or `"` that is not closed.
+    /// A string or quoted identifier that has no closing quote.
     Unterminated,
-    /// A character that no statement may have outside of quotes.
+    /// A character that is invalid outside of quotes.
     Stray,
     End,
 }
@@ -25,12 +26,13 @@ pub(crate) enum TokenKind {
 pub(crate) struct Token<'t> {
     pub kind: TokenKind,
     pub text: &'t str,
-    /// Byte at which the token starts in the statement.
+    /// The byte offset of the token in the statement.
     pub start: usize,
 }
 
 impl<'t> Token<'t> {
-    /// What stands between the quotes of a [`TokenKind::Text`] or [`TokenKind::Quoted`]; a doubled quote is one.
+    /// Returns the content of a [`TokenKind::Text`] or [`TokenKind::Quoted`] token, without the enclosing quotes and
+    /// with doubled quotes unescaped.
     pub fn unquoted(&self) -> Cow<'t, str> {
         let quote = if self.kind == TokenKind::Text { '\'' } else { '"' };
         let inner = self.text.strip_prefix(quote).and_then(|text| text.strip_suffix(quote)).unwrap_or(self.text);
@@ -42,7 +44,7 @@ impl<'t> Token<'t> {
     }
 }
 
-/// Words that are no names unless they are quoted.
+/// Reserved words, which must be quoted to be used as names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Keyword {
     And,
@@ -71,7 +73,7 @@ pub(crate) enum Keyword {
     Where,
 }
 
-/// By their first letters, so that a name is compared with few of them.
+/// Looks up a keyword, ignoring case. Dispatches on the first letter to limit the number of comparisons.
 fn keyword(word: &str) -> Option<Keyword> {
     use Keyword::*;
     let candidates: &[(&str, Keyword)] = match word.as_bytes().first()?.to_ascii_uppercase() {
@@ -95,28 +97,28 @@ fn keyword(word: &str) -> Option<Keyword> {
     candidates.iter().find(|(text, _)| word.eq_ignore_ascii_case(text)).map(|(_, keyword)| *keyword)
 }
 
-/// Hands out the tokens of a text one after the other; after the last one, [`TokenKind::End`] for ever.
+/// Yields the tokens of a statement in order. After the last token, it keeps returning [`TokenKind::End`].
 pub(crate) struct Lexer<'t> {
     text: &'t str,
-    place: usize,
+    offset: usize,
 }
 
 impl<'t> Lexer<'t> {
-    pub fn over(text: &'t str) -> Lexer<'t> {
-        Lexer { text, place: 0 }
+    pub fn new(text: &'t str) -> Lexer<'t> {
+        Lexer { text, offset: 0 }
     }
 
     pub fn token(&mut self) -> Token<'t> {
         let bytes = self.text.as_bytes();
-        while bytes.get(self.place).is_some_and(u8::is_ascii_whitespace) {
-            self.place += 1;
+        while bytes.get(self.offset).is_some_and(u8::is_ascii_whitespace) {
+            self.offset += 1;
         }
-        let start = self.place;
+        let start = self.offset;
         let Some((first, rest)) = bytes.get(start).zip(self.text.get(start..)) else {
             return Token { kind: TokenKind::End, text: "", start };
         };
         let (kind, bytes) = first_token(*first, rest);
-        self.place += bytes;
+        self.offset += bytes;
         let (text, _) = rest.split_at(bytes);
         let kind = match kind {
             TokenKind::Word => keyword(text).map_or(TokenKind::Word, TokenKind::Keyword),
@@ -126,7 +128,8 @@ impl<'t> Lexer<'t> {
     }
 }
 
-/// Kind and length of the token at the start of `rest`. The length is at least one character, and ends between characters.
+/// Returns the kind and byte length of the token at the start of `rest`. The token is never empty and ends on a
+/// character boundary.
 fn first_token(first: u8, rest: &str) -> (TokenKind, usize) {
     let next = rest.as_bytes().get(1).copied().unwrap_or_default();
     match first {
@@ -152,7 +155,8 @@ fn bytes_while(text: &str, belongs: impl Fn(u8) -> bool) -> usize {
     text.bytes().take_while(|byte| belongs(*byte)).count()
 }
 
-/// Digits, a fraction, an exponent. A point that no digit follows belongs to the number as well, but not a second point.
+/// Returns the byte length of the number at the start of `rest`: digits, an optional fraction and an optional exponent.
+/// A trailing decimal point is included, but a second one is not.
 fn number_bytes(rest: &str) -> usize {
     let digits = |from: usize| from + bytes_while(rest.get(from..).unwrap_or_default(), |byte| byte.is_ascii_digit());
     let mut bytes = digits(0);
@@ -169,12 +173,13 @@ fn number_bytes(rest: &str) -> usize {
     bytes
 }
 
-/// A quoted token; a doubled quote does not end it.
+/// Returns the kind and byte length of the quoted token at the start of `rest`. A doubled quote is an escape and does
+/// not end the token.
 fn quoted(rest: &str, quote: u8, kind: TokenKind) -> (TokenKind, usize) {
-    let mut pieces = rest.bytes().enumerate().skip(1).peekable();
-    while let Some((place, byte)) = pieces.next() {
-        if byte == quote && pieces.next_if(|(_, next)| *next == quote).is_none() {
-            return (kind, place + 1);
+    let mut bytes = rest.bytes().enumerate().skip(1).peekable();
+    while let Some((offset, byte)) = bytes.next() {
+        if byte == quote && bytes.next_if(|(_, next)| *next == quote).is_none() {
+            return (kind, offset + 1);
         }
     }
     (TokenKind::Unterminated, rest.len())

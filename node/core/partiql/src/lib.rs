@@ -1,11 +1,12 @@
-//! DynamoDB's PartiQL: statement -> checked tree -> the plans that expressions become.
+//! DynamoDB's PartiQL dialect. Parses a statement into a validated syntax tree and lowers it to the same plans that
+//! expressions use.
 //!
-//! Guarantees: parsing refuses what is no statement of DynamoDB's subset, in its words as far as they are known
-//! ([`PartiqlError`]), ends for any text, does not panic and does not recurse deeper than values may be nested. Parameters
-//! are put in while parsing, each once. What a statement asks of a table follows from the names of its keys alone
-//! ([`KeyNames`]): [`Select::plan`], [`keyed`].
+//! Guarantees: parsing rejects anything outside DynamoDB's subset, with DynamoDB's error messages where they are known
+//! ([`PartiqlError`]). For any text it terminates, does not panic, and recurses no deeper than the nesting limit of
+//! values. Parameters are substituted during parsing, each exactly once. Planning ([`Select::plan`], [`extract_key`])
+//! needs only the names of the table's key attributes ([`KeyNames`]).
 //!
-//! Knows no table, no partition and no JSON.
+//! This crate does not depend on tables, partitions or JSON.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -19,6 +20,6 @@ mod statement;
 mod tests;
 
 pub use error::{PartiqlError, Problem};
-pub use lower::{Access, Column, KeyNames, Keyed, SelectPlan, keyed};
+pub use lower::{Access, Column, KeyNames, KeyedCondition, SelectPlan, extract_key};
 pub use parser::STATEMENT_BYTES_MAX;
 pub use statement::{Delete, Direction, Insert, OrderKey, Returning, Select, Source, Statement, Update};

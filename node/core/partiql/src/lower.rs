@@ -1,4 +1,4 @@
-//! What a statement asks of a table, as far as the names of its keys decide it.
+//! Lowers a statement to a table access, using only the names of the table's key attributes.
 
 mod select;
 
@@ -8,24 +8,27 @@ use crate::error::PartiqlError;
 use stator_expression::{Comparator, Condition, ConditionStep, KeyTest, Operand, Test};
 use stator_item::{Item, Value};
 
-/// The key attributes of a table or an index, in their order.
+/// The names of the key attributes of a table or index, in schema order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeyNames<'a> {
+    /// The partition key attributes.
     pub hash: &'a [&'a str],
+    /// The sort key attributes. Empty if there is no sort key.
     pub range: &'a [&'a str],
 }
 
-/// A condition that names one item.
+/// A WHERE clause that identifies a single item, split into the primary key and the remaining condition.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Keyed {
-    /// The item's key: all key attributes and nothing else.
+pub struct KeyedCondition {
+    /// The item's primary key: all key attributes and nothing else.
     pub key: Item,
-    /// What else must hold.
+    /// The rest of the WHERE clause, which the item must also satisfy.
     pub rest: Option<Condition>,
 }
 
-/// Finds the item that a write or a single read is about: its condition has an equality for each key attribute.
-pub fn keyed(condition: Option<Condition>, names: &KeyNames<'_>) -> Result<Keyed, PartiqlError> {
+/// Extracts the primary key from the WHERE clause of a write or single-item read. Fails unless the clause has an
+/// equality for every key attribute.
+pub fn extract_key(condition: Option<Condition>, names: &KeyNames<'_>) -> Result<KeyedCondition, PartiqlError> {
     let mut conjuncts = condition.map(Condition::into_conjuncts).unwrap_or_default();
     let mut key = Item::new();
     for name in names.hash.iter().chain(names.range) {
@@ -33,15 +36,16 @@ pub fn keyed(condition: Option<Condition>, names: &KeyNames<'_>) -> Result<Keyed
             Some(KeyTest::Compare(Comparator::Equal, value)) => Some(value),
             _ => None,
         };
-        let found = conjuncts.iter().enumerate().find_map(|(place, conjunct)| Some((place, equality(conjunct)?)));
-        let (place, value) = found.ok_or(PartiqlError::KeyNotGiven)?;
-        conjuncts.remove(place);
+        let found = conjuncts.iter().enumerate().find_map(|(index, conjunct)| Some((index, equality(conjunct)?)));
+        let (index, value) = found.ok_or(PartiqlError::KeyNotGiven)?;
+        conjuncts.remove(index);
         key.insert((*name).to_owned(), value);
     }
-    Ok(Keyed { key, rest: Condition::all(conjuncts) })
+    Ok(KeyedCondition { key, rest: Condition::all(conjuncts) })
 }
 
-/// What a condition says of this attribute, if it is one test that a key condition may have.
+/// Converts `condition` to a key condition on the attribute `name`. Returns `None` unless `condition` is a single
+/// predicate that a Query allows on a key.
 fn key_test(condition: &Condition, name: &str) -> Option<KeyTest> {
     let [ConditionStep::Test(test)] = condition.steps() else { return None };
     match test {
@@ -62,7 +66,8 @@ fn key_test(condition: &Condition, name: &str) -> Option<KeyTest> {
     }
 }
 
-/// The values that a condition gives for this attribute, any of which will do: equalities joined by OR, or IN.
+/// Returns the values that `condition` allows for the attribute `name`. Returns `None` unless it consists only of
+/// equalities and IN tests on that attribute, joined by OR.
 fn alternatives(condition: &Condition, name: &str) -> Option<Vec<Value>> {
     let mut values = Vec::new();
     for step in condition.steps() {
@@ -86,7 +91,7 @@ fn alternatives(condition: &Condition, name: &str) -> Option<Vec<Value>> {
     Some(values)
 }
 
-/// Whether an operand is this whole attribute.
+/// Returns whether `operand` is the top-level attribute `name`, not a path into it.
 fn is_attribute(operand: &Operand, name: &str) -> bool {
     matches!(operand, Operand::Path(path) if path.name() == name && path.steps().is_empty())
 }

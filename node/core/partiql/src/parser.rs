@@ -1,7 +1,7 @@
-//! Tokens -> statements. One cursor over the tokens; each part of the grammar stands in a file of its own and adds methods
-//! to it.
+//! Parses tokens into statements. All parts of the grammar share one `Parser`, to which each submodule adds its
+//! methods.
 //!
-//! Nothing recurses but values in values and functions in functions, and those are bounded.
+//! Only nested values and nested function calls are parsed recursively, and both have a depth limit.
 
 mod condition;
 mod select;
@@ -15,40 +15,40 @@ use stator_expression::{Path, Step};
 use stator_item::Value;
 use stator_item::value::check_name;
 
-/// Longest statement.
+/// Maximum length of a statement in bytes.
 pub const STATEMENT_BYTES_MAX: usize = 8192;
 
-type Parsed<T> = Result<T, PartiqlError>;
+type ParseResult<T> = Result<T, PartiqlError>;
 
 struct Parser<'t> {
     text: &'t str,
     lexer: Lexer<'t>,
-    /// The token to be looked at, and the one behind it.
+    /// The current token. `next` is the one-token lookahead.
     current: Token<'t>,
     next: Token<'t>,
-    /// Those that no `?` has taken yet.
+    /// The parameters that have not been bound to a `?` yet.
     parameters: std::slice::Iter<'t, Value>,
-    /// There are more `?` than parameters.
-    parameters_lack: bool,
+    /// Set if the statement has more `?` placeholders than there are parameters.
+    too_few_parameters: bool,
 }
 
 impl Statement {
-    /// Parses and checks a statement. Its `?` stand for the parameters, in their order.
+    /// Parses and validates a statement. Each `?` is replaced by the next value in `parameters`.
     pub fn parse(text: &str, parameters: &[Value]) -> Result<Statement, PartiqlError> {
         if text.len() > STATEMENT_BYTES_MAX {
             let problem = Problem::TooLong(STATEMENT_BYTES_MAX);
             return Err(PartiqlError::Malformed { problem, line: 1, column: 1 });
         }
-        let mut lexer = Lexer::over(text);
+        let mut lexer = Lexer::new(text);
         let (current, next) = (lexer.token(), lexer.token());
         let parameters = parameters.iter();
-        let mut parser = Parser { text, lexer, current, next, parameters, parameters_lack: false };
+        let mut parser = Parser { text, lexer, current, next, parameters, too_few_parameters: false };
         let statement = parser.statement()?;
         parser.eat_symbol(";");
         if parser.peek().kind != TokenKind::End {
             return Err(parser.unexpected());
         }
-        if parser.parameters_lack || parser.parameters.len() > 0 {
+        if parser.too_few_parameters || parser.parameters.len() > 0 {
             return Err(PartiqlError::ParametersCount);
         }
         Ok(statement)
@@ -56,7 +56,7 @@ impl Statement {
 }
 
 impl<'t> Parser<'t> {
-    fn statement(&mut self) -> Parsed<Statement> {
+    fn statement(&mut self) -> ParseResult<Statement> {
         match () {
             () if self.eat_keyword(Keyword::Select) => Ok(Statement::Select(self.select()?)),
             () if self.eat_keyword(Keyword::Insert) => Ok(Statement::Insert(self.insert()?)),
@@ -73,8 +73,8 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// The table of a write. Indexes are only read.
-    fn table(&mut self) -> Parsed<String> {
+    /// Parses the target table of a write. Rejects an index, because indexes are read-only.
+    fn table(&mut self) -> ParseResult<String> {
         let Source { table, index } = self.source()?;
         if index.is_some() {
             return Err(self.problem(Problem::FromSource));
@@ -82,14 +82,14 @@ impl<'t> Parser<'t> {
         Ok(table)
     }
 
-    fn source(&mut self) -> Parsed<Source> {
+    fn source(&mut self) -> ParseResult<Source> {
         let table = self.name(Problem::FromSource)?;
         let index = if self.eat_symbol(".") { Some(self.name(Problem::FromSource)?) } else { None };
         Ok(Source { table, index })
     }
 
-    /// A document path.
-    fn path(&mut self) -> Parsed<Path> {
+    /// Parses a document path, such as `a.b[0]`.
+    fn path(&mut self) -> ParseResult<Path> {
         let name = match self.peek().kind {
             TokenKind::Word | TokenKind::Quoted => self.attribute_name(Problem::Term)?,
             _ => return Err(self.unexpected()),
@@ -107,8 +107,9 @@ impl<'t> Parser<'t> {
         Path::new(name, steps).map_err(|error| stator_expression::Problem::PathTooDeep(error.elements_count).into())
     }
 
-    /// `[3]` or `['name']`, behind its bracket. A number that directly follows a name (`a.5`) is no path component.
-    fn bracketed(&mut self) -> Parsed<Step> {
+    /// Parses the path step `[3]` or `['name']` after its opening bracket. Note that `a.5` is not a valid way to write
+    /// an index.
+    fn bracketed(&mut self) -> ParseResult<Step> {
         let token = self.peek();
         let step = match token.kind {
             TokenKind::Text => {
@@ -127,14 +128,14 @@ impl<'t> Parser<'t> {
         Ok(step)
     }
 
-    fn attribute_name(&mut self, otherwise: Problem) -> Parsed<String> {
+    fn attribute_name(&mut self, otherwise: Problem) -> ParseResult<String> {
         let name = self.name(otherwise)?;
         check_name(&name)?;
         Ok(name)
     }
 
-    /// An identifier, quoted or not.
-    fn name(&mut self, otherwise: Problem) -> Parsed<String> {
+    /// Parses a quoted or unquoted identifier. Reports `otherwise` if the current token is not one.
+    fn name(&mut self, otherwise: Problem) -> ParseResult<String> {
         let token = self.peek();
         let name = match token.kind {
             TokenKind::Word => token.text.to_owned(),
@@ -146,8 +147,8 @@ impl<'t> Parser<'t> {
         Ok(name)
     }
 
-    /// One or more of something, with commas between.
-    fn comma_separated<T>(&mut self, mut element: impl FnMut(&mut Self) -> Parsed<T>) -> Parsed<Vec<T>> {
+    /// Parses one or more comma-separated elements.
+    fn comma_separated<T>(&mut self, mut element: impl FnMut(&mut Self) -> ParseResult<T>) -> ParseResult<Vec<T>> {
         let mut elements = vec![element(self)?];
         while self.eat_symbol(",") {
             elements.push(element(self)?);
@@ -163,12 +164,12 @@ impl<'t> Parser<'t> {
         self.current = std::mem::replace(&mut self.next, self.lexer.token());
     }
 
-    /// Goes on behind the token if it was one that is wanted.
-    fn eat(&mut self, wanted: bool) -> bool {
-        if wanted {
+    /// Consumes the current token if `is_match` is true, and returns `is_match`.
+    fn eat(&mut self, is_match: bool) -> bool {
+        if is_match {
             self.advance();
         }
-        wanted
+        is_match
     }
 
     fn at_symbol(&self, symbol: &str) -> bool {
@@ -179,7 +180,7 @@ impl<'t> Parser<'t> {
         self.eat(self.at_symbol(symbol))
     }
 
-    fn expect_symbol(&mut self, symbol: &str) -> Parsed<()> {
+    fn expect_symbol(&mut self, symbol: &str) -> ParseResult<()> {
         if self.eat_symbol(symbol) { Ok(()) } else { Err(self.unexpected()) }
     }
 
@@ -191,28 +192,28 @@ impl<'t> Parser<'t> {
         self.eat(self.at_keyword(keyword))
     }
 
-    fn expect_keyword(&mut self, keyword: Keyword) -> Parsed<()> {
+    fn expect_keyword(&mut self, keyword: Keyword) -> ParseResult<()> {
         if self.eat_keyword(keyword) { Ok(()) } else { Err(self.unexpected()) }
     }
 
-    /// A word that has a meaning only in its place, and may be a name elsewhere.
+    /// Consumes `word` if it is the current token. For contextual keywords, which are valid names elsewhere.
     fn eat_word(&mut self, word: &str) -> bool {
         self.eat(self.peek().kind == TokenKind::Word && self.peek().text.eq_ignore_ascii_case(word))
     }
 
-    /// The name of a function, if a call of one begins here.
+    /// Returns the function name if a function call starts at the current token.
     fn at_call(&self) -> Option<&'t str> {
         let called = self.current.kind == TokenKind::Word && self.next.text == "(";
         called.then_some(self.current.text)
     }
 
-    /// Goes on behind a function's name and parenthesis.
+    /// Consumes a function's name and opening parenthesis.
     fn enter_call(&mut self) {
         self.advance();
         self.advance();
     }
 
-    /// The token here does not fit.
+    /// Returns the syntax error for an unexpected current token.
     fn unexpected(&self) -> PartiqlError {
         self.unexpected_token(self.current)
     }
@@ -234,12 +235,12 @@ impl<'t> Parser<'t> {
     }
 
     fn problem_at(&self, token: Token<'_>, problem: Problem) -> PartiqlError {
-        let (line, column) = self.place_of(token);
+        let (line, column) = self.position_of(token);
         PartiqlError::Malformed { problem, line, column }
     }
 
-    /// Line and column at which a token starts, both counted from 1.
-    fn place_of(&self, token: Token<'_>) -> (usize, usize) {
+    /// Returns the 1-based line and column at which `token` starts.
+    fn position_of(&self, token: Token<'_>) -> (usize, usize) {
         let before = self.text.get(..token.start).unwrap_or_default();
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let line = 1 + before.bytes().filter(|byte| *byte == b'\n').count();

@@ -1,12 +1,12 @@
-//! Commands with which a read over several partitions is admitted once, where capacity is enforced.
+//! Commands that let a read over several partitions pass capacity enforcement once, as a whole.
 //!
-//! The sender first asks the leaders with [`CheckCapacity`], which costs nothing. If none throttles it, it sends its
-//! reads as [`AdmittedRead`]. So a throttled request consumes no capacity, and an admitted one is not stopped by the
-//! debt of its own first commands.
+//! The sender first sends [`CheckCapacity`], which costs nothing, to the partitions' leaders. If no leader throttles
+//! the check, the sender sends its reads as [`AdmittedRead`]. So a throttled request consumes no capacity, and an
+//! admitted request is not throttled because of the capacity that its own first commands consumed.
 
 use crate::{
     command::{Answer, Command, Read},
-    insights::AskedKey,
+    insights::AccessedKey,
     items::Page,
     reply::Reply,
     rows::ReadRows,
@@ -15,21 +15,21 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The first cluster format in which all nodes know these commands.
+/// The first cluster format in which all nodes support [`CheckCapacity`] and [`AdmittedRead`].
 pub const ADMISSION_FORMAT: u32 = 6;
 
-/// Reads nothing and costs nothing, but is throttled like any read. Answered with `Reply::Done`.
+/// Checks whether a read would be throttled, without reading anything or consuming capacity. Replies `Reply::Done`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct CheckCapacity;
 
-/// A read that the table's capacity does not throttle. It is charged, and the partition's hard limit applies.
-/// Answered like the read that it holds.
+/// A read that is exempt from throttling by the table's capacity. It still consumes capacity, and the partition's hard
+/// limit applies. The reply is the same as for the wrapped read.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum AdmittedRead {
-    /// Continues a Query or Scan whose earlier commands have read and paid for `paid_bytes`. The size of the whole
-    /// request is rounded up to units once, as in its `ConsumedCapacity`.
+    /// Continues a Query or Scan whose earlier commands have read, and been charged for, `paid_bytes`. The size of the
+    /// whole request is rounded up to capacity units once, as in its `ConsumedCapacity`.
     Page { page: Box<Page>, paid_bytes: u64 },
-    /// Must be sent as a strong read.
+    /// A transactional read of items. Must be sent as a strongly consistent read.
     TransactGet(TransactGet),
 }
 
@@ -44,7 +44,7 @@ impl Command {
 }
 
 impl Read for CheckCapacity {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
     fn is_metered(&self) -> bool {
         true
@@ -56,9 +56,9 @@ impl Read for CheckCapacity {
 }
 
 impl Read for AdmittedRead {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
-    fn keys(&self) -> Vec<AskedKey> {
+    fn keys(&self) -> Vec<AccessedKey> {
         match self {
             AdmittedRead::Page { page, .. } => page.keys(),
             AdmittedRead::TransactGet(get) => get.keys(),

@@ -1,8 +1,11 @@
-//! Apply: a committed entry becomes row writes. Runs on every replica, for one entry after the other.
+//! Turns committed Raft entries into row writes. Runs on every replica, one entry at a time.
 //!
-//! Guarantees: the same entries give the same writes and the same state on every replica; an entry has no effect unless it was
-//! evaluated in its log term and on top of the last entry that had effect; after `writes`, the stored rows of the state are
-//! the state. Knows no condition and no expression: bytes in, bytes out.
+//! Guarantees:
+//! - The same entries produce the same writes and the same state on every replica.
+//! - An entry has no effect unless it was evaluated in its log term, on top of the last entry that had an effect.
+//! - Once `writes` are stored, the stored state rows match the in-memory state.
+//!
+//! This module only handles bytes. It evaluates no conditions or expressions.
 
 #[cfg(test)]
 mod tests;
@@ -12,7 +15,7 @@ use crate::{
     effects::{CountChange, Effects, Entry, EntryNumber, ItemEffects, RowWrite, StateChange},
     items::IndexCount,
     keys::{self, tag},
-    parts::{Applying, Parts},
+    parts::{ApplyContext, Parts},
     rows::{FamilyKind, RowWrites},
     state::{PartitionState, RememberedIds, WrittenBytes},
 };
@@ -21,34 +24,40 @@ use stator_item::{Bounds, IndexNumber, Timestamp};
 use stator_mutants::Mutant;
 use std::sync::Arc;
 
-/// Whether an entry had effect.
+/// Whether applying a Raft entry changed the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
+    /// The entry's effects were applied.
     HadEffect,
-    /// It was evaluated in another term or on another entry: its commands have to be evaluated again.
-    Nothing,
+    /// The entry was skipped, because it was evaluated in another term or on top of another entry. Its commands must be
+    /// evaluated again.
+    NoEffect,
 }
 
-/// What applying an entry comes to. The replica writes its Raft position in the same batch, whatever the outcome.
+/// The result of applying a Raft entry. Whatever the outcome, the replica stores its applied log position in the same
+/// write batch.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Applied {
+pub struct ApplyResult {
+    /// The row changes to store. Empty if the entry had no effect.
     pub writes: RowWrites,
+    /// Whether the entry was applied or skipped.
     pub outcome: Outcome,
 }
 
 /// Applies an entry that was committed in `log_term`.
 ///
 /// # Panics
-/// If the entry breaks an invariant that its evaluation must have kept: wrong data is worse than a stopped node.
-pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> Applied {
+/// Panics if the entry violates an invariant that evaluation must maintain. Stopping the node is better than storing
+/// wrong data.
+pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> ApplyResult {
     let Entry { term, number, after, timestamp, effects } = entry;
     let is_of_term = term == log_term || stator_mutants::is(Mutant::SkipTermGuard);
     let follows = after == state.last_entry() || stator_mutants::is(Mutant::SkipPredecessorCheck);
     if !is_of_term || !follows {
-        return Applied { writes: RowWrites::default(), outcome: Outcome::Nothing };
+        return ApplyResult { writes: RowWrites::default(), outcome: Outcome::NoEffect };
     }
-    assert!(timestamp > state.last_timestamp(), "a partition's timestamps only rise");
-    assert!(number > after, "an entry follows the one that it names");
+    assert!(timestamp > state.last_timestamp(), "a partition's timestamps must increase");
+    assert!(number > after, "an entry's number must be greater than its predecessor's");
     let mut writes = RowWrites::default();
     let (mut counted, mut may_trim) = (false, false);
     for effects in effects {
@@ -57,7 +66,7 @@ pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> Applied
     }
     if let Some(ids) = state.remembered.close_row(number) {
         let row = stator_format::encode(&ids, ids.0.len() * 64);
-        writes.put(FamilyKind::State, keys::remembered_key(state.partition, number), row);
+        writes.put(FamilyKind::State, keys::dedup_key(state.partition, number), row);
     }
     change_parts(state, timestamp, &mut writes, |parts, at| parts.end_entry(number, at));
     if may_trim {
@@ -69,38 +78,38 @@ pub fn apply(entry: Entry, log_term: u64, state: &mut PartitionState) -> Applied
     state.progress.last_entry = number;
     state.progress.last_timestamp = timestamp;
     state.write_progress(&mut writes);
-    Applied { writes, outcome: Outcome::HadEffect }
+    ApplyResult { writes, outcome: Outcome::HadEffect }
 }
 
-/// Changes what features remember.
+/// Runs `change` on the per-feature state (`Parts`), with the context that it needs to write rows.
 fn change_parts(
     state: &mut PartitionState,
     timestamp: Timestamp,
     writes: &mut RowWrites,
-    change: impl FnOnce(&mut Parts, &mut Applying<'_>),
+    change: impl FnOnce(&mut Parts, &mut ApplyContext<'_>),
 ) {
     let PartitionState { partition, progress, parts, .. } = state;
-    change(parts, &mut Applying { partition: *partition, progress, now_ms: timestamp.physical_ms(), writes });
+    change(parts, &mut ApplyContext { partition: *partition, progress, now_ms: timestamp.physical_ms(), writes });
 }
 
-/// Whether counters changed.
+/// Applies the effects of one command. Returns whether the item or byte counters changed.
 fn apply_effects(
     effects: Effects,
     (entry, timestamp): (EntryNumber, Timestamp),
     state: &mut PartitionState,
     writes: &mut RowWrites,
 ) -> bool {
-    let Effects { rows, counts, change, remembered, state: changed, parts: changes, items } = effects;
-    assert!(rows.is_empty() && items.is_empty() || !state.is_closed(), "nothing is written to a table that is gone");
+    let Effects { rows, counts, change, dedup_record, state: changed, parts: changes, items } = effects;
+    assert!(rows.is_empty() && items.is_empty() || !state.is_closed(), "rows must not be written to a deleted table");
     let mut counted = false;
-    let of_command = ItemEffects { rows, counts, change, is_prepared: false };
-    for item in items.into_iter().chain([of_command]) {
+    let command_effects = ItemEffects { rows, counts, change, is_prepared: false };
+    for item in items.into_iter().chain([command_effects]) {
         counted |= apply_item(item, (entry, timestamp), state, writes);
     }
     for change in changes {
         change_parts(state, timestamp, writes, |parts, at| parts.apply(change, at));
     }
-    if let Some(remembered) = remembered {
+    if let Some(remembered) = dedup_record {
         state.remembered.insert(remembered);
     }
     counted |= changed == Some(StateChange::Close);
@@ -110,7 +119,7 @@ fn apply_effects(
     counted
 }
 
-/// Whether counters changed.
+/// Applies the effects on one item. Returns whether the item or byte counters changed.
 fn apply_item(
     item: ItemEffects,
     (entry, timestamp): (EntryNumber, Timestamp),
@@ -119,14 +128,14 @@ fn apply_item(
 ) -> bool {
     let ItemEffects { mut rows, counts, change, is_prepared } = item;
     if is_prepared && let Some(RowWrite { key, value: Some(value) }) = rows.first_mut() {
-        let item = state.parts.prepared_item(key).expect("a promise is kept while its intent stands");
+        let item = state.parts.prepared_item(key).expect("a prepared item is stored as long as its intent exists");
         *value = [&value[..], item].concat().into();
     }
     for RowWrite { key, value } in rows {
         match value {
             Some(value) => writes.put(FamilyKind::Items, key, value),
             None => {
-                state.note_delete(&key, entry);
+                state.record_delete(&key, entry);
                 writes.delete(FamilyKind::Items, key);
             }
         }
@@ -138,10 +147,12 @@ fn apply_item(
         }
     }
     if let Some(change) = change {
-        // Numbered here and not in evaluation, so that nothing in flight has to know how many are before it.
+        // Assign the sequence number here rather than in evaluation, so that an in-flight entry need not know how many
+        // change records precede it.
         let sequence = state.progress.last_change.next();
         state.progress.last_change = sequence;
-        // Entries' timestamps rise, those of transactions' records need not.
+        // Take the change record's creation time from the Raft entry: entry timestamps always increase, but the
+        // timestamps of a transaction's change records may not.
         let record = encode_record(&ChangeRecord { sequence, created_ms: timestamp.physical_ms(), ..change });
         if let Some((before, bytes)) = state.log_size.write(sequence, state.progress.change_bytes) {
             let row = stator_format::encode(&WrittenBytes(bytes), 10);
@@ -169,37 +180,38 @@ fn change_state(change: StateChange, timestamp: Timestamp, state: &mut Partition
             let row = stator_format::encode(&*table, 512);
             writes.put(FamilyKind::State, keys::state_key(state.partition, tag::DESCRIPTION, &[]), row);
             let is_first = state.description.is_none();
-            change_parts(state, timestamp, writes, |parts, at| parts.follow(&table, is_first, at));
+            change_parts(state, timestamp, writes, |parts, at| parts.apply_description(&table, is_first, at));
             state.description = Some(Arc::new(*table));
         }
         StateChange::Close => close(state, timestamp, writes),
         StateChange::TrimGaps => trim_gaps(state, writes),
-        StateChange::RaiseMark { birth_ms } => {
-            state.progress.mark_ms = state.progress.mark_ms.max(birth_ms);
-            if let Some(last) = state.remembered.forget_below(birth_ms) {
-                writes.delete_range(FamilyKind::State, keys::remembered_up_to(state.partition, last));
+        StateChange::AdvanceLowWaterMark { start_ms } => {
+            state.progress.low_water_mark_ms = state.progress.low_water_mark_ms.max(start_ms);
+            if let Some(last) = state.remembered.forget_below(start_ms) {
+                writes.delete_range(FamilyKind::State, keys::dedup_bounds_up_to(state.partition, last));
             }
-            change_parts(state, timestamp, writes, |parts, at| parts.raise_mark(birth_ms, at));
+            change_parts(state, timestamp, writes, |parts, at| parts.advance_low_water_mark(start_ms, at));
         }
     }
 }
 
-/// What is still owed stays: the change log, and what features keep of it and of decisions.
+/// Deletes the rows and state of a deleted table. Keeps the data that is still needed: the change log, the state of its
+/// consumers, and transaction decisions.
 fn close(state: &mut PartitionState, timestamp: Timestamp, writes: &mut RowWrites) {
     for bounds in state.items_bounds() {
         writes.delete_range(FamilyKind::Items, bounds);
     }
-    writes.delete_range(FamilyKind::State, keys::tag_bounds(state.partition, tag::REMEMBERED));
+    writes.delete_range(FamilyKind::State, keys::tag_bounds(state.partition, tag::DEDUP));
     state.remembered = RememberedIds::default();
     state.counts.clear();
     change_parts(state, timestamp, writes, Parts::close);
     state.progress.closed = true;
 }
 
-/// Drops the change records that everybody has passed.
+/// Deletes the change records that all consumers have processed.
 fn trim(state: &mut PartitionState, writes: &mut RowWrites) {
     let last_change = state.progress.last_change;
-    let passed = state.parts.passed().filter(|_| !stator_mutants::is(Mutant::TrimUnread));
+    let passed = state.parts.consumed_up_to().filter(|_| !stator_mutants::is(Mutant::TrimUnread));
     let last = passed.map_or(last_change, |passed| passed.min(last_change));
     if last < state.progress.first_change {
         return;

@@ -1,17 +1,17 @@
-//! What caches on other nodes ask of a partition, and are told by its leader: reads with the entry that they are of, and the items that a
-//! command has written.
+//! A partition's support for caches on other nodes: reads that report the Raft entry they reflect, and the list of
+//! items that a command wrote, for invalidation.
 //!
-//! A cache that is told of an item's write in entry `n` may store that item again only if it was read at entry `n` or later. What was read at
-//! an entry is at least as new as that.
+//! After an invalidation for a write in entry `n`, a cache may store the item again only if it was read at entry `n` or
+//! later. Data read at an entry is at least as new as that entry.
 
 #[cfg(test)]
 mod tests;
 
 use crate::{
-    command::{Answer, Command, Read, answered},
+    command::{Answer, Command, Read, impl_ask},
     effects::{Effects, EntryNumber},
-    insights::AskedKey,
-    items::{Get, Got, Page, projected},
+    insights::AccessedKey,
+    items::{Get, GetReply, Page, projected},
     parts::PartChange,
     reply::Reply,
     rows::{ReadError, ReadRow, ReadRows},
@@ -23,25 +23,28 @@ use serde::{Deserialize, Serialize};
 use stator_expression::Projection;
 use stator_item::{IndexNumber, key};
 
-/// A read whose answer is to be kept.
+/// A read whose reply will be cached.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Load {
+    /// Reads one item.
     Item(Get),
+    /// Reads one page of a Query or Scan.
     Page(Box<Page>),
 }
 
-/// What was read, and when.
+/// The reply to a cache's [`Load`], with the Raft entry that the data reflects.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Loaded {
-    /// The last entry that the partition had applied. What was read may be newer.
+pub struct LoadReply {
+    /// The last entry that the partition had applied. The data that was read may be newer.
     pub entry: EntryNumber,
+    /// The reply to the wrapped read.
     pub reply: Reply,
 }
 
-answered!(Load, Loaded(Box<Loaded>));
+impl_ask!(Load, Loaded(Box<LoadReply>));
 
 impl Read for Load {
-    fn keys(&self) -> Vec<AskedKey> {
+    fn keys(&self) -> Vec<AccessedKey> {
         match self {
             Load::Item(get) => get.keys(),
             Load::Page(page) => page.keys(),
@@ -69,7 +72,7 @@ impl Read for Load {
 }
 
 impl Load {
-    /// As [`Get::read_live`]; `None`: not for pages.
+    /// Reads an item from rows that may be newer than `state`, like [`Get::read_live`]. Returns `None` for a page load.
     pub fn read_live(&self, state: &ReadState, rows: &dyn ReadRow) -> Option<Answer> {
         let Load::Item(get) = self else { return None };
         Some(get.read_live(state, rows).map(|answer| answer.map(|reply| loaded(state, reply))))
@@ -77,24 +80,24 @@ impl Load {
 }
 
 fn loaded(state: &ReadState, reply: Reply) -> Reply {
-    Reply::Loaded(Box::new(Loaded { entry: state.progress.last_entry, reply }))
+    Reply::Loaded(Box::new(LoadReply { entry: state.progress.last_entry, reply }))
 }
 
-impl Got {
-    /// The same for a read with that projection.
-    pub fn project(&self, projection: Option<&Projection>) -> Result<Got, ReadError> {
+impl GetReply {
+    /// Returns this result as it would be if the item had been read with `projection`.
+    pub fn project(&self, projection: Option<&Projection>) -> Result<GetReply, ReadError> {
         let (Some(projection), Some(item)) = (projection, &self.item) else { return Ok(self.clone()) };
-        Ok(Got { item: Some(projected(projection, item)?), read_bytes: self.read_bytes })
+        Ok(GetReply { item: Some(projected(projection, item)?), read_bytes: self.read_bytes })
     }
 }
 
 impl Effects {
-    /// The row keys of all items that are written, or on which a transaction may have written something that is not a row yet. In a
-    /// partition of a global index: of its entries.
+    /// Returns the row keys of all items that are written or that get a transaction intent. In a partition of a global
+    /// index, these are the row keys of index entries.
     pub fn written_items(&self) -> impl Iterator<Item = &Bytes> {
         let rows = self.items.iter().flat_map(|item| &item.rows).chain(&self.rows).map(|row| &row.key);
         let intents = self.parts.iter().filter_map(|change| match change {
-            PartChange::Transactions(TransactionChange::Intend { row_key, .. }) => Some(row_key),
+            PartChange::Transactions(TransactionChange::AddIntent { row_key, .. }) => Some(row_key),
             _ => None,
         });
         rows.filter(|row_key| key::row_key_index(row_key) == Some(IndexNumber::ITEMS)).chain(intents)
@@ -102,7 +105,8 @@ impl Effects {
 }
 
 impl Command {
-    /// The read that a cache asks for instead; `None`: its answer is not kept.
+    /// Converts the command to the [`Load`] that a cache sends in its place. Returns `None` if the command is not
+    /// cacheable.
     pub fn load(self) -> Option<Load> {
         match self {
             Command::Get(get) => Some(Load::Item(get)),

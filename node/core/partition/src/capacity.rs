@@ -1,4 +1,4 @@
-//! Capacity units: what commands consume, in DynamoDB's figures.
+//! Calculates the capacity units that commands consume, by DynamoDB's rules.
 //!
 //! Source: Amazon DynamoDB Developer Guide, "DynamoDB read and write operations", "Local secondary indexes", "Global
 //! secondary indexes", "Amazon DynamoDB Transactions: How it works".
@@ -6,9 +6,9 @@
 use crate::{
     admission::AdmittedRead,
     command::Command,
-    items::{PageReply, Written},
+    items::{PageReply, WriteReply},
     reply::{Refusal, Reply},
-    transactions::TransactGot,
+    transactions::TransactGetResult,
 };
 use bytes::Bytes;
 pub use stator_catalog::CapacityKind;
@@ -24,40 +24,48 @@ pub struct Units {
 }
 
 impl Units {
+    /// No capacity.
     pub const ZERO: Units = Units { halves: 0 };
 
+    /// Creates an amount from a number of whole capacity units.
     pub const fn whole(units: u64) -> Units {
         Units { halves: units.saturating_mul(2) }
     }
 
+    /// Creates an amount from a number of half capacity units.
     pub const fn of_halves(halves: u64) -> Units {
         Units { halves }
     }
 
+    /// Returns the amount in half capacity units.
     pub const fn halves(self) -> u64 {
         self.halves
     }
 
-    /// An eventually consistent read of so many bytes at once. Nothing found costs as much as the smallest item.
+    /// Returns the cost of one eventually consistent read of `bytes`. A read that finds nothing costs as much as the
+    /// smallest item.
     pub fn of_eventual_read(bytes: u64) -> Units {
         Units { halves: bytes.div_ceil(READ_UNIT_BYTES).max(1) }
     }
 
-    /// The same of a strongly consistent one.
+    /// Returns the cost of one strongly consistent read of `bytes`.
     pub fn of_strong_read(bytes: u64) -> Units {
         Units::of_eventual_read(bytes).doubled()
     }
 
-    /// A write that leaves `new_bytes` where `old_bytes` were: the larger counts.
+    /// Returns the cost of a write that changes an item's size from `old_bytes` to `new_bytes`. The larger size is
+    /// charged.
     pub fn of_write(old_bytes: u64, new_bytes: u64) -> Units {
         Units::whole(old_bytes.max(new_bytes).div_ceil(WRITE_UNIT_BYTES).max(1))
     }
 
-    /// A read of a transaction: it prepares and reads, which are two strong ones.
+    /// Returns the cost of a transactional read of `bytes`: two strongly consistent reads, one to prepare and one to
+    /// read.
     pub fn of_transaction_read(bytes: u64) -> Units {
         Units::of_strong_read(bytes).doubled()
     }
 
+    /// Returns twice the amount, saturating on overflow.
     pub fn doubled(self) -> Units {
         Units { halves: self.halves.saturating_mul(2) }
     }
@@ -78,29 +86,34 @@ impl std::iter::Sum for Units {
     }
 }
 
-/// What a command consumed.
+/// The capacity that a command consumed.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cost {
-    /// Of the table or index whose partition carried it out. Local indexes consume their table's.
+    /// Capacity consumed from the table or global index whose partition executed the command. Local indexes consume
+    /// their table's capacity.
     pub own: Units,
-    /// Of the entries of global indexes that a write will come to.
+    /// Capacity for the global index entries that the write will change.
     pub entries: Vec<EntryCost>,
 }
 
-/// What a write of a global index's entry costs that index.
+/// The write capacity that one entry write consumes from a global index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EntryCost {
+    /// The global index that is charged.
     pub index: TableId,
-    /// Empty where the write was carried out before.
+    /// The index entry's row key. Empty if this is a retry of a write that was already executed.
     pub row_key: Bytes,
+    /// The write capacity units consumed.
     pub units: Units,
 }
 
 impl Cost {
-    /// Of a client's command, by what came of it. A condition that does not hold costs a write of the smallest item or, where
-    /// the item is shown, of that one; whatever else is refused, nothing.
+    /// Returns the cost of a client's command, given its outcome. A failed condition costs a write of the old item if
+    /// that is returned, and otherwise of the smallest item. A cancelled transaction is charged for each of its writes.
+    /// Other refusals cost nothing.
     pub fn of(command: &Command, outcome: &Result<Reply, Refusal>, is_strong: bool) -> Cost {
-        // A cache reads strongly for clients that asked for less, and pay for that.
+        // A cache loads with strong consistency, but its clients requested an eventually consistent read and pay only
+        // for that.
         let (outcome, is_strong) = match outcome {
             Ok(Reply::Loaded(loaded)) => (Ok(&loaded.reply), false),
             outcome => (outcome.as_ref(), is_strong),
@@ -110,11 +123,11 @@ impl Cost {
             Ok(Reply::Written(written)) => Cost::of_writes(std::slice::from_ref(written)),
             Ok(Reply::Transacted(transacted)) => Cost::of_writes(&transacted.written),
             Ok(Reply::Prepared(prepared)) => Cost::of_writes(&prepared.written),
-            Ok(Reply::Got(got)) => Cost::of_own(read(got.read_bytes)),
-            Ok(Reply::Intended(met)) => Cost::of_own(read(met.old.read_bytes.max(met.new.read_bytes))),
+            Ok(Reply::Get(got)) => Cost::of_own(read(got.read_bytes)),
+            Ok(Reply::Intended(intended)) => Cost::of_own(read(intended.old.read_bytes.max(intended.new.read_bytes))),
             Ok(Reply::Page(page)) => Cost::of_own(of_page(command, page, read)),
             Ok(Reply::TransactGot(got)) => {
-                let of_item = |got: &Option<TransactGot>| {
+                let of_item = |got: &Option<TransactGetResult>| {
                     Units::of_transaction_read(got.as_ref().map_or(0, |got| got.got.read_bytes))
                 };
                 Cost::of_own(got.iter().map(of_item).sum())
@@ -126,7 +139,7 @@ impl Cost {
             Err(Refusal::Cancelled(reasons)) => Cost::of_own(Units::whole(reasons.len() as u64)),
             Ok(_) | Err(_) => Cost::default(),
         };
-        // A transaction prepares and writes, which are two.
+        // A transactional write costs double: once to prepare and once to write.
         if matches!(command, Command::TransactOne(_) | Command::Prepare(_)) {
             cost.own = cost.own.doubled();
             cost.entries.iter_mut().for_each(|entry| entry.units = entry.units.doubled());
@@ -138,7 +151,7 @@ impl Cost {
         Cost { own, entries: Vec::new() }
     }
 
-    fn of_writes(written: &[Written]) -> Cost {
+    fn of_writes(written: &[WriteReply]) -> Cost {
         let mut cost = Cost::default();
         for written in written {
             cost.own += Units::of_write(written.old_bytes, written.new_bytes);
@@ -170,10 +183,13 @@ mod tests {
     use super::*;
     use crate::{
         EntryNumber,
-        caches::Loaded,
-        items::{Delete, GlobalWrite, Got, PageRange, WriteOptions},
+        caches::LoadReply,
+        items::{Delete, GetReply, GlobalWrite, PageRange, WriteOptions},
         testing::{self, item},
-        transactions::{Intended, ItemVersion, Place, Prepare, Prepared, TransactOne, TransactedOne, TransactionId},
+        transactions::{
+            IntentRead, ItemLocation, ItemVersion, Prepare, PrepareResult, TransactOne, TransactOneResult,
+            TransactionId,
+        },
     };
     use stator_item::{IndexNumber, Key, KeyPart, Timestamp, Token, row};
 
@@ -186,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_round_the_larger_up_to_1_kb() {
+    fn write_cost_rounds_the_larger_item_size_up_to_1_kb() {
         for (old_bytes, new_bytes, units) in [(0, 0, 1), (0, 1, 1), (0, 1024, 1), (1025, 3, 2), (3, 2049, 3)] {
             assert_eq!(Units::of_write(old_bytes, new_bytes), Units::whole(units), "{old_bytes} {new_bytes}");
         }
@@ -198,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn a_write_costs_its_table_and_its_indexes() {
+    fn write_consumes_capacity_of_table_and_indexes() {
         let write = |index, old_bytes, new_bytes| GlobalWrite { index, old_bytes, new_bytes, row_key: Bytes::new() };
-        let written = Written {
+        let written = WriteReply {
             old_bytes: 10,
             new_bytes: 3_000,
             index_bytes: vec![(IndexNumber(1), 10, 0), (IndexNumber(1), 0, 1_500)],
             global_writes: vec![write(TableId(7), 0, 2_000), write(TableId(8), 5, 0), write(TableId(7), 9, 0)],
-            ..Written::default()
+            ..WriteReply::default()
         };
         let cost = Cost::of(&delete(), &Ok(Reply::Written(written.clone())), true);
         let of_entries = |cost: &Cost| {
@@ -213,44 +229,44 @@ mod tests {
             units.collect::<Vec<_>>()
         };
         assert_eq!((cost.own, of_entries(&cost)), (Units::whole(6), vec![(7, 2), (8, 1), (7, 1)]));
-        let one = Command::TransactOne(Box::new(TransactOne { writes: Vec::new(), request: None, elsewhere: None }));
-        let transacted = TransactedOne { timestamp: Timestamp::MIN, written: vec![written] };
+        let one = Command::TransactOne(Box::new(TransactOne { writes: Vec::new(), request: None, others: None }));
+        let transacted = TransactOneResult { timestamp: Timestamp::MIN, written: vec![written] };
         let cost = Cost::of(&one, &Ok(Reply::Transacted(transacted)), true);
         assert_eq!((cost.own, of_entries(&cost)), (Units::whole(12), vec![(7, 4), (8, 2), (7, 2)]));
     }
 
     #[test]
-    fn what_is_refused_costs_little_or_nothing() {
+    fn refused_commands_and_empty_reads_cost_the_minimum_or_nothing() {
         let own = |outcome| Cost::of(&delete(), &outcome, true).own;
         assert_eq!(own(Err(Refusal::ConditionFailed { old_item: None })), Units::whole(1));
         assert_eq!(own(Err(Refusal::Overloaded)), Units::ZERO);
         assert_eq!(own(Err(Refusal::Cancelled(vec![None, None]))), Units::whole(2));
-        assert_eq!(own(Ok(Reply::Got(Got::default()))), Units::whole(1));
+        assert_eq!(own(Ok(Reply::Get(GetReply::default()))), Units::whole(1));
     }
 
-    const HOME: Place = Place { table: TableId(1), token: Token::MIN };
+    const HOME: ItemLocation = ItemLocation { table: TableId(1), token: Token::MIN };
 
     #[test]
-    fn a_failed_condition_costs_the_item_that_it_shows() {
+    fn failed_condition_is_charged_by_size_of_returned_item() {
         let old_item = Some(row::item_encoding(&item(&format!("x={}", "y".repeat(2_048)))).into());
         assert_eq!(Cost::of(&delete(), &Err(Refusal::ConditionFailed { old_item }), true).own, Units::whole(3));
     }
 
     #[test]
-    fn a_prepare_costs_all_its_writes_twice() {
+    fn transaction_prepare_is_charged_double_for_each_write() {
         let (transaction, index, row_key) = (TransactionId::default(), TableId(7), Bytes::from_static(b"entry"));
         let prepare = Prepare { transaction, home: HOME, writes: Vec::new(), request: None }.into();
         let global_writes = vec![GlobalWrite { index, row_key: row_key.clone(), old_bytes: 1_025, new_bytes: 1 }];
         let index_bytes = vec![(IndexNumber(1), 1_025, 1)];
-        let written = Written { old_bytes: 2_049, index_bytes, global_writes, ..Written::default() };
-        let prepared = Ok(Reply::Prepared(Prepared { timestamp: Timestamp::MIN, written: vec![written; 2] }));
+        let written = WriteReply { old_bytes: 2_049, index_bytes, global_writes, ..WriteReply::default() };
+        let prepared = Ok(Reply::Prepared(PrepareResult { timestamp: Timestamp::MIN, written: vec![written; 2] }));
         let entries = vec![EntryCost { index, row_key, units: Units::whole(4) }; 2];
         assert_eq!(Cost::of(&prepare, &prepared, true), Cost { own: Units::whole(20), entries });
         assert_eq!(Cost::of(&prepare, &Err(Refusal::Cancelled(vec![None; 3])), true).own, Units::whole(6));
     }
 
     #[test]
-    fn a_continued_page_costs_only_the_units_that_it_adds_to_its_request() {
+    fn continuing_a_query_or_scan_page_costs_only_the_additional_capacity_units() {
         let page = Command::from(testing::page(0, PageRange::Tokens(stator_catalog::TokenRange::ALL)));
         for (paid_bytes, read_bytes, units) in [(0, 0, 0), (0, 4_096, 0), (4_000, 97, 1), (4_097, 8_192, 2)] {
             let reply = Ok(Reply::Page(PageReply { read_bytes, ..PageReply::default() }));
@@ -260,19 +276,19 @@ mod tests {
     }
 
     #[test]
-    fn a_read_costs_what_it_looked_at() {
-        let got = |units: u64| Got { item: None, read_bytes: units * READ_UNIT_BYTES };
+    fn read_is_charged_for_the_bytes_it_read() {
+        let got = |units: u64| GetReply { item: None, read_bytes: units * READ_UNIT_BYTES };
         let transaction = TransactionId::default();
-        let met = |old, new| Reply::Intended(Box::new(Intended { transaction, home: HOME, old, new }));
+        let intended = |old, new| Reply::Intended(Box::new(IntentRead { transaction, home: HOME, old, new }));
         let page = PageReply { read_bytes: 4_097, fetched_bytes: vec![1, 1, 4_097], ..PageReply::default() };
-        let looked = Some(TransactGot { version: ItemVersion::Missing { last_delete: 0 }, got: got(3) });
-        let loaded = Loaded { entry: EntryNumber(1), reply: Reply::Got(got(3)) };
+        let transact_got = Some(TransactGetResult { version: ItemVersion::Missing { last_delete: 0 }, got: got(3) });
+        let loaded = LoadReply { entry: EntryNumber(1), reply: Reply::Get(got(3)) };
         for (reply, eventual_halves, strong_halves) in [
-            (Reply::Got(got(3)), 3, 6),
-            (met(got(3), got(1)), 3, 6),
-            (met(got(1), got(3)), 3, 6),
+            (Reply::Get(got(3)), 3, 6),
+            (intended(got(3), got(1)), 3, 6),
+            (intended(got(1), got(3)), 3, 6),
             (Reply::Page(page), 6, 12),
-            (Reply::TransactGot(vec![looked, None]), 16, 16),
+            (Reply::TransactGot(vec![transact_got, None]), 16, 16),
             (Reply::Loaded(Box::new(loaded)), 3, 3),
         ] {
             let halves = |is_strong| Cost::of(&delete(), &Ok(reply.clone()), is_strong).own.halves();

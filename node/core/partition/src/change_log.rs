@@ -1,5 +1,5 @@
-//! The partition's change log: how much of it is kept, and its records in order. Who reads it has a folder of its own (`global_indexes`,
-//! `streams`); what all of them have passed is dropped as entries are applied.
+//! The partition's change log: size accounting, and reading records in order. The consumers have their own modules
+//! (`global_indexes`, `streams`). Records that all consumers have processed are deleted as entries are applied.
 
 mod gaps;
 mod images;
@@ -14,31 +14,33 @@ pub use size::LogSize;
 
 use stator_changelog::SequenceNumber;
 
-/// How many bytes a change log holds.
+/// A view of a change log that reports its size in bytes.
 pub struct ChangeLog<'a> {
     pub(crate) size: &'a LogSize,
-    /// Of all records ever written.
+    /// Total size in bytes of all records ever written to the log.
     pub(crate) written_bytes: u64,
 }
 
 impl ChangeLog<'_> {
-    /// Bytes of the records from the first one that is kept, those of gaps included; at most a mark too many.
+    /// Returns the size in bytes of the records from the first retained one on, including gaps. May overestimate by
+    /// about 1 MiB.
     pub fn kept_bytes(&self) -> u64 {
         self.size.kept_bytes(self.written_bytes)
     }
 
-    /// Bytes of the records behind that one, at most a mark too many.
-    pub fn bytes_behind(&self, record: SequenceNumber) -> u64 {
-        self.size.bytes_behind(record, self.written_bytes)
+    /// Returns the size in bytes of the records after `record`. May overestimate by about 1 MiB.
+    pub fn bytes_after(&self, record: SequenceNumber) -> u64 {
+        self.size.bytes_after(record, self.written_bytes)
     }
 
-    /// Bytes of the records from `first` to `last`, at most a mark too many at each end.
+    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by about 1 MiB at each end.
     pub fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber) -> u64 {
         self.size.bytes_between(first, last, self.written_bytes)
     }
 
-    /// About the bytes of the records behind that one: no bound, but 0 behind the `last`, and near the truth also below a megabyte.
-    pub fn estimate_behind(&self, record: SequenceNumber, last: SequenceNumber) -> u64 {
-        self.size.estimate_behind(record, (last, self.written_bytes))
+    /// Estimates the size in bytes of the records after `record`, up to the log's `last` record. The result is not an
+    /// upper bound, but it is 0 at the end of the log, and stays close for sizes below 1 MiB.
+    pub fn estimate_after(&self, record: SequenceNumber, last: SequenceNumber) -> u64 {
+        self.size.estimate_after(record, (last, self.written_bytes))
     }
 }

@@ -1,4 +1,4 @@
-//! How far the consumers of a partition have come, for the monitor of stalled work. Reads no rows.
+//! Reports the progress of a partition's consumers, for the monitor that detects stalled work. Reads no rows.
 
 use crate::{global_indexes::Backfill, state::PartitionState};
 use bytes::Bytes;
@@ -9,9 +9,9 @@ use stator_item::{RegionId, TableId};
 /// The saved position of a consumer that copies the existing items and follows the change log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cursor {
-    /// The last change record that is processed.
+    /// The last change record that the consumer has processed.
     pub processed: SequenceNumber,
-    /// The last row key that is copied; `None` if the copy is complete.
+    /// The last row key that the consumer has copied, or `None` if the copy is complete.
     pub copied_to: Option<Bytes>,
 }
 
@@ -22,32 +22,34 @@ fn copied_to(backfill: &Backfill) -> Option<Bytes> {
     }
 }
 
-/// `None` if the partition does not feed the index.
+/// Returns a global index's saved change log position, or `None` if the partition sends no changes to the index.
 pub fn index(state: &PartitionState, index: TableId) -> Option<Cursor> {
     let feed = state.parts.feeds.get(index)?;
     Some(Cursor { processed: feed.cursor, copied_to: copied_to(&feed.backfill) })
 }
 
-/// `None` if the partition does not send to the region.
+/// Returns another region's saved position, or `None` if the partition does not replicate to that region.
 pub fn region(state: &PartitionState, region: RegionId) -> Option<Cursor> {
     let sent = state.parts.regions.sent_to(region)?;
     Some(Cursor { processed: sent.cursor, copied_to: copied_to(&sent.copied) })
 }
 
-/// The last row key that is indexed by expiry; `None` unless that backfill is running.
+/// Returns the last row key that the TTL backfill has indexed, or `None` if the backfill is not running.
 pub fn expiry_backfill(state: &PartitionState) -> Option<Bytes> {
-    copied_to(&state.parts.expiries.order()?.backfill)
+    copied_to(&state.parts.expiries.expiry_index()?.backfill)
 }
 
-/// The last record of a stream that is closed here; `None` while it is open, and once all its shards have expired.
+/// Returns the last record of a stream that is closed in this partition. Returns `None` while the stream is open, and
+/// once all its shards have expired.
 pub fn stream_end(state: &PartitionState, stream: StreamLabel) -> Option<SequenceNumber> {
     Some(state.parts.streams.get(stream)?.shards().last()?.closed?.ending)
 }
 
-/// The last record that a mapping has processed; `None` if it has reached the end of a closed stream.
+/// Returns the last record that an event source mapping has processed, or `None` if it has reached the end of a closed
+/// stream.
 ///
-/// While the stream is open here, the mapping owes its records even if it has no position or believes that the stream
-/// has ended. So a mapping that reads nothing is noticed.
+/// While the stream is open in this partition, a position is returned even if the mapping has saved none or has
+/// recorded the stream as ended. This way, a mapping that reads nothing is detected as stalled.
 pub fn mapping(state: &PartitionState, mapping: MappingId, stream: StreamLabel) -> Option<SequenceNumber> {
     let shards = state.parts.streams.get(stream).map(|lineage| lineage.shards()).unwrap_or_default();
     let is_open = shards.iter().any(|shard| shard.closed.is_none());

@@ -1,4 +1,4 @@
-//! What commands change, fully evaluated, and the entry in which the leader replicates it.
+//! The fully evaluated effects of commands, and the Raft entry in which the leader replicates them.
 
 use crate::{command::CommandId, parts::PartChange};
 use bytes::Bytes;
@@ -8,62 +8,79 @@ use stator_changelog::ChangeRecord;
 use stator_format::first_version;
 use stator_item::{IndexNumber, Timestamp, row::ROW_HEADER_BYTES};
 
-/// A row of the family `Items` that is put or, without a value, deleted.
+/// A put or delete of one row in the `Items` column family.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RowWrite {
+    /// The row key.
     pub key: Bytes,
+    /// The encoded row, or `None` to delete the row.
     pub value: Option<Bytes>,
 }
 
-/// How counters change.
+/// A change to the item and byte counters of a table or index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct CountChange {
+    /// The local index whose counters change, or `IndexNumber::ITEMS` for the partition's own items.
     pub index: IndexNumber,
+    /// Change in the number of items.
     pub items: i64,
+    /// Change in the total item size, in bytes.
     pub bytes: i64,
 }
 
-/// What one command changes.
+/// All changes that one command makes to a partition.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Effects {
+    /// Rows to put or delete.
     pub rows: Vec<RowWrite>,
+    /// Changes to the item and byte counters.
     pub counts: Vec<CountChange>,
+    /// The record to append to the change log, if the write has consumers.
     pub change: Option<ChangeRecord>,
-    /// The command and its reply, kept so that a repeat has no second effect.
-    pub remembered: Option<Remembered>,
+    /// The command's id and reply, stored so that a retry has no second effect.
+    pub dedup_record: Option<DedupRecord>,
+    /// A change to the partition as a whole.
     pub state: Option<StateChange>,
-    /// Of what features remember.
+    /// Changes to the per-feature state, such as transactions and streams.
     pub parts: Vec<PartChange>,
-    /// The effects of each item of a transaction: applied one after the other, before these.
+    /// The effects on each item of a multi-item command, such as a transaction. They are applied in order, before the
+    /// other fields.
     pub items: Vec<ItemEffects>,
 }
 
-/// What a transaction changes of one item.
+/// The effects of a multi-item command, such as a transaction, on one item.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct ItemEffects {
+    /// Rows to put or delete.
     pub rows: Vec<RowWrite>,
+    /// Changes to the item and byte counters.
     pub counts: Vec<CountChange>,
+    /// The record to append to the change log, if the write has consumers.
     pub change: Option<ChangeRecord>,
-    /// The first row is that of an intent's item. In an entry it is only a header: every replica has the item, in the intent.
+    /// Whether the first row writes an item that a transaction has prepared. The Raft entry then carries only the row's
+    /// header, because every replica already stores the item in the transaction's intent.
     pub is_prepared: bool,
 }
 
 impl From<Effects> for ItemEffects {
-    fn from(Effects { rows, counts, change, remembered, state, parts, items }: Effects) -> ItemEffects {
-        debug_assert!(remembered.is_none() && state.is_none(), "these are a command's, not an item's");
-        debug_assert!(parts.is_empty() && items.is_empty(), "these are a command's, not an item's");
+    fn from(Effects { rows, counts, change, dedup_record, state, parts, items }: Effects) -> ItemEffects {
+        debug_assert!(
+            dedup_record.is_none() && state.is_none(),
+            "an item's effects must not include command-level changes"
+        );
+        debug_assert!(parts.is_empty() && items.is_empty(), "an item's effects must not include command-level changes");
         ItemEffects { rows, counts, change, is_prepared: false }
     }
 }
 
 impl ItemEffects {
-    /// About how many bytes the effects take, in memory and in a log entry.
+    /// Returns the approximate size of the effects in bytes, in memory and in a Raft entry.
     pub fn bytes(&self) -> usize {
         EFFECTS_HEADER_BYTES + written_bytes(&self.rows, self.change.as_ref())
     }
 
-    /// Leaves out what stands in an intent.
-    fn shorten(&mut self) {
+    /// Truncates a prepared item's row to its header, because the intent already stores the item.
+    fn strip_prepared_items(&mut self) {
         if self.is_prepared
             && let Some(row) = self.rows.first_mut().and_then(|row| row.value.as_mut())
         {
@@ -82,61 +99,71 @@ fn written_bytes(rows: &[RowWrite], change: Option<&ChangeRecord>) -> usize {
 }
 
 impl Effects {
-    /// Leaves out what every replica has.
-    pub(crate) fn shorten(&mut self) {
-        self.items.iter_mut().for_each(ItemEffects::shorten);
+    /// Removes the item data that every replica already stores in transaction intents.
+    pub(crate) fn strip_prepared_items(&mut self) {
+        self.items.iter_mut().for_each(ItemEffects::strip_prepared_items);
     }
 
-    /// About how many bytes the effects take, in memory and in a log entry.
+    /// Returns the approximate size of the effects in bytes, in memory and in a Raft entry.
     pub fn bytes(&self) -> usize {
         let written = written_bytes(&self.rows, self.change.as_ref());
-        let shown = self.remembered.as_ref().map_or(0, |remembered| remembered.outcome.len());
+        let outcome_bytes = self.dedup_record.as_ref().map_or(0, |dedup_record| dedup_record.outcome.len());
         let parts: usize = self.parts.iter().map(PartChange::bytes).sum();
         let items: usize = self.items.iter().map(ItemEffects::bytes).sum();
-        EFFECTS_HEADER_BYTES + written + shown + parts + items
+        EFFECTS_HEADER_BYTES + written + outcome_bytes + parts + items
     }
 }
 
-/// What the effects of a command take beside the bytes of rows and items: ids, timestamps, counters, lengths.
+/// Estimated size in bytes of a command's effects without rows and items: ids, timestamps, counters and lengths.
 const EFFECTS_HEADER_BYTES: usize = 256;
 
-/// A command that had its effect.
+/// The id and outcome of an executed command, stored to deduplicate retries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Remembered {
+pub struct DedupRecord {
+    /// The command's id, which is the same in every attempt.
     pub id: CommandId,
-    pub birth: Timestamp,
-    /// What it was answered, [encoded](crate::codec::encode_outcome()).
+    /// The command's start timestamp. The record may be dropped once the low-water mark passes it.
+    pub start_ts: Timestamp,
+    /// The command's reply or refusal, [encoded](crate::codec::encode_outcome()).
     pub outcome: Bytes,
 }
 
-/// Changes of the partition as a whole.
+/// A change to the partition as a whole.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum StateChange {
+    /// Installs a newer table description.
     Describe(#[serde(with = "stator_format::versioned")] Box<TableDescription>),
+    /// Closes the partition, because its table is deleted.
     Close,
-    RaiseMark { birth_ms: u64 },
+    /// Advances the low-water mark for commands' start timestamps, in milliseconds since the Unix epoch.
+    AdvanceLowWaterMark { start_ms: u64 },
+    /// Deletes the change records in the middle of the log that no consumer needs.
     TrimGaps,
 }
 
-/// Names an entry among those of its partition: from 1 on, rising. Numbers are never used twice within a term: an entry whose
-/// proposal was given up may still be committed, and nothing evaluated on its successor of the same number may follow it.
+/// Identifies a Raft entry within its partition. Numbers start at 1 and increase.
+///
+/// A number is never reused within a term, because an abandoned proposal may still be committed. If its replacement had
+/// the same number, entries that were evaluated on top of the replacement would be applied on top of the wrong entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct EntryNumber(pub u64);
 
-/// One Raft entry: everything that waited when it was packed.
+/// One Raft entry, with the effects of all commands that were waiting when it was built.
 ///
-/// It has no effect unless the log's term is `term` and the last entry that had effect is `after`: within a term one
-/// proposal can be refused and the next accepted, and what was evaluated on the refused one must become nothing.
+/// The entry has no effect unless its log term is `term` and the last entry that had an effect is `after`. Within a
+/// term, one proposal can be rejected and the next accepted, and effects that were evaluated on top of the rejected one
+/// must be discarded.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Entry {
-    /// Term in which the leader evaluated it.
+    /// The Raft term in which the leader evaluated the entry.
     pub term: u64,
-    /// Above `after`.
+    /// This entry's number. Always greater than `after`.
     pub number: EntryNumber,
-    /// The entry on top of which it was evaluated.
+    /// The preceding entry, on top of which this entry was evaluated.
     pub after: EntryNumber,
-    /// Timestamp of the evaluation; the partition's timestamps only rise.
+    /// Timestamp of the evaluation. A partition's timestamps always increase.
     pub timestamp: Timestamp,
+    /// The effects of each command, in evaluation order.
     pub effects: Vec<Effects>,
 }
 

@@ -1,19 +1,21 @@
-//! Evaluation: a command becomes effects and a reply. Runs on the leader, for one command after the other.
+//! Evaluates write commands into effects and replies. Runs on the leader, one command at a time.
 //!
-//! Guarantees: what is read is what all commands evaluated before have left (applied rows under the overlay), and nothing
-//! is changed; a command that is remembered has no second effect; [`Evaluated::based_on`] names the newest entry in flight
-//! that anything in the reply was read from.
+//! Guarantees:
+//! - A command sees the results of all commands evaluated before it (the applied rows under the overlay).
+//! - Evaluation itself changes no state.
+//! - A command whose id is remembered has no second effect.
+//! - [`EvalResult::based_on`] is the newest in-flight entry that the reply depends on.
 
-mod reading;
+mod reader;
 #[cfg(test)]
 mod tests;
 
-pub use reading::Reading;
+pub use reader::EvalReader;
 
 use crate::{
     codec,
     command::{Command, CommandId},
-    effects::{Effects, EntryNumber, Remembered},
+    effects::{DedupRecord, Effects, EntryNumber},
     overlay::Overlay,
     parts::PartChange,
     reply::{Refusal, RefusalKind, Reply},
@@ -23,106 +25,125 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use stator_item::Timestamp;
 
-/// Whether an earlier attempt of the command may have come through.
+/// Whether an earlier attempt of the command may have reached the partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Attempt {
+    /// No earlier attempt can have an effect.
     First,
-    /// The outcome is remembered even if nothing changes: else the first attempt, arriving late, might still have an effect
-    /// after the caller was told that there was none.
+    /// A retry. Its outcome is recorded even if it changes nothing. Otherwise a delayed first attempt could take effect
+    /// after the caller was notified that the command had no effect.
     Repeated,
 }
 
-/// A command in its turn.
+/// One attempt of a command, with the metadata needed to deduplicate retries.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// The same in every attempt, like the birth.
+    /// The command's id, which is the same in every attempt.
     pub id: CommandId,
-    pub birth: Timestamp,
+    /// The command's start timestamp, which is the same in every attempt.
+    pub start_ts: Timestamp,
+    /// Whether this is the first attempt or a retry.
     pub attempt: Attempt,
+    /// The command to evaluate.
     pub command: &'a Command,
 }
 
-/// What a command is evaluated on. The state and the rows may be older than the overlay's begin only if the overlay still
-/// holds every effect applied since they were read.
+/// The state, rows and limits against which a command is evaluated. The state and rows may be out of date, but only if
+/// the overlay of in-flight changes still holds every change that was applied since they were read.
 #[derive(Clone, Copy)]
 pub struct Base<'a> {
+    /// The partition's applied state.
     pub state: &'a PartitionState,
+    /// The effects that are evaluated but not yet applied.
     pub overlay: &'a Overlay,
+    /// The partition's applied rows.
     pub rows: &'a dyn ReadRow,
-    /// Writes are refused once the partition keeps this many bytes for streams. Above zero. Only the leader checks it,
-    /// so nodes may differ.
+    /// Writes are refused once the partition retains this many bytes for streams. Must be greater than zero. Only the
+    /// leader checks it, so nodes may use different values.
     pub stream_quota_bytes: u64,
-    /// Evaluation ends with [`ReadError::AboveLimit`] before it decodes a larger row.
+    /// Maximum row size in bytes. Evaluation fails with [`ReadError::AboveLimit`] before it decodes a larger row.
     pub row_bytes_max: usize,
 }
 
-/// This node's wall clock and its id in timestamps.
+/// The clock readings and the node id from which a command's timestamp is built.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
+    /// This node's wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// The time on which the regions of a global table agree; `None`: no other region's clock is known.
+    /// The time on which the regions of a global table agree, in milliseconds since the Unix epoch. `None` if no other
+    /// region's clock is known.
     pub regions_ms: Option<u64>,
+    /// This node's id, as it appears in timestamps.
     pub node: u32,
 }
 
-/// What came of a command.
+/// The result of evaluating a command.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Evaluated {
-    /// `None`: nothing changes, and the reply is a strong read, for which the leader needs its lease.
+pub struct EvalResult {
+    /// The changes to replicate. If `None`, the reply counts as a strongly consistent read, so the leader must hold a
+    /// valid lease.
     pub effects: Option<Effects>,
-    /// Above all timestamps of the partition. Meant for the effects; lost without them.
+    /// The timestamp for the effects, later than all earlier timestamps of the partition. Discarded if there are no
+    /// effects.
     pub timestamp: Timestamp,
+    /// The reply or refusal for the caller.
     pub reply: Result<Reply, Refusal>,
-    /// The reply must not be sent before this entry is applied (with effects: before their own is).
+    /// The newest in-flight entry that the reply depends on. The reply must wait until this entry is applied or, if the
+    /// command has effects, until its own entry is.
     pub based_on: Option<EntryNumber>,
 }
 
-/// Evaluates a command that [may change something](Command::is_write).
-pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<Evaluated, ReadError> {
-    let mut reading = Reading::new(base, now.regions_ms);
-    let timestamp = reading.last_timestamp().next(now.wall_ms, now.node);
-    let forgets = stator_mutants::is(stator_mutants::Mutant::ForgetIds);
-    let (effects, timestamp, reply) = match reading.remembered(call.birth, call.id)?.filter(|_| !forgets) {
+/// Evaluates a [write command](Command::is_write) into effects and a reply, without changing any state.
+pub fn evaluate(call: &Call<'_>, base: &Base<'_>, now: Now) -> Result<EvalResult, ReadError> {
+    let mut reader = EvalReader::new(base, now.regions_ms);
+    let timestamp = reader.last_timestamp().next(now.wall_ms, now.node);
+    let skips_dedup = stator_mutants::is(stator_mutants::Mutant::SkipDeduplication);
+    let (effects, timestamp, reply) = match reader.earlier_outcome(call.start_ts, call.id)?.filter(|_| !skips_dedup) {
         Some(outcome) => (None, timestamp, outcome),
         None => {
-            let turn = Turn { call, now, timestamp };
-            let (mut effects, timestamp, reply) = turn.evaluate(&mut reading)?;
-            effects.iter_mut().for_each(|effects| reading.mark_backdated(effects, timestamp));
-            (turn.remember(effects, &reply), timestamp, reply)
+            let ctx = EvalContext { call, now, timestamp };
+            let (mut effects, timestamp, reply) = ctx.evaluate(&mut reader)?;
+            effects.iter_mut().for_each(|effects| reader.mark_backdated(effects, timestamp));
+            (ctx.add_dedup_record(effects, &reply), timestamp, reply)
         }
     };
-    debug_assert!(effects.is_none() || timestamp > base.state.last_timestamp(), "a partition's timestamps only rise");
-    Ok(Evaluated { effects, timestamp, reply, based_on: reading.based_on() })
+    debug_assert!(
+        effects.is_none() || timestamp > base.state.last_timestamp(),
+        "a partition's timestamps must increase"
+    );
+    Ok(EvalResult { effects, timestamp, reply, based_on: reader.based_on() })
 }
 
-/// Effects, the timestamp they were made at, and the reply.
+/// A command's effects, the timestamp of those effects, and its reply.
 pub(crate) type Outcome = (Option<Effects>, Timestamp, Result<Reply, Refusal>);
 
-/// One command's turn.
-pub(crate) struct Turn<'a> {
+/// The context in which one command is evaluated: the attempt, the current time and the assigned timestamp.
+pub(crate) struct EvalContext<'a> {
     pub call: &'a Call<'a>,
     pub now: Now,
     pub timestamp: Timestamp,
 }
 
-impl Turn<'_> {
-    fn evaluate(&self, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        // The cluster's own commands may come again, so it does not matter that their ids are forgotten.
-        if self.call.birth.wall_ms < reading.mark_ms() && self.call.command.is_clients_write() {
+impl EvalContext<'_> {
+    fn evaluate(&self, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        // Only client writes can be too old. Internal commands are idempotent, so it does not matter if their ids are
+        // forgotten.
+        if self.call.start_ts.wall_ms < reader.low_water_mark_ms() && self.call.command.is_clients_write() {
             return Ok(self.refused(Refusal::TooOld));
         }
-        // Not a final refusal: a replica's deletion may be taken back, and then a late attempt can still be applied.
-        if self.call.command.is_clients_write() && reading.is_fenced() {
+        // Use a retryable refusal: the deletion of this region's table replica may be cancelled, and a delayed attempt
+        // of this write can then still be applied.
+        if self.call.command.is_clients_write() && reader.is_fenced() {
             return Ok(self.refused(Refusal::Unavailable("the table is being deleted in this region".to_owned())));
         }
-        self.call.command.evaluate(self, reading)
+        self.call.command.evaluate(self, reader)
     }
 
     pub fn refused(&self, refusal: Refusal) -> Outcome {
         (None, self.timestamp, Err(refusal))
     }
 
-    /// The outcome of a command that changes what a feature remembers, or nothing, and is answered `Done`.
+    /// Builds the outcome of a command that makes at most one change to per-feature state and replies `Done`.
     pub fn done(&self, change: Result<Option<PartChange>, Refusal>) -> Outcome {
         match change {
             Ok(change) => {
@@ -133,16 +154,17 @@ impl Turn<'_> {
         }
     }
 
-    /// Adds what keeps a repeat of this command from having another effect.
-    fn remember(&self, effects: Option<Effects>, reply: &Result<Reply, Refusal>) -> Option<Effects> {
+    /// Adds a deduplication record to the effects if one is needed to keep a retry of this command from taking effect.
+    fn add_dedup_record(&self, effects: Option<Effects>, reply: &Result<Reply, Refusal>) -> Option<Effects> {
         let decided = reply.as_ref().err().is_none_or(|refusal| refusal.kind() == RefusalKind::Final);
         let repeated = self.call.attempt == Attempt::Repeated && decided;
         if !self.call.command.is_clients_write() || effects.is_none() && !repeated {
-            // Commands of our own change nothing when they come again: cursors, marks and versions only rise.
+            // Internal commands need no deduplication: they set cursors, low-water marks and versions, which only
+            // increase.
             return effects;
         }
-        let Call { id, birth, .. } = *self.call;
-        let remembered = Some(Remembered { id, birth, outcome: codec::encode_outcome(reply).into() });
-        Some(Effects { remembered, ..effects.unwrap_or_default() })
+        let Call { id, start_ts, .. } = *self.call;
+        let dedup_record = Some(DedupRecord { id, start_ts, outcome: codec::encode_outcome(reply).into() });
+        Some(Effects { dedup_record, ..effects.unwrap_or_default() })
     }
 }

@@ -1,12 +1,16 @@
-//! Items in the order of their expiry: which row an item has in it, which of them are due, and what was there before.
+//! Time to live (TTL): the expiry index that orders items by expiry time, the search for expired items, and the
+//! backfill of items that existed before TTL was enabled.
 //!
-//! `table | EXPIRIES | slice (8 bytes) | second of expiry (8) | token (8) | key`, integers big endian, in the same batch as the
-//! item's row. Time orders the rows within a slice of tokens: few, so that looking for what is due is a few dozen seeks, and
-//! each begins at a token of its partition, so that a partition's rows lie between bounds as all others do. A split that cuts
-//! at the beginning of a slice moves no row.
+//! An index row has the key `table | EXPIRIES | slice (8 bytes) | second of expiry (8) | token (8) | key`, with
+//! big-endian integers, and is written in the same batch as its item. Rows are ordered by time within a slice of the
+//! token space. There are few slices, so finding expired items takes a few dozen seeks. Each slice starts at a token of
+//! its partition, so a partition's index rows form one key range, like its other rows. A split at the start of a slice
+//! moves no row.
 //!
-//! Guarantees: an item has a row here exactly if its attribute is a number whose second is 1 or later (before the backfill has
-//! come to it: if it was written since); the row is a function of the item and of the first token of its partition.
+//! Guarantees:
+//! - An item has an index row exactly if its TTL attribute is a number whose second is 1 or later. An item that the
+//!   backfill has not reached has a row only if it was written after TTL was enabled.
+//! - The row depends only on the item and on the first token of its partition.
 
 mod due;
 mod evaluate;
@@ -14,11 +18,11 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use due::{Due, Window, due};
+pub use due::{DueItems, Window, due};
 pub use state::Expiries;
 
 use crate::{
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     effects::RowWrite,
     global_indexes::Backfill,
     reply::{Refusal, Reply},
@@ -31,82 +35,87 @@ use stator_catalog::{TableDescription, TokenRange};
 use stator_item::{Bounds, IndexNumber, RowError, TableId, Token, Value, key, row};
 use std::ops::ControlFlow;
 
-/// Slices of all tokens; a table's partitions share them.
+/// Base-2 logarithm of the number of slices into which the expiry index divides the whole token space. A table's
+/// partitions share these slices.
 const SLICES_LOG2: u32 = 6;
-/// Most items that one command deletes: others wait for it, where the node has few cores.
+/// Maximum number of expired items that one command deletes. Kept small because other commands wait meanwhile on nodes
+/// with few cores.
 pub const EXPIRE_ITEMS_MAX: usize = 64;
-/// Most items that one command puts in the order of their expiry, and their row keys' bytes.
+/// Maximum number of items that one backfill command adds to the expiry index.
 pub const INDEX_ITEMS_MAX: usize = 512;
+/// Size in bytes of row keys at which a page of the TTL backfill ends.
 const INDEX_BYTES_MAX: usize = 256 * 1024;
-/// Stored bytes of items that one page of a backfill goes through.
+/// Maximum stored bytes of items that one page of the TTL backfill scans.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Where the second stands in a row key, and the token behind it.
+/// Byte offsets of the slice, the expiry second and the token in an expiry row's key.
 const SLICE_AT: usize = 8 + 2;
 const SECOND_AT: usize = SLICE_AT + 8;
 const TOKEN_AT: usize = SECOND_AT + 8;
-/// What a row holds: its format's version. All that is to be known is in its key.
+/// The value of every expiry row: only a format version. All information is in the row's key.
 const ROW: &[u8] = &[1];
 
-/// Items to be deleted if they have expired.
+/// Deletes those of the given items that are still expired when the command is evaluated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Expire {
-    /// Row keys of the order of expiry, at most [`EXPIRE_ITEMS_MAX`].
+    /// The items' row keys in the expiry index, at most [`EXPIRE_ITEMS_MAX`].
     pub due: Vec<Bytes>,
-    /// What has expired, as the leader has decided it once.
+    /// The range of expiry times that count as expired, as the leader determined it once for this command.
     pub window: Window,
 }
 
-/// The next of the items that were there before time to live.
+/// One page of the TTL backfill: items that existed before TTL was enabled and must be added to the expiry index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Unindexed {
+pub struct ExpiryBackfillPage {
+    /// Name of the TTL attribute for which the page was read.
     pub attribute: String,
-    /// Of items that have a row in the order of expiry.
+    /// Row keys of the items that need a row in the expiry index.
     pub row_keys: Vec<Bytes>,
-    /// How far the backfill has come with them.
+    /// The backfill's progress once this page is indexed.
     pub backfill: Backfill,
 }
 
-/// Asks for items that were there before time to live, to be put in the order of their expiry next.
+/// Reads the next page of items that existed before TTL was enabled and are not yet in the expiry index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadUnindexed;
 
-/// Puts a page of them in the order of their expiry.
+/// Adds one backfill page of items to the expiry index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct IndexExpiries(pub Unindexed);
+pub struct IndexExpiries(pub ExpiryBackfillPage);
 
-/// Asks by which attribute items expire here, and whether all are in that order.
+/// Reads the partition's TTL attribute, and whether the backfill of the expiry index is complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowExpiries;
 
-answered!(Expire, Expired(u64));
-answered!(ReadUnindexed, Unindexed(Box<Unindexed>));
-answered!(IndexExpiries, Done);
-answered!(ShowExpiries, Expiries(ExpiriesStatus));
+impl_ask!(Expire, Expired(u64));
+impl_ask!(ReadUnindexed, Unindexed(Box<ExpiryBackfillPage>));
+impl_ask!(IndexExpiries, Done);
+impl_ask!(ShowExpiries, Expiries(ExpiriesStatus));
 
-/// How a partition stands to time to live.
+/// A partition's TTL status.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ExpiriesStatus {
-    /// `None`: nothing expires here.
+    /// Name of the TTL attribute, or `None` if TTL is disabled in this partition.
     pub attribute: Option<String>,
-    /// All items are in the order of their expiry.
-    pub is_filled: bool,
+    /// Whether the backfill has added all existing items to the expiry index.
+    pub is_backfilled: bool,
 }
 
-/// The second since 1970 in which an item expires; `None`: never. A part of a second counts as a whole one: nothing goes early.
-pub(crate) fn second_of(attribute: &str, encoded_item: &[u8]) -> Result<Option<u64>, RowError> {
+/// Returns an item's expiry time in seconds since the Unix epoch, or `None` if it never expires. Fractions are rounded
+/// up, so that no item is deleted early.
+pub(crate) fn expiry_second(attribute: &str, encoded_item: &[u8]) -> Result<Option<u64>, RowError> {
     let value = row::get_item_attribute(encoded_item, attribute)?;
     let Some(Value::Number(number)) = value else { return Ok(None) };
     Ok(number.to_i64_ceil().and_then(|second| u64::try_from(second).ok()).filter(|second| *second > 0))
 }
 
-/// The slice of a token, in a partition that begins at `first`.
+/// Returns the first token of the expiry index slice that contains `token`, in a partition that starts at `first`.
 fn slice(token: Token, first: Token) -> Token {
     let within = u64::MAX >> SLICES_LOG2;
     Token(token.0 & !within).max(first)
 }
 
-/// The slices of a partition.
+/// Returns the first token of each expiry index slice in a partition's token range.
 fn slices(tokens: TokenRange) -> impl Iterator<Item = Token> {
     let next = move |slice: &Token| {
         let next = (slice.0 | u64::MAX >> SLICES_LOG2).checked_add(1).map(Token);
@@ -115,7 +124,7 @@ fn slices(tokens: TokenRange) -> impl Iterator<Item = Token> {
     std::iter::successors(Some(tokens.first), next)
 }
 
-/// The row of an item, by the item's own row key.
+/// Returns the key of an item's row in the expiry index, given the item's own row key.
 fn row_key(item: &[u8], first: Token, second: u64) -> Result<Bytes, ReadError> {
     let (table, token) = key::row_key_token(item).map_err(|error| ReadError::damaged("row key", error))?;
     let mut out = prefix(table, slice(token, first), second);
@@ -132,7 +141,7 @@ fn prefix(table: TableId, slice: Token, second: u64) -> Vec<u8> {
     out
 }
 
-/// The second and the row key of the item that a row stands for; `None`: it is no such row.
+/// Parses an expiry index key into the expiry second and the item's row key. Returns `None` for any other key.
 pub(crate) fn item_of(row_key: &[u8]) -> Option<(u64, Bytes)> {
     let second = second_of_row(row_key)?;
     let rest = row_key.get(TOKEN_AT..).filter(|rest| rest.len() > 8)?;
@@ -143,7 +152,7 @@ pub(crate) fn item_of(row_key: &[u8]) -> Option<(u64, Bytes)> {
     Some((second, item.into()))
 }
 
-/// The second of a row in the order of expiry; `None`: it is another row of the family `Items`.
+/// Returns the expiry second in an expiry index key, or `None` for any other row key of the `Items` column family.
 pub fn second_of_row(row_key: &[u8]) -> Option<u64> {
     let (_, rest) = row_key.split_first_chunk::<8>()?;
     let (index, rest) = rest.split_first_chunk::<2>()?;
@@ -151,12 +160,12 @@ pub fn second_of_row(row_key: &[u8]) -> Option<u64> {
     (*index == EXPIRIES.0.to_be_bytes()).then(|| u64::from_be_bytes(*second))
 }
 
-/// All rows of a partition in the order of expiry.
+/// Returns the key range of a partition's expiry index.
 pub(crate) fn bounds(table: TableId, tokens: TokenRange) -> Bounds {
     key::token_bounds(table, EXPIRIES, tokens.first, tokens.last)
 }
 
-/// What a write of an item changes: both its images, encoded.
+/// Returns the changes to the expiry index for a write of an item, given its encoded old and new images.
 pub(crate) fn row_writes(
     table: &TableDescription,
     first: Token,
@@ -165,29 +174,29 @@ pub(crate) fn row_writes(
 ) -> Result<Vec<RowWrite>, ReadError> {
     let Some(attribute) = table.expiry_attribute() else { return Ok(Vec::new()) };
     let second = |image: Option<&Bytes>| -> Result<Option<u64>, RowError> {
-        Ok(image.map(|image| second_of(attribute, image)).transpose()?.flatten())
+        Ok(image.map(|image| expiry_second(attribute, image)).transpose()?.flatten())
     };
     let (old, new) = (second(old)?, second(new)?);
     if old == new {
         return Ok(Vec::new());
     }
-    let gone = old.map(|second| Ok(RowWrite { key: row_key(item, first, second)?, value: None }));
-    let come = new.map(|second| row_put(item, first, second));
-    gone.into_iter().chain(come).collect()
+    let deleted = old.map(|second| Ok(RowWrite { key: row_key(item, first, second)?, value: None }));
+    let inserted = new.map(|second| row_put(item, first, second));
+    deleted.into_iter().chain(inserted).collect()
 }
 
 fn row_put(item: &[u8], first: Token, second: u64) -> Result<RowWrite, ReadError> {
     Ok(RowWrite { key: row_key(item, first, second)?, value: Some(Bytes::from_static(ROW)) })
 }
 
-/// The row that an item must have; `None`: it has none.
+/// Returns the expiry index row that an item must have, or `None` if the item never expires.
 pub(crate) fn row_of(
     attribute: &str,
     first: Token,
     item: &[u8],
     encoded_item: &[u8],
 ) -> Result<Option<RowWrite>, ReadError> {
-    let second = second_of(attribute, encoded_item)?;
+    let second = expiry_second(attribute, encoded_item)?;
     second.map(|second| row_put(item, first, second)).transpose()
 }
 
@@ -200,24 +209,24 @@ impl Read for ReadUnindexed {
     }
 }
 
-/// The next items that were there before time to live, behind those that are done.
-fn read_unindexed(state: &ReadState, rows: &dyn ReadRows) -> Result<Result<Unindexed, Refusal>, ReadError> {
-    let Some(expiries) = state.parts.expiries.order() else {
-        return Ok(Err(Refusal::Invalid("nothing expires in this partition".to_owned())));
+/// Reads the next page of the TTL backfill, starting after the items that are already indexed.
+fn read_unindexed(state: &ReadState, rows: &dyn ReadRows) -> Result<Result<ExpiryBackfillPage, Refusal>, ReadError> {
+    let Some(expiries) = state.parts.expiries.expiry_index() else {
+        return Ok(Err(Refusal::Invalid("TTL is not enabled in this partition".to_owned())));
     };
     let attribute = expiries.attribute.clone();
-    let Backfill::UpTo(behind) = &expiries.backfill else {
-        return Ok(Ok(Unindexed { attribute, row_keys: Vec::new(), backfill: Backfill::Done }));
+    let Backfill::UpTo(last_key) = &expiries.backfill else {
+        return Ok(Ok(ExpiryBackfillPage { attribute, row_keys: Vec::new(), backfill: Backfill::Done }));
     };
     let tokens = state.progress.tokens;
     let mut bounds = key::token_bounds(state.progress.table, IndexNumber::ITEMS, tokens.first, tokens.last);
-    if !behind.is_empty() {
-        bounds.0 = key::successor(behind);
+    if !last_key.is_empty() {
+        bounds.0 = key::successor(last_key);
     }
-    let mut page = Unindexed { attribute, row_keys: Vec::new(), backfill: Backfill::Done };
+    let mut page = ExpiryBackfillPage { attribute, row_keys: Vec::new(), backfill: Backfill::Done };
     let (mut key_bytes, mut bytes) = (0, 0);
     visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |item, stored| {
-        if second_of(&page.attribute, row::split_row(stored)?.encoded_item)?.is_some() {
+        if expiry_second(&page.attribute, row::split_row(stored)?.encoded_item)?.is_some() {
             key_bytes += item.len();
             page.row_keys.push(Bytes::copy_from_slice(item));
         }

@@ -1,10 +1,14 @@
-//! Global secondary indexes, both ends. The table's partition is the *source*: it turns its change records into changes of an
-//! index's rows and knows how far each index has them ([`feed`]). An index's partition is the *receiver*: it takes deliveries
-//! ([`delivery`]) and keeps, per source, up to where it has everything. Between the two is only a consumer that carries pages
-//! of one to the other; whatever it loses, repeats or reorders, the rows of the index are the projection of the items.
+//! Maintenance of global secondary indexes, on both the table's side and the index's side.
 //!
-//! Guarantees: a receiver takes a delivery only if it joins on to what it has of that source, so no change is missed, none is
-//! taken twice, and none that was overtaken comes back; records are kept until every receiver of every index has them.
+//! A table partition is a *source*: it turns its change records into changes of index rows, and tracks each index's
+//! position in its log ([`feed`]). An index partition is a *receiver*: it accepts deliveries ([`delivery`]) and tracks
+//! its position for each source. A consumer moves batches from source to receiver. Even if it loses, repeats or
+//! reorders them, the index rows converge to the projection of the items.
+//!
+//! Guarantees:
+//! - A receiver accepts a delivery only if it continues from the receiver's position for that source. So no change is
+//!   missed or applied twice, and an outdated change never overwrites a newer one.
+//! - Change records are retained until every receiver of every index has them.
 
 pub mod delivery;
 pub mod entry;
@@ -15,9 +19,9 @@ pub mod session;
 #[cfg(test)]
 mod tests;
 
-pub use delivery::{Delivered, Delivery};
+pub use delivery::{Delivery, DeliveryReply};
 pub use entry::IndexRow;
 pub use feed::{Backfill, Feed, FeedStatus, ReadFeed};
 pub use feeds::{CHANGE_LOG_BYTES_MAX, Feeds, IndexFeed, MoveFeed, ShowFeeds};
-pub use received::{Receive, Received};
+pub use received::{DeliveryReceipt, SourcePositions};
 pub use session::{Receiver, Session, SessionError};

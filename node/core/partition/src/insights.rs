@@ -1,15 +1,15 @@
-//! Contributor Insights: which keys of a table or global index are asked for most, and which are throttled most.
+//! Contributor Insights: the most accessed and most throttled keys of a table or global index.
 //!
-//! Each list is a space-saving sketch (Metwally, Agrawal, El Abbadi: "Efficient Computation of Frequent and Top-k Elements
-//! in Data Streams", 2005), so it takes bounded memory however many keys there are. What is counted are requests, of this
-//! hour and the one before. Writes of an index's entries are counted where its table is written: there it is known what they
-//! are for, and whether they are throttled.
+//! Each list is a space-saving sketch (Metwally, Agrawal, El Abbadi: "Efficient Computation of Frequent and Top-k
+//! Elements in Data Streams", 2005), so its memory is bounded regardless of the number of keys. The counts are requests
+//! in the current and the previous hour. Writes to a global index are counted on the table's partition, which knows
+//! their index keys and whether they were throttled.
 
 mod sketch;
 
-pub use sketch::{Counted, KEYS_MAX};
+pub use sketch::{KEYS_MAX, KeyCount};
 
-use crate::{Command, Refusal, Reply, global_indexes::entry::parse_row_key, items::Written};
+use crate::{Command, Refusal, Reply, global_indexes::entry::parse_row_key, items::WriteReply};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sketch::Sketch;
@@ -17,42 +17,44 @@ use stator_catalog::{InsightsMode, TableDescription};
 use stator_item::{Key, KeyPart, TableId};
 use std::time::Duration;
 
-/// After that long counting begins anew; the counts before are kept for as long again.
+/// Length of a counting window. The counts of a finished window are kept for one more window.
 const WINDOW: Duration = Duration::from_secs(3_600);
 
-/// The key that a request is for: an item's, or that of a global index's entries.
+/// The key that a request accesses: the primary key of an item, or a key of a global index.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct AskedKey {
-    /// The partition key: of an index up to four parts.
+pub struct AccessedKey {
+    /// The partition key. For a global index it has up to four parts.
     pub hash: Vec<KeyPart>,
-    /// The sort key; empty: all that have the partition key, or there is none.
+    /// The sort key. Empty if the request covers the whole partition key, or if the schema has no sort key.
     pub range: Vec<KeyPart>,
 }
 
-impl AskedKey {
-    /// That of an item.
-    pub(crate) fn of_item(key: &Key) -> AskedKey {
-        AskedKey { hash: vec![key.hash.clone()], range: key.range.iter().cloned().collect() }
+impl AccessedKey {
+    /// Converts the primary key of an item.
+    pub(crate) fn of_item(key: &Key) -> AccessedKey {
+        AccessedKey { hash: vec![key.hash.clone()], range: key.range.iter().cloned().collect() }
     }
 
-    /// Those that a command is for in the table or index whose partition it goes to. None: it asks for no particular key.
-    pub fn of(command: &Command) -> Vec<AskedKey> {
+    /// Returns the keys that `command` accesses in its table or index. Empty if it targets no specific key, such as a
+    /// Scan.
+    pub fn of(command: &Command) -> Vec<AccessedKey> {
         command.keys()
     }
 
-    /// The key of an entry in an index of the table; `None`: the index is gone.
-    pub fn of_entry(table: &TableDescription, index: TableId, row_key: &[u8]) -> Option<AskedKey> {
+    /// Extracts the index key from the row key of a global index entry. Returns `None` if the index no longer exists or
+    /// the row key is malformed.
+    pub fn of_entry(table: &TableDescription, index: TableId, row_key: &[u8]) -> Option<AccessedKey> {
         let index = table.global_index_by_id(index)?;
         let (mut hash, _) = parse_row_key(table, index, row_key).ok()?;
         let range = hash.split_off(index.hash.len());
-        Some(AskedKey { hash, range })
+        Some(AccessedKey { hash, range })
     }
 }
 
-/// The rows of global indexes that a command wrote, or would have, had their index not throttled it. Known where the command was
-/// carried out.
+/// Returns the row keys of the global index entries that a command wrote, or on which the index throttled it. They are
+/// only available on the node that evaluated the command.
 pub fn entries(outcome: &Result<Reply, Refusal>) -> impl Iterator<Item = &Bytes> {
-    let (written, throttled): (&[Written], _) = match outcome {
+    let (written, throttled): (&[WriteReply], _) = match outcome {
         Ok(Reply::Written(written)) => (std::slice::from_ref(written), None),
         Ok(Reply::Transacted(transacted)) => (&transacted.written, None),
         Ok(Reply::Prepared(prepared)) => (&prepared.written, None),
@@ -62,64 +64,74 @@ pub fn entries(outcome: &Result<Reply, Refusal>) -> impl Iterator<Item = &Bytes>
     written.iter().flat_map(|written| &written.global_writes).map(|write| &write.row_key).chain(throttled)
 }
 
-/// What became of a request for a key.
+/// The outcome of a request for a key, as Contributor Insights counts it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Came {
+pub enum AccessOutcome {
+    /// The request reached the data, even if its condition failed.
     Accessed,
+    /// The request was refused because of throttling or overload.
     Throttled,
 }
 
-impl Came {
-    /// `None`: it did not get as far as the rows, for other reasons than capacity.
-    pub fn of(outcome: &Result<Reply, Refusal>) -> Option<Came> {
+impl AccessOutcome {
+    /// Classifies a command's outcome. Returns `None` if the command was refused for a reason other than capacity, a
+    /// failed condition or a cancelled transaction.
+    pub fn of(outcome: &Result<Reply, Refusal>) -> Option<AccessOutcome> {
         match outcome {
-            Err(Refusal::Overloaded | Refusal::Throttled(_)) => Some(Came::Throttled),
-            Ok(_) | Err(Refusal::ConditionFailed { .. } | Refusal::Cancelled(_)) => Some(Came::Accessed),
+            Err(Refusal::Overloaded | Refusal::Throttled(_)) => Some(AccessOutcome::Throttled),
+            Ok(_) | Err(Refusal::ConditionFailed { .. } | Refusal::Cancelled(_)) => Some(AccessOutcome::Accessed),
             Err(_) => None,
         }
     }
 }
 
-/// The lists that a table or index has: `PKC`, `SKC`, `PKT` and `SKT` in the names of DynamoDB's rules.
+/// A ranking of keys in a table or index. DynamoDB's rule names call these `PKC`, `SKC`, `PKT` and `SKT`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum List {
+    /// The most accessed partition keys (`PKC`).
     AccessedPartitionKeys,
+    /// The most accessed combinations of partition key and sort key (`SKC`).
     AccessedItems,
+    /// The most throttled partition keys (`PKT`).
     ThrottledPartitionKeys,
+    /// The most throttled combinations of partition key and sort key (`SKT`).
     ThrottledItems,
 }
 
-/// A key with its count in one list. Partition keys have no sort key.
+/// A key and its request count in one Contributor Insights list.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Contributor {
+    /// The list in which the key was counted.
     pub list: List,
-    pub key: AskedKey,
-    pub counted: Counted,
+    /// The counted key. Its sort key is empty in the lists of partition keys.
+    pub key: AccessedKey,
+    /// The estimated number of requests for the key.
+    pub counted: KeyCount,
 }
 
-/// Partition keys, and where there is a sort key, both together.
+/// Request counts by partition key and, for requests with a sort key, by full key.
 #[derive(Debug, Default)]
 struct Requests {
     partition_keys: Sketch<Vec<KeyPart>>,
-    items: Sketch<AskedKey>,
+    items: Sketch<AccessedKey>,
 }
 
 impl Requests {
-    fn count(&mut self, key: &AskedKey) {
+    fn count(&mut self, key: &AccessedKey) {
         self.partition_keys.count(&key.hash);
         if !key.range.is_empty() {
             self.items.count(key);
         }
     }
 
-    fn tell(&self, [hashes, items]: [List; 2], told: &mut Vec<Contributor>) {
-        let of_hash = |(hash, counted): (&Vec<KeyPart>, Counted)| {
-            let key = AskedKey { hash: hash.clone(), range: Vec::new() };
+    fn report(&self, [hashes, items]: [List; 2], contributors: &mut Vec<Contributor>) {
+        let of_hash = |(hash, counted): (&Vec<KeyPart>, KeyCount)| {
+            let key = AccessedKey { hash: hash.clone(), range: Vec::new() };
             Contributor { list: hashes, key, counted }
         };
-        told.extend(self.partition_keys.counted().map(of_hash));
-        let of_item = |(key, counted): (&AskedKey, Counted)| Contributor { list: items, key: key.clone(), counted };
-        told.extend(self.items.counted().map(of_item));
+        contributors.extend(self.partition_keys.counted().map(of_hash));
+        let of_item = |(key, counted): (&AccessedKey, KeyCount)| Contributor { list: items, key: key.clone(), counted };
+        contributors.extend(self.items.counted().map(of_item));
     }
 }
 
@@ -129,71 +141,76 @@ struct Counts {
     throttled: Requests,
 }
 
-/// What one node counts of a table or index while that is enabled.
+/// The request counts that one node keeps for a table or index while Contributor Insights is enabled for it.
 #[derive(Debug)]
 pub struct Insights {
     mode: InsightsMode,
-    /// On the node's elapsed clock.
-    began: Duration,
-    now: Counts,
-    before: Counts,
+    /// Start of the current window, on the node's monotonic clock.
+    window_start: Duration,
+    current: Counts,
+    previous: Counts,
 }
 
 impl Insights {
+    /// Creates empty counts. The first window starts at `elapsed`, a reading of the node's monotonic clock.
     pub fn new(mode: InsightsMode, elapsed: Duration) -> Insights {
-        Insights { mode, began: elapsed, now: Counts::default(), before: Counts::default() }
+        Insights { mode, window_start: elapsed, current: Counts::default(), previous: Counts::default() }
     }
 
+    /// Returns whether all accessed keys are counted, or only throttled ones.
     pub fn mode(&self) -> InsightsMode {
         self.mode
     }
 
     /// Counts a request for a key.
-    pub fn count(&mut self, key: &AskedKey, came: Came, elapsed: Duration) {
-        self.turn(elapsed);
-        match came {
-            Came::Throttled => self.now.throttled.count(key),
-            Came::Accessed if self.mode == InsightsMode::AccessedAndThrottledKeys => self.now.accessed.count(key),
-            Came::Accessed => {}
+    pub fn count(&mut self, key: &AccessedKey, access: AccessOutcome, elapsed: Duration) {
+        self.rotate_window(elapsed);
+        match access {
+            AccessOutcome::Throttled => self.current.throttled.count(key),
+            AccessOutcome::Accessed if self.mode == InsightsMode::AccessedAndThrottledKeys => {
+                self.current.accessed.count(key)
+            }
+            AccessOutcome::Accessed => {}
         }
     }
 
-    fn turn(&mut self, elapsed: Duration) {
-        let age = elapsed.saturating_sub(self.began);
+    fn rotate_window(&mut self, elapsed: Duration) {
+        let age = elapsed.saturating_sub(self.window_start);
         if age >= WINDOW {
-            let ended = std::mem::take(&mut self.now);
-            self.before = if age < 2 * WINDOW { ended } else { Counts::default() };
-            self.began = elapsed;
+            let ended = std::mem::take(&mut self.current);
+            self.previous = if age < 2 * WINDOW { ended } else { Counts::default() };
+            self.window_start = elapsed;
         }
     }
 
-    /// Everything that is counted; a key that both hours know is told twice.
-    pub fn tell(&mut self, elapsed: Duration) -> Vec<Contributor> {
-        self.turn(elapsed);
-        let mut told = Vec::new();
-        for counts in [&self.now, &self.before] {
-            counts.accessed.tell([List::AccessedPartitionKeys, List::AccessedItems], &mut told);
-            counts.throttled.tell([List::ThrottledPartitionKeys, List::ThrottledItems], &mut told);
+    /// Returns all counted keys. A key that was counted in both the current and the previous window appears twice.
+    pub fn report(&mut self, elapsed: Duration) -> Vec<Contributor> {
+        self.rotate_window(elapsed);
+        let mut contributors = Vec::new();
+        for counts in [&self.current, &self.previous] {
+            counts.accessed.report([List::AccessedPartitionKeys, List::AccessedItems], &mut contributors);
+            counts.throttled.report([List::ThrottledPartitionKeys, List::ThrottledItems], &mut contributors);
         }
-        told
+        contributors
     }
 }
 
-/// The most counted of each list, from what nodes told: lists in their order, the highest counts first.
-pub fn top(told: impl IntoIterator<Item = Contributor>, most: usize) -> Vec<Contributor> {
-    let mut sums = std::collections::BTreeMap::<(List, AskedKey), Counted>::new();
-    for Contributor { list, key, counted } in told {
+/// Sums the counts reported by the nodes and returns up to `limit` top keys per list, ordered by list and then by
+/// descending count.
+pub fn top(contributors: impl IntoIterator<Item = Contributor>, limit: usize) -> Vec<Contributor> {
+    let mut sums = std::collections::BTreeMap::<(List, AccessedKey), KeyCount>::new();
+    for Contributor { list, key, counted } in contributors {
         let sum = sums.entry((list, key)).or_default();
         sum.requests = sum.requests.saturating_add(counted.requests);
-        sum.too_many_by = sum.too_many_by.saturating_add(counted.too_many_by);
+        sum.max_error = sum.max_error.saturating_add(counted.max_error);
     }
     let mut all: Vec<Contributor> =
         sums.into_iter().map(|((list, key), counted)| Contributor { list, key, counted }).collect();
     all.sort_by_key(|contributor| (contributor.list, std::cmp::Reverse(contributor.counted.requests)));
-    let mut place = (None, 0);
+    let mut rank = (None, 0);
     all.retain(|contributor| {
-        place = if place.0 == Some(contributor.list) { (place.0, place.1 + 1) } else { (Some(contributor.list), 1) };
-        place.1 <= most
+        rank = if rank.0 == Some(contributor.list) { (rank.0, rank.1 + 1) } else { (Some(contributor.list), 1) };
+        rank.1 <= limit
     });
     all
 }

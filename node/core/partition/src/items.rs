@@ -1,4 +1,4 @@
-//! Items: how they are written, one by one, and read, alone and in pages.
+//! Item operations: single-item writes, single-item reads, and pages of a Query or Scan.
 
 mod change;
 mod collection;
@@ -20,6 +20,6 @@ pub use commands::{
     Count, Delete, Get, ItemsAs, Page, PageRange, Position, Put, Returns, UpdateItem, WriteOptions, key_of_item,
 };
 pub(crate) use commands::{collection_row_key, item_row_key, key_of_record, key_of_row, written_rows};
-pub(crate) use get::{got_item, projected};
+pub(crate) use get::{build_get_reply, projected};
 pub use local_indexes::check_index_keys;
-pub use replies::{GlobalWrite, Got, IndexCount, PageReply, Written};
+pub use replies::{GetReply, GlobalWrite, IndexCount, PageReply, WriteReply};

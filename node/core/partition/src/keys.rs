@@ -1,23 +1,24 @@
-//! Keys of the families `State` and `Changes`: `partition (8 bytes) | ...`, integers big endian.
+//! Key layout of the `State` and `Changes` column families: `partition (8 bytes) | ...`, with big-endian integers.
 //!
-//! State: `| tag | rest`, one row for each thing that changes by itself, so that an apply writes only what changed.
-//! The rows that the replica keeps for itself (applied position, snapshot mark, owner) come first and belong to no state.
+//! A `State` key continues with `tag | rest`. Each independently changing value has its own row, so applying an entry
+//! writes only the changed rows. The replica's own rows (applied position, snapshot marker, owner) sort first and are
+//! not part of the partition's state.
 
 use crate::effects::EntryNumber;
 use bytes::Bytes;
 use stator_changelog::SequenceNumber;
 use stator_item::{Bounds, PartitionId, key::prefix_end};
 
-/// Second part of a State key. Stored: a tag is never given a second meaning.
+/// The tag byte that follows the partition id in a `State` key. Tags are persisted, so never reuse one.
 pub(crate) mod tag {
     pub const APPLIED: u8 = 0;
     pub const INSTALLING: u8 = 1;
     pub const OWNER: u8 = 2;
-    /// From here on: what the partition remembers.
+    /// This and all higher tags belong to the partition's replicated state.
     pub const PROGRESS: u8 = 16;
     pub const DESCRIPTION: u8 = 17;
     pub const COUNTS: u8 = 18;
-    pub const REMEMBERED: u8 = 20;
+    pub const DEDUP: u8 = 20;
     pub const FEED: u8 = 32;
     pub const RECEIVED: u8 = 33;
     pub const LOG_MARK: u8 = 34;
@@ -32,27 +33,28 @@ pub(crate) mod tag {
     pub const LAST_GAP_END: u8 = 50;
 }
 
-/// Where the replica keeps its Raft position, in the same batch as the rows.
+/// Returns the key of the replica's applied Raft position, which is written in the same batch as the rows.
 pub fn applied_key(partition: PartitionId) -> Bytes {
     state_key(partition, tag::APPLIED, &[])
 }
 
-/// Where the replica keeps the mark of a snapshot that is being installed.
+/// Returns the key of the marker that exists while the replica installs a snapshot.
 pub fn installing_key(partition: PartitionId) -> Bytes {
     state_key(partition, tag::INSTALLING, &[])
 }
 
-/// Where the replica keeps its id, so that nobody takes its rows for those of its successor.
+/// Returns the key of the row that stores the id of the replica that owns the partition's rows. The id keeps a later
+/// replica on this node from mistaking those rows for its own.
 pub fn owner_key(partition: PartitionId) -> Bytes {
     state_key(partition, tag::OWNER, &[])
 }
 
-/// The rows of the family `State` of which the partition's state is made: all but the replica's own.
+/// Returns the key range of the partition's state in the `State` family. It excludes the replica's own rows.
 pub fn state_bounds(partition: PartitionId) -> Bounds {
     (state_key(partition, tag::PROGRESS, &[]).to_vec(), prefix_end(&partition.0.to_be_bytes()))
 }
 
-/// The partition's change records.
+/// Returns the key range of the partition's change records in the `Changes` family.
 pub fn changes_bounds(partition: PartitionId) -> Bounds {
     let prefix = partition.0.to_be_bytes().to_vec();
     let end = prefix_end(&prefix);
@@ -66,34 +68,35 @@ pub(crate) fn change_key(partition: PartitionId, sequence: SequenceNumber) -> By
     key.into()
 }
 
-/// The sequence number in the key of a change record.
+/// Extracts the sequence number from the key of a change record.
 pub(crate) fn change_sequence(key: &[u8]) -> Option<SequenceNumber> {
     let (_, sequence) = key.split_first_chunk::<8>()?;
     Some(SequenceNumber(u64::from_be_bytes(sequence.try_into().ok()?)))
 }
 
-/// One row for all ids of an entry: a row for each would cost a replica more than the rest of its state.
-pub(crate) fn remembered_key(partition: PartitionId, entry: EntryNumber) -> Bytes {
-    state_key(partition, tag::REMEMBERED, &entry.0.to_be_bytes())
+/// Returns the key of the row with all deduplication records of one log entry. One row per command would be more
+/// expensive for a replica than all its other state.
+pub(crate) fn dedup_key(partition: PartitionId, entry: EntryNumber) -> Bytes {
+    state_key(partition, tag::DEDUP, &entry.0.to_be_bytes())
 }
 
-/// Remembered ids of the entries up to this one.
-pub(crate) fn remembered_up_to(partition: PartitionId, entry: EntryNumber) -> Bounds {
-    let (start, _) = tag_bounds(partition, tag::REMEMBERED);
-    (start, prefix_end(&remembered_key(partition, entry)))
+/// Returns the key range of the deduplication records of all log entries up to and including `entry`.
+pub(crate) fn dedup_bounds_up_to(partition: PartitionId, entry: EntryNumber) -> Bounds {
+    let (start, _) = tag_bounds(partition, tag::DEDUP);
+    (start, prefix_end(&dedup_key(partition, entry)))
 }
 
 pub(crate) fn log_mark_key(partition: PartitionId, record: SequenceNumber) -> Bytes {
     state_key(partition, tag::LOG_MARK, &record.0.to_be_bytes())
 }
 
-/// The tag of a state row, and what follows it in the key; `None`: no release has written it.
+/// Splits the key of a state row into its tag and the remaining bytes. Returns `None` if the key is malformed.
 pub(crate) fn parse_state_key(partition: PartitionId, key: &[u8]) -> Option<(u8, &[u8])> {
     let (&tag, rest) = key.strip_prefix(&partition.0.to_be_bytes())?.split_first()?;
     Some((tag, rest))
 }
 
-/// All rows of one tag.
+/// Returns the key range of all state rows with `tag`.
 pub(crate) fn tag_bounds(partition: PartitionId, tag: u8) -> Bounds {
     let start = state_key(partition, tag, &[]).to_vec();
     let end = prefix_end(&start);

@@ -1,18 +1,17 @@
-//! A partition as arithmetic: commands in, effects and replies out. No Raft, no disk, no nodes, no time.
+//! The pure state machine of a partition: it turns commands into effects and replies, without Raft, disk, network or
+//! clock.
 //!
-//! The leader [evaluates](evaluate::evaluate()) each [`Command`] in order, against applied rows under the [`overlay`], and [packs](pack)
-//! the effects into entries; every replica [applies](apply::apply()) each committed entry and gets the row writes back; reads are answered
-//! from committed rows.
+//! The leader [evaluates](evaluate::evaluate()) each [`Command`] in order against the applied rows and the [`overlay`],
+//! and [packs](pack) the effects into log entries. Every replica [applies](apply::apply()) each committed entry, which
+//! yields the row writes. Reads are served from committed rows.
 //!
-//! Each feature has a folder: its commands (what they read, cost and do, and how they are answered), its part of the state, and how that
-//! splits. Two lists name them all: [`command`] and [`parts`]. Everything else is the same for all of them.
+//! Each feature has a folder with its commands (reads, cost, effects and reply), its share of the state, and the logic
+//! to split that state. The modules [`command`] and [`parts`] list all features. The remaining code is common to them.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-// The spine.
+// Core modules that all features share.
 pub mod apply;
-#[cfg(test)]
-mod asking;
 mod change_log;
 pub mod check;
 pub mod codec;
@@ -29,6 +28,8 @@ pub mod reply;
 pub mod rows;
 pub mod state;
 #[cfg(test)]
+mod test_helpers;
+#[cfg(test)]
 mod testing;
 
 // Features.
@@ -43,18 +44,18 @@ pub mod transactions;
 pub mod triggers;
 pub mod vectors;
 
-// What commands consume, and whether that is there.
+// Capacity accounting, admission and throttling.
 pub mod admission;
 pub mod capacity;
 pub mod insights;
 pub mod throttle;
 
-pub use apply::{Applied, Outcome, apply};
+pub use apply::{ApplyResult, Outcome, apply};
 pub use change_log::{TRIM_GAPS_FORMAT, TrimGaps};
 pub use command::{Ask, Command, CommandId};
-pub use description::{Close, RaiseMark, ShowLatestBirth};
+pub use description::{AdvanceLowWaterMark, Close, ShowLatestStartTs};
 pub use effects::{Effects, Entry, EntryNumber, RowWrite};
-pub use evaluate::{Attempt, Base, Call, Evaluated, Now, evaluate};
+pub use evaluate::{Attempt, Base, Call, EvalResult, Now, evaluate};
 pub use overlay::Overlay;
 pub use pack::Pack;
 pub use reply::{Refusal, RefusalKind, Reply};

@@ -1,9 +1,10 @@
-//! The overlay: effects evaluated but not yet applied, one per partition, on its leader.
+//! The overlay holds the effects that a partition's leader has evaluated but not yet applied.
 //!
-//! Guarantees: a read through it sees every effect this leader has evaluated, and nothing else; each answer names the entry
-//! that carries what was seen, as a reply must wait for it. Never persisted. Begun anew with each term and after a refused
-//! or lost proposal. Bound: [`OVERLAY_BYTES_MAX`], which the replica asks for before it evaluates
-//! ([`is_full`](Overlay::is_full)). Grown by evaluated effects, shrunk by applied entries, touched by nobody else.
+//! Guarantees: a read through the overlay sees exactly the effects that this leader has evaluated. Each lookup also
+//! returns the log entry that contains the value, because the reply must wait for that entry. The overlay is never
+//! persisted, and is reset in each new term and after a refused or lost proposal. Only evaluation adds to it, and only
+//! applying removes from it. The replica checks [`is_full`](Overlay::is_full) before evaluating, which bounds the size
+//! by [`OVERLAY_BYTES_MAX`].
 
 #[cfg(test)]
 mod tests;
@@ -22,47 +23,50 @@ use std::{
     sync::Arc,
 };
 
-/// Above this size of effects in flight nothing more is evaluated, until some are applied.
+/// Size of in-flight effects, in bytes, at which evaluation pauses until some are applied.
 pub const OVERLAY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Something in flight, and the entry that carries it.
+/// A value that is not applied yet, and the log entry that contains it.
 #[derive(Clone, Debug)]
 struct InFlight<T> {
     value: T,
     entry: EntryNumber,
 }
 
-/// What one entry brought into the overlay.
+/// The keys and bytes that one log entry added to the overlay, for removal once the entry is applied.
 #[derive(Debug)]
-struct Carried {
+struct EntryContents {
     entry: EntryNumber,
     rows: Vec<Bytes>,
     ids: Vec<(Timestamp, CommandId)>,
     bytes: usize,
 }
 
-/// Effects in flight.
+/// The effects that the leader has evaluated but not yet applied.
 #[derive(Debug)]
 pub struct Overlay {
     term: u64,
     applied_entry: EntryNumber,
     last_entry: EntryNumber,
-    /// The highest number given out in this term, also by overlays that were dropped.
+    /// The highest entry number assigned in this term, including by overlays that were discarded.
     last_number: EntryNumber,
     last_timestamp: Timestamp,
     rows: BTreeMap<Bytes, InFlight<Option<Bytes>>>,
-    remembered: BTreeMap<(Timestamp, CommandId), InFlight<Bytes>>,
+    dedup: BTreeMap<(Timestamp, CommandId), InFlight<Bytes>>,
     description: Option<InFlight<Arc<TableDescription>>>,
     closed: Option<EntryNumber>,
-    mark_ms: Option<InFlight<u64>>,
+    low_water_mark_ms: Option<InFlight<u64>>,
     pub(crate) parts: PartsInFlight,
-    carried: VecDeque<Carried>,
+    entries: VecDeque<EntryContents>,
     bytes: usize,
 }
 
 impl Overlay {
-    /// Nothing in flight, on top of what is applied. The leader has applied an entry of its own term by then. `last_number` is
-    /// that of the overlay before this one, if it was of the same term; else any that is not above the state's last entry.
+    /// Creates an empty overlay on top of the applied `state`. The leader must already have applied an entry of its own
+    /// term.
+    ///
+    /// Pass the previous overlay's `last_number` if it belonged to the same term, and otherwise any number up to the
+    /// state's last entry.
     pub fn new(term: u64, state: &PartitionState, last_number: EntryNumber) -> Overlay {
         Overlay {
             term,
@@ -71,118 +75,126 @@ impl Overlay {
             last_number: state.last_entry().max(last_number),
             last_timestamp: state.last_timestamp(),
             rows: BTreeMap::new(),
-            remembered: BTreeMap::new(),
+            dedup: BTreeMap::new(),
             description: None,
             closed: None,
-            mark_ms: None,
+            low_water_mark_ms: None,
             parts: PartsInFlight::default(),
-            carried: VecDeque::new(),
+            entries: VecDeque::new(),
             bytes: 0,
         }
     }
 
-    /// The term whose effects these are.
+    /// Returns the Raft term in which the effects were evaluated.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// The last entry let go of or, if there is none, the one on which it was begun.
+    /// Returns the last entry released from the overlay, or else the entry on which the overlay was created.
     pub fn applied_entry(&self) -> EntryNumber {
         self.applied_entry
     }
 
-    /// The last entry with effects in here or, if there is none, the one on which it was begun.
+    /// Returns the last entry added to the overlay, or else the entry on which the overlay was created.
     pub fn last_entry(&self) -> EntryNumber {
         self.last_entry
     }
 
-    /// The highest number given out in this term.
+    /// Returns the highest entry number assigned in this term.
     pub fn last_number(&self) -> EntryNumber {
         self.last_number
     }
 
+    /// Returns the approximate size of the in-flight effects, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// Returns whether evaluation must pause because the overlay has reached [`OVERLAY_BYTES_MAX`].
     pub fn is_full(&self) -> bool {
         self.bytes >= OVERLAY_BYTES_MAX
     }
 
+    /// Returns whether no effects are in flight.
     pub fn is_empty(&self) -> bool {
-        self.carried.is_empty()
+        self.entries.is_empty()
     }
 
-    /// Takes in the effects of one command, evaluated at `timestamp`, which entry `entry` will carry.
+    /// Adds the effects of one command, which was evaluated at `timestamp` and will be part of log entry `entry`.
     ///
     /// # Panics
-    /// If entries or timestamps do not rise: the caller packs for another overlay.
+    /// Panics if the timestamp does not increase or the entry number is reused, which means that the caller is packing
+    /// for a different overlay.
     pub fn add(&mut self, entry: EntryNumber, effects: &Effects, timestamp: Timestamp) {
-        assert!(timestamp > self.last_timestamp, "a partition's timestamps only rise");
+        assert!(timestamp > self.last_timestamp, "partition timestamps must increase");
         assert!(
             entry > self.last_number || entry == self.last_entry && !self.is_empty(),
-            "effects of entry {} follow those of entry {}: the number was used before",
+            "effects for entry {} were added after entry {}: entry numbers must not be reused",
             entry.0,
             self.last_number.0,
         );
         (self.last_entry, self.last_number, self.last_timestamp) = (entry, entry, timestamp);
-        if self.carried.back().is_none_or(|last| last.entry != entry) {
-            self.carried.push_back(Carried { entry, rows: Vec::new(), ids: Vec::new(), bytes: 0 });
+        if self.entries.back().is_none_or(|last| last.entry != entry) {
+            self.entries.push_back(EntryContents { entry, rows: Vec::new(), ids: Vec::new(), bytes: 0 });
         }
-        let carried = self.carried.back_mut().expect("an entry's list was just made");
+        let contents = self.entries.back_mut().expect("the current entry was pushed above");
         for write in effects.items.iter().flat_map(|item| &item.rows).chain(&effects.rows) {
             self.rows.insert(write.key.clone(), InFlight { value: write.value.clone(), entry });
-            carried.rows.push(write.key.clone());
+            contents.rows.push(write.key.clone());
         }
         for change in &effects.parts {
             self.parts.add(entry, change);
         }
-        if let Some(remembered) = &effects.remembered {
-            let key = (remembered.birth, remembered.id);
-            self.remembered.insert(key, InFlight { value: remembered.outcome.clone(), entry });
-            carried.ids.push(key);
+        if let Some(dedup) = &effects.dedup_record {
+            let key = (dedup.start_ts, dedup.id);
+            self.dedup.insert(key, InFlight { value: dedup.outcome.clone(), entry });
+            contents.ids.push(key);
         }
         match &effects.state {
             Some(StateChange::Describe(table)) => {
                 self.description = Some(InFlight { value: Arc::new((**table).clone()), entry });
             }
             Some(StateChange::Close) => self.closed = Some(entry),
-            Some(StateChange::RaiseMark { birth_ms }) => self.mark_ms = Some(InFlight { value: *birth_ms, entry }),
+            Some(StateChange::AdvanceLowWaterMark { start_ms }) => {
+                self.low_water_mark_ms = Some(InFlight { value: *start_ms, entry })
+            }
             Some(StateChange::TrimGaps) | None => {}
         }
         let bytes = effects.bytes();
-        carried.bytes += bytes;
+        contents.bytes += bytes;
         self.bytes += bytes;
     }
 
-    /// Lets go of what the entries up to `entry` carried. They are applied, and no row read before that is still to be used.
+    /// Removes the changes of all log entries up to and including `entry`. These entries must be applied, and no caller
+    /// may still use a row that it read before they were applied.
     pub fn release(&mut self, entry: EntryNumber) {
-        debug_assert!(entry <= self.last_entry, "an entry was applied that this overlay has not seen");
+        debug_assert!(entry <= self.last_entry, "an entry was applied that was never added to this overlay");
         self.applied_entry = self.applied_entry.max(entry);
-        while let Some(carried) = self.carried.pop_front_if(|carried| carried.entry <= entry) {
-            for key in carried.rows {
+        while let Some(contents) = self.entries.pop_front_if(|contents| contents.entry <= entry) {
+            for key in contents.rows {
                 if self.rows.get(&key).is_some_and(|row| row.entry <= entry) {
                     self.rows.remove(&key);
                 }
             }
-            for key in carried.ids {
-                self.remembered.remove(&key);
+            for key in contents.ids {
+                self.dedup.remove(&key);
             }
-            self.bytes -= carried.bytes;
+            self.bytes -= contents.bytes;
         }
         self.description.take_if(|description| description.entry <= entry);
         self.closed.take_if(|closed| *closed <= entry);
-        self.mark_ms.take_if(|mark| mark.entry <= entry);
+        self.low_water_mark_ms.take_if(|mark| mark.entry <= entry);
         self.parts.release(entry);
     }
 
-    /// The newest value of a row in flight (`None` inside: deleted); `None`: no effect in flight touches it.
+    /// Returns the latest in-flight value of a row (an inner `None` is a delete) and its log entry. Returns `None` if
+    /// no in-flight effect touches the row.
     pub(crate) fn row(&self, key: &[u8]) -> Option<(Option<Bytes>, EntryNumber)> {
         self.rows.get(key).map(|row| (row.value.clone(), row.entry))
     }
 
-    pub(crate) fn outcome(&self, birth: Timestamp, id: CommandId) -> Option<(&Bytes, EntryNumber)> {
-        self.remembered.get(&(birth, id)).map(|outcome| (&outcome.value, outcome.entry))
+    pub(crate) fn outcome(&self, start_ts: Timestamp, id: CommandId) -> Option<(&Bytes, EntryNumber)> {
+        self.dedup.get(&(start_ts, id)).map(|outcome| (&outcome.value, outcome.entry))
     }
 
     pub(crate) fn description(&self) -> Option<(&Arc<TableDescription>, EntryNumber)> {
@@ -193,8 +205,8 @@ impl Overlay {
         self.closed
     }
 
-    pub(crate) fn mark_ms(&self) -> Option<(u64, EntryNumber)> {
-        self.mark_ms.as_ref().map(|mark| (mark.value, mark.entry))
+    pub(crate) fn low_water_mark_ms(&self) -> Option<(u64, EntryNumber)> {
+        self.low_water_mark_ms.as_ref().map(|mark| (mark.value, mark.entry))
     }
 
     pub(crate) fn last_timestamp(&self) -> Timestamp {

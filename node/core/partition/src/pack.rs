@@ -1,7 +1,7 @@
-//! Packing: the effects of all commands that wait become one entry.
+//! Batches the effects of all waiting commands into one log entry.
 //!
-//! Guarantees: an entry names the one before it and holds at least one command's effects; it never exceeds
-//! [`ENTRY_BYTES_MAX`], if its packer is asked [`is_full`](Pack::is_full) before each command.
+//! Guarantees: an entry names its predecessor and holds the effects of at least one command. It never exceeds
+//! [`ENTRY_BYTES_MAX`], provided that the caller checks [`is_full`](Pack::is_full) before each command.
 
 use crate::{
     effects::{Effects, Entry, EntryNumber},
@@ -12,26 +12,26 @@ use stator_item::{
     size::{ITEM_BYTES_MAX, encoded_bytes_max},
 };
 
-/// No command joins an entry that has reached this size.
+/// Size in bytes at which a log entry accepts no more commands.
 pub const ENTRY_BYTES_FULL: usize = 1024 * 1024;
-/// Above the greatest entry: one that was almost full when the largest effects joined it.
-/// Only the proposer checks it, so nodes may differ. With one append's other entries it must fit a message between
-/// nodes (24 MiB).
+/// Upper bound on the size of a log entry in bytes: an almost full entry plus the largest effects of one command. Only
+/// the proposer checks it, so nodes may use different values. Together with the other entries of one append, it must
+/// fit in a message between nodes (24 MiB).
 pub const ENTRY_BYTES_MAX: usize = 20 * 1024 * 1024;
 
-/// The most bytes of encoded items in the effects of one command. The rest of an entry is for the commands before it,
+/// Maximum bytes of encoded items in the effects of one command. The rest of an entry is reserved for earlier commands,
 /// and for the keys and replies of up to 100 items.
 pub(crate) const COMMAND_BYTES_MAX: usize = ENTRY_BYTES_MAX - ENTRY_BYTES_FULL - 2 * 1024 * 1024;
-/// The most bytes of encoded items that a write of one item has in its effects: the item, its copies in five local
-/// indexes, and both images of the change record.
+/// Maximum bytes of encoded items in the effects of a single-item write: the item, its copies in five local indexes,
+/// and both images in the change record.
 pub(crate) const WRITE_BYTES_MAX: usize = (1 + 5 + 2) * encoded_bytes_max(ITEM_BYTES_MAX);
 
 const _: () = assert!(
     WRITE_BYTES_MAX + encoded_bytes_max(ITEM_BYTES_MAX) <= COMMAND_BYTES_MAX,
-    "a write and the item in its remembered reply must fit an entry"
+    "a write and the item in its stored reply must fit in one log entry"
 );
 
-/// The entry being packed.
+/// Builder for the next log entry, which collects the effects of commands.
 #[derive(Debug, Default)]
 pub struct Pack {
     number: EntryNumber,
@@ -42,7 +42,7 @@ pub struct Pack {
 }
 
 impl Pack {
-    /// The number of the entry to which the next effects are added.
+    /// Returns the number of the log entry to which the next effects will be added.
     pub fn number(&self, overlay: &Overlay) -> EntryNumber {
         if self.effects.is_empty() { EntryNumber(overlay.last_number().0 + 1) } else { self.number }
     }
@@ -54,21 +54,24 @@ impl Pack {
             self.after = overlay.last_entry();
         }
         overlay.add(self.number, &effects, timestamp);
-        effects.shorten();
+        effects.strip_prepared_items();
         self.bytes += effects.bytes();
         self.timestamp = timestamp;
         self.effects.push(effects);
     }
 
+    /// Returns whether no effects have been added since the last entry was taken.
     pub fn is_empty(&self) -> bool {
         self.effects.is_empty()
     }
 
+    /// Returns whether the entry has reached [`ENTRY_BYTES_FULL`] and accepts no more commands.
     pub fn is_full(&self) -> bool {
         self.bytes >= ENTRY_BYTES_FULL
     }
 
-    /// The entry with everything that was added, to be proposed in `overlay`'s term. The next one begins.
+    /// Returns the finished entry, to be proposed in the overlay's term, and resets the builder. Returns `None` if it
+    /// is empty.
     pub fn take(&mut self, overlay: &Overlay) -> Option<Entry> {
         let Pack { number, after, effects, timestamp, .. } = std::mem::take(self);
         if effects.is_empty() {

@@ -1,5 +1,5 @@
-//! What features remember in a partition, beside its rows: the one list of them. Everything else in the spine (evaluation, entries, apply,
-//! loading, trimming of the change log) speaks to all of them alike.
+//! The list of the state that each feature keeps in a partition, apart from item rows. Evaluation, log entries, apply,
+//! loading and change log trimming treat all features uniformly through this module.
 
 #[cfg(test)]
 mod tests;
@@ -8,9 +8,9 @@ use crate::{
     archive::Archive,
     change_log::ChangeLog,
     effects::EntryNumber,
-    evaluate::Reading,
+    evaluate::EvalReader,
     expiry::Expiries,
-    global_indexes::{Feeds, Received},
+    global_indexes::{Feeds, SourcePositions},
     keys,
     regions::Regions,
     reply::Refusal,
@@ -27,180 +27,197 @@ use stator_changelog::SequenceNumber;
 use stator_format::Record;
 use stator_item::{Bounds, IndexNumber, PartitionId, Token};
 
-/// What one feature remembers. Changes only as entries are applied, and is the same on every replica.
+/// The state of one feature in a partition. It changes only when log entries are applied, and is identical on every
+/// replica.
 ///
-/// Guarantees: the rows that it writes, loaded again, are the same.
+/// Guarantee: loading the rows that a feature has written restores the same state.
 pub trait Part: Default + Clone + PartialEq {
-    /// Of its rows in the family `State`.
+    /// The key tags of the feature's rows in the `State` family.
     const TAGS: &'static [u8];
-    /// Whether it reads every record after those that it has [passed](Part::passed).
+    /// Whether the feature reads every change record after the last one that it has [consumed](Part::consumed_up_to).
     const HAS_CURSOR: bool = true;
-    /// How entries change it.
+    /// A change to the feature's state, as stored in a log entry.
     type Change: Record;
-    /// What evaluation must know of changes that are not applied yet.
+    /// Tracks the unapplied changes that evaluation needs to see.
     type InFlight: InFlight<Self::Change>;
-    /// What answering reads needs of it. Cheap to take.
+    /// The view of the feature's state that reads need. It must be cheap to create.
     type Read: Clone;
 
-    /// Takes a stored row: its tag, the rest of its key, and its value.
+    /// Loads one stored state row, given its tag, the rest of its key and its value.
     fn load_row(&mut self, tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError>;
 
-    /// All stored rows are taken.
+    /// Called once after all stored rows have been loaded.
     fn loaded(&mut self) {}
 
+    /// Returns the view of this state that is used to serve reads.
     fn for_reads(&self) -> Self::Read;
 
-    fn apply(&mut self, change: Self::Change, at: &mut Applying<'_>);
+    /// Applies a committed change and writes the affected state rows.
+    fn apply(&mut self, change: Self::Change, at: &mut ApplyContext<'_>);
 
-    /// Does what a description says that is being applied. `is_first`: nothing can have been written before.
-    fn follow(&mut self, _table: &TableDescription, _is_first: bool, _at: &mut Applying<'_>) {}
+    /// Adapts the state to a table description that is being applied. `is_first` is true for the partition's first
+    /// description, when no items can exist yet.
+    fn apply_description(&mut self, _table: &TableDescription, _is_first: bool, _at: &mut ApplyContext<'_>) {}
 
-    /// The table is gone, and its rows with it.
-    fn close(&mut self, at: &mut Applying<'_>);
+    /// Clears the feature's state because the table and its rows are being deleted.
+    fn close(&mut self, at: &mut ApplyContext<'_>);
 
-    /// Commands that were born before this millisecond are not taken any more.
-    fn raise_mark(&mut self, _birth_ms: u64, _at: &mut Applying<'_>) {}
+    /// Called when the low-water mark advances. Commands with a start timestamp before the given millisecond are
+    /// rejected from then on.
+    fn advance_low_water_mark(&mut self, _start_ms: u64, _at: &mut ApplyContext<'_>) {}
 
-    /// All of an entry is applied.
-    fn end_entry(&mut self, _entry: EntryNumber, _at: &mut Applying<'_>) {}
+    /// Called after all effects of a log entry have been applied.
+    fn end_entry(&mut self, _entry: EntryNumber, _at: &mut ApplyContext<'_>) {}
 
-    /// The last change record that it needs no more; `None`: it needs none.
-    fn passed(&self) -> Option<SequenceNumber> {
+    /// Returns the last change record that the feature no longer needs, or `None` if it does not use the change log.
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         None
     }
 
-    /// Whether somebody has still to work on changes up to `last_change`: until then the group does not fall asleep.
-    fn is_waiting(&self, _last_change: SequenceNumber) -> bool {
+    /// Returns whether a consumer still has to process changes up to `last_change`. The Raft group does not quiesce
+    /// while this is true.
+    fn has_pending_work(&self, _last_change: SequenceNumber) -> bool {
         false
     }
 
-    /// Refuses writes of items while the change log holds too much for it.
-    fn check_room(&self, _log: &ChangeLog<'_>) -> Result<(), Refusal> {
+    /// Refuses item writes while the change log retains too many bytes for this feature.
+    fn check_change_log_quota(&self, _log: &ChangeLog<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// The birth (milliseconds) that it would have the mark raised to now, because it remembers too much or too old things.
-    fn mark_due(&self, _now_ms: u64) -> Option<u64> {
+    /// Returns the time in milliseconds to which the low-water mark should advance, if the feature holds too many or
+    /// too old records.
+    fn low_water_mark_due(&self, _now_ms: u64) -> Option<u64> {
         None
     }
 
-    /// The index numbers under which it has rows in the family `Items`.
+    /// Returns the index number under which the feature stores rows in the `Items` family, if any.
     fn item_indexes(&self) -> Option<IndexNumber> {
         None
     }
 
-    /// The item of a row that an entry has without it, as every replica has it here.
+    /// Returns the item that a prepared transaction will write to `row_key`. Log entries omit that item because every
+    /// replica already has it.
     fn prepared_item(&self, _row_key: &[u8]) -> Option<&Bytes> {
         None
     }
 
-    /// Refuses the end of a partition that others still ask for something.
-    fn check_close(_reading: &mut Reading<'_>) -> Result<(), Refusal> {
+    /// Refuses to close the partition while other partitions or consumers still depend on this feature's state.
+    fn check_close(_reader: &mut EvalReader<'_>) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// What each of the two partitions remembers into which this one is split. Their change logs begin empty, behind this one's, which stays
-    /// until everybody has passed it.
+    /// Returns the feature's state for the left and right child of a partition split. The children's change logs start
+    /// empty and continue the parent's, which is retained until all consumers have read it.
     fn split(&self, at: &Split) -> (Self, Self);
 }
 
-/// Changes of one feature that were evaluated and are not applied.
+/// Tracks the changes of one feature that have been evaluated but not yet applied.
 pub trait InFlight<Change>: Default {
+    /// Records a change that is part of the given log entry.
     fn add(&mut self, _entry: EntryNumber, _change: &Change) {}
 
-    /// Lets go of what the entries up to `applied` carried.
+    /// Removes the changes of all log entries up to and including `applied`.
     fn release(&mut self, _applied: EntryNumber) {}
 }
 
-/// Nothing of it concerns evaluation before it is applied.
+/// The implementation for features whose unapplied changes do not affect evaluation.
 impl<Change> InFlight<Change> for () {}
 
-/// Where a partition is split.
+/// The parameters of a partition split.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Split {
-    /// The first token of the right one.
+    /// The first token of the right child partition.
     pub token: Token,
-    /// Of the partition that is split.
+    /// The progress of the parent partition at the time of the split.
     pub progress: Progress,
+    /// The ids of the left and right child partitions.
     pub partitions: (PartitionId, PartitionId),
-    /// When, in milliseconds since 1970: later than any shard of the partition was opened.
+    /// Time of the split, in milliseconds since 1970. It is later than the opening time of every shard of the
+    /// partition.
     pub now_ms: u64,
 }
 
-/// A partition while a change is applied to it.
-pub struct Applying<'a> {
+/// The context in which a feature applies a change: the partition's progress and the batch of row writes.
+pub struct ApplyContext<'a> {
+    /// The partition to which the change is applied.
     pub partition: PartitionId,
+    /// The partition's token range and its positions in the Raft log and the change log.
     pub progress: &'a Progress,
     /// When the entry was evaluated, in milliseconds since 1970.
     pub now_ms: u64,
+    /// The batch that collects the resulting row writes.
     pub writes: &'a mut RowWrites,
 }
 
-impl Applying<'_> {
-    /// Writes a row of the state.
+impl ApplyContext<'_> {
+    /// Encodes `value` and writes it to the state row with the key `tag | rest`.
     pub fn put(&mut self, tag: u8, rest: &[u8], value: &impl Record) {
         self.put_encoded(tag, rest, stator_format::encode(value, 64));
     }
 
+    /// Writes an already encoded value to the state row with the key `tag | rest`.
     pub fn put_encoded(&mut self, tag: u8, rest: &[u8], value: Vec<u8>) {
         self.writes.put(FamilyKind::State, keys::state_key(self.partition, tag, rest), value);
     }
 
+    /// Deletes the state row with the key `tag | rest`.
     pub fn delete(&mut self, tag: u8, rest: &[u8]) {
         self.writes.delete(FamilyKind::State, keys::state_key(self.partition, tag, rest));
     }
 
-    /// Deletes the rows with the tag whose keys go on with less than `end`; `None`: all of them.
+    /// Deletes the state rows with `tag` whose key suffix is less than `end`, or all rows with `tag` if `end` is
+    /// `None`.
     pub fn delete_below(&mut self, tag: u8, end: Option<&[u8]>) {
         let (start, all) = keys::tag_bounds(self.partition, tag);
         let end = end.map(|end| keys::state_key(self.partition, tag, end).to_vec()).or(all);
         self.writes.delete_range(FamilyKind::State, (start, end));
     }
 
-    /// Deletes rows of the family `Items`.
+    /// Deletes a range of rows in the `Items` family.
     pub fn delete_items(&mut self, bounds: Bounds) {
         self.writes.delete_range(FamilyKind::Items, bounds);
     }
 }
 
-/// A stored value of the state.
+/// Decodes the value of a state row.
 pub(crate) fn stored<T: Record>(value: &[u8]) -> Result<T, ReadError> {
     stator_format::decode(value).map_err(|error| ReadError::damaged("state row", error))
 }
 
-/// The number that the rest of a state row's key is.
+/// Parses the key suffix of a state row as a big-endian `u64`.
 pub(crate) fn number(rest: &[u8]) -> Result<u64, ReadError> {
-    rest.try_into().map(u64::from_be_bytes).map_err(|_| ReadError::damaged("state row", "its key has another form"))
+    rest.try_into().map(u64::from_be_bytes).map_err(|_| ReadError::damaged("state row", "unexpected key format"))
 }
 
 macro_rules! parts {
     ($($(#[doc = $doc:literal])+ $name:ident: $part:ident,)+) => {
-        /// What all features remember.
+        /// The state of all features in a partition.
         #[derive(Clone, PartialEq, Debug, Default)]
         pub struct Parts {
             $($(#[doc = $doc])+ pub $name: $part,)+
         }
 
-        /// What of it reads are answered with.
+        /// The views of all features' state that are used to serve reads.
         #[derive(Clone, Debug)]
         pub struct ReadParts {
             $(pub $name: <$part as Part>::Read,)+
         }
 
-        /// What of it is in flight.
+        /// The unapplied changes of all features.
         #[derive(Debug, Default)]
         pub struct PartsInFlight {
             $(pub $name: <$part as Part>::InFlight,)+
         }
 
-        /// A change of what one of them remembers.
+        /// A change to the state of one feature.
         #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
         pub enum PartChange {
             $($part(#[serde(with = "stator_format::versioned")] <$part as Part>::Change),)+
         }
 
         impl Parts {
-            /// `false`: the tag is nobody's.
+            /// Passes a stored state row to the feature that owns `tag`. Returns `false` if no feature owns it.
             pub fn load_row(&mut self, tag: u8, rest: &[u8], value: &[u8]) -> Result<bool, ReadError> {
                 $(if <$part as Part>::TAGS.contains(&tag) {
                     return self.$name.load_row(tag, rest, value).map(|()| true);
@@ -208,73 +225,89 @@ macro_rules! parts {
                 Ok(false)
             }
 
+            /// Notifies all features that their stored rows have been loaded.
             pub fn loaded(&mut self) {
                 $(self.$name.loaded();)+
             }
 
+            /// Returns the views of all features that are used to serve reads.
             pub fn for_reads(&self) -> ReadParts {
                 ReadParts { $($name: self.$name.for_reads(),)+ }
             }
 
-            pub fn apply(&mut self, change: PartChange, at: &mut Applying<'_>) {
+            /// Applies a committed change to the feature that it belongs to.
+            pub fn apply(&mut self, change: PartChange, at: &mut ApplyContext<'_>) {
                 match change {
                     $(PartChange::$part(change) => self.$name.apply(change, at),)+
                 }
             }
 
-            pub fn follow(&mut self, table: &TableDescription, is_first: bool, at: &mut Applying<'_>) {
-                $(self.$name.follow(table, is_first, at);)+
+            /// Passes a table description that is being applied to all features.
+            pub fn apply_description(&mut self, table: &TableDescription, is_first: bool, at: &mut ApplyContext<'_>) {
+                $(self.$name.apply_description(table, is_first, at);)+
             }
 
-            pub fn close(&mut self, at: &mut Applying<'_>) {
+            /// Clears the state of all features because the table is being deleted.
+            pub fn close(&mut self, at: &mut ApplyContext<'_>) {
                 $(self.$name.close(at);)+
             }
 
-            pub fn raise_mark(&mut self, birth_ms: u64, at: &mut Applying<'_>) {
-                $(self.$name.raise_mark(birth_ms, at);)+
+            /// Notifies all features that the low-water mark has advanced.
+            pub fn advance_low_water_mark(&mut self, start_ms: u64, at: &mut ApplyContext<'_>) {
+                $(self.$name.advance_low_water_mark(start_ms, at);)+
             }
 
-            pub fn end_entry(&mut self, entry: EntryNumber, at: &mut Applying<'_>) {
+            /// Notifies all features that a log entry has been fully applied.
+            pub fn end_entry(&mut self, entry: EntryNumber, at: &mut ApplyContext<'_>) {
                 $(self.$name.end_entry(entry, at);)+
             }
 
-            /// The last change record that all of them have passed; `None`: none of them needs any.
-            pub fn passed(&self) -> Option<SequenceNumber> {
-                [$(self.$name.passed()),+].into_iter().flatten().min()
+            /// Returns the last change record that all features have consumed, or `None` if no feature uses the change
+            /// log.
+            pub fn consumed_up_to(&self) -> Option<SequenceNumber> {
+                [$(self.$name.consumed_up_to()),+].into_iter().flatten().min()
             }
 
-            /// The same for those that read the log to its end, which streams do not.
-            pub fn passed_by_cursors(&self) -> Option<SequenceNumber> {
-                [$(self.$name.passed().filter(|_| <$part as Part>::HAS_CURSOR)),+].into_iter().flatten().min()
+            /// Returns the last change record consumed by all features that read the log to its end. Streams are not
+            /// among them.
+            pub fn consumed_by_cursors(&self) -> Option<SequenceNumber> {
+                [$(self.$name.consumed_up_to().filter(|_| <$part as Part>::HAS_CURSOR)),+].into_iter().flatten().min()
             }
 
-            pub fn is_waiting(&self, last_change: SequenceNumber) -> bool {
-                $(self.$name.is_waiting(last_change))||+
+            /// Returns whether any feature's consumer still has to process changes up to `last_change`.
+            pub fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
+                $(self.$name.has_pending_work(last_change))||+
             }
 
-            pub fn check_room(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
-                $(self.$name.check_room(log)?;)+
+            /// Refuses item writes while the change log retains too many bytes for any feature.
+            pub fn check_change_log_quota(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
+                $(self.$name.check_change_log_quota(log)?;)+
                 Ok(())
             }
 
+            /// Returns the item that a prepared transaction will write to `row_key`, if any.
             pub fn prepared_item(&self, row_key: &[u8]) -> Option<&Bytes> {
                 [$(self.$name.prepared_item(row_key)),+].into_iter().flatten().next()
             }
 
-            pub fn check_close(reading: &mut Reading<'_>) -> Result<(), Refusal> {
-                $(<$part as Part>::check_close(reading)?;)+
+            /// Refuses to close the partition if any feature still has unfinished work.
+            pub fn check_close(reader: &mut EvalReader<'_>) -> Result<(), Refusal> {
+                $(<$part as Part>::check_close(reader)?;)+
                 Ok(())
             }
 
-            pub fn mark_due(&self, now_ms: u64) -> Option<u64> {
-                [$(self.$name.mark_due(now_ms)),+].into_iter().flatten().max()
+            /// Returns the latest time in milliseconds to which any feature wants the low-water mark advanced.
+            pub fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
+                [$(self.$name.low_water_mark_due(now_ms)),+].into_iter().flatten().max()
             }
 
+            /// Returns the index numbers under which features store rows in the `Items` family.
             pub fn item_indexes(&self) -> impl Iterator<Item = IndexNumber> {
                 [$(self.$name.item_indexes()),+].into_iter().flatten()
             }
 
-            /// Nothing calls it before partitions split.
+            /// Returns the feature state of both children of a split. Only tests call this, because partition splits
+            /// are not implemented yet.
             pub fn split(&self, at: &Split) -> (Parts, Parts) {
                 $(let $name = self.$name.split(at);)+
                 (Parts { $($name: $name.0,)+ }, Parts { $($name: $name.1,)+ })
@@ -282,12 +315,14 @@ macro_rules! parts {
         }
 
         impl PartsInFlight {
+            /// Records an unapplied change that is part of log entry `entry`.
             pub fn add(&mut self, entry: EntryNumber, change: &PartChange) {
                 match change {
                     $(PartChange::$part(change) => self.$name.add(entry, change),)+
                 }
             }
 
+            /// Removes the changes of all log entries up to and including `applied`.
             pub fn release(&mut self, applied: EntryNumber) {
                 $(InFlight::<<$part as Part>::Change>::release(&mut self.$name, applied);)+
             }
@@ -295,28 +330,28 @@ macro_rules! parts {
     };
 }
 
-// Entries name them by their places in this list: a new one goes to its end.
+// Log entries identify a feature by its position in this list, so add new features at the end.
 parts! {
-    /// Intents, decisions and request tokens.
+    /// Transaction intents, decisions and request tokens.
     transactions: Transactions,
-    /// How far the global indexes have the changes of this partition, one of a table.
+    /// In a table partition: how far its changes have been delivered to each global index.
     feeds: Feeds,
-    /// What this partition, one of a global index, has of its sources.
-    received: Received,
+    /// In a global index partition: how far it has received the changes of each source partition.
+    received: SourcePositions,
     /// The shards of the table's streams.
     streams: Streams,
-    /// How far event source mappings have come.
+    /// The position of each event source mapping in this partition's stream.
     triggers: Triggers,
-    /// By which attribute items expire.
+    /// The time to live attribute by which items expire.
     expiries: Expiries,
-    /// How far other regions have the changes of this partition.
+    /// How far this partition's changes have been replicated to each other region.
     regions: Regions,
-    /// How far the chains of the archive have this partition.
+    /// How far each backup chain has archived this partition.
     archive: Archive,
 }
 
 impl PartChange {
-    /// About how many bytes it takes, in memory and in a log entry.
+    /// Returns the approximate size of the change in bytes, both in memory and in a log entry.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             PartChange::Transactions(change) => change.bytes(),

@@ -1,14 +1,16 @@
-//! Global tables: tables that lie in several regions, each a cluster of its own, and are written in all of them. A partition reads from its
-//! change log what was written here ([`ReadRegionFeed`]), and takes what was written elsewhere ([`Merge`]).
+//! Global tables: tables that are replicated across regions and accept writes in each of them. Every region is a
+//! separate cluster. A partition reads its local writes from the change log ([`ReadRegionFeed`]) and applies the writes
+//! of other regions ([`Merge`]).
 //!
-//! Guarantees: of two versions of an item the greater stays, in every region alike, in whatever order and however often they come. So
-//! regions that have exchanged everything are equal, item by item. An item that is deleted leaves a *tombstone* with its last
-//! version, so that no older write brings it back. A wrong clock elsewhere reaches the versions of the items that it touched, and never the
-//! partition's own timestamps.
+//! Guarantees: the greater of two versions of an item wins in every region, regardless of delivery order and
+//! duplicates. Regions that have exchanged all writes therefore hold identical items. A deleted item leaves a
+//! *tombstone* with its last version, so that an older write cannot resurrect it. A wrong clock in another region
+//! affects only the versions of the items written there, never this partition's own timestamps.
 //!
-//! An item's version is a timestamp whose last part is the region that wrote it. In a table of one region it is the replica instead.
-//! Its time is the partition's, unless that is ahead of what the regions agree on. So it may fall, but never below the *floor*, which
-//! rises through the log: other regions are promised that nothing older will come.
+//! An item's version is a timestamp whose last component is the region that wrote it (the replica, in a single-region
+//! table). Its time is the partition's time, unless that is ahead of the time the regions agree on. Version times can
+//! therefore decrease, but never below the *floor*. The floor advances through the Raft log and guarantees to other
+//! regions that no older write will follow.
 
 pub mod anti_entropy;
 mod feed;
@@ -23,10 +25,12 @@ mod watermarks;
 pub use feed::{ReadRegionFeed, RegionFeed};
 pub use feeds::{MoveRegionFeed, Regions, RegionsChange, ReleaseLog, ShowRegionFeeds};
 pub use fence::FenceWrites;
-pub use merge::{Conflict, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, Merged};
+pub use merge::{Conflict, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply};
 pub use watermarks::{DropTombstones, OldTombstones, ReadOldTombstones, Watermark};
 
-use crate::{command::answered, evaluate::Reading, global_indexes::Backfill, rows::ReadError, state::PartitionState};
+use crate::{
+    command::impl_ask, evaluate::EvalReader, global_indexes::Backfill, rows::ReadError, state::PartitionState,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_changelog::{ChangedBy, SequenceNumber};
@@ -34,67 +38,75 @@ use stator_item::{Key, RegionId, Timestamp};
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeSet;
 
-/// From here on a region's clock is wrong. People may well write an item in two regions within less.
-pub const CLOCKS_APART_MS_MAX: u64 = 1_000;
+/// Clock skew between regions, in milliseconds, above which a region's clock is considered wrong. Writes to one item in
+/// two regions may well be closer together than this.
+pub const CLOCK_SKEW_MS_MAX: u64 = 1_000;
 
-/// Bytes of change records that are kept for a region that does not take them. Beyond these it gets what has changed by a scan.
+/// Maximum bytes of change records retained for a lagging region. Beyond this, the region catches up through a scan of
+/// the partition instead.
 pub const LOG_BYTES_MAX: u64 = if cfg!(test) { 2 } else { 256 } * 1024 * 1024;
 
-/// An item as one region knows it, for the others.
+/// One version of an item, as it is replicated between regions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ItemVersion {
+    /// The item's primary key.
     pub key: Key,
-    /// The same in all regions; its last part is the region that wrote the item. Of two versions the greater stays.
+    /// The item's version, identical in all regions. Its last component is the region that wrote the item. The greater
+    /// version wins.
     pub version: Timestamp,
-    /// The whole item, as `stator_item::row` encodes items; `None`: it was deleted.
+    /// The whole item in the encoding of `stator_item::row`, or `None` if it was deleted.
     pub item: Option<Bytes>,
+    /// The originator of the write, for the change record in the receiving region.
     pub by: ChangedBy,
 }
 
-/// Tells a partition in which other regions its table lies.
+/// Sets the regions to which a partition's table is replicated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Replicate {
-    /// Rises with every change; a lower or equal one changes nothing.
+    /// Version of the region list. The command is ignored unless this is greater than the stored version.
     pub version: u64,
-    /// This cluster.
+    /// The region of this cluster.
     pub region: RegionId,
-    /// The others. None: from now on the table lies in this region alone, and its tombstones are dropped. Only `region`
-    /// itself: there is no receiver for the moment, but the tombstones stay.
+    /// The other regions. If empty, the table becomes single-region and its tombstones are dropped. If it contains only
+    /// `region` itself, there is currently no receiver, but the tombstones are kept.
     pub to: BTreeSet<RegionId>,
-    /// Regions that have left. Some of their writes may have reached only some of the others, so these copy all their
-    /// items to each other.
+    /// Regions that have left the global table. Their last writes may have reached only some of the remaining regions,
+    /// so the remaining regions copy all their items to each other.
     pub lost: BTreeSet<RegionId>,
 }
 
-/// How far a region has what was written in a partition.
+/// The progress of replication from one partition to another region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RegionFeedStatus {
+    /// The receiving region.
     pub region: RegionId,
-    /// It has everything that was there before the region was known, or before it was away for too long.
-    pub is_filled: bool,
-    /// It has all change records up to there.
+    /// Whether the table copy is complete. A region needs a copy when it joins and after it has lagged too far behind.
+    pub is_backfilled: bool,
+    /// The last change record that the region has received.
     pub cursor: SequenceNumber,
-    /// Of the partition.
+    /// The partition's latest change record.
     pub last_change: SequenceNumber,
-    /// When the first change record was made that it lacks, in milliseconds since 1970.
-    pub lacks_from_ms: Option<u64>,
+    /// Creation time of the oldest change record that the region has not received, in milliseconds since 1970.
+    pub oldest_pending_ms: Option<u64>,
 }
 
 impl RegionFeedStatus {
-    /// Whether the region has all that was written up to a change.
+    /// Returns whether the region has received all writes up to and including change record `up_to`.
     pub fn has(&self, up_to: SequenceNumber) -> bool {
-        self.is_filled && self.cursor >= up_to
+        self.is_backfilled && self.cursor >= up_to
     }
 }
 
-answered!(Replicate, Done);
+impl_ask!(Replicate, Done);
 
-/// Whether a region wrote that version of an item; also before its table lay in several.
-pub(crate) fn is_of(region: RegionId, version: Timestamp) -> bool {
+/// Returns whether `region` wrote this item version. Versions from before the table became global count as written by
+/// `region`.
+pub(crate) fn is_written_by(region: RegionId, version: Timestamp) -> bool {
     version_of(region, version).node == region.0
 }
 
-/// A version that stands in a row, as other regions know it: what was written before the table lay in several was written here.
+/// Converts a stored version to the form that other regions see. Versions from before the table became global are
+/// attributed to `region`.
 pub(crate) fn version_of(region: RegionId, written: Timestamp) -> Timestamp {
     match written.node >> 31 {
         0 => Timestamp { node: region.0, ..written },
@@ -102,12 +114,13 @@ pub(crate) fn version_of(region: RegionId, written: Timestamp) -> Timestamp {
     }
 }
 
-/// The version with which a region deletes an item that has expired. Elsewhere it may have been renewed by now: every later write is to win.
+/// Returns the version with which a region deletes an expired item. The result is just above the item's version, so
+/// that a write that extends the TTL in another region wins.
 pub(crate) fn expiry_version(expired: Timestamp, region: RegionId) -> Timestamp {
     expired.next(0, region.0)
 }
 
-/// Adds the tombstones that writes of these rows' items read.
+/// For a global table, adds the tombstone key of each row to `rows`, because writes also read the item's tombstone.
 pub(crate) fn with_tombstones(mut rows: Vec<Vec<u8>>, state: &PartitionState) -> Vec<Vec<u8>> {
     if state.parts.regions.region().is_some() {
         let tombstones: Vec<_> = rows.iter().map(|row_key| tombstones::row_key(row_key)).collect();
@@ -116,44 +129,47 @@ pub(crate) fn with_tombstones(mut rows: Vec<Vec<u8>>, state: &PartitionState) ->
     rows
 }
 
-/// How far a copy of all items has come is as for indexes; the items come first, then the tombstones.
+/// Returns the initial progress of a table copy. A copy tracks progress like an index backfill, and covers the items
+/// first and then the tombstones.
 pub(crate) fn nothing_copied() -> Backfill {
     Backfill::UpTo(Bytes::new())
 }
 
-impl Reading<'_> {
-    /// This region, if the table lies in others, too.
+impl EvalReader<'_> {
+    /// Returns the local region if the table is replicated to other regions.
     pub(crate) fn region(&mut self) -> Option<RegionId> {
         match self.in_flight().regions.region() {
             Some((region, entry)) => {
-                self.saw(entry);
+                self.depend_on(entry);
                 region
             }
             None => self.state().parts.regions.region(),
         }
     }
 
-    /// The version of an item that is written now: above the one that it replaces, and above that one's expiry in any region.
+    /// Returns the item version for a write at `now`. The result is greater than `replaced`, and greater than the
+    /// version with which any region's TTL would delete the replaced item.
     pub(crate) fn version(&mut self, now: Timestamp, replaced: Timestamp) -> Timestamp {
         let region = self.region();
         let node = region.map_or(now.node, |region| region.0);
         let version = Timestamp { node, wall_ms: self.version_ms(now), ..now };
-        let outdone = if region.is_some() { expiry_version(replaced, RegionId(u32::MAX)) } else { replaced };
-        if version > outdone { version } else { outdone.next(0, node) }
+        let superseded = if region.is_some() { expiry_version(replaced, RegionId(u32::MAX)) } else { replaced };
+        if version > superseded { version } else { superseded.next(0, node) }
     }
 
-    /// The time in the version of what is written now.
+    /// Returns the wall time for the version of a write at `now`. If the local clock is too far ahead, this is the time
+    /// the regions agree on, but at least the partition's lower bound for new versions.
     fn version_ms(&self, now: Timestamp) -> u64 {
-        let is_ahead = |agreed_ms: &u64| now.wall_ms.saturating_sub(*agreed_ms) > CLOCKS_APART_MS_MAX;
-        let Some(agreed_ms) = self.regions_ms.filter(|ms| is_ahead(ms) && !is(Mutant::StampByOwnClock)) else {
+        let is_ahead = |agreed_ms: &u64| now.wall_ms.saturating_sub(*agreed_ms) > CLOCK_SKEW_MS_MAX;
+        let Some(agreed_ms) = self.regions_ms.filter(|ms| is_ahead(ms) && !is(Mutant::TimestampFromOwnClock)) else {
             return now.wall_ms;
         };
         let floor_ms = self.state().parts.regions.floor_ms().max(self.in_flight().regions.floor_ms);
         agreed_ms.max(floor_ms).min(now.wall_ms)
     }
 
-    /// The version with which an item was deleted; the least one, if it never was or the table lies in one region.
-    pub(crate) fn deleted(&mut self, row_key: &[u8]) -> Result<Timestamp, ReadError> {
+    /// Returns the version of the item's tombstone, or `Timestamp::MIN` if there is none or the table is not global.
+    pub(crate) fn tombstone_version(&mut self, row_key: &[u8]) -> Result<Timestamp, ReadError> {
         if self.region().is_none() {
             return Ok(Timestamp::MIN);
         }

@@ -1,169 +1,205 @@
-//! What a partition answers.
+//! The replies and refusals that a partition returns for commands.
 
 use crate::{
-    archive::{ArchiveStatus, Changes, CopyPage},
-    caches::Loaded,
-    expiry::{ExpiriesStatus, Unindexed},
-    global_indexes::{Delivered, Feed, FeedStatus},
-    items::{Got, IndexCount, PageReply, Written},
+    archive::{ArchiveStatus, BaseSnapshotPage, Changes},
+    caches::LoadReply,
+    expiry::{ExpiriesStatus, ExpiryBackfillPage},
+    global_indexes::{DeliveryReply, Feed, FeedStatus},
+    items::{GetReply, IndexCount, PageReply, WriteReply},
     regions::{
-        Merged, OldTombstones, RegionFeed, RegionFeedStatus,
-        anti_entropy::{Digest, Repaired, StoredVersion},
+        MergeReply, OldTombstones, RegionFeed, RegionFeedStatus,
+        anti_entropy::{Digest, RepairReply, StoredVersion},
     },
     streams::ShardRecords,
     throttle::Throttled,
-    transactions::{Cancelled, Decision, Finished, Intended, Prepared, Repeated, TransactGot, TransactedOne},
+    transactions::{
+        CancellationReasons, Decision, DuplicateRequest, FinishResult, IntentRead, PrepareResult, TransactGetResult,
+        TransactOneResult,
+    },
     triggers::Trigger,
     vectors::SearchResult,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use stator_catalog::archive::Moment;
+use stator_catalog::archive::PointInTime;
 use stator_changelog::{SequenceNumber, Shard};
 
+/// The result of a successful command.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Reply {
-    Written(Written),
-    Got(Got),
+    /// The reply to a put, update or delete.
+    Written(WriteReply),
+    /// The reply to a `Get`.
+    Get(GetReply),
+    /// One page of a Query or Scan.
     Page(PageReply),
+    /// The nearest items that a vector search found.
     SearchResult(SearchResult),
-    Counted(Vec<IndexCount>),
-    /// The command had its effect, and there is nothing to say about it.
+    /// The item counts and sizes of the table and its local indexes.
+    Counts(Vec<IndexCount>),
+    /// The command succeeded and has no result.
     Done,
-    Delivered(Delivered),
+    /// An index partition's acknowledgement of a batch of changes.
+    Delivered(DeliveryReply),
+    /// The next batch of changes for a global index.
     Feed(Box<Feed>),
+    /// The delivery progress of each global index.
     Feeds(Vec<FeedStatus>),
-    /// A `TransactOne`.
-    Transacted(TransactedOne),
-    /// A request whose token committed before.
-    Repeated(Repeated),
-    Prepared(Prepared),
+    /// The reply to a `TransactOne` that committed.
+    Transacted(TransactOneResult),
+    /// The request's idempotency token belongs to a transaction that has already committed.
+    Repeated(DuplicateRequest),
+    /// The partition has prepared its part of a transaction.
+    Prepared(PrepareResult),
+    /// The recorded decision of a transaction.
     Decided(Decision),
-    /// No decision stands, or none any more.
+    /// The transaction has no decision yet, or its decision is no longer stored.
     Undecided,
-    Finished(Finished),
-    /// A strong `Get` that met an intent.
-    Intended(Box<Intended>),
-    /// For each item, in order; `None`: a write's intent stands on it.
-    TransactGot(Vec<Option<TransactGot>>),
-    /// In the order of their ids.
+    /// The partition's progress in applying or discarding a transaction's intents.
+    Finished(FinishResult),
+    /// A strongly consistent `Get` found a transaction intent on the item.
+    Intended(Box<IntentRead>),
+    /// The result of a transactional read for each item, in order. `None` if the item has a write intent.
+    TransactGot(Vec<Option<TransactGetResult>>),
+    /// A stream's shards, ordered by id.
     Shards(Vec<Shard>),
-    /// Where the record stands, or would.
-    Place(SequenceNumber),
+    /// The sequence number at which the requested stream record is, or would be.
+    RecordPosition(SequenceNumber),
+    /// Records read from a stream's shard.
     ShardRecords(Box<ShardRecords>),
-    /// `None`: the partition does not know the mapping.
+    /// The state of an event source mapping, or `None` if the partition does not know the mapping.
     Trigger(Option<Box<Trigger>>),
-    /// How many items had expired and are deleted.
+    /// The number of expired items that were deleted.
     Expired(u64),
-    Unindexed(Box<Unindexed>),
+    /// A page of items that predate time to live and still need to be added to the expiry index.
+    Unindexed(Box<ExpiryBackfillPage>),
+    /// The partition's time to live status.
     Expiries(ExpiriesStatus),
-    Merged(Merged),
+    /// The result of applying items replicated from another region.
+    Merged(MergeReply),
+    /// The next batch of items to replicate to another region.
     RegionFeed(Box<RegionFeed>),
+    /// The progress of replication to each other region.
     RegionFeeds(Vec<RegionFeedStatus>),
+    /// A page of tombstones that are no longer needed.
     OldTombstones(OldTombstones),
-    Loaded(Box<Loaded>),
-    /// In milliseconds since 1970.
-    Birth(u64),
-    Moment(Moment),
-    CopyPage(CopyPage),
+    /// The result of a read for a cache, with the last log entry applied before it.
+    Loaded(Box<LoadReply>),
+    /// A start timestamp that the partition does not consider too old, in milliseconds since 1970.
+    StartTs(u64),
+    /// The point in time at which a backup barrier took effect.
+    Barrier(PointInTime),
+    /// A page of items for a backup's base snapshot.
+    CopyPage(BaseSnapshotPage),
+    /// Item changes for the archive.
     Changes(Changes),
+    /// The partition's archiving progress.
     Archive(Box<ArchiveStatus>),
-    /// In milliseconds since 1970.
+    /// The lower bound for new item versions in a global table, in milliseconds since 1970.
     Floor(u64),
+    /// The anti-entropy digest of a key range.
     Digest(Box<Digest>),
-    /// For each key, in order.
+    /// The stored version of each requested key, in order. `None` if the key has neither item nor tombstone.
     Versions(Vec<Option<StoredVersion>>),
-    Repaired(Repaired),
+    /// The result of an anti-entropy repair.
+    Repaired(RepairReply),
+    /// The number of verified tombstones that were dropped.
     TombstonesDropped(u64),
-    /// Whether a fenced partition has no intents.
+    /// Whether the fenced partition is drained, meaning that it has no transaction intents.
     Drained(bool),
 }
 
-/// Why a command has no effect. `api`'s error table turns each into DynamoDB's words.
+/// The reason why a command did not succeed. The error table in the `api` crate maps each variant to a DynamoDB error.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The condition does not hold. The item as it stands, where asked for.
-    #[error("the condition does not hold")]
+    /// The write's condition is false. `old_item` is the current item, if the command requested it.
+    #[error("the write's condition failed")]
     ConditionFailed { old_item: Option<Bytes> },
-    /// The item that the write would leave is not a legal one; the text is DynamoDB's.
+    /// The command or the item that it would produce is invalid. For client requests, the message is DynamoDB's error
+    /// text.
     #[error("{0}")]
     Invalid(String),
-    /// An item collection would outgrow its limit (10 GB where there are local indexes).
+    /// The write would grow an item collection beyond its limit (10 GB in tables with local indexes).
     #[error("the item collection is full")]
     CollectionFull,
-    /// The table is gone, or this partition was closed.
+    /// The table was deleted, or this partition was closed.
     #[error("the table does not exist")]
     NoSuchTable,
-    /// The caller's picture of the partition is old: look again in the catalog, then retry.
-    #[error("the partition's epoch is {current}")]
+    /// The caller's routing information is outdated. It should refresh it from the catalog and retry.
+    #[error("stale routing information: the partition's epoch is now {current}")]
     StaleEpoch { current: u64 },
-    /// Another replica leads, maybe the named node's.
-    #[error("this replica does not lead")]
+    /// This replica is not the leader. `leader` is the node that probably is, if known.
+    #[error("this replica is not the leader")]
     NotLeader { leader: Option<stator_item::NodeId> },
-    /// The command's id was born below the mark: whether it had an effect is no longer known.
-    #[error("the command is too old to be tried again")]
+    /// The command's start timestamp is below the low-water mark, so the partition no longer knows whether it was
+    /// applied.
+    #[error("the command is too old to be retried")]
     TooOld,
-    /// Too much waits already; nothing was done.
+    /// Too many commands are already queued. The command was not executed.
     #[error("the partition is overloaded")]
     Overloaded,
-    /// The deadline passed. A write may still have its effect.
+    /// The deadline passed. A write may still take effect.
     #[error("the deadline passed")]
     DeadlinePassed,
-    /// This replica cannot answer now: starting, without a quorum, or behind.
-    #[error("the replica cannot answer now: {0}")]
+    /// This replica cannot serve the command now, for example because it is starting, has no quorum or is behind.
+    #[error("the replica is unavailable: {0}")]
     Unavailable(String),
-    /// The change log is full, as a consumer of it does not keep up: nothing was done.
+    /// The change log is full because one of its consumers is lagging. The command was not executed.
     #[error("the change log is full")]
     ChangeLogFull,
-    /// Another transaction's intent stands on the item.
-    #[error("a transaction is under way on the item")]
+    /// Another transaction has an intent on the item.
+    #[error("another transaction is in progress on the item")]
     TransactionConflict,
-    /// Why each write of a transaction, in order, was not prepared.
-    #[error("the transaction is cancelled")]
-    Cancelled(Cancelled),
-    /// The request token came with another payload before.
+    /// The transaction could not be prepared. Contains the reason for each write, in order.
+    #[error("the transaction was cancelled")]
+    Cancelled(CancellationReasons),
+    /// The request token was already used with a different payload.
     #[error("the request token was used for another request")]
     TokenMismatch,
-    /// A transaction of the same request token is not decided yet.
-    #[error("the request is under way")]
+    /// A transaction with the same request token is not decided yet.
+    #[error("a transaction with the same request token is in progress")]
     TransactionInProgress,
-    /// The transaction's effects do not fit one entry: it must be prepared.
-    #[error("the transaction does not fit one entry")]
+    /// The transaction's effects do not fit in one log entry, so it must go through the prepare phase.
+    #[error("the transaction does not fit in one log entry")]
     TooLargeForOne,
-    /// The items that a transaction writes or reads have more than 4 MB.
+    /// The items that the transaction writes or reads exceed 4 MB in total.
     #[error("the transaction is too large")]
     TransactionTooLarge,
-    /// The stream's records have reached their quota: nothing was done.
+    /// The stream's records have reached their storage quota. The command was not executed.
     #[error("the stream's records have reached their quota")]
     StreamFull,
-    /// The stream has no such shard here, or no longer.
+    /// The shard does not exist in this partition's stream, or no longer exists.
     #[error("the stream has no such shard")]
     NoSuchShard,
-    /// The place lies before the first record that is kept.
-    #[error("the records from there on are not all kept")]
+    /// The requested position is before the oldest retained change record.
+    #[error("the requested change records have been trimmed")]
     Trimmed,
-    /// More of a capacity was consumed than there is: nothing was done.
+    /// The available capacity is used up. The command was not executed.
     #[error("throttled: {}", .0.reason())]
     Throttled(Box<Throttled>),
-    /// The command would add data, and the disk of this node has no room for it: nothing was done.
+    /// The command would add data, but this node's disk is nearly full. The command was not executed.
     #[error("the disk of node {0} is nearly full")]
     DiskFull(stator_item::NodeId),
 }
 
-/// What a [`Refusal`] of one attempt of a write says about its other attempts, which may still be in the network.
+/// Classifies a [`Refusal`] of one write attempt by its consequences for other attempts, which may still be in the
+/// network.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RefusalKind {
-    /// The write's outcome. A repeated attempt records it, so an earlier attempt that arrives late gets it too.
+    /// The refusal is the write's final outcome. If it answers a retry, the partition records it, so that a delayed
+    /// earlier attempt gets the same refusal.
     Final,
-    /// There is no room or capacity now. It is not recorded, so an earlier attempt that arrives late may be applied.
-    /// After an attempt whose outcome is unknown, a client must not get this refusal.
+    /// Space or capacity is temporarily exhausted. The refusal is not recorded, so a delayed earlier attempt may still
+    /// be applied. A client must therefore not see this refusal after an attempt with an unknown outcome.
     Backpressure,
-    /// About routing, time or a read. The router has a rule for each of those that a write can get.
+    /// The refusal concerns routing, timing or a read. The router has a specific rule for each such refusal that a
+    /// write can get.
     Other,
 }
 
 impl Refusal {
-    /// Partitions and the router both decide by this, so no refusal says "not applied" without being recorded.
+    /// Classifies the refusal. Partitions and the router share this classification, so that a refusal is only reported
+    /// as "not applied" if it was recorded.
     pub fn kind(&self) -> RefusalKind {
         match self {
             Refusal::ConditionFailed { .. }

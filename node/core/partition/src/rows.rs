@@ -1,4 +1,4 @@
-//! Rows as evaluation reads them and as apply writes them. Who stores them is not known here.
+//! Storage-independent interfaces for the rows that evaluation reads and that apply writes.
 
 use crate::expiry;
 use bytes::Bytes;
@@ -6,36 +6,39 @@ use stator_catalog::TokenRange;
 use stator_item::{Bounds, IndexNumber, RowError, TableId, key};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// A group of rows with an order of its own.
+/// A column family: a separately ordered set of rows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum FamilyKind {
-    /// Items, their local index entries and collection sizes, by row key; and items by their expiry.
+    /// Items, local index entries, item collection sizes and the expiry index, ordered by row key.
     Items,
-    /// Change records, by partition and sequence number.
+    /// Change records, ordered by partition and sequence number.
     Changes,
-    /// What a partition remembers beside its rows.
+    /// Partition metadata and feature state.
     State,
 }
 
-/// Which way a range is read.
+/// The order in which a range of rows is scanned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
+    /// Ascending key order.
     Forward,
+    /// Descending key order.
     Backward,
 }
 
-/// Why a command could not be evaluated. Nothing was decided. After an unreadable row the replica cannot go on.
+/// An error that prevented a command from being evaluated, so the command has no outcome. If a row is unreadable, the
+/// replica must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// Whoever stores the rows could not read them.
+    /// The storage engine failed to read rows.
     #[error("rows cannot be read: {0}")]
     Rows(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Stored bytes are not what this release, or any, writes.
+    /// Stored data is corrupt, or in a format that this release does not know.
     #[error("a stored {what} is unreadable: {reason}")]
     Damaged { what: &'static str, reason: String },
     /// A row is larger than [`Base::row_bytes_max`](crate::evaluate::Base::row_bytes_max). The caller may evaluate the
     /// command again with a higher limit.
-    #[error("a row is above the size limit of this evaluation")]
+    #[error("a row exceeds the size limit of this evaluation")]
     AboveLimit,
 }
 
@@ -51,17 +54,18 @@ impl From<RowError> for ReadError {
     }
 }
 
-/// Committed rows of the family `Items`, one at a time.
+/// Point lookups of committed rows in the `Items` family.
 pub trait ReadRow {
+    /// Returns the value of the row with `key`, or `None` if there is no such row.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 }
 
-/// Called for each row of a scan with its key and value; `Break` ends it.
+/// Callback that receives the key and value of each row in a scan. Returning `Break` stops the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// Committed rows as they stood at one moment.
+/// A consistent snapshot of committed rows that supports range scans.
 pub trait ReadRows: ReadRow {
-    /// Visits the rows of a range in order of their keys, or against it.
+    /// Calls `visit` for each row within `bounds`, in ascending or descending key order.
     fn scan(
         &self,
         family: FamilyKind,
@@ -71,7 +75,7 @@ pub trait ReadRows: ReadRow {
     ) -> Result<(), ReadError>;
 }
 
-/// Visits the rows of a range until a visit breaks off. The first error of a visit ends it, too, and is returned.
+/// Visits the rows of a range until `visit` returns `Break`. If `visit` fails, the scan stops and returns that error.
 pub(crate) fn visit_until(
     rows: &dyn ReadRows,
     family: FamilyKind,
@@ -89,7 +93,7 @@ pub(crate) fn visit_until(
     failed.map_or(Ok(()), Err)
 }
 
-/// Visits every row of a range in order of their keys. The first error of a visit ends it, and is returned.
+/// Visits every row of a range in key order. If `visit` fails, the scan stops and returns that error.
 pub(crate) fn visit_all(
     rows: &dyn ReadRows,
     family: FamilyKind,
@@ -101,40 +105,50 @@ pub(crate) fn visit_all(
     })
 }
 
-/// Rows read ahead, by row key; `None`: there is no such row.
+/// Serves prefetched rows by row key. A value of `None` means that the row does not exist.
 impl ReadRow for BTreeMap<Vec<u8>, Option<Bytes>> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        BTreeMap::get(self, key).cloned().ok_or_else(|| ReadError::Rows("a row was not read ahead".into()))
+        BTreeMap::get(self, key).cloned().ok_or_else(|| ReadError::Rows("a required row was not prefetched".into()))
     }
 }
 
-/// One change of a batch.
+/// One operation in a batch of row writes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RowChange {
+    /// Creates or overwrites a row.
     Put {
+        /// The column family of the row.
         family: FamilyKind,
+        /// The row's key.
         key: Bytes,
+        /// The row's new value.
         value: Bytes,
     },
+    /// Deletes a row.
     Delete {
+        /// The column family of the row.
         family: FamilyKind,
+        /// The row's key.
         key: Bytes,
     },
-    /// Deletes the rows from the first key on and before the second (`None`: to the family's end).
+    /// Deletes a range of rows.
     DeleteRange {
+        /// The column family of the rows.
         family: FamilyKind,
+        /// The inclusive start key and exclusive end key. An end of `None` means the end of the family.
         bounds: Bounds,
     },
 }
 
-/// Changes that happen together or not at all, in their order.
+/// A batch of row changes that is applied atomically and in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RowWrites {
+    /// The changes, in the order in which they are applied.
     pub changes: Vec<RowChange>,
 }
 
 impl RowWrites {
-    /// The soonest second since 1970 in which any of the items that are put expires.
+    /// Returns the earliest expiry time among the items written by this batch, in seconds since 1970.
     pub fn soonest_expiry_s(&self) -> Option<u64> {
         let second = |change: &RowChange| match change {
             RowChange::Put { family: FamilyKind::Items, key, .. } => expiry::second_of_row(key),
@@ -156,18 +170,18 @@ impl RowWrites {
     }
 }
 
-/// Index number of the rows that hold each item collection's size, in tables with local indexes. They lie by token like
-/// all others, so a split moves none of them.
+/// Index number of the rows that hold each item collection's size, in tables with local indexes. They are ordered by
+/// token like all other rows, so a split does not move them.
 pub const COLLECTION_SIZES: IndexNumber = IndexNumber(u16::MAX);
 
-/// Index number of the rows that hold items in the order of their expiry, in tables with time to live.
+/// Index number of the rows that order items by expiry time, in tables with time to live.
 pub const EXPIRIES: IndexNumber = IndexNumber(u16::MAX - 1);
 
-/// Index number of the rows that say with which version an item of a global table was deleted.
+/// Index number of the tombstone rows, which record the version at which an item of a global table was deleted.
 pub const TOMBSTONES: IndexNumber = IndexNumber(u16::MAX - 2);
 
-/// The ranges of the family `Items` in which a partition's rows lie: items, entries of each local index, collection sizes, and what features
-/// keep there.
+/// Returns the key ranges in the `Items` family that hold a partition's rows: items, local index entries, collection
+/// sizes and the rows of features.
 pub(crate) fn items_bounds(
     table: TableId,
     tokens: TokenRange,
@@ -180,10 +194,11 @@ pub(crate) fn items_bounds(
     indexes.map(|index| key::token_bounds(table, index, tokens.first, tokens.last)).collect()
 }
 
-/// Local secondary indexes are made with their table and numbered from 1 (AWS: at most 5).
+/// Maximum number of local secondary indexes (AWS's limit). They are created with their table and numbered from 1.
 const LOCAL_INDEXES_MAX: u16 = 5;
 
-/// Every range of the family `Items` in which rows of a partition can lie, whatever is known of its table.
+/// Returns every key range in the `Items` family that could hold rows of a partition, without needing the table
+/// description.
 pub fn every_items_bounds(table: TableId, tokens: TokenRange) -> Vec<Bounds> {
     items_bounds(table, tokens, (1..=LOCAL_INDEXES_MAX).map(IndexNumber), [EXPIRIES, TOMBSTONES].into_iter())
 }

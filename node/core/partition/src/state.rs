@@ -1,8 +1,11 @@
-//! What a partition remembers beside its rows. Changes only by [`apply`](crate::apply::apply).
+//! The state that a partition keeps in addition to its items. Only [`apply`](crate::apply::apply) changes it.
 //!
-//! Guarantees: the rows that apply writes of it, loaded again, are the same state; every replica at one applied entry has
-//! the same. Bounds: remembered ids by count, bytes and age ([`mark_due`](PartitionState::mark_due)), all else by the table's
-//! description or as its [part](crate::parts) says.
+//! Guarantees: loading the state rows that `apply` writes gives the same state, and all replicas have the same state at
+//! the same applied entry.
+//!
+//! Bounds: remembered command ids are limited by count, size and age
+//! ([`low_water_mark_due`](PartitionState::low_water_mark_due)). Everything else is limited by the table description or by its
+//! feature's [part](crate::parts) of the state.
 
 mod deletes;
 mod remembered;
@@ -30,41 +33,48 @@ use stator_format::first_version;
 use stator_item::{Bounds, IndexNumber, Key, PartitionId, TableId, Timestamp};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The epoch of a partition that was made for a new table.
+/// The initial epoch of a partition of a new table.
 const FIRST_EPOCH: u64 = 1;
 
-/// How far a partition has come: what changes with every entry, in one row.
+/// The partition's identity and log positions. They are stored together in one row, which every entry updates.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Progress {
+    /// The id of the table or global index that the partition belongs to.
     pub table: TableId,
+    /// The range of partition key hashes that the partition owns.
     pub tokens: TokenRange,
-    /// Changes only by an entry. A change of replicas is none: the catalog's epoch may be above this one.
+    /// The partition's epoch. Only a log entry changes it, so after a change of replicas the catalog's epoch may be
+    /// higher.
     pub epoch: u64,
+    /// Whether the partition was closed because its table was deleted.
     pub closed: bool,
+    /// The number of the last applied entry that took effect.
     pub last_entry: EntryNumber,
+    /// The highest timestamp of all applied entries.
     pub last_timestamp: Timestamp,
-    /// Commands born before this millisecond are refused.
-    pub mark_ms: u64,
-    /// The first change record that is kept, or where the next one goes if none is.
+    /// The low-water mark in milliseconds since 1970. Commands with an earlier start timestamp are rejected.
+    pub low_water_mark_ms: u64,
+    /// The sequence number of the oldest retained change record, or of the next record if none is retained.
     pub first_change: SequenceNumber,
+    /// The sequence number of the last change record ever written, or 0 if there was none.
     pub last_change: SequenceNumber,
-    /// Bytes of all change records ever written.
+    /// The total size in bytes of all change records ever written.
     pub change_bytes: u64,
     /// The last entry that deleted an item.
     pub last_delete: EntryNumber,
 }
 
-/// The counters of a partition, as they are stored.
+/// The stored form of the partition's item and byte counts.
 #[derive(Serialize, Deserialize)]
 struct Counters(Vec<IndexCount>);
 
-/// Bytes that were written to the change log before a record.
+/// The total number of bytes written to the change log before a given record.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct WrittenBytes(pub u64);
 
-first_version!(1, Progress => "partition's progress", Counters => "partition's counters", WrittenBytes => "mark of a change log");
+first_version!(1, Progress => "partition's progress", Counters => "partition's counters", WrittenBytes => "change log size checkpoint");
 
-/// The state of one partition.
+/// The in-memory state of one partition, as of the last applied entry.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PartitionState {
     pub(crate) partition: PartitionId,
@@ -73,30 +83,32 @@ pub struct PartitionState {
     pub(crate) remembered: RememberedIds,
     pub(crate) counts: BTreeMap<IndexNumber, IndexCount>,
     pub(crate) log_size: LogSize,
-    /// The last change record that [`TrimGaps`](crate::TrimGaps) dropped; 0 if none.
+    /// The sequence number of the last change record that [`TrimGaps`](crate::TrimGaps) dropped, or 0 if none was
+    /// dropped.
     pub(crate) last_gap_end: SequenceNumber,
     last_deletes: LastDeletes,
-    /// What features remember.
+    /// The state of each feature, such as transactions and streams.
     pub(crate) parts: Parts,
 }
 
-/// What answering reads needs of a state; cheap to take, so that the state is not held while rows are read.
+/// The subset of the partition state that reads need. It is cheap to copy, so the state need not stay locked while rows
+/// are read.
 #[derive(Clone, Debug)]
 pub struct ReadState {
     pub(crate) partition: PartitionId,
     pub(crate) progress: Progress,
     pub(crate) description: Option<Arc<TableDescription>>,
     pub(crate) counts: Vec<IndexCount>,
-    /// The record from which the change log is complete.
+    /// The sequence number from which the change log has no gaps.
     pub(crate) contiguous_from: SequenceNumber,
     pub(crate) parts: ReadParts,
-    /// Of the remembered ids; only for who asks for it.
-    pub(crate) latest_birth_ms: Option<u64>,
+    /// The latest start time of any remembered command id, in milliseconds. Set only for reads that request it.
+    pub(crate) latest_start_ms: Option<u64>,
 }
 
 impl PartitionState {
-    /// A partition that has applied nothing. Every replica begins with the same, whenever it is made: what the catalog says of
-    /// the partition by then, its epoch above all, has changed since.
+    /// Creates the state of a partition that has applied no entries. The epoch is a constant instead of the catalog's
+    /// current one, so that all replicas start from the same state regardless of when they are created.
     pub fn new(partition: PartitionId, table: TableId, tokens: TokenRange) -> PartitionState {
         let progress = Progress {
             table,
@@ -105,7 +117,7 @@ impl PartitionState {
             closed: false,
             last_entry: EntryNumber(0),
             last_timestamp: Timestamp::MIN,
-            mark_ms: 0,
+            low_water_mark_ms: 0,
             first_change: SequenceNumber(1),
             last_change: SequenceNumber(0),
             change_bytes: 0,
@@ -124,113 +136,126 @@ impl PartitionState {
         }
     }
 
-    /// The rows of a state that [`new`](PartitionState::new) has just made.
+    /// Returns the row writes that persist a state just created by [`new`](PartitionState::new).
     pub fn first_rows(&self) -> RowWrites {
         let mut writes = RowWrites::default();
         self.write_progress(&mut writes);
         writes
     }
 
-    /// The state from its rows; `None`: this partition has none here.
+    /// Loads the state from its stored rows. Returns `None` if `rows` has no state for this partition.
     pub fn load(partition: PartitionId, rows: &dyn ReadRows) -> Result<Option<PartitionState>, ReadError> {
-        let mut loading = Loading::default();
+        let mut loader = StateLoader::default();
         visit_all(rows, FamilyKind::State, &keys::state_bounds(partition), |key, value| {
-            loading.take(partition, key, value)
+            loader.load_row(partition, key, value)
         })?;
-        loading.finish(partition)
+        loader.finish(partition)
     }
 
+    /// Returns the partition's id.
     pub fn partition(&self) -> PartitionId {
         self.partition
     }
 
+    /// Returns the id of the table or global index that the partition belongs to.
     pub fn table(&self) -> TableId {
         self.progress.table
     }
 
-    /// `None` before the first description is applied.
+    /// Returns the table description, or `None` if none has been applied yet.
     pub fn description(&self) -> Option<&Arc<TableDescription>> {
         self.description.as_ref()
     }
 
+    /// Returns the range of partition key hashes that the partition owns.
     pub fn tokens(&self) -> TokenRange {
         self.progress.tokens
     }
 
+    /// Returns the partition's epoch as of the last applied entry.
     pub fn epoch(&self) -> u64 {
         self.progress.epoch
     }
 
-    /// The table was deleted: no rows are left, and nothing is answered.
+    /// Returns whether the partition was closed because its table was deleted. A closed partition has no items and
+    /// rejects requests for them.
     pub fn is_closed(&self) -> bool {
         self.progress.closed
     }
 
-    /// The last entry that had effect.
+    /// Returns the number of the last applied entry that took effect.
     pub fn last_entry(&self) -> EntryNumber {
         self.progress.last_entry
     }
 
+    /// Returns the highest timestamp of all applied entries.
     pub fn last_timestamp(&self) -> Timestamp {
         self.progress.last_timestamp
     }
 
-    /// The last change record ever written.
+    /// Returns the sequence number of the last change record ever written.
     pub fn last_change(&self) -> SequenceNumber {
         self.progress.last_change
     }
 
-    /// First and last change record that is kept; `None`: none is.
+    /// Returns the sequence numbers of the first and last retained change records, or `None` if the change log is
+    /// empty.
     pub fn changes(&self) -> Option<(SequenceNumber, SequenceNumber)> {
         let (first, last) = (self.progress.first_change, self.progress.last_change);
         (first <= last).then_some((first, last))
     }
 
-    /// The local indexes whose entries lie here. A global index has none.
+    /// Returns the local indexes stored in this partition. A partition of a global index has none.
     fn local_indexes(&self) -> &[LocalIndex] {
         let table = self.description.as_ref().filter(|table| table.id == self.progress.table);
         table.map(|table| table.local_indexes.as_slice()).unwrap_or_default()
     }
 
-    /// Whose partition this is, if it is a global index's and described.
+    /// Returns the global index that this partition belongs to. Returns `None` for a table's partition, or if no
+    /// description has been applied yet.
     pub fn global_index(&self) -> Option<&GlobalIndex> {
         self.description.as_ref()?.global_index_by_id(self.progress.table)
     }
 
-    /// Items and bytes, of the table and of each local index; in a partition of a global index, of its entries.
+    /// Returns the item and byte counts of the table and of each local index. A partition of a global index counts its
+    /// index entries.
     pub fn counts(&self) -> Vec<IndexCount> {
         let local = self.local_indexes().iter().map(|index| index.number);
         let count = |index| self.counts.get(&index).copied().unwrap_or(IndexCount { index, ..IndexCount::default() });
         [IndexNumber::ITEMS].into_iter().chain(local).map(count).collect()
     }
 
-    /// The birth (milliseconds) below which ids should be forgotten now, because too many or too old ones are kept.
-    pub fn mark_due(&self, now_ms: u64) -> Option<u64> {
-        let due = self.remembered.mark_due(now_ms).max(self.parts.mark_due(now_ms));
-        due.filter(|mark_ms| *mark_ms > self.progress.mark_ms)
+    /// Returns the time in milliseconds to which the low-water mark should advance because remembered command ids or
+    /// abort records are too many or too old. Returns `None` if the mark can stay.
+    pub fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
+        let due = self.remembered.low_water_mark_due(now_ms).max(self.parts.low_water_mark_due(now_ms));
+        due.filter(|low_water_mark_ms| *low_water_mark_ms > self.progress.low_water_mark_ms)
     }
 
-    /// Whether somebody has still to work on what was changed here: until then the group does not fall asleep.
-    pub fn owes_consumers(&self) -> bool {
-        self.parts.is_waiting(self.progress.last_change)
+    /// Returns whether a consumer still has change records to process. The Raft group does not quiesce while this is
+    /// true.
+    pub fn has_unconsumed_changes(&self) -> bool {
+        self.parts.has_pending_work(self.progress.last_change)
     }
 
     pub(crate) fn change_log(&self) -> ChangeLog<'_> {
         ChangeLog { size: &self.log_size, written_bytes: self.progress.change_bytes }
     }
 
-    /// Bytes of the change records from the first one that is kept, those of gaps included.
+    /// Returns the size in bytes of the change log from the first retained record on, including records that were
+    /// dropped in gaps.
     pub fn change_log_bytes(&self) -> u64 {
         self.change_log().kept_bytes()
     }
 
-    /// The ranges of the family `Items` that hold the partition's rows.
+    /// Returns the key ranges in the `Items` column family that hold the partition's rows.
     pub fn items_bounds(&self) -> Vec<Bounds> {
         let local = self.local_indexes().iter().map(|index| index.number);
         items_bounds(self.progress.table, self.progress.tokens, local, self.parts.item_indexes())
     }
 
-    /// What reads need, as of now. Take it together with the view of the rows, between two applies.
+    /// Returns a copy of the state that reads need. Take it together with the snapshot of the rows, with no entry
+    /// applied in between.
     pub fn for_reads(&self) -> ReadState {
         ReadState {
             partition: self.partition,
@@ -239,20 +264,21 @@ impl PartitionState {
             counts: self.counts(),
             contiguous_from: contiguous_from(self),
             parts: self.parts.for_reads(),
-            latest_birth_ms: None,
+            latest_start_ms: None,
         }
     }
 
-    /// The same for a strong read, which must not miss what is decided and in no row yet.
+    /// Like `for_reads`, but for a strongly consistent read. Also copies state that the command needs and the item rows
+    /// do not show yet, such as intents.
     pub fn for_strong_read(&self, command: &Command) -> ReadState {
         let mut state = self.for_reads();
         command.prepare_read(self, &mut state);
         state
     }
 
-    /// What the command of that id was answered, encoded, if it is remembered.
-    pub(crate) fn outcome(&self, birth: Timestamp, id: CommandId) -> Option<&Bytes> {
-        self.remembered.get(birth, id)
+    /// Returns the encoded outcome of the command with this id, if it is still remembered.
+    pub(crate) fn outcome(&self, start_ts: Timestamp, id: CommandId) -> Option<&Bytes> {
+        self.remembered.get(start_ts, id)
     }
 
     pub(crate) fn write_progress(&self, writes: &mut RowWrites) {
@@ -267,7 +293,7 @@ impl PartitionState {
 }
 
 impl ReadState {
-    /// Whether the partition still owns the rows that it owned when this was taken, under the same description.
+    /// Returns whether `state` still has the same epoch, table description and closed flag as when this copy was taken.
     pub fn is_current(&self, state: &PartitionState) -> bool {
         let same_table = match (&self.description, &state.description) {
             (Some(taken), Some(now)) => Arc::ptr_eq(taken, now),
@@ -276,12 +302,13 @@ impl ReadState {
         same_table && self.progress.epoch == state.progress.epoch && self.progress.closed == state.progress.closed
     }
 
-    /// The table, if it is there.
+    /// Returns the table description. Fails if the table is deleted or is still being created.
     pub(crate) fn table(&self) -> Result<&TableDescription, Refusal> {
         self.table_with([])
     }
 
-    /// The table, if it is there and these items lie in this partition.
+    /// Returns the table description. Fails if the table is deleted or is still being created, or if a key belongs to
+    /// another partition.
     pub(crate) fn table_with<'k>(&self, keys: impl IntoIterator<Item = &'k Key>) -> Result<&TableDescription, Refusal> {
         if self.progress.closed {
             return Err(Refusal::NoSuchTable);
@@ -289,13 +316,13 @@ impl ReadState {
         if !keys.into_iter().all(|key| self.progress.tokens.contains(key.token())) {
             return Err(Refusal::StaleEpoch { current: self.progress.epoch });
         }
-        self.description.as_deref().ok_or_else(|| Refusal::Unavailable("the table is being made".to_owned()))
+        self.description.as_deref().ok_or_else(|| Refusal::Unavailable("the table is being created".to_owned()))
     }
 }
 
-/// A state whose rows are being read.
+/// Builds a `PartitionState` from its stored rows.
 #[derive(Default)]
-struct Loading {
+struct StateLoader {
     progress: Option<Progress>,
     description: Option<Arc<TableDescription>>,
     remembered: RememberedIds,
@@ -306,9 +333,9 @@ struct Loading {
     has_rows: bool,
 }
 
-impl Loading {
-    fn take(&mut self, partition: PartitionId, key: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        let unknown = || ReadError::damaged("state row", "its key is of no known kind");
+impl StateLoader {
+    fn load_row(&mut self, partition: PartitionId, key: &[u8], value: &[u8]) -> Result<(), ReadError> {
+        let unknown = || ReadError::damaged("state row", "its key has an unknown tag");
         let (tag, rest) = keys::parse_state_key(partition, key).ok_or_else(unknown)?;
         self.has_rows = true;
         match tag {
@@ -318,9 +345,9 @@ impl Loading {
                 let Counters(counts) = stored(value)?;
                 self.counts = counts.into_iter().map(|count| (count.index, count)).collect();
             }
-            tag::REMEMBERED => {
-                let mark_ms = self.progress.as_ref().map_or(0, |progress| progress.mark_ms);
-                self.remembered.load_row(EntryNumber(number(rest)?), stored(value)?, mark_ms);
+            tag::DEDUP => {
+                let low_water_mark_ms = self.progress.as_ref().map_or(0, |progress| progress.low_water_mark_ms);
+                self.remembered.load_row(EntryNumber(number(rest)?), stored(value)?, low_water_mark_ms);
             }
             tag::LOG_MARK => {
                 let WrittenBytes(written_bytes) = stored(value)?;
@@ -336,7 +363,7 @@ impl Loading {
     fn finish(mut self, partition: PartitionId) -> Result<Option<PartitionState>, ReadError> {
         self.parts.loaded();
         match self.progress {
-            None if self.has_rows => Err(ReadError::damaged("partition state", "the row of its progress is missing")),
+            None if self.has_rows => Err(ReadError::damaged("partition state", "the progress row is missing")),
             None => Ok(None),
             Some(progress) => Ok(Some(PartitionState {
                 partition,

@@ -1,5 +1,6 @@
-//! Streams as a partition answers for them: shards, places in them, records. Shards are stretches of the change log, and what a
-//! record shows is decided here, by the stream's view, so that what is not shown does not travel.
+//! A partition's side of DynamoDB Streams: shards, positions in shards, and stream records. A shard is a range of the
+//! change log. The partition applies the stream's view type, so that images outside the view are not sent over the
+//! network.
 
 mod read;
 mod state;
@@ -9,100 +10,122 @@ mod tests;
 pub(crate) use state::shard_id;
 pub use state::{STREAM_BYTES_MAX, Streams, shard_tail, stream_bytes, stream_quota_used};
 
-use crate::command::answered;
+use crate::command::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::StreamLabel;
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardId};
 use stator_format::first_version;
 
-/// Most records of one read (AWS: GetRecords returns up to 1,000).
+/// Maximum number of records per read (AWS: GetRecords returns up to 1,000).
 pub const RECORDS_MAX: u64 = 1_000;
-/// Size of the records of one read, as `SizeBytes` counts them (AWS: up to 1 MB).
+/// Maximum total size in bytes of the records of one read, as `SizeBytes` counts them (AWS: up to 1 MB).
 pub const RECORDS_BYTES_MAX: u64 = 1 << 20;
 
-/// A stream's shards whose ids come after `after`, in their order, at most `shards_max`.
+/// A read that lists a stream's shards in this partition, ordered by id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowShards {
+    /// The stream whose shards are listed.
     pub stream: StreamLabel,
+    /// If set, only shards with a greater id are listed (`ExclusiveStartShardId`).
     pub after: Option<ShardId>,
+    /// Maximum number of shards to return.
     pub shards_max: u64,
 }
 
-/// A place in a shard, to read from.
+/// A read that resolves a position in a shard to the sequence number from which to read.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FindRecord {
+    /// The stream that the shard belongs to.
     pub stream: StreamLabel,
+    /// The shard to search.
     pub shard: ShardId,
-    pub place: RecordPlace,
+    /// The position to resolve.
+    pub position: ShardPosition,
 }
 
-/// Rolls shards with records that were opened before the one millisecond, drops those that were closed before the other.
+/// A command that rolls over old shards (closes each and opens a child) and drops expired ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeepStreams {
+    /// Open shards that have records and were opened before this time (milliseconds since 1970) are rolled over.
     pub roll_before_ms: u64,
+    /// Shards that were closed before this time (milliseconds since 1970) are dropped.
     pub drop_before_ms: u64,
 }
 
-first_version!(1, KeepStreams => "keeping of streams");
-answered!(ShowShards, Shards(Vec<Shard>));
-answered!(FindRecord, Place(SequenceNumber));
-answered!(ReadShard, ShardRecords(Box<ShardRecords>));
-answered!(KeepStreams, Done);
+first_version!(1, KeepStreams => "stream maintenance command");
+impl_ask!(ShowShards, Shards(Vec<Shard>));
+impl_ask!(FindRecord, RecordPosition(SequenceNumber));
+impl_ask!(ReadShard, ShardRecords(Box<ShardRecords>));
+impl_ask!(KeepStreams, Done);
 
-/// Where to read from.
+/// A position in a shard from which to start reading. Corresponds to `ShardIteratorType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum RecordPlace {
-    /// The first record that is kept.
+pub enum ShardPosition {
+    /// The oldest retained record (`TRIM_HORIZON`).
     First,
-    /// Behind the last one.
+    /// Just after the newest record (`LATEST`).
     End,
+    /// The record with this sequence number (`AT_SEQUENCE_NUMBER`).
     At(SequenceNumber),
+    /// Just after the record with this sequence number (`AFTER_SEQUENCE_NUMBER`).
     After(SequenceNumber),
-    /// The first record that was applied at that millisecond since 1970 or later.
+    /// The first record that was created at or after a given time.
     Since {
+        /// The earliest creation time, in milliseconds since 1970.
         created_ms: u64,
     },
 }
 
-/// Records of a shard, from a place on.
+/// A read that returns the records of a shard, starting at a sequence number.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadShard {
+    /// The stream that the shard belongs to.
     pub stream: StreamLabel,
+    /// The shard to read.
     pub shard: ShardId,
+    /// The sequence number of the first record to return.
     pub from: SequenceNumber,
-    /// At least 1.
+    /// Maximum number of records to return. At least 1.
     pub records_max: u64,
-    /// How long the reply may wait for a first record, in milliseconds. It may come sooner, with none.
+    /// Maximum time in milliseconds to wait for the first record. An empty reply may arrive sooner.
     pub wait_ms: u64,
 }
 
+/// One page of records read from a shard.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShardRecords {
+    /// The records, in sequence order.
     pub records: Vec<StreamRecord>,
-    /// Where the next read goes on; `None`: the shard is closed, and these are its last.
+    /// The sequence number at which the next read continues. `None` if the shard is closed and has no more records.
     pub next: Option<SequenceNumber>,
 }
 
-/// A change record as a stream shows it.
+/// A change record, reduced to the images that the stream's view type includes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StreamRecord {
+    /// The record's position in the change log (`SequenceNumber`).
     pub sequence: SequenceNumber,
+    /// The kind of change, such as insert, modify or remove.
     pub kind: ChangeKind,
+    /// The origin of the write, such as a client or a function.
     pub by: ChangedBy,
-    /// Milliseconds since 1970.
+    /// The record's creation time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The key's attributes, and the images that the stream's view has, in the item encoding.
+    /// The item's key attributes (`Keys`), in the item encoding.
     pub keys: Bytes,
+    /// The encoded item before the change (`OldImage`), if it existed and the view type includes it.
     pub old_image: Option<Bytes>,
+    /// The encoded item after the change (`NewImage`), if it exists and the view type includes it.
     pub new_image: Option<Bytes>,
-    /// `SizeBytes`: of all of them, as DynamoDB counts items.
+    /// The total size of the keys and images in bytes, as DynamoDB counts item sizes (`SizeBytes`).
     pub size_bytes: u64,
 }
 
 impl StreamRecord {
-    /// Whether the item has changed: nobody is shown a record that says nothing.
-    pub fn is_shown(&self) -> bool {
+    /// Returns whether the record is visible to stream readers. Records of writes that left the item unchanged are
+    /// hidden.
+    pub fn is_visible(&self) -> bool {
         self.kind != ChangeKind::Touch
     }
 }

@@ -1,4 +1,4 @@
-//! A partition in one hand: leader, log and replica of it in memory, driven by commands or by lines of text.
+//! Test harness: a partition's leader, log and replica in memory, driven by commands or by lines of text.
 
 pub(crate) mod features;
 mod lines;
@@ -6,7 +6,7 @@ mod lines;
 pub(crate) use lines::{check_partition, command, condition, item, show_item};
 
 use crate::{
-    Attempt, Base, Call, Command, CommandId, Evaluated, Now, Outcome, Overlay, Pack, PartitionState, Refusal, Reply,
+    Attempt, Base, Call, Command, CommandId, EvalResult, Now, Outcome, Overlay, Pack, PartitionState, Refusal, Reply,
     apply, codec,
     effects::Entry,
     evaluate,
@@ -26,7 +26,7 @@ pub(crate) const TABLE: TableId = TableId(3);
 pub(crate) const TERM: u64 = 4;
 pub(crate) const STREAM: StreamLabel = StreamLabel(500);
 
-/// Rows in ordered maps.
+/// An in-memory row store with one ordered map per column family.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Store {
     pub rows: BTreeMap<FamilyKind, BTreeMap<Vec<u8>, Bytes>>,
@@ -81,7 +81,8 @@ impl ReadRows for Store {
     }
 }
 
-/// Key `a` (and `r`, with local indexes), all numbers. Local indexes: `by_n` holds keys only, `by_s` everything, `by_i` also `x`.
+/// Returns a test table with the numeric hash key `a`. With `local_indexes`, it also has the numeric range key `r` and
+/// three local indexes: `by_n` projects only keys, `by_s` all attributes, and `by_i` the keys and `x`.
 pub(crate) fn table(local_indexes: bool, stream: bool) -> TableDescription {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.to_owned(), key_type };
     let index = |number, range: &str, key_type, projection| LocalIndex {
@@ -128,7 +129,7 @@ pub(crate) fn table(local_indexes: bool, stream: bool) -> TableDescription {
     }
 }
 
-/// A replica: rows and the state that stands in them.
+/// A test replica: its stored rows and the partition state that they encode.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Replica {
     pub store: Store,
@@ -147,30 +148,31 @@ impl Replica {
         Replica { store, state }
     }
 
-    /// Applies an entry as another replica would get it, and checks that the rows are the state.
+    /// Encodes, decodes and applies an entry, as a follower would. Then checks that the stored rows load to the
+    /// in-memory state.
     pub fn apply(&mut self, entry: &Entry, log_term: u64) -> Outcome {
-        let entry = codec::decode_entry(&codec::encode_entry(entry)).expect("what was encoded can be decoded");
+        let entry = codec::decode_entry(&codec::encode_entry(entry)).expect("an encoded entry decodes");
         let applied = apply(entry, log_term, &mut self.state);
         self.store.write(&applied.writes);
-        let loaded = PartitionState::load(self.state.partition(), &self.store).expect("rows of a state can be loaded");
-        assert_eq!(loaded.as_ref(), Some(&self.state), "the rows of the state are the state");
+        let loaded = PartitionState::load(self.state.partition(), &self.store).expect("the state rows load");
+        assert_eq!(loaded.as_ref(), Some(&self.state), "the stored state must equal the in-memory state");
         applied.outcome
     }
 }
 
-/// A leader with its replica.
+/// A test leader with its own replica.
 pub(crate) struct Leader {
     pub replica: Replica,
     pub overlay: Overlay,
     pub pack: Pack,
     pub now_ms: u64,
-    /// By how much that is ahead of the time of other regions; `None`: theirs is not known.
+    /// Milliseconds by which `now_ms` is ahead of the clocks of other regions. `None` if their time is unknown.
     pub ahead_ms: Option<u64>,
     pub commands_count: u64,
 }
 
 impl Leader {
-    /// A leader of a table that is described.
+    /// Creates a leader of a new partition and applies the description `table`.
     pub fn of(table: TableDescription) -> Leader {
         Leader::with(Replica::new(), table)
     }
@@ -179,22 +181,24 @@ impl Leader {
         let overlay = Overlay::new(TERM, &replica.state, replica.state.last_entry());
         let mut leader =
             Leader { replica, overlay, pack: Pack::default(), now_ms: 1_000, ahead_ms: Some(0), commands_count: 0 };
-        leader.write(&Command::Describe(Box::new(table))).expect("a first description is taken");
+        leader.write(&Command::Describe(Box::new(table))).expect("the first description is accepted");
         leader
     }
 
-    /// Evaluates a new command; its effects wait in the pack.
-    pub fn evaluate(&mut self, command: &Command) -> Evaluated {
+    /// Evaluates a command under a new command id and adds the resulting changes to the next log entry, without
+    /// applying them.
+    pub fn evaluate(&mut self, command: &Command) -> EvalResult {
         self.commands_count += 1;
-        let birth = Timestamp { wall_ms: self.now_ms, counter: 0, node: 1 };
+        let start_ts = Timestamp { wall_ms: self.now_ms, counter: 0, node: 1 };
         let id = CommandId(self.commands_count.into());
-        self.evaluate_as(&Call { id, birth, attempt: Attempt::First, command })
+        self.evaluate_as(&Call { id, start_ts, attempt: Attempt::First, command })
     }
 
-    pub fn evaluate_as(&mut self, call: &Call<'_>) -> Evaluated {
+    pub fn evaluate_as(&mut self, call: &Call<'_>) -> EvalResult {
         let needed = call.command.rows_needed(&self.replica.state).into_iter();
-        let read_ahead: BTreeMap<Vec<u8>, Option<Bytes>> =
-            needed.map(|key| (key.clone(), self.replica.store.get(&key).expect("maps can be read"))).collect();
+        let read_ahead: BTreeMap<Vec<u8>, Option<Bytes>> = needed
+            .map(|key| (key.clone(), self.replica.store.get(&key).expect("the in-memory store is readable")))
+            .collect();
         let is_read_ahead = !matches!(call.command, Command::Finish(_));
         let rows: &dyn ReadRow = if is_read_ahead { &read_ahead } else { &self.replica.store };
         let base = Base {
@@ -213,12 +217,14 @@ impl Leader {
         evaluated
     }
 
-    /// The entry with everything evaluated since the last one.
+    /// Returns a log entry with the changes of all commands evaluated since the previous entry, or `None` if there are
+    /// none.
     pub fn propose(&mut self) -> Option<Entry> {
         self.pack.take(&self.overlay)
     }
 
-    /// Commits an entry; one with effect leaves the overlay.
+    /// Applies a log entry as committed. If the entry takes effect, its changes are removed from the leader's overlay
+    /// of unapplied changes.
     pub fn commit(&mut self, entry: &Entry) -> Outcome {
         let outcome = self.replica.apply(entry, entry.term);
         if outcome == Outcome::HadEffect {
@@ -227,8 +233,8 @@ impl Leader {
         outcome
     }
 
-    /// After a lost proposal: nothing in flight is left.
-    pub fn begin_anew(&mut self) {
+    /// Discards all evaluated but unapplied changes, as a leader does after a Raft proposal is lost.
+    pub fn discard_in_flight(&mut self) {
         self.pack = Pack::default();
         self.overlay = Overlay::new(TERM, &self.replica.state, self.overlay.last_number());
     }
@@ -242,13 +248,13 @@ impl Leader {
         evaluated.reply
     }
 
-    /// Answers a read from what is applied.
+    /// Executes a strongly consistent read against the applied state.
     pub fn read(&self, command: &Command) -> Result<Reply, Refusal> {
         command.read(&self.replica.state.for_strong_read(command), &self.replica.store).expect("rows can be read")
     }
 }
 
-/// Everything in that range, forwards.
+/// Returns a request for all items of `index` in `range`, in ascending order.
 pub(crate) fn page(index: u16, range: PageRange) -> Page {
     Page {
         index: IndexNumber(index),

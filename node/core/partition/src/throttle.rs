@@ -1,31 +1,32 @@
-//! How much of a table's capacity the partitions that lead on one node may let through. Pure: the clock is an argument.
+//! Limits the capacity that the partitions led by one node may consume. Pure code: the time is an argument.
 //!
-//! Each node has one [`Throttle`] for the rows of a table or of a global index. It knows which of their partitions lead on
-//! this node, and how much of the tokens they hold. From it every command of a client must be admitted before anything is
-//! done, and to it what the command consumed is charged afterwards, when the cost is known: a bucket may go into debt, and
-//! nothing is admitted before that is paid back. So the first command of a full bucket is never too large for it.
+//! Each node has one [`Throttle`] per table or global index. It tracks which of the partitions this node leads and
+//! which share of the hash space (the tokens) they cover. A client command must be admitted before it runs, and is
+//! charged afterwards, when its cost is known. A bucket may therefore go into debt, and admits nothing until the debt
+//! is repaid. As a result, no command is too large for a full bucket.
 //!
-//! Two kinds of buckets have to be open:
+//! A command needs a positive balance in two kinds of bucket:
 //!
-//! - the *pool* of a capacity: earns this node's share of the table's units, which is the share of the tokens that lead here,
-//!   and keeps what was not consumed for [`BURST_SECONDS`]. All partitions of the table that lead here draw from it, so a hot
-//!   one takes what its siblings leave. What siblings on other nodes leave is [lent](Throttle::lend): units go from one pool
-//!   into another, so that however messages are lost or late, all nodes together never let through more than the table has.
-//!   The pools of a table's global indexes' writes stand beside those of the table: a write is decided on where it is made,
-//!   and what is admitted there is not refused later.
-//! - the partition's own: the hard limit of [`PARTITION_READ_UNITS`] and [`PARTITION_WRITE_UNITS`], without a burst. A
-//!   partition that holds what DynamoDB would have made several of has the limit of all these. Writes of a global index's
-//!   partition cost it when they [arrive](Throttle::receive); whoever brings them hears for how long it is full, and
-//!   [refuses](Throttle::note_full) writes that would come to it until then.
+//! - The *pool* of a capacity. It refills at this node's share of the table's units, which equals the share of the
+//!   tokens
+//!   led here, and saves unused units for [`BURST_SECONDS`]. All of the table's partitions led here share it, so a hot
+//!   partition can use capacity that the others leave unused. Other nodes can [grant](Throttle::lend) unused capacity.
+//!   A grant moves units from one pool to another, so all nodes together never exceed the table's capacity, even if
+//!   messages are lost or delayed. The write pools of global indexes are kept with the table's pools, so a write is
+//!   admitted once, at the table, and is never rejected later.
+//! - The partition's own bucket. It enforces the hard limits [`PARTITION_READ_UNITS`] and [`PARTITION_WRITE_UNITS`],
+//!   without burst. A partition that DynamoDB would have split into several gets their combined limit. A partition of a
+//!   global index is charged when its writes [arrive](Throttle::receive). The sender learns how long that partition is
+//!   over its limit, and [rejects](Throttle::note_full) table writes that would reach it during that time.
 //!
-//! A pool or partition begins with the units of one second, and nothing saved: whoever led before may have used it up.
+//! A new bucket starts with one second of units and no savings, because the previous leader may have spent them.
 
 mod bucket;
 #[cfg(test)]
 mod tests;
 
 use crate::capacity::{CapacityKind, Cost, EntryCost, Units};
-use bucket::{Bucket, Grains};
+use bucket::{Bucket, Rate};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
@@ -35,34 +36,37 @@ use stator_catalog::{
 use stator_item::{PartitionId, TableId, Token, key};
 use std::{collections::BTreeMap, time::Duration};
 
-/// So long unused capacity can still be consumed.
+/// The number of seconds for which unused capacity is saved as burst capacity.
 ///
 /// Source: Amazon DynamoDB Developer Guide, "Burst and adaptive capacity".
 pub const BURST_SECONDS: u64 = 300;
-/// All tokens.
+/// The size of the hash space: the number of possible partition key tokens.
 const TOKENS_COUNT: u128 = 1 << 64;
 
-/// Units that one node lends another.
+/// An amount of capacity, in nano-units, that one node requests from or grants to another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Loan(u64);
+pub struct CapacityGrant(u64);
 
-impl Loan {
+impl CapacityGrant {
+    /// Returns whether the amount is zero.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// What is still wanted when so much was lent.
-    pub fn rest(wanted: Loan, lent: Loan) -> Loan {
-        Loan(wanted.0.saturating_sub(lent.0))
+    /// Returns the part of the `wanted` amount that is still missing after `granted` was granted.
+    pub fn remaining(wanted: CapacityGrant, granted: CapacityGrant) -> CapacityGrant {
+        CapacityGrant(wanted.0.saturating_sub(granted.0))
     }
 }
 
-/// A capacity of a table or index that is shared by partitions.
+/// A read or write capacity that the partitions of a table or index share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Pool {
+    /// The read capacity of the table or index.
     Read,
+    /// The write capacity of the table or index.
     Write,
-    /// The writes of a global index, kept with its table.
+    /// The write capacity of the global index with this id. The base table's throttle holds this pool.
     IndexWrite(TableId),
 }
 
@@ -84,33 +88,38 @@ impl From<CapacityKind> for Pool {
     }
 }
 
-/// Which limit was reached: the last part of a reason in `ThrottlingReasons`.
+/// The limit that was exceeded. Determines the last part of a reason in `ThrottlingReasons`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum Limit {
+    /// The provisioned `ReadCapacityUnits` or `WriteCapacityUnits`.
     Provisioned,
-    /// `MaxReadRequestUnits` or `MaxWriteRequestUnits`.
+    /// An on-demand table's `MaxReadRequestUnits` or `MaxWriteRequestUnits`.
     OnDemandMaximum,
-    /// A partition's hard limit.
+    /// The hard throughput limit of a single partition.
     Partition,
 }
 
-/// Why a command is not carried out now.
+/// The reason why a command was throttled.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Throttled {
+    /// The name of the table.
     pub table: String,
-    /// `None`: the table's own capacity.
+    /// The name of the global index whose capacity was exceeded, or `None` for the table's own capacity.
     pub index: Option<String>,
+    /// Whether read or write capacity was exceeded.
     pub kind: CapacityKind,
+    /// The limit that was exceeded.
     pub limit: Limit,
-    /// The table's billing mode, which decides over the kind of exception.
+    /// Whether the table's billing mode is on-demand. This determines which exception the client gets.
     pub is_on_demand: bool,
-    /// The row of the global index that a write would have come to. Known where it was refused.
+    /// The row key of the global index entry that the throttled write would have changed. Not serialized, so only the
+    /// throttling node has it.
     #[serde(skip)]
     pub entry: Option<Bytes>,
 }
 
 impl Throttled {
-    /// `reason` of a `ThrottlingReason`: resource, operation, limit.
+    /// Returns the `reason` field of a `ThrottlingReason`, which combines resource type, operation type and limit.
     ///
     /// Source: Amazon DynamoDB API Reference, "ThrottlingReason".
     pub fn reason(&self) -> &'static str {
@@ -133,15 +142,15 @@ impl Throttled {
     }
 }
 
-/// A partition that leads on this node.
+/// The rate-limit buckets of a partition that this node leads, and the size of its hash range (in tokens).
 #[derive(Clone, Debug)]
-struct Led {
+struct LedPartition {
     tokens_count: u128,
     read: Option<Bucket>,
     write: Option<Bucket>,
 }
 
-impl Led {
+impl LedPartition {
     fn bucket(&mut self, kind: CapacityKind) -> &mut Option<Bucket> {
         match kind {
             CapacityKind::Read => &mut self.read,
@@ -150,68 +159,79 @@ impl Led {
     }
 }
 
-/// What one node lets through to the partitions of a table or index.
+/// The rate limiter for the partitions of one table or global index that this node leads.
 #[derive(Clone, Debug)]
 pub struct Throttle {
-    rows: TableId,
-    led: BTreeMap<PartitionId, Led>,
+    resource_id: TableId,
+    led: BTreeMap<PartitionId, LedPartition>,
     pools: BTreeMap<Pool, Bucket>,
-    /// Pools that had to refuse something since they were last asked.
-    wanting: BTreeMap<Pool, Loan>,
-    /// Partitions of global indexes that have had too much, by their first tokens: their last tokens, and until when.
+    /// The amount that each pool needs from other nodes, for pools that throttled a command since the last
+    /// `take_shortfalls`.
+    shortfalls: BTreeMap<Pool, CapacityGrant>,
+    /// Global index partitions that are over their write limit. Maps index id and first token to the last token and the
+    /// time until which writes are throttled.
     full: BTreeMap<(TableId, Token), (Token, Duration)>,
 }
 
 impl Throttle {
-    /// Of the rows that lie under this id.
-    pub fn new(rows: TableId) -> Throttle {
-        Throttle { rows, led: BTreeMap::new(), pools: BTreeMap::new(), wanting: BTreeMap::new(), full: BTreeMap::new() }
+    /// Creates the throttle for the table or global index with the given id.
+    pub fn new(resource_id: TableId) -> Throttle {
+        Throttle {
+            resource_id,
+            led: BTreeMap::new(),
+            pools: BTreeMap::new(),
+            shortfalls: BTreeMap::new(),
+            full: BTreeMap::new(),
+        }
     }
 
-    /// The partition leads on this node from now on.
+    /// Registers that this node now leads `partition`, which increases the node's share of the capacity.
     pub fn lead(&mut self, partition: PartitionId, tokens: TokenRange, now: Duration) {
         let before = self.tokens_count();
         let tokens_count = u128::from(tokens.last.0.saturating_sub(tokens.first.0)) + 1;
-        self.led.insert(partition, Led { tokens_count, read: None, write: None });
-        self.share_anew(before, now);
+        self.led.insert(partition, LedPartition { tokens_count, read: None, write: None });
+        self.rescale_pools(before, now);
     }
 
-    /// It does not any more. Whatever this node saved for it is gone.
+    /// Registers that this node no longer leads `partition`. The node loses that partition's share of the rate and of
+    /// the burst limit.
     pub fn leave(&mut self, partition: PartitionId, now: Duration) {
         let before = self.tokens_count();
         self.led.remove(&partition);
         if self.led.is_empty() {
             self.pools.clear();
-            self.wanting.clear();
+            self.shortfalls.clear();
             self.full.clear();
         }
-        self.share_anew(before, now);
+        self.rescale_pools(before, now);
     }
 
     /// Sets the rates of all pools from the table's description. Call it when a partition begins to lead and when its
     /// description changes, so that the pools save unused capacity even if no request arrives.
     pub fn set_rates(&mut self, table: &TableDescription, now: Duration) {
         let mut pools = vec![Pool::Read];
-        if self.rows == table.id {
+        if self.resource_id == table.id {
             pools.push(Pool::Write);
             pools.extend(table.global_indexes.iter().map(|index| Pool::IndexWrite(index.id)));
         }
         for pool in pools {
-            if let Some((units, _)) = limit_of(table, self.rows, pool) {
+            if let Some((units, _)) = limit_of(table, self.resource_id, pool) {
                 self.pool_bucket(units, pool, now);
             }
         }
     }
 
-    /// What other tokens earn from now on belongs to another node, or to this one.
-    fn share_anew(&mut self, before: u128, now: Duration) {
+    /// Rescales the refill rates of all capacity pools after this node's share of the hash space changed. `before` is
+    /// the previous share, in partition key tokens.
+    fn rescale_pools(&mut self, before: u128, now: Duration) {
         let after = self.tokens_count();
         for bucket in self.pools.values_mut() {
-            bucket.turn(bucket.rate().scaled(after, before), BURST_SECONDS, now);
+            bucket.refill(bucket.rate().scaled(after, before), BURST_SECONDS, now);
         }
     }
 
-    /// Whether a client's command may be carried out now.
+    /// Checks the partition's hard limit and the shared pool for a client command. Fails if the command must be
+    /// throttled.
     pub fn admit(
         &mut self,
         partition: PartitionId,
@@ -220,14 +240,16 @@ impl Throttle {
         now: Duration,
     ) -> Result<(), Throttled> {
         if !self.led.contains_key(&partition) {
-            // It is about to lead, or has just ceased to: somebody else decides.
+            // This node is about to lead the partition or has just stopped leading it, so throttling is up to the
+            // actual leader.
             return Ok(());
         }
         self.admit_to_partition(partition, table, kind, now)?;
         self.admit_pool(table, Pool::from(kind), now)
     }
 
-    /// Checks only the partition's hard limit, for a command of a request that the pool has already admitted.
+    /// Checks only the partition's own throughput limit. Used when the table's shared capacity pool has already
+    /// admitted the command's request.
     pub fn admit_to_partition(
         &mut self,
         partition: PartitionId,
@@ -241,7 +263,7 @@ impl Throttle {
         Ok(())
     }
 
-    /// Whether a global index has room for an entry that a write would come to.
+    /// Checks that a global index has write capacity for an index entry that a table write would change.
     pub fn admit_entry(&mut self, table: &TableDescription, entry: &EntryCost, now: Duration) -> Result<(), Throttled> {
         let pool = Pool::IndexWrite(entry.index);
         let admitted = if self.is_full(entry, now) {
@@ -254,18 +276,19 @@ impl Throttle {
 
     fn is_full(&self, entry: &EntryCost, now: Duration) -> bool {
         let Ok((index, token)) = key::row_key_token(&entry.row_key) else { return false };
-        let around = self.full.range(..=(index, token)).next_back();
-        around.is_some_and(|((of, _), (last, until))| *of == index && token <= *last && now < *until)
+        let candidate = self.full.range(..=(index, token)).next_back();
+        candidate.is_some_and(|((of, _), (last, until))| *of == index && token <= *last && now < *until)
     }
 
-    /// A partition of a global index takes nothing until then.
-    pub fn note_full(&mut self, index: TableId, tokens: TokenRange, until: Duration, now: Duration) {
+    /// Records that the global index partition covering `tokens` is over its write limit, so writes to it are throttled
+    /// until `until`.
+    pub fn record_full(&mut self, index: TableId, tokens: TokenRange, until: Duration, now: Duration) {
         self.full.insert((index, tokens.first), (tokens.last, until));
         self.full.retain(|_, (_, until)| now < *until);
     }
 
-    /// Takes what a partition of a global index was brought: for how long that has used up its hard limit. It is taken
-    /// whatever it costs, as it was admitted where the table was written.
+    /// Charges a global index partition for delivered index writes, and returns how long it is now over its hard limit.
+    /// Never rejects the writes, because they were already admitted at the table.
     pub fn receive(
         &mut self,
         partition: PartitionId,
@@ -281,17 +304,18 @@ impl Throttle {
     }
 
     fn admit_pool(&mut self, table: &TableDescription, pool: Pool, now: Duration) -> Result<(), Throttled> {
-        let Some((units, limit)) = limit_of(table, self.rows, pool) else { return Ok(()) };
+        let Some((units, limit)) = limit_of(table, self.resource_id, pool) else { return Ok(()) };
         let bucket = self.pool_bucket(units, pool, now);
         if bucket.is_open() {
             return Ok(());
         }
-        let wanted = bucket.debt().saturating_add(Grains::per_second(units, TOKENS_COUNT).0);
-        self.wanting.insert(pool, Loan(wanted));
+        let wanted = bucket.debt().saturating_add(Rate::per_second(units, TOKENS_COUNT).0);
+        self.shortfalls.insert(pool, CapacityGrant(wanted));
         Err(self.throttled(table, pool, limit))
     }
 
-    /// Takes what a command consumed. The debt of a bucket is bounded, but no single command costs more than the bound.
+    /// Charges the buckets for the capacity that a command consumed. A bucket's debt is capped, but the cap is at least
+    /// the cost of any single command.
     pub fn charge(
         &mut self,
         partition: PartitionId,
@@ -307,29 +331,39 @@ impl Throttle {
         }
         let entries = cost.entries.iter().map(|entry| (Pool::IndexWrite(entry.index), entry.units));
         for (pool, consumed) in std::iter::once((Pool::from(kind), cost.own)).chain(entries) {
-            if let Some((units, _)) = limit_of(table, self.rows, pool) {
+            if let Some((units, _)) = limit_of(table, self.resource_id, pool) {
                 self.pool_bucket(units, pool, now).take(consumed);
             }
         }
     }
 
-    /// The pools that had to refuse something, each with what would help it. Asking again tells only what is new.
-    pub fn take_wanting(&mut self) -> BTreeMap<Pool, Loan> {
-        std::mem::take(&mut self.wanting)
+    /// Returns the pools that throttled a command since the last call, each with the amount to request from other
+    /// nodes.
+    pub fn take_shortfalls(&mut self) -> BTreeMap<Pool, CapacityGrant> {
+        std::mem::take(&mut self.shortfalls)
     }
 
-    /// Gives of what partitions here have left, but never of what they earn in one second.
-    pub fn lend(&mut self, table: &TableDescription, pool: Pool, wanted: Loan, now: Duration) -> Loan {
-        match limit_of(table, self.rows, pool) {
-            Some((units, _)) if !self.led.is_empty() => Loan(self.pool_bucket(units, pool, now).lend(wanted.0)),
-            _ => Loan::default(),
+    /// Removes up to `wanted` unused capacity from `pool` and returns it as a grant for another node. The pool always
+    /// keeps one second of its own rate.
+    pub fn grant(
+        &mut self,
+        table: &TableDescription,
+        pool: Pool,
+        wanted: CapacityGrant,
+        now: Duration,
+    ) -> CapacityGrant {
+        match limit_of(table, self.resource_id, pool) {
+            Some((units, _)) if !self.led.is_empty() => {
+                CapacityGrant(self.pool_bucket(units, pool, now).grant(wanted.0))
+            }
+            _ => CapacityGrant::default(),
         }
     }
 
-    /// Takes what another node has given.
-    pub fn borrow(&mut self, pool: Pool, loan: Loan) {
+    /// Adds capacity granted by another node to `pool`.
+    pub fn accept_grant(&mut self, pool: Pool, grant: CapacityGrant) {
         if let Some(bucket) = self.pools.get_mut(&pool) {
-            bucket.give(loan.0);
+            bucket.deposit(grant.0);
         }
     }
 
@@ -338,13 +372,14 @@ impl Throttle {
     }
 
     fn pool_bucket(&mut self, units: u64, pool: Pool, now: Duration) -> &mut Bucket {
-        let rate = Grains::per_second(units, self.tokens_count());
+        let rate = Rate::per_second(units, self.tokens_count());
         let bucket = self.pools.entry(pool).or_insert_with(|| Bucket::new(rate, now));
-        bucket.turn(rate, BURST_SECONDS, now);
+        bucket.refill(rate, BURST_SECONDS, now);
         bucket
     }
 
-    /// `None`: it does not lead here, so its command ends elsewhere.
+    /// Returns the partition's hard-limit bucket, refilled up to `now`. Returns `None` if this node does not lead the
+    /// partition or its index was deleted.
     fn partition_bucket(
         &mut self,
         partition: PartitionId,
@@ -352,48 +387,49 @@ impl Throttle {
         kind: CapacityKind,
         now: Duration,
     ) -> Option<&mut Bucket> {
-        let warm = warm_throughput(table, self.rows)?;
+        let warm = warm_throughput(table, self.resource_id)?;
         let led = self.led.get_mut(&partition)?;
         let units = match kind {
             CapacityKind::Read => PARTITION_READ_UNITS,
             CapacityKind::Write => PARTITION_WRITE_UNITS,
         };
-        // Of so many partitions of DynamoDB's it holds what one holds here.
-        let all = Grains::per_second(units.saturating_mul(partitions_needed(warm)), led.tokens_count);
-        let rate = all.max(Grains::per_second(units, TOKENS_COUNT));
+        // Add up the limits of all partitions that DynamoDB would use for the table. This partition gets a share in
+        // proportion to its hash range.
+        let all = Rate::per_second(units.saturating_mul(partitions_needed(warm)), led.tokens_count);
+        let rate = all.max(Rate::per_second(units, TOKENS_COUNT));
         let bucket = led.bucket(kind).get_or_insert_with(|| Bucket::new(rate, now));
-        bucket.turn(rate, 1, now);
+        bucket.refill(rate, 1, now);
         Some(bucket)
     }
 
     fn throttled(&self, table: &TableDescription, pool: Pool, limit: Limit) -> Throttled {
-        let index = index_of(table, self.rows, pool).map(|index| index.name.clone());
+        let index = index_of(table, self.resource_id, pool).map(|index| index.name.clone());
         let is_on_demand = matches!(table.billing, Billing::OnDemand { .. });
         Throttled { table: table.name.clone(), index, kind: pool.capacity_kind(), limit, is_on_demand, entry: None }
     }
 }
 
-/// The global index that the pool belongs to, if it is none of the table's own.
-fn index_of(table: &TableDescription, rows: TableId, pool: Pool) -> Option<&GlobalIndex> {
+/// Returns the global index that the pool belongs to, or `None` if it is one of the table's own pools.
+fn index_of(table: &TableDescription, resource_id: TableId, pool: Pool) -> Option<&GlobalIndex> {
     match pool {
         Pool::IndexWrite(index) => table.global_index_by_id(index),
-        Pool::Read | Pool::Write => table.global_index_by_id(rows),
+        Pool::Read | Pool::Write => table.global_index_by_id(resource_id),
     }
 }
 
-fn warm_throughput(table: &TableDescription, rows: TableId) -> Option<Throughput> {
-    if rows == table.id {
+fn warm_throughput(table: &TableDescription, resource_id: TableId) -> Option<Throughput> {
+    if resource_id == table.id {
         return Some(table.warm_throughput);
     }
-    table.global_index_by_id(rows).map(|index| index.warm_throughput)
+    table.global_index_by_id(resource_id).map(|index| index.warm_throughput)
 }
 
-/// Units a second of a capacity; `None`: it has no limit.
-fn limit_of(table: &TableDescription, rows: TableId, pool: Pool) -> Option<(u64, Limit)> {
-    let billing = match (index_of(table, rows, pool), pool) {
+/// Returns the pool's limit in units per second and the kind of limit, or `None` if the pool is unlimited.
+fn limit_of(table: &TableDescription, resource_id: TableId, pool: Pool) -> Option<(u64, Limit)> {
+    let billing = match (index_of(table, resource_id, pool), pool) {
         (Some(index), _) => &index.billing,
-        (None, Pool::Read | Pool::Write) if rows == table.id => &table.billing,
-        // An index that is gone.
+        (None, Pool::Read | Pool::Write) if resource_id == table.id => &table.billing,
+        // The global index was deleted.
         (None, _) => return None,
     };
     let of_kind = |throughput: &Throughput| match pool.capacity_kind() {
@@ -403,14 +439,14 @@ fn limit_of(table: &TableDescription, rows: TableId, pool: Pool) -> Option<(u64,
     match billing {
         Billing::Provisioned { throughput, .. } => Some((of_kind(throughput), Limit::Provisioned)),
         Billing::OnDemand { throughput } => {
-            let most = match (pool.capacity_kind(), throughput.unwrap_or_default()) {
-                (CapacityKind::Read, most) => most.read_units_max,
-                (CapacityKind::Write, most) => most.write_units_max,
+            let maximum = match (pool.capacity_kind(), throughput.unwrap_or_default()) {
+                (CapacityKind::Read, maximum) => maximum.read_units_max,
+                (CapacityKind::Write, maximum) => maximum.write_units_max,
             };
-            most.map(|units| (units, Limit::OnDemandMaximum))
+            maximum.map(|units| (units, Limit::OnDemandMaximum))
         }
     }
 }
 
-/// The largest cost of one command: a transaction of 4 MB, with its local indexes.
+/// The maximum cost of one command: a 4 MB transaction, including its local index writes.
 pub const COMMAND_UNITS_MAX: Units = Units::whole(65_536);

@@ -1,8 +1,8 @@
-//! Triggers as a partition knows them: how far each event source mapping has brought a stream's records to its function. What is
-//! brought when is decided elsewhere; here is only what must outlive the leader.
+//! A partition's side of triggers: how far each event source mapping has delivered a stream's records to its function.
+//! Delivery is scheduled elsewhere. This module holds only the state that must survive a leader change.
 //!
-//! Guarantees: a position never moves backwards, and only as the session asks that was opened last; what a deposed leader, or
-//! an earlier task of the same one, sends late moves nothing.
+//! Guarantees: a position never moves backwards, and only the most recently opened session can move it. Late commands
+//! from a deposed leader, or from an earlier task of the same leader, have no effect.
 
 mod state;
 #[cfg(test)]
@@ -15,89 +15,100 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{MappingId, StreamLabel};
 use stator_changelog::{SequenceNumber, ShardId};
 
-/// Most stretches of records that were dealt with ahead of others: a position is written again and again.
+/// Maximum number of ranges of records processed out of order that a mapping's checkpoint (`TriggerPosition`) lists.
+/// Limited because the checkpoint is rewritten often.
 pub const FINISHED_MAX: usize = 1_000;
-/// Most batches that failed and are tried again: one a lane, and what a change of their number leaves.
+/// Maximum number of failed batches awaiting a retry that a mapping's checkpoint lists. Each parallel delivery lane has
+/// at most one, but a change of the lane count can leave more.
 pub const RETRIES_MAX: usize = 1_000;
-/// Most bytes of a tumbling window's state (Lambda Developer Guide, "Tumbling windows": 1 MB a shard).
+/// Maximum size in bytes of a tumbling window's state (Lambda Developer Guide, "Tumbling windows": 1 MB per shard).
 pub const WINDOW_STATE_BYTES_MAX: usize = 1 << 20;
 
-/// Records from the first one to the last, both included.
+/// An inclusive range of stream records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Stretch {
+pub struct SequenceRange {
+    /// The sequence number of the first record in the range.
     pub first: SequenceNumber,
+    /// The sequence number of the last record in the range.
     pub last: SequenceNumber,
 }
 
-/// How far a mapping has come in this partition.
+/// The progress of an event source mapping in this partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TriggerPosition {
-    /// Where it reads; `None`: it is at the end of the last shard.
+    /// The shard that the mapping is reading, or `None` if it has reached the end of the last shard.
     pub shard: Option<ShardId>,
-    /// All records up to there are dealt with: taken by the function, filtered out or discarded.
+    /// The sequence number up to which all records are processed: accepted by the function, filtered out or discarded.
     pub done: SequenceNumber,
-    /// Those beyond that are dealt with as well, in order, apart from one another.
-    pub finished: Vec<Stretch>,
-    /// Batches that failed, in order.
+    /// Ranges of processed records after `done`. They are sorted and neither overlap nor touch.
+    pub finished: Vec<SequenceRange>,
+    /// The failed batches that await a retry, in sequence order.
     pub retries: Vec<Retry>,
+    /// The open tumbling window, if there is one.
     pub window: Option<TriggerWindow>,
 }
 
-/// A batch that failed so often.
+/// A failed batch of records that awaits a retry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Retry {
-    /// Its records are among these.
-    pub records: Stretch,
+    /// A range that contains all records of the batch, and possibly others.
+    pub records: SequenceRange,
+    /// The number of failed attempts so far.
     pub attempts: u32,
 }
 
-/// The tumbling window that is open.
+/// The currently open tumbling window of an event source mapping.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TriggerWindow {
-    /// Milliseconds since 1970.
+    /// The start of the window, in milliseconds since 1970.
     pub start_ms: u64,
-    /// As the function answered it last: JSON.
+    /// The window state that the function last returned, as JSON.
     pub state: Bytes,
 }
 
-/// What a partition remembers of a mapping.
+/// The state that a partition stores for one event source mapping.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Trigger {
+    /// The stream that the mapping reads.
     pub stream: StreamLabel,
-    /// The number of the session that may move it; 0: none may.
+    /// The id of the only delivery session that may advance the mapping's stream position, or 0 if no session is open.
     pub session: u64,
-    /// It is disabled: nobody waits for it.
-    pub is_resting: bool,
+    /// Whether the mapping is disabled. Its unprocessed records then do not keep the Raft group from quiescing.
+    pub is_disabled: bool,
+    /// The mapping's progress in the stream.
     pub position: TriggerPosition,
 }
 
-/// What is told a partition about a mapping. Each may come twice.
+/// A command that changes a partition's state for an event source mapping. Each is safe to deliver twice.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum TriggerChange {
-    /// The mapping was made, and begins at that place.
-    Begin { mapping: MappingId, stream: StreamLabel, position: Box<TriggerPosition>, is_resting: bool },
-    /// Opens a session. From now on a `Move` has an effect only with its number, which is never 0.
+    /// Registers a newly created mapping, which starts reading at `position`.
+    Begin { mapping: MappingId, stream: StreamLabel, position: Box<TriggerPosition>, is_disabled: bool },
+    /// Opens a delivery session and enables the mapping. From then on, only this session can advance the mapping's
+    /// stream position. The session id is never 0.
     Open { mapping: MappingId, session: u64 },
-    /// As far as the session has come.
+    /// Saves the stream position that a delivery session has reached.
     Move { mapping: MappingId, session: u64, position: Box<TriggerPosition> },
-    /// The mapping is disabled, and its session at an end.
-    Rest { mapping: MappingId },
-    /// The mapping is deleted.
+    /// Disables the mapping and ends its session.
+    Disable { mapping: MappingId },
+    /// Removes the state of a deleted mapping.
     End { mapping: MappingId },
 }
 
 impl TriggerChange {
+    /// Returns the id of the event source mapping that the command changes.
     pub fn mapping(&self) -> MappingId {
         match self {
             TriggerChange::Begin { mapping, .. }
             | TriggerChange::Open { mapping, .. }
             | TriggerChange::Move { mapping, .. }
-            | TriggerChange::Rest { mapping }
+            | TriggerChange::Disable { mapping }
             | TriggerChange::End { mapping } => *mapping,
         }
     }
 
-    /// About how many bytes it takes in a log entry.
+    /// Returns the approximate size in bytes that the command adds to a log entry. Only `Move` commands, which carry a
+    /// stream position, are counted.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             TriggerChange::Move { position, .. } => position.bytes(),
@@ -107,49 +118,55 @@ impl TriggerChange {
 }
 
 impl TriggerPosition {
-    /// The beginning of a shard.
+    /// Returns a position in `shard` at which all records up to `done`, and no others, are processed.
     pub fn at(shard: Option<ShardId>, done: SequenceNumber) -> TriggerPosition {
         TriggerPosition { shard, done, finished: Vec::new(), retries: Vec::new(), window: None }
     }
 
-    /// Whether the record is dealt with.
-    pub fn has(&self, sequence: SequenceNumber) -> bool {
-        sequence <= self.done || self.finished.iter().any(|of| (of.first..=of.last).contains(&sequence))
+    /// Returns whether the record with this sequence number is processed.
+    pub fn is_processed(&self, sequence: SequenceNumber) -> bool {
+        sequence <= self.done || self.finished.iter().any(|range| (range.first..=range.last).contains(&sequence))
     }
 
-    /// Where it stands when all records up to `up_to` are dealt with, but for those that are open, which are in order.
+    /// Returns the position at which all records up to `up_to` are processed, except for the records in `open`, which
+    /// must be sorted.
     pub fn new(
         shard: Option<ShardId>,
         up_to: SequenceNumber,
         open: impl IntoIterator<Item = SequenceNumber>,
     ) -> TriggerPosition {
-        let mut stretches = Vec::new();
+        let mut ranges = Vec::new();
         let mut from = SequenceNumber(0);
         for sequence in open {
-            debug_assert!(from <= sequence && sequence <= up_to, "open records are in order, and were taken");
-            // The first stretch reaches to the first open record, and may be empty.
-            if stretches.is_empty() || from < sequence {
-                stretches.push(Stretch { first: from, last: SequenceNumber(sequence.0.saturating_sub(1)) });
+            debug_assert!(
+                from <= sequence && sequence <= up_to,
+                "unprocessed records must be sorted and within the records read"
+            );
+            // The first range ends just before the first unprocessed record, and may be empty.
+            if ranges.is_empty() || from < sequence {
+                ranges.push(SequenceRange { first: from, last: SequenceNumber(sequence.0.saturating_sub(1)) });
             }
             from = sequence.next();
         }
-        if stretches.is_empty() || from <= up_to {
-            stretches.push(Stretch { first: from, last: up_to });
+        if ranges.is_empty() || from <= up_to {
+            ranges.push(SequenceRange { first: from, last: up_to });
         }
-        let mut stretches = stretches.into_iter();
-        let done = stretches.next().map_or(up_to, |first| first.last);
-        // What is beyond the bound would be brought once more after the leader's end.
-        let finished = stretches.take(FINISHED_MAX).collect();
+        let mut ranges = ranges.into_iter();
+        let done = ranges.next().map_or(up_to, |first| first.last);
+        // Processed ranges beyond the count limit are not saved, so their records are delivered again after a leader
+        // change.
+        let finished = ranges.take(FINISHED_MAX).collect();
         TriggerPosition { finished, ..TriggerPosition::at(shard, done) }
     }
 
-    /// Whether it is what a partition may store after `before`.
+    /// Returns whether this position may replace `before`: it does not move backwards, its ranges are sorted and
+    /// separate, and it is within all size limits.
     pub(crate) fn follows(&self, before: &TriggerPosition) -> bool {
         let state_bytes = self.window.as_ref().map_or(0, |window| window.state.len());
         let mut last = self.done;
-        let in_order = self.finished.iter().all(|of| {
-            let is_apart = of.first.0 > last.0.saturating_add(1) && of.first <= of.last;
-            last = of.last;
+        let in_order = self.finished.iter().all(|range| {
+            let is_apart = range.first.0 > last.0.saturating_add(1) && range.first <= range.last;
+            last = range.last;
             is_apart
         });
         self.done >= before.done

@@ -1,98 +1,107 @@
-//! Searches of a vector index: which of its vectors are nearest to a given one.
+//! Nearest-neighbour search in a vector index.
 //!
-//! Every vector that is asked for is looked at, so the answer is exact; AWS's is approximate.
+//! The search compares every vector in the requested range, so the result is exact. AWS's result is approximate.
 
 mod read;
 pub(crate) mod vector;
 
-use crate::command::answered;
+use crate::command::impl_ask;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_catalog::TokenRange;
 use stator_expression::{Projection, SearchFilter};
 use stator_item::KeyPart;
 
-/// Most bytes of the items in a search's reply. Source: Amazon DynamoDB Developer Guide, "Requirements and limitations" of vector
-/// indexes.
+/// Maximum total size in bytes of the items in a search response. Source: Amazon DynamoDB Developer Guide,
+/// "Requirements and limitations" of vector indexes.
 pub const SEARCH_BYTES_MAX: usize = 16 << 20;
 
-/// A stretch of a search, as far as it lies in this partition.
+/// A read that runs one page of a vector search in this partition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Search {
+    /// The index entries to search.
     pub range: SearchRange,
-    /// Goes on behind this row.
+    /// If set, the search resumes after this row key.
     pub after: Option<Bytes>,
-    /// As many dimensions as the index has.
+    /// The query vector. It must have as many dimensions as the index.
     pub vector: Vec<f32>,
+    /// Maximum number of neighbours to return (`TopK`).
     pub nearest_max: usize,
-    /// Only vectors that are not farther than this: so many that are nearer were found elsewhere.
+    /// If set, vectors farther away than this are skipped, because enough nearer ones were already found.
     pub distance_max: Option<f64>,
+    /// A filter that returned entries must match.
     pub filter: Option<SearchFilter>,
-    /// What of each item to answer; `None`: all that the index holds, without the vector.
+    /// The attributes to return for each item. `None` returns all attributes in the index except the vector.
     pub projection: Option<Projection>,
-    /// Ends after the row with which those that were looked at reach this.
+    /// The scan stops after the row with which the scanned bytes reach this limit.
     pub bytes_max: u64,
 }
 
-answered!(Search, SearchResult(SearchResult));
+impl_ask!(Search, SearchResult(SearchResult));
 
-/// Whose vectors are looked at.
+/// The part of a vector index that a search scans.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum SearchRange {
-    /// Those under one value of the index's hash key.
+    /// The entries with this value of the index's hash key.
     Hash(KeyPart),
+    /// The entries whose hash key tokens are in this range.
     Tokens(TokenRange),
 }
 
-/// What a stretch of a search found.
+/// The result of one page of a vector search.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct SearchResult {
-    /// The nearest first.
+    /// The neighbours found, nearest first.
     pub nearest: Vec<Neighbour>,
-    /// Of the vectors that were looked at.
+    /// The total size in bytes of the vectors that were compared.
     pub vectors_bytes: u64,
-    /// The row with which it stopped before its end; `None`: nothing is left here.
+    /// The row key after which the next page resumes, or `None` if this partition has nothing left to scan.
     pub stopped: Option<Bytes>,
 }
 
-/// An entry of the index whose vector is near.
+/// An index entry found by a vector search, with its distance from the query vector.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Neighbour {
-    /// The less the nearer, whatever the index's distance function: a dot product is negated.
+    /// The distance from the query vector. Smaller is nearer for every distance function, because dot products are
+    /// negated.
     pub distance: f64,
-    /// Decides between equal distances, so that an answer does not depend on who was asked first.
+    /// The entry's row key. It breaks ties in distance, so that the result does not depend on the order in which
+    /// partitions are searched.
     pub row_key: Bytes,
-    /// In the item encoding.
+    /// The entry's attributes, in the item encoding.
     pub item: Bytes,
 }
 
-/// The nearest of those that were added, at most so many.
+/// Collects the nearest of the neighbours added to it, up to a maximum count.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Nearest {
+pub struct NearestNeighbours {
     count_max: usize,
     found: Vec<Neighbour>,
 }
 
-impl Nearest {
-    pub fn new(count_max: usize) -> Nearest {
-        Nearest { count_max, found: Vec::new() }
+impl NearestNeighbours {
+    /// Creates an empty collection that keeps at most `count_max` neighbours.
+    pub fn new(count_max: usize) -> NearestNeighbours {
+        NearestNeighbours { count_max, found: Vec::new() }
     }
 
-    /// How far one may be that still finds a place; `None`: there is room.
+    /// Returns the greatest distance at which a new neighbour could still be kept, or `None` if the collection is not
+    /// full yet.
     pub fn distance_max(&self) -> Option<f64> {
         self.found.last().filter(|_| self.found.len() >= self.count_max).map(|last| last.distance)
     }
 
+    /// Adds a neighbour, and drops the farthest one if the maximum count is exceeded.
     pub fn add(&mut self, neighbour: Neighbour) {
         let is_nearer = |other: &Neighbour| {
             other.distance.total_cmp(&neighbour.distance).then_with(|| other.row_key.cmp(&neighbour.row_key)).is_lt()
         };
-        let place = self.found.partition_point(is_nearer);
-        self.found.insert(place, neighbour);
+        let index = self.found.partition_point(is_nearer);
+        self.found.insert(index, neighbour);
         self.found.truncate(self.count_max);
     }
 
-    /// The nearest first.
+    /// Returns the neighbours, nearest first.
     pub fn into_vec(self) -> Vec<Neighbour> {
         self.found
     }
@@ -105,7 +114,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_nearest_stay_whatever_their_order(
+        fn nearest_neighbours_are_kept_regardless_of_insertion_order(
             distances in prop::collection::vec(0..9_u8, 0..20),
             count_max in 1..9_usize,
         ) {
@@ -115,7 +124,7 @@ mod tests {
                 item: Bytes::new(),
             };
             let mut all: Vec<Neighbour> = distances.iter().enumerate().map(neighbour).collect();
-            let (mut one, mut other) = (Nearest::new(count_max), Nearest::new(count_max));
+            let (mut one, mut other) = (NearestNeighbours::new(count_max), NearestNeighbours::new(count_max));
             all.iter().for_each(|neighbour| one.add(neighbour.clone()));
             all.iter().rev().for_each(|neighbour| other.add(neighbour.clone()));
             all.sort_by(|one, other| one.distance.total_cmp(&other.distance));

@@ -1,36 +1,37 @@
-//! Who asks, as IAM names them.
+//! The identity of the caller of a request, in IAM's terms.
 
-/// Somebody of the cluster's account.
+/// An IAM identity in the cluster's account: the root user, an IAM user or a role session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     pub(crate) account: String,
-    /// The account as a principal, which stands for everybody in it.
+    /// The account's root ARN. As a principal, it matches every identity in the account.
     pub(crate) account_arn: String,
-    /// `aws:PrincipalArn`: of a session, its role.
+    /// The value of `aws:PrincipalArn`. For a role session, this is the role's ARN.
     pub(crate) principal_arn: String,
-    /// As error texts name them.
+    /// The caller's own ARN, as shown in error messages.
     pub(crate) arn: String,
-    /// `aws:PrincipalType`
+    /// The value of the condition key `aws:PrincipalType`.
     pub(crate) kind: &'static str,
-    /// `aws:username`
+    /// The value of the condition key `aws:username`. Only IAM users have one.
     pub(crate) user_name: Option<String>,
 }
 
 impl Caller {
-    /// The account itself.
+    /// Returns the root user of `account`.
     pub fn root(account: &str) -> Caller {
         let arn = root_arn(account);
         Caller::new(account, arn.clone(), arn, "Account")
     }
 
+    /// Returns the IAM user `name` of `account`.
     pub fn user(account: &str, name: &str) -> Caller {
         let arn = format!("arn:aws:iam::{account}:user/{name}");
         Caller { user_name: Some(name.to_owned()), ..Caller::new(account, arn.clone(), arn, "User") }
     }
 
-    /// A session of a role, which is given by its ARN.
+    /// Returns the session named `session` of the role `role_arn`.
     pub fn session(account: &str, role_arn: &str, session: &str) -> Caller {
-        // The path before a role's name is not in its sessions' ARNs.
+        // A session's ARN contains the role's name, but not the role's path.
         let role = role_arn.rsplit('/').next().unwrap_or_default();
         let arn = format!("arn:aws:sts::{account}:assumed-role/{role}/{session}");
         Caller::new(account, role_arn.to_owned(), arn, "AssumedRole")
@@ -41,6 +42,7 @@ impl Caller {
         Caller { account, account_arn, principal_arn, arn, kind, user_name: None }
     }
 
+    /// Returns the caller's own ARN, as shown in error messages.
     pub fn arn(&self) -> &str {
         &self.arn
     }
@@ -51,18 +53,18 @@ impl Caller {
         Some((&self.principal_arn, session))
     }
 
-    /// Whether it is the account itself.
+    /// Returns whether the caller is the account's root user.
     pub fn is_root(&self) -> bool {
         self.arn == self.account_arn
     }
 
-    /// All principals that the caller is at once.
+    /// Returns all principal ARNs that identify the caller: its account, its user or role, and its own ARN.
     pub(crate) fn principals(&self) -> [&str; 3] {
         [&self.account_arn, &self.principal_arn, &self.arn]
     }
 }
 
-/// An account as a principal.
+/// Returns the root ARN of `account`, which is how a policy names the account as a principal.
 pub(crate) fn root_arn(account: &str) -> String {
     format!("arn:aws:iam::{account}:root")
 }

@@ -1,4 +1,5 @@
-//! `Condition`: all of its tests must hold. What is known of a request, and how it may be compared, stands in two tables.
+//! The `Condition` element of a policy statement, all of whose tests must hold. The tables `KEYS` and `OPERATORS` list
+//! the supported condition keys and operators.
 
 mod value;
 
@@ -8,9 +9,9 @@ use crate::{
     statement::has_variable,
 };
 use stator_item::json::{Entries, Json};
-use value::{Fact, Relation, Wanted};
+use value::{PolicyValue, Relation, RequestValue};
 
-/// What may be asked of a request.
+/// A supported condition key, that is, a request property that a condition can test.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Key {
     CurrentTime,
@@ -23,11 +24,11 @@ enum Key {
     UserName,
 }
 
-/// How a value is read and compared.
+/// How a condition operator parses and compares its values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Comparison {
     Text,
-    TextInAnyCase,
+    TextIgnoreCase,
     Pattern,
     Arn,
     Number(Relation),
@@ -36,7 +37,7 @@ enum Comparison {
     Network,
 }
 
-/// Keys by their names, which may be written in any case.
+/// The supported condition keys by name. Names are case-insensitive.
 const KEYS: [(&str, Key); 8] = [
     ("aws:CurrentTime", Key::CurrentTime),
     ("aws:EpochTime", Key::EpochTime),
@@ -48,12 +49,12 @@ const KEYS: [(&str, Key); 8] = [
     ("aws:username", Key::UserName),
 ];
 
-/// Operators by their names, and whether they hold where the comparison does not.
+/// The supported condition operators: name, comparison, and whether the result is negated.
 const OPERATORS: [(&str, Comparison, bool); 25] = [
     ("StringEquals", Comparison::Text, false),
     ("StringNotEquals", Comparison::Text, true),
-    ("StringEqualsIgnoreCase", Comparison::TextInAnyCase, false),
-    ("StringNotEqualsIgnoreCase", Comparison::TextInAnyCase, true),
+    ("StringEqualsIgnoreCase", Comparison::TextIgnoreCase, false),
+    ("StringNotEqualsIgnoreCase", Comparison::TextIgnoreCase, true),
     ("StringLike", Comparison::Pattern, false),
     ("StringNotLike", Comparison::Pattern, true),
     ("ArnEquals", Comparison::Arn, false),
@@ -77,12 +78,12 @@ const OPERATORS: [(&str, Comparison, bool); 25] = [
     ("NotIpAddress", Comparison::Network, true),
 ];
 
-/// Holds where the key is absent, or where it is there.
+/// The operator that tests whether a condition key is absent or present.
 const NULL: &str = "Null";
-/// Behind an operator's name: it also holds where the key is absent.
+/// The operator suffix that makes a test also hold if the key is absent.
 const IF_EXISTS: &str = "IfExists";
 
-/// One operator with one key.
+/// One test of a `Condition` element: an operator applied to one condition key.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Condition {
     key: Key,
@@ -91,11 +92,11 @@ pub(crate) struct Condition {
 
 #[derive(Clone, PartialEq, Debug)]
 enum Test {
-    /// Of `Null`.
+    /// The `Null` operator: `true` requires the key to be absent, `false` requires it to be present.
     IsAbsent(bool),
     Compare {
-        /// One of them is enough.
-        wanted: Vec<Wanted>,
+        /// The values from the policy. The comparison succeeds if any of them matches.
+        expected: Vec<PolicyValue>,
         is_negated: bool,
         holds_if_absent: bool,
     },
@@ -127,31 +128,31 @@ impl Condition {
         let found = OPERATORS.iter().find(|(known, ..)| *known == plain.unwrap_or(operator));
         let (_, comparison, is_negated) =
             *found.ok_or_else(|| PolicyError::Unsupported(format!("The condition operator {operator}")))?;
-        if !key.is_compared(comparison) {
+        if !key.supports(comparison) {
             return Err(PolicyError::Unsupported(format!("The condition operator {operator} of {name}")));
         }
-        let read = |value: &String| Wanted::read(comparison, value).ok_or_else(|| invalid(value));
-        let wanted = values.iter().map(read).collect::<Result<_, _>>()?;
-        // What is not there differs from everything.
-        let test = Test::Compare { wanted, is_negated, holds_if_absent: plain.is_some() || is_negated };
+        let read = |value: &String| PolicyValue::read(comparison, value).ok_or_else(|| invalid(value));
+        let expected = values.iter().map(read).collect::<Result<_, _>>()?;
+        // An absent key equals no value, so a negated operator holds for it.
+        let test = Test::Compare { expected, is_negated, holds_if_absent: plain.is_some() || is_negated };
         Ok(Condition { key, test })
     }
 
     pub(crate) fn holds(&self, request: &Request<'_>) -> bool {
-        match (&self.test, self.key.fact(request)) {
-            (Test::IsAbsent(is_absent), fact) => fact.is_none() == *is_absent,
+        match (&self.test, self.key.request_value(request)) {
+            (Test::IsAbsent(is_absent), request_value) => request_value.is_none() == *is_absent,
             (Test::Compare { holds_if_absent, .. }, None) => *holds_if_absent,
-            (Test::Compare { wanted, is_negated, .. }, Some(fact)) => {
-                wanted.iter().any(|wanted| wanted.is(&fact)) != *is_negated
+            (Test::Compare { expected, is_negated, .. }, Some(request_value)) => {
+                expected.iter().any(|expected| expected.is_satisfied_by(&request_value)) != *is_negated
             }
         }
     }
 }
 
 impl Key {
-    fn is_compared(self, comparison: Comparison) -> bool {
+    fn supports(self, comparison: Comparison) -> bool {
         match comparison {
-            Comparison::Text | Comparison::TextInAnyCase | Comparison::Pattern => {
+            Comparison::Text | Comparison::TextIgnoreCase | Comparison::Pattern => {
                 matches!(self, Key::PrincipalAccount | Key::PrincipalArn | Key::PrincipalType | Key::UserName)
             }
             Comparison::Arn => self == Key::PrincipalArn,
@@ -162,25 +163,27 @@ impl Key {
         }
     }
 
-    /// What the request says; `None`: the key is absent.
-    fn fact<'r>(self, request: &Request<'r>) -> Option<Fact<'r>> {
+    /// Returns the value of this condition key for `request`, or `None` if the key is absent.
+    fn request_value<'r>(self, request: &Request<'r>) -> Option<RequestValue<'r>> {
         let caller = request.caller;
         Some(match self {
-            Key::CurrentTime => Fact::Moment(request.now_ms),
-            Key::EpochTime => Fact::Moment(request.now_ms / 1_000 * 1_000),
-            Key::PrincipalAccount => Fact::Text(&caller.account),
-            Key::PrincipalArn => Fact::Text(&caller.principal_arn),
-            Key::PrincipalType => Fact::Text(caller.kind),
-            Key::SecureTransport => Fact::Flag(request.is_secure),
-            Key::SourceIp => Fact::Address(request.source?.to_canonical()),
-            Key::UserName => Fact::Text(caller.user_name.as_deref()?),
+            Key::CurrentTime => RequestValue::Timestamp(request.now_ms),
+            Key::EpochTime => RequestValue::Timestamp(request.now_ms / 1_000 * 1_000),
+            Key::PrincipalAccount => RequestValue::Text(&caller.account),
+            Key::PrincipalArn => RequestValue::Text(&caller.principal_arn),
+            Key::PrincipalType => RequestValue::Text(caller.kind),
+            Key::SecureTransport => RequestValue::Flag(request.is_secure),
+            Key::SourceIp => RequestValue::Address(request.source?.to_canonical()),
+            Key::UserName => RequestValue::Text(caller.user_name.as_deref()?),
         })
     }
 }
 
-/// Operators with keys with values, whatever they are.
-pub(crate) fn check_form(json: &Json<'_>) -> Result<(), PolicyError> {
-    let wrong = || malformed("A statement's Condition must be operators with keys with values".to_owned());
+/// Checks the structure of a `Condition` element (operators, then keys, then values), without checking that they are
+/// supported.
+pub(crate) fn check_structure(json: &Json<'_>) -> Result<(), PolicyError> {
+    let wrong =
+        || malformed("A statement's Condition must map each operator to condition keys and their values".to_owned());
     for (_, keys) in json.as_object().ok_or_else(wrong)?.iter() {
         for (_, values) in keys.as_object().ok_or_else(wrong)?.iter() {
             let values = one_or_many(values);
@@ -192,7 +195,7 @@ pub(crate) fn check_form(json: &Json<'_>) -> Result<(), PolicyError> {
     Ok(())
 }
 
-/// Numbers and booleans may stand without quotation marks.
+/// Converts a scalar condition value to text. Policies may write numbers and booleans without quotes.
 fn text_of(json: &Json<'_>) -> Option<String> {
     match json {
         Json::String(text) => Some(text.to_string()),

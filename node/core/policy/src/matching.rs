@@ -1,14 +1,15 @@
-//! Patterns with `*` for any characters and `?` for one.
+//! Wildcard matching, where `*` matches any sequence of characters and `?` matches one character.
 
-/// Parts of an ARN between colons; the last one may have colons itself.
+/// The number of colon-separated parts in an ARN. The last part may itself contain colons.
 const ARN_PARTS: usize = 6;
 
-/// Whether the whole text is as the pattern says; colons are characters like others, so that `arn:aws:dynamodb:*` is every
-/// ARN of the service. What requests are made of is ASCII, so a byte is a character.
+/// Returns whether all of `text` matches the wildcard `pattern`. Wildcards also match colons, so `arn:aws:dynamodb:*`
+/// matches every ARN of the service. Compares bytes, because the values of requests are ASCII.
 pub(crate) fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut in_pattern, mut in_text) = (0, 0);
-    // Behind the last `*`, and how far the text was taken for it.
+    // The backtracking point: the pattern position after the last `*`, and the text position up to which that `*`
+    // matches.
     let mut star: Option<(usize, usize)> = None;
     while let Some(&byte) = text.get(in_text) {
         match pattern.get(in_pattern) {
@@ -16,23 +17,24 @@ pub(crate) fn matches(pattern: &str, text: &str) -> bool {
                 in_pattern += 1;
                 star = Some((in_pattern, in_text));
             }
-            Some(&wanted) if wanted == b'?' || wanted == byte => {
+            Some(&expected) if expected == b'?' || expected == byte => {
                 in_pattern += 1;
                 in_text += 1;
             }
             _ => {
-                // The last `*` stands for one character more: earlier ones need not be looked at again.
-                let Some((behind, taken)) = star else { return false };
-                (in_pattern, in_text) = (behind, taken + 1);
-                star = Some((behind, taken + 1));
+                // Backtrack by letting the last `*` match one more character. Earlier stars never need to be revisited.
+                let Some((after_star, taken)) = star else { return false };
+                (in_pattern, in_text) = (after_star, taken + 1);
+                star = Some((after_star, taken + 1));
             }
         }
     }
     pattern.iter().skip(in_pattern).all(|rest| *rest == b'*')
 }
 
-/// Whether an ARN is as a condition says, which compares each of its parts alone: a `*` ends at the next colon, but for one that
-/// is the whole pattern. Resources are not compared so, but by [`matches`].
+/// Returns whether `arn` matches `pattern` under the rules of the ARN condition operators, which match each part
+/// separately. A `*` does not extend into the next part, unless it is the whole pattern. The `Resource` element uses
+/// [`matches`] instead.
 pub(crate) fn matches_arn(pattern: &str, arn: &str) -> bool {
     if pattern == "*" {
         return true;
@@ -47,7 +49,7 @@ pub(crate) fn matches_arn(pattern: &str, arn: &str) -> bool {
     }
 }
 
-/// Whether a pattern has all parts of an ARN.
-pub(crate) fn is_whole_arn(pattern: &str) -> bool {
+/// Returns whether `pattern` has all six parts of an ARN.
+pub(crate) fn is_complete_arn(pattern: &str) -> bool {
     pattern.splitn(ARN_PARTS, ':').count() == ARN_PARTS
 }

@@ -1,4 +1,4 @@
-//! `Principal` and `NotPrincipal`.
+//! The `Principal` and `NotPrincipal` elements of a policy statement.
 
 use crate::{
     PolicyError,
@@ -7,12 +7,12 @@ use crate::{
 };
 use stator_item::json::Json;
 
-/// Whom a statement names.
+/// The principals that a policy statement names.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum Principals {
     Everybody,
-    /// ARNs. Accounts stand here as their roots.
-    These(Vec<String>),
+    /// A list of principal ARNs. An account id is stored as the account's root ARN.
+    Listed(Vec<String>),
 }
 
 impl Principals {
@@ -26,7 +26,7 @@ impl Principals {
         let members = Members::read(json, "A principal", &["AWS", "CanonicalUser", "Federated", "Service"])?;
         let mut named = Vec::new();
         for kind in ["CanonicalUser", "Federated", "Service"] {
-            // Nobody who calls is one of these.
+            // No caller is ever a principal of these kinds, so only check the syntax.
             members.get(kind).map(|json| texts(json, kind)).transpose()?;
         }
         for name in members.get("AWS").map(|json| texts(json, "AWS")).transpose()?.unwrap_or_default() {
@@ -37,23 +37,24 @@ impl Principals {
                 other => return Err(malformed(format!("Invalid principal in policy: \"AWS\":\"{other}\""))),
             }
         }
-        Ok(Principals::These(named))
+        Ok(Principals::Listed(named))
     }
 
-    /// Whether one of those that the caller is, is named: an account stands for everybody in it.
+    /// Returns whether any of the caller's identities is listed. Listing an account includes every caller in it.
     pub(crate) fn include(&self, caller: &Caller) -> bool {
-        caller.principals().iter().any(|principal| self.name(principal))
+        caller.principals().iter().any(|principal| self.contains(principal))
     }
 
-    /// Whether the caller is left out of a `NotPrincipal`: so it is only if the account is named as well, as in IAM.
+    /// Returns whether a `NotPrincipal` element exempts the caller. As in IAM, all of the caller's identities must be
+    /// listed, including its account.
     pub(crate) fn exempt(&self, caller: &Caller) -> bool {
-        caller.principals().iter().all(|principal| self.name(principal))
+        caller.principals().iter().all(|principal| self.contains(principal))
     }
 
-    fn name(&self, principal: &str) -> bool {
+    fn contains(&self, principal: &str) -> bool {
         match self {
             Principals::Everybody => true,
-            Principals::These(named) => named.iter().any(|named| named == principal),
+            Principals::Listed(named) => named.iter().any(|named| named == principal),
         }
     }
 }
@@ -62,10 +63,11 @@ fn is_account(text: &str) -> bool {
     text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Of IAM or STS, and without wildcards, which cannot stand for a part of a principal.
+/// Returns whether `text` is an IAM or STS principal ARN. Wildcards are rejected, because they cannot match part of a
+/// principal.
 fn is_arn(text: &str) -> bool {
     let parts: Vec<&str> = text.splitn(6, ':').collect();
     let [arn, _partition, service, _region, account, name] = parts[..] else { return false };
-    let is_whole = is_account(account) && !name.is_empty() && !name.contains(['*', '?']);
-    arn == "arn" && ["iam", "sts"].contains(&service) && is_whole
+    let is_complete = is_account(account) && !name.is_empty() && !name.contains(['*', '?']);
+    arn == "arn" && ["iam", "sts"].contains(&service) && is_complete
 }

@@ -1,9 +1,9 @@
-//! One statement of a policy.
+//! Parses and evaluates one statement of a policy.
 
 use crate::{
     PolicyError, Request,
-    condition::{Condition, check_form},
-    matching::{is_whole_arn, matches},
+    condition::{Condition, check_structure},
+    matching::{is_complete_arn, matches},
     members::{Members, malformed, texts},
     principals::Principals,
 };
@@ -12,39 +12,39 @@ use stator_item::json::Json;
 const MEMBERS: [&str; 9] =
     ["Sid", "Effect", "Principal", "NotPrincipal", "Action", "NotAction", "Resource", "NotResource", "Condition"];
 
-/// A statement that denies.
+/// A policy statement whose `Effect` is `Deny`.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Denial {
     principals: Principals,
-    /// `NotPrincipal`; the same of the others.
-    but_principals: bool,
-    /// In lower case.
+    /// Whether the statement uses `NotPrincipal`. The flags for `NotAction` and `NotResource` work the same way.
+    negates_principals: bool,
+    /// The action patterns, in lower case because actions are case-insensitive.
     actions: Vec<String>,
-    but_actions: bool,
+    negates_actions: bool,
     resources: Vec<String>,
-    but_resources: bool,
+    negates_resources: bool,
     conditions: Vec<Condition>,
 }
 
 impl Denial {
-    /// `None`: the statement allows.
+    /// Parses and validates a statement. Returns `None` for an `Allow` statement.
     pub(crate) fn read(json: &Json<'_>) -> Result<Option<Denial>, PolicyError> {
         let members = Members::read(json, "A statement", &MEMBERS)?;
         members.text("Sid")?;
-        let (principals, but_principals) = members.either("Principal")?;
-        let (actions, but_actions) = members.either("Action")?;
-        let (resources, but_resources) = members.either("Resource")?;
+        let (principals, negates_principals) = members.either("Principal")?;
+        let (actions, negates_actions) = members.either("Action")?;
+        let (resources, negates_resources) = members.either("Resource")?;
         let denial = Denial {
             principals: Principals::read(principals)?,
-            but_principals,
+            negates_principals,
             actions: texts(actions, "Action")?.into_iter().map(read_action).collect::<Result<_, _>>()?,
-            but_actions,
+            negates_actions,
             resources: texts(resources, "Resource")?.into_iter().map(read_resource).collect::<Result<_, _>>()?,
-            but_resources,
+            negates_resources,
             conditions: Vec::new(),
         };
         let condition = members.get("Condition");
-        condition.map(check_form).transpose()?;
+        condition.map(check_structure).transpose()?;
         match members.text("Effect")? {
             Some("Allow") => Ok(None),
             Some("Deny") => {
@@ -59,19 +59,19 @@ impl Denial {
     }
 
     pub(crate) fn applies(&self, request: &Request<'_>) -> bool {
-        let is_meant = match self.but_principals {
+        let principal_matches = match self.negates_principals {
             false => self.principals.include(request.caller),
             true => !self.principals.exempt(request.caller),
         };
         let action = request.action.to_ascii_lowercase();
-        is_meant
-            && self.actions.iter().any(|pattern| matches(pattern, &action)) != self.but_actions
-            && self.resources.iter().any(|pattern| matches(pattern, request.resource)) != self.but_resources
+        principal_matches
+            && self.actions.iter().any(|pattern| matches(pattern, &action)) != self.negates_actions
+            && self.resources.iter().any(|pattern| matches(pattern, request.resource)) != self.negates_resources
             && self.conditions.iter().all(|condition| condition.holds(request))
     }
 }
 
-/// What IAM puts in for each request: `${aws:username}`.
+/// Returns whether `text` contains a policy variable, such as `${aws:username}`.
 pub(crate) fn has_variable(text: &str) -> bool {
     text.contains("${")
 }
@@ -83,7 +83,7 @@ fn read_action(text: &str) -> Result<String, PolicyError> {
 }
 
 fn read_resource(text: &str) -> Result<String, PolicyError> {
-    // Without all parts of an ARN, and without a wildcard for those that are missing, it would name nothing, and deny nothing.
-    let is_resource = text == "*" || text.starts_with("arn:") && (text.contains(['*', '?']) || is_whole_arn(text));
+    // Reject an incomplete ARN without wildcards: it would match no resource, so a Deny would silently have no effect.
+    let is_resource = text == "*" || text.starts_with("arn:") && (text.contains(['*', '?']) || is_complete_arn(text));
     if is_resource { Ok(text.to_owned()) } else { Err(malformed(format!("Policy has invalid resource: {text}"))) }
 }

@@ -1,4 +1,4 @@
-//! Policies against requests.
+//! Tests policy parsing and the evaluation of requests.
 
 use super::*;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ const ROLE: &str = "arn:aws:iam::000000000000:role/service/reader";
 const NOW_MS: u64 = 1_791_504_000_000;
 
 fn request<'a>(caller: &'a Caller, action: &'a str, resource: &'a str) -> Request<'a> {
-    let source = Some("203.0.113.9".parse().expect("an address"));
+    let source = Some("203.0.113.9".parse().expect("the IP address should be valid"));
     Request { caller, action, resource, now_ms: NOW_MS, is_secure: false, source }
 }
 
@@ -23,13 +23,13 @@ fn parsed(text: &str) -> Policy {
     Policy::parse(text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// What a policy with these members says to a GetItem of the table by a user.
+/// Returns whether a Deny statement with these members denies an IAM user's GetItem on the test table.
 fn denies(members: &str) -> bool {
     parsed(&denying(members)).denies(&request(&Caller::user(ACCOUNT, "ada"), "dynamodb:GetItem", TABLE))
 }
 
 #[test]
-fn principals_are_everybody_accounts_users_and_roles() {
+fn principal_element_matches_wildcard_account_user_and_role() {
     let callers = [Caller::root(ACCOUNT), Caller::user(ACCOUNT, "ada"), Caller::session(ACCOUNT, ROLE, "orders")];
     assert_eq!(callers.each_ref().map(Caller::is_root), [true, false, false]);
     assert_eq!(callers[2].arn(), "arn:aws:sts::000000000000:assumed-role/reader/orders");
@@ -44,7 +44,7 @@ fn principals_are_everybody_accounts_users_and_roles() {
         (r#""Principal": {"AWS": "arn:aws:sts::000000000000:assumed-role/reader/orders"}"#, [false, false, true]),
         (r#""Principal": {"Service": "lambda.amazonaws.com"}"#, [false, false, false]),
         (r#""NotPrincipal": {"AWS": ["000000000000", "arn:aws:iam::000000000000:user/ada"]}"#, [false, false, true]),
-        // IAM's own warning: without their account they are not left out.
+        // As IAM's documentation warns, `NotPrincipal` does not exempt a user unless the account is listed too.
         (r#""NotPrincipal": {"AWS": "arn:aws:iam::000000000000:user/ada"}"#, [true, true, true]),
     ] {
         let policy = parsed(&denying(&format!(r#"{principal}, "Action": "*", "Resource": "*""#)));
@@ -54,7 +54,7 @@ fn principals_are_everybody_accounts_users_and_roles() {
 }
 
 #[test]
-fn actions_and_resources_are_patterns() {
+fn actions_and_resources_are_matched_as_wildcard_patterns() {
     let ada = Caller::user(ACCOUNT, "ada");
     for (members, on_table, on_index) in [
         (r#""Action": "dynamodb:Query", "Resource": "*""#, true, true),
@@ -74,9 +74,10 @@ fn actions_and_resources_are_patterns() {
     }
 }
 
-/// The first four denied nothing once. All of them as IAM's own simulator answers for such patterns.
+/// Regression test: the first four patterns used to match nothing. The expected results agree with IAM's policy
+/// simulator.
 #[test]
-fn wildcards_in_resources_reach_beyond_colons() {
+fn resource_wildcards_match_across_colons() {
     const STREAM: &str = "arn:aws:dynamodb:eu-central-1:000000000000:table/music/stream/2026-10-09T00:00:00.000";
     let ada = Caller::user(ACCOUNT, "ada");
     for (resource, on_table, on_index, on_stream) in [
@@ -108,7 +109,7 @@ fn wildcards_in_resources_reach_beyond_colons() {
 }
 
 #[test]
-fn wildcards_in_conditions_on_arns_end_at_colons() {
+fn arn_condition_wildcards_do_not_match_across_colons() {
     for (operator, pattern, holds) in [
         ("ArnLike", "arn:aws:iam::*:user/ada", true),
         ("ArnLike", "arn:aws:iam::*:user/a?a", true),
@@ -128,7 +129,7 @@ fn wildcards_in_conditions_on_arns_end_at_colons() {
 }
 
 #[test]
-fn conditions_must_all_hold() {
+fn deny_applies_only_if_all_its_conditions_hold() {
     for (condition, holds) in [
         (r#"{"Bool": {"aws:SecureTransport": "false"}}"#, true),
         (r#"{"Bool": {"AWS:securetransport": true}}"#, false),
@@ -161,7 +162,7 @@ fn conditions_must_all_hold() {
 }
 
 #[test]
-fn an_absent_key_differs_from_everything() {
+fn absent_condition_key_satisfies_only_negated_operators_ifexists_and_null_checks() {
     let root = Caller::root(ACCOUNT);
     for (condition, holds) in [
         (r#"{"StringEquals": {"aws:username": "ada"}}"#, false),
@@ -176,7 +177,7 @@ fn an_absent_key_differs_from_everything() {
 }
 
 #[test]
-fn statements_that_allow_change_nothing_whatever_their_conditions() {
+fn allow_statement_has_no_effect_and_may_use_unsupported_features() {
     let allow = r#"{"Sid": "a", "Effect": "Allow", "Principal": "*", "Action": "dynamodb:*",
         "Resource": ["*", "arn:aws:dynamodb:*:*:table/${aws:username}"], "Condition": {"StringLike": {"aws:SourceVpc": "*"}}}"#;
     let deny = r#"{"Effect": "Deny", "Principal": "*", "Action": "dynamodb:GetItem", "Resource": "*"}"#;
@@ -188,7 +189,7 @@ fn statements_that_allow_change_nothing_whatever_their_conditions() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn invalid_policy_is_rejected_with_a_specific_message() {
     let whole = r#""Principal": "*", "Action": "*", "Resource": "*""#;
     let with = |condition: &str| denying(&format!(r#"{whole}, "Condition": {condition}"#));
     for (text, error) in [
@@ -196,7 +197,7 @@ fn what_is_wrong_is_named() {
         ("[]".to_owned(), "The policy must be an object"),
         ("{}".to_owned(), "The policy must have Statement"),
         (r#"{"Version": "2020-01-01", "Statement": []}"#.to_owned(), "Version must be 2012-10-17"),
-        (r#"{"Statement": [], "Statement": []}"#.to_owned(), "has a member twice"),
+        (r#"{"Statement": [], "Statement": []}"#.to_owned(), "has a duplicate member"),
         (denying(&format!(r#"{whole}, "Conditions": {{}}"#)), "A statement cannot have Conditions"),
         (denying(r#""Action": "*", "Resource": "*""#), "must have either Principal or NotPrincipal"),
         (denying(&format!(r#"{whole}, "NotAction": "*""#)), "must have either Action or NotAction"),
@@ -217,7 +218,7 @@ fn what_is_wrong_is_named() {
             "Invalid principal in policy",
         ),
         (format!(r#"{{"Statement": {{"Effect": "deny", {whole}}}}}"#), "Effect must be Allow or Deny"),
-        (with(r#"{"Bool": "x"}"#), "must be operators with keys with values"),
+        (with(r#"{"Bool": "x"}"#), "must map each operator to condition keys"),
         (with(r#"{"Bool": {"aws:SecureTransport": "maybe"}}"#), "Invalid value for Bool of aws:SecureTransport: maybe"),
         (with(r#"{"IpAddress": {"aws:SourceIp": "10.0.0.0/33"}}"#), "Invalid value"),
         (with(r#"{"StringEquals": {"aws:SourceVpc": "x"}}"#), "condition key aws:SourceVpc is not supported yet"),
@@ -230,21 +231,21 @@ fn what_is_wrong_is_named() {
             "The policy variable in arn:aws:dynamodb:*:*:table/${aws:username} is not supported yet",
         ),
     ] {
-        let told = Policy::parse(&text).expect_err(&text).to_string();
-        assert!(told.contains(error), "{told}: {text}");
+        let message = Policy::parse(&text).expect_err(&text).to_string();
+        assert!(message.contains(error), "{message}: {text}");
     }
 }
 
 #[test]
-fn a_policy_has_at_most_20_kb_with_its_white_space() {
+fn policy_over_20_kb_including_white_space_is_rejected() {
     let text = denying(r#""Principal": "*", "Action": "*", "Resource": "*""#);
     let padded = |bytes: usize| text.clone() + &" ".repeat(bytes - text.len());
     assert!(Policy::parse(&padded(20_480)).is_ok());
     assert_eq!(Policy::parse(&padded(20_481)), Err(PolicyError::TooLong(20_481)));
 }
 
-/// Texts made of what policies are made of: most are wrong somewhere.
-fn nearly_a_policy() -> impl Strategy<Value = String> {
+/// Generates random JSON from the vocabulary of policies. Most results are not valid policies.
+fn policy_like_json() -> impl Strategy<Value = String> {
     let word = prop::sample::select(vec![
         "Version",
         "2012-10-17",
@@ -290,7 +291,7 @@ fn nearly_a_policy() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn no_text_does_harm(text in prop_oneof![any::<String>(), nearly_a_policy()]) {
+    fn parsing_and_evaluating_arbitrary_text_never_panics(text in prop_oneof![any::<String>(), policy_like_json()]) {
         for text in [text.clone(), denying(&format!(r#""Principal": "*", "Action": "*", "Resource": "*", "Condition": {text}"#))] {
             if let Ok(policy) = Policy::parse(&text) {
                 policy.denies(&request(&Caller::root(ACCOUNT), "dynamodb:GetItem", TABLE));
@@ -299,7 +300,7 @@ proptest! {
     }
 
     #[test]
-    fn no_value_of_a_condition_does_harm(
+    fn arbitrary_condition_values_never_cause_a_panic(
         (operator, key) in prop::sample::select(vec![
             ("DateLessThan", "aws:CurrentTime"), ("NumericEquals", "aws:EpochTime"), ("IpAddress", "aws:SourceIp"),
             ("Bool", "aws:SecureTransport"), ("Null", "aws:username"), ("ArnLike", "aws:PrincipalArn"),
@@ -313,18 +314,18 @@ proptest! {
         }
     }
 
-    /// Against the plain definition of a pattern.
+    /// Compares the wildcard matcher with a naive recursive implementation.
     #[test]
-    fn patterns_match_what_they_say(pattern in "[ab?*]{0,8}", text in "[ab]{0,8}") {
-        fn plainly(pattern: &[u8], text: &[u8]) -> bool {
+    fn wildcard_matcher_agrees_with_naive_implementation(pattern in "[ab?*]{0,8}", text in "[ab]{0,8}") {
+        fn naive_matches(pattern: &[u8], text: &[u8]) -> bool {
             match (pattern, text) {
                 ([], text) => text.is_empty(),
-                ([b'*', rest @ ..], text) => (0..=text.len()).any(|taken| plainly(rest, &text[taken..])),
-                ([b'?', rest @ ..], [_, text @ ..]) => plainly(rest, text),
-                ([wanted, rest @ ..], [byte, text @ ..]) => wanted == byte && plainly(rest, text),
+                ([b'*', rest @ ..], text) => (0..=text.len()).any(|taken| naive_matches(rest, &text[taken..])),
+                ([b'?', rest @ ..], [_, text @ ..]) => naive_matches(rest, text),
+                ([expected, rest @ ..], [byte, text @ ..]) => expected == byte && naive_matches(rest, text),
                 _ => false,
             }
         }
-        prop_assert_eq!(matching::matches(&pattern, &text), plainly(pattern.as_bytes(), text.as_bytes()));
+        prop_assert_eq!(matching::matches(&pattern, &text), naive_matches(pattern.as_bytes(), text.as_bytes()));
     }
 }

@@ -1,8 +1,7 @@
-//! One shard of one mapping: its records become batches, lane by lane, and what comes of them a position.
+//! Batches the records of one stream shard for an event source mapping, and tracks the resulting checkpoint.
 //!
-//! Guarantees: a record is dealt with when the function took it, or the destination was told of it; the position has no other.
-//! Records of one item are in one lane, where a batch is begun only when the one before is dealt with. What is kept of records is
-//! bounded (`is_full`).
+//! A record is *done* once the function has processed it or it has been discarded, and a checkpoint covers only such
+//! records. All records of an item go to one *lane*, which runs one batch at a time. Buffering is bounded (`is_full`).
 
 mod lane;
 #[cfg(test)]
@@ -10,93 +9,96 @@ mod tests;
 mod windows;
 
 use crate::{
-    answer::{Answer, BatchOutcome, Reading, StateOfAnswer, judge},
     discard::{Condition, Discard},
-    event::{self, EVENT_BYTES_MAX, Source, TakenRecord},
+    event::{self, BufferedRecord, EVENT_BYTES_MAX, Source},
     filter::Filter,
+    response::{BatchOutcome, CallResult, ResponseOptions, StateMode, parse_response},
 };
 use bytes::Bytes;
-use lane::{Job, Lane, Phase, Piece, Queued, WindowEnd, Work};
+use lane::{Chunk, Job, Lane, Phase, Queued, WindowEnd, Work};
 use stator_catalog::{MappingSettings, STREAM_RETENTION_MS};
 use stator_changelog::{HOPS_MAX, SequenceNumber, ShardId};
 use stator_mutants::{Mutant, is};
 use stator_partition::triggers::{RETRIES_MAX, Retry, TriggerPosition, TriggerWindow};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Bytes of records that are kept at most, but for the last read.
-const KEPT_BYTES_MAX: usize = 16 << 20;
-/// Records that are kept, at least and at most: two batches a lane where that lies between.
-const KEPT_RECORDS: (usize, usize) = (1_000, 20_000);
-/// Most records of one read (AWS: GetRecords returns up to 1,000).
+/// Reading pauses once this many bytes of records are buffered. The last read may exceed the limit.
+const BUFFER_BYTES_MAX: usize = 16 << 20;
+/// The lower and upper bound for the number of records to buffer, which is otherwise two batches per lane.
+const BUFFER_RECORDS: (usize, usize) = (1_000, 20_000);
+/// The maximum number of records per read. AWS's GetRecords also returns up to 1,000.
 const READ_RECORDS_MAX: u64 = 1_000;
-/// Tries to tell a destination of a batch; some minutes.
-const TELLING_TRIES_MAX: u32 = 20;
+/// The maximum attempts to report a discarded batch to the on-failure destination. They span several minutes.
+const REPORT_ATTEMPTS_MAX: u32 = 20;
 
-/// The moment at which the machine is asked.
+/// The current time and other outside inputs, which the caller passes in so that batching is deterministic.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Now {
+    /// The reading of the monotonic clock.
     pub elapsed: Duration,
-    /// Milliseconds since 1970.
+    /// The wall-clock time, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// The last change record that is known of.
+    /// The sequence number of the latest known change record.
     pub last_change: SequenceNumber,
-    /// Any number: for jitter.
-    pub dice: u64,
+    /// A random number, used for the jitter of retry delays.
+    pub random: u64,
 }
 
-/// What is to be done next.
+/// An action that the caller of [`Batches::poll`] must perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
-    /// Call the function, and say what came of it: [`Batches::answered`].
-    /// `hops`: calls in a row, this one included.
+    /// Invoke the function and pass the result to [`Batches::call_finished`]. `hops` is the length of the chain of
+    /// recursive invocations, including this one.
     Call { lane: usize, event: Bytes, records: usize, hops: u8 },
-    /// Tell the destination, if there is one, and say so: [`Batches::told`].
-    Tell { lane: usize, discard: Discard },
+    /// Report discarded records to the on-failure destination, if any, and then call [`Batches::report_finished`].
+    Report { lane: usize, discard: Discard },
 }
 
+/// The state machine that batches, retries and checkpoints one shard's records for an event source mapping.
 pub struct Batches {
     settings: Arc<MappingSettings>,
     filter: Arc<Filter>,
     source: Arc<Source>,
     shard: ShardId,
     lanes: Vec<Lane>,
-    /// All records up to there were read.
-    taken: SequenceNumber,
-    /// The shard has no more.
+    /// The sequence number up to which the shard has been read.
+    last_read: SequenceNumber,
+    /// Whether the shard is closed and all its records have been read.
     is_at_end: bool,
-    /// Those among them that are not dealt with.
-    open: BTreeSet<SequenceNumber>,
-    /// Bytes of those.
-    kept_bytes: usize,
-    /// What is known of records from before, as far as they were not read again.
-    before: TriggerPosition,
+    /// The records that have been read but not yet processed or discarded.
+    pending: BTreeSet<SequenceNumber>,
+    /// The total size of the pending records.
+    buffered_bytes: usize,
+    /// The checkpoint that this session resumed from. It lists finished records and batches to retry.
+    resumed: TriggerPosition,
     window: Option<TriggerWindow>,
-    /// The lowest `hops` among the calls of the open window; 1 if an earlier session opened it.
+    /// The lowest Lambda recursion depth among the calls of the open tumbling window, or 1 if an earlier delivery
+    /// session opened the window.
     window_hops: u8,
     is_stopping: bool,
     has_read: bool,
-    /// Something was dealt with since the position was saved.
+    /// Whether the checkpoint may have changed since it was last saved.
     has_moved: bool,
 }
 
 impl Batches {
-    /// Begins, or goes on, in `position`'s shard.
+    /// Starts or resumes processing a shard at the checkpoint `position`.
     pub fn new(
         settings: Arc<MappingSettings>,
         filter: Arc<Filter>,
         source: Arc<Source>,
         (shard, position): (ShardId, TriggerPosition),
     ) -> Batches {
-        // Windows belong to a whole shard: the catalog is asked for one lane then.
+        // A tumbling window covers the whole shard, so windows require a single lane.
         let lanes_count = if settings.tumbling_window_s > 0 { 1 } else { settings.parallelization.max(1) };
         Batches {
             lanes: (0..lanes_count).map(|_| Lane::default()).collect(),
-            taken: position.done,
+            last_read: position.done,
             is_at_end: false,
-            open: BTreeSet::new(),
-            kept_bytes: 0,
+            pending: BTreeSet::new(),
+            buffered_bytes: 0,
             window: position.window.clone(),
-            before: position,
+            resumed: position,
             window_hops: 1,
             is_stopping: false,
             has_read: false,
@@ -108,29 +110,29 @@ impl Batches {
         }
     }
 
-    /// Which records to read next, from where on and how many at most; `None`: none for now.
-    pub fn wants(&self) -> Option<(SequenceNumber, u64)> {
-        let may = !self.is_stopping && !self.is_at_end && !self.is_full();
-        may.then(|| (self.taken.next(), READ_RECORDS_MAX))
+    /// Returns the first sequence number and the maximum count to read next, or `None` if reading should pause.
+    pub fn next_read(&self) -> Option<(SequenceNumber, u64)> {
+        let can_read = !self.is_stopping && !self.is_at_end && !self.is_full();
+        can_read.then(|| (self.last_read.next(), READ_RECORDS_MAX))
     }
 
     fn is_full(&self) -> bool {
         let two_batches = 2 * self.settings.batch_size as usize * self.lanes.len();
-        let (least, most) = KEPT_RECORDS;
-        self.open.len() >= two_batches.clamp(least, most) || self.kept_bytes >= KEPT_BYTES_MAX
+        let (least, most) = BUFFER_RECORDS;
+        self.pending.len() >= two_batches.clamp(least, most) || self.buffered_bytes >= BUFFER_BYTES_MAX
     }
 
-    /// The next records of the shard, in order; `is_at_end`: it is closed, and these are its last.
-    pub fn take(&mut self, records: Vec<TakenRecord>, is_at_end: bool, now: &Now) {
+    /// Adds the shard's next records, in order. `is_at_end` means that they are the last ones of a closed shard.
+    pub fn add_records(&mut self, records: Vec<BufferedRecord>, is_at_end: bool, now: &Now) {
         self.has_moved |= !records.is_empty();
         for record in records {
-            debug_assert!(record.sequence > self.taken, "records come in order, and once");
-            self.taken = record.sequence;
+            debug_assert!(record.sequence > self.last_read, "records come in order, and once");
+            self.last_read = record.sequence;
             let is_first = !std::mem::replace(&mut self.has_read, true);
             let is_lost = is_first && is(Mutant::ResumeTriggerLate);
-            if !self.before.has(record.sequence) && !is_lost && self.is_wanted(&record) {
-                self.open.insert(record.sequence);
-                self.kept_bytes += record.json.len();
+            if !self.resumed.is_processed(record.sequence) && !is_lost && self.passes_filter(&record) {
+                self.pending.insert(record.sequence);
+                self.buffered_bytes += record.json.len();
                 let lane = (record.key_hash % self.lanes.len() as u64) as usize;
                 self.lanes[lane].queue.push_back(Queued { record, since: now.elapsed });
             }
@@ -138,95 +140,97 @@ impl Batches {
         self.is_at_end |= is_at_end;
     }
 
-    fn is_wanted(&self, record: &TakenRecord) -> bool {
-        record.is_shown && self.filter.takes(&record.json)
+    fn passes_filter(&self, record: &BufferedRecord) -> bool {
+        record.is_visible && self.filter.accepts(&record.json)
     }
 
-    /// No more is begun from now on.
+    /// Stops starting new reads, calls and reports.
     pub fn stop(&mut self) {
         self.is_stopping = true;
     }
 
-    /// Forgets all failed calls, because the mapping calls another function now.
+    /// Resets all counts of failed calls. Used when the mapping switches to another function.
     pub fn reset_attempts(&mut self) {
         self.lanes.iter_mut().for_each(Lane::reset_attempts);
-        self.before.retries.clear();
+        self.resumed.retries.clear();
         self.has_moved = true;
     }
 
-    /// Whether nothing is begun any more.
+    /// Returns whether [`Batches::stop`] has been called.
     pub fn is_stopped(&self) -> bool {
         self.is_stopping
     }
 
-    /// Whether the position may be another than when it was saved last.
+    /// Returns whether the checkpoint may have changed since it was last saved.
     pub fn has_moved(&self) -> bool {
         self.has_moved
     }
 
-    /// The position as it is now is being saved.
-    pub fn saved(&mut self) {
+    /// Records that the current checkpoint is being saved.
+    pub fn mark_saved(&mut self) {
         self.has_moved = false;
     }
 
-    /// That came to nothing.
-    pub fn not_saved(&mut self) {
+    /// Records that saving the checkpoint failed, so it must be saved again.
+    pub fn mark_unsaved(&mut self) {
         self.has_moved = true;
     }
 
-    /// Whether an answer is waited for.
+    /// Returns whether a function call or a report to the on-failure destination is in flight.
     pub fn is_waiting(&self) -> bool {
-        let waits = |work: &Work| matches!(work.phase, Phase::Calling | Phase::Telling);
+        let waits = |work: &Work| matches!(work.phase, Phase::Calling | Phase::Reporting);
         self.lanes.iter().any(|lane| lane.work.as_ref().is_some_and(waits))
     }
 
-    /// Whether the shard is at its end, and everything in it dealt with.
+    /// Returns whether the shard has ended and all its records and windows have been processed or discarded.
     pub fn is_done(&self) -> bool {
-        self.is_at_end && self.open.is_empty() && self.window.is_none() && !self.is_waiting()
+        self.is_at_end && self.pending.is_empty() && self.window.is_none() && !self.is_waiting()
     }
 
-    /// How many records were read and are not dealt with.
-    pub fn open_count(&self) -> usize {
-        self.open.len()
+    /// Returns the number of records that have been read but not yet processed or discarded.
+    pub fn pending_count(&self) -> usize {
+        self.pending.len()
     }
 
-    /// When the oldest record was made that is not dealt with.
+    /// Returns the creation time of the oldest pending record, in milliseconds since the Unix epoch.
     pub fn oldest_ms(&self) -> Option<u64> {
         self.lanes.iter().filter_map(|lane| lane.queue.front()).map(|queued| queued.record.created_ms).min()
     }
 
-    /// Bytes of records that are kept.
-    pub fn kept_bytes(&self) -> usize {
-        self.kept_bytes
+    /// Returns the total size of the buffered records, in bytes.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
-    /// How far the shard was read.
-    pub fn taken(&self) -> SequenceNumber {
-        self.taken
+    /// Returns the sequence number up to which the shard has been read.
+    pub fn last_read(&self) -> SequenceNumber {
+        self.last_read
     }
 
-    /// How far everything is dealt with.
+    /// Returns the current checkpoint, from which another leader can resume.
     pub fn position(&self) -> TriggerPosition {
-        let is_open = |sequence: &SequenceNumber| !is(Mutant::MoveTriggerEarly) || !self.is_on_its_way(*sequence);
-        let open = self.open.iter().copied().filter(is_open);
-        let mut position = TriggerPosition::new(Some(self.shard), self.taken, open);
+        let is_pending =
+            |sequence: &SequenceNumber| !is(Mutant::CheckpointTriggerEarly) || !self.is_in_flight(*sequence);
+        let pending = self.pending.iter().copied().filter(is_pending);
+        let mut position = TriggerPosition::new(Some(self.shard), self.last_read, pending);
         if self.lanes.len() == 1 {
-            // What is beyond the first open record was only filtered out.
+            // With a single lane, records complete in order. Any finished record after the first pending one was
+            // therefore filtered out, and need not be saved.
             position.finished.clear();
         }
-        let known = self.before.retries.iter().copied().filter(|retry| retry.records.first > self.taken);
+        let known = self.resumed.retries.iter().copied().filter(|retry| retry.records.first > self.last_read);
         position.retries = self.lanes.iter().flat_map(Lane::retries).chain(known).take(RETRIES_MAX).collect();
         position.retries.sort_unstable_by_key(|retry: &Retry| retry.records);
         position.window = self.window.clone();
         position
     }
 
-    /// Whether the function is being called with that record.
-    fn is_on_its_way(&self, sequence: SequenceNumber) -> bool {
+    /// Returns whether this record is part of a function call that is in flight.
+    fn is_in_flight(&self, sequence: SequenceNumber) -> bool {
         self.lanes.iter().any(|lane| lane.calling().any(|record| record.sequence == sequence))
     }
 
-    /// What is to be done now. Every action is asked for once.
+    /// Returns the actions that are due now. Each action is returned only once.
     pub fn poll(&mut self, now: &Now) -> Vec<Action> {
         if self.is_stopping {
             return Vec::new();
@@ -237,18 +241,18 @@ impl Batches {
     fn advance(&mut self, lane: usize, now: &Now) -> Option<Action> {
         if self.lanes[lane].work.is_none() {
             let job = self.next_job(lane, now)?;
-            self.lanes[lane].work = Some(Work { job, phase: Phase::Ready, stumbles: 0 });
+            self.lanes[lane].work = Some(Work { job, phase: Phase::Ready, backoffs: 0 });
         }
         let phase = &self.lanes[lane].work.as_ref()?.phase;
         let is_due = match phase {
             Phase::Ready => true,
             Phase::Waiting { until } => *until <= now.elapsed,
-            Phase::Calling | Phase::Telling => false,
+            Phase::Calling | Phase::Reporting => false,
         };
         if is_due { self.begin(lane, now) } else { None }
     }
 
-    /// When to ask again though nothing has happened. What was due before this was asked waits for something else.
+    /// Returns the next monotonic time at which to poll. Overdue work is ignored, because it waits for an event.
     pub fn wake_at(&self, now: &Now) -> Option<Duration> {
         if self.is_stopping {
             return None;
@@ -265,10 +269,10 @@ impl Batches {
         Duration::from_secs(u64::from(self.settings.batching_window_s))
     }
 
-    /// The next batch of an idle lane, or the end of its window.
+    /// Returns the next job of an idle lane: a batch of records, or the final call of the tumbling window.
     fn next_job(&mut self, lane: usize, now: &Now) -> Option<Job> {
         if self.window.is_some() && self.settings.tumbling_window_s == 0 {
-            // Windows were turned off. The open one gets its final call before any batch.
+            // Tumbling windows were turned off. The window that is still open gets its final call before any batch.
             return (lane == 0).then_some(Job::WindowEnd(WindowEnd::default()));
         }
         if let Some(end) = self.window_end(lane, now) {
@@ -276,33 +280,34 @@ impl Batches {
         }
         let first = self.lanes[lane].queue.front()?;
         let (sequence, since) = (first.record.sequence, first.since);
-        if let Some(retry) = self.before.retries.iter().copied().find(|retry| retry.records.first == sequence) {
-            // A batch that failed under an earlier leader: the same records again.
-            if self.taken < retry.records.last && !self.is_at_end && !self.is_full() {
+        if let Some(retry) = self.resumed.retries.iter().copied().find(|retry| retry.records.first == sequence) {
+            // This batch failed under an earlier leader. Wait for all its records, to retry the same batch.
+            if self.last_read < retry.records.last && !self.is_at_end && !self.is_full() {
                 return None;
             }
-            self.before.retries.retain(|other| *other != retry);
-            let count = self.lanes[lane].queue.iter().take_while(|of| of.record.sequence <= retry.records.last).count();
-            // If the present limits allow less, the records form new batches, with new attempts.
-            if count <= self.batch_of(lane).0 {
-                return Some(Job::Records(vec![Piece { is_resumed: true, ..Piece::new(count, retry.attempts) }]));
+            self.resumed.retries.retain(|other| *other != retry);
+            let count =
+                self.lanes[lane].queue.iter().take_while(|queued| queued.record.sequence <= retry.records.last).count();
+            // If the batch exceeds the current limits, its records form new batches with fresh attempt counts.
+            if count <= self.next_batch(lane).0 {
+                return Some(Job::Records(vec![Chunk { is_resumed: true, ..Chunk::new(count, retry.attempts) }]));
             }
         }
-        let (count, is_cut) = self.batch_of(lane);
-        let is_due = is_cut || self.is_at_end || self.is_full() || since + self.batching_window() <= now.elapsed;
-        is_due.then(|| Job::Records(vec![Piece::new(count, 0)]))
+        let (count, is_complete) = self.next_batch(lane);
+        let is_due = is_complete || self.is_at_end || self.is_full() || since + self.batching_window() <= now.elapsed;
+        is_due.then(|| Job::Records(vec![Chunk::new(count, 0)]))
     }
 
-    /// How many records the next batch has, and whether no other could come into it.
-    fn batch_of(&self, lane: usize) -> (usize, bool) {
+    /// Returns the number of records in the lane's next batch, and whether that batch is unable to grow further.
+    fn next_batch(&self, lane: usize) -> (usize, bool) {
         let (count_max, bytes_max) = (self.settings.batch_size.max(1) as usize, self.event_bytes_max());
         let queue = &self.lanes[lane].queue;
-        let of = |record: &TakenRecord| (self.window_of(record.created_ms), record.hops >= HOPS_MAX);
-        let first = queue.front().map(|first| of(&first.record));
+        let group_of = |record: &BufferedRecord| (self.window_of(record.created_ms), record.hops >= HOPS_MAX);
+        let first = queue.front().map(|first| group_of(&first.record));
         let (mut count, mut bytes) = (0, 0);
         for queued in queue {
             bytes += queued.record.json.len() + 1;
-            let is_beyond = bytes > bytes_max || first != Some(of(&queued.record));
+            let is_beyond = bytes > bytes_max || first != Some(group_of(&queued.record));
             if count > 0 && is_beyond || count == count_max {
                 return (count, true);
             }
@@ -316,171 +321,175 @@ impl Batches {
         EVENT_BYTES_MAX.saturating_sub(state_bytes)
     }
 
-    /// Begins what the lane has to do.
+    /// Starts the lane's current job, and returns the function call or discard report that it needs.
     fn begin(&mut self, lane: usize, now: &Now) -> Option<Action> {
         let age_max_ms = self.age_max_ms();
         self.lanes[lane].split_off_old(age_max_ms, now);
         let work = self.lanes[lane].work.as_ref()?;
-        let piece = match &work.job {
+        let chunk = match &work.job {
             Job::WindowEnd(_) => return self.begin_window_end(lane, now),
-            Job::Records(pieces) => *pieces.last()?,
+            Job::Records(chunks) => *chunks.last()?,
         };
-        let exhausted = !piece.is_resumed && self.settings.retries_max.is_some_and(|most| piece.attempts > most);
-        let condition = piece.given_up.or(exhausted.then_some(Condition::RetryAttemptsExhausted));
+        let exhausted = !chunk.is_resumed && self.settings.retries_max.is_some_and(|most| chunk.attempts > most);
+        let condition = chunk.discard_reason.or(exhausted.then_some(Condition::RetryAttemptsExhausted));
         match condition {
-            Some(condition) => self.lanes[lane].give_up(condition),
+            Some(condition) => self.lanes[lane].mark_discarded(condition),
             None => self.open_window(lane),
         }
-        let records = self.lanes[lane].queue.iter().take(piece.count).map(|queued| &queued.record);
+        let records = self.lanes[lane].queue.iter().take(chunk.count).map(|queued| &queued.record);
         let (phase, action) = match condition {
             Some(condition) => {
-                let (attempts, is_function_error) = (piece.attempts, piece.is_function_error);
+                let (attempts, is_function_error) = (chunk.attempts, chunk.is_function_error);
                 let (shard, records) = (self.shard, records.cloned().collect());
                 let discard = Discard { shard, records, window: None, condition, attempts, is_function_error };
-                (Phase::Telling, Action::Tell { lane, discard })
+                (Phase::Reporting, Action::Report { lane, discard })
             }
             None => {
-                // The highest count would spread to unrelated records and grow with each batch, without any loop.
+                // Use the lowest Lambda recursion depth in the batch. With the highest, unrelated records would inherit
+                // it, and the depth could grow without any real loop.
                 let hops = records.clone().map(|record| record.hops).min().unwrap_or(0).saturating_add(1);
                 let event = event::event(records, self.window_of_call(false, false));
                 self.window_hops = self.window_hops.min(hops);
-                (Phase::Calling, Action::Call { lane, event, records: piece.count, hops })
+                (Phase::Calling, Action::Call { lane, event, records: chunk.count, hops })
             }
         };
         self.lanes[lane].work.as_mut()?.phase = phase;
         Some(action)
     }
 
-    /// The age at which records are discarded. The stream keeps none beyond its retention.
+    /// Returns the age at which records are discarded, which is capped at the stream's retention period.
     fn age_max_ms(&self) -> u64 {
-        let asked_ms = self.settings.age_max_s.map_or(STREAM_RETENTION_MS, |seconds| u64::from(seconds) * 1_000);
-        asked_ms.min(STREAM_RETENTION_MS)
+        let configured_ms = self.settings.age_max_s.map_or(STREAM_RETENTION_MS, |seconds| u64::from(seconds) * 1_000);
+        configured_ms.min(STREAM_RETENTION_MS)
     }
 
-    /// What came of a call.
-    pub fn answered(&mut self, lane: usize, answer: Answer, now: &Now) {
+    /// Handles the result of the lane's function call.
+    pub fn call_finished(&mut self, lane: usize, result: CallResult, now: &Now) {
         self.has_moved = true;
         let Some(Work { phase: Phase::Calling, job, .. }) = &self.lanes[lane].work else {
-            debug_assert!(false, "an answer to no call");
+            debug_assert!(false, "received a result for a lane that has no call in flight");
             return;
         };
-        let piece = match job {
-            Job::WindowEnd(_) => return self.window_answered(lane, answer, now),
-            Job::Records(pieces) => pieces.last().copied(),
+        let chunk = match job {
+            Job::WindowEnd(_) => return self.final_call_finished(lane, result, now),
+            Job::Records(chunks) => chunks.last().copied(),
         };
-        let Some(piece) = piece else { return };
-        match answer {
-            Answer::Answered(answer) => {
+        let Some(chunk) = chunk else { return };
+        match result {
+            CallResult::Returned(response) => {
                 let records: Vec<SequenceNumber> =
-                    self.lanes[lane].queue.iter().take(piece.count).map(|queued| queued.record.sequence).collect();
+                    self.lanes[lane].queue.iter().take(chunk.count).map(|queued| queued.record.sequence).collect();
                 let has_windows = self.settings.tumbling_window_s > 0;
-                let reading = Reading {
+                let options = ResponseOptions {
                     reports_failures: self.settings.reports_failures,
-                    state: if has_windows { StateOfAnswer::Required } else { StateOfAnswer::None },
+                    state: if has_windows { StateMode::Required } else { StateMode::None },
                 };
-                match judge(&answer, &records, reading) {
+                match parse_response(&response, &records, options) {
                     BatchOutcome::Done { up_to, state } => self.partly_done(lane, up_to, state, now),
-                    BatchOutcome::Failed => self.failed(lane, Failure::OfFunction, now),
+                    BatchOutcome::Failed => self.handle_failure(lane, Failure::FunctionError, now),
                 }
             }
-            Answer::Failed => self.failed(lane, Failure::OfFunction, now),
-            Answer::Looped => {
-                self.lanes[lane].give_up(Condition::RecursiveInvocation);
+            CallResult::Failed => self.handle_failure(lane, Failure::FunctionError, now),
+            CallResult::Recursive => {
+                self.lanes[lane].mark_discarded(Condition::RecursiveInvocation);
                 if let Some(work) = &mut self.lanes[lane].work {
                     work.phase = Phase::Ready;
                 }
             }
-            Answer::NotCalled => self.lanes[lane].back_off(now),
+            CallResult::NotCalled => self.lanes[lane].back_off(now),
         }
     }
 
-    /// The first records of the lane's piece are done; the others, if any, failed.
+    /// Marks the first `up_to` records of the lane's current function call as processed, and any others as failed.
     fn partly_done(&mut self, lane: usize, up_to: usize, state: Option<Bytes>, now: &Now) {
         if up_to == 0 {
-            return self.failed(lane, Failure::Reported, now);
+            return self.handle_failure(lane, Failure::FirstRecord, now);
         }
         if let Some(state) = state
             && !self.keep_state(lane, up_to, state)
         {
-            // The window ends before anything is done.
+            // The tumbling window's state is too large, so the window ends early. The records count as processed only
+            // after its final call.
             return;
         }
         self.finish(lane, up_to);
-        let Some(Work { job: Job::Records(pieces), stumbles, phase }) = &mut self.lanes[lane].work else { return };
-        *stumbles = 0;
+        let Some(Work { job: Job::Records(chunks), backoffs, phase }) = &mut self.lanes[lane].work else { return };
+        *backoffs = 0;
         *phase = Phase::Ready;
-        if let Some(piece) = pieces.last_mut() {
-            piece.count -= up_to;
-            // It has come forward: what failed now failed for the first time.
-            piece.attempts = 0;
-            if piece.count > 0 {
-                return self.failed(lane, Failure::ReportedBehind, now);
+        if let Some(chunk) = chunks.last_mut() {
+            chunk.count -= up_to;
+            // The batch made progress, so the remaining records start with a fresh attempt count.
+            chunk.attempts = 0;
+            if chunk.count > 0 {
+                return self.handle_failure(lane, Failure::LaterRecord, now);
             }
-            pieces.pop();
+            chunks.pop();
         }
-        self.lanes[lane].settle();
+        self.lanes[lane].clear_if_done();
     }
 
-    /// The lane's piece failed.
-    fn failed(&mut self, lane: usize, failure: Failure, now: &Now) {
+    /// Handles a failed function call of the lane: bisects the call's records or counts the attempt, and schedules a
+    /// retry.
+    fn handle_failure(&mut self, lane: usize, failure: Failure, now: &Now) {
         let bisects = self.settings.bisects;
-        let Some(Work { job: Job::Records(pieces), .. }) = &mut self.lanes[lane].work else { return };
-        let Some(piece) = pieces.last_mut() else { return };
-        piece.is_function_error = failure == Failure::OfFunction;
-        piece.is_resumed = false;
-        if bisects && failure == Failure::ReportedBehind {
-            // It was cut where the answer said.
-        } else if bisects && piece.count > 1 {
-            let first = piece.count / 2;
-            piece.count -= first;
-            // Attempts from before bisection was turned on must not discard the good half.
-            piece.attempts = 0;
-            let half = Piece { count: first, ..*piece };
-            pieces.push(half);
+        let Some(Work { job: Job::Records(chunks), .. }) = &mut self.lanes[lane].work else { return };
+        let Some(chunk) = chunks.last_mut() else { return };
+        chunk.is_function_error = failure == Failure::FunctionError;
+        chunk.is_resumed = false;
+        if bisects && failure == Failure::LaterRecord {
+            // The response has already split the batch at the failed record, so do not bisect it again.
+        } else if bisects && chunk.count > 1 {
+            let first = chunk.count / 2;
+            chunk.count -= first;
+            // Reset the attempt count, so that failures from before bisection was enabled do not cause the good half to
+            // be discarded.
+            chunk.attempts = 0;
+            let half = Chunk { count: first, ..*chunk };
+            chunks.push(half);
         } else {
-            piece.attempts = piece.attempts.saturating_add(1);
+            chunk.attempts = chunk.attempts.saturating_add(1);
         }
         self.lanes[lane].back_off(now);
     }
 
-    /// Whether the destination took what it was told. What it never takes is lost; `true` is answered then.
-    pub fn told(&mut self, lane: usize, is_taken: bool, now: &Now) -> bool {
+    /// Handles the result of reporting a discard. Returns `true` if the last attempt failed and the report is lost.
+    pub fn report_finished(&mut self, lane: usize, is_accepted: bool, now: &Now) -> bool {
         self.has_moved = true;
-        let Some(work) = self.lanes[lane].work.as_mut().filter(|work| matches!(work.phase, Phase::Telling)) else {
-            debug_assert!(false, "nothing was told");
+        let Some(work) = self.lanes[lane].work.as_mut().filter(|work| matches!(work.phase, Phase::Reporting)) else {
+            debug_assert!(false, "the lane has no discard report in flight");
             return false;
         };
-        let is_lost = !is_taken && work.stumbles + 1 >= TELLING_TRIES_MAX;
-        if !is_taken && !is_lost {
+        let is_lost = !is_accepted && work.backoffs + 1 >= REPORT_ATTEMPTS_MAX;
+        if !is_accepted && !is_lost {
             self.lanes[lane].back_off(now);
             return false;
         }
-        (work.phase, work.stumbles) = (Phase::Ready, 0);
-        if let Job::Records(pieces) = &mut work.job {
-            let count = pieces.pop().map_or(0, |piece| piece.count);
+        (work.phase, work.backoffs) = (Phase::Ready, 0);
+        if let Job::Records(chunks) = &mut work.job {
+            let count = chunks.pop().map_or(0, |chunk| chunk.count);
             self.finish(lane, count);
-            self.lanes[lane].settle();
+            self.lanes[lane].clear_if_done();
         } else {
             self.close_window(lane);
         }
         is_lost
     }
 
-    /// The first records of a lane are dealt with.
+    /// Removes the lane's first `count` records, which have been processed or discarded.
     fn finish(&mut self, lane: usize, count: usize) {
         for queued in self.lanes[lane].queue.drain(..count) {
-            self.open.remove(&queued.record.sequence);
-            self.kept_bytes -= queued.record.json.len();
+            self.pending.remove(&queued.record.sequence);
+            self.buffered_bytes -= queued.record.json.len();
         }
     }
 }
 
-/// In which way a batch failed.
+/// The way in which a batch failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Failure {
-    OfFunction,
-    /// The answer names its first record.
-    Reported,
-    /// The answer named it, behind others that are done.
-    ReportedBehind,
+    FunctionError,
+    /// The response lists the batch's first record as failed.
+    FirstRecord,
+    /// The response lists a later record as failed, so the records before it succeeded.
+    LaterRecord,
 }

@@ -1,8 +1,8 @@
-//! Records that the function never took, and what the mapping's destination is told of them (Lambda Developer Guide, "Retaining
-//! discarded batches"). Unlike AWS's queues, Stator's destinations get the records themselves: when somebody looks, the stream
-//! may have them no more.
+//! Records that the function never processed, and their reports to the mapping's on-failure destination (Lambda
+//! Developer Guide, "Retaining discarded batches"). Unlike AWS's queue destinations, Stator's destinations receive the
+//! records themselves, because the stream may have dropped them by the time someone investigates.
 
-use crate::event::{Source, TakenRecord, shown_milliseconds, shown_seconds};
+use crate::event::{BufferedRecord, Source, format_milliseconds, format_seconds};
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::MappingId;
@@ -10,19 +10,22 @@ use stator_changelog::ShardId;
 use stator_item::{Item, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Largest payload that is put into an item, which may have 400 KB (DynamoDB quotas).
+/// The maximum payload in one item of a destination table. It stays below DynamoDB's item size limit of 400 KB.
 const ITEM_PAYLOAD_BYTES_MAX: usize = 390 * 1024;
 
-/// Why the records were given up.
+/// The reason why records were discarded, which reports give as `condition`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
+    /// The function failed more often than `MaximumRetryAttempts` allows.
     RetryAttemptsExhausted,
+    /// The records are older than `MaximumRecordAgeInSeconds` or the stream's retention period.
     RecordAgeExceeded,
+    /// The records come from a recursive loop of functions.
     RecursiveInvocation,
 }
 
 impl Condition {
-    /// As destinations are told.
+    /// Returns the name that is used in reports to the on-failure destination.
     pub fn name(self) -> &'static str {
         match self {
             Condition::RetryAttemptsExhausted => "RetryAttemptsExhausted",
@@ -32,54 +35,60 @@ impl Condition {
     }
 }
 
-/// A batch of records, or the final call of a tumbling window, that was given up.
+/// A discarded batch of records, or a tumbling window whose final call was abandoned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Discard {
+    /// The shard that the records belong to.
     pub shard: ShardId,
-    /// Empty if `window` is set.
-    pub records: Vec<TakenRecord>,
+    /// The discarded records. Empty if `window` is set.
+    pub records: Vec<BufferedRecord>,
+    /// The discarded window, or `None` if records were discarded.
     pub window: Option<DiscardedWindow>,
+    /// The reason for the discard.
     pub condition: Condition,
-    /// Calls that were made with them.
+    /// The number of failed function calls (`approximateInvokeCount`).
     pub attempts: u32,
-    /// The last call failed as a whole, and did not only name records.
+    /// Whether the last call failed as a whole, rather than reporting individual records as failed.
     pub is_function_error: bool,
 }
 
 /// A tumbling window whose final call never succeeded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DiscardedWindow {
-    /// Milliseconds since 1970.
+    /// The start of the window, in milliseconds since the Unix epoch.
     pub start_ms: u64,
-    /// The event of the final call, which holds the window's state: JSON.
+    /// The JSON event of the final call, which contains the window's state.
     pub event: Bytes,
-    /// Calls in a row that led to the window's records.
+    /// The length of the chain of function invocations that produced the window's records.
     pub hops: u8,
 }
 
-/// Who tells of it, and when.
+/// The metadata of a discard report: the mapping that sends it, and the time.
 #[derive(Clone, Copy, Debug)]
-pub struct Telling<'a> {
+pub struct ReportContext<'a> {
+    /// The stream that the mapping reads.
     pub source: &'a Source,
+    /// The ID of the event source mapping.
     pub mapping: MappingId,
     /// The function's ARN.
     pub function: &'a str,
+    /// The report's `requestId`.
     pub request_id: &'a str,
-    /// Milliseconds since 1970.
+    /// The time of the report, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
 impl Discard {
-    /// The most calls in a row that led to one of the records.
+    /// Returns the length of the longest chain of function invocations that produced one of the records.
     pub fn hops(&self) -> u8 {
         let of_window = self.window.as_ref().map(|window| window.hops);
         self.records.iter().map(|record| record.hops).chain(of_window).max().unwrap_or(0)
     }
 
-    /// What a function that is the destination is called with.
-    pub fn event(&self, of: Telling<'_>) -> Bytes {
-        let mut report = self.report(of).to_string();
-        // Records are JSON already.
+    /// Returns the JSON event for an on-failure destination that is a function.
+    pub fn event(&self, context: ReportContext<'_>) -> Bytes {
+        let mut report = self.report(context).to_string();
+        // Splice the payload in as text, because the records are already JSON.
         report.truncate(report.len() - 1);
         report.push_str(r#","payload":"#);
         let mut out = report.into_bytes();
@@ -91,14 +100,14 @@ impl Discard {
         out.into()
     }
 
-    fn report(&self, of: Telling<'_>) -> Json {
+    fn report(&self, context: ReportContext<'_>) -> Json {
         let (first, last) = (self.records.first(), self.records.last());
-        let arrival = |record: Option<&TakenRecord>| record.map(|record| shown_seconds(record.created_ms));
-        let sequence = |record: Option<&TakenRecord>| record.map(|record| record.sequence.to_string());
+        let arrival = |record: Option<&BufferedRecord>| record.map(|record| format_seconds(record.created_ms));
+        let sequence = |record: Option<&BufferedRecord>| record.map(|record| record.sequence.to_string());
         json!({
             "requestContext": {
-                "requestId": of.request_id,
-                "functionArn": of.function,
+                "requestId": context.request_id,
+                "functionArn": context.function,
                 "condition": self.condition.name(),
                 "approximateInvokeCount": self.attempts,
             },
@@ -108,7 +117,7 @@ impl Discard {
                 "functionError": self.is_function_error.then_some("Unhandled"),
             },
             "version": "1.0",
-            "timestamp": shown_milliseconds(of.now_ms),
+            "timestamp": format_milliseconds(context.now_ms),
             "DDBStreamBatchInfo": {
                 "shardId": self.shard.to_string(),
                 "startSequenceNumber": sequence(first),
@@ -116,35 +125,37 @@ impl Discard {
                 "approximateArrivalOfFirstRecord": arrival(first),
                 "approximateArrivalOfLastRecord": arrival(last),
                 "batchSize": self.records.len(),
-                "streamArn": of.source.arn(),
+                "streamArn": context.source.arn(),
             },
         })
     }
 
-    /// What a table that is the destination gets: an item for each record, all keys included. `hash` is the name of its hash key. A
-    /// record that is told twice is the same item.
-    pub fn items(&self, hash: &str, of: Telling<'_>) -> Vec<Item> {
+    /// Returns the items for an on-failure destination that is a table: one per record, or the parts of a window's
+    /// final event. `key_name` is the name of the table's partition key. Keys are deterministic, so a repeated report
+    /// overwrites the same items.
+    pub fn items(&self, key_name: &str, context: ReportContext<'_>) -> Vec<Item> {
         match &self.window {
-            Some(window) => self.window_items(window, hash, of),
-            None => self.records.iter().map(|record| self.item(record, hash, of)).collect(),
+            Some(window) => self.window_items(window, key_name, context),
+            None => self.records.iter().map(|record| self.item(record, key_name, context)).collect(),
         }
     }
 
-    /// The attributes that all items of this discard share.
-    fn common_attributes(&self, of: Telling<'_>) -> Item {
+    /// Returns the attributes that all items of this discard share.
+    fn common_attributes(&self, context: ReportContext<'_>) -> Item {
         let text = |text: &str| Value::String(text.to_owned());
         Item::from([
             ("condition".to_owned(), text(self.condition.name())),
-            ("functionArn".to_owned(), text(of.function)),
-            ("streamArn".to_owned(), text(of.source.arn())),
+            ("functionArn".to_owned(), text(context.function)),
+            ("streamArn".to_owned(), text(context.source.arn())),
             ("shardId".to_owned(), text(&self.shard.to_string())),
             ("approximateInvokeCount".to_owned(), Value::Number(u64::from(self.attempts).into())),
-            ("timestamp".to_owned(), text(&shown_milliseconds(of.now_ms))),
+            ("timestamp".to_owned(), text(&format_milliseconds(context.now_ms))),
         ])
     }
 
-    /// The final event, split over as many items as it needs, because the state is stored nowhere else.
-    fn window_items(&self, window: &DiscardedWindow, hash: &str, of: Telling<'_>) -> Vec<Item> {
+    /// Returns a window's final event, split over as many items as needed. It is not truncated, because the window's
+    /// state is stored nowhere else.
+    fn window_items(&self, window: &DiscardedWindow, key_name: &str, context: ReportContext<'_>) -> Vec<Item> {
         let event = String::from_utf8_lossy(&window.event);
         let mut rest: &str = &event;
         let mut parts = Vec::new();
@@ -155,45 +166,46 @@ impl Discard {
             rest = tail;
         }
         // A window that ends early has the same start as the next one, so the key includes a hash of the event.
-        let id = format!("{}/{}/window-{}-{:016x}", of.mapping, self.shard, window.start_ms, xxh3_64(&window.event));
+        let id =
+            format!("{}/{}/window-{}-{:016x}", context.mapping, self.shard, window.start_ms, xxh3_64(&window.event));
         let count = parts.len() as u64;
         let item = |(number, part): (u64, &str)| {
-            let mut item = self.common_attributes(of);
+            let mut item = self.common_attributes(context);
             item.insert("payload".to_owned(), Value::String(part.to_owned()));
             item.insert("part".to_owned(), Value::Number(number.into()));
             item.insert("parts".to_owned(), Value::Number(count.into()));
-            item.insert(hash.to_owned(), Value::String(format!("{id}/{number}")));
+            item.insert(key_name.to_owned(), Value::String(format!("{id}/{number}")));
             item
         };
         (1..=count).zip(parts).map(item).collect()
     }
 
-    fn item(&self, record: &TakenRecord, hash: &str, of: Telling<'_>) -> Item {
-        let id = format!("{}/{}/{}", of.mapping, self.shard, record.sequence);
-        let mut item = self.common_attributes(of);
+    fn item(&self, record: &BufferedRecord, key_name: &str, context: ReportContext<'_>) -> Item {
+        let id = format!("{}/{}/{}", context.mapping, self.shard, record.sequence);
+        let mut item = self.common_attributes(context);
         item.insert("sequenceNumber".to_owned(), Value::String(record.sequence.to_string()));
-        item.insert("approximateArrival".to_owned(), Value::String(shown_seconds(record.created_ms)));
+        item.insert("approximateArrival".to_owned(), Value::String(format_seconds(record.created_ms)));
         let (payload, is_whole) = payload(record);
         item.insert("payload".to_owned(), Value::String(payload));
         if !is_whole {
             item.insert("imagesLeftOut".to_owned(), Value::Bool(true));
         }
-        // Last: the destination's key may have any name.
-        item.insert(hash.to_owned(), Value::String(id));
+        // Insert the key last, because its name may be the same as that of another attribute.
+        item.insert(key_name.to_owned(), Value::String(id));
         item
     }
 }
 
-/// The record, without its images if they do not fit an item. Whether it is whole.
-fn payload(record: &TakenRecord) -> (String, bool) {
+/// Returns the record's JSON and whether it is complete. The images are removed if they do not fit in an item.
+fn payload(record: &BufferedRecord) -> (String, bool) {
     let whole = String::from_utf8_lossy(&record.json);
     if whole.len() <= ITEM_PAYLOAD_BYTES_MAX {
         return (whole.into_owned(), true);
     }
-    let mut shown: Json = serde_json::from_str(&whole).unwrap_or_default();
-    if let Some(change) = shown.get_mut("dynamodb").and_then(Json::as_object_mut) {
+    let mut trimmed: Json = serde_json::from_str(&whole).unwrap_or_default();
+    if let Some(change) = trimmed.get_mut("dynamodb").and_then(Json::as_object_mut) {
         change.remove("OldImage");
         change.remove("NewImage");
     }
-    (shown.to_string(), false)
+    (trimmed.to_string(), false)
 }

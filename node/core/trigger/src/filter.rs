@@ -1,8 +1,9 @@
-//! Filter patterns: which records a function is called with (`FilterCriteria`). The language is EventBridge's (Lambda Developer
-//! Guide, "Filter rule syntax"; Amazon EventBridge User Guide, "Comparison operators for use in event patterns").
+//! Filter patterns (`FilterCriteria`), which select the records that a trigger passes to its function. The syntax is
+//! that of EventBridge (Lambda Developer Guide, "Filter rule syntax"; Amazon EventBridge User Guide, "Comparison
+//! operators for use in event patterns").
 //!
-//! Guarantees: whatever the text is, reading it ends, does not panic, and refuses what is no pattern; matching looks at each part
-//! of a record once for each part of the pattern that concerns it.
+//! Parsing terminates and never panics for any input, and rejects invalid patterns. Matching visits each part of a
+//! record once for each part of the pattern that applies to it.
 
 mod operator;
 #[cfg(test)]
@@ -11,60 +12,62 @@ mod tests;
 use operator::Operator;
 use serde_json::{Map, Value};
 
-/// Longest pattern, in characters.
+/// The maximum length of a filter pattern, in characters.
 pub const PATTERN_CHARACTERS_MAX: usize = 4_096;
-/// Most patterns of a mapping (quota; AWS raises it to ten on request).
+/// The maximum number of patterns per mapping. This is AWS's default quota, which AWS raises to ten on request.
 pub const PATTERNS_MAX: usize = 5;
 
-/// Member of a pattern whose value lists alternatives.
+/// The name of the pattern member that lists alternative patterns.
 const OR: &str = "$or";
 
-/// The text is no pattern; the words are Lambda's.
+/// The error for an invalid filter pattern, with the same message as in Lambda.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("Invalid filter pattern definition.")]
 pub struct FilterError;
 
-/// Patterns of which a record must match one; without any, every record does.
+/// The filter of an event source mapping. A record passes if it matches any pattern, or if there are no patterns.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Filter {
     patterns: Vec<Pattern>,
 }
 
-/// All members must match.
+/// A JSON object pattern. It matches if all its members match.
 #[derive(Clone, PartialEq, Debug)]
 struct Pattern {
     members: Vec<(String, Member)>,
-    /// Of each list, one must match.
+    /// The pattern's `$or` lists. In each list, at least one pattern must match.
     alternatives: Vec<Vec<Pattern>>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 enum Member {
-    /// What stands below it.
-    Below(Pattern),
-    /// One of them must hold of the value.
+    /// A pattern for a nested object.
+    Nested(Pattern),
+    /// Operators of which at least one must match the field's value.
     OneOf(Vec<Operator>),
 }
 
 impl Filter {
+    /// Parses the JSON patterns of a mapping's `FilterCriteria`.
     pub fn parse<'t>(patterns: impl IntoIterator<Item = &'t str>) -> Result<Filter, FilterError> {
         let patterns = patterns.into_iter().map(Pattern::parse).collect::<Result<Vec<_>, _>>()?;
         Ok(Filter { patterns })
     }
 
-    /// Whether the function is to see a record. What cannot be read as JSON would be our mistake: then it is.
-    pub fn takes(&self, json: &[u8]) -> bool {
-        self.is_open() || serde_json::from_slice(json).map_or(true, |json| self.matches(&json))
+    /// Returns whether a record's JSON passes the filter. Invalid JSON would be a bug in Stator, so such a record
+    /// passes instead of being lost.
+    pub fn accepts(&self, json: &[u8]) -> bool {
+        self.accepts_all() || serde_json::from_slice(json).map_or(true, |json| self.matches(&json))
     }
 
-    /// Whether it lets every record through.
-    pub fn is_open(&self) -> bool {
+    /// Returns whether the filter has no patterns, and so accepts every record.
+    pub fn accepts_all(&self) -> bool {
         self.patterns.is_empty()
     }
 
-    /// Whether the record, as the function would see it, is one for the function.
+    /// Returns whether a parsed record, in the form that the function receives, passes the filter.
     pub fn matches(&self, record: &Value) -> bool {
-        self.is_open() || self.patterns.iter().any(|pattern| pattern.matches(Some(record)))
+        self.accepts_all() || self.patterns.iter().any(|pattern| pattern.matches(Some(record)))
     }
 }
 
@@ -73,25 +76,25 @@ impl Pattern {
         if text.chars().count() > PATTERN_CHARACTERS_MAX {
             return Err(FilterError);
         }
-        // Its reader refuses what is nested too deeply for a stack.
+        // `serde_json` limits the nesting depth, so the recursion below cannot overflow the stack.
         match serde_json::from_str(text) {
-            Ok(Value::Object(members)) => Pattern::of(&members),
+            Ok(Value::Object(members)) => Pattern::from_object(&members),
             _ => Err(FilterError),
         }
     }
 
-    fn of(object: &Map<String, Value>) -> Result<Pattern, FilterError> {
+    fn from_object(object: &Map<String, Value>) -> Result<Pattern, FilterError> {
         let mut pattern = Pattern { members: Vec::new(), alternatives: Vec::new() };
         for (name, value) in object {
             match value {
                 Value::Array(list) if name == OR => pattern.alternatives.push(alternatives(list)?),
                 Value::Array(list) if list.is_empty() => return Err(FilterError),
                 Value::Array(list) => {
-                    let operators = list.iter().map(Operator::of).collect::<Result<Vec<_>, _>>()?;
+                    let operators = list.iter().map(Operator::parse).collect::<Result<Vec<_>, _>>()?;
                     pattern.members.push((name.clone(), Member::OneOf(operators)));
                 }
-                Value::Object(below) if !below.is_empty() => {
-                    pattern.members.push((name.clone(), Member::Below(Pattern::of(below)?)));
+                Value::Object(nested) if !nested.is_empty() => {
+                    pattern.members.push((name.clone(), Member::Nested(Pattern::from_object(nested)?)));
                 }
                 _ => return Err(FilterError),
             }
@@ -99,18 +102,18 @@ impl Pattern {
         Ok(pattern)
     }
 
-    /// `None`: nothing stands there, which only `exists: false` asks for.
+    /// Returns whether `value` matches. `None` is an absent field, which only `exists: false` matches.
     fn matches(&self, value: Option<&Value>) -> bool {
-        // Of a list one element is enough, which must then fulfil everything.
+        // An array matches if a single element matches the whole pattern.
         if let Some(Value::Array(elements)) = value
             && !elements.is_empty()
         {
             return elements.iter().any(|element| self.matches(Some(element)));
         }
         let member = |name: &str| value.and_then(|value| value.as_object()?.get(name));
-        let all = self.members.iter().all(|(name, wanted)| match wanted {
-            Member::Below(pattern) => pattern.matches(member(name)),
-            Member::OneOf(operators) => operators.iter().any(|operator| operator.holds(member(name))),
+        let all = self.members.iter().all(|(name, rule)| match rule {
+            Member::Nested(pattern) => pattern.matches(member(name)),
+            Member::OneOf(operators) => operators.iter().any(|operator| operator.matches(member(name))),
         });
         all && self.alternatives.iter().all(|list| list.iter().any(|pattern| pattern.matches(value)))
     }
@@ -121,7 +124,7 @@ fn alternatives(list: &[Value]) -> Result<Vec<Pattern>, FilterError> {
         return Err(FilterError);
     }
     let pattern = |value: &Value| match value {
-        Value::Object(members) if !members.is_empty() => Pattern::of(members),
+        Value::Object(members) if !members.is_empty() => Pattern::from_object(members),
         _ => Err(FilterError),
     };
     list.iter().map(pattern).collect()

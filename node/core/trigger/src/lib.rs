@@ -1,18 +1,19 @@
-//! Event source mappings as arithmetic: which records of a shard a function is called with, when, and what its answer comes to.
+//! The pure logic of event source mappings: which records of a shard are passed to a function, when, and how its
+//! response is handled.
 //!
-//! [`Batches`] is told of records, answers and time, and says what is to be done next; it does nothing itself. Knows no function,
-//! no partition and no clock.
+//! [`Batches`] is a state machine that receives records, call results and the time, and returns the actions to perform.
+//! This crate does not invoke functions, or access partitions or the clock.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-pub mod answer;
 pub mod batches;
 pub mod discard;
 pub mod event;
 pub mod filter;
+pub mod response;
 
-pub use answer::Answer;
 pub use batches::{Action, Batches, Now};
 pub use discard::{Condition, Discard};
-pub use event::{Source, TakenRecord};
+pub use event::{BufferedRecord, Source};
 pub use filter::{Filter, FilterError};
+pub use response::CallResult;

@@ -1,70 +1,73 @@
-//! What is kept: items and pages, in a bounded part of memory. The only file that sees the cache's library.
+//! A size-bounded in-memory cache of items and pages. This is the only file that uses the `moka` crate.
 
 use crate::watch::Watch;
 use bytes::Bytes;
 use moka::sync::Cache as Library;
 use stator_item::{KeyPart, PartitionId};
 use stator_mutants::Mutant;
-use stator_partition::items::{Got, PageReply, Position};
+use stator_partition::items::{GetReply, PageReply, Position};
 use std::sync::Arc;
 
-/// The memory of one entry without its key and value. It includes a watch, because the entry may be the only owner of
-/// one: always under the `dax` promise, and otherwise when the watch has ended.
+/// Size in bytes of a cache entry without its key and value. This includes a `Watch` (an invalidation subscription),
+/// because the entry may be its only owner: always at the `dax` consistency level, and otherwise after the subscription
+/// has ended.
 const ENTRY_BYTES: usize = 320 + size_of::<Watch>() + 2 * size_of::<usize>();
-/// Where the allocator's sizes are closer than this, a second piece saves nothing.
+/// Items are split into two allocations only where the allocator's size classes are at least this many bytes apart.
 const STEP_BYTES_MIN: usize = 64;
-/// Pages under one key. Beyond it the entry begins anew.
+/// Maximum number of pages under one cache key. Adding a page beyond the limit discards the others.
 const PAGES_MAX: usize = 64;
 
-/// What is kept under a key. Keys are row keys of items, what all row keys of a token begin with for pages of a Query, and
-/// [`partition_key`] for pages of a Scan: no two of them have the same length.
-pub(crate) struct Kept {
-    /// Says whether it may be used.
+/// A cached value and the cache watch (invalidation subscription) that keeps it valid. The cache key is the row key for
+/// an item, the token prefix of row keys for Query pages, and [`partition_key`] for Scan pages. These kinds of keys
+/// differ in length, so they cannot collide.
+pub(crate) struct CacheEntry {
+    /// Determines whether the value may still be served.
     pub watch: Arc<Watch>,
-    pub held: Held,
+    pub value: CachedValue,
 }
 
-pub(crate) enum Held {
-    Item(HeldItem),
+pub(crate) enum CachedValue {
+    Item(CachedItem),
     Pages(Pages),
 }
 
-/// A whole item; without bytes: there is none. In two pieces, as the allocator has four sizes between two powers of two, and would give an
-/// item of 1,060 bytes 1,280.
-pub(crate) struct HeldItem {
-    /// Of one of the allocator's sizes.
+/// A complete encoded item, or no bytes if the item does not exist. The bytes are split into two allocations to reduce
+/// waste: the allocator has only four size classes per power of two, so a 1,060-byte item would take 1,280 bytes.
+pub(crate) struct CachedItem {
+    /// The first part of the item. If the item is split, this length is exactly one of the allocator's size classes.
     head: Box<[u8]>,
     tail: Box<[u8]>,
     read_bytes: u64,
 }
 
-impl HeldItem {
-    fn of(got: &Got) -> HeldItem {
+impl CachedItem {
+    fn from_reply(got: &GetReply) -> CachedItem {
         let item = got.item.as_deref().unwrap_or_default();
         let step = item.len().next_power_of_two() / 8;
         let beyond = if step < STEP_BYTES_MIN { 0 } else { item.len() % step };
         let (head, tail) = item.split_at(item.len() - beyond);
-        HeldItem { head: head.into(), tail: tail.into(), read_bytes: got.read_bytes }
+        CachedItem { head: head.into(), tail: tail.into(), read_bytes: got.read_bytes }
     }
 
-    pub fn got(&self) -> Got {
+    pub fn to_reply(&self) -> GetReply {
         let item = (!self.head.is_empty()).then(|| [&*self.head, &*self.tail].concat().into());
-        Got { item, read_bytes: self.read_bytes }
+        GetReply { item, read_bytes: self.read_bytes }
     }
 }
 
-/// Each with the encoded command that asked for it. A list, as most keys have one page, and a map makes room for eleven.
+/// Cached pages, each with the encoded command that requested it. This is a `Vec` because most keys have one page,
+/// whereas a `BTreeMap` node allocates space for eleven.
 #[derive(Clone, Default)]
 pub(crate) struct Pages(Vec<(Vec<u8>, PageReply)>);
 
 impl Pages {
     pub fn get(&self, command: &[u8]) -> Option<&PageReply> {
-        self.0.iter().find(|(asked, _)| asked == command).map(|(_, page)| page)
+        self.0.iter().find(|(cached_command, _)| cached_command == command).map(|(_, page)| page)
     }
 
-    /// These, and one that is not among them or takes the place of its predecessor.
+    /// Returns a copy of the list with `page` added, replacing any earlier page for the same command.
     fn with(&self, command: Vec<u8>, page: PageReply) -> Pages {
-        let others = self.0.iter().filter(|(asked, _)| *asked != command).cloned();
+        let others = self.0.iter().filter(|(cached_command, _)| *cached_command != command).cloned();
         let mut pages = Vec::with_capacity(self.0.len() + 1);
         pages.extend(others);
         pages.push((command, page));
@@ -72,11 +75,11 @@ impl Pages {
     }
 }
 
-impl Held {
+impl CachedValue {
     fn bytes(&self) -> usize {
         match self {
-            Held::Item(item) => item.head.len() + item.tail.len(),
-            Held::Pages(pages) => {
+            CachedValue::Item(item) => item.head.len() + item.tail.len(),
+            CachedValue::Pages(pages) => {
                 pages.0.iter().map(|(command, page)| size_of::<Vec<u8>>() + command.capacity() + bytes_of(page)).sum()
             }
         }
@@ -94,7 +97,8 @@ fn key_parts(position: &Position) -> impl Iterator<Item = &KeyPart> {
     std::iter::once(&key.hash).chain(&key.range).chain(index_range).chain(index_key)
 }
 
-/// A copy that shares no buffer with the message or block that the position was read from.
+/// Copies the binary keys of a pagination position, so that the position shares no buffer with the message or storage
+/// block that it came from.
 fn detached(mut position: Position) -> Position {
     let Position { key, index_range, index_key } = &mut position;
     for part in std::iter::once(&mut key.hash).chain(&mut key.range).chain(index_range).chain(index_key) {
@@ -105,58 +109,62 @@ fn detached(mut position: Position) -> Position {
     position
 }
 
-/// Bounded by bytes: what is used least makes room.
-pub(crate) struct Cache(Library<Vec<u8>, Arc<Kept>>);
+/// A cache with a size limit in bytes. The least used entries are evicted first.
+pub(crate) struct Cache(Library<Vec<u8>, Arc<CacheEntry>>);
 
 impl Cache {
     pub fn new(bytes_max: u64) -> Cache {
-        let weigh = |key: &Vec<u8>, kept: &Arc<Kept>| {
-            u32::try_from(ENTRY_BYTES + key.len() + kept.held.bytes()).unwrap_or(u32::MAX)
+        let weigh = |key: &Vec<u8>, entry: &Arc<CacheEntry>| {
+            u32::try_from(ENTRY_BYTES + key.len() + entry.value.bytes()).unwrap_or(u32::MAX)
         };
         Cache(Library::builder().max_capacity(bytes_max).weigher(weigh).build())
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<Arc<Kept>> {
+    pub fn get(&self, key: &[u8]) -> Option<Arc<CacheEntry>> {
         self.0.get(key)
     }
 
-    pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: &Got) {
-        self.0.insert(key.into(), Arc::new(Kept { watch: watch.clone(), held: Held::Item(HeldItem::of(got)) }));
+    pub fn put_item(&self, key: &[u8], watch: &Arc<Watch>, got: &GetReply) {
+        self.0.insert(
+            key.into(),
+            Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Item(CachedItem::from_reply(got)) }),
+        );
     }
 
-    /// Adds a page to those under the key. Called by one at a time for each partition.
+    /// Adds a page to the pages cached under `key`. Calls for the same partition must not run concurrently.
     pub fn put_page(&self, key: &[u8], watch: &Arc<Watch>, mut command: Vec<u8>, page: PageReply) {
         command.shrink_to_fit();
-        let others = self.0.get(key).filter(|kept| Arc::ptr_eq(&kept.watch, watch));
+        let others = self.0.get(key).filter(|entry| Arc::ptr_eq(&entry.watch, watch));
         let none = Pages::default();
         let others = match others.as_deref() {
-            Some(Kept { held: Held::Pages(pages), .. }) if pages.0.len() < PAGES_MAX => pages,
+            Some(CacheEntry { value: CachedValue::Pages(pages), .. }) if pages.0.len() < PAGES_MAX => pages,
             _ => &none,
         };
-        // Where a page was read here, each part of it lies in a buffer that is much larger.
+        // Copy the items, because those of a locally read page point into much larger buffers.
         let items = page.items.iter().map(|part| Bytes::copy_from_slice(part)).collect();
         let pages = others.with(command, PageReply { items, stopped: page.stopped.map(detached), ..page });
-        self.0.insert(key.into(), Arc::new(Kept { watch: watch.clone(), held: Held::Pages(pages) }));
+        self.0.insert(key.into(), Arc::new(CacheEntry { watch: watch.clone(), value: CachedValue::Pages(pages) }));
     }
 
     pub fn remove(&self, key: &[u8]) {
-        let is_missing = |kept: Arc<Kept>| matches!(&kept.held, Held::Item(item) if item.head.is_empty());
-        if stator_mutants::is(Mutant::KeepMissing) && self.get(key).is_some_and(is_missing) {
+        let is_missing =
+            |entry: Arc<CacheEntry>| matches!(&entry.value, CachedValue::Item(item) if item.head.is_empty());
+        if stator_mutants::is(Mutant::KeepNegativeEntry) && self.get(key).is_some_and(is_missing) {
             return;
         }
-        // To look is cheaper, and most written items are not kept.
+        // A lookup is cheaper than an invalidation, and most written items are not cached.
         if self.0.contains_key(key) {
             self.0.invalidate(key);
         }
     }
 
-    /// About how many entries there are, and their bytes.
+    /// Returns the approximate number of entries and their total size in bytes.
     pub fn size(&self) -> (u64, u64) {
         (self.0.entry_count(), self.0.weighted_size())
     }
 }
 
-/// The key of pages that scan a partition.
+/// Returns the cache key for the Scan pages of a partition.
 pub(crate) fn partition_key(partition: PartitionId) -> [u8; 8] {
     partition.0.to_be_bytes()
 }
@@ -166,20 +174,20 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn item(length: usize) -> Got {
-        Got { item: Some((0..length).map(|at| at as u8).collect()), read_bytes: 1 }
+    fn item(length: usize) -> GetReply {
+        GetReply { item: Some((0..length).map(|at| at as u8).collect()), read_bytes: 1 }
     }
 
     #[test]
-    fn items_of_all_sizes_come_back_whole() {
-        for got in (1..3_000).map(item).chain([Got { item: None, read_bytes: 0 }]) {
-            assert_eq!(HeldItem::of(&got).got(), got);
+    fn cached_items_of_all_sizes_round_trip() {
+        for got in (1..3_000).map(item).chain([GetReply { item: None, read_bytes: 0 }]) {
+            assert_eq!(CachedItem::from_reply(&got).to_reply(), got);
         }
-        assert_eq!(HeldItem::of(&item(1_060)).head.len(), 1_024);
+        assert_eq!(CachedItem::from_reply(&item(1_060)).head.len(), 1_024);
     }
 
     #[test]
-    fn memory_is_bounded_by_bytes() {
+    fn cache_stays_within_its_byte_limit() {
         let (cache, watch) = (Cache::new(100_000), Arc::new(Watch::new(None, Duration::ZERO)));
         for number in 0..1_000_u64 {
             cache.put_item(&number.to_be_bytes(), &watch, &item(1_000));
@@ -193,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_items_is_charged_for_its_last_key_and_fetched_sizes() {
+    fn memory_estimate_of_an_empty_cached_page_includes_its_last_key_and_other_metadata() {
         let key = stator_item::Key { hash: KeyPart::String("k".repeat(2_000)), range: None };
         let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
         let page = PageReply { stopped, fetched_bytes: vec![1; 1_000], ..PageReply::default() };
@@ -201,11 +209,11 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_one_key_lie_together_and_go_together() {
+    fn query_pages_with_the_same_cache_key_share_one_entry_and_are_removed_together() {
         let cache = Cache::new(1 << 20);
         let watch = Arc::new(Watch::new(None, Duration::ZERO));
         let pages = |cache: &Cache| match cache.get(b"key").as_deref() {
-            Some(Kept { held: Held::Pages(pages), .. }) => pages.0.len(),
+            Some(CacheEntry { value: CachedValue::Pages(pages), .. }) => pages.0.len(),
             _ => 0,
         };
         for number in [0, 1, 2, 1] {
@@ -213,7 +221,7 @@ mod tests {
         }
         assert_eq!(pages(&cache), 3);
         cache.put_page(b"key", &Arc::new(Watch::new(None, Duration::ZERO)), vec![9], PageReply::default());
-        assert_eq!(pages(&cache), 1, "those of a former watch are of no use");
+        assert_eq!(pages(&cache), 1, "pages cached under a previous watch must be discarded");
         cache.remove(b"key");
         assert_eq!(pages(&cache), 0);
     }

@@ -1,20 +1,22 @@
-//! Reads answered from memory, and never a lie: a [`Door`](stator_cluster::Door) before the cluster's own.
+//! A coherent read cache, implemented as a wrapper around the cluster's partition client.
 //!
-//! A node that keeps items *watches* their partitions: the leaders tell it of every write when that is evaluated, and lend it a part of
-//! their lease, in which it may answer reads for them (`watches.rs`, and `telling.rs` at the leaders' end). What was read may be kept only if
-//! nothing was written since (`watch.rs`). How old an answer may be is the table's [`Promise`](stator_catalog::Promise).
+//! A node that caches items *watches* their partitions. Each leader sends the node an invalidation when it evaluates a
+//! write, and grants it a cache lease: a part of the leader's own lease, during which the node may serve reads. The
+//! result of a read is cached only if no write to the same items followed it. The table's consistency level determines
+//! how stale a reply may be.
 //!
-//! Sources: Nishtala et al., "Scaling Memcache at Facebook" (2013), for loads that invalidations void; Gray and Cheriton, "Leases" (1989).
+//! Sources: Nishtala et al., "Scaling Memcache at Facebook" (2013), for discarding loads that race with invalidations;
+//! Gray and Cheriton, "Leases" (1989).
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod cache;
-mod door;
+mod caching_client;
 mod loads;
 mod messages;
 mod metrics;
-mod telling;
 mod watch;
+mod watch_server;
 mod watches;
 
-pub use door::{Accelerator, Audience, Figures, Settings, tell_caches};
+pub use caching_client::{Accelerator, AcceleratorStats, RequestSource, Settings, serve_cache_watches};

@@ -1,11 +1,11 @@
-//! One read of a partition for each key, however many requests wait for it.
+//! Coalesces concurrent cache misses for the same key into one read of the partition, called a load.
 
 use futures::{
     FutureExt,
     future::{Shared, WeakShared},
 };
 use parking_lot::Mutex;
-use stator_catalog::Promise;
+use stator_catalog::ConsistencyLevel;
 use stator_environment::BoxFuture;
 use stator_partition::{Command, Refusal, Reply, codec};
 use std::{
@@ -18,44 +18,44 @@ use std::{
 
 type Load = BoxFuture<'static, Result<Reply, Refusal>>;
 
-/// What reads that are answered together have in common.
+/// Identifies a load (a partition read after a cache miss). Reads with equal keys share one load.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct LoadKey {
-    promise: Promise,
-    /// Under which the answer is kept.
+    level: ConsistencyLevel,
+    /// The cache key of the reply.
     key: Vec<u8>,
-    /// Encoded, if several commands keep their answers there.
+    /// The encoded command of a page, because several pages share one cache key. Empty for an item.
     command: Vec<u8>,
 }
 
 impl LoadKey {
-    pub fn of_item(promise: Promise, row_key: &[u8]) -> LoadKey {
-        LoadKey { promise, key: row_key.to_vec(), command: Vec::new() }
+    pub fn of_item(level: ConsistencyLevel, row_key: &[u8]) -> LoadKey {
+        LoadKey { level, key: row_key.to_vec(), command: Vec::new() }
     }
 
-    pub fn of_page(promise: Promise, key: &[u8], page: &Command) -> LoadKey {
-        LoadKey { promise, key: key.to_vec(), command: codec::encode_command(page) }
+    pub fn of_page(level: ConsistencyLevel, key: &[u8], page: &Command) -> LoadKey {
+        LoadKey { level, key: key.to_vec(), command: codec::encode_command(page) }
     }
 }
 
-/// Reads that are under way.
+/// The loads (partition reads after cache misses) that are in flight.
 #[derive(Default)]
 pub(crate) struct Loads {
-    /// Each read with its number.
+    /// The load of each key, with a unique number that distinguishes it from later loads of that key.
     running: Mutex<BTreeMap<LoadKey, (u64, WeakShared<Load>)>>,
     next_number: AtomicU64,
 }
 
-/// Takes a read off the list, also if all that waited for it are gone.
-struct Ends {
+/// Unregisters a load when it completes or when all its waiters have been dropped.
+struct LoadGuard {
     loads: Arc<Loads>,
     key: LoadKey,
     number: u64,
 }
 
-impl Drop for Ends {
+impl Drop for LoadGuard {
     fn drop(&mut self) {
-        // While an abandoned read is dropped, another thread may already have begun the next read of its key.
+        // While an abandoned load is being dropped, another thread may already have started the next load of its key.
         let mut running = self.loads.running.lock();
         if running.get(&self.key).is_some_and(|(number, _)| *number == self.number) {
             running.remove(&self.key);
@@ -64,16 +64,17 @@ impl Drop for Ends {
 }
 
 impl Loads {
-    /// The read of that key that is under way, or else `load`, which is begun. Says whether it was under way.
+    /// Joins the in-flight load of `key`, or starts `load` if there is none. The returned flag is `true` if a load was
+    /// joined.
     pub fn join(self: &Arc<Self>, key: LoadKey, load: impl FnOnce() -> Load) -> (Shared<Load>, bool) {
         let mut loads = self.running.lock();
         if let Some(running) = loads.get(&key).and_then(|(_, load)| load.upgrade()) {
             return (running, true);
         }
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        let (load, ends) = (load(), Ends { loads: self.clone(), key: key.clone(), number });
+        let (load, guard) = (load(), LoadGuard { loads: self.clone(), key: key.clone(), number });
         let load: Load = Box::pin(async move {
-            let _ends = ends;
+            let _guard = guard;
             load.await
         });
         let load = load.shared();
@@ -83,8 +84,8 @@ impl Loads {
         (load, false)
     }
 
-    /// Returns when the read of that key that is under way has ended.
-    pub async fn ended(&self, key: &LoadKey) {
+    /// Waits until the in-flight load of `key`, if any, has completed.
+    pub async fn wait_for_load(&self, key: &LoadKey) {
         let running = self.running.lock().get(key).and_then(|(_, load)| load.upgrade());
         if let Some(running) = running {
             let _ = running.await;
@@ -97,13 +98,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_late_end_of_an_abandoned_read_leaves_the_next_read_of_its_key_listed() {
-        let (loads, key) = (Arc::new(Loads::default()), LoadKey::of_item(Promise::Dax, b"key"));
+    fn late_cleanup_of_a_cancelled_cache_load_keeps_the_next_load_of_that_key_registered() {
+        let (loads, key) = (Arc::new(Loads::default()), LoadKey::of_item(ConsistencyLevel::Dax, b"key"));
         let endless = || -> Load { Box::pin(std::future::pending()) };
         drop(loads.join(key.clone(), endless));
         let next = loads.join(key.clone(), endless);
-        drop(Ends { loads: loads.clone(), key: key.clone(), number: 0 });
-        assert!(loads.ended(&key).now_or_never().is_none(), "a write waits for the next read");
+        drop(LoadGuard { loads: loads.clone(), key: key.clone(), number: 0 });
+        assert!(loads.wait_for_load(&key).now_or_never().is_none(), "a write must wait for the second load");
         drop(next);
         assert!(loads.running.lock().is_empty());
     }

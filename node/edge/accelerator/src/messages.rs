@@ -1,51 +1,54 @@
-//! What a node that keeps items and one that leads their partitions tell each other.
+//! Messages between a caching node and a node that leads the partitions it watches.
 
 use serde::{Deserialize, Serialize};
 use stator_format::first_version;
 use stator_item::{NodeId, PartitionId};
 use stator_partition::EntryNumber;
-use stator_replica::{Holds, News};
+use stator_replica::{Invalidation, WaitPolicy};
 use std::collections::BTreeSet;
 
-/// Asks for news. The answer comes when there are some, or after a while.
+/// A long poll for invalidations. The response is sent when there are invalidations, or after a timeout.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Question {
-    /// Chosen by the sender, for each time that it begins anew.
+pub struct WatchRequest {
+    /// The session id. The sender picks a new one whenever it restarts its watches.
     pub session: u128,
-    /// Whether the receiver may not know the session yet.
+    /// Whether the session may be new to the receiver, which then creates it.
     pub is_first: bool,
-    /// The number of the last news that was taken in.
+    /// The sequence number of the last invalidation that the sender has applied.
     pub confirmed: u64,
-    /// Partitions of which the sender wants to be told from now on.
-    pub begin: Vec<(PartitionId, Holds)>,
-    /// Partitions of which it keeps nothing any more.
+    /// Partitions that the sender wants to start watching.
+    pub start: Vec<(PartitionId, WaitPolicy)>,
+    /// Partitions that the sender no longer watches or caches.
     pub end: Vec<PartitionId>,
 }
 
-/// `None`: the session is not known any more.
+/// The response to a watch request. Contains `None` if the receiver no longer knows the session.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Answer(pub Option<Told>);
+pub struct WatchResponse(pub Option<WatchUpdate>);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Told {
-    /// What came of each partition in `begin`, as it was asked for: the sender may want something else by now.
-    pub begun: Vec<(PartitionId, Holds, Begun)>,
-    /// All news that are not confirmed, in order.
-    pub news: Vec<News>,
-    /// The number of the last of them. The others have those before it.
+pub struct WatchUpdate {
+    /// The result of each request to start a cache watch. The requested wait policy is echoed, because the caching node
+    /// may want a different one by now.
+    pub started: Vec<(PartitionId, WaitPolicy, WatchStart)>,
+    /// All unconfirmed invalidations, in order.
+    pub invalidations: Vec<Invalidation>,
+    /// The sequence number of the last invalidation. Sequence numbers are consecutive.
     pub last: u64,
-    /// Partitions whose items the sender may use for a while.
-    pub lent: BTreeSet<PartitionId>,
-    /// Partitions whose items it may not use for now. Of all others it is told no more: an answer may be lost that was the first to say so.
+    /// Partitions for which the caching node is granted a cache lease.
+    pub leased: BTreeSet<PartitionId>,
+    /// Partitions that are still watched for invalidations but get no cache lease this time. A watch that is listed
+    /// neither here nor in `leased` has ended. Ended watches are implied rather than listed, so that a lost response
+    /// cannot hide them.
     pub waiting: BTreeSet<PartitionId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub enum Begun {
-    /// Items may be kept that are read at this entry or later.
+pub enum WatchStart {
+    /// The cache watch has started. Items read at this log entry or later may be cached.
     From(EntryNumber),
-    /// The partition is not led there. Names the leader, if it is known.
+    /// The node does not lead the partition. Contains the leader's node, if known.
     NotLeader(Option<NodeId>),
 }
 
-first_version!(1, Question => "question of a cache", Answer => "answer to a cache");
+first_version!(1, WatchRequest => "cache watch request", WatchResponse => "cache watch response");

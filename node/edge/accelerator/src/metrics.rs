@@ -1,4 +1,4 @@
-//! What an operator sees of the accelerator.
+//! The accelerator's Prometheus metrics.
 
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
@@ -7,17 +7,17 @@ use prometheus_client::{
 use stator_environment::Register;
 use std::sync::atomic::AtomicU64;
 
-/// What is read.
+/// The values of the `kind` label, one for each type of read.
 pub(crate) const KINDS: [&str; 3] = ["item", "query", "scan"];
 
 pub(crate) struct Metrics {
     hits: [Counter; 3],
     misses: [Counter; 3],
-    /// Reads that joined one of the same item that was under way.
-    pub joined: Counter,
-    /// Loads that were not kept.
-    pub not_kept: Counter,
-    pub news: Counter,
+    /// Cache misses that joined an in-flight load of the same key.
+    pub coalesced_misses: Counter,
+    /// Loads whose result was not cached.
+    pub not_cached: Counter,
+    pub invalidations: Counter,
     pub watched: Gauge,
     pub age: Gauge<f64, AtomicU64>,
     pub entries: Gauge,
@@ -28,24 +28,27 @@ impl Metrics {
     pub fn new(registry: &mut Registry) -> Metrics {
         let registry = registry.sub_registry_with_prefix("stator_accelerator");
         let hits: Family<[(&'static str, &'static str); 1], Counter> =
-            registry.metric("hits", "Reads answered from memory");
+            registry.metric("hits", "Reads served from the cache");
         let misses: Family<[(&'static str, &'static str); 1], Counter> =
-            registry.metric("misses", "Reads that had to ask a partition");
+            registry.metric("misses", "Reads that missed the cache");
         Metrics {
             hits: KINDS.map(|kind| hits.get_or_create_owned(&[("kind", kind)])),
             misses: KINDS.map(|kind| misses.get_or_create_owned(&[("kind", kind)])),
-            joined: registry.metric("joined_loads", "Misses that waited for the read of another request"),
-            not_kept: registry
-                .metric("loads_not_kept", "Reads whose answer was not kept, as it may have been outdated by a write"),
-            news: registry.metric("news", "Writes of watched partitions that this node was told of"),
-            watched: registry.metric("watched_partitions", "Partitions whose leaders tell this node of writes"),
-            age: registry.metric("age_seconds", "Longest time since the leader of a watched partition vouched for it"),
-            entries: registry.metric("entries", "Items and pages in memory, about"),
-            bytes: registry.metric("bytes", "Bytes of items and pages in memory, about"),
+            coalesced_misses: registry
+                .metric("coalesced_misses", "Cache misses that shared another request's partition read"),
+            not_cached: registry
+                .metric("loads_not_cached", "Reads whose result was not cached because a write may have made it stale"),
+            invalidations: registry
+                .metric("invalidations", "Cache invalidations received from the leaders of watched partitions"),
+            watched: registry
+                .metric("watched_partitions", "Partitions whose leaders send cache invalidations to this node"),
+            age: registry.metric("age_seconds", "Age of the oldest cache lease among the watched partitions"),
+            entries: registry.metric("entries", "Approximate number of cache entries (items and pages)"),
+            bytes: registry.metric("bytes", "Approximate size of the cached items and pages in bytes"),
         }
     }
 
-    /// Hits and misses of all kinds.
+    /// Returns the total hits and misses over all kinds of reads.
     pub fn reads(&self) -> (u64, u64) {
         let sum = |counters: &[Counter; 3]| counters.iter().map(Counter::get).sum();
         (sum(&self.hits), sum(&self.misses))
@@ -60,7 +63,7 @@ impl Metrics {
     }
 }
 
-/// Of a read, as [`KINDS`] names them.
+/// The type of a read. The variants are in the order of their labels in [`KINDS`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Item,

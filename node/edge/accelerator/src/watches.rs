@@ -1,11 +1,11 @@
-//! The keeping end: asks the leaders of partitions for news, and takes them in.
+//! The caching node's side of the watch protocol: polls partition leaders for invalidations and applies them.
 //!
-//! There is one conversation with each node that leads a watched partition. A question is answered when there are news, or after
-//! [`NEWS_WAIT_MAX`]; the next one confirms them.
+//! There is one watch stream to each node that leads a watched partition. A poll returns when there are invalidations,
+//! or after [`LONG_POLL_WAIT`]. The next poll confirms the invalidations.
 
 use crate::{
     cache::{Cache, partition_key},
-    messages::{Answer, Begun, Question, Told},
+    messages::{WatchRequest, WatchResponse, WatchStart, WatchUpdate},
     metrics::Metrics,
     watch::{WATCH_BYTES, Watch, token_prefix},
 };
@@ -16,7 +16,7 @@ use stator_cluster::Node;
 use stator_environment::{Network, NetworkError, Service};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
-use stator_replica::{Holds, LENT_FOR};
+use stator_replica::{CACHE_LEASE_DURATION, WaitPolicy};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -24,33 +24,34 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// How long a question waits for news. The next one has to be answered in the time that was lent.
-pub(crate) const NEWS_WAIT_MAX: Duration = Duration::from_millis(50);
-/// How long one question may take.
-const QUESTION_MAX: Duration = Duration::from_secs(1);
-/// A conversation is given up after so many questions without an answer: another node leads by then.
-const UNANSWERED_MAX: u32 = 3;
-/// Between a question without an answer and the next, and between two attempts to watch a partition.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Partitions of which nothing was used for so long are not watched any more.
-const UNUSED_MAX: Duration = Duration::from_secs(60);
-/// The least time between two searches for ended watches, because each visits all watches under the lock.
+/// How long a poll waits for invalidations. It must be short, so that the next poll returns before the cache lease
+/// expires.
+pub(crate) const LONG_POLL_WAIT: Duration = Duration::from_millis(50);
+/// Timeout of one poll, including the network round trip.
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Failed polls before the watch stream is closed. By then the partition has a new leader.
+const FAILED_POLLS_MAX: u32 = 3;
+/// Delay after a failed poll, and between two attempts to watch a partition.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// A partition's cache watch is ended when none of its cached items were used for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum time between two searches for ended watches, because each search visits all watches under the lock.
 const PRUNE_INTERVAL: Duration = Duration::from_millis(100);
-/// So many partitions can be watched even with a tiny cache.
+/// Number of partitions that can be watched even if the cache is tiny.
 const WATCHES_MIN: usize = 16;
 
-struct Watched {
+struct WatchedPartition {
     watch: Arc<Watch>,
     leader: NodeId,
-    stage: Stage,
+    state: WatchState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// The leader is to be asked to begin.
-    Wanted,
-    Told,
-    /// It cannot be watched now, but after this time, maybe on that node.
+enum WatchState {
+    /// The leader has not started the watch yet.
+    Pending,
+    Active,
+    /// The watch has ended. Contains the earliest time for a new attempt, and a hint about the leader's node.
     Ended(Duration, Option<NodeId>),
 }
 
@@ -60,19 +61,19 @@ pub(crate) struct Watches {
     network: Arc<dyn Network>,
     cache: Arc<Cache>,
     metrics: Arc<Metrics>,
-    watched: Mutex<BTreeMap<PartitionId, Watched>>,
-    /// Reads of further partitions are not cached.
+    watched: Mutex<BTreeMap<PartitionId, WatchedPartition>>,
+    /// Maximum number of watched partitions. Reads of further partitions are not cached.
     watched_max: usize,
-    /// When [`make_room`] may search again. Locked only while `watched` is.
+    /// When [`make_room`] may next search for ended watches. Locked only while `watched` is locked.
     next_prune: Mutex<Duration>,
-    /// The nodes with which there is a conversation.
-    asked: Mutex<BTreeSet<NodeId>>,
-    /// Those with which one is to begin.
-    wanted: mpsc::UnboundedSender<NodeId>,
+    /// The nodes to which a watch stream is open.
+    open_streams: Mutex<BTreeSet<NodeId>>,
+    /// Queue of nodes to which a watch stream must be opened.
+    new_streams: mpsc::UnboundedSender<NodeId>,
 }
 
 impl Watches {
-    /// Runs for as long as the node does. The watches take at most `bytes_max`.
+    /// Starts the task that polls leaders until the node stops. The watches use at most `bytes_max` bytes.
     pub fn start(
         node: &Arc<Node>,
         network: &Arc<dyn Network>,
@@ -80,9 +81,9 @@ impl Watches {
         metrics: Arc<Metrics>,
         bytes_max: u64,
     ) -> Arc<Watches> {
-        // Bound: each node stands there once.
-        let (wanted, mut begin) = mpsc::unbounded_channel();
-        let (watched, asked) = (Mutex::default(), Mutex::default());
+        // The channel is bounded in practice, because it holds each node at most once.
+        let (new_streams, mut stream_requests) = mpsc::unbounded_channel();
+        let (watched, open_streams) = (Mutex::default(), Mutex::default());
         let watched_max = (bytes_max as usize / WATCH_BYTES).max(WATCHES_MIN);
         let watches = Arc::new(Watches {
             node: node.clone(),
@@ -92,217 +93,226 @@ impl Watches {
             watched,
             watched_max,
             next_prune: Mutex::default(),
-            asked,
-            wanted,
+            open_streams,
+            new_streams,
         });
-        let kept = watches.clone();
-        node.run("cache news", async move {
-            let mut conversations = FuturesUnordered::new();
+        let task_watches = watches.clone();
+        node.run("cache invalidations", async move {
+            let mut streams = FuturesUnordered::new();
             loop {
                 tokio::select! {
-                    Some(leader) = begin.recv() => conversations.push(Conversation::new(kept.clone(), leader).run()),
-                    Some(()) = conversations.next() => {}
+                    Some(leader) = stream_requests.recv() => streams.push(WatchStream::new(task_watches.clone(), leader).run()),
+                    Some(()) = streams.next() => {}
                 }
             }
         });
         watches
     }
 
-    /// The partition's watch. Begins one if there is none, and until it has begun nothing can be kept under it.
-    pub fn of(&self, partition: &PartitionDescription, holds: Holds) -> Arc<Watch> {
+    /// Returns the partition's cache watch (invalidation subscription), creating one if necessary. Nothing can be
+    /// cached for the partition until its leader starts the watch.
+    pub fn get_or_start(&self, partition: &PartitionDescription, wait_policy: WaitPolicy) -> Arc<Watch> {
         let now = self.node.environment().clock.elapsed();
         let mut watched = self.watched.lock();
         if let Some(known) = watched.get(&partition.id)
-            && known.watch.holds == Some(holds)
-            && !matches!(known.stage, Stage::Ended(until, _) if until <= now)
+            && known.watch.wait_policy == Some(wait_policy)
+            && !matches!(known.state, WatchState::Ended(until, _) if until <= now)
         {
             return known.watch.clone();
         }
         let mut leader = None;
         if let Some(former) = watched.remove(&partition.id) {
             former.watch.end();
-            if let Stage::Ended(_, hinted) = former.stage {
+            if let WatchState::Ended(_, hinted) = former.state {
                 leader = hinted;
             }
         }
-        let leader = leader.unwrap_or_else(|| self.node.places().probable_leader(partition));
-        let watch = Arc::new(Watch::new(Some(holds), now));
+        let leader = leader.unwrap_or_else(|| self.node.locator().probable_leader(partition));
+        let watch = Arc::new(Watch::new(Some(wait_policy), now));
         if !make_room(&mut watched, self.watched_max, &mut self.next_prune.lock(), now) {
-            // This watch never begins, so the read is not cached.
+            // The limit on watched partitions is reached. This watch is never started, so the read is not cached.
             return watch;
         }
-        watched.insert(partition.id, Watched { watch: watch.clone(), leader, stage: Stage::Wanted });
+        watched.insert(partition.id, WatchedPartition { watch: watch.clone(), leader, state: WatchState::Pending });
         drop(watched);
-        if self.asked.lock().insert(leader) {
-            // Only a node that stops does not take it.
-            let _ = self.wanted.send(leader);
+        if self.open_streams.lock().insert(leader) {
+            // Sending fails only while the node is shutting down.
+            let _ = self.new_streams.send(leader);
         }
         watch
     }
 
-    /// How many partitions are watched.
+    /// Returns the number of active watches.
     pub fn count(&self) -> usize {
-        self.watched.lock().values().filter(|watched| watched.stage == Stage::Told).count()
+        self.watched.lock().values().filter(|watched| watched.state == WatchState::Active).count()
     }
 
-    /// Of the watch that was lent time longest ago.
+    /// Returns the age of the oldest cache lease among all watches.
     pub fn age(&self) -> Duration {
         let now = self.node.environment().clock.elapsed();
         self.watched.lock().values().filter_map(|watched| watched.watch.age(now)).max().unwrap_or_default()
     }
 
-    /// Removes all that a write of this item makes outdated.
-    fn forget(&self, row_key: &[u8], partition: PartitionId) {
+    /// Evicts a written item and all cached pages that could contain it.
+    fn evict(&self, row_key: &[u8], partition: PartitionId) {
         self.cache.remove(row_key);
-        if !stator_mutants::is(Mutant::KeepPages) {
+        if !stator_mutants::is(Mutant::KeepStaleQueryPages) {
             self.cache.remove(token_prefix(row_key));
             self.cache.remove(&partition_key(partition));
         }
     }
 }
 
-/// Whether another watch fits among at most `count_max`. Removes watches that have ended if that is necessary,
-/// but not before `next_prune`.
+/// Returns whether another watch fits within `count_max`. If necessary, first removes ended watches, but not before the
+/// time `next_prune`.
 fn make_room(
-    watched: &mut BTreeMap<PartitionId, Watched>,
+    watched: &mut BTreeMap<PartitionId, WatchedPartition>,
     count_max: usize,
     next_prune: &mut Duration,
     now: Duration,
 ) -> bool {
     if watched.len() >= count_max && now >= *next_prune {
         *next_prune = now + PRUNE_INTERVAL;
-        watched.retain(|_, watched| !matches!(watched.stage, Stage::Ended(until, _) if until <= now));
+        watched.retain(|_, watched| !matches!(watched.state, WatchState::Ended(until, _) if until <= now));
     }
     watched.len() < count_max
 }
 
-/// With one leader's node, until it leads nothing that is watched.
-struct Conversation {
+/// The polling loop for one leader's node. It runs until that node leads no watched partition.
+struct WatchStream {
     watches: Arc<Watches>,
     leader: NodeId,
     session: u128,
-    /// The number of the last news that was taken in; `None`: nothing was answered yet.
-    taken: Option<u64>,
-    unanswered: u32,
+    /// The sequence number of the last applied invalidation, or `None` before the first response.
+    last_applied: Option<u64>,
+    failed_polls: u32,
 }
 
-impl Conversation {
-    fn new(watches: Arc<Watches>, leader: NodeId) -> Conversation {
-        Conversation { watches, leader, session: 0, taken: None, unanswered: 0 }
+impl WatchStream {
+    fn new(watches: Arc<Watches>, leader: NodeId) -> WatchStream {
+        WatchStream { watches, leader, session: 0, last_applied: None, failed_polls: 0 }
     }
 
     async fn run(mut self) {
         let (environment, network) = (self.watches.node.environment().clone(), self.watches.network.clone());
         loop {
-            if self.taken.is_none() && self.unanswered == 0 {
+            if self.last_applied.is_none() && self.failed_polls == 0 {
                 self.session = environment.random.next_u128();
             }
-            let asked_at = environment.clock.elapsed();
-            let Some(question) = self.question(asked_at) else { return };
-            let question = stator_format::encode(&question, 64).into();
-            let reply = network.call(self.leader, Service::Caches, question, QUESTION_MAX).await;
-            // A process that ended has forgotten what it lent.
+            let sent_at = environment.clock.elapsed();
+            let Some(request) = self.next_request(sent_at) else { return };
+            let request = stator_format::encode(&request, 64).into();
+            let reply = network.call(self.leader, Service::Caches, request, POLL_TIMEOUT).await;
+            // If the leader's process has exited, it has lost this session and its cache leases.
             let is_gone = matches!(reply, Err(NetworkError::Unreachable(..) | NetworkError::NotSent(..)));
-            let answer = reply.ok().and_then(|reply| stator_format::decode::<Answer>(&reply).ok());
+            let answer = reply.ok().and_then(|reply| stator_format::decode::<WatchResponse>(&reply).ok());
             let now = environment.clock.elapsed();
             match answer {
-                Some(Answer(Some(told))) => {
-                    self.unanswered = 0;
-                    // Counted from the question, as the leader lends from a later moment on.
-                    let lent_from = if stator_mutants::is(Mutant::LentFromAnswer) { now } else { asked_at };
-                    self.take(told, lent_from + LENT_FOR, now);
+                Some(WatchResponse(Some(update))) => {
+                    self.failed_polls = 0;
+                    // Count the lease from when the request was sent, which is safe because the leader counts from a
+                    // later time.
+                    let lease_start = if stator_mutants::is(Mutant::CacheLeaseFromResponse) { now } else { sent_at };
+                    self.apply_update(update, lease_start + CACHE_LEASE_DURATION, now);
                 }
-                Some(Answer(None)) => self.begin_anew(now),
+                Some(WatchResponse(None)) => self.reset_session(now),
                 None => {
-                    self.unanswered += 1;
-                    if is_gone || self.unanswered >= UNANSWERED_MAX {
-                        self.begin_anew(now);
+                    self.failed_polls += 1;
+                    if is_gone || self.failed_polls >= FAILED_POLLS_MAX {
+                        self.reset_session(now);
                     }
-                    environment.sleep(PAUSE).await;
+                    environment.sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// What to ask next; `None`: nothing is watched there any more.
-    fn question(&self, now: Duration) -> Option<Question> {
-        // Taken first, as whoever wants another partition to be watched looks there last.
-        let mut asked = self.watches.asked.lock();
+    /// Builds the next poll request. Returns `None` if no partition is watched on that node any more.
+    fn next_request(&self, now: Duration) -> Option<WatchRequest> {
+        // Lock the set of open streams first. A task that adds a cache watch checks that set last, so every new watch
+        // gets a stream that polls for it.
+        let mut open_streams = self.watches.open_streams.lock();
         let mut watched = self.watches.watched.lock();
-        let (mut begin, mut end) = (Vec::new(), Vec::new());
+        let (mut start, mut end) = (Vec::new(), Vec::new());
         let mut is_needed = false;
         watched.retain(|partition, watched| {
-            if let Stage::Ended(until, _) = watched.stage {
-                return until + UNUSED_MAX > now;
+            if let WatchState::Ended(until, _) = watched.state {
+                return until + IDLE_TIMEOUT > now;
             }
             if watched.leader != self.leader {
                 return true;
             }
-            match watched.stage {
-                Stage::Wanted => begin.extend(watched.watch.holds.map(|holds| (*partition, holds))),
-                Stage::Told if watched.watch.unused_for(now) > UNUSED_MAX => {
+            match watched.state {
+                WatchState::Pending => {
+                    start.extend(watched.watch.wait_policy.map(|wait_policy| (*partition, wait_policy)))
+                }
+                WatchState::Active if watched.watch.unused_for(now) > IDLE_TIMEOUT => {
                     watched.watch.end();
                     end.push(*partition);
                     return false;
                 }
-                Stage::Told | Stage::Ended(..) => {}
+                WatchState::Active | WatchState::Ended(..) => {}
             }
             is_needed = true;
             true
         });
         if !is_needed && end.is_empty() {
-            asked.remove(&self.leader);
+            open_streams.remove(&self.leader);
             return None;
         }
-        let is_first = self.taken.is_none();
-        Some(Question { session: self.session, is_first, confirmed: self.taken.unwrap_or(0), begin, end })
+        let is_first = self.last_applied.is_none();
+        Some(WatchRequest { session: self.session, is_first, confirmed: self.last_applied.unwrap_or(0), start, end })
     }
 
-    fn take(&mut self, told: Told, lent_until: Duration, now: Duration) {
+    fn apply_update(&mut self, update: WatchUpdate, lease_end: Duration, now: Duration) {
         let mut watched = self.watches.watched.lock();
-        for (partition, holds, begun) in told.begun {
-            let is_asked = |watched: &&mut Watched| watched.leader == self.leader && watched.watch.holds == Some(holds);
-            let Some(watched) = watched.get_mut(&partition).filter(is_asked) else { continue };
-            match begun {
-                Begun::From(entry) => {
-                    watched.watch.begin(entry);
-                    watched.stage = Stage::Told;
+        for (partition, wait_policy, started) in update.started {
+            let is_requested = |watched: &&mut WatchedPartition| {
+                watched.leader == self.leader && watched.watch.wait_policy == Some(wait_policy)
+            };
+            let Some(watched) = watched.get_mut(&partition).filter(is_requested) else { continue };
+            match started {
+                WatchStart::From(entry) => {
+                    watched.watch.start(entry);
+                    watched.state = WatchState::Active;
                 }
-                Begun::NotLeader(leader) => watched.stage = Stage::Ended(now + PAUSE, leader),
+                WatchStart::NotLeader(leader) => watched.state = WatchState::Ended(now + RETRY_DELAY, leader),
             }
         }
-        // The last ones are new; the others came before, with an answer that this one repeats.
-        let new = told.last.saturating_sub(self.taken.unwrap_or(0)) as usize;
-        let known = told.news.len().saturating_sub(new);
-        for news in told.news.into_iter().skip(known) {
-            let Some(watched) = watched.get(&news.partition) else { continue };
-            self.watches.metrics.news.inc();
-            watched.watch.note(news.row_keys, news.entry, |row_key| self.watches.forget(row_key, news.partition));
+        // Only the last invalidations are new. The others are repeated from an earlier response.
+        let new = update.last.saturating_sub(self.last_applied.unwrap_or(0)) as usize;
+        let known = update.invalidations.len().saturating_sub(new);
+        for invalidation in update.invalidations.into_iter().skip(known) {
+            let Some(watched) = watched.get(&invalidation.partition) else { continue };
+            self.watches.metrics.invalidations.inc();
+            watched.watch.invalidate(invalidation.row_keys, invalidation.entry, |row_key| {
+                self.watches.evict(row_key, invalidation.partition)
+            });
         }
-        self.taken = Some(told.last);
+        self.last_applied = Some(update.last);
         for (partition, watched) in watched.iter_mut() {
-            if watched.leader != self.leader || watched.stage != Stage::Told {
+            if watched.leader != self.leader || watched.state != WatchState::Active {
                 continue;
             }
-            if told.lent.contains(partition) || stator_mutants::is(Mutant::KeepAfterGap) {
-                watched.watch.lend(lent_until);
-            } else if !told.waiting.contains(partition) {
+            if update.leased.contains(partition) || stator_mutants::is(Mutant::KeepCacheAfterGap) {
+                watched.watch.extend_lease(lease_end);
+            } else if !update.waiting.contains(partition) {
                 watched.watch.end();
-                watched.stage = Stage::Ended(now, None);
+                watched.state = WatchState::Ended(now, None);
             }
         }
     }
 
-    /// The leader's node knows nothing of this conversation, or does not answer: nothing that was kept is of use.
-    fn begin_anew(&mut self, now: Duration) {
-        (self.taken, self.unanswered) = (None, 0);
-        if stator_mutants::is(Mutant::KeepAfterGap) {
+    /// Ends all watches of this stream, because the leader's node has lost the session or does not respond.
+    fn reset_session(&mut self, now: Duration) {
+        (self.last_applied, self.failed_polls) = (None, 0);
+        if stator_mutants::is(Mutant::KeepCacheAfterGap) {
             return;
         }
         let mut watched = self.watches.watched.lock();
         for watched in watched.values_mut().filter(|watched| watched.leader == self.leader) {
             watched.watch.end();
-            watched.stage = Stage::Ended(now, None);
+            watched.state = WatchState::Ended(now, None);
         }
     }
 }
@@ -312,16 +322,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_watch_beyond_the_limit_replaces_only_one_that_has_ended() {
+    fn at_the_limit_of_watched_partitions_a_new_cache_watch_replaces_only_an_ended_one() {
         let now = Duration::from_secs(1);
-        let watch = |stage| Watched { watch: Arc::new(Watch::new(None, now)), leader: NodeId(1), stage };
+        let watch = |state| WatchedPartition { watch: Arc::new(Watch::new(None, now)), leader: NodeId(1), state };
         let mut watched =
-            BTreeMap::from([(PartitionId(1), watch(Stage::Told)), (PartitionId(2), watch(Stage::Wanted))]);
+            BTreeMap::from([(PartitionId(1), watch(WatchState::Active)), (PartitionId(2), watch(WatchState::Pending))]);
         let mut next_prune = Duration::ZERO;
         assert!(make_room(&mut watched, 3, &mut next_prune, now));
         assert!(!make_room(&mut watched, 2, &mut next_prune, now));
-        watched.insert(PartitionId(2), watch(Stage::Ended(now, None)));
-        assert!(!make_room(&mut watched, 2, &mut next_prune, now), "the next miss does not search again");
+        watched.insert(PartitionId(2), watch(WatchState::Ended(now, None)));
+        assert!(
+            !make_room(&mut watched, 2, &mut next_prune, now),
+            "pruning must not run again before the interval has passed"
+        );
         assert!(make_room(&mut watched, 2, &mut next_prune, now + PRUNE_INTERVAL));
         assert!(watched.contains_key(&PartitionId(1)));
     }

@@ -1,4 +1,5 @@
-//! The files: each is named by the number of its first line, and each line ends with its number and the hash of the line before.
+//! The audit log's files, which form a hash chain. Each file is named after the sequence number of its first line. Each
+//! line ends with its own sequence number and the hash of the previous line.
 
 use ring::{
     digest::{SHA256, digest},
@@ -11,25 +12,26 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The name of the event that signs the hash of the line before it.
+/// Event name of a seal: a log line that holds the node's signature over the hash of the previous line.
 pub(crate) const SEAL: &str = "Seal";
-/// Into so many files the log's room is divided, within these sizes: each takes a seal, and a start reads the last one.
-const FILES: u64 = 16;
+/// Number of files that the log's size limit is divided into. The resulting file size is clamped, because every file
+/// costs one signature and the last file is read in full at startup.
+const TARGET_FILE_COUNT: u64 = 16;
 const FILE_BYTES_MIN: u64 = 4 << 10;
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Far more than any event has. What is longer is read as several lines, none of which is right.
+/// Maximum line length, far above the size of any event. A longer line is read as several lines, all of them invalid.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
-/// What a node signs its seals with (Ed25519).
+/// The Ed25519 key with which a node signs (seals) its audit log.
 pub struct SealKey(Ed25519KeyPair);
 
 impl SealKey {
-    /// `None`: these are not 32 bytes.
-    pub fn of(seed: &[u8]) -> Option<SealKey> {
+    /// Derives the key from a seed. Returns `None` if the seed is not 32 bytes long.
+    pub fn from_seed(seed: &[u8]) -> Option<SealKey> {
         Ed25519KeyPair::from_seed_unchecked(seed).ok().map(SealKey)
     }
 
-    /// In hexadecimal digits.
+    /// Returns the public key, hex-encoded.
     pub fn public(&self) -> String {
         hex::encode(self.0.public_key())
     }
@@ -39,35 +41,37 @@ impl SealKey {
     }
 }
 
-/// The end of the log, where lines are added.
+/// Appends lines to the newest audit log file and maintains the hash chain.
 pub(crate) struct Chain {
     folder: PathBuf,
     bytes_max: u64,
     file: File,
     file_bytes: u64,
-    /// The next line's number.
+    /// Sequence number of the next line.
     pub next: u64,
-    /// Empty before the first line.
+    /// Hex-encoded SHA-256 hash of the last line. Empty if the log has no lines yet.
     pub last_hash: String,
 }
 
 impl Chain {
-    /// Goes on behind the last whole line, whatever that holds: damage is for [`verify`](crate::verify) to find, and stops no node.
+    /// Opens the log for appending after its last complete line. The lines are not validated, so that a corrupt audit
+    /// log cannot stop a node. Detecting corruption is the job of [`verify`](crate::verify).
     pub fn open(folder: &Path, bytes_max: u64) -> io::Result<Chain> {
         fs::create_dir_all(folder)?;
         let mut all = files(folder)?;
         let first = all.pop_last().map_or(1, |(first, _)| first);
         let file = open_file(folder, first)?;
-        let (count, file_bytes, mut last) = end_of(&file)?;
+        let (count, file_bytes, mut last) = scan_lines(&file)?;
         file.set_len(file_bytes)?;
         if let Some((_, before)) = all.pop_last().filter(|_| last.is_none()) {
-            (_, _, last) = end_of(&File::open(before)?)?;
+            (_, _, last) = scan_lines(&File::open(before)?)?;
         }
         let (next, last_hash) = (first.saturating_add(count), last.as_deref().map(hash).unwrap_or_default());
         Ok(Chain { folder: folder.to_owned(), bytes_max, file, file_bytes, next, last_hash })
     }
 
-    /// `event`: an object of JSON with members.
+    /// Appends `event`, which must be a non-empty JSON object, and adds its sequence number and the previous line's
+    /// hash.
     pub fn append(&mut self, event: &str) -> io::Result<()> {
         let open = event.strip_suffix('}').unwrap_or(event);
         let line = format!("{open},\"sequence\":{},\"previousHash\":\"{}\"}}\n", self.next, self.last_hash);
@@ -82,20 +86,20 @@ impl Chain {
     }
 
     fn file_bytes_max(&self) -> u64 {
-        (self.bytes_max / FILES).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)
+        (self.bytes_max / TARGET_FILE_COUNT).clamp(FILE_BYTES_MIN, FILE_BYTES_MAX)
     }
 
     pub fn is_file_full(&self) -> bool {
         self.file_bytes >= self.file_bytes_max()
     }
 
-    /// Removes the oldest files until there is room for another one, and begins that.
-    pub fn begin_file(&mut self) -> io::Result<()> {
+    /// Starts a new file, after deleting as many of the oldest files as the size limit requires.
+    pub fn rotate(&mut self) -> io::Result<()> {
         let mut all = files(&self.folder)?;
-        // The last one stays in any case: after a crash the chain goes on from there.
+        // Never delete the newest file, because the hash chain continues from it after a crash.
         all.pop_last();
         let sizes: Vec<u64> = all.values().map(|path| fs::metadata(path).map_or(0, |file| file.len())).collect();
-        // A file ends some lines beyond its size.
+        // Reserve twice the file size for the new file, because a file overshoots its limit by a few lines.
         let mut bytes = sizes.iter().sum::<u64>() + self.file_bytes + 2 * self.file_bytes_max();
         for (path, size) in all.values().zip(sizes) {
             if bytes > self.bytes_max {
@@ -114,21 +118,22 @@ fn open_file(folder: &Path, first: u64) -> io::Result<File> {
     Ok(file)
 }
 
-/// Of the whole lines of a file: their count, their bytes, and the last one.
-fn end_of(file: &File) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
+/// Returns the number of complete lines in a file, their total size in bytes, and the last complete line.
+fn scan_lines(file: &File) -> io::Result<(u64, u64, Option<Vec<u8>>)> {
     lines(file).try_fold((0, 0, None), |(count, bytes, _), line| {
         line.map(|line| (count + 1, bytes + line.len() as u64, Some(line)))
     })
 }
 
-/// By the numbers of their first lines.
+/// Returns the paths of the log files in `folder`, keyed by the sequence number of their first line.
 pub(crate) fn files(folder: &Path) -> io::Result<BTreeMap<u64, PathBuf>> {
     let paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     let first = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".jsonl")?.parse().ok();
     Ok(paths.into_iter().filter_map(|path| Some((first(&path)?, path))).collect())
 }
 
-/// With their line feeds. A last one without is being written, or was at a crash, and is left out.
+/// Iterates over the lines of a file, including their line feeds. An unterminated last line is skipped, because it is
+/// still being written or was torn by a crash.
 pub(crate) fn lines(file: &File) -> impl Iterator<Item = io::Result<Vec<u8>>> {
     let mut reader = BufReader::new(file);
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! One thing that somebody did or was refused, and its JSON.
+//! An audit event, which records one performed or rejected action, and its JSON encoding.
 
 use crate::settings::Settings;
 use serde_json::{Value, json};
@@ -7,41 +7,41 @@ use stator_item::Uuid;
 use std::net::IpAddr;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// The service of what AWS does not have: administration, joins, the log itself.
+/// Service name for events that have no AWS counterpart: administration, node joins and the audit log's own events.
 pub const STATOR: &str = "stator";
-/// The error of a call whose caller left before its end. It may have had its effect.
+/// Error code for a call whose client disconnected before it finished. The call may still have taken effect.
 pub const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
-/// Longest text that a caller has chosen.
+/// Maximum length in bytes of a client-supplied string in an event. Longer strings are truncated.
 const TEXT_BYTES_MAX: usize = 512;
-/// Names of operations that change nothing begin with one of these.
-const READING: [&str; 11] =
+/// Name prefixes that identify read-only operations.
+const READ_ONLY_PREFIXES: [&str; 11] =
     ["Describe", "Get", "List", "Filter", "Find", "Status", "Tail", "Insights", "Authority", "Digests", "Discover"];
 
-/// Who acted.
+/// The caller that performed an audited action.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Identity {
     /// The node itself.
     #[default]
     Node,
-    /// Who has signed with this key. The ARN is empty if the key has gone since.
+    /// A caller that signed the request with this access key. `arn` is empty if the key has since been deleted.
     Signed { arn: String, access_key: String },
-    /// Who has the token in the data directory.
+    /// An operator who presented the admin token from the data directory.
     Operator,
-    /// Who has a join secret or a region secret.
-    Invited,
-    /// Signatures are not verified.
-    Anyone,
-    /// Who has proved nothing, with the key of the cluster that he has named.
-    Stranger(Option<String>),
+    /// A caller that presented a join secret or a region secret.
+    SecretHolder,
+    /// An unknown caller, on a node that does not verify request signatures.
+    Unverified,
+    /// A caller that failed to authenticate. Holds the access key ID that it claimed, if the cluster has that key.
+    Unauthenticated(Option<String>),
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Event {
     pub identity: Identity,
-    /// As signatures name it, or [`STATOR`].
+    /// The service name as it appears in SigV4 signatures, such as `dynamodb`, or [`STATOR`].
     pub service: &'static str,
     pub name: String,
-    /// Of an operation on items, whether it writes; `None`: it is management.
+    /// For an item operation (a data event), whether it writes. `None` for a management event.
     pub writes_items: Option<bool>,
     pub address: Option<IpAddr>,
     pub user_agent: Option<String>,
@@ -50,33 +50,35 @@ pub struct Event {
     pub error_message: Option<String>,
     pub parameters: Value,
     pub response: Value,
-    /// ARNs.
+    /// ARNs of the tables that the action involves.
     pub tables: Vec<String>,
 }
 
-/// The beginning of a text that a caller has chosen.
-pub fn shortened(text: &str) -> &str {
+/// Truncates a client-supplied string to at most 512 bytes, at a character boundary.
+pub fn truncate_text(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
 impl Event {
-    /// What the node does by itself.
-    pub fn own(name: &str, parameters: Value) -> Event {
+    /// Creates an event of the [`STATOR`] service with the node itself as the caller.
+    pub fn internal(name: &str, parameters: Value) -> Event {
         Event { service: STATOR, name: name.to_owned(), parameters, ..Event::default() }
     }
 
-    /// An object of JSON. `left_out`: so many refusals of its kind were not recorded since the last one.
-    pub(crate) fn json(self, left_out: u64, settings: &Settings, environment: &Environment) -> String {
+    /// Encodes the event as a CloudTrail JSON object. `suppressed` is the number of similar rejections that rate
+    /// limiting has suppressed since the last recorded one.
+    pub(crate) fn json(self, suppressed: u64, settings: &Settings, environment: &Environment) -> String {
         let (account, is_management) = (&settings.account_id, self.writes_items.is_none());
         let time = OffsetDateTime::from_unix_timestamp((environment.clock.wall_ms() / 1_000) as i64).ok();
         let source = if self.service == STATOR { STATOR.to_owned() } else { format!("{}.amazonaws.com", self.service) };
-        let writes = self.writes_items.unwrap_or_else(|| !READING.iter().any(|verb| self.name.starts_with(verb)));
+        let writes =
+            self.writes_items.unwrap_or_else(|| !READ_ONLY_PREFIXES.iter().any(|verb| self.name.starts_with(verb)));
         let table = |arn| json!({ "accountId": account, "type": "AWS::DynamoDB::Table", "ARN": arn });
         let mut all = json!({
             "eventVersion": "1.08",
             "eventTime": time.and_then(|time| time.format(&Rfc3339).ok()),
             "eventSource": source,
-            "eventName": shortened(&self.name),
+            "eventName": truncate_text(&self.name),
             "eventID": Uuid::random(environment.random.next_u128()).to_string(),
             "eventType": if self.identity == Identity::Node { "AwsServiceEvent" } else { "AwsApiCall" },
             "eventCategory": if is_management { "Management" } else { "Data" },
@@ -99,11 +101,11 @@ impl Event {
             ("errorMessage", self.error_message),
         ] {
             if let Some(text) = text {
-                all[name] = shortened(&text).into();
+                all[name] = truncate_text(&text).into();
             }
         }
-        if left_out > 0 {
-            all["additionalEventData"] = json!({ "leftOut": left_out });
+        if suppressed > 0 {
+            all["additionalEventData"] = json!({ "suppressedCount": suppressed });
         }
         all.to_string()
     }
@@ -114,9 +116,9 @@ impl Identity {
         match self {
             Identity::Node => json!({ "type": "AWSService", "invokedBy": STATOR }),
             Identity::Operator => json!({ "type": "Operator" }),
-            Identity::Invited => json!({ "type": "Invited" }),
-            Identity::Anyone | Identity::Stranger(None) => json!({ "type": "Unknown" }),
-            Identity::Stranger(Some(named)) => json!({ "type": "Unknown", "accessKeyId": named }),
+            Identity::SecretHolder => json!({ "type": "SecretHolder" }),
+            Identity::Unverified | Identity::Unauthenticated(None) => json!({ "type": "Unknown" }),
+            Identity::Unauthenticated(Some(named)) => json!({ "type": "Unknown", "accessKeyId": named }),
             Identity::Signed { arn, access_key } => {
                 let path: Vec<&str> = arn.splitn(6, ':').last().unwrap_or_default().split('/').collect();
                 let mut all = match path[..] {

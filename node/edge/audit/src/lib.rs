@@ -1,8 +1,10 @@
-//! The audit log of one node: who did what, a line of JSON each with the fields of AWS CloudTrail.
+//! A node's audit log. Each action is recorded as one line of JSON with the fields of AWS CloudTrail.
 //!
-//! Guarantees: nobody who records waits for the disk. Memory and disk are bounded, and the log itself says how many events found no room.
-//! Each line bears the hash of the one before, and signed seals vouch for all before them. Knows no request: who makes an [`Event`] keeps
-//! secrets and values out of it.
+//! Recording an event never waits for the disk. Memory and disk usage are bounded, and the log itself reports how many
+//! events were dropped. Each line carries the hash of the previous line, and signed lines (seals) authenticate all
+//! earlier lines.
+//!
+//! This crate does not inspect requests. Code that creates an [`Event`] must keep secrets and item values out of it.
 
 mod chain;
 mod event;
@@ -14,7 +16,7 @@ mod verify;
 mod writer;
 
 pub use chain::SealKey;
-pub use event::{Event, Identity, OUTCOME_UNKNOWN, STATOR, shortened};
+pub use event::{Event, Identity, OUTCOME_UNKNOWN, STATOR, truncate_text};
 pub use queue::Audit;
 pub use settings::Settings;
-pub use verify::{Verified, VerifyError, verify};
+pub use verify::{VerifiedRange, VerifyError, verify};

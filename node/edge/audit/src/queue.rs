@@ -1,4 +1,4 @@
-//! Events on their way from requests to the thread that writes them.
+//! The bounded queue that passes audit events from request handlers to the writer thread.
 
 use crate::{
     chain::SealKey,
@@ -18,14 +18,16 @@ use std::{
     time::Duration,
 };
 
-/// With so much in the queue the log is behind: only management is taken, or where it is required, requests wait.
-const BEHIND_BYTES: usize = 4 << 20;
-/// The rest is for management, and for requests that were under way.
+/// Queue size at which the audit log counts as backlogged. From here on, only management events are accepted or, if
+/// auditing is required, new requests wait.
+const BACKLOG_THRESHOLD_BYTES: usize = 4 << 20;
+/// Hard limit of the queue. The space above `BACKLOG_THRESHOLD_BYTES` is for management events and for requests that
+/// were already in flight.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
-/// So often strangers' refusals are recorded for each reason.
-const STRANGERS_EVERY: Duration = Duration::from_secs(1);
-/// How long a node's stop waits for the disk.
-const CLOSE_MAX: Duration = Duration::from_secs(5);
+/// Rejections of unauthenticated callers are recorded at most once per this interval for each error code.
+const UNAUTHENTICATED_EVENT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for queued audit events to be written.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The audit log of a running node.
 pub struct Audit {
@@ -35,16 +37,17 @@ pub struct Audit {
     pub(crate) changed: Condvar,
     pub(crate) written: Counter,
     dropped: Counter,
-    /// By the name of the error, of which there are few: when the next one is recorded, and how many were not.
-    strangers: Mutex<BTreeMap<Option<String>, (Duration, u64)>>,
+    /// Rate limiter for events of unauthenticated callers. Maps each error code (there are only a few) to the earliest
+    /// time of its next event and the number of events suppressed so far.
+    rate_limits: Mutex<BTreeMap<Option<String>, (Duration, u64)>>,
 }
 
 #[derive(Default)]
 pub(crate) struct Queue {
     pub events: VecDeque<String>,
-    /// Of these, and of those that the writer has taken and not written.
+    /// Total size of the queued events, plus the events that the writer has dequeued but not yet written.
     pub bytes: usize,
-    /// Since the log last said so.
+    /// Number of events dropped since the last `DropEvents` event.
     pub dropped: u64,
     pub is_failing: bool,
     pub is_closing: bool,
@@ -66,22 +69,22 @@ impl Audit {
             queue: Mutex::default(),
             changed: Condvar::new(),
             written: registry.metric("events", "Events written to the audit log"),
-            dropped: registry.metric("events_dropped", "Events that found no room, as the audit log was behind"),
-            strangers: Mutex::default(),
+            dropped: registry.metric("events_dropped", "Events dropped because the audit log's queue was full"),
+            rate_limits: Mutex::default(),
         });
-        audit.record(Event::own("StartLogging", chosen));
+        audit.record(Event::internal("StartLogging", chosen));
         let writer = Writer::new(audit.clone(), key);
         thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run())?;
         Ok(audit)
     }
 
-    /// Never waits.
+    /// Queues an event for writing. Never blocks: if the queue is full, the event is dropped and counted.
     pub fn record(&self, event: Event) {
-        let Some(left_out) = self.turn(&event) else { return };
-        let yields = event.writes_items.is_some() && !self.settings.is_required;
-        let event = event.json(left_out, &self.settings, &self.environment);
+        let Some(suppressed) = self.rate_limit(&event) else { return };
+        let is_low_priority = event.writes_items.is_some() && !self.settings.is_required;
+        let event = event.json(suppressed, &self.settings, &self.environment);
         let mut queue = self.queue.lock();
-        if queue.bytes >= if yields { BEHIND_BYTES } else { QUEUE_BYTES_MAX } {
+        if queue.bytes >= if is_low_priority { BACKLOG_THRESHOLD_BYTES } else { QUEUE_BYTES_MAX } {
             queue.dropped += 1;
             self.dropped.inc();
             return;
@@ -91,41 +94,42 @@ impl Audit {
         self.changed.notify_all();
     }
 
-    /// How many like it were left out; `None`: it is left out itself, as strangers must not fill the disk.
-    fn turn(&self, event: &Event) -> Option<u64> {
-        if !matches!(event.identity, Identity::Stranger(_)) {
+    /// Rate-limits the events of unauthenticated callers, so that they cannot fill the disk. Returns `None` if `event`
+    /// must be suppressed, and otherwise the number of similar events suppressed before it.
+    fn rate_limit(&self, event: &Event) -> Option<u64> {
+        if !matches!(event.identity, Identity::Unauthenticated(_)) {
             return Some(0);
         }
-        let (now, mut strangers) = (self.environment.clock.elapsed(), self.strangers.lock());
-        let (next_at, left_out) = strangers.entry(event.error_code.clone()).or_default();
+        let (now, mut rate_limits) = (self.environment.clock.elapsed(), self.rate_limits.lock());
+        let (next_at, suppressed) = rate_limits.entry(event.error_code.clone()).or_default();
         if now < *next_at {
-            *left_out += 1;
+            *suppressed += 1;
             return None;
         }
-        *next_at = now + STRANGERS_EVERY;
-        Some(mem::take(left_out))
+        *next_at = now + UNAUTHENTICATED_EVENT_INTERVAL;
+        Some(mem::take(suppressed))
     }
 
-    /// Whether requests have to wait: the log is required, and behind or not writable.
-    pub fn holds_up(&self) -> bool {
+    /// Returns whether requests must wait, because auditing is required and the log is backlogged or not writable.
+    pub fn blocks_requests(&self) -> bool {
         self.settings.is_required && self.is_behind()
     }
 
-    /// Whether the disk does not keep up, or takes nothing.
+    /// Returns whether the queue is backlogged or writes to the audit log are failing.
     pub fn is_behind(&self) -> bool {
         let queue = self.queue.lock();
-        queue.is_failing || queue.bytes >= BEHIND_BYTES
+        queue.is_failing || queue.bytes >= BACKLOG_THRESHOLD_BYTES
     }
 
-    /// Writes what waits, and seals it. Blocks, for some seconds at most.
+    /// Writes the queued events and seals the log. Blocks for at most five seconds.
     pub fn close(&self) {
-        self.record(Event::own("StopLogging", Value::Null));
+        self.record(Event::internal("StopLogging", Value::Null));
         let mut queue = self.queue.lock();
         queue.is_closing = true;
         self.changed.notify_all();
-        self.changed.wait_while_for(&mut queue, |queue| !queue.is_closed, CLOSE_MAX);
+        self.changed.wait_while_for(&mut queue, |queue| !queue.is_closed, CLOSE_TIMEOUT);
         if !queue.is_closed || queue.is_failing {
-            tracing::warn!(bytes = queue.bytes, "the end of the audit log could not be written");
+            tracing::warn!(bytes = queue.bytes, "failed to write the last audit events before shutdown");
         }
     }
 }

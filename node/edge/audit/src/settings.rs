@@ -1,17 +1,17 @@
-//! What an operator can set of the audit log, and whose it is.
+//! Audit log settings, and the region, account and node that events are attributed to.
 
 use std::path::PathBuf;
 
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub folder: PathBuf,
-    /// Of all files together; the oldest go.
+    /// Limit for the total size of all audit log files. The oldest files are deleted to stay below it.
     pub bytes_max: u64,
-    /// Tables whose items' reads are recorded; `*`: all.
+    /// Names of the tables whose item reads are recorded. `*` matches all tables.
     pub reads: Vec<String>,
-    /// The same of writes.
+    /// Names of the tables whose item writes are recorded. `*` matches all tables.
     pub writes: Vec<String>,
-    /// Whether requests wait while the log is behind. Else their events are dropped.
+    /// If true, requests wait while the audit log is backlogged. If false, their events are dropped.
     pub is_required: bool,
     pub region: String,
     pub account_id: String,
@@ -19,7 +19,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Whether any operations on items are recorded.
+    /// Returns whether item reads or writes are recorded for any table.
     pub fn records_items(&self) -> bool {
         !(self.reads.is_empty() && self.writes.is_empty())
     }

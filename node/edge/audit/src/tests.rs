@@ -14,24 +14,24 @@ use std::{
 const BYTES_MAX: u64 = 64 << 10;
 
 fn key() -> SealKey {
-    SealKey::of(&[7; 32]).expect("32 bytes")
+    SealKey::from_seed(&[7; 32]).expect("the seed should be 32 bytes long")
 }
 
 fn start(folder: &Path, bytes_max: u64) -> Arc<Audit> {
     let settings = Settings { folder: folder.to_owned(), bytes_max, ..Settings::default() };
-    Audit::start(settings, key(), Environment::system(), &mut Registry::default()).expect("a thread")
+    Audit::start(settings, key(), Environment::system(), &mut Registry::default()).expect("start the audit log")
 }
 
-/// However slow the disk is.
+/// Closes the audit log and waits, without a timeout, until the writer has finished.
 fn close(audit: &Audit) {
     audit.close();
     audit.changed.wait_while(&mut audit.queue.lock(), |queue| !queue.is_closed);
 }
 
-/// One run of a node, and the files after it.
+/// Starts an audit log, records `events` events, closes the log and returns its files.
 fn run(folder: &Path, events: usize) -> Vec<PathBuf> {
     let audit = start(folder, BYTES_MAX);
-    (0..events).for_each(|_| audit.record(Event::own("DeleteKey", Value::Null)));
+    (0..events).for_each(|_| audit.record(Event::internal("DeleteKey", Value::Null)));
     close(&audit);
     files(folder).expect("readable").into_values().collect()
 }
@@ -41,14 +41,14 @@ fn read(path: &PathBuf) -> String {
 }
 
 #[test]
-fn the_chain_holds_over_files_and_crashes_within_its_room() {
-    let folder = tempfile::tempdir().expect("a directory");
+fn hash_chain_stays_valid_across_rotation_and_crash_within_size_limit() {
+    let folder = tempfile::tempdir().expect("create a temp directory");
     let verified = || verify(folder.path(), &key().public()).expect("whole");
     let all = run(folder.path(), 200);
     assert!(all.iter().map(|path| read(path).len() as u64).sum::<u64>() <= BYTES_MAX);
     let before = verified();
     assert!(before.first > 1 && before.last > 200 && before.sealed == Some(before.last), "{before:?}");
-    // A crash within the first line of a new file.
+    // Simulate a crash while the first line of a new file is being written.
     fs::write(folder.path().join(format!("{:016}.jsonl", before.last + 1)), "{\"awsReg").expect("written");
     assert_eq!(verified(), before);
     run(folder.path(), 1);
@@ -56,42 +56,42 @@ fn the_chain_holds_over_files_and_crashes_within_its_room() {
 }
 
 #[test]
-fn whatever_is_changed_is_found() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let wrong = |public_key: &str| verify(folder.path(), public_key).expect_err("broken").to_string();
+fn verify_detects_tampered_log() {
+    let folder = tempfile::tempdir().expect("create a temp directory");
+    let verify_error = |public_key: &str| verify(folder.path(), public_key).expect_err("broken").to_string();
     let all = run(folder.path(), 30);
-    assert!(wrong(&SealKey::of(&[8; 32]).expect("32 bytes").public()).contains("has not sealed"));
+    assert!(verify_error(&SealKey::from_seed(&[8; 32]).expect("valid seed").public()).contains("signature"));
     let text = read(&all[1]);
     for (changed, words) in [
-        (text.replacen("DeleteKey", "ListKeys", 1), "was changed"),
+        (text.replacen("DeleteKey", "ListKeys", 1), "was modified"),
         (text.split_inclusive('\n').skip(1).collect(), "are missing"),
         (String::new(), "are missing"),
         (format!("{text}{{}}"), "does not end with a seal"),
-        (format!("\n{text}"), "is no event"),
+        (format!("\n{text}"), "not a valid audit event"),
     ] {
         fs::write(&all[1], changed).expect("written");
-        assert!(wrong(&key().public()).contains(words), "{words}");
+        assert!(verify_error(&key().public()).contains(words), "{words}");
     }
-    // Hashes are made anew, which anybody can do.
+    // Forge an event and recompute the hashes, which needs no key. Only the signature reveals this.
     let forged = read(&all[0]).replacen("DeleteKey", "ListKeys", 1);
     all.iter().for_each(|path| fs::remove_file(path).expect("removed"));
     let mut chain = Chain::open(folder.path(), BYTES_MAX).expect("opened");
     for (open, _) in forged.lines().filter_map(|line| line.split_once(",\"sequence\"")) {
         chain.append(&format!("{open}}}")).expect("written");
     }
-    assert!(wrong(&key().public()).contains("has not sealed"));
+    assert!(verify_error(&key().public()).contains("signature"));
 }
 
 #[test]
-fn without_a_disk_items_make_way_for_management_and_are_counted() {
-    let parent = tempfile::tempdir().expect("a directory");
+fn unwritable_log_drops_and_counts_data_events_but_keeps_management_events() {
+    let parent = tempfile::tempdir().expect("create a temp directory");
     let folder = parent.path().join("audit");
     fs::write(&folder, "in the way").expect("written");
     let audit = start(&folder, 1 << 30);
-    let large = Event { writes_items: Some(true), ..Event::own("PutItem", json!("x".repeat(1 << 20))) };
+    let large = Event { writes_items: Some(true), ..Event::internal("PutItem", json!("x".repeat(1 << 20))) };
     (0..10).for_each(|_| audit.record(large.clone()));
-    audit.record(Event::own("DeleteKey", Value::Null));
-    assert!(!audit.holds_up());
+    audit.record(Event::internal("DeleteKey", Value::Null));
+    assert!(!audit.blocks_requests());
     fs::remove_file(&folder).expect("removed");
     close(&audit);
     let text: String = files(&folder).expect("readable").values().map(read).collect();

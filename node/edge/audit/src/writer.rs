@@ -1,4 +1,4 @@
-//! The thread that takes events from the queue to the disk, and seals them.
+//! The thread that writes queued audit events to disk and periodically signs (seals) the log.
 
 use crate::{
     chain::{Chain, SEAL, SealKey},
@@ -8,35 +8,35 @@ use crate::{
 use serde_json::json;
 use std::{collections::VecDeque, io, mem, sync::Arc, thread, time::Duration};
 
-/// Events gather for so long, so that not each of them wakes the thread.
-const GATHER_FOR: Duration = Duration::from_millis(5);
-/// Not more often, as the Raft log waits for the same disk.
-const SYNC_EVERY: Duration = Duration::from_secs(1);
-const SEAL_EVERY: Duration = Duration::from_secs(3_600);
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// Delay between two writes. Events accumulate meanwhile, so that the thread is not woken for each one.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
+/// Interval between fsyncs. Syncing more often would slow down the Raft log, which uses the same disk.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+const SEAL_INTERVAL: Duration = Duration::from_secs(3_600);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 pub(crate) struct Writer {
     audit: Arc<Audit>,
     key: SealKey,
-    /// `None` after an error: what the files hold is found out anew.
+    /// The open log. Reset to `None` after an error, so that the next write rereads the state from the files.
     chain: Option<Chain>,
-    taken: VecDeque<String>,
-    /// When what was written is due for that, on the elapsed clock.
+    pending: VecDeque<String>,
+    /// When the written events must next be synced, as a monotonic clock reading. `None` if no sync is pending.
     sync_at: Option<Duration>,
     seal_at: Option<Duration>,
 }
 
 impl Writer {
     pub fn new(audit: Arc<Audit>, key: SealKey) -> Writer {
-        Writer { audit, key, chain: None, taken: VecDeque::new(), sync_at: None, seal_at: None }
+        Writer { audit, key, chain: None, pending: VecDeque::new(), sync_at: None, seal_at: None }
     }
 
     pub fn run(mut self) {
         loop {
-            let is_closing = self.take();
+            let is_closing = self.dequeue();
             let written = self.write(is_closing);
             if let Err(error) = &written {
-                tracing::error!(%error, folder = %self.audit.settings.folder.display(), "the audit log cannot be written");
+                tracing::error!(%error, folder = %self.audit.settings.folder.display(), "failed to write the audit log");
             }
             let mut queue = self.audit.queue.lock();
             (queue.is_failing, queue.is_closed) = (written.is_err(), is_closing);
@@ -45,21 +45,23 @@ impl Writer {
                 self.audit.changed.notify_all();
                 return;
             }
-            thread::sleep(if written.is_ok() { GATHER_FOR } else { RETRY_AFTER });
+            thread::sleep(if written.is_ok() { BATCH_DELAY } else { RETRY_DELAY });
         }
     }
 
-    /// Waits a while for events, and takes them. Returns whether they are the last.
-    fn take(&mut self) -> bool {
+    /// Moves the queued events to `pending`, waiting up to a second if there are none. Returns whether the log is
+    /// closing.
+    fn dequeue(&mut self) -> bool {
         let mut queue = self.audit.queue.lock();
-        if queue.events.is_empty() && self.taken.is_empty() && !queue.is_closing {
-            self.audit.changed.wait_for(&mut queue, SYNC_EVERY);
+        if queue.events.is_empty() && self.pending.is_empty() && !queue.is_closing {
+            self.audit.changed.wait_for(&mut queue, SYNC_INTERVAL);
         }
-        self.taken.append(&mut queue.events);
+        self.pending.append(&mut queue.events);
         if queue.dropped > 0 && (!queue.is_failing || queue.is_closing) {
-            let told = self.json(Event::own("DropEvents", json!({ "count": mem::take(&mut queue.dropped) })));
-            queue.bytes += told.len();
-            self.taken.push_back(told);
+            let drop_report =
+                self.json(Event::internal("DropEvents", json!({ "count": mem::take(&mut queue.dropped) })));
+            queue.bytes += drop_report.len();
+            self.pending.push_back(drop_report);
         }
         queue.is_closing
     }
@@ -67,17 +69,17 @@ impl Writer {
     fn write(&mut self, is_closing: bool) -> io::Result<()> {
         let (settings, now) = (&self.audit.settings, self.audit.environment.clock.elapsed());
         let mut chain = self.chain.take().map_or_else(|| Chain::open(&settings.folder, settings.bytes_max), Ok)?;
-        while let Some(event) = self.taken.front() {
+        while let Some(event) = self.pending.front() {
             if chain.is_file_full() {
                 self.seal(&mut chain)?;
-                chain.begin_file()?;
+                chain.rotate()?;
             }
             chain.append(event)?;
             self.audit.queue.lock().bytes -= event.len();
             self.audit.written.inc();
-            self.taken.pop_front();
-            self.sync_at.get_or_insert(now + SYNC_EVERY);
-            self.seal_at.get_or_insert(now + SEAL_EVERY);
+            self.pending.pop_front();
+            self.sync_at.get_or_insert(now + SYNC_INTERVAL);
+            self.seal_at.get_or_insert(now + SEAL_INTERVAL);
         }
         if self.seal_at.is_some_and(|at| at <= now || is_closing) {
             self.seal(&mut chain)?;
@@ -93,9 +95,10 @@ impl Writer {
     fn seal(&self, chain: &mut Chain) -> io::Result<()> {
         let (sequence, hash, public_key) = (chain.next, chain.last_hash.clone(), self.key.public());
         let seal = json!({ "publicKey": public_key, "signature": self.key.sign(&hash) });
-        chain.append(&self.json(Event::own(SEAL, seal)))?;
+        chain.append(&self.json(Event::internal(SEAL, seal)))?;
         chain.sync()?;
-        // The node's log is kept elsewhere. So it shows an end that was cut off, or a log that was made anew with the node's key.
+        // Record the seal in the node's regular log too, which is stored elsewhere. That reveals an audit log that was
+        // truncated, or rewritten with the node's key.
         tracing::info!(sequence, previous_hash = hash, public_key, "the audit log is sealed");
         Ok(())
     }

@@ -1,17 +1,19 @@
-//! An archive belongs to one cluster, and all nodes of that cluster have the same one.
+//! Ensures that an archive belongs to one cluster, and that all nodes of that cluster use the same archive.
 //!
-//! The first node that needs it writes a file with the cluster's id and a random number, and gives the number to the catalog. A folder of
-//! the same name on another machine has no such file, or one with another number.
+//! The first node that needs the archive writes a claim file with the cluster's id and a random number, and records the
+//! number in the catalog. A directory with the same path on another machine has no claim file, or one with a different
+//! number.
 
 use crate::{Archive, ArchiveError};
 use serde::{Deserialize, Serialize};
 use stator_archive::{FileError, Folder, layout::CLAIM};
-use stator_catalog::{Accelerated, archive::ArchiveChange};
+use stator_catalog::{AcceleratorView, archive::ArchiveChange};
 use stator_environment::ObjectError;
 
 const CLAIM_BYTES_MAX: u64 = 4_096;
 
-/// Both in hexadecimal digits.
+/// The contents of the claim file, which marks a cluster as the archive's owner: the cluster's id and a random number,
+/// both in hexadecimal.
 #[derive(Serialize, Deserialize)]
 struct Claim {
     cluster: String,
@@ -19,13 +21,14 @@ struct Claim {
 }
 
 impl Archive {
-    /// Proves that the store answers and is the cluster's. Called before a file is taken for missing.
+    /// Checks that the store is reachable and is this cluster's archive, and claims it if it is unused. Call this
+    /// before treating a file as missing.
     pub async fn check(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
-        if self.is_default && Accelerated(&catalog).storing_nodes().count() > 1 {
+        if self.is_default && AcceleratorView(&catalog).storage_nodes().count() > 1 {
             return Err(ArchiveError::NotSet);
         }
-        let another = || ArchiveError::Another { location: self.store.objects.location() };
+        let another = || ArchiveError::Mismatch { location: self.store.objects.location() };
         let stored = match self.claim().await? {
             Some(stored) => stored,
             None if catalog.archive.has_files() => return Err(another()),
@@ -38,17 +41,19 @@ impl Archive {
         if self.tables.catalog().archive.claim == Some(claim) { Ok(()) } else { Err(another()) }
     }
 
-    /// Proves that the store answers and is no other cluster's, and writes nothing: for an archive that is not used yet.
+    /// Checks that the store is reachable and not claimed by another cluster, without writing to it. Used before the
+    /// archive is first needed.
     pub async fn probe(&self) -> Result<(), ArchiveError> {
         self.claim().await.map(drop)
     }
 
-    /// A node that was started without the cluster's key must not store the items as they are.
+    /// Fails if the archive is encrypted but this node was started without a key, so that it never stores items
+    /// unencrypted.
     pub fn check_encryption(&self) -> Result<(), ArchiveError> {
         if self.store.keys.key_id().is_some() { Ok(()) } else { self.check_keys() }
     }
 
-    /// Whether this node can read all that the cluster keeps.
+    /// Checks that this node has the encryption keys of all retained backup chains.
     pub fn check_keys(&self) -> Result<(), ArchiveError> {
         let catalog = self.tables.catalog();
         let mut kept = catalog.archive.kept_chains();
@@ -59,7 +64,7 @@ impl Archive {
         format!("{:032x}", self.tables.catalog().identity().map_or(0, |identity| identity.cluster_id))
     }
 
-    /// An error if it is another cluster's.
+    /// Reads the claim file that names the archive's owner, if there is one. Fails if the owner is another cluster.
     async fn claim(&self) -> Result<Option<Claim>, ArchiveError> {
         let damaged = |error: serde_json::Error| {
             let error = FileError::Damaged(error.to_string());
@@ -75,14 +80,17 @@ impl Archive {
         Ok(Some(claim))
     }
 
-    /// Returns the one that stands then, which may be another node's.
+    /// Creates the claim file that marks this cluster as the archive's owner, and returns the stored contents. They
+    /// come from another node if that node was first.
     async fn write_claim(&self) -> Result<Claim, ArchiveError> {
         let claim = Claim { cluster: self.cluster(), claim: format!("{:032x}", self.environment.random.next_u128()) };
-        let text = serde_json::to_vec(&claim).expect("two texts are JSON");
+        let text = serde_json::to_vec(&claim).expect("two strings always serialize to JSON");
         match self.store.objects.create(CLAIM, text.into()).await {
             Ok(()) | Err(ObjectError::AlreadyExists(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        self.claim().await?.ok_or(ArchiveError::NotYet("the archive does not show what was written to it"))
+        self.claim()
+            .await?
+            .ok_or(ArchiveError::NotYet("the claim file that was just written to the archive is not visible yet"))
     }
 }

@@ -1,12 +1,13 @@
-//! Keeps two histories of a table out of one chain: `docs/design/archive.md`, "Diverged histories".
+//! Prevents two histories of a table from being mixed in one backup chain (`docs/design/archive.md`, "Diverged
+//! histories").
 //!
-//! A cluster that goes back to older data, or runs beside a copy of itself, gives the same sequence numbers to other
-//! changes. A reader cannot tell the two apart, and would restore a mix. There are two checks:
+//! A cluster that was rolled back to older data, or that runs alongside a clone of itself, reuses sequence numbers for
+//! different changes. A reader cannot distinguish the two histories and would restore a mix. There are two checks:
 //!
-//! - Before a process writes into a chain, it compares the stored segments of all partitions with their logs. If the
-//!   chain has diverged from the cluster, the cluster starts another one and leaves the files as they are.
-//! - After each upload, the leader looks for other segments at the same position, before its cursor moves. So if two
-//!   clusters write at once, at least one sees the other, and marks the fork for all readers.
+//! - Before a process writes to a chain, it compares the archived segments of all partitions with their change logs. If
+//!   the chain has diverged from the cluster, the cluster starts a new chain and leaves the files untouched.
+//! - After each upload, and before it advances its cursor, the leader looks for other segments at the same position. So
+//!   if two clusters write concurrently, at least one sees the other and marks the fork for all readers.
 
 use crate::{Archive, ArchiveError, ChainKey, histories::mark_diverged};
 use futures::future::{try_join, try_join_all};
@@ -28,65 +29,71 @@ use std::{
     sync::Arc,
 };
 
-/// Bytes of a log that one command reads.
+/// Maximum bytes of a change log that one command reads.
 const READ_BYTES_MAX: u64 = 256 * 1024;
-/// Each partition that is being compared holds up to two segments in memory.
-const PARTITIONS_AT_ONCE: usize = 4;
+/// Maximum number of partitions compared concurrently. Each holds up to two segments in memory.
+const CONCURRENT_PARTITIONS_MAX: usize = 4;
 
-/// The failure of a chain into which two histories were written. Catalogs store this text: never edit it.
+/// The failure reason of a backup chain to which two diverged histories were written. Catalogs store this text, so
+/// never edit it.
 const FORKED: &str = "the archive has changes that this cluster has not made (a copy of it has written there at the \
                       same time)";
-/// The failure of a chain that has diverged. Catalogs store this text and [`has_diverged`] compares it: never edit it.
+/// The failure reason of a backup chain whose files have diverged from the cluster. Catalogs store this text and
+/// [`has_diverged`] compares it, so never edit it.
 const DIVERGED: &str = "the archive has changes that this cluster has not made (it went back to older data, or a copy \
                         of it has used the archive). They stay in the archive for `stator archive restore`";
-/// The failure of a chain that another history has deleted, or that was lost while the cluster was down.
+/// The failure reason of a backup chain whose files were deleted by a diverged copy of the cluster, or lost while the
+/// cluster was down.
 const MISSING: &str = "its files are not in the archive any more. Backups may be lost too: run `stator archive verify`";
 
-/// Whether the catalog knows of another history that may need the chain's files. That history may have backups in a
-/// chain that was never compared, and a longer recovery period.
+/// Returns whether the catalog knows of a diverged history (a clone, or this cluster before a rollback) that may need
+/// the backup chain's files. That history may have a longer recovery period, or backups in a chain that was never
+/// checked for divergence.
 fn is_shared(inventory: &Inventory, chain: &Chain) -> bool {
     matches!(chain.failure.as_deref(), Some(DIVERGED | FORKED | RECOVERED))
         || inventory.chains_of(chain.table).any(|later| later.id > chain.id && has_diverged(later))
 }
 
-/// Whether the chain continues with a history that is not this cluster's. The cluster must not write or delete any of
-/// its files, because it does not know which backups and recovery periods depend on them.
+/// Returns whether the backup chain's files continue with changes that this cluster did not make. The cluster must not
+/// write or delete any of these files, because it does not know which backups and recovery periods depend on them.
 pub fn has_diverged(chain: &Chain) -> bool {
     chain.failure.as_deref() == Some(DIVERGED)
 }
 
-/// For each open chain, the lease epoch in which this process last found it to match the cluster. The lock makes the
-/// partitions of a node share one comparison.
+/// For each open backup chain, the epoch of the archive lease in which this process last verified that the chain
+/// matches the cluster's change logs. The lock lets all partitions of a node share one comparison.
 pub(crate) type ComparedChains = BTreeMap<ChainId, Arc<futures::lock::Mutex<Option<u64>>>>;
 
-/// How stored segments relate to the cluster's logs, from best to worst.
+/// The result of comparing archived segments with the cluster's change logs, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum History {
     Same,
-    /// The segments that the cluster has stored are gone.
+    /// The segments that the cluster uploaded are missing.
     Missing,
-    /// The segments have one history, which is not the cluster's.
+    /// The segments are consistent with each other, but not with the cluster's change logs.
     Diverged,
     /// The segments contradict each other.
     Forked,
 }
 
 impl Archive {
-    /// [`Archive::check_writable`], and that an open chain has no other history than this cluster's. Called before
-    /// anything is written into the chain. Compares once each time that this process gets the lease.
+    /// Runs [`Archive::check_writable`] and checks that the open backup chain contains only this cluster's history.
+    /// Call this before writing to the chain. The comparison runs once each time this process acquires the archive
+    /// lease.
     ///
     /// # Errors
-    /// [`ArchiveError::NotYet`] if there is another history. The chain is then broken.
+    /// [`ArchiveError::NotYet`] if the chain contains another history. The chain is then marked as broken.
     pub async fn check_chain_writable(&self, chain: &Chain) -> Result<(), ArchiveError> {
-        // The lease comes first, because its previous holder can add segments until then.
+        // Check the archive lease first, because the previous leaseholder can add segments until this process holds the
+        // lease.
         self.check_writable().await?;
         let epoch = self.lease.lock().epoch;
         let entry = {
             let (catalog, mut chains) = (self.tables.catalog(), self.compared.lock());
             if !chains.contains_key(&chain.id) {
-                let written = catalog.archive.chains.values().filter(|chain| chain.is_written());
-                let written: BTreeSet<ChainId> = written.map(|chain| chain.id).collect();
-                chains.retain(|id, _| written.contains(id));
+                let active = catalog.archive.chains.values().filter(|chain| chain.is_active());
+                let active: BTreeSet<ChainId> = active.map(|chain| chain.id).collect();
+                chains.retain(|id, _| active.contains(id));
             }
             chains.entry(chain.id).or_default().clone()
         };
@@ -100,9 +107,9 @@ impl Archive {
                 return Ok(());
             }
             History::Missing => {
-                // An archive that is not mounted lacks files too.
+                // Rule out an unmounted archive, whose files would also appear to be missing.
                 self.check().await?;
-                tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {MISSING}");
+                tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {MISSING}");
                 self.change_chain((chain.table, chain.id), ChainChange::Break { reason: MISSING.to_owned() }).await?;
             }
             History::Diverged => {
@@ -114,13 +121,14 @@ impl Archive {
                 mark_fork(self, chain).await?;
             }
         }
-        Err(ArchiveError::NotYet("another chain takes over"))
+        Err(ArchiveError::NotYet("the backup chain is broken and is being replaced"))
     }
 
-    /// Checks that no other cluster has written beside `uploaded`, which was just stored at the partition's `cursor`.
+    /// Checks that no other cluster has written a conflicting segment at `cursor`, where `uploaded` was just stored.
     ///
     /// # Errors
-    /// [`ArchiveError::NotYet`] if one has. The segment is then deleted, the fork marked, and the chain broken.
+    /// [`ArchiveError::NotYet`] on a conflict. The uploaded segment is then deleted, a fork marker is written, and the
+    /// chain is marked as broken.
     pub async fn check_upload(
         &self,
         chain: &Chain,
@@ -129,19 +137,21 @@ impl Archive {
         uploaded: &Segment,
     ) -> Result<(), ArchiveError> {
         let log = PartitionLog::new(self, chain, partition, cursor)?;
-        let (mark, has_conflict) = try_join(self.store.forked_ms(&log.folder), log.has_conflict(uploaded)).await?;
-        if mark.is_none() && !has_conflict {
+        let (marker, has_conflict) = try_join(self.store.forked_ms(&log.folder), log.has_conflict(uploaded)).await?;
+        if marker.is_none() && !has_conflict {
             return Ok(());
         }
-        // A copy of the cluster must not break the chain of the original, which holds the lease.
+        // A clone of the cluster must not mark the backup chain as broken while the original cluster holds the archive
+        // lease.
         self.check_writable().await?;
         let key = log.folder.segment(partition.0, uploaded.span()) + &uploaded.file.sha256;
         self.store.objects.delete(&key).await?;
         mark_fork(self, chain).await?;
-        Err(ArchiveError::NotYet("another chain takes over"))
+        Err(ArchiveError::NotYet("the backup chain is broken and is being replaced"))
     }
 
-    /// Whether the chain's files must stay when it expires, because another history of the cluster may need them.
+    /// Returns whether an expired backup chain's files must be kept because a diverged history of the cluster may need
+    /// them.
     pub async fn is_chain_shared(&self, catalog: &Catalog, chain: &Chain) -> Result<bool, ArchiveError> {
         if is_shared(&catalog.archive, chain) {
             return Ok(true);
@@ -149,17 +159,18 @@ impl Archive {
         if chain.failure.is_none() {
             return Ok(false);
         }
-        // A chain that broke for another reason may never have been compared. Unknown backups then show the other
-        // history.
+        // A backup chain that broke for another reason may never have been checked for divergence. In that case,
+        // manifests of backups that this cluster does not know reveal a diverged history.
         let folder = Folder::from(chain);
-        // The other history may have completed a backup that has failed here.
+        // Do not count failed backups as this cluster's own, because a diverged copy of the cluster may have completed
+        // them.
         let own = catalog.archive.backups_of(chain.id).filter(|backup| !matches!(backup.state, BackupState::Failed(_)));
         let backups = own.map(|backup| Some(backup.id));
         let known: BTreeSet<String> = backups.chain([None]).map(|backup| folder.manifest(backup)).collect();
         Ok(self.store.list(&folder.manifests()).await?.iter().any(|manifest| !known.contains(&manifest.key)))
     }
 
-    /// Fails if the files of a broken chain may have another history than this cluster's.
+    /// Fails if the files of a broken backup chain may contain changes that this cluster did not make.
     pub(crate) async fn check_own_history(&self, chain: &Chain) -> Result<(), ArchiveError> {
         if has_diverged(chain) {
             return Err(ArchiveError::Lost(DIVERGED.to_owned()));
@@ -171,30 +182,32 @@ impl Archive {
     }
 }
 
-/// Compares all partitions, because one that matches must not write either if another has diverged: a restore
-/// would combine the two.
+/// Compares the backup chain's segments with the change logs of all partitions. If any partition has diverged, none may
+/// write, because a restore would combine the two histories.
 async fn compare_chain(archive: &Archive, chain: &Chain) -> Result<History, ArchiveError> {
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
     let mut logs = Vec::new();
     for (partition, status) in archive.tables.catalog().routing().partitions(chain.table).zip(&statuses) {
-        let cursor = status.chains.get(&chain.id).ok_or(ArchiveError::NotYet("the chain has just ended"))?;
+        let cursor = status.chains.get(&chain.id).ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
         logs.push(PartitionLog::new(archive, chain, partition.id, cursor.log)?);
     }
-    // An existing mark stays where it is: this cluster's cursors may be far older than the fork.
-    let mark = archive.store.forked_ms(&Folder::from(chain)).await?;
-    let is_other = mark.is_some() || has_other_manifest(archive, chain).await?;
+    // Keep an existing fork marker unchanged, because this cluster's archive cursors may be far older than the point
+    // where the histories forked.
+    let marker = archive.store.forked_ms(&Folder::from(chain)).await?;
+    let is_other = marker.is_some() || has_other_manifest(archive, chain).await?;
     let mut history = if is_other { History::Diverged } else { History::Same };
-    for batch in logs.chunks(PARTITIONS_AT_ONCE) {
+    for batch in logs.chunks(CONCURRENT_PARTITIONS_MAX) {
         let comparisons: Vec<_> = batch.iter().map(PartitionLog::compare).collect();
         history = try_join_all(comparisons).await?.into_iter().fold(history, History::max);
     }
     Ok(history)
 }
 
-/// Whether another history has begun the same chain with its own start time and key. That happens if the data was
-/// copied while the chain was `Beginning`. Replacing the manifest would make that history's files unreadable.
+/// Returns whether a diverged copy of the cluster has started the same backup chain with its own start time and
+/// encryption key. That happens if the cluster was cloned while the chain was starting. Replacing the manifest would
+/// make that copy's files unreadable.
 async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
-    if chain.is_copied() {
+    if chain.has_base_snapshot() {
         return Ok(false);
     }
     match archive.store.manifest(&Folder::from(chain).manifest(None)).await {
@@ -204,32 +217,34 @@ async fn has_other_manifest(archive: &Archive, chain: &Chain) -> Result<bool, Ar
     }
 }
 
-/// Breaks a chain, and marks for all readers where it ends: at the last moment that every partition has stored
-/// without meeting the other history.
+/// Marks a backup chain as broken and writes a fork marker, which limits restores to the last time that every partition
+/// archived without a conflict.
 async fn mark_fork(archive: &Archive, chain: &Chain) -> Result<(), ArchiveError> {
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
-    // `None` is the least. Without all cursors the mark would have no time, and another node has already written it.
-    let settled = statuses.iter().map(|status| status.chains.get(&chain.id).map(|cursor| cursor.log.settled_ms));
-    let settled_ms = settled.min().flatten().ok_or(ArchiveError::NotYet("the chain has just ended"))?;
-    let mark = format!("{}{settled_ms:014}", Folder::from(chain).forked());
-    archive.store.objects.put(&mark, Default::default()).await?;
+    // `None` sorts first, so the minimum is `None` if any partition has no archive cursor. In that case another node
+    // has already written the fork marker.
+    let resolved = statuses.iter().map(|status| status.chains.get(&chain.id).map(|cursor| cursor.log.resolved_ms));
+    let resolved_ms = resolved.min().flatten().ok_or(ArchiveError::NotYet("the backup chain has just ended"))?;
+    let marker = format!("{}{resolved_ms:014}", Folder::from(chain).fork_marker_prefix());
+    archive.store.objects.put(&marker, Default::default()).await?;
     break_chain(archive, chain, FORKED).await
 }
 
 async fn break_chain(archive: &Archive, chain: &Chain, reason: &str) -> Result<(), ArchiveError> {
-    // The marker comes first, because a broken chain is not compared again.
+    // Write the divergence marker before marking the backup chain as broken, because a broken chain is never checked
+    // for divergence again.
     mark_diverged(archive, chain).await?;
-    tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {reason}");
+    tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {reason}");
     archive.change_chain((chain.table, chain.id), ChainChange::Break { reason: reason.to_owned() }).await
 }
 
-/// Compares the log of one partition with its segments in one chain.
+/// Compares one partition's change log with its archived segments in one backup chain.
 struct PartitionLog<'a> {
     archive: &'a Archive,
     folder: Folder,
     key: ChainKey,
     partition: u64,
-    place: (TableId, Token),
+    target: (TableId, Token),
     cursor: LogProgress,
     is_global: bool,
 }
@@ -243,19 +258,21 @@ impl<'a> PartitionLog<'a> {
     ) -> Result<PartitionLog<'a>, ArchiveError> {
         let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
         let key = archive.store.chain_key(chain.key.as_ref(), &folder.data())?;
-        let place = (chain.table, catalog.partition(partition).ok_or(Refusal::NoSuchTable)?.tokens.first);
+        let target = (chain.table, catalog.partition(partition).ok_or(Refusal::NoSuchTable)?.tokens.first);
         let is_global = catalog.regions().table(chain.table).is_some();
-        Ok(PartitionLog { archive, folder, key, partition: partition.0, place, cursor, is_global })
+        Ok(PartitionLog { archive, folder, key, partition: partition.0, target, cursor, is_global })
     }
 
-    /// Compares all segments that reach beyond the cursor, including those that begin before it.
+    /// Compares the change log with all archived segments that end after the partition's archive cursor, including
+    /// those that begin before the cursor.
     async fn compare(&self) -> Result<History, ArchiveError> {
         let stored = self.archive.store.segments(&self.folder, self.partition, None).await?;
         if stored.is_empty() && self.cursor.segments > 0 {
             return Ok(History::Missing);
         }
         let mut segments = self.beyond_cursor(stored);
-        // An idle partition can have thousands of empty segments at one position. The latest implies the others.
+        // An idle partition can have thousands of empty segments at one log position. Checking the latest one covers
+        // the others.
         segments.dedup_by(|next, kept| next.after == kept.after && next.up_to == next.after);
         for segment in &segments {
             let changes = match self.read_segment(segment).await? {
@@ -266,11 +283,13 @@ impl<'a> PartitionLog<'a> {
             match self.agrees(segment, &changes).await {
                 Ok(true) => continue,
                 Ok(false) => {}
-                // The cursor has moved on, so another node of this cluster has already compared the chain.
+                // The archive cursor has advanced, so another node of this cluster has already checked the backup chain
+                // for divergence.
                 Err(ArchiveError::Partition(Refusal::Trimmed)) => return Ok(History::Same),
                 Err(error) => return Err(error),
             }
-            // A writer that lost a race may have stopped before it could mark the fork.
+            // Two clusters may have uploaded conflicting segments, and the one that lost the race may have stopped
+            // before it wrote the fork marker.
             for other in &segments {
                 if other.after == segment.after
                     && other != segment
@@ -285,9 +304,10 @@ impl<'a> PartitionLog<'a> {
         Ok(History::Same)
     }
 
-    /// Whether a segment at the cursor differs from the log. The segments of an earlier leader do not.
+    /// Returns whether another segment at the cursor conflicts with the change log. Segments that an earlier leader of
+    /// this cluster uploaded match the log.
     async fn has_conflict(&self, uploaded: &Segment) -> Result<bool, ArchiveError> {
-        // The histories may diverge only after a segment that both have.
+        // Follow matching segments too, because the histories may diverge only after a segment that they share.
         let mut positions = BTreeSet::from([self.cursor.up_to]);
         while let Some(after) = positions.pop_first() {
             let stored = self.archive.store.segments(&self.folder, self.partition, Some(after)).await?;
@@ -305,14 +325,15 @@ impl<'a> PartitionLog<'a> {
         Ok(false)
     }
 
-    /// The segments that reach beyond the cursor, in the order of the log.
+    /// Returns the segments that extend beyond the cursor, in log order.
     fn beyond_cursor(&self, mut segments: Vec<Segment>) -> Vec<Segment> {
-        segments.retain(|segment| segment.up_to > self.cursor.up_to || segment.settled_ms > self.cursor.settled_ms);
-        segments.sort_by_key(|segment| (segment.after, segment.up_to, Reverse(segment.settled_ms)));
+        segments.retain(|segment| segment.up_to > self.cursor.up_to || segment.resolved_ms > self.cursor.resolved_ms);
+        segments.sort_by_key(|segment| (segment.after, segment.up_to, Reverse(segment.resolved_ms)));
         segments
     }
 
-    /// `None` if the file is damaged: it proves nothing, and a restore that needs it reports the damage.
+    /// Reads a segment's changes. Returns `None` for a damaged file, which is no evidence of divergence. A restore that
+    /// needs the file reports the damage.
     async fn read_segment(&self, segment: &Segment) -> Result<Option<Vec<ItemChange>>, ArchiveError> {
         match self.archive.store.changes((&self.folder, self.partition), segment, &self.key).await {
             Err(error) if error.is_damage() => Ok(None),
@@ -320,7 +341,8 @@ impl<'a> PartitionLog<'a> {
         }
     }
 
-    /// Whether a segment that could not be read is intact, and so was encrypted by another history.
+    /// Returns whether an unreadable segment has a valid hash, which means that another history encrypted it with a
+    /// different key.
     async fn has_other_key(&self, unreadable: &Segment) -> Result<bool, ArchiveError> {
         let name = self.folder.segment(self.partition, unreadable.span()) + &unreadable.file.sha256;
         match self.archive.store.verify_file(&name, &unreadable.file, None).await {
@@ -329,14 +351,15 @@ impl<'a> PartitionLog<'a> {
         }
     }
 
-    /// The read is strongly consistent, so the log has every change that a leader of this cluster can have stored.
+    /// Reads the change log with strong consistency, so the result includes every change that a leader of this cluster
+    /// can have archived.
     async fn read_log(&self, after: SequenceNumber, bytes_max: u64) -> Result<Changes, ArchiveError> {
         let read = ReadChanges { after, bytes_max };
-        Ok(self.archive.door.ask(self.place, read, Consistency::Strong, self.archive.deadline()).await?)
+        Ok(self.archive.partition_client.ask(self.target, read, Consistency::Strong, self.archive.deadline()).await?)
     }
 
-    /// Whether the log has the segment's changes, and no later change at a time that the segment calls settled.
-    /// Changes before the cursor are not compared, because the log may have been trimmed there.
+    /// Returns whether the change log contains the segment's changes, and no later change at or before the segment's
+    /// resolved timestamp. Changes before the cursor are not compared, because the log may have been trimmed there.
     async fn agrees(&self, segment: &Segment, stored: &[ItemChange]) -> Result<bool, ArchiveError> {
         let (mut after, mut bytes_max) = (segment.after.max(self.cursor.up_to), READ_BYTES_MAX);
         let (mut logged, mut bytes_left) = (Vec::new(), total_bytes(stored));
@@ -357,18 +380,19 @@ impl<'a> PartitionLog<'a> {
             return Ok(false);
         }
         let later = self.read_log(after, READ_BYTES_MAX).await?.changes;
-        Ok(later.iter().all(|change| change.at_ms > segment.settled_ms))
+        Ok(later.iter().all(|change| change.at_ms > segment.resolved_ms))
     }
 
-    /// Whether two segments that begin at the same position cannot be of one history.
+    /// Returns whether two segments that start at the same position must belong to different histories.
     fn contradict(&self, one: (&Segment, &[ItemChange]), other: (&Segment, &[ItemChange])) -> bool {
         let ((short, prefix), (_, changes)) = if one.0.up_to <= other.0.up_to { (one, other) } else { (other, one) };
         changes.split_at_checked(prefix.len()).is_none_or(|(head, rest)| {
-            !self.are_equal(head, prefix) || rest.iter().any(|change| change.at_ms <= short.settled_ms)
+            !self.are_equal(head, prefix) || rest.iter().any(|change| change.at_ms <= short.resolved_ms)
         })
     }
 
-    /// The times of a global table's changes are not compared, because the previous release dated some differently.
+    /// Compares two lists of changes. Timestamps are ignored for global tables, because the previous release assigned
+    /// some of them differently.
     fn are_equal(&self, left: &[ItemChange], right: &[ItemChange]) -> bool {
         left.len() == right.len()
             && left.iter().zip(right).all(|(one, other)| {
@@ -387,7 +411,7 @@ mod tests {
     use super::*;
     use stator_catalog::archive::ChainState;
 
-    /// Each chain is a table and a failure. Returns whether each is shared.
+    /// Builds a chain from each (table, failure reason) pair and returns the result of `is_shared` for each.
     fn shared(chains: &[(u64, Option<&str>)]) -> Vec<bool> {
         let chain = |(id, &(table, failure)): (u64, &(u64, Option<&str>))| Chain {
             id: ChainId(id),
@@ -397,8 +421,8 @@ mod tests {
             is_continuous: false,
             from_ms: 0,
             key: None,
-            described: Some(1),
-            is_outgrown: false,
+            description_version: Some(1),
+            needs_rollover: false,
             failure: failure.map(str::to_owned),
             is_released: true,
         };
@@ -409,12 +433,12 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_broken_by_recovery_or_a_fork_is_shared_and_a_missing_one_is_not() {
+    fn backup_chain_is_kept_for_other_histories_after_recovery_or_fork_but_not_file_loss() {
         assert_eq!(shared(&[(1, Some(RECOVERED)), (2, Some(FORKED)), (3, Some(MISSING))]), [true, true, false]);
     }
 
     #[test]
-    fn a_diverged_chain_makes_only_the_earlier_chains_of_its_table_shared() {
+    fn divergence_protects_only_that_backup_chain_and_earlier_ones_of_the_same_table() {
         assert_eq!(shared(&[(1, None), (2, None), (1, Some(DIVERGED)), (1, None)]), [true, false, true, false]);
     }
 }

@@ -1,6 +1,6 @@
-//! Tells readers of the files that a table name has more than one history: `docs/design/archive.md`.
+//! Detects from the archive's files that a table name has more than one history (`docs/design/archive.md`).
 //!
-//! The files do not say which history the operator has kept, so a restore that could mean either is refused.
+//! The files do not record which history the operator kept, so a restore that could refer to either is rejected.
 
 use crate::{Archive, ArchiveError, Restorable, Store};
 use stator_archive::layout::MANIFESTS;
@@ -8,22 +8,23 @@ use stator_catalog::archive::{Chain, ChainId};
 use stator_item::TableId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The prefix of the markers `diverged/TABLE/CHAIN`, which are empty. They are outside the chain's folders, because the
-/// other history remains when the chain expires.
+/// The key prefix of the empty divergence marker files `diverged/TABLE/CHAIN`. They are stored outside the backup
+/// chain's folders, because the diverged history still exists after the chain is deleted.
 pub const DIVERGED_MARKERS: &str = "diverged/";
 
-/// The first and last moment that a chain and its backups can restore, in milliseconds since 1970.
+/// The range of times that a backup chain and its backups can restore, in milliseconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChainSpan {
     pub chain: ChainId,
     pub table: TableId,
     pub from_ms: u64,
     pub until_ms: u64,
-    /// A cluster has found changes in the chain that it had not made, or did not know the chain.
+    /// Whether a cluster marked the backup chain as diverged, because it did not know the chain or found changes in it
+    /// that it had not made.
     pub is_diverged: bool,
 }
 
-/// The chains of one table name.
+/// The backup chains and divergence markers that the archive has for one table name.
 #[derive(Clone, Default, Debug)]
 pub struct Histories {
     marked: BTreeSet<ChainId>,
@@ -41,7 +42,7 @@ impl Histories {
         (span.from_ms, span.until_ms) = (span.from_ms.min(from_ms), span.until_ms.max(until_ms));
     }
 
-    /// In the order of their ids.
+    /// Returns the time range of each backup chain, ordered by chain id.
     pub fn chains(&self) -> Vec<ChainSpan> {
         self.chains.values().copied().collect()
     }
@@ -50,9 +51,10 @@ impl Histories {
         !self.marked.is_empty()
     }
 
-    /// Whether the chains may belong to more than one history.
+    /// Whether the backup chains may belong to diverged histories of the table.
     pub fn is_ambiguous(&self) -> bool {
-        // A cluster on older data may continue a table that the other has recreated. That leaves no marker.
+        // A cluster that was rolled back may keep writing to a table that was deleted and recreated before the
+        // rollback. That leaves no divergence marker.
         let outlives_successor =
             |old: &ChainSpan| self.chains.values().any(|new| old.table < new.table && old.until_ms > new.from_ms);
         self.chains.len() > 1 && (self.has_marker() || self.chains.values().any(outlives_successor))
@@ -60,7 +62,7 @@ impl Histories {
 }
 
 impl Store {
-    /// The markers of all table names, or of one. The caller adds the chains.
+    /// Loads the divergence markers of one table name, or of all. The caller adds the chains with [`Histories::add`].
     pub async fn histories(&self, table: Option<&str>) -> Result<BTreeMap<String, Histories>, ArchiveError> {
         let prefix = table.map_or(DIVERGED_MARKERS.to_owned(), |table| format!("{DIVERGED_MARKERS}{table}/"));
         let mut all = BTreeMap::<String, Histories>::new();
@@ -73,8 +75,8 @@ impl Store {
     }
 }
 
-/// Marks a chain that has diverged, and every chain of any table that this cluster does not know. Those belong to the
-/// other history too, but no comparison would find them.
+/// Writes divergence markers for the given backup chain and for every archived chain that this cluster does not know.
+/// Unknown chains also belong to the diverged history, but comparing segments with change logs would never find them.
 pub(crate) async fn mark_diverged(archive: &Archive, diverged: &Chain) -> Result<(), ArchiveError> {
     let (manifests, existing) = (archive.store.manifests(None).await?, archive.store.histories(None).await?);
     let catalog = archive.tables.newest(archive.deadline()).await;
@@ -90,7 +92,7 @@ pub(crate) async fn mark_diverged(archive: &Archive, diverged: &Chain) -> Result
     Ok(())
 }
 
-/// The table name and the chain of a key that begins with `{prefix}TABLE/CHAIN`.
+/// Parses the table name and chain id from a key that starts with `{prefix}TABLE/CHAIN`.
 fn parse_key<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, ChainId)> {
     let mut parts = key.strip_prefix(prefix)?.split('/');
     Some((parts.next()?, ChainId(parts.next()?.parse().ok()?)))
@@ -100,7 +102,7 @@ fn parse_key<'a>(key: &'a str, prefix: &str) -> Option<(&'a str, ChainId)> {
 mod tests {
     use super::*;
 
-    /// Each span is a chain, a table, and the first and last moment.
+    /// Checks ambiguity for the `marked` chain ids and the spans `[chain, table, from_ms, until_ms]`.
     fn is_ambiguous(marked: &[u64], spans: &[[u64; 4]]) -> bool {
         let mut histories = Histories { marked: marked.iter().copied().map(ChainId).collect(), ..Default::default() };
         for &[chain, table, from_ms, until_ms] in spans {
@@ -110,19 +112,19 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_chains_and_a_recreated_table_are_one_history() {
+    fn overlapping_backup_chains_or_a_recreated_table_do_not_make_a_restore_ambiguous() {
         assert!(!is_ambiguous(&[], &[[1, 1, 10, 25], [2, 1, 20, 30], [3, 2, 40, 50]]));
     }
 
     #[test]
-    fn a_marker_makes_several_chains_ambiguous_even_after_its_chain_has_expired() {
+    fn restore_from_several_backup_chains_is_ambiguous_even_after_the_diverged_one_expired() {
         assert!(!is_ambiguous(&[1], &[[1, 1, 10, 20], [1, 1, 15, 15]]));
         assert!(is_ambiguous(&[1], &[[1, 1, 10, 20], [2, 1, 30, 30]]));
         assert!(is_ambiguous(&[1], &[[2, 1, 30, 30], [3, 1, 25, 28]]));
     }
 
     #[test]
-    fn a_table_that_outlives_its_successor_is_ambiguous_without_a_marker() {
+    fn restore_is_ambiguous_if_old_table_was_written_after_a_new_one_took_its_name() {
         assert!(is_ambiguous(&[], &[[1, 1, 10, 60], [2, 2, 30, 40]]));
     }
 }

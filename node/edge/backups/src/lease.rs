@@ -1,9 +1,11 @@
-//! The lease that keeps a copy of the cluster from writing or deleting in the archive: `docs/design/archive.md`.
+//! The lease that prevents a clone of the cluster from writing to or deleting from the archive
+//! (`docs/design/archive.md`).
 //!
-//! A copy has the cluster's identity and catalog, so only something in memory can tell the two apart. Each process
-//! draws a random *session* id and registers it in its catalog. The catalog's leader rewrites the lease file with the
-//! sessions of its catalog, and a process writes only while the file lists its session. A leader that is not listed may
-//! replace the file once it has seen it unchanged for the lease's duration. No wall clock is read.
+//! A clone has the same identity and catalog as the original, so only in-memory state can distinguish them. Each
+//! process generates a random *session* id and registers it in its catalog. The catalog leader periodically rewrites
+//! the lease file with the sessions from its catalog, and a process writes only while the file lists its session. A
+//! leader that is not listed may replace the file once it has seen it unchanged for the lease duration. The protocol
+//! does not use wall clocks.
 
 use crate::{Archive, ArchiveError, rollback::RollbackCheck};
 use bytes::Bytes;
@@ -23,23 +25,23 @@ const LEASE_BYTES_MAX: u64 = 1 << 20;
 const INTERVALS: u32 = 4;
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// A process that has seen another cluster renew the lease for this long waits for `CONTESTED_DURATION`, so that it
-/// does not take over while that cluster restarts.
+/// After another cluster has renewed the lease for this long, a takeover requires the longer `CONTESTED_DURATION`, so
+/// that the lease is not stolen while that cluster restarts.
 const CONTESTED_AFTER: Duration = Duration::from_secs(60);
 const CONTESTED_DURATION: Duration = Duration::from_secs(300);
 
 #[derive(Serialize, Deserialize)]
 struct LeaseFile {
     sessions: Vec<u64>,
-    /// Random, so that each renewal changes the file.
+    /// A random value, so that each renewal changes the file.
     renewal: u64,
     duration_ms: u64,
-    /// Counts the renewals, so that a rollback of the archive shows. Earlier builds do not write it.
+    /// Counts the renewals, so that a rollback of the archive can be detected. Earlier builds do not write this field.
     sequence: Option<u64>,
 }
 
 impl LeaseFile {
-    /// A damaged file lists nobody, and expires like any other.
+    /// Decodes a lease file. A corrupt file is treated as a lease without sessions, which expires normally.
     fn decode(stored: &[u8]) -> LeaseFile {
         let duration_ms = (INTERVALS * INTERVAL_MAX).as_millis() as u64;
         serde_json::from_slice(stored).unwrap_or(LeaseFile {
@@ -53,33 +55,34 @@ impl LeaseFile {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum LeaseState {
-    /// The file lists this process.
+    /// The lease file lists this process.
     Held,
-    /// There is no file, or it has expired.
+    /// The lease file does not exist or has expired.
     Free,
-    /// The file lists other processes. They may be earlier ones of this cluster.
+    /// The lease file lists only other processes, which may be this cluster's own from before a restart.
     #[default]
     Waiting,
-    /// The file is renewed without this process.
+    /// Another cluster keeps renewing the lease file without this process.
     HeldByOther,
 }
 
-/// A lease file that does not list this process. Times are on the elapsed clock.
-struct Unlisted {
+/// Observations of a lease file that does not list this process. Times are on the monotonic clock.
+struct UnlistedLease {
     content: Bytes,
     first_seen: Duration,
     changed: Duration,
-    /// The file is known to have been the same from then on.
+    /// The time since which the lease file is known to be unchanged.
     unchanged_since: Duration,
     renewals: u32,
 }
 
-/// Follows the lease file from one read to the next.
+/// Tracks the state of the archive's lease across successive reads of the lease file.
 #[derive(Default)]
 pub(crate) struct LeaseObserver {
     state: LeaseState,
-    unlisted: Option<Unlisted>,
-    /// Rises whenever the file does not list this process, because another cluster may then write to the archive.
+    unlisted: Option<UnlistedLease>,
+    /// Incremented whenever the lease file does not list this process, because another cluster may then write to the
+    /// archive.
     pub(crate) epoch: u64,
     /// The sequence number that this process last read or wrote; 0 if there is none.
     sequence: u64,
@@ -99,11 +102,11 @@ impl LeaseObserver {
             Some((file, content)) => {
                 let unlisted = match self.unlisted.take() {
                     Some(known) if known.content == content => known,
-                    Some(Unlisted { first_seen, renewals, .. }) => {
+                    Some(UnlistedLease { first_seen, renewals, .. }) => {
                         let renewals = renewals.saturating_add(1);
-                        Unlisted { content, first_seen, changed: now, unchanged_since: now, renewals }
+                        UnlistedLease { content, first_seen, changed: now, unchanged_since: now, renewals }
                     }
-                    None => Unlisted { content, first_seen: now, changed: now, unchanged_since: now, renewals: 0 },
+                    None => UnlistedLease { content, first_seen: now, changed: now, unchanged_since: now, renewals: 0 },
                 };
                 (unlisted.state(Duration::from_millis(file.duration_ms), now), Some(unlisted))
             }
@@ -112,36 +115,39 @@ impl LeaseObserver {
         self.state
     }
 
-    /// While the store fails, the holder may be unable to renew. That time does not count against it.
+    /// Restarts the wait for the lease to expire. Called after store errors, because the holder may have been unable to
+    /// renew too.
     fn restart_wait(&mut self, now: Duration) {
         self.unlisted.iter_mut().for_each(|unlisted| unlisted.unchanged_since = now);
     }
 }
 
-impl Unlisted {
+impl UnlistedLease {
     fn state(&self, duration: Duration, now: Duration) -> LeaseState {
         let is_contested = self.changed.saturating_sub(self.first_seen) >= CONTESTED_AFTER && self.renewals > 1;
         let wait = if is_contested { CONTESTED_DURATION } else { duration.min(CONTESTED_DURATION) };
         match self.renewals {
             _ if now.saturating_sub(self.unchanged_since) >= wait => LeaseState::Free,
-            // This cluster's leader may have begun one renewal before it knew of this session.
+            // Tolerate one renewal that omits this process, because this cluster's leader may have started it before
+            // learning of this process's session.
             0 | 1 => LeaseState::Waiting,
             _ => LeaseState::HeldByOther,
         }
     }
 }
 
-/// A node's part in the lease.
+/// The lease operations of a node's [`Archive`].
 #[derive(Clone, Copy)]
 pub struct Lease<'a>(pub &'a Archive);
 
 impl Lease<'_> {
-    /// How often [`Lease::maintain`] is to be called.
+    /// Returns the interval at which [`Lease::maintain`] must be called.
     pub fn interval(self) -> Duration {
         self.0.settings.interval.clamp(INTERVAL_MIN, INTERVAL_MAX)
     }
 
-    /// The default archive has no lease: it is in the data directory, so a copy of that has its own.
+    /// Returns whether the archive uses a lease. The default archive needs none, because it is in the data directory
+    /// and each clone has its own.
     fn applies(self, catalog: &Catalog) -> bool {
         !self.0.is_default && catalog.format() >= SAFEGUARDS_FORMAT
     }
@@ -151,8 +157,8 @@ impl Lease<'_> {
         self.applies(catalog) && !(catalog.archive.chains.is_empty() && catalog.archive.schedules.is_empty())
     }
 
-    /// Registers this process and reads the lease. With `is_leader`, also renews it or takes it over when it is free.
-    /// If the file went back to an older renewal, checks the archive for missing files.
+    /// Registers this process's session and reads the lease. If `is_leader`, also renews the lease or acquires it when
+    /// it is free. If the lease file was rolled back to an older renewal, checks the archive for missing files.
     ///
     /// # Errors
     /// [`ArchiveError::Leased`] while another cluster renews the lease.
@@ -167,7 +173,7 @@ impl Lease<'_> {
         }
     }
 
-    /// Returns the state before the renewal.
+    /// Reads the lease and renews it if allowed. Returns the lease's state before the renewal.
     async fn try_maintain(self, node: NodeId, is_leader: bool) -> Result<LeaseState, ArchiveError> {
         if self.0.tables.catalog().archive_sessions.get(&node) != Some(&self.0.session) {
             self.0.change(ArchiveChange::Session { node, id: self.0.session }).await?;
@@ -185,7 +191,11 @@ impl Lease<'_> {
             renewal: self.0.environment.random.next_u64(),
             duration_ms: (INTERVALS * self.interval()).as_millis() as u64,
         };
-        self.0.store.objects.put(LEASE, serde_json::to_vec(&file).expect("numbers are JSON").into()).await?;
+        self.0
+            .store
+            .objects
+            .put(LEASE, serde_json::to_vec(&file).expect("numbers always serialize to JSON").into())
+            .await?;
         self.0.lease.lock().sequence = sequence;
         if state == LeaseState::Free {
             tracing::info!(archive = self.0.store.objects.location(), "acquired the archive's lease");
@@ -202,7 +212,8 @@ impl Lease<'_> {
 }
 
 impl Archive {
-    /// Fails if another cluster is known to hold the lease. For requests, which need not wait for the lease themselves.
+    /// Fails if another cluster is known to hold the lease. Used for client requests, which need not wait until this
+    /// node holds it.
     pub fn check_not_leased(&self) -> Result<(), ArchiveError> {
         if self.lease.lock().state == LeaseState::HeldByOther && Lease(self).is_needed(&self.tables.catalog()) {
             return Err(ArchiveError::Leased { location: self.store.objects.location() });
@@ -210,7 +221,8 @@ impl Archive {
         Ok(())
     }
 
-    /// [`Archive::check`], and that the lease lists this process now. Called before anything is written or deleted.
+    /// Runs [`Archive::check`] and verifies that the lease file currently lists this process. Call this before any
+    /// write or deletion.
     pub async fn check_writable(&self) -> Result<(), ArchiveError> {
         if !Lease(self).applies(&self.tables.catalog()) {
             return self.check().await;
@@ -231,14 +243,14 @@ mod tests {
 
     const OWN: u64 = 1;
 
-    /// Reads, at that second, a lease of 20 s that lists one session.
+    /// Simulates reading, at the given second, a 20-second lease that lists one session.
     fn read(observer: &mut LeaseObserver, second: u64, session: u64, renewal: u64) -> LeaseState {
         let file = LeaseFile { sessions: vec![session], renewal, duration_ms: 20_000, sequence: Some(renewal) };
         observer.observe(Some(serde_json::to_vec(&file).unwrap().into()), OWN, Duration::from_secs(second))
     }
 
     #[test]
-    fn a_lease_that_is_not_renewed_is_free_after_its_duration() {
+    fn unrenewed_lease_becomes_free_after_its_duration() {
         let mut observer = LeaseObserver::default();
         assert_eq!(observer.observe(None, OWN, Duration::ZERO), Free);
         assert_eq!([5, 24, 25].map(|second| read(&mut observer, second, 2, 0)), [Waiting, Waiting, Free]);
@@ -246,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_another_cluster_renews_is_not_free_while_that_cluster_restarts() {
+    fn lease_renewed_by_another_cluster_is_not_freed_during_its_restart() {
         let mut observer = LeaseObserver::default();
         let states = Vec::from_iter((0..=12).map(|renewal| read(&mut observer, 5 * renewal, 2, renewal)));
         assert_eq!(states[..2], [Waiting, Waiting]);
@@ -255,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_of_the_store_does_not_count_towards_the_expiry() {
+    fn store_outage_does_not_count_towards_lease_expiry() {
         let mut observer = LeaseObserver::default();
         read(&mut observer, 0, 2, 0);
         observer.restart_wait(Duration::from_secs(100));
@@ -263,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_epoch_changes_only_when_the_lease_is_lost() {
+    fn lease_epoch_changes_only_when_the_lease_is_lost() {
         let mut observer = LeaseObserver::default();
         let epochs = [OWN, OWN, 2, OWN].map(|session| {
             read(&mut observer, 0, session, 0);
@@ -273,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_renewal_makes_the_rollback_check_due() {
+    fn decreased_lease_sequence_number_triggers_check_for_archive_rollback() {
         let mut observer = LeaseObserver::default();
         let is_due = [4, 4, 6, 5].map(|renewal| {
             read(&mut observer, 0, OWN, renewal);
@@ -283,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_by_an_earlier_build_is_not_a_rollback() {
+    fn lease_without_sequence_number_does_not_trigger_check_for_archive_rollback() {
         let mut observer = LeaseObserver::default();
         read(&mut observer, 0, OWN, 4);
         let stored = r#"{"sessions":[1],"renewal":7,"duration_ms":20000}"#;
@@ -292,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_lease_expires() {
+    fn corrupt_lease_file_expires() {
         let mut observer = LeaseObserver::default();
         let states = [0, 20].map(|second| observer.observe(Some("{".into()), OWN, Duration::from_secs(second)));
         assert_eq!(states, [Waiting, Free]);

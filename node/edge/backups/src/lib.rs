@@ -1,39 +1,40 @@
-//! The archive at work: `docs/backups.md`.
+//! Access to the backup archive (`docs/backups.md`).
 //!
-//! A [`Store`] is the files alone, and needs no cluster: it lists, verifies and reads them. An [`Archive`] is a node's way to its cluster's
-//! store: it proves that the store is the right one, cuts tables, and begins backups and restores. A [`Loader`] brings items into a new table.
+//! A [`Store`] lists, verifies and reads the archive's files and needs no cluster. An [`Archive`] is a node's handle to
+//! its cluster's store: it checks that the store is the right one, applies write barriers to tables, and starts backups
+//! and restores. A [`Loader`] writes items into a new table.
 //!
-//! Not here: the files' formats (`stator_archive`), who writes them (`stator_consumers`), and what leads backups and restores to their ends
-//! (`stator_controllers`).
+//! The file formats are in `stator_archive`. `stator_consumers` uploads the files, and `stator_controllers` drives
+//! backups and restores to completion.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod archive;
 mod claim;
-mod drill;
+mod comparison;
+mod discovery;
 mod error;
 mod fork;
 mod histories;
 mod lease;
 mod loader;
 mod metrics;
-mod reading;
+mod reader;
 mod requests;
 mod rollback;
 mod settings;
 mod skew;
 mod store;
-mod survey;
 
-pub use archive::{Archive, ArchiveParts, OtherArchives};
-pub use drill::Comparison;
+pub use archive::{Archive, ArchiveDeps, ArchiveOpener};
+pub use comparison::Comparison;
+pub use discovery::{Restorable, RestoreTarget};
 pub use error::ArchiveError;
 pub use fork::has_diverged;
 pub use histories::{ChainSpan, DIVERGED_MARKERS, Histories};
 pub use lease::Lease;
 pub use loader::Loader;
-pub use reading::{ChangedItems, Items, Point};
+pub use reader::{ChangedItemReader, ItemReader, RestorePoint};
 pub use settings::Settings;
 pub use skew::ClockSkews;
 pub use store::{ChainKey, Store};
-pub use survey::{Restorable, Wanted};

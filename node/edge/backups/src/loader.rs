@@ -1,4 +1,4 @@
-//! Brings items into a table that stays CREATING for that (`stator_catalog::loading`). Every step may be done again.
+//! Loads items into a new table, which stays CREATING meanwhile (`stator_catalog::loading`). Every step is idempotent.
 
 use crate::{Archive, ArchiveError};
 use bytes::Bytes;
@@ -18,19 +18,21 @@ pub struct Loader {
     pub table: Arc<TableDescription>,
 }
 
-/// The items of one command, and their bytes.
+/// The items of one bulk-load (`Fill`) command and their total size in bytes.
 type SizedFill = (Vec<(Key, Bytes)>, usize);
 
 impl Loader {
-    /// Brings the table's description to its partitions: those of indexes first, so that they are ready for what the others send.
-    pub async fn begin(archive: Arc<Archive>, table: Arc<TableDescription>) -> Result<Loader, ArchiveError> {
+    /// Sends the table's description to its partitions and returns a loader. Index partitions get it first, so that
+    /// they are ready for the changes that the table's partitions send.
+    pub async fn start(archive: Arc<Archive>, table: Arc<TableDescription>) -> Result<Loader, ArchiveError> {
         for rows in table.global_indexes.iter().map(|index| index.id).chain([table.id]) {
             archive.ask_all(rows, &*table).await?;
         }
         Ok(Loader { archive, table })
     }
 
-    /// Returns when the items are durable. Of two with one key the later stays. They are encoded as `stator_item::row` does, and not checked.
+    /// Writes items and returns once they are durable. If two items have the same key, the later one wins. Items must
+    /// use the encoding of `stator_item::row` and are not validated.
     pub async fn write(&self, items: Vec<(Key, Bytes)>) -> Result<(), ArchiveError> {
         let catalog = self.archive.tables.catalog();
         let mut by_partition: BTreeMap<Token, Vec<SizedFill>> = BTreeMap::new();
@@ -52,7 +54,8 @@ impl Loader {
             for (items, _) in fills {
                 let fill = Fill { items };
                 match self.fill(token, &fill).await {
-                    // The items replace much larger ones, which happens if an import has duplicate keys.
+                    // Retry one item at a time. The batch failed because its items overwrite much larger ones, which
+                    // happens if an import has duplicate keys.
                     Err(ArchiveError::Partition(Refusal::TooLargeForOne)) => {
                         for item in fill.items {
                             self.fill(token, &Fill { items: vec![item] }).await?;
@@ -66,28 +69,30 @@ impl Loader {
         try_join_all(by_partition.into_iter().map(in_order)).await.map(drop)
     }
 
-    /// Waits for global indexes that are behind, and for a partition that has too much to do.
+    /// Sends one bulk-load (`Fill`) command, retrying while global indexes lag or the partition is overloaded.
     async fn fill(&self, token: Token, fill: &Fill) -> Result<(), ArchiveError> {
-        let (archive, place) = (&self.archive, (self.table.id, token));
+        let (archive, target) = (&self.archive, (self.table.id, token));
         let attempt = || async move {
-            match archive.door.ask(place, fill.clone(), Consistency::Strong, archive.deadline()).await {
+            match archive.partition_client.ask(target, fill.clone(), Consistency::Strong, archive.deadline()).await {
                 Err(Refusal::Overloaded) if is(Mutant::DropRefusedFill) => Ok(Some(())),
                 Err(Refusal::ChangeLogFull | Refusal::Overloaded) => Ok(None),
                 outcome => Ok(Some(outcome?)),
             }
         };
-        archive.wait_for("the table's indexes are behind", attempt).await
+        archive.wait_for("the table's indexes are lagging behind", attempt).await
     }
 
-    /// Ends the loading for all loaders, and waits until the global indexes have all items. Returns how many the table has.
+    /// Ends loading for all loaders of the table and waits until its global indexes have caught up. Returns the table's
+    /// item count.
     pub async fn seal(&self) -> Result<u64, ArchiveError> {
         self.archive.ask_all(self.table.id, &Seal).await?;
-        let look = || async move {
+        let poll = || async move {
             let statuses = self.archive.ask_all(self.table.id, &ShowArchive).await?;
-            let is_whole =
-                first_only(&statuses, Mutant::SealByOnePartition).iter().all(|status| status.are_indexes_whole);
-            Ok(is_whole.then(|| statuses.iter().map(|status| status.items).sum()))
+            let are_indexes_caught_up = first_only(&statuses, Mutant::SealAfterFirstPartition)
+                .iter()
+                .all(|status| status.are_indexes_caught_up);
+            Ok(are_indexes_caught_up.then(|| statuses.iter().map(|status| status.items).sum()))
         };
-        self.archive.wait_for("the table's indexes are being filled", look).await
+        self.archive.wait_for("the table's indexes are still being built", poll).await
     }
 }

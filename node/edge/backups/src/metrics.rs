@@ -1,4 +1,4 @@
-//! What this node writes to the archive and reads from it.
+//! Metrics of this node's reads from and writes to the archive.
 
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use stator_environment::Register;
@@ -14,9 +14,13 @@ impl Metrics {
     pub fn new(registry: &mut Registry) -> Metrics {
         let registry = registry.sub_registry_with_prefix("stator_archive");
         Metrics {
-            written_bytes: registry.metric("written_bytes", "Bytes of copies and segments that this node has stored"),
-            read_bytes: registry.metric("read_bytes", "Bytes of copies and segments that this node has read"),
-            failures: registry.metric("failures", "Attempts of this node that the archive has failed or refused"),
+            written_bytes: registry.metric(
+                "written_bytes",
+                "Bytes of base snapshots and log segments that this node wrote to the archive",
+            ),
+            read_bytes: registry
+                .metric("read_bytes", "Bytes of base snapshots and log segments that this node read from the archive"),
+            failures: registry.metric("failures", "Archive operations of this node that failed or were rejected"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What clients and operators ask of the archive. Each returns when the request is recorded; controllers do the rest.
+//! Backup and restore requests from clients and operators. Each returns once the catalog has recorded it, and the
+//! controllers do the remaining work.
 
 use crate::{Archive, ArchiveError};
 use stator_archive::Folder;
@@ -14,14 +15,16 @@ use stator_item::TableId;
 use stator_partition::archive::ShowArchive;
 use std::sync::Arc;
 
-/// The new table, which is CREATING, and its restore, which may have ended already.
-type Begun = (Arc<TableDescription>, Restore);
+/// The new table, in status CREATING, and its restore, which may already have ended.
+type StartedRestore = (Arc<TableDescription>, Restore);
 
 impl Archive {
-    /// CreateBackup. The backup has every write that was acknowledged before, and none that is begun after the answer.
+    /// Implements CreateBackup. The backup includes every write that was acknowledged before the call, and no write
+    /// that starts after it returns.
     ///
     /// # Errors
-    /// [`ArchiveError::NotYet`] if the table cannot be cut in time, for example because a partition has no leader.
+    /// [`ArchiveError::NotYet`] if the write barrier cannot be applied in time, for example because a partition has no
+    /// leader.
     pub async fn create_backup(&self, table: &str, name: &str) -> Result<Arc<Backup>, ArchiveError> {
         self.check_encryption()?;
         self.check_not_leased()?;
@@ -30,51 +33,60 @@ impl Archive {
         let Outcome::Job(id) = self.change(ArchiveChange::CreateBackup { table, name, number }).await? else {
             return Err(ChangeError::DeadlinePassed.into());
         };
-        let waits = |backup: &Arc<Backup>| backup.state == BackupState::Creating && backup.moment.is_none();
-        self.tables.becomes(&|catalog| !catalog.archive.backup(id).is_some_and(waits), self.deadline()).await;
+        let awaits_barrier =
+            |backup: &Arc<Backup>| backup.state == BackupState::Creating && backup.point_in_time.is_none();
+        self.tables
+            .wait_until_catalog(&|catalog| !catalog.archive.backup(id).is_some_and(awaits_barrier), self.deadline())
+            .await;
         let backup = self.tables.catalog().archive.backup(id).cloned();
-        if backup.as_ref().is_some_and(waits) {
-            // A later moment could include the very writes that the caller wants to be able to undo.
+        if backup.as_ref().is_some_and(awaits_barrier) {
+            // The backup's point in time is not fixed yet. Delete the backup, because fixing it later could include the
+            // very writes that the caller wants to be able to undo.
             self.change(ArchiveChange::Backup(id, BackupChange::Delete)).await?;
-            return Err(ArchiveError::NotYet("not all partitions of the table answer, so no backup was made"));
+            return Err(ArchiveError::NotYet(
+                "no backup was created because some partitions of the table are unavailable",
+            ));
         }
         backup.ok_or_else(|| refused(ArchiveRefusal::NoSuchBackup))
     }
 
-    /// UpdateContinuousBackups; `None` disables. Returns when the table's window has begun, or after some seconds.
+    /// Implements UpdateContinuousBackups. `days` is the recovery period, and `None` disables recovery. Returns once
+    /// the recovery window has started, or after a timeout of a few seconds.
     pub async fn set_recovery(&self, table: &TableDescription, days: Option<u8>) -> Result<(), ArchiveError> {
         if days.is_some() {
             self.check_encryption()?;
             self.check_not_leased()?;
             self.check().await?;
         } else if !self.tables.newest(self.deadline()).await.archive.recovery_days.contains_key(&table.id) {
-            // Declarative clients say this of every table, also to clusters whose format has no archive yet.
+            // Skip the no-op. Declarative clients send it for every table, even if the cluster format does not support
+            // the archive yet.
             return Ok(());
         }
         self.change(ArchiveChange::Recovery { table: table.name.clone(), days }).await?;
-        let has_begun = |catalog: &Catalog| days.is_none() || catalog.archive.earliest_ms(table.id, 0).is_some();
-        self.tables.becomes(&has_begun, self.deadline()).await;
+        let has_started = |catalog: &Catalog| days.is_none() || catalog.archive.earliest_ms(table.id, 0).is_some();
+        self.tables.wait_until_catalog(&has_started, self.deadline()).await;
         Ok(())
     }
 
-    /// `None`: point-in-time recovery is off, or has not begun yet. Wakes the table's partitions.
+    /// Returns the table's recovery window, or `None` if point-in-time recovery is disabled or has not started yet.
+    /// Wakes the table's quiescent partitions.
     pub async fn window(&self, table: TableId) -> Option<Window> {
         let catalog = self.tables.newest(self.deadline()).await;
         let (inventory, now_ms) = (&catalog.archive, self.environment.clock.wall_ms());
         let (days, earliest_ms) = (*inventory.recovery_days.get(&table)?, inventory.earliest_ms(table, now_ms)?);
-        // Nothing is promised of a table whose first copy is not whole, or of partitions that do not answer.
-        let is_copied = inventory.chain_at(table, earliest_ms).is_some_and(|chain| chain.is_copied());
-        let statuses = if is_copied { self.ask_all(table, &ShowArchive).await.ok() } else { None };
+        // If the first base snapshot is incomplete or a partition is unavailable, the window ends at its earliest time.
+        let has_base_snapshot = inventory.chain_at(table, earliest_ms).is_some_and(|chain| chain.has_base_snapshot());
+        let statuses = if has_base_snapshot { self.ask_all(table, &ShowArchive).await.ok() } else { None };
         let stored_ms = statuses.map(|all| all.iter().filter_map(|status| status.stored_ms).fold(now_ms, u64::min));
         let stored_ms = stored_ms.unwrap_or(0);
         let latest_ms = catalog.archive_clocks.skew_at(table, stored_ms).map_or(stored_ms, |skew| skew.from_ms);
         Some(Window { days, earliest_ms, latest_ms: latest_ms.max(earliest_ms) })
     }
 
-    /// RestoreTableFromBackup.
-    pub async fn restore_backup(&self, backup: &Backup, spec: TableSpec) -> Result<Begun, ArchiveError> {
+    /// Implements RestoreTableFromBackup.
+    pub async fn restore_backup(&self, backup: &Backup, spec: TableSpec) -> Result<StartedRestore, ArchiveError> {
         self.check().await?;
-        let at_ms = backup.moment.map_or(backup.id.created_ms, |moment| moment.at_ms);
+        let at_ms = backup.point_in_time.map_or(backup.id.created_ms, |point_in_time| point_in_time.at_ms);
         let partitions = match self.partitions_of(backup.table.id) {
             0 => self.partitions_in_manifest(backup).await?,
             partitions => partitions,
@@ -82,58 +94,70 @@ impl Archive {
         self.restore((RestoreSource::Backup(backup.id), &backup.table.name), at_ms, (spec, partitions)).await
     }
 
-    /// 0 if the table is gone.
+    /// Returns the table's number of partitions, or 0 if the table no longer exists.
     fn partitions_of(&self, table: TableId) -> usize {
         self.tables.catalog().routing().partitions(table).count()
     }
 
-    /// 0 if the manifest is missing or damaged. The restore then reports that.
+    /// Returns the number of partitions in the backup's manifest, or 0 if it is missing or damaged. The restore then
+    /// reports the error.
     async fn partitions_in_manifest(&self, backup: &Backup) -> Result<usize, ArchiveError> {
         let key = Folder::new(&backup.table.name, backup.chain).manifest(Some(backup.id));
         match self.store.manifest(&key).await {
-            Err(error) if error.is_lasting() => Ok(0),
+            Err(error) if error.is_permanent() => Ok(0),
             manifest => Ok(manifest?.parts.len()),
         }
     }
 
-    /// RestoreTableToPointInTime, to a time within the window or else to now, with every write that was acknowledged.
-    /// The caller checks a time with [`ClockSkews::check_time`](crate::ClockSkews::check_time) first.
+    /// Implements RestoreTableToPointInTime. Restores to `at_ms`, or for `None` to the present, including every
+    /// acknowledged write. The caller must first validate `at_ms` with
+    /// [`ClockSkews::check_time`](crate::ClockSkews::check_time).
     pub async fn restore_to(
         &self,
         source: &TableDescription,
         at_ms: Option<u64>,
         spec: TableSpec,
-    ) -> Result<Begun, ArchiveError> {
+    ) -> Result<StartedRestore, ArchiveError> {
         self.check_not_leased()?;
         self.check().await?;
-        let is_of_now = at_ms.is_none();
+        let is_latest = at_ms.is_none();
         let at_ms = match at_ms {
             Some(at_ms) => at_ms,
-            None => self.cut_now(source.id).await?.at_ms,
+            None => self.barrier_now(source.id).await?.at_ms,
         };
-        let mut begun = self.restore_at(source, at_ms, spec.clone()).await;
-        // The chain that this node chose may just have ended, and the next one has the moment.
-        if is_outside(&begun) {
+        let mut started = self.restore_at(source, at_ms, spec.clone()).await;
+        // The chosen backup chain may just have ended. Refresh the catalog and retry, because the next chain covers
+        // that time.
+        if is_outside(&started) {
             self.tables.newest(self.deadline()).await;
-            begun = self.restore_at(source, at_ms, spec).await;
+            started = self.restore_at(source, at_ms, spec).await;
         }
-        if is_of_now && is_outside(&begun) { Err(ArchiveError::NotYet("the table's next chain begins")) } else { begun }
+        if is_latest && is_outside(&started) {
+            Err(ArchiveError::NotYet("the table's next backup chain is still starting"))
+        } else {
+            started
+        }
     }
 
-    async fn restore_at(&self, source: &TableDescription, at_ms: u64, spec: TableSpec) -> Result<Begun, ArchiveError> {
+    async fn restore_at(
+        &self,
+        source: &TableDescription,
+        at_ms: u64,
+        spec: TableSpec,
+    ) -> Result<StartedRestore, ArchiveError> {
         let chain = self.tables.catalog().archive.chain_at(source.id, at_ms).map(|chain| chain.id);
         let chain = chain.ok_or_else(|| refused(ArchiveRefusal::OutsideOfWindow))?;
         let partitions = self.partitions_of(source.id);
         self.restore((RestoreSource::Chain(source.id, chain), &source.name), at_ms, (spec, partitions)).await
     }
 
-    /// Begins a restore from a source and its table's name. The new table gets at least `partitions` partitions.
+    /// Starts a restore from `source` into a new table with at least `partitions` partitions.
     pub async fn restore(
         &self,
         (source, source_table_name): (RestoreSource, &str),
         at_ms: u64,
         (spec, partitions): (TableSpec, usize),
-    ) -> Result<Begun, ArchiveError> {
+    ) -> Result<StartedRestore, ArchiveError> {
         let restore = Restore {
             table_name: spec.name.clone(),
             source,
@@ -144,17 +168,17 @@ impl Archive {
             failure: None,
         };
         let table = NewTable { partitions: Some(partitions as u64), ..spec.into() };
-        let begin = RestoreChange::Begin { table: Box::new(table), restore: Box::new(restore.clone()) };
-        match self.change(ArchiveChange::Restore(begin)).await? {
+        let start = RestoreChange::Start { table: Box::new(table), restore: Box::new(restore.clone()) };
+        match self.change(ArchiveChange::Restore(start)).await? {
             Outcome::Table(table) => Ok((table, restore)),
             _ => Err(ChangeError::DeadlinePassed.into()),
         }
     }
 }
 
-fn is_outside(begun: &Result<Begun, ArchiveError>) -> bool {
+fn is_outside(started: &Result<StartedRestore, ArchiveError>) -> bool {
     use {ArchiveRefusal::OutsideOfWindow, ChangeError::Refused};
-    matches!(begun, Err(ArchiveError::Catalog(Refused(CatalogRefusal::Archive(OutsideOfWindow)))))
+    matches!(started, Err(ArchiveError::Catalog(Refused(CatalogRefusal::Archive(OutsideOfWindow)))))
 }
 
 fn refused(refusal: ArchiveRefusal) -> ArchiveError {

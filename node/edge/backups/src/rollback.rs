@@ -1,9 +1,11 @@
-//! Finds the files that are lost when the archive goes back to an older state, as after the rollback of a file server.
+//! Detects files that were lost because the archive was rolled back, for example by restoring an older file server
+//! snapshot.
 //!
-//! The lease gives the suspicion. A delayed renewal of a former leader looks the same, so only missing files count.
+//! An older lease file triggers the check. A delayed renewal by a former leader looks the same, so only missing files
+//! count as evidence.
 
 use crate::{Archive, ArchiveError, Lease};
-use stator_archive::{Folder, Part};
+use stator_archive::{Folder, PartitionFiles};
 use stator_catalog::{
     JobId,
     archive::{BackupState, Chain, ChainChange, ChainId},
@@ -17,33 +19,35 @@ const ROLLED_BACK: &str =
 
 #[derive(Default)]
 pub(crate) struct RollbackCheck {
-    /// The lease file went back, and the check has not begun yet.
+    /// Whether the lease file was rolled back and the check has not started yet.
     pub(crate) is_due: bool,
     unchecked_chains: VecDeque<(TableId, ChainId)>,
     lost_backups: Vec<JobId>,
 }
 
 impl Lease<'_> {
-    /// The available backups whose manifests this process found missing after a rollback of the archive.
+    /// Returns the available backups whose manifests this process found missing after a rollback of the archive.
     pub fn lost_backups(self) -> Vec<JobId> {
         let (catalog, mut lost) = (self.0.tables.catalog(), self.0.lease.lock().rollback.lost_backups.clone());
         lost.retain(|id| catalog.archive.backup(*id).is_some());
         lost
     }
 
-    /// Continues a pending check for about one interval, so that the lease is renewed in time.
+    /// Continues a pending rollback check for about one lease interval at most, so that the lease is still renewed in
+    /// time.
     pub(crate) async fn check_rollback(self) -> Result<(), ArchiveError> {
         let (archive, clock) = (self.0, &self.0.environment.clock);
         let is_due = archive.lease.lock().rollback.is_due;
         if is_due {
-            let check = begin_check(archive).await?;
+            let check = start_check(archive).await?;
             archive.lease.lock().rollback = check;
         }
         let until = clock.elapsed() + self.interval();
         while clock.elapsed() < until {
             let Some(id) = archive.lease.lock().rollback.unchecked_chains.pop_front() else { break };
             if let Err(error) = check_chain(archive, id).await {
-                // It goes to the back, so that an unavailable table does not hold up the others.
+                // Move the backup chain to the back of the queue, so that an unavailable table does not block the
+                // others.
                 archive.lease.lock().rollback.unchecked_chains.push_back(id);
                 return Err(error);
             }
@@ -52,8 +56,9 @@ impl Lease<'_> {
     }
 }
 
-async fn begin_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
-    // The catalog is read first, because a backup becomes available only after its manifest is stored.
+async fn start_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
+    // Read the catalog before listing the manifests, because a backup becomes available only after its manifest is
+    // stored.
     let catalog = archive.tables.newest(archive.deadline()).await;
     let manifests: BTreeSet<String> = archive.store.manifests(None).await?.into_iter().collect();
     let lost = catalog.archive.backups.values().filter(|backup| {
@@ -61,26 +66,26 @@ async fn begin_check(archive: &Archive) -> Result<RollbackCheck, ArchiveError> {
         backup.state == BackupState::Available && !manifests.contains(&key)
     });
     let lost_backups: Vec<JobId> = lost.map(|backup| backup.id).collect();
-    tracing::warn!(?lost_backups, "the archive's lease went back to an older renewal: checking for missing files");
+    tracing::warn!(?lost_backups, "the archive's lease file was rolled back; checking for missing files");
     let unchecked_chains = catalog.archive.chains.keys().copied().collect();
     Ok(RollbackCheck { is_due: false, unchecked_chains, lost_backups })
 }
 
-/// Breaks an open chain that lacks files, so that a new one starts.
+/// Marks an active backup chain as broken if some of its files are missing, so that a new chain starts.
 async fn check_chain(archive: &Archive, id: (TableId, ChainId)) -> Result<(), ArchiveError> {
-    let chain = archive.tables.catalog().archive.chains.get(&id).filter(|chain| chain.is_written()).cloned();
+    let chain = archive.tables.catalog().archive.chains.get(&id).filter(|chain| chain.is_active()).cloned();
     let Some(chain) = chain else { return Ok(()) };
     if has_all_files(archive, &chain).await? {
         return Ok(());
     }
-    // An archive that is not mounted lacks files too.
+    // Rule out an unmounted archive, whose files would also appear to be missing.
     archive.check().await?;
-    tracing::warn!(table = chain.table_name, chain = %chain.id, "a chain is broken, as {ROLLED_BACK}");
+    tracing::warn!(table = chain.table_name, chain = %chain.id, "a backup chain is broken: {ROLLED_BACK}");
     archive.change_chain(id, ChainChange::Damaged { reason: ROLLED_BACK.to_owned() }).await
 }
 
-/// Whether the segments reach every partition's cursor, and the manifest exists if it was written. The files of the
-/// copy are older than the manifest, and are checked when that is written.
+/// Returns whether the archived segments reach every partition's cursor, and the manifest exists if it was written.
+/// Base snapshot files need no check here, because they predate the manifest and were checked when it was written.
 async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, ArchiveError> {
     let (catalog, folder) = (archive.tables.catalog(), Folder::from(chain));
     let statuses = archive.ask_all(chain.table, &ShowArchive).await?;
@@ -88,12 +93,18 @@ async fn has_all_files(archive: &Archive, chain: &Chain) -> Result<bool, Archive
     for (partition, status) in partitions.into_iter().zip(&statuses) {
         let Some(cursor) = status.chains.get(&chain.id) else { continue };
         let (after, log) = (cursor.after, cursor.log);
-        let mut part =
-            Part { partition, token: 0, after, copied_at: log.up_to, copy: Vec::new(), segments: Vec::new() };
+        let mut part = PartitionFiles {
+            partition,
+            token: 0,
+            after,
+            copied_at: log.up_to,
+            base_files: Vec::new(),
+            segments: Vec::new(),
+        };
         let listed = archive.store.segments(&folder, partition, None).await?;
-        if part.take_segments(listed, log.settled_ms).is_none_or(|settled_ms| settled_ms < log.settled_ms) {
+        if part.select_segments(listed, log.resolved_ms).is_none_or(|resolved_ms| resolved_ms < log.resolved_ms) {
             return Ok(false);
         }
     }
-    Ok(!chain.is_copied() || !archive.store.list(&folder.manifest(None)).await?.is_empty())
+    Ok(!chain.has_base_snapshot() || !archive.store.list(&folder.manifest(None)).await?.is_empty())
 }

@@ -1,36 +1,37 @@
-//! Finds and records periods in which a table's timestamps were ahead of the clock, and refuses times inside them.
+//! Detects and records periods in which a table's timestamps were ahead of the clock, and rejects restores into them.
 //!
-//! A partition's timestamps never go back. After a clock was ahead, every write has a time in the future until the
-//! clock has caught up, and a restore to a time in between would lack those writes.
+//! A partition's timestamps never decrease. After a clock was ahead, every write gets a future timestamp until the
+//! clock catches up, so a restore to a time in between would miss those writes.
 //!
-//! The timestamps do not show since when the clock was ahead. The catalog extends a skew back to the jump if it has
-//! seen that: [`ClockChange::Advance`].
+//! The timestamps do not show when the clock first ran ahead. If the catalog observed the jump, it extends the period
+//! back to it: see [`ClockChange::Advance`].
 
 use crate::{Archive, ArchiveError, Store};
 use stator_archive::Folder;
 use stator_catalog::archive::{
-    ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_begun_by, is_new_skew,
+    ArchiveChange, Chain, ClockChange, SKEW_TOLERANCE_MS, Skew, chain_started_by, is_new_skew,
 };
 use stator_item::{PartitionId, TableId};
 use stator_mutants::{Mutant, is};
-use stator_partition::archive::Cut;
+use stator_partition::archive::ArchiveBarrier;
 use std::time::Duration;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The clock skews of the cluster's tables.
+/// Detects and checks the periods in which a table's timestamps were ahead of the clock.
 #[derive(Clone, Copy)]
 pub struct ClockSkews<'a>(pub &'a Archive);
 
 impl ClockSkews<'_> {
-    /// Records a skew in the catalog if the partition's latest timestamp, in milliseconds since 1970, shows a new one.
+    /// Records a clock skew period in the catalog if the partition's latest timestamp, in milliseconds since 1970,
+    /// reveals a new one.
     pub async fn record(self, table: TableId, partition: PartitionId, timestamp_ms: u64) -> Result<(), ArchiveError> {
         let (catalog, now_ms) = (self.0.tables.catalog(), self.0.environment.clock.wall_ms());
         if !is_new_skew(&catalog, table, timestamp_ms, now_ms) || is(Mutant::IgnoreClockSkew) {
             return Ok(());
         }
-        let from_ms = match chain_begun_by(&catalog, table, now_ms) {
-            Some(chain) => self.last_settled_ms(chain, partition, now_ms).await,
+        let from_ms = match chain_started_by(&catalog, table, now_ms) {
+            Some(chain) => self.last_resolved_ms(chain, partition, now_ms).await,
             None => timestamp_ms - 1,
         };
         let until_ms = timestamp_ms.saturating_add(SKEW_TOLERANCE_MS);
@@ -44,22 +45,22 @@ impl ClockSkews<'_> {
         Ok(())
     }
 
-    /// The partition's last cut that is not in the future. Later changes may have times in the future. If the store
-    /// does not answer, the beginning of the chain is a safe substitute.
-    async fn last_settled_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
+    /// Returns the partition's last archived resolved timestamp that is not in the future. Later changes may have
+    /// future timestamps. If the store does not respond, falls back to the backup chain's start time, which is safe.
+    async fn last_resolved_ms(self, chain: &Chain, partition: PartitionId, now_ms: u64) -> u64 {
         let folder = Folder::from(chain);
         let listed = self.0.environment.timeout(LIST_TIMEOUT, self.0.store.segments(&folder, partition.0, None)).await;
         let segments = listed.and_then(Result::ok).unwrap_or_default();
-        segments.iter().map(|segment| segment.settled_ms).filter(|ms| *ms <= now_ms).fold(chain.from_ms, u64::max)
+        segments.iter().map(|segment| segment.resolved_ms).filter(|ms| *ms <= now_ms).fold(chain.from_ms, u64::max)
     }
 
-    /// Records a skew of the table that its partitions' leaders have not reported yet.
+    /// Queries the table's partitions and records any clock skew that their leaders have not reported yet.
     pub async fn detect(self, table: TableId) -> Result<(), ArchiveError> {
         let catalog = self.0.tables.catalog();
-        // A cut at time 0 changes nothing, and returns the partition's latest timestamp.
-        let moments = self.0.ask_all(table, &Cut { at_ms: 0 }).await?;
+        // A write barrier at time 0 changes nothing, and returns the partition's latest timestamp.
+        let barriers = self.0.ask_all(table, &ArchiveBarrier { at_ms: 0 }).await?;
         let partitions = catalog.routing().partitions(table).map(|partition| partition.id);
-        let latest = moments.iter().map(|moment| moment.at_ms).zip(partitions).max();
+        let latest = barriers.iter().map(|barrier| barrier.at_ms).zip(partitions).max();
         match latest {
             Some((timestamp_ms, partition)) => self.record(table, partition, timestamp_ms).await,
             None => Ok(()),
@@ -70,7 +71,8 @@ impl ClockSkews<'_> {
     pub async fn check_time(self, table: TableId, at_ms: u64) -> Result<(), ArchiveError> {
         let now_ms = self.0.environment.clock.wall_ms();
         let until_ms = self.0.tables.catalog().archive.chain_at(table, at_ms).map(|chain| chain.until_ms());
-        // A chain that has ended can be restored while the table is unavailable.
+        // Query the partitions only if the backup chain is still active, so that an ended chain can be restored while
+        // the table is unavailable.
         if until_ms.is_some_and(|until_ms| until_ms.is_none_or(|until_ms| until_ms > now_ms)) {
             self.detect(table).await?;
         }
@@ -82,16 +84,16 @@ impl ClockSkews<'_> {
 }
 
 impl Store {
-    /// Marks a skew in a chain's folder.
+    /// Writes a marker file for a clock skew period to a backup chain's folder.
     pub async fn mark_skew(&self, folder: &Folder, skew: &Skew) -> Result<(), ArchiveError> {
-        let key = format!("{}{:014}-{:014}", folder.skew(), skew.from_ms, skew.until_ms);
+        let key = format!("{}{:014}-{:014}", folder.skew_marker_prefix(), skew.from_ms, skew.until_ms);
         self.objects.put(&key, Default::default()).await?;
         Ok(())
     }
 
-    /// [`ClockSkews::check_time`] from the files of a chain alone.
+    /// Like [`ClockSkews::check_time`], but uses only the backup chain's marker files and needs no cluster.
     pub async fn check_time(&self, folder: &Folder, at_ms: u64) -> Result<(), ArchiveError> {
-        let prefix = folder.skew();
+        let prefix = folder.skew_marker_prefix();
         let parse = |key: &str| -> Option<(u64, u64)> {
             let (from, until) = key.strip_prefix(&prefix)?.split_once('-')?;
             from.parse().ok().zip(until.parse().ok())

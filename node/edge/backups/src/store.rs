@@ -1,6 +1,7 @@
-//! The files of an archive. Guarantees: whatever is read has the length and the hash that it was written with.
+//! Reads and writes the files of an archive. Every file that is read is verified against the length and hash that it
+//! was written with.
 
-use crate::{ArchiveError, Point, metrics::Metrics};
+use crate::{ArchiveError, RestorePoint, metrics::Metrics};
 use bytes::Bytes;
 use stator_archive::{
     DataKey, File, FileError, Folder, ItemChange, Keyring, Manifest, NONCE_BYTES, SealedFile, Segment, decode_changes,
@@ -10,14 +11,14 @@ use stator_catalog::archive::WrappedKey;
 use stator_changelog::SequenceNumber;
 use stator_environment::{Environment, Object, ObjectError, Objects};
 use stator_mutants::{Mutant, is};
-use stator_partition::archive::CopyFile;
+use stator_partition::archive::BaseSnapshotFile;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Far above what is written: the files of an archive may be anybody's.
+/// Maximum bytes read from one file, because the archive's contents are untrusted. Valid files are far smaller.
 const OBJECT_BYTES_MAX: u64 = 256 << 20;
 const LISTED_MAX: usize = 2_000_000;
 
-/// The key of a chain's files, if it has one.
+/// The encryption key of a backup chain's files, or `None` if they are not encrypted.
 pub type ChainKey = Option<Arc<DataKey>>;
 
 #[derive(Clone)]
@@ -33,7 +34,7 @@ impl Store {
         Store { objects, keys, environment, metrics: Metrics::default() }
     }
 
-    /// All objects whose keys begin so.
+    /// Lists all objects with the given key prefix.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Object>, ArchiveError> {
         let mut all: Vec<Object> = Vec::new();
         while all.len() < LISTED_MAX {
@@ -46,25 +47,31 @@ impl Store {
         Err(ArchiveError::Lost(format!("there are more than {LISTED_MAX} files under {prefix}")))
     }
 
-    /// A partition's segments: all, or those that begin behind one record.
+    /// Lists a partition's segments. If `after` is given, lists only those that start immediately after that record.
     pub async fn segments(
         &self,
         folder: &Folder,
         partition: u64,
         after: Option<SequenceNumber>,
     ) -> Result<Vec<Segment>, ArchiveError> {
-        let log = folder.log(partition);
-        let objects = self.list(&after.map_or(log.clone(), |after| folder.log_after(partition, after))).await?;
+        let log = folder.log_prefix(partition);
+        let objects = self.list(&after.map_or(log.clone(), |after| folder.log_prefix_after(partition, after))).await?;
         Ok(objects.iter().filter_map(|object| Segment::parse(object.key.strip_prefix(&log)?, object.bytes)).collect())
     }
 
-    /// The last moment of a chain into which two histories were stored; `None`: it has one.
+    /// Returns the last restorable time of a backup chain to which two diverged histories were written, or `None` if
+    /// the chain has no fork marker.
     pub async fn forked_ms(&self, folder: &Folder) -> Result<Option<u64>, ArchiveError> {
-        let mark = folder.forked();
-        Ok(self.list(&mark).await?.iter().filter_map(|object| object.key.strip_prefix(&mark)?.parse().ok()).min())
+        let marker_prefix = folder.fork_marker_prefix();
+        Ok(self
+            .list(&marker_prefix)
+            .await?
+            .iter()
+            .filter_map(|object| object.key.strip_prefix(&marker_prefix)?.parse().ok())
+            .min())
     }
 
-    /// What a segment of a partition has.
+    /// Reads the changes in one segment of a partition.
     pub async fn changes(
         &self,
         (folder, partition): (&Folder, u64),
@@ -78,56 +85,57 @@ impl Store {
         Manifest::decode(&self.get(key).await?).map_err(|error| unreadable(key, error))
     }
 
-    /// Writes a manifest, if a listing shows all files that it names.
+    /// Writes a manifest after confirming with a listing that all its files exist with the right length.
     pub async fn write_manifest(&self, key: &str, manifest: &Manifest) -> Result<(), ArchiveError> {
         let listed = self.list(&manifest.folder().data()).await?;
         let sizes: BTreeMap<String, u64> = listed.into_iter().map(|object| (object.key, object.bytes)).collect();
         if let Some((key, _)) = manifest.files().find(|(key, file)| sizes.get(key) != Some(&file.bytes)) {
-            return Err(unreadable(&key, FileError::Damaged("it is missing, or has another length".to_owned())));
+            return Err(unreadable(&key, FileError::Damaged("the file is missing or has the wrong length".to_owned())));
         }
         self.objects.put(key, manifest.encode().into()).await?;
         Ok(())
     }
 
-    /// The last moment that a manifest's files have, in milliseconds since 1970, and the manifest with all segments that this takes.
-    pub async fn latest(&self, manifest: Manifest) -> Result<Point, ArchiveError> {
+    /// Returns the latest point in time that the manifest's files can restore, with all the segments that it needs.
+    pub async fn latest(&self, manifest: Manifest) -> Result<RestorePoint, ArchiveError> {
         match &manifest.backup {
-            Some(backup) => Point::new(self, backup.at_ms, manifest),
+            Some(backup) => RestorePoint::new(self, backup.at_ms, manifest),
             None => self.with_segments(manifest, u64::MAX).await,
         }
     }
 
-    /// A moment of a chain. An error unless its files have all of it.
-    pub async fn at(&self, manifest: Manifest, at_ms: u64) -> Result<Point, ArchiveError> {
+    /// Returns the restore point for `at_ms`. Fails unless the files fully cover that time.
+    pub async fn at(&self, manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
         let from_ms = manifest.from_ms;
         let point = match &manifest.backup {
-            Some(backup) => Point::new(self, backup.at_ms, manifest)?,
+            Some(backup) => RestorePoint::new(self, backup.at_ms, manifest)?,
             None => self.with_segments(manifest, at_ms).await?,
         };
         if at_ms < from_ms || point.at_ms != at_ms {
-            let reason = format!("it has the moments from {from_ms} to {} (ms since 1970), not {at_ms}", point.at_ms);
+            let reason =
+                format!("the files cover the times from {from_ms} to {} (ms since 1970), but not {at_ms}", point.at_ms);
             return Err(unreadable(&point.manifest.folder().data(), FileError::Damaged(reason)));
         }
         Ok(point)
     }
 
-    /// At `at_ms`, or else at the last moment before it that all partitions have.
-    async fn with_segments(&self, mut manifest: Manifest, at_ms: u64) -> Result<Point, ArchiveError> {
+    /// Returns the restore point for `at_ms`, or for the latest earlier time that all partitions have archived.
+    async fn with_segments(&self, mut manifest: Manifest, at_ms: u64) -> Result<RestorePoint, ArchiveError> {
         let (reached_ms, _) = self.add_segments(&mut manifest, at_ms).await?;
-        Point::new(self, reached_ms, manifest)
+        RestorePoint::new(self, reached_ms, manifest)
     }
 
-    pub fn chain_key(&self, wrapped: Option<&WrappedKey>, of: &str) -> Result<ChainKey, ArchiveError> {
-        Ok(self.keys.data_key(wrapped).map_err(|error| unreadable(of, error))?.map(Arc::new))
+    pub fn chain_key(&self, wrapped: Option<&WrappedKey>, path: &str) -> Result<ChainKey, ArchiveError> {
+        Ok(self.keys.data_key(wrapped).map_err(|error| unreadable(path, error))?.map(Arc::new))
     }
 
-    /// Stores what `records` writes, under `label` and its hash.
+    /// Writes a file with the bytes that `records` produces. Its key is `label` followed by the file's hash.
     pub async fn write_file(
         &self,
         label: String,
         key: ChainKey,
         records: impl FnOnce(&mut Vec<u8>) + Send + 'static,
-    ) -> Result<CopyFile, ArchiveError> {
+    ) -> Result<BaseSnapshotFile, ArchiveError> {
         let mut nonce = [0; NONCE_BYTES];
         self.environment.random.fill(&mut nonce);
         let seal = move || {
@@ -142,7 +150,7 @@ impl Store {
         Ok(file)
     }
 
-    /// What `read` makes of a file's records.
+    /// Fetches, verifies and decrypts a file, then decodes its records with `read`.
     pub(crate) async fn read_file<T: Send + 'static>(
         &self,
         (label, file): (String, &File),
@@ -156,7 +164,7 @@ impl Store {
         opened.map_err(|error| unreadable(&name, error))
     }
 
-    /// Reads a file that a manifest names, to its last record. Without its chain's key, only length and hash are checked.
+    /// Verifies a file by decoding all its records. Without the chain's key, checks only the length and hash.
     pub async fn verify_file(&self, name: &str, file: &File, key: Option<&ChainKey>) -> Result<(), ArchiveError> {
         let Some(key) = key else { return file.check(&self.get(name).await?).map_err(|error| unreadable(name, error)) };
         let label = name.strip_suffix(&file.sha256).unwrap_or(name).to_owned();
@@ -166,7 +174,7 @@ impl Store {
         }
     }
 
-    /// Deletes all objects whose keys begin so.
+    /// Deletes all objects with the given key prefix.
     pub async fn delete_all(&self, prefix: &str) -> Result<(), ArchiveError> {
         for object in self.list(prefix).await? {
             self.objects.delete(&object.key).await?;
@@ -176,7 +184,7 @@ impl Store {
 
     async fn get(&self, key: &str) -> Result<Bytes, ArchiveError> {
         self.objects.get(key, 0..OBJECT_BYTES_MAX, None).await.map_err(|error| match error {
-            ObjectError::NotFound(_) => unreadable(key, FileError::Damaged("it is missing".to_owned())),
+            ObjectError::NotFound(_) => unreadable(key, FileError::Damaged("the file is missing".to_owned())),
             other => other.into(),
         })
     }
@@ -185,7 +193,10 @@ impl Store {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ArchiveError> {
-        self.environment.blocking(work).await.ok_or(ArchiveError::NotYet("the work on a file was broken off"))
+        self.environment
+            .blocking(work)
+            .await
+            .ok_or(ArchiveError::NotYet("the task that processes an archive file was cancelled"))
     }
 }
 

@@ -1,43 +1,47 @@
-//! Which nodes serve clients of the accelerator, and where: what those clients ask every few seconds, and have to hear at once.
+//! Tracks which nodes serve accelerator (DAX) clients, and at which addresses. DAX clients request this list every few
+//! seconds and need an immediate answer.
 
 use parking_lot::Mutex;
-use stator_catalog::{Accelerated, Catalog};
+use stator_catalog::{AcceleratorView, Catalog};
 use stator_item::NodeId;
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-/// The addresses of this node and of all others that were heard of lately, as heartbeats tell them.
+/// The accelerator (DAX) addresses of this node and of all live nodes, as reported in heartbeats.
 pub struct Accelerators {
     node: NodeId,
     addresses: Mutex<BTreeMap<NodeId, SocketAddr>>,
 }
 
 impl Accelerators {
-    /// Of a node that serves none of those clients yet.
+    /// Creates an empty address list for a node that does not serve DAX clients yet.
     pub fn new(node: NodeId) -> Arc<Accelerators> {
         Arc::new(Accelerators { node, addresses: Mutex::default() })
     }
 
-    /// Says where clients reach this node from now on; `None`: nowhere, or not for long.
+    /// Sets the address at which DAX clients reach this node. Pass `None` if the node does not serve them or is about
+    /// to stop.
     pub fn serve_at(&self, address: Option<SocketAddr>) {
-        self.heard(self.node, address);
+        self.record_address(self.node, address);
     }
 
-    /// The nodes that clients of this one are told of, in the order of their ids: all that store. A node that stores nothing stands beside
-    /// an application, whose reads are to stay there: it names only itself.
-    pub fn told(&self, catalog: &Catalog) -> Vec<(NodeId, SocketAddr)> {
-        let stores = |node| Accelerated(catalog).stores(node);
-        let is_told = |node: NodeId| if stores(self.node) { stores(node) } else { node == self.node };
+    /// Returns the nodes to advertise to this node's DAX clients, ordered by id. A storage node advertises all storage
+    /// nodes. An accelerator-only node advertises only itself, because it runs next to an application whose reads
+    /// should stay local.
+    pub fn advertised(&self, catalog: &Catalog) -> Vec<(NodeId, SocketAddr)> {
+        let stores = |node| AcceleratorView(catalog).is_storage_node(node);
+        let is_advertised = |node: NodeId| if stores(self.node) { stores(node) } else { node == self.node };
         let addresses = self.addresses.lock();
-        addresses.iter().filter(|(node, _)| is_told(**node)).map(|(node, address)| (*node, *address)).collect()
+        addresses.iter().filter(|(node, _)| is_advertised(**node)).map(|(node, address)| (*node, *address)).collect()
     }
 
-    /// Where this node serves.
+    /// Returns the address at which this node serves DAX clients.
     pub(crate) fn own(&self) -> Option<SocketAddr> {
         self.addresses.lock().get(&self.node).copied()
     }
 
-    /// Notes what a node says of itself; `None` also for one that says nothing any more.
-    pub(crate) fn heard(&self, node: NodeId, address: Option<SocketAddr>) {
+    /// Records the accelerator address that a node reported. `None` means that the node has no address or has stopped
+    /// responding.
+    pub(crate) fn record_address(&self, node: NodeId, address: Option<SocketAddr>) {
         let mut addresses = self.addresses.lock();
         match address {
             Some(address) => drop(addresses.insert(node, address)),

@@ -1,11 +1,11 @@
-//! What the rest of the program sees of a node, and does through it.
+//! The public methods through which other crates inspect and use a `Node`.
 
 use crate::{
-    door::{Deadline, Door},
     error::ChangeError,
     node::Node,
+    partition_client::{Deadline, PartitionClient},
     reporting::{ReplicaDigest, digests},
-    requests::Requests,
+    requests::InFlightRequests,
 };
 use stator_catalog::{Catalog, Change, GlobalTableChange, Outcome, PartitionDescription};
 use stator_consensus::Group;
@@ -20,27 +20,27 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Where partitions are, as a node knows it.
+/// Looks up the local replica and the leader of a partition.
 #[derive(Clone, Copy)]
-pub struct Places<'a>(&'a Node);
+pub struct PartitionLocator<'a>(&'a Node);
 
-impl Places<'_> {
-    /// The replica of a partition on this node.
+impl PartitionLocator<'_> {
+    /// Returns this node's replica of a partition, if it has one.
     pub fn replica(self, partition: PartitionId) -> Option<Arc<Replica>> {
         self.0.host.replica(partition)
     }
 
-    /// The group of a replica on this node, the catalog's too.
+    /// Returns the Raft group of this node's replica of a partition or of the catalog.
     pub fn group(self, partition: PartitionId) -> Option<Group> {
         self.0.host.group(partition)
     }
 
-    /// Rises when replicas were opened or dropped here.
+    /// Returns a channel that is notified whenever replicas may have been opened or dropped on this node.
     pub fn changes(self) -> watch::Receiver<u64> {
-        self.0.host.hosting.subscribe()
+        self.0.host.replica_changes.subscribe()
     }
 
-    /// The node that leads a partition, or else one that may know the leader.
+    /// Returns the partition's leader if it is known, or else a member that may know the leader.
     pub fn probable_leader(self, partition: &PartitionDescription) -> NodeId {
         self.0.router.probable_leader(partition)
     }
@@ -51,34 +51,35 @@ impl Node {
         &self.client.environment
     }
 
-    /// The door that takes commands to their partitions.
-    pub fn door(&self) -> Arc<dyn Door> {
+    /// Returns the client that routes commands to their partitions.
+    pub fn partition_client(&self) -> Arc<dyn PartitionClient> {
         self.router.clone()
     }
 
-    /// The way to the clusters that this one is linked with.
+    /// Returns the connections to the linked clusters (other regions).
     pub fn regions(&self) -> &Arc<dyn Regions> {
         &self.regions
     }
 
-    /// The catalog as this node knows it.
+    /// Returns this node's copy of the catalog, which may be stale.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.client.copy.catalog()
     }
 
-    /// The catalog as its leader has it; if none answers in time, as this node knows it.
+    /// Fetches the latest catalog from the catalog leader. Falls back to this node's copy if no leader responds in
+    /// time.
     pub async fn newest_catalog(&self, deadline: Deadline) -> Arc<Catalog> {
-        self.router.refresh_soon(deadline).await;
+        self.router.try_refresh(deadline).await;
         self.catalog()
     }
 
-    /// The catalog as its leader has it; `None` if no leader answers in time.
+    /// Fetches the latest catalog from the catalog leader. Returns `None` if no leader responds in time.
     pub async fn fresh_catalog(&self, deadline: Deadline) -> Option<Arc<Catalog>> {
         self.client.refresh(deadline).await.ok()?;
         Some(self.catalog())
     }
 
-    /// Whether the partition of a token is led by its replica on this node.
+    /// Returns whether this node leads the partition that holds `token`.
     pub fn leads(&self, table: TableId, token: Token) -> bool {
         let catalog = self.catalog();
         let partition = catalog.routing().partition(table, token);
@@ -86,10 +87,11 @@ impl Node {
         replica.is_some_and(|replica| replica.leadership().leads)
     }
 
-    /// Makes a change of the catalog and waits until this node's copy shows it.
+    /// Applies a change to the catalog and waits until this node's copy includes it.
     pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
         let partitions_of_new = self.host.settings.partitions_of_new_table;
-        // New replicas avoid nodes that were not heard of lately, unless others are named.
+        // Keep new replicas off nodes that missed recent heartbeats, unless the change has its own list of nodes to
+        // avoid.
         let avoid_dead = |named: Vec<NodeId>| {
             if !named.is_empty() {
                 return named;
@@ -114,7 +116,7 @@ impl Node {
             Change::CreateSystemTable { table, avoid } => Change::CreateSystemTable { table, avoid: avoid_dead(avoid) },
             Change::GlobalTable(mut change) => {
                 if let GlobalTableChange::MergeReplicas { partitions, avoid, .. }
-                | GlobalTableChange::Follow { partitions, avoid, .. } = &mut *change
+                | GlobalTableChange::SyncSettings { partitions, avoid, .. } = &mut *change
                 {
                     (*partitions, *avoid) = (partitions.or(partitions_of_new), avoid_dead(std::mem::take(avoid)));
                 }
@@ -132,11 +134,12 @@ impl Node {
         self.client.change(change, deadline).await
     }
 
-    /// Waits until the catalog, as this node knows it, satisfies `is_so`; `false`: not by the deadline.
-    pub async fn catalog_becomes(&self, is_so: impl Fn(&Catalog) -> bool, deadline: Deadline) -> bool {
+    /// Waits until this node's copy of the catalog satisfies the condition. Returns `false` if the deadline passes
+    /// first.
+    pub async fn wait_for_catalog(&self, condition: impl Fn(&Catalog) -> bool, deadline: Deadline) -> bool {
         let mut changes = self.client.copy.subscribe();
         let wait = async {
-            while !is_so(&self.catalog()) {
+            while !condition(&self.catalog()) {
                 if changes.changed().await.is_err() {
                     return false;
                 }
@@ -147,7 +150,7 @@ impl Node {
         self.client.environment.timeout(left, wait).await.unwrap_or(false)
     }
 
-    /// The deadline that is `within` from now.
+    /// Returns the deadline that expires after the duration `within`.
     pub fn deadline(&self, within: Duration) -> Deadline {
         Deadline(self.client.environment.clock.elapsed() + within)
     }
@@ -156,64 +159,67 @@ impl Node {
         self.client.node
     }
 
-    /// Whether this node serves: it knows the catalog, and its replicas have followed it at least once.
+    /// Returns whether this node can serve requests: it has the catalog, and has reconciled its replicas with the
+    /// catalog at least once.
     pub fn is_ready(&self) -> bool {
-        self.catalog().identity().is_some() && self.host.followed.load(Ordering::Acquire) > 0
+        self.catalog().identity().is_some() && self.host.reconciled_revision.load(Ordering::Acquire) > 0
     }
 
-    /// Nodes heard of lately, this one included.
+    /// Returns the nodes that responded to a recent heartbeat, plus this node.
     pub fn alive(&self) -> BTreeSet<NodeId> {
         self.heartbeats.alive()
     }
 
-    /// How long ago each other node was heard of.
-    pub fn heard_ago(&self) -> BTreeMap<NodeId, Duration> {
-        self.heartbeats.heard_ago()
+    /// Returns the time since each other node last responded to a heartbeat.
+    pub fn last_seen_ago(&self) -> BTreeMap<NodeId, Duration> {
+        self.heartbeats.last_seen_ago()
     }
 
-    /// The revision of this node's copy of the catalog.
+    /// Subscribes to the revision of this node's copy of the catalog.
     pub fn catalog_changes(&self) -> watch::Receiver<u64> {
         self.client.copy.subscribe()
     }
 
-    /// Whether this node leads the catalog, as far as it knows: then it does what has to be done once in the cluster.
+    /// Returns whether this node believes that it leads the catalog. The catalog leader runs the jobs that must run
+    /// only once per cluster.
     pub fn leads_catalog(&self) -> bool {
         self.client.leads()
     }
 
-    /// The replicas of partitions on this node, those that lead and all others.
+    /// Returns all partition replicas on this node, both leaders and followers.
     pub fn replicas(&self) -> Vec<Arc<Replica>> {
         self.host.all()
     }
 
-    /// Where partitions are.
-    pub fn places(&self) -> Places<'_> {
-        Places(self)
+    /// Returns a handle for looking up the local replica and the leader of a partition.
+    pub fn locator(&self) -> PartitionLocator<'_> {
+        PartitionLocator(self)
     }
 
-    /// What the wall clocks of other nodes heard of lately show now, in milliseconds since 1970.
+    /// Estimates the current wall-clock time of each recently seen node other than this one, in milliseconds
+    /// since 1970.
     pub fn clocks(&self) -> Vec<u64> {
         self.heartbeats.clocks()
     }
 
-    /// The requests that replicas here work on.
-    pub fn requests(&self) -> &Requests {
+    /// Returns the counter of requests in flight on this node's replicas.
+    pub fn requests(&self) -> &InFlightRequests {
         &self.host.requests
     }
 
-    /// What is consumed here of the capacity of tables.
+    /// Returns the meters of the table capacity consumed on this node.
     pub fn meters(&self) -> &Meters {
-        &self.host.parts.meters
+        &self.host.deps.meters
     }
 
-    /// The partitions whose replicas here, as applied, wait for the end of a transaction.
+    /// Returns the partitions whose local replicas have an unfinished transaction in their applied state.
     pub fn unfinished_transactions(&self) -> Vec<PartitionId> {
-        let is_waiting = |state: &PartitionState| !state.is_settled();
+        let is_waiting = |state: &PartitionState| !state.has_no_unfinished_transactions();
         let waiting = self.replicas().into_iter().filter(|replica| replica.applied(is_waiting) == Some(true));
         waiting.map(|replica| replica.description().id).collect()
     }
 
-    /// What the replicas on this node hold now. Reads all of them, and blocks on the disk.
+    /// Computes a digest of each replica on this node. Reads all their rows and blocks on disk I/O.
     pub fn digests(&self) -> Result<Vec<ReplicaDigest>, DiskError> {
         digests(&self.client, &self.host)
     }

@@ -1,15 +1,16 @@
-//! The catalog on this node: its group's state machine, the copy everything reads, and the way to change it.
+//! This node's part of the catalog: the Raft state machine, the local copy that all readers use, and the client that
+//! makes changes.
 
 mod client;
 mod copy;
-mod machine;
 mod messages;
-mod watching;
+mod state_machine;
+mod watcher;
 
 pub(crate) use client::{CatalogClient, wake};
-pub use copy::Copy;
-pub(crate) use machine::removed_key;
-pub use machine::stored_catalog;
+pub use copy::CatalogCopy;
 pub(crate) use messages::{ACCELERATOR_FORMAT, Answer, Message, OPERATIONS_FORMAT, decode, encode};
 pub use messages::{ReplicaReport, Report};
-pub(crate) use watching::{WAIT_MAX, Watching};
+pub(crate) use state_machine::removed_key;
+pub use state_machine::stored_catalog;
+pub(crate) use watcher::{CatalogWatcher, LONG_POLL_TIMEOUT};

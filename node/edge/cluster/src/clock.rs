@@ -1,7 +1,8 @@
-//! The wall clock by which a node works: its machine's, unless that differs from the median of the cluster's.
+//! The wall clock that a node uses: the machine's clock, unless it differs from the cluster time (the median of the
+//! nodes' clocks).
 //!
-//! Signatures, births of commands, timestamps and ages all go by it. So one wrong clock harms nobody, not even in the moment in which it
-//! jumps: the cluster's time is kept as an offset from the elapsed clock, which cannot jump.
+//! Signature checks, timestamps and ages all use this clock, so one wrong machine clock does no harm, even at the
+//! moment when it jumps. The cluster time is stored as an offset from the monotonic clock, which cannot jump.
 
 use stator_environment::Clock;
 use stator_mutants::Mutant;
@@ -13,23 +14,24 @@ use std::{
     time::Duration,
 };
 
-/// The machine's clock is used while it is this near to the cluster's, which heartbeats measure only roughly.
+/// The machine's clock is used while it is within this distance of the cluster time, which heartbeats measure only
+/// roughly.
 const TOLERANCE_MS: u64 = 500;
-/// A clock that is further off counts as wrong.
-const WRONG_FROM_MS: u64 = 5_000;
+/// A machine clock that differs from the cluster time by at least this much is reported as wrong.
+const WRONG_CLOCK_THRESHOLD_MS: u64 = 5_000;
 const UNKNOWN: i64 = i64::MIN;
 
 pub(crate) struct ClusterClock {
     pub machine: Arc<dyn Clock>,
-    /// The cluster's time less the elapsed time, in milliseconds.
+    /// The cluster time minus the monotonic time, in milliseconds.
     offset_ms: AtomicI64,
 }
 
-/// The clocks of one node, in milliseconds since 1970.
+/// A reading of one node's machine clock and cluster time, in milliseconds since 1970.
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
     pub machine_ms: u64,
-    /// The cluster's time, if the node knows it.
+    /// The cluster time, if the node knows it.
     pub cluster_ms: Option<u64>,
 }
 
@@ -40,7 +42,7 @@ impl Reading {
     }
 
     pub fn is_wrong(self) -> bool {
-        self.cluster_ms.is_some_and(|cluster_ms| cluster_ms.abs_diff(self.machine_ms) >= WRONG_FROM_MS)
+        self.cluster_ms.is_some_and(|cluster_ms| cluster_ms.abs_diff(self.machine_ms) >= WRONG_CLOCK_THRESHOLD_MS)
     }
 }
 
@@ -55,18 +57,18 @@ impl ClusterClock {
         Reading { machine_ms: self.machine.wall_ms(), cluster_ms }
     }
 
-    /// Takes what the clocks of a majority of the nodes show now.
-    pub fn agree(&self, readings: &[Reading]) {
-        let so_far = self.read().cluster_ms.or_else(|| readings.iter().find_map(|reading| reading.cluster_ms));
-        if let Some(median_ms) = median(readings.iter().map(|reading| reading.machine_ms).collect(), so_far)
+    /// Sets the cluster time to the median of `readings`, which must be current and come from a majority of the nodes.
+    pub fn set_from_readings(&self, readings: &[Reading]) {
+        let previous_ms = self.read().cluster_ms.or_else(|| readings.iter().find_map(|reading| reading.cluster_ms));
+        if let Some(median_ms) = median(readings.iter().map(|reading| reading.machine_ms).collect(), previous_ms)
             && !stator_mutants::is(Mutant::TrustOwnClock)
         {
             self.offset_ms.store(median_ms.wrapping_sub(self.elapsed_ms()) as i64, Ordering::Relaxed);
         }
     }
 
-    /// There are no other clocks to compare with.
-    pub fn go_alone(&self) {
+    /// Discards the cluster time and uses the machine's clock. Called when there are no other clocks to compare with.
+    pub fn use_machine_clock(&self) {
         self.offset_ms.store(UNKNOWN, Ordering::Relaxed);
     }
 
@@ -75,11 +77,12 @@ impl ClusterClock {
     }
 }
 
-/// Of two clocks in the middle, the one that has not jumped away from the time `so_far`; else the earlier, as nothing expires by that.
-fn median(mut clocks: Vec<u64>, so_far: Option<u64>) -> Option<u64> {
+/// Returns the median clock. With two middle values, picks the one closer to the previous cluster time. Without a
+/// previous time, picks the earlier one, so that nothing expires too early.
+fn median(mut clocks: Vec<u64>, previous_ms: Option<u64>) -> Option<u64> {
     clocks.sort_unstable();
     let middle = clocks.get(clocks.len().checked_sub(1)? / 2..=clocks.len() / 2)?;
-    middle.iter().copied().min_by_key(|clock| clock.abs_diff(so_far.unwrap_or(0)))
+    middle.iter().copied().min_by_key(|clock| clock.abs_diff(previous_ms.unwrap_or(0)))
 }
 
 impl Clock for ClusterClock {
@@ -103,7 +106,7 @@ mod tests {
     use crate::testing::{SECOND, TestClock, sleep};
 
     #[test]
-    fn one_clock_does_not_decide() {
+    fn median_ignores_a_single_outlier_clock() {
         assert_eq!(median(vec![900, 51, 50], Some(900)), Some(51));
         assert_eq!(median(vec![900, 50], Some(49)), Some(50));
         assert_eq!(median(vec![1, 50], Some(49)), Some(50));
@@ -112,10 +115,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_of_the_cluster_runs_on_and_takes_the_place_of_a_clock_that_is_off() {
+    async fn cluster_time_keeps_advancing_and_overrides_skewed_machine_clock() {
         let machine = TestClock::new();
         let (right, clock) = (machine.twin(), ClusterClock::new(machine.clone()));
-        clock.agree(&[clock.read()]);
+        clock.set_from_readings(&[clock.read()]);
         sleep(SECOND).await;
         for (off_ms, is_used, is_wrong) in
             [(500, true, false), (501, false, false), (4_999, false, false), (5_000, false, true)]
@@ -126,15 +129,17 @@ mod tests {
                 assert_eq!((clock.wall_ms(), clock.read().is_wrong()), (expected_ms, is_wrong), "{ahead_ms}");
             }
         }
-        clock.go_alone();
+        clock.use_machine_clock();
         assert_eq!((clock.wall_ms(), clock.read().is_wrong()), (machine.wall_ms(), false));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_tie_goes_by_the_time_so_far_here_or_else_on_another_node() {
+    async fn median_of_two_clocks_is_the_one_nearer_the_cluster_time_known_locally_or_to_a_peer() {
         let clock = ClusterClock::new(TestClock::new());
         let agreed = |readings: [(u64, Option<u64>); 2]| {
-            clock.agree(&readings.map(|(machine_ms, cluster_ms)| Reading { machine_ms, cluster_ms }.later(SECOND)));
+            clock.set_from_readings(
+                &readings.map(|(machine_ms, cluster_ms)| Reading { machine_ms, cluster_ms }.later(SECOND)),
+            );
             clock.read().cluster_ms
         };
         assert_eq!(agreed([(100, None), (900, Some(800))]), Some(1_900));

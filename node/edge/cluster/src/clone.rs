@@ -4,17 +4,17 @@
 //! not safe when its members go back to different times.
 
 use crate::{
-    door::Consistency,
     error::ChangeError,
     node::Node,
+    partition_client::Consistency,
     recovery::{Plan, RecoveryError},
 };
 use stator_catalog::{Catalog, Change, clone::NewIdentity};
 use stator_partition::{Refusal, archive::KeepChains};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// How long one step may take. Partitions replay their logs first.
-const STEP_MAX: Duration = Duration::from_secs(120);
+/// Timeout of one step of cloning. It is long because partitions must replay their logs first.
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why a clone cannot be made.
 #[derive(Debug, thiserror::Error)]
@@ -22,12 +22,11 @@ pub enum CloneError {
     #[error("this node has no replica of the catalog: clone the data directory of another node")]
     NoCatalog,
     #[error(
-        "this node lacks partitions of these tables: {}. A clone needs a node with a replica of every partition. \
-         If there is none, start an empty cluster and fill it with `stator archive restore`",
+        "this node is missing partitions of these tables: {}. A clone needs a node with a replica of every partition. If there is none, start an empty cluster and fill it with `stator archive restore`",
         .0.join(", ")
     )]
     Incomplete(Vec<String>),
-    #[error("table {table} cannot be detached from the original's archive: {refusal}")]
+    #[error("table {table} cannot be detached from the original cluster's archive: {refusal}")]
     Archive { table: String, refusal: Refusal },
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
@@ -35,9 +34,9 @@ pub enum CloneError {
     Change(#[from] ChangeError),
 }
 
-/// Makes this node the only voter of every group. Call it while [`Node::start`] waits for a majority.
+/// Makes this node the only voter of every Raft group. Call it while [`Node::start`] waits for a majority.
 pub async fn take_over_groups(node: &Node) -> Result<(), CloneError> {
-    let plan = match Plan::make(node).await {
+    let plan = match Plan::compute(node).await {
         Err(RecoveryError::NotNeeded) => return Ok(()),
         Err(RecoveryError::NoCatalog) => return Err(CloneError::NoCatalog),
         plan => plan?,
@@ -46,7 +45,7 @@ pub async fn take_over_groups(node: &Node) -> Result<(), CloneError> {
         return Err(CloneError::Incomplete(plan.incomplete_tables.into_iter().collect()));
     }
     let others = plan.record.lost.clone();
-    plan.carry_out(node, &others).await?;
+    plan.execute(node, &others).await?;
     Ok(())
 }
 
@@ -55,20 +54,22 @@ pub async fn take_over_groups(node: &Node) -> Result<(), CloneError> {
 pub async fn reset_identity(node: &Node, identity: NewIdentity) -> Result<Arc<Catalog>, CloneError> {
     let others: Vec<_> = node.catalog().joined_nodes().map(|other| other.id).filter(|id| *id != node.id()).collect();
     for id in others {
-        node.change(Change::RemoveNode { id }, node.deadline(STEP_MAX)).await?;
+        node.change(Change::RemoveNode { id }, node.deadline(STEP_TIMEOUT)).await?;
     }
-    let (original, door) = (node.catalog(), node.door());
-    // Partitions would keep their changes for the original's backups for ever, as the clone forgets those backups.
+    let (original, partition_client) = (node.catalog(), node.partition_client());
+    // Release the original cluster's backup chains. The clone forgets those backups, so its partitions would otherwise
+    // retain change records for them forever.
     let release = KeepChains { last: original.archive.last_chain, chains: BTreeSet::new() };
     for table in original.tables().filter(|table| original.archive.chains_of(table.id).next().is_some()) {
         for partition in original.routing().partitions(table.id) {
-            let place = (table.id, partition.tokens.first);
-            match door.ask(place, release.clone(), Consistency::Strong, node.deadline(STEP_MAX)).await {
+            let target = (table.id, partition.tokens.first);
+            match partition_client.ask(target, release.clone(), Consistency::Strong, node.deadline(STEP_TIMEOUT)).await
+            {
                 Ok(_) | Err(Refusal::NoSuchTable) => {}
                 Err(refusal) => return Err(CloneError::Archive { table: table.name.clone(), refusal }),
             }
         }
     }
-    node.change(Change::ResetIdentity(identity), node.deadline(STEP_MAX)).await?;
+    node.change(Change::ResetIdentity(identity), node.deadline(STEP_TIMEOUT)).await?;
     Ok(original)
 }

@@ -6,14 +6,14 @@ use stator_environment::Clock;
 use stator_item::{TableId, key::row_key_token};
 use stator_partition::{
     Command, Refusal, Reply,
-    insights::{self, AskedKey, Came, Contributor, Insights},
+    insights::{self, AccessOutcome, AccessedKey, Contributor, Insights},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// Keys that a report has in each list.
+/// Maximum number of keys in each list of a Contributor Insights report.
 const CONTRIBUTORS_MAX: usize = 100;
 
-struct Counting {
+struct TableCounters {
     /// Used for the key attributes of the table and its indexes, which never change.
     table: Arc<TableDescription>,
     insights: Mutex<Insights>,
@@ -22,51 +22,59 @@ struct Counting {
 /// The tables and global indexes that have Contributor Insights enabled, by their ids.
 #[derive(Default)]
 pub(crate) struct Contributors {
-    counted: RwLock<BTreeMap<TableId, Counting>>,
+    counted: RwLock<BTreeMap<TableId, TableCounters>>,
 }
 
 impl Contributors {
-    /// Begins and ends counting, as the catalog says.
-    pub fn follow(&self, catalog: &Catalog, elapsed: Duration) {
+    /// Starts and stops counting key accesses to match the Contributor Insights settings in the catalog.
+    pub fn reconcile(&self, catalog: &Catalog, elapsed: Duration) {
         let mode = |table_id| catalog.insights(table_id).and_then(|insights| insights.mode);
         let mut counted = self.counted.write();
-        counted.retain(|table_id, counting| mode(*table_id) == Some(counting.insights.get_mut().mode()));
+        counted.retain(|table_id, counters| mode(*table_id) == Some(counters.insights.get_mut().mode()));
         for (table_id, mode) in catalog.insights_enabled() {
             if let Some(table) = catalog.owning_table(table_id) {
                 let insights = || Mutex::new(Insights::new(mode, elapsed));
-                counted.entry(table_id).or_insert_with(|| Counting { table: table.clone(), insights: insights() });
+                counted.entry(table_id).or_insert_with(|| TableCounters { table: table.clone(), insights: insights() });
             }
         }
     }
 
-    /// The keys that a command is for, if they are counted.
-    pub fn asked(&self, table_id: TableId, command: &Command) -> Vec<AskedKey> {
-        if self.counted.read().contains_key(&table_id) { AskedKey::of(command) } else { Vec::new() }
+    /// Returns the keys that a command accesses, or an empty list if Contributor Insights is disabled for the table.
+    pub fn accessed_keys(&self, table_id: TableId, command: &Command) -> Vec<AccessedKey> {
+        if self.counted.read().contains_key(&table_id) { AccessedKey::of(command) } else { Vec::new() }
     }
 
-    /// Counts the keys by the outcome of their command, and the keys of the global index entries that it wrote.
-    pub fn count(&self, table_id: TableId, asked: &[AskedKey], outcome: &Result<Reply, Refusal>, clock: &dyn Clock) {
+    /// Counts a command's accessed keys according to its outcome, and also the keys of the global index entries that it
+    /// wrote.
+    pub fn count(
+        &self,
+        table_id: TableId,
+        accessed: &[AccessedKey],
+        outcome: &Result<Reply, Refusal>,
+        clock: &dyn Clock,
+    ) {
         let counted = self.counted.read();
-        let Some(came) = Came::of(outcome).filter(|_| !counted.is_empty()) else { return };
-        // The clock is read late, as every command comes here and most tables are not counted.
+        let Some(access_outcome) = AccessOutcome::of(outcome).filter(|_| !counted.is_empty()) else { return };
+        // Read the clock only now, because every command passes through here and most tables have Contributor Insights
+        // disabled.
         let elapsed = clock.elapsed();
-        if let Some(Counting { insights, .. }) = counted.get(&table_id) {
+        if let Some(TableCounters { insights, .. }) = counted.get(&table_id) {
             let mut insights = insights.lock();
-            asked.iter().for_each(|key| insights.count(key, came, elapsed));
+            accessed.iter().for_each(|key| insights.count(key, access_outcome, elapsed));
         }
         for row_key in insights::entries(outcome) {
             if let Ok((index, _)) = row_key_token(row_key)
-                && let Some(Counting { table, insights }) = counted.get(&index)
-                && let Some(key) = AskedKey::of_entry(table, index, row_key)
+                && let Some(TableCounters { table, insights }) = counted.get(&index)
+                && let Some(key) = AccessedKey::of_entry(table, index, row_key)
             {
-                insights.lock().count(&key, came, elapsed);
+                insights.lock().count(&key, access_outcome, elapsed);
             }
         }
     }
 
-    /// The keys of a table or index that have had the most requests on this node.
-    pub fn tell(&self, table_id: TableId, elapsed: Duration) -> Vec<Contributor> {
-        let told = self.counted.read().get(&table_id).map(|counting| counting.insights.lock().tell(elapsed));
-        insights::top(told.unwrap_or_default(), CONTRIBUTORS_MAX)
+    /// Returns the keys of a table or index that had the most requests on this node.
+    pub fn top_keys(&self, table_id: TableId, elapsed: Duration) -> Vec<Contributor> {
+        let keys = self.counted.read().get(&table_id).map(|counters| counters.insights.lock().report(elapsed));
+        insights::top(keys.unwrap_or_default(), CONTRIBUTORS_MAX)
     }
 }

@@ -1,50 +1,51 @@
-//! Takes a node out of the cluster. What is refused, and when the node goes, is decided by [`stator_catalog::decommission`].
+//! Removes a node from the cluster. [`stator_catalog::decommission`] decides whether the removal is allowed and when it
+//! is complete.
 
 use crate::{
     catalog::{Message, OPERATIONS_FORMAT},
-    door::Deadline,
     error::ChangeError,
     impairments::Impairment,
     node::Node,
-    questions::ask_all,
+    partition_client::Deadline,
+    peer_requests::ask_all,
 };
-use stator_catalog::{Accelerated, Catalog, CatalogRefusal, Change, Decommission, placement::REPLICAS_MAX};
+use stator_catalog::{AcceleratorView, Catalog, CatalogRefusal, Change, Decommission, placement::REPLICAS_MAX};
 use stator_item::NodeId;
 use stator_mutants::Mutant;
 
-/// Begins the removal of the node `id`. Safe to repeat.
+/// Starts removing the node `id` from the cluster. Safe to repeat.
 pub async fn decommission(node: &Node, id: NodeId, deadline: Deadline) -> Result<(), ChangeError> {
     let catalog = node.newest_catalog(deadline).await;
-    // Asked anew, as a node that has just died still counts as alive.
+    // Send fresh heartbeats, because a node that has just died would still count as alive.
     let answers = ask_all(node, catalog.joined_nodes().map(|other| other.id).collect(), &Message::Heartbeat).await;
     let mut decommission = Decommission { node: id, alive: answers.into_keys().collect() };
     let is_old = catalog.format() < OPERATIONS_FORMAT;
     if is_old {
-        // Older programs end a removed node at once.
+        // Older releases stop a removed node immediately, so it cannot count towards a majority.
         decommission.alive.remove(&id);
     }
-    let is_rash = stator_mutants::is(Mutant::RemoveAtOnce);
-    // Checked here, too, as a catalog without a majority gives no answer.
-    if catalog.joined_nodes().any(|other| other.id == id) && !is_rash {
+    let skips_checks = stator_mutants::is(Mutant::RemoveWithoutDraining);
+    // Check locally as well, because a catalog without a majority could not respond with the reason.
+    if catalog.joined_nodes().any(|other| other.id == id) && !skips_checks {
         decommission.check(&catalog)?;
         if decommission.alive.contains(&id) {
-            check_room(node, &catalog, id)?;
+            check_disk_space(node, &catalog, id)?;
         }
     }
-    let change = if is_old || is_rash { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
+    let change = if is_old || skips_checks { Change::RemoveNode { id } } else { Change::Decommission(decommission) };
     node.change(change, deadline).await.map(drop)
 }
 
-/// A group of fewer than three voters needs each of them for a write. So it must not give up a disk with room and keep a full one.
-fn check_room(node: &Node, catalog: &Catalog, id: NodeId) -> Result<(), CatalogRefusal> {
+/// Rejects removing a node with free disk space if fewer than three storage nodes would remain and one of them is full.
+/// A Raft group of fewer than three voters needs every voter for a write.
+fn check_disk_space(node: &Node, catalog: &Catalog, id: NodeId) -> Result<(), CatalogRefusal> {
     let is_full = |other: NodeId| node.impairments.of(other).contains(&Impairment::DiskFull);
     let staying: Vec<NodeId> =
-        Accelerated(catalog).storing_nodes().map(|other| other.id).filter(|other| *other != id).collect();
-    let is_needed = Accelerated(catalog).stores(id) && staying.len() < REPLICAS_MAX && !is_full(id);
+        AcceleratorView(catalog).storage_nodes().map(|other| other.id).filter(|other| *other != id).collect();
+    let is_needed = AcceleratorView(catalog).is_storage_node(id) && staying.len() < REPLICAS_MAX && !is_full(id);
     match staying.into_iter().find(|other| is_needed && is_full(*other)) {
         Some(full) => Err(CatalogRefusal::Invalid(format!(
-            "without node {id} no write would be taken, as the disk of node {full} is nearly full: make room there, or let another \
-             node join first"
+            "removing node {id} would block all writes, because the disk of node {full} is nearly full: free up space there, or add another node first"
         ))),
         None => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! Commands from node to node (`Service::Forward`). A message has the time left instead of a deadline, as clocks differ.
+//! Forwards commands between nodes (`Service::Forward`). A message carries the remaining time instead of a deadline,
+//! because the nodes' clocks differ.
 
 use crate::host::Host;
 use bytes::Bytes;
@@ -16,18 +17,18 @@ use std::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Replies up to this size reserve no memory. The limit on the calls of a link bounds them.
+/// Replies up to this size reserve no memory. Their total is bounded by the limit on concurrent calls per link.
 const SMALL_REPLY_BYTES_MAX: usize = 4 << 10;
-/// Replies from this size on show that a link is busy, not stalled.
+/// Receiving a reply of at least this size shows that a link is busy rather than stalled.
 const LARGE_REPLY_BYTES_MIN: usize = 64 << 10;
-/// On a busy link, a read waits at most this many times as long as other attempts.
+/// On a busy link, the timeout of a read is extended to at most this multiple of the normal attempt timeout.
 const READ_TIMEOUT_FACTOR_MAX: u32 = 5;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
     partition: PartitionId,
     id: CommandId,
-    birth: Timestamp,
+    start_ts: Timestamp,
     is_repeated: bool,
     epoch: u64,
     left_us: u64,
@@ -36,7 +37,7 @@ struct Header {
 
 first_version!(2, Header => "forwarded command");
 
-/// A command on its way to one partition.
+/// A forwarded command and the partition that it is addressed to.
 pub(crate) struct Forwarded {
     pub partition: PartitionId,
     pub request: Request,
@@ -47,7 +48,7 @@ fn encode(forwarded: &Forwarded, left: Duration) -> Bytes {
     let header = Header {
         partition: forwarded.partition,
         id: request.id,
-        birth: request.birth,
+        start_ts: request.start_ts,
         is_repeated: request.attempt == Attempt::Repeated,
         epoch: request.epoch,
         left_us: left.as_micros() as u64,
@@ -62,7 +63,7 @@ pub(crate) fn decode(bytes: &[u8], environment: &Environment) -> Result<Forwarde
     let (header, rest) = stator_format::take::<Header>(bytes)?;
     let request = Request {
         id: header.id,
-        birth: header.birth,
+        start_ts: header.start_ts,
         attempt: if header.is_repeated { Attempt::Repeated } else { Attempt::First },
         epoch: header.epoch,
         deadline: environment.clock.elapsed() + Duration::from_micros(header.left_us),
@@ -76,7 +77,7 @@ pub(crate) fn decode(bytes: &[u8], environment: &Environment) -> Result<Forwarde
 pub(crate) struct Forwarder {
     network: Arc<dyn Network>,
     environment: Environment,
-    /// When the last large reply of each node arrived, on the elapsed clock.
+    /// The monotonic time at which the last large reply from each node arrived.
     large_reply_at: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
@@ -85,10 +86,11 @@ impl Forwarder {
         Forwarder { network, environment, large_reply_at: Mutex::default() }
     }
 
-    /// The receiver has the time `left` for the command. After an error of the network the command may have had its
-    /// effect or not, unless it was not sent: then the error is `NotLeader`, so that the caller tries another node.
+    /// Sends a command to the node `to`, which has the duration `left` to execute it. After a network error, the
+    /// command may or may not have been applied. If it was never sent, the error is `NotLeader`, so that the caller
+    /// tries another node.
     ///
-    /// A read waits longer, up to `total_left`, while large replies of that node keep arriving. Its own reply is
+    /// A read waits longer, up to `total_left`, while large replies from that node keep arriving. Its own reply is
     /// queued behind them, and a retry would only add a second copy to a link that is already full.
     pub async fn forward(
         &self,
@@ -116,15 +118,15 @@ impl Forwarder {
             self.large_reply_at.lock().insert(to, self.environment.clock.elapsed());
         }
         codec::decode_outcome(&bytes).unwrap_or_else(|error| {
-            Err(Refusal::Unavailable(format!("node {to} answered what cannot be read: {error}")))
+            Err(Refusal::Unavailable(format!("cannot decode the reply from node {to}: {error}")))
         })
     }
 
-    /// Ends once `period` has passed without a large reply of the node, counted from now at the earliest.
+    /// Returns once `period` has passed without a large reply from the node, counted from now at the earliest.
     async fn no_large_reply_for(&self, node: NodeId, period: Duration) {
         let mut wait = period;
         while !wait.is_zero() {
-            // A shorter sleep may end without the clock having advanced.
+            // Sleep at least 1 ms, because a shorter sleep may end before the clock has advanced.
             self.environment.sleep(wait.max(Duration::from_millis(1))).await;
             let last = self.large_reply_at.lock().get(&node).copied();
             wait = last.map_or(Duration::ZERO, |at| (at + period).saturating_sub(self.environment.clock.elapsed()));
@@ -132,12 +134,12 @@ impl Forwarder {
     }
 }
 
-/// Takes forwarded commands to the replica here.
+/// Receives forwarded commands and submits them to the local replica.
 pub(crate) struct ForwardHandler {
     host: Arc<Host>,
-    /// A permit for each byte.
-    room: Arc<Semaphore>,
-    /// The number of permits.
+    /// The memory budget for forwarded commands, with one permit per byte.
+    budget: Arc<Semaphore>,
+    /// The size of the memory budget, in bytes.
     bytes_max: usize,
     overdraft: Arc<Overdraft>,
     replies: ReplyMemory,
@@ -146,27 +148,28 @@ pub(crate) struct ForwardHandler {
 impl ForwardHandler {
     pub fn new(host: Arc<Host>) -> ForwardHandler {
         let bytes_max = host.settings.forwarded_bytes_max;
-        let room = Arc::new(Semaphore::new(bytes_max));
-        ForwardHandler { host, room, bytes_max, overdraft: Arc::default(), replies: ReplyMemory::new(bytes_max) }
+        let budget = Arc::new(Semaphore::new(bytes_max));
+        ForwardHandler { host, budget, bytes_max, overdraft: Arc::default(), replies: ReplyMemory::new(bytes_max) }
     }
 }
 
 impl Handler for ForwardHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (host, replies) = (self.host.clone(), self.replies.clone());
-        let (free, bytes_max, overdraft) = (self.room.clone(), self.bytes_max, self.overdraft.clone());
+        let (free, bytes_max, overdraft) = (self.budget.clone(), self.bytes_max, self.overdraft.clone());
         let reserve = move |bytes: usize| free.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
-        // Both charges are capped, so that every valid command fits and does not need an idle node.
-        let room = reserve(body.len().min(bytes_max - bytes_max / 4));
+        // Cap the memory reserved for the message body and for its expressions, so that every valid command fits the
+        // budget even while other commands use part of it.
+        let body_permit = reserve(body.len().min(bytes_max - bytes_max / 4));
         Box::pin(async move {
-            let forwarded = decode(&body, &host.parts.environment).map_err(|error| error.to_string())?;
+            let forwarded = decode(&body, &host.deps.environment).map_err(|error| error.to_string())?;
             let request = forwarded.request;
             let plan_bytes_max = (bytes_max / 2).saturating_sub(body.len());
-            let plan_room = reserve(request.command.expression_bytes().min(plan_bytes_max));
-            let lacks_room = (room.is_err() || plan_room.is_err()) && !request.command.ends_transaction();
-            let turn = if lacks_room { overdraft.admit(&request.command) } else { None };
+            let plan_permit = reserve(request.command.expression_bytes().min(plan_bytes_max));
+            let is_over_budget = (body_permit.is_err() || plan_permit.is_err()) && !request.command.ends_transaction();
+            let ctx = if is_over_budget { overdraft.admit(&request.command) } else { None };
             let outcome = match host.replica(forwarded.partition) {
-                Some(_) if lacks_room && turn.is_none() => Err(Refusal::Overloaded),
+                Some(_) if is_over_budget && ctx.is_none() => Err(Refusal::Overloaded),
                 Some(replica) if request.command.is_write() => host.submit(&replica, request).await,
                 Some(replica) => return Ok(replies.read(&host, &replica, request).await),
                 None => Err(Refusal::NotLeader { leader: None }),
@@ -176,27 +179,27 @@ impl Handler for ForwardHandler {
     }
 }
 
-/// Lets one transaction at a time prepare beyond the limit. Its `Prepare` commands arrive together, so a transaction
-/// that is larger than the limit would otherwise be refused on every retry.
+/// Lets one transaction at a time exceed the memory budget for forwarded commands. A transaction's `Prepare` commands
+/// arrive together, so a transaction larger than the budget would otherwise be rejected on every retry.
 #[derive(Default)]
 struct Overdraft(Mutex<Weak<TransactionId>>);
 
 impl Overdraft {
-    /// `None` if the command is no `Prepare`, or another transaction has the turn. The turn ends when all values that
-    /// were returned for the transaction are dropped.
+    /// Admits a `Prepare` beyond the memory budget. Returns `None` for other commands, or if another transaction holds
+    /// the overdraft. A transaction holds the overdraft until all values returned for it are dropped.
     fn admit(&self, command: &Command) -> Option<Arc<TransactionId>> {
         let Command::Prepare(prepare) = command else { return None };
         let mut current = self.0.lock();
-        let turn = current.upgrade().unwrap_or_else(|| Arc::new(prepare.transaction));
-        *current = Arc::downgrade(&turn);
-        (*turn == prepare.transaction).then_some(turn)
+        let ctx = current.upgrade().unwrap_or_else(|| Arc::new(prepare.transaction));
+        *current = Arc::downgrade(&ctx);
+        (*ctx == prepare.transaction).then_some(ctx)
     }
 }
 
-/// Bounds the replies to forwarded reads that wait for the network.
+/// Limits the memory used by replies to forwarded reads while they wait to be sent.
 #[derive(Clone)]
 struct ReplyMemory {
-    /// A permit for each byte.
+    /// The unused part of the memory budget, with one permit per byte.
     free: Arc<Semaphore>,
     bytes_max: usize,
 }
@@ -206,7 +209,8 @@ impl ReplyMemory {
         ReplyMemory { free: Arc::new(Semaphore::new(bytes_max)), bytes_max }
     }
 
-    /// Executes a read and returns its encoded outcome, which holds its memory until the transport drops it.
+    /// Executes a read and returns its encoded outcome, which keeps its memory reservation until the transport drops
+    /// it.
     async fn read(&self, host: &Host, replica: &Replica, request: Request) -> Bytes {
         let mut reply = codec::encode_outcome(&host.submit(replica, request.clone()).await);
         if reply.len() <= SMALL_REPLY_BYTES_MAX {
@@ -216,9 +220,10 @@ impl ReplyMemory {
         let permit = match self.free.clone().try_acquire_many_owned(bytes) {
             Ok(permit) => permit,
             Err(_) => {
-                // Wait without the reply and then read again, because a waiting reply would take memory, too.
+                // Drop the reply while waiting for memory and read again afterwards, because a waiting reply would also
+                // use memory.
                 drop(reply);
-                let environment = &host.parts.environment;
+                let environment = &host.deps.environment;
                 let left = request.deadline.saturating_sub(environment.clock.elapsed());
                 let Some(Ok(permit)) = environment.timeout(left, self.free.clone().acquire_many_owned(bytes)).await
                 else {

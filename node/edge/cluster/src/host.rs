@@ -1,8 +1,8 @@
-//! The replicas on this node: opens, initializes and removes them as the catalog says.
+//! Opens, initializes and removes the replicas on this node to match the catalog.
 
 use crate::{
     accelerators::Accelerators, catalog::CatalogClient, clock::ClusterClock, contributors::Contributors,
-    impairments::Impairments, removed::LastRemoval, requests::Requests, settings::Settings,
+    impairments::Impairments, removed::LastRemoval, requests::InFlightRequests, settings::Settings,
 };
 use parking_lot::RwLock;
 use stator_catalog::{Catalog, Change, Member, PartitionDescription, voters};
@@ -10,7 +10,7 @@ use stator_consensus::{ConsensusError, Group};
 use stator_environment::{DiskError, InFlight, RaftLog, ReplicaLogState};
 use stator_item::{NodeId, PartitionId, ReplicaId, TableId};
 use stator_partition::{Command, Refusal, Reply, insights::Contributor};
-use stator_replica::{Parts, Replica, Request, StoredState, remove, stored_state};
+use stator_replica::{Replica, ReplicaDeps, Request, StoredState, remove, stored_state};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -21,13 +21,13 @@ use std::{
 };
 use tokio::sync::{Mutex, watch};
 
-/// How long one attempt to initialize a group may take.
-const FOUND_MAX: Duration = Duration::from_secs(10);
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Timeout of one attempt to initialize a Raft group or to report a lost replica.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Host {
     pub node: NodeId,
-    pub parts: Parts,
+    pub deps: ReplicaDeps,
     pub log: Arc<dyn RaftLog>,
     pub client: Arc<CatalogClient>,
     pub accelerators: Arc<Accelerators>,
@@ -37,21 +37,21 @@ pub(crate) struct Host {
     pub last_removal: Arc<LastRemoval>,
     pub settings: Settings,
     pub replicas: RwLock<BTreeMap<PartitionId, Arc<Replica>>>,
-    /// Held by whoever opens or removes replicas, from before the catalog is read.
-    pub turn: Mutex<()>,
+    /// Serializes opening and removing replicas. Acquire this lock before reading the catalog.
+    pub reconcile_lock: Mutex<()>,
     pub contributors: Contributors,
-    pub requests: Requests,
-    /// The groups whose members are being changed here.
+    pub requests: InFlightRequests,
+    /// The partitions for which this node is currently running a membership change.
     pub changing: Arc<InFlight<PartitionId>>,
-    /// The revision of the catalog that the replicas here agree with.
-    pub followed: AtomicU64,
-    /// Rises when replicas were opened or dropped.
-    pub hosting: watch::Sender<u64>,
+    /// The catalog revision with which the local replicas were last reconciled.
+    pub reconciled_revision: AtomicU64,
+    /// Receives the catalog revision after each reconciliation, which may have opened or dropped replicas.
+    pub replica_changes: watch::Sender<u64>,
 }
 
 impl Host {
     pub fn new(
-        parts: Parts,
+        deps: ReplicaDeps,
         log: Arc<dyn RaftLog>,
         client: Arc<CatalogClient>,
         clock: Arc<ClusterClock>,
@@ -60,8 +60,8 @@ impl Host {
         Ok(Arc::new(Host {
             node: client.node,
             accelerators: Accelerators::new(client.node),
-            last_removal: Arc::new(LastRemoval::load(parts.rows.clone())?),
-            parts,
+            last_removal: Arc::new(LastRemoval::load(deps.rows.clone())?),
+            deps,
             log,
             client,
             clock,
@@ -69,12 +69,12 @@ impl Host {
             health_check: Default::default(),
             settings,
             replicas: RwLock::default(),
-            turn: Mutex::default(),
+            reconcile_lock: Mutex::default(),
             contributors: Contributors::default(),
-            requests: Requests::default(),
+            requests: InFlightRequests::default(),
             changing: InFlight::new(usize::MAX),
-            followed: AtomicU64::new(0),
-            hosting: watch::Sender::new(0),
+            reconciled_revision: AtomicU64::new(0),
+            replica_changes: watch::Sender::new(0),
         }))
     }
 
@@ -82,7 +82,7 @@ impl Host {
         self.replicas.read().get(&partition).cloned()
     }
 
-    /// The group of a replica on this node, the catalog's too.
+    /// Returns the Raft group of this node's replica of a partition or of the catalog.
     pub fn group(&self, partition: PartitionId) -> Option<Group> {
         match partition {
             PartitionId::CATALOG => self.client.replica().map(|replica| replica.group),
@@ -90,65 +90,65 @@ impl Host {
         }
     }
 
-    /// All replicas here.
+    /// Returns all partition replicas on this node.
     pub fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.read().values().cloned().collect()
     }
 
-    /// The groups that are led here, the catalog's among them.
+    /// Returns the Raft groups that this node leads, including the catalog's group.
     pub fn led_groups(&self) -> Vec<Group> {
-        self.parts.groups.groups().into_iter().filter(|group| group.leadership().borrow().leads).collect()
+        self.deps.groups.groups().into_iter().filter(|group| group.leadership().borrow().leads).collect()
     }
 
-    /// Has a replica here carry a command out.
+    /// Executes a command on a local replica.
     pub async fn submit(&self, replica: &Replica, request: Request) -> Result<Reply, Refusal> {
-        let asked = self.contributors.asked(replica.table_id(), &request.command);
-        // Reads of a stream are not counted, as they may wait for a record for long.
-        let _under_way = (!matches!(*request.command, Command::ReadShard(_))).then(|| self.requests.begin());
+        let accessed = self.contributors.accessed_keys(replica.table_id(), &request.command);
+        // Stream reads do not count as in-flight requests, because they may wait a long time for a record.
+        let _in_flight = (!matches!(*request.command, Command::ReadShard(_))).then(|| self.requests.begin());
         let outcome = replica.submit(request).await;
-        self.contributors.count(replica.table_id(), &asked, &outcome, &*self.parts.environment.clock);
+        self.contributors.count(replica.table_id(), &accessed, &outcome, &*self.deps.environment.clock);
         outcome
     }
 
-    /// The keys of a table or global index that this node is asked for most.
+    /// Returns the keys of a table or global index that had the most requests on this node.
     pub fn insights(&self, table_id: TableId) -> Vec<Contributor> {
-        self.contributors.tell(table_id, self.parts.environment.clock.elapsed())
+        self.contributors.top_keys(table_id, self.deps.environment.clock.elapsed())
     }
 
-    /// Runs for as long as the node does.
+    /// Reconciles the local replicas after each catalog change, until the node stops.
     pub async fn run(self: Arc<Host>) {
         let mut changes = self.client.copy.subscribe();
         loop {
-            let turn = self.turn.lock().await;
+            let guard = self.reconcile_lock.lock().await;
             let catalog = self.client.copy.catalog();
-            let followed = self.follow(&catalog).await;
-            drop(turn);
-            match followed {
+            let reconciled = self.reconcile(&catalog).await;
+            drop(guard);
+            match reconciled {
                 Ok(lost) => {
-                    self.followed.store(catalog.revision(), Ordering::Release);
-                    self.hosting.send_replace(catalog.revision());
-                    if !self.give_up(&lost).await {
-                        self.parts.environment.sleep(RETRY_AFTER).await;
+                    self.reconciled_revision.store(catalog.revision(), Ordering::Release);
+                    self.replica_changes.send_replace(catalog.revision());
+                    if !self.report_lost(&lost).await {
+                        self.deps.environment.sleep(RETRY_DELAY).await;
                     } else if changes.changed().await.is_err() {
                         return;
                     }
                 }
-                // A disk that failed once cannot be trusted again: the node stops.
+                // Stop the node, because a disk that has failed once cannot be trusted again.
                 Err(ConsensusError::Disk(error)) => {
-                    let reason = format!("the replicas of this node cannot follow the catalog: {error}");
-                    self.parts.failure.send_replace(Some(reason));
+                    let reason = format!("cannot reconcile this node's replicas with the catalog: {error}");
+                    self.deps.failure.send_replace(Some(reason));
                     return;
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the replicas of this node cannot follow the catalog");
-                    self.parts.environment.sleep(RETRY_AFTER).await;
+                    tracing::error!(%error, "cannot reconcile this node's replicas with the catalog");
+                    self.deps.environment.sleep(RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// Opens and closes replicas as the catalog says; returns those whose log is gone.
-    async fn follow(self: &Arc<Host>, catalog: &Catalog) -> Result<Vec<ReplicaId>, ConsensusError> {
+    /// Opens and closes local replicas to match the catalog. Returns the replicas whose Raft log is missing.
+    async fn reconcile(self: &Arc<Host>, catalog: &Catalog) -> Result<Vec<ReplicaId>, ConsensusError> {
         let mut lost = Vec::new();
         if catalog.identity().is_none() {
             return Ok(lost);
@@ -163,33 +163,35 @@ impl Host {
             if let Some(member) = catalog.member_on(partition.id, self.node)
                 && self.replica(partition.id).is_none()
             {
-                match stored_state(&*self.parts.rows, partition.id, member.replica)? {
-                    // A replica with state but no log may have forgotten a vote: it must not run again under its id.
+                match stored_state(&*self.deps.rows, partition.id, member.replica)? {
+                    // A replica with state but no Raft log may have forgotten a vote, so it must never run again under
+                    // the same id.
                     StoredState::Own if self.log.state(member.replica) == ReplicaLogState::default() => {
                         lost.push(member.replica);
                         continue;
                     }
-                    StoredState::Nothing | StoredState::Others if self.last_removal.is_after(catalog) => continue,
-                    // The state is of a replica that this one replaces. It is kept until now, as it may be the last copy.
-                    StoredState::Others => self.remove_rows(partition, catalog).await?,
+                    StoredState::Nothing | StoredState::OtherReplica if self.last_removal.is_after(catalog) => continue,
+                    // The stored state belongs to the replica that is being replaced. It was kept until now because it
+                    // might have been the last copy.
+                    StoredState::OtherReplica => self.remove_rows(partition, catalog).await?,
                     StoredState::Own | StoredState::Nothing => {}
                 }
                 self.open(partition, member).await?;
             }
         }
-        self.parts.meters.retain(|table_id| catalog.owning_table(table_id).is_some());
-        self.parts.metrics.retain_tables(|name| catalog.table(name).is_some());
-        self.contributors.follow(catalog, self.parts.environment.clock.elapsed());
+        self.deps.meters.retain(|table_id| catalog.owning_table(table_id).is_some());
+        self.deps.metrics.retain_tables(|name| catalog.table(name).is_some());
+        self.contributors.reconcile(catalog, self.deps.environment.clock.elapsed());
         Ok(lost)
     }
 
-    /// Tells the catalog that these replicas are gone, so that others replace them. `false`: the catalog does not know of all yet.
-    async fn give_up(&self, lost: &[ReplicaId]) -> bool {
+    /// Reports these replicas to the catalog as lost, so that they are replaced. Returns `false` if a report failed.
+    async fn report_lost(&self, lost: &[ReplicaId]) -> bool {
         for replica in lost {
-            tracing::error!(%replica, "the replica's log is gone; it gives up its place");
-            let deadline = crate::door::Deadline(self.parts.environment.clock.elapsed() + FOUND_MAX);
+            tracing::error!(%replica, "the replica's Raft log is missing; reporting the replica as lost so that it is replaced");
+            let deadline = crate::partition_client::Deadline(self.deps.environment.clock.elapsed() + BOOTSTRAP_TIMEOUT);
             if let Err(error) = self.client.change(Change::ReplicaLost { replica: *replica }, deadline).await {
-                tracing::warn!(%replica, %error, "the loss of a replica could not be told yet");
+                tracing::warn!(%replica, %error, "could not report the lost replica to the catalog; will retry");
                 return false;
             }
         }
@@ -202,30 +204,30 @@ impl Host {
         member: Member,
     ) -> Result<(), ConsensusError> {
         let description = PartitionDescription::clone(partition);
-        let replica = Arc::new(Replica::open(&self.parts, description, member.replica).await?);
+        let replica = Arc::new(Replica::open(&self.deps, description, member.replica).await?);
         self.replicas.write().insert(partition.id, replica.clone());
-        if partition.epoch == 1 && partition.members.iter().any(|founder| founder.replica == member.replica) {
-            self.found(partition.clone(), replica);
+        if partition.epoch == 1 && partition.members.iter().any(|initial| initial.replica == member.replica) {
+            self.bootstrap_group(partition.clone(), replica);
         }
         Ok(())
     }
 
-    /// Initializes the group with its first members. Each of them tries it; the first one succeeds.
-    fn found(self: &Arc<Host>, partition: Arc<PartitionDescription>, replica: Arc<Replica>) {
-        let environment = self.parts.environment.clone();
+    /// Initializes a new Raft group in the background. Every initial member tries this, and the first attempt succeeds.
+    fn bootstrap_group(self: &Arc<Host>, partition: Arc<PartitionDescription>, replica: Arc<Replica>) {
+        let environment = self.deps.environment.clone();
         let retry = environment.clone();
         environment.tasks.spawn(
-            "found",
+            "bootstrap group",
             Box::pin(async move {
                 let voters: Vec<(ReplicaId, NodeId)> = voters(&partition.members).collect();
                 loop {
-                    match replica.group().initialize(&voters, FOUND_MAX).await {
+                    match replica.group().initialize(&voters, BOOTSTRAP_TIMEOUT).await {
                         Ok(()) | Err(ConsensusError::Stopped) => return,
                         Err(error) => {
-                            tracing::debug!(partition = %partition.id, %error, "the group is not founded yet")
+                            tracing::debug!(partition = %partition.id, %error, "the Raft group is not initialized yet")
                         }
                     }
-                    retry.sleep(RETRY_AFTER).await;
+                    retry.sleep(RETRY_DELAY).await;
                 }
             }),
         );
@@ -235,17 +237,17 @@ impl Host {
         self.replicas.write().remove(&replica.description().id);
         replica.close().await;
         self.remove_rows(replica.description(), catalog).await?;
-        self.parts.groups.remove(replica.group().replica()).await
+        self.deps.groups.remove(replica.group().replica()).await
     }
 
-    /// Removes the rows of a replica that the catalog no longer has here. Durable when it returns.
+    /// Durably deletes the rows of a replica that the catalog no longer assigns to this node.
     pub async fn remove_rows(&self, partition: &PartitionDescription, catalog: &Catalog) -> Result<(), DiskError> {
-        self.last_removal.note(catalog)?;
-        let (rows, partition) = (self.parts.rows.clone(), partition.clone());
-        self.parts.environment.on_disk("remove a replica", move || remove(&*rows, &partition)).await
+        self.last_removal.record(catalog)?;
+        let (rows, partition) = (self.deps.rows.clone(), partition.clone());
+        self.deps.environment.on_disk("remove a replica", move || remove(&*rows, &partition)).await
     }
 
-    /// Stops all replicas; data and logs stay.
+    /// Stops all local replicas, and keeps their data and Raft logs.
     pub async fn close(&self) {
         let replicas = std::mem::take(&mut *self.replicas.write());
         for replica in replicas.values() {

@@ -1,4 +1,5 @@
-//! What is wrong with nodes that are alive. Each node finds its own (`watchdog.rs`), and heartbeats tell the others.
+//! Impairments are faults of nodes that are still alive, such as a full disk. Each node's watchdog detects its own, and
+//! heartbeats report them to the other nodes.
 
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -6,19 +7,19 @@ use stator_catalog::{Member, Role};
 use stator_item::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why a node should lead nothing. The gravest comes last.
+/// A fault that makes a node a poor choice for Raft leadership. Ordered from least to most severe.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Impairment {
-    /// The machine's wall clock differs from the cluster's by seconds or more.
+    /// The machine's wall clock differs from the cluster time by several seconds or more.
     ClockWrong,
-    /// No more than its reserve is free on the disk.
+    /// The free disk space has dropped to the configured reserve or below.
     DiskFull,
-    /// A sync of the log has taken more than a second, lately.
+    /// A recent sync of the Raft log took more than a second.
     DiskStalled,
 }
 
 impl Impairment {
-    /// As metrics and `stator status` call it.
+    /// Returns the name used in metrics and in `stator status`.
     pub fn name(self) -> &'static str {
         match self {
             Impairment::ClockWrong => "clock_wrong",
@@ -28,7 +29,7 @@ impl Impairment {
     }
 }
 
-/// The impairments of this node and of all that it hears.
+/// The impairments of this node and of all nodes that respond to its heartbeats.
 #[derive(Default)]
 pub struct Impairments(RwLock<BTreeMap<NodeId, BTreeSet<Impairment>>>);
 
@@ -37,23 +38,24 @@ impl Impairments {
         self.0.read().get(&node).cloned().unwrap_or_default()
     }
 
-    /// `None`: the node is not heard any more.
-    pub(crate) fn heard(&self, node: NodeId, impairments: Option<BTreeSet<Impairment>>) {
+    /// Records the impairments that a node reported. `None` means that the node has stopped responding.
+    pub(crate) fn record(&self, node: NodeId, impairments: Option<BTreeSet<Impairment>>) {
         match impairments {
             Some(impairments) => self.0.write().insert(node, impairments),
             None => self.0.write().remove(&node),
         };
     }
 
-    /// Whether that is news.
-    pub(crate) fn set(&self, node: NodeId, impairment: Impairment, is_so: bool) -> bool {
+    /// Sets or clears one impairment of a node. Returns whether the state changed.
+    pub(crate) fn set(&self, node: NodeId, impairment: Impairment, is_impaired: bool) -> bool {
         let mut nodes = self.0.write();
         let impairments = nodes.entry(node).or_default();
-        if is_so { impairments.insert(impairment) } else { impairments.remove(&impairment) }
+        if is_impaired { impairments.insert(impairment) } else { impairments.remove(&impairment) }
     }
 
-    /// The node whose full disk keeps `own` from writing to a group: itself, or a voter without which no majority has room. So one full
-    /// disk of three stops no write that comes to the other nodes.
+    /// Returns the node whose full disk blocks writes that arrive at the node `own` for a Raft group. This is `own`
+    /// itself if it is a member and its disk is full. Otherwise it is a voter with a full disk, if no majority of
+    /// voters has free space. So one full disk out of three does not block writes that arrive at the other nodes.
     pub(crate) fn full_disk(&self, own: NodeId, members: &[Member]) -> Option<NodeId> {
         let nodes = self.0.read();
         let is_full = |node: &NodeId| nodes.get(node).map(|impairments| impairments.contains(&Impairment::DiskFull));
@@ -62,8 +64,8 @@ impl Impairments {
         }
         let voters = || members.iter().filter(|member| member.role == Role::Voter).map(|voter| voter.node);
         let full = voters().find(|voter| is_full(voter) == Some(true))?;
-        let with_room = voters().filter(|voter| is_full(voter) == Some(false));
-        (2 * with_room.count() <= voters().count()).then_some(full)
+        let with_space = voters().filter(|voter| is_full(voter) == Some(false));
+        (2 * with_space.count() <= voters().count()).then_some(full)
     }
 }
 
@@ -72,8 +74,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_stops_writes_through_its_own_node_and_where_no_majority_has_room() {
-        // The voters 1, 2, ... have room (r), are full (F) or are not heard (-). Node 8 is a learner, node 9 no member.
+    fn write_is_blocked_if_receiving_member_has_a_full_disk_or_no_majority_has_space() {
+        // Each character is the disk of voter 1, 2, ...: free space (r), full (F) or unresponsive (-). Node 8 is a
+        // learner, and node 9 is not a member.
         for (voters, learner, own, full) in [
             ("Frr", 'r', 1, Some(1)),
             ("Frr", 'r', 2, None),
@@ -89,7 +92,7 @@ mod tests {
             let (impairments, mut members) = (Impairments::default(), Vec::new());
             for (id, disk) in (1..).zip(voters.chars()).chain([(8, learner), (9, 'F')]) {
                 let impairment = if disk == 'F' { Impairment::DiskFull } else { Impairment::DiskStalled };
-                impairments.heard(NodeId(id), (disk != '-').then(|| [impairment].into()));
+                impairments.record(NodeId(id), (disk != '-').then(|| [impairment].into()));
                 let role = if id < 8 { Role::Voter } else { Role::Learner };
                 members.extend((id < 9).then_some(Member {
                     replica: stator_item::ReplicaId(id),

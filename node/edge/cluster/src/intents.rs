@@ -1,50 +1,55 @@
-//! A strong read of one item that met an intent. It does not wait for the transaction: it asks for the decision, and answers either way.
+//! Resolves a strongly consistent single-item read that encountered a transaction's intent. The read does not wait for
+//! the transaction: it looks up the decision and returns the old or the new item.
 
 use crate::{
-    door::{Consistency, Deadline},
+    partition_client::{Consistency, Deadline},
     router::Router,
 };
 use stator_item::{TableId, Token};
 use stator_mutants::Mutant;
 use stator_partition::{
     Command, Refusal, Reply,
-    transactions::{Decision, Intended, ShowDecision},
+    transactions::{Decision, IntentRead, ShowDecision},
 };
 use std::sync::Arc;
 
 impl Router {
-    /// The item after the decision: the new one if the transaction is committed, else the old one, if the intent is still there. If it is
-    /// not, the transaction may have been committed, finished and forgotten before this asked: then the item is read again.
+    /// Returns the new item if the intent's transaction is committed. Otherwise reads the item again, and returns the
+    /// old item if the intent is still there. The second read is needed because the transaction may have been
+    /// committed, finished and forgotten before its decision was looked up.
     pub(crate) async fn resolve(
         &self,
         (table, token, get): (TableId, Token, Arc<Command>),
-        met: Box<Intended>,
+        intent: Box<IntentRead>,
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
-        let mut met = met;
+        let mut intent = intent;
         loop {
-            let Intended { transaction, home, .. } = *met;
+            let IntentRead { transaction, home, .. } = *intent;
             if stator_mutants::is(Mutant::ReadOldWithoutDecision) {
-                return Ok(Reply::Got(met.old));
+                return Ok(Reply::Get(intent.old));
             }
             match self
                 .ask(home.table, home.token, Command::ShowDecision(ShowDecision { transaction }).into(), deadline)
                 .await
             {
-                Ok(Reply::Decided(Decision::Committed(_))) => return Ok(Reply::Got(met.new)),
-                // A table is removed only when all commits that were decided in it are finished.
+                Ok(Reply::Decided(Decision::Committed(_))) => return Ok(Reply::Get(intent.new)),
+                // A missing table means "not committed", because a table is deleted only after all transactions whose
+                // commit records it stores are fully applied.
                 Ok(Reply::Decided(Decision::Aborted) | Reply::Undecided) | Err(Refusal::NoSuchTable) => {}
                 Ok(_) => {
-                    return Err(Refusal::Unavailable("a decision was asked for and something answered".to_owned()));
+                    return Err(Refusal::Unavailable(
+                        "unexpected reply to a request for a transaction's decision".to_owned(),
+                    ));
                 }
                 Err(refusal) => return Err(refusal),
             }
-            if stator_mutants::is(Mutant::ReadOldWithoutLookingAgain) {
-                return Ok(Reply::Got(met.old));
+            if stator_mutants::is(Mutant::ReadOldWithoutRecheck) {
+                return Ok(Reply::Get(intent.old));
             }
             match self.ask(table, token, get.clone(), deadline).await? {
-                Reply::Intended(again) if again.transaction == transaction => return Ok(Reply::Got(again.old)),
-                Reply::Intended(again) => met = again,
+                Reply::Intended(again) if again.transaction == transaction => return Ok(Reply::Get(again.old)),
+                Reply::Intended(again) => intent = again,
                 reply => return Ok(reply),
             }
         }
@@ -58,6 +63,6 @@ impl Router {
         deadline: Deadline,
     ) -> Result<Reply, Refusal> {
         let attempts = self.attempts(&command, Consistency::Strong, None, deadline);
-        self.carry_out(table, token, command, attempts).await
+        self.execute(table, token, command, attempts).await
     }
 }

@@ -1,19 +1,18 @@
-//! The cluster as one node sees it: the catalog's copy, routing, the Door, members, and the replicas that run here.
+//! One node's view of the cluster: its copy of the catalog, command routing, membership, and the local replicas.
 //!
-//! Not here: HTTP, DynamoDB JSON, expressions, sockets, nor background work on the contents of tables
-//! (`node/consumers`, `node/controllers`).
+//! This crate does not handle HTTP, DynamoDB JSON, expressions or sockets. Background work on table contents is in
+//! `node/consumers` and `node/controllers`.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod accelerators;
 mod access;
-mod births;
+mod capacity_grants;
 mod catalog;
 mod clock;
 pub mod clone;
 mod contributors;
 mod decommission;
-mod door;
 mod error;
 mod forward;
 pub mod health;
@@ -22,13 +21,13 @@ mod host;
 mod impairments;
 mod intents;
 mod leftovers;
-mod lending;
 mod majority;
 mod members;
 mod metrics;
 mod node;
+mod partition_client;
+mod peer_requests;
 pub mod progress;
-mod questions;
 pub mod recovery;
 mod removed;
 mod reporting;
@@ -36,22 +35,23 @@ mod requests;
 mod router;
 mod settings;
 mod snapshot_progress;
+mod start_ts_clock;
 mod tables;
 #[cfg(test)]
 mod testing;
 mod watchdog;
 
 pub use accelerators::Accelerators;
-pub use access::Places;
+pub use access::PartitionLocator;
 pub use catalog::{ReplicaReport, Report, stored_catalog};
 pub use decommission::decommission;
-pub use door::{Consistency, Deadline, Door, RECORD_WAIT_MAX};
 pub use error::{ChangeError, ClusterError};
 pub use impairments::{Impairment, Impairments};
 pub use majority::NoMajority;
-pub use node::{Node, NodeParts};
+pub use node::{Node, NodeDeps};
+pub use partition_client::{Consistency, Deadline, PartitionClient, RECORD_WAIT_MAX};
 pub use reporting::ReplicaDigest;
-pub use requests::Requests;
+pub use requests::InFlightRequests;
 pub use settings::Settings;
 pub use snapshot_progress::snapshot_progress;
-pub use tables::{CatalogTest, Tables, known_system_table, system_table};
+pub use tables::{CatalogPredicate, Tables, known_system_table, system_table};

@@ -1,41 +1,42 @@
-//! Which groups have no majority among the nodes that this one hears.
+//! Finds the Raft groups that have no majority among the nodes that respond to this node's heartbeats.
 
 use crate::node::Node;
-use stator_catalog::{Catalog, Member, PartitionDescription, cluster::name_nodes, placement::has_majority, voters};
+use stator_catalog::{Catalog, Member, PartitionDescription, cluster::format_nodes, placement::has_majority, voters};
 use stator_item::{NodeId, PartitionId};
 use std::{collections::BTreeSet, fmt};
 
-/// Groups that can neither write nor read strongly, and the nodes that they lack.
+/// The Raft groups that can serve neither writes nor strongly consistent reads, and their unresponsive voters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NoMajority {
-    /// The catalog's is one of them.
+    /// The Raft groups without a majority. May include the catalog's group.
     pub groups: BTreeSet<PartitionId>,
-    pub silent: BTreeSet<NodeId>,
+    pub unresponsive: BTreeSet<NodeId>,
 }
 
 impl NoMajority {
-    /// `None`: more than half of the voters of each group are alive. Looks at every partition.
+    /// Checks all Raft groups. Returns `None` if more than half of the voters of each group are alive.
     pub fn seen_by(node: &Node) -> Option<NoMajority> {
         NoMajority::of(node, |_| true)
     }
 
-    /// The same of some groups.
-    pub fn of(node: &Node, is_meant: impl Fn(&PartitionDescription) -> bool) -> Option<NoMajority> {
+    /// Checks the Raft groups selected by the predicate. Returns `None` if each of them has a live majority.
+    pub fn of(node: &Node, is_selected: impl Fn(&PartitionDescription) -> bool) -> Option<NoMajority> {
         let (catalog, alive) = (node.catalog(), node.alive());
         let mut found = NoMajority::default();
-        for group in catalog.partitions().filter(|group| is_meant(group)) {
-            let needed = std::iter::once(&group.members[..]).chain(begun_plan(node, &catalog, group.id));
+        for group in catalog.partitions().filter(|group| is_selected(group)) {
+            let needed = std::iter::once(&group.members[..]).chain(started_plan(node, &catalog, group.id));
             for members in needed.filter(|members| !has_majority(&catalog, members, &alive)) {
                 found.groups.insert(group.id);
-                found.silent.extend(voters(members).map(|(_, node)| node).filter(|node| !alive.contains(node)));
+                found.unresponsive.extend(voters(members).map(|(_, node)| node).filter(|node| !alive.contains(node)));
             }
         }
         (!found.groups.is_empty()).then_some(found)
     }
 }
 
-/// The planned members of a group, if its replica on this node shows that the group has come to depend on them.
-fn begun_plan<'a>(node: &Node, catalog: &'a Catalog, partition: PartitionId) -> Option<&'a [Member]> {
+/// Returns the planned members of a Raft group if the local replica shows that the membership change has started, so
+/// that the group needs their majority too.
+fn started_plan<'a>(node: &Node, catalog: &'a Catalog, partition: PartitionId) -> Option<&'a [Member]> {
     let planned = &catalog.plan(partition)?.members;
     let present = node.host.group(partition)?.members();
     (present.changing || present.voters == voters(planned).collect()).then_some(planned)
@@ -43,10 +44,10 @@ fn begun_plan<'a>(node: &Node, catalog: &'a Catalog, partition: PartitionId) -> 
 
 impl fmt::Display for NoMajority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.silent.len() {
+        match self.unresponsive.len() {
             0 => write!(f, "no majority"),
-            1 => write!(f, "no majority: {} does not answer", name_nodes(&self.silent)),
-            _ => write!(f, "no majority: {} do not answer", name_nodes(&self.silent)),
+            1 => write!(f, "no majority: {} does not answer", format_nodes(&self.unresponsive)),
+            _ => write!(f, "no majority: {} do not answer", format_nodes(&self.unresponsive)),
         }
     }
 }

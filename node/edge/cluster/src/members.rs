@@ -1,9 +1,9 @@
-//! Changes of one group's members and leader, on the node that leads it.
+//! Membership changes and leadership transfers of one Raft group. They run on the group's leader.
 
 use crate::{
     catalog::{Answer, wake},
-    door::Deadline,
     host::Host,
+    partition_client::Deadline,
 };
 use stator_catalog::{Member, learners, placement::target, voters};
 use stator_consensus::{ConsensusError, Group};
@@ -11,52 +11,56 @@ use stator_item::NodeId;
 use stator_mutants::Mutant;
 use std::{collections::BTreeSet, time::Duration};
 
-/// How long the transfer of one leadership may take that a node wants to be rid of.
-const HAND_OVER_MAX: Duration = Duration::from_secs(2);
-/// How long the catalog's leader may take to confirm a plan.
-const CONFIRM_MAX: Duration = Duration::from_secs(5);
+/// Timeout of one leadership transfer when a node sheds its leaderships.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for confirming a planned membership change with the catalog leader.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Changes the members of a group. Safe to repeat, also late: a former leader of the catalog may ask for a plan that others have long
-/// followed or reversed. So these members must be the target in the newest catalog. Later changes cannot overtake that look, as a leader
-/// makes one change at a time, and none beyond its term.
+/// Changes the members of a Raft group. Safe to repeat, even much later. A former catalog leader may request a
+/// membership change that has long been completed or reversed, so this checks that `members` is the target in the
+/// latest catalog. No later change can run between that check and this change, because a leader makes one change at a
+/// time and only within its term.
 pub(crate) async fn change_members(host: &Host, group: &Group, members: &[Member]) -> Answer {
-    let within = host.settings.move_max;
+    let within = host.settings.membership_change_timeout;
     let mut leadership = group.leadership();
-    let begun = *leadership.borrow_and_update();
-    // A deposed leader may have the target already, and would report it though its successor has gone on. This also wakes the group.
+    let initial = *leadership.borrow_and_update();
+    // Confirm leadership first. A deposed leader may already have the target members, and would report success although
+    // its successor has changed them again. This also wakes a quiescent group.
     if let Err(error) = group.read_index(within).await
         && !stator_mutants::is(Mutant::ReportWhenDeposed)
     {
         return answer(Err(error));
     }
-    if !begun.leads {
-        return Answer::NotLeader { leader: begun.leader.map(|(_, node)| node) };
+    if !initial.leads {
+        return Answer::NotLeader { leader: initial.leader.map(|(_, node)| node) };
     }
-    let Some(_turn) = host.changing.begin(group.partition()) else { return answer(Err(ConsensusError::Busy)) };
+    let Some(_guard) = host.changing.try_start(group.partition()) else { return answer(Err(ConsensusError::Busy)) };
     let change = async {
-        if !is_target(host, group, members).await && !stator_mutants::is(Mutant::FollowOldPlan) {
-            return Answer::Failed("the catalog does not confirm these members".to_owned());
+        if !is_target(host, group, members).await && !stator_mutants::is(Mutant::FollowStalePlan) {
+            return Answer::Failed("could not confirm that the catalog still plans these members".to_owned());
         }
         let (voters, learners): (Vec<_>, Vec<_>) = (voters(members).collect(), learners(members).collect());
-        // Stop when the plan is reversed. A change that waits for a dead new member would otherwise block the change
-        // back until its timeout, and by then the plan may point forward again.
+        // Stop if the catalog reverses the planned membership change. Otherwise a change that waits for a dead new
+        // member would block the reverse change until it times out, and by then the catalog may plan the original
+        // change again.
         tokio::select! {
             biased;
-            changed = group.change_members(begun.term, &voters, &learners, within) => answer(changed),
-            () = target_changes(host, group, members), if !stator_mutants::is(Mutant::FollowOldPlan) => {
+            changed = group.change_members(initial.term, &voters, &learners, within) => answer(changed),
+            () = target_changes(host, group, members), if !stator_mutants::is(Mutant::FollowStalePlan) => {
                 Answer::Failed("the plan was reversed".to_owned())
             }
         }
     };
     tokio::select! {
         biased;
-        _ = leadership.wait_for(|now| now.term != begun.term) => Answer::NotLeader { leader: None },
+        _ = leadership.wait_for(|now| now.term != initial.term) => Answer::NotLeader { leader: None },
         answer = change => answer,
     }
 }
 
 async fn is_target(host: &Host, group: &Group, members: &[Member]) -> bool {
-    let is_newest = host.client.refresh(Deadline(host.parts.environment.clock.elapsed() + CONFIRM_MAX)).await.is_ok();
+    let is_newest =
+        host.client.refresh(Deadline(host.deps.environment.clock.elapsed() + CONFIRM_TIMEOUT)).await.is_ok();
     is_newest && is_target_in_copy(host, group, members)
 }
 
@@ -71,13 +75,13 @@ fn is_target_in_copy(host: &Host, group: &Group, members: &[Member]) -> bool {
     catalog.partition(group.partition()).is_some_and(|partition| target(&catalog, partition) == members)
 }
 
-/// Transfers leadership to the member on that node, to spread leaders.
-pub(crate) async fn hand_over(group: &Group, to: NodeId, within: Duration) -> Answer {
+/// Transfers a Raft group's leadership to its voter on the node `to`. Used to balance leaders across nodes.
+pub(crate) async fn transfer_leadership(group: &Group, to: NodeId, within: Duration) -> Answer {
     if group.is_sending_snapshot() {
-        return Answer::Failed("the next leader would have to begin a snapshot again".to_owned());
+        return Answer::Failed("a snapshot is being sent, and a new leader would have to restart it".to_owned());
     }
     let Some((replica, _)) = group.members().voters.into_iter().find(|(_, node)| *node == to) else {
-        return Answer::Failed("the node has no voter of this partition".to_owned());
+        return Answer::Failed("the target node is not a voter of this partition".to_owned());
     };
     if let Err(answer) = wake(group, within).await {
         return answer;
@@ -85,20 +89,20 @@ pub(crate) async fn hand_over(group: &Group, to: NodeId, within: Duration) -> An
     answer(group.transfer(replica, within).await)
 }
 
-/// Transfers leadership to a voter on any of these nodes, if one can take it.
-pub(crate) async fn hand_over_to_any(group: Group, nodes: &BTreeSet<NodeId>) {
+/// Transfers a Raft group's leadership to a voter on any of `nodes`, if one can accept it.
+pub(crate) async fn transfer_leadership_to_any(group: Group, nodes: &BTreeSet<NodeId>) {
     let voters = group.members().voters.into_iter();
     let mut successors: Vec<_> =
         voters.filter(|(replica, node)| *replica != group.replica() && nodes.contains(node)).collect();
-    // Not all groups go to the same node.
+    // Choose the first candidate by partition id, so that the groups do not all move to the same node.
     let first = group.partition().0 as usize % successors.len().max(1);
     successors.rotate_left(first);
     for (successor, _) in successors {
-        match group.transfer(successor, HAND_OVER_MAX).await {
+        match group.transfer(successor, TRANSFER_TIMEOUT).await {
             Err(ConsensusError::Refused(_)) => {}
             Ok(()) | Err(ConsensusError::NotLeader { .. }) => return,
             Err(error) => {
-                return tracing::info!(partition = %group.partition(), %error, "leadership could not be handed over");
+                return tracing::info!(partition = %group.partition(), %error, "leadership transfer failed");
             }
         }
     }

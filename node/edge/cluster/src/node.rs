@@ -1,8 +1,9 @@
-//! A node in its cluster: starts its parts in order, and stops them in the reverse order.
+//! A cluster node. Starts the node's components in order, and stops them in reverse order.
 
 use crate::{
     accelerators::Accelerators,
-    catalog::{CatalogClient, Copy, Watching},
+    capacity_grants::CapacityRequester,
+    catalog::{CatalogClient, CatalogCopy, CatalogWatcher},
     clock::ClusterClock,
     error::{ChangeError, ClusterError},
     forward::{ForwardHandler, Forwarder},
@@ -10,8 +11,7 @@ use crate::{
     host::Host,
     impairments::Impairments,
     leftovers::remove_leftovers,
-    lending::Lending,
-    members::hand_over_to_any,
+    members::transfer_leadership_to_any,
     metrics::Metrics,
     progress::Progress,
     reporting::CatalogHandler,
@@ -29,35 +29,36 @@ use stator_replica::{Meters, RegionClocks};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// How long making a new cluster may take.
-const BEGIN_MAX: Duration = Duration::from_secs(60);
-/// How often a node logs that it still waits for its cluster to accept its start.
-const BEGIN_TELL_EVERY: Duration = Duration::from_secs(10);
+/// Timeout for bootstrapping a new cluster.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval at which a starting node logs that it is still waiting for the cluster to accept it.
+const START_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The parts that a node is given.
-pub struct NodeParts {
+/// The dependencies and settings needed to start a `Node`.
+pub struct NodeDeps {
     pub node: NodeId,
-    /// What the node tells the cluster about this start.
+    /// The information about this node that is registered in the catalog at startup.
     pub start: NodeInfo,
-    /// The identity of the new cluster, at the first start of its first node.
-    pub founder: Option<ClusterIdentity>,
-    /// Nodes to ask while the catalog is not known here. The network knows their addresses.
+    /// The identity of the cluster to bootstrap. Set only at the first start of the first node.
+    pub bootstrap_identity: Option<ClusterIdentity>,
+    /// Nodes to contact while this node has no copy of the catalog. The network must already know their addresses.
     pub contacts: Vec<NodeId>,
-    /// The machine's. Whatever works with the node takes [`Node::environment`] instead, whose wall clock is the cluster's.
+    /// The environment with the machine's own clock. Other components use [`Node::environment`], whose wall clock is
+    /// the cluster time.
     pub environment: Environment,
     pub network: Arc<dyn Network>,
-    /// The way to linked clusters.
+    /// The connections to the linked clusters (other regions).
     pub regions: Arc<dyn Regions>,
     pub rows: Arc<dyn Rows>,
     pub log: Arc<dyn RaftLog>,
     pub settings: Settings,
     pub replica_settings: stator_replica::Settings,
     pub consensus_settings: stator_consensus::Settings,
-    /// Set to the reason when the process must stop, as its disk cannot be trusted any more.
+    /// Receives the reason when the process must stop because its disk can no longer be trusted.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
 
-/// A running node. The methods for the rest of the program are in `access.rs` and `questions.rs`.
+/// A running node of the cluster, with its catalog copy, command router and local replicas.
 pub struct Node {
     pub(crate) client: Arc<CatalogClient>,
     pub(crate) host: Arc<Host>,
@@ -73,62 +74,63 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. Returns when its cluster has accepted this start; replicas open after that. `waits` is shown the node before, as
-    /// that takes for as long as there is no majority.
+    /// Starts a node, and returns once the cluster has accepted the start. Replicas open afterwards. Acceptance blocks
+    /// for as long as the catalog has no majority, so the callback receives the node before that wait.
     pub async fn start(
-        parts: NodeParts,
+        deps: NodeDeps,
         registry: &mut Registry,
-        waits: impl FnOnce(&Arc<Node>),
+        before_wait: impl FnOnce(&Arc<Node>),
     ) -> Result<Arc<Node>, ClusterError> {
-        let NodeParts { node, start, founder, contacts, environment, network, rows, log, settings, .. } = parts;
-        let (failure, regions) = (parts.failure, parts.regions);
+        let NodeDeps { node, start, bootstrap_identity, contacts, environment, network, rows, log, settings, .. } =
+            deps;
+        let (failure, regions) = (deps.failure, deps.regions);
         let clock = ClusterClock::new(environment.clock);
         let environment = Environment { clock: clock.clone(), ..environment };
         let metrics = Arc::new(Metrics::new(registry));
         let groups =
-            Groups::new(parts.consensus_settings, node, environment.clone(), network.clone(), log.clone(), registry);
-        environment.tasks.spawn("failure", Box::pin(tell_failure(groups.failure(), failure.clone())));
+            Groups::new(deps.consensus_settings, node, environment.clone(), network.clone(), log.clone(), registry);
+        environment.tasks.spawn("failure", Box::pin(propagate_failure(groups.failure(), failure.clone())));
         let client = Arc::new(CatalogClient {
             node,
             environment: environment.clone(),
             network: network.clone(),
-            copy: Copy::new(),
+            copy: CatalogCopy::new(),
             replica: RwLock::new(None),
             contacts,
         });
         let replica_metrics = Arc::new(stator_replica::Metrics::new(registry));
-        let replica_parts = stator_replica::Parts {
+        let replica_deps = stator_replica::ReplicaDeps {
             groups: groups.clone(),
             rows: rows.clone(),
             environment: environment.clone(),
-            meters: Meters::new(parts.replica_settings.throttling, replica_metrics.clone()),
+            meters: Meters::new(deps.replica_settings.throttling, replica_metrics.clone()),
             flushes: Arc::default(),
             request_tokens: Arc::default(),
             effects_memory: Arc::default(),
             region_clocks: Arc::default(),
-            settings: parts.replica_settings,
+            settings: deps.replica_settings,
             metrics: replica_metrics,
             failure: failure.clone(),
         };
-        let host = Host::new(replica_parts, log.clone(), client.clone(), clock, settings)?;
+        let host = Host::new(replica_deps, log.clone(), client.clone(), clock, settings)?;
         let router = Arc::new(Router {
             host: host.clone(),
             client: client.clone(),
             metrics: metrics.clone(),
             leaders: RwLock::new(BTreeMap::new()),
-            births: Default::default(),
+            start_ts_clock: Default::default(),
             forwarder: Forwarder::new(client.network.clone(), client.environment.clone()),
         });
         network.serve(Service::Catalog, Arc::new(CatalogHandler { client: client.clone(), host: host.clone() }));
         network.serve(Service::Forward, Arc::new(ForwardHandler::new(host.clone())));
         let last_removal = host.last_removal.clone();
-        let watching = Watching { client: client.clone(), groups, rows, log, last_removal, failure };
-        watching.begin().await?;
+        let watcher = CatalogWatcher { client: client.clone(), groups, rows, log, last_removal, failure };
+        watcher.start().await?;
         let heartbeats = Arc::new(Heartbeats::new(host.clone(), metrics));
         let node = Arc::new(Node {
             accelerators: host.accelerators.clone(),
             impairments: host.impairments.clone(),
-            region_clocks: host.parts.region_clocks.clone(),
+            region_clocks: host.deps.region_clocks.clone(),
             progress: Progress::default(),
             client,
             host,
@@ -137,50 +139,54 @@ impl Node {
             regions,
             tasks: Mutex::default(),
         });
-        node.spawn_all(watching);
-        waits(&node);
-        node.begin(start, founder).await?;
+        node.spawn_all(watcher);
+        before_wait(&node);
+        node.register_start(start, bootstrap_identity).await?;
         node.heartbeats.compare_clocks().await;
         Ok(node)
     }
 
-    fn spawn_all(&self, watching: Watching) {
-        self.run("catalog", watching.run());
+    fn spawn_all(&self, watcher: CatalogWatcher) {
+        self.run("catalog", watcher.run());
         self.run("addresses", introduce_all(self.client.clone()));
         self.run("replicas", self.host.clone().run());
         self.run("leftovers", remove_leftovers(self.host.clone()));
         self.run("heartbeats", self.heartbeats.clone().run());
         let (host, heartbeats, metrics) = (self.host.clone(), self.heartbeats.clone(), self.router.metrics.clone());
         self.run("watchdog", Watchdog { host, heartbeats, metrics }.run());
-        self.run("lending", Lending { router: self.router.clone() }.run());
+        self.run("capacity grants", CapacityRequester { router: self.router.clone() }.run());
     }
 
-    /// Spawns a task that ends with the node.
+    /// Spawns a background task that is stopped when the node closes.
     pub fn run(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let task = self.client.environment.tasks.spawn(name, Box::pin(work));
         self.tasks.lock().push(task);
     }
 
-    /// Makes the cluster, or tells the existing one about this start.
-    async fn begin(&self, start: NodeInfo, founder: Option<ClusterIdentity>) -> Result<(), ClusterError> {
-        let deadline = self.deadline(BEGIN_MAX);
-        if let Some(identity) = founder
+    /// Bootstraps a new cluster, or registers this start of the node in the existing cluster's catalog.
+    async fn register_start(
+        &self,
+        start: NodeInfo,
+        bootstrap_identity: Option<ClusterIdentity>,
+    ) -> Result<(), ClusterError> {
+        let deadline = self.deadline(BOOTSTRAP_TIMEOUT);
+        if let Some(identity) = bootstrap_identity
             && self.client.node == FIRST_NODE
         {
             if let Some(replica) = self.client.replica() {
-                replica.group.initialize(&[(FIRST_REPLICA, FIRST_NODE)], BEGIN_MAX).await?;
+                replica.group.initialize(&[(FIRST_REPLICA, FIRST_NODE)], BOOTSTRAP_TIMEOUT).await?;
             }
             match self.client.change(Change::InitCluster { identity, node: start.clone() }, deadline).await {
                 Ok(_) => return Ok(()),
-                // An earlier start made the cluster, and crashed before it stored that.
+                // An earlier start bootstrapped the cluster, but crashed before it recorded that locally.
                 Err(ChangeError::Refused(CatalogRefusal::AlreadyInitialised)) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        // Without a deadline, as the other nodes may start much later.
+        // Retry without a deadline, because the other nodes may start much later.
         loop {
             let change = Change::UpdateNode { id: self.client.node, node: start.clone() };
-            match self.client.change(change, self.deadline(BEGIN_TELL_EVERY)).await {
+            match self.client.change(change, self.deadline(START_LOG_INTERVAL)).await {
                 Ok(_) => return Ok(()),
                 Err(ChangeError::DeadlinePassed) => {
                     tracing::warn!(
@@ -192,17 +198,19 @@ impl Node {
         }
     }
 
-    /// Stops in order: transfers leaderships, then closes the replicas. Waiting commands are answered "try again".
+    /// Shuts the node down gracefully: transfers its leaderships, then closes its replicas. Pending commands get a
+    /// retryable error.
     pub async fn close(&self) {
         for task in self.tasks.lock().drain(..) {
             task.stop();
         }
         let alive = self.heartbeats.alive();
         let catalog = self.client.replica().map(|replica| replica.group);
-        // Quiescent groups are left out: waking thousands of them would take too long. They elect a leader when a client needs them.
+        // Skip quiescent groups, because waking thousands of them would take too long. They elect a new leader when a
+        // client needs them.
         let mut led = self.host.led_groups();
         led.retain(|group| group.activity() == Activity::Active || group.partition() == PartitionId::CATALOG);
-        futures::future::join_all(led.into_iter().map(|group| hand_over_to_any(group, &alive))).await;
+        futures::future::join_all(led.into_iter().map(|group| transfer_leadership_to_any(group, &alive))).await;
         self.host.close().await;
         if let Some(group) = catalog {
             group.close().await;
@@ -210,22 +218,22 @@ impl Node {
     }
 }
 
-/// A replica whose Raft core died ends the node.
-async fn tell_failure(mut died: watch::Receiver<Option<Failure>>, failure: Arc<watch::Sender<Option<String>>>) {
-    // An error says only that the groups are gone: the node is closing.
+/// Signals that the node must stop when the Raft core of any local replica fails.
+async fn propagate_failure(mut died: watch::Receiver<Option<Failure>>, failure: Arc<watch::Sender<Option<String>>>) {
+    // A channel error only means that the Raft groups were dropped because the node is closing.
     if let Ok(died) = died.wait_for(Option::is_some).await
         && let Some(Failure { replica, reason }) = died.as_ref()
     {
-        failure.send_replace(Some(format!("replica {replica} cannot go on: {reason}")));
+        failure.send_replace(Some(format!("replica {replica} has failed: {reason}")));
     }
 }
 
-/// Tells the network the addresses of all nodes, whenever the catalog changes.
+/// Passes the addresses of all other nodes to the network layer whenever the catalog changes.
 async fn introduce_all(client: Arc<CatalogClient>) {
     let mut changes = client.copy.subscribe();
     loop {
         for node in client.copy.catalog().joined_nodes().filter(|node| node.id != client.node) {
-            client.network.introduce(node.id, &node.info.peer_address);
+            client.network.register_peer(node.id, &node.info.peer_address);
         }
         if changes.changed().await.is_err() {
             return;

@@ -1,4 +1,4 @@
-//! Tracks unfinished background work, and detects work that has stalled (`docs/operating.md`, "Stalled work").
+//! Tracks unfinished background work, and detects work that has stalled (`docs/configuration.md`, "Stalled work").
 //!
 //! The monitor in `stator_jobs` lists the work for which this node is responsible, each item with a position. An item
 //! is stalled when its position has not changed for [`WorkKind::stall_limit`]. That time is measured on the node's
@@ -8,7 +8,7 @@ mod kind;
 #[cfg(test)]
 mod tests;
 
-pub use kind::{EXPORTS_AT_ONCE, RESTORES_AT_ONCE, WorkKind};
+pub use kind::{CONCURRENT_EXPORTS_MAX, CONCURRENT_RESTORES_MAX, WorkKind};
 
 use parking_lot::Mutex;
 use stator_catalog::JobId;
@@ -20,7 +20,8 @@ use std::{
     time::Duration,
 };
 
-/// Most samples of a log's end that are kept for one item. Beyond that they are thinned out.
+/// Maximum number of samples of a log's end position that are kept per work item. At the limit, every second sample is
+/// dropped.
 const LOG_SAMPLES_MAX: usize = 32;
 
 /// Identifies an item of work on one node.
@@ -47,13 +48,13 @@ impl WorkId {
     }
 }
 
-/// Ordered by how much attention the work needs.
+/// The state of a background work item, ordered by how much operator attention it needs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum WorkState {
-    /// A user has disabled it.
+    /// A user has disabled the work.
     Paused,
-    /// It waits for a retry that is not due yet, or for other work. It stalls only if that work is named with
-    /// [`PendingWork::depends_on`] and no node runs it, or by [`PendingWork::idle_for`].
+    /// The work waits for a scheduled retry or for other work. It stalls only if no node runs the work declared with
+    /// [`PendingWork::depends_on`], or if the time given to [`PendingWork::idle_for`] exceeds the limit.
     Waiting,
     Running,
     Stalled,
@@ -85,8 +86,8 @@ pub struct PendingWork {
 }
 
 impl PendingWork {
-    /// `name` is for operators, such as "backfill of index orders/by-date". It is also the value of a metric's label,
-    /// so it must not contain quotes. Items of one kind and name are reported as one.
+    /// Creates a running work item. `name` is shown to operators, such as "backfill of index orders/by-date". It is
+    /// also a metric label value, so it must not contain quotes. Items with the same kind and name are reported as one.
     pub fn new(id: WorkId, name: String) -> PendingWork {
         PendingWork {
             id,
@@ -100,30 +101,31 @@ impl PendingWork {
         }
     }
 
-    /// For work whose state could not be read. Its last observation stays valid, if there is one.
+    /// Creates a placeholder for work whose state could not be read. The previous observation, if any, stays valid.
     pub fn unreadable(id: WorkId) -> PendingWork {
         PendingWork { is_unreadable: true, ..PendingWork::new(id, String::new()) }
     }
 
-    /// `position` changes when the work advances, and only then.
+    /// Sets the work's progress marker (its position), which must change exactly when the work advances.
     pub fn at(self, position: impl Hash) -> PendingWork {
         let mut hasher = DefaultHasher::new();
         position.hash(&mut hasher);
         PendingWork { position: hasher.finish(), ..self }
     }
 
-    /// For a consumer that has processed a log up to `processed`, while the log ends at `last`.
+    /// Sets the position of a log consumer that has processed the log up to `processed`, while the log ends at `last`.
     pub fn in_log(self, processed: u64, last: u64) -> PendingWork {
         PendingWork { position: processed, age: AgeSource::Log { processed, last }, ..self }
     }
 
-    /// For work that has a timestamp. The age is only shown, and never makes work count as stalled.
+    /// Sets the age of work that has its own timestamp. The age is only displayed, and never makes the work count as
+    /// stalled.
     pub fn with_age(self, age: Duration) -> PendingWork {
         PendingWork { age: AgeSource::Known(age), ..self }
     }
 
-    /// For work whose own state shows that it has not advanced for at least this long, whatever its position. The time
-    /// counts towards a stall, so it must not come from the wall clock.
+    /// Sets a minimum idle time, for work whose own state shows that it has not advanced, even if its progress marker
+    /// changes. This time counts towards a stall, so it must not come from the wall clock.
     pub fn idle_for(self, idle_min: Duration) -> PendingWork {
         PendingWork { idle_min, ..self }
     }
@@ -132,8 +134,8 @@ impl PendingWork {
         if is_waiting { PendingWork { state: WorkState::Waiting, ..self } } else { self }
     }
 
-    /// Waiting is justified only while some node of this cluster runs work of one of these kinds. With no kinds, it
-    /// always is.
+    /// Declares the kinds of work that this item waits for. Waiting counts towards a stall while no node of the cluster
+    /// runs any of these kinds. With an empty list, it never counts.
     pub fn depends_on(self, dependencies: &'static [WorkKind]) -> PendingWork {
         PendingWork { dependencies, ..self }
     }
@@ -147,37 +149,37 @@ impl PendingWork {
     }
 }
 
-/// The items of one kind and name. Each field has the worst value among them.
+/// A summary of all work items with the same kind and name. Each field holds the worst value among those items.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WorkReport {
     pub kind: WorkKind,
     pub name: String,
     pub state: WorkState,
-    /// The age of the oldest unfinished part.
+    /// The age of the oldest unfinished part of the work.
     pub age: Duration,
     /// The time since the work last advanced.
     pub idle: Duration,
 }
 
-/// The history of one item. Times are on the node's monotonic clock.
-struct Tracked {
+/// The observation history of one work item. Times are on the node's monotonic clock.
+struct TrackedWork {
     work: PendingWork,
     first_seen: Duration,
     advanced_at: Duration,
     has_started: bool,
-    /// Set by [`Progress::advance`], until the next observation.
+    /// Whether [`Progress::advance`] was called since the last observation.
     has_heartbeat: bool,
-    /// Ends of the log that are not processed yet, each with the time at which it was first seen.
+    /// Sampled end positions of the log that are not processed yet, each with the time at which it was first seen.
     log_samples: VecDeque<(u64, Duration)>,
 }
 
-impl Tracked {
-    fn new(work: PendingWork, now: Duration) -> Tracked {
+impl TrackedWork {
+    fn new(work: PendingWork, now: Duration) -> TrackedWork {
         let log_samples = VecDeque::new();
-        Tracked { work, first_seen: now, advanced_at: now, has_started: false, has_heartbeat: false, log_samples }
+        TrackedWork { work, first_seen: now, advanced_at: now, has_started: false, has_heartbeat: false, log_samples }
     }
 
-    /// Returns whether the item has advanced.
+    /// Records a new observation of the work item, and returns whether the item has advanced.
     fn observe(&mut self, work: PendingWork, idle_kinds: &BTreeSet<WorkKind>, now: Duration) -> bool {
         let has_advanced = std::mem::take(&mut self.has_heartbeat) || work.position != self.work.position;
         let should_advance = work.state == WorkState::Running
@@ -218,7 +220,7 @@ impl Tracked {
 /// The unfinished background work of one node.
 #[derive(Default)]
 pub struct Progress {
-    tracked: Mutex<BTreeMap<WorkId, Tracked>>,
+    tracked: Mutex<BTreeMap<WorkId, TrackedWork>>,
     reports: Mutex<Vec<WorkReport>>,
     idle_kinds: Mutex<BTreeSet<WorkKind>>,
 }
@@ -240,13 +242,14 @@ impl Progress {
             if work.state == WorkState::Waiting {
                 *waiting.entry(id.kind).or_default() += 1;
             }
-            let mut item = before.remove(&id).unwrap_or_else(|| Tracked::new(work.clone(), now));
+            let mut item = before.remove(&id).unwrap_or_else(|| TrackedWork::new(work.clone(), now));
             if item.observe(work, &idle_kinds, now) {
                 healthy_kinds.insert(id.kind);
             }
             tracked.insert(id, item);
         }
-        // The remaining items have finished.
+        // Items that were tracked before but are no longer listed have finished, which counts as progress for their
+        // kind.
         healthy_kinds.extend(before.keys().map(|id| id.kind));
         healthy_kinds.extend(waiting.into_iter().filter_map(|(kind, count)| kind.is_blocked_by(count).then_some(kind)));
         for (id, item) in tracked.iter_mut() {
@@ -257,24 +260,24 @@ impl Progress {
         *self.reports.lock() = merge(tracked.values().map(|item| item.report(now)));
     }
 
-    /// Records progress that does not show in the item's position. Does nothing if the item is not tracked yet.
+    /// Records progress that does not change the item's progress marker. Does nothing if the item is not tracked yet.
     pub fn advance(&self, id: WorkId) {
         if let Some(item) = self.tracked.lock().get_mut(&id) {
             item.has_heartbeat = true;
         }
     }
 
-    /// Whether any item waits for work that other nodes may run. Then [`Progress::set_idle_kinds`] should be called.
+    /// Returns whether any item waits for work that other nodes may run. If so, call [`Progress::set_idle_kinds`].
     pub fn is_waiting_for_work(&self) -> bool {
         self.tracked.lock().values().any(|item| item.work.is_waiting_for_work())
     }
 
-    /// Sets the kinds of which no node of the cluster runs any work. Pass none if that is not known.
+    /// Sets the kinds of work that no node of the cluster is running. Pass an empty set if that is not known.
     pub fn set_idle_kinds(&self, kinds: BTreeSet<WorkKind>) {
         *self.idle_kinds.lock() = kinds;
     }
 
-    /// The unfinished work as of the last update: stalled work first, and the oldest first within each state.
+    /// Returns the unfinished work as of the last update: stalled work first, and the oldest first within each state.
     pub fn reports(&self) -> Vec<WorkReport> {
         self.reports.lock().clone()
     }

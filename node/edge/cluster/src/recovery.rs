@@ -1,18 +1,20 @@
-//! `stator recover`: groups whose majority is lost for good begin anew, each from the surviving replica with the newest log.
+//! `stator recover`: restarts each Raft group that has permanently lost its majority from the surviving replica with
+//! the newest log.
 //!
-//! It needs no leader: the node asks all others what they have. Every step may be done again, so a recovery that broke off is repeated.
+//! Recovery needs no leader, because this node collects an inventory from every other node. Every step is idempotent,
+//! so an interrupted recovery can be run again.
 
 use crate::{
     catalog::{Answer, Message, OPERATIONS_FORMAT},
     error::ChangeError,
     host::Host,
     node::Node,
-    questions::ask_all,
+    peer_requests::ask_all,
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{
-    Accelerated, Catalog, Change, Member, PartitionDescription, Recover, Recovery,
-    cluster::name_nodes,
+    AcceleratorView, Catalog, Change, Member, PartitionDescription, Recover, Recovery,
+    cluster::format_nodes,
     placement::{configurations, has_majority},
     recovery::Survivor,
 };
@@ -24,49 +26,51 @@ use std::{
     time::Duration,
 };
 
-/// How long one group, or the catalog, may take for a step.
-const STEP_MAX: Duration = Duration::from_secs(30);
-const RETRY_AFTER: Duration = Duration::from_millis(200);
+/// Timeout of one recovery step on one Raft group or on the catalog.
+const STEP_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Why a cluster is not recovered.
+/// The reason why `stator recover` failed or was not needed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    #[error("no node that answers has a replica of the catalog: start all nodes that have survived")]
+    #[error("no responding node has a replica of the catalog: start all surviving nodes")]
     NoCatalog,
     #[error(
-        "every group has a majority, so there is nothing to recover: `stator nodes remove` takes out a node that is gone"
+        "every Raft group has a majority, so there is nothing to recover: use `stator nodes remove` to remove a lost node"
     )]
     NotNeeded,
-    #[error("there is no answer from {}: name exactly what is lost, and start all other nodes", name_nodes(.0))]
-    OthersSilent(BTreeSet<NodeId>),
-    #[error("node {0} runs an older program: start this one on all nodes that have survived")]
-    OldProgram(NodeId),
-    #[error("node {node} could not do its part: {reason}. Try again")]
+    #[error("there is no answer from {}: list exactly the nodes that are lost, and start all other nodes", format_nodes(.0))]
+    LostNodesMismatch(BTreeSet<NodeId>),
+    #[error("node {0} runs an older release: start this release on all surviving nodes")]
+    OldRelease(NodeId),
+    #[error("recovery failed on node {node}: {reason}. Try again")]
     Failed { node: NodeId, reason: String },
     #[error("{0}. Try again")]
     Change(#[from] ChangeError),
 }
 
-/// What a node has of the cluster's data.
+/// The replicas and the catalog that one node holds, as reported for a recovery.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Survey {
-    /// Its replica of the catalog, and the catalog that all entries of that would make.
+pub(crate) struct Inventory {
+    /// The id of the node's catalog replica, and the encoded catalog that results from applying that replica's whole
+    /// log.
     catalog: Option<(ReplicaId, Vec<u8>)>,
     known_revision: u64,
-    replicas: BTreeMap<ReplicaId, Remains>,
+    replicas: BTreeMap<ReplicaId, SurvivingState>,
 }
 
-/// What a replica has. The greatest is the best.
+/// How up to date a surviving replica is. The replica with the greatest value is the best one to recover from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-struct Remains {
-    /// A group in the midst of a change of members may still work. Then no replica has more than its leader, whichever was asked later.
+struct SurvivingState {
+    /// Whether the replica holds a leader lease. A group may still be working during a membership change. Its leader
+    /// then has the newest log, even if a follower that was queried later reports a longer one.
     has_lease: bool,
     log_end: LogPosition,
     written_ms: u64,
 }
 
-pub(crate) fn survey(host: &Host) -> Result<Survey, DiskError> {
-    let groups = &host.parts.groups;
+pub(crate) fn inventory(host: &Host) -> Result<Inventory, DiskError> {
+    let groups = &host.deps.groups;
     let mut replicas = BTreeMap::new();
     for id in host.log.replicas() {
         let Some(log_end) = groups.log_end(id)? else { continue };
@@ -74,45 +78,50 @@ pub(crate) fn survey(host: &Host) -> Result<Survey, DiskError> {
         let replica = group.as_ref().and_then(|group| host.replica(group.partition()));
         let written_ms =
             replica.and_then(|replica| replica.applied(|state| state.last_timestamp().wall_ms)).unwrap_or(0);
-        replicas
-            .insert(id, Remains { has_lease: group.is_some_and(|group| group.lease().is_some()), log_end, written_ms });
+        replicas.insert(
+            id,
+            SurvivingState { has_lease: group.is_some_and(|group| group.lease().is_some()), log_end, written_ms },
+        );
     }
     let catalog = match host.client.replica() {
-        Some(own) => Some((own.group.replica(), own.machine.with_whole_log(&own.group)?.encode())),
+        Some(own) => Some((own.group.replica(), own.state_machine.with_whole_log(&own.group)?.encode())),
         None => None,
     };
-    Ok(Survey { catalog, known_revision: host.client.copy.revision().max(host.last_removal.revision()), replicas })
+    Ok(Inventory { catalog, known_revision: host.client.copy.revision().max(host.last_removal.revision()), replicas })
 }
 
-/// What a recovery would do now, if all nodes that do not answer were lost.
+/// The actions that a recovery would take now, assuming that all unresponsive nodes are lost.
 pub struct Plan {
     change: Recover,
     pub record: Recovery,
-    /// The tables of which some partition, or a partition of an index, has no surviving replica, or would restart
-    /// from one that a membership plan was adding and that may not have been filled yet.
+    /// The tables that may be missing data: a partition of the table or of an index has no surviving replica, or would
+    /// restart from a replica that was still being added and may not have received all data yet.
     pub(crate) incomplete_tables: BTreeSet<String>,
 }
 
 impl Plan {
-    /// Changes nothing.
-    pub async fn make(node: &Node) -> Result<Plan, RecoveryError> {
-        // The copy of a node that has just started may lack nodes that the catalog's log has.
-        let catalog = newest_catalog(&surveys(node, &node.catalog()).await?)?;
-        let surveys = surveys(node, &catalog).await?;
-        let catalog = newest_catalog(&surveys)?;
-        let alive: BTreeSet<NodeId> = surveys.keys().copied().collect();
+    /// Computes the recovery plan from the inventories of all live nodes, without changing anything.
+    pub async fn compute(node: &Node) -> Result<Plan, RecoveryError> {
+        // Collect inventories twice, because the catalog copy of a node that has just started may lack nodes that the
+        // catalog's log lists.
+        let catalog = newest_catalog(&inventories(node, &node.catalog()).await?)?;
+        let inventories = inventories(node, &catalog).await?;
+        let catalog = newest_catalog(&inventories)?;
+        let alive: BTreeSet<NodeId> = inventories.keys().copied().collect();
         let is_stuck = |partition: &PartitionDescription| {
             !configurations(&catalog, partition).all(|members| has_majority(&catalog, members, &alive))
         };
         let stuck = || catalog.partitions().filter(|partition| is_stuck(partition));
-        // Members, too, as a group may still wait for a node that was removed.
+        // Include the members of stuck groups, because a group may still wait for a node that was removed from the
+        // cluster.
         let members =
             stuck().flat_map(|partition| configurations(&catalog, partition).flatten()).map(|member| member.node);
-        let silent = catalog.joined_nodes().map(|other| other.id).chain(members).filter(|other| !alive.contains(other));
+        let unresponsive =
+            catalog.joined_nodes().map(|other| other.id).chain(members).filter(|other| !alive.contains(other));
         let change = Recover {
-            lost: silent.filter(|other| Accelerated(&catalog).stores(*other)).collect(),
-            groups: stuck().map(|partition| (partition.id, survivor(&catalog, partition, &surveys))).collect(),
-            known_revision: surveys.values().map(|survey| survey.known_revision).max().unwrap_or(0),
+            lost: unresponsive.filter(|other| AcceleratorView(&catalog).is_storage_node(*other)).collect(),
+            groups: stuck().map(|partition| (partition.id, survivor(&catalog, partition, &inventories))).collect(),
+            known_revision: inventories.values().map(|inventory| inventory.known_revision).max().unwrap_or(0),
         };
         match change.groups.get(&PartitionId::CATALOG) {
             Some(None) => Err(RecoveryError::NoCatalog),
@@ -131,45 +140,52 @@ impl Plan {
         }
     }
 
-    /// Carries it out, if exactly these nodes do not answer. They are removed.
-    pub async fn carry_out(self, node: &Node, lost: &BTreeSet<NodeId>) -> Result<Recovery, RecoveryError> {
+    /// Executes the recovery and removes the `lost` nodes. Fails unless `lost` is exactly the set of unresponsive
+    /// nodes.
+    pub async fn execute(self, node: &Node, lost: &BTreeSet<NodeId>) -> Result<Recovery, RecoveryError> {
         if self.change.lost != *lost {
-            return Err(RecoveryError::OthersSilent(self.change.lost));
+            return Err(RecoveryError::LostNodesMismatch(self.change.lost));
         }
-        let (lost, groups) = (name_nodes(lost), self.change.groups.len());
-        tracing::warn!(lost, groups, "groups without a majority begin anew; writes that only lost nodes had are lost");
-        // The catalog comes first: nodes open the replicas that it names when it has applied its log.
+        let (lost, groups) = (format_nodes(lost), self.change.groups.len());
+        tracing::warn!(
+            lost,
+            groups,
+            "restarting Raft groups that have no majority; writes stored only on the lost nodes are lost"
+        );
+        // Restart the catalog's Raft group first, because nodes open the replicas listed in the catalog only after that
+        // group has applied its log.
         for survivor in self.change.groups.values().flatten() {
             restart(node, survivor.member).await?;
         }
-        node.change(Change::Recover(Box::new(self.change)), node.deadline(STEP_MAX)).await?;
+        node.change(Change::Recover(Box::new(self.change)), node.deadline(STEP_TIMEOUT)).await?;
         Ok(self.record)
     }
 }
 
-/// The surveys of all nodes that are alive. A living node that gives none must not be taken for lost.
-async fn surveys(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, Survey>, RecoveryError> {
+/// Collects the inventories of all live nodes. Fails if a live node returns none, because that node must not be treated
+/// as lost.
+async fn inventories(node: &Node, catalog: &Catalog) -> Result<BTreeMap<NodeId, Inventory>, RecoveryError> {
     let known = node.catalog();
     for other in catalog.joined_nodes().filter(|other| other.id != node.id() && known.node(other.id).is_none()) {
-        node.client.network.introduce(other.id, &other.info.peer_address);
+        node.client.network.register_peer(other.id, &other.info.peer_address);
     }
     let contacts = node.client.contacts.iter().copied().filter(|contact| catalog.node(*contact).is_none());
     let nodes = catalog.joined_nodes().map(|other| other.id).chain(contacts).chain([node.id()]).collect();
-    let mut surveys = BTreeMap::new();
+    let mut inventories = BTreeMap::new();
     for other in ask_all(node, nodes, &Message::Heartbeat).await.into_keys() {
-        match node.ask(other, &Message::Survey, STEP_MAX).await {
-            Some(Answer::Survey(survey)) => surveys.insert(other, survey),
-            None if catalog.format() < OPERATIONS_FORMAT => return Err(RecoveryError::OldProgram(other)),
+        match node.ask(other, &Message::Inventory, STEP_TIMEOUT).await {
+            Some(Answer::Inventory(inventory)) => inventories.insert(other, inventory),
+            None if catalog.format() < OPERATIONS_FORMAT => return Err(RecoveryError::OldRelease(other)),
             answer => return Err(failed(other, answer)),
         };
     }
-    Ok(surveys)
+    Ok(inventories)
 }
 
-fn newest_catalog(surveys: &BTreeMap<NodeId, Survey>) -> Result<Catalog, RecoveryError> {
-    let catalogs = surveys.iter().filter_map(|(node, survey)| {
-        let (replica, catalog) = survey.catalog.as_ref()?;
-        Some((survey.replicas.get(replica)?, *node, catalog))
+fn newest_catalog(inventories: &BTreeMap<NodeId, Inventory>) -> Result<Catalog, RecoveryError> {
+    let catalogs = inventories.iter().filter_map(|(node, inventory)| {
+        let (replica, catalog) = inventory.catalog.as_ref()?;
+        Some((inventory.replicas.get(replica)?, *node, catalog))
     });
     let (_, node, catalog) = catalogs.max().ok_or(RecoveryError::NoCatalog)?;
     Catalog::decode(catalog).map_err(|error| RecoveryError::Failed { node, reason: error.to_string() })
@@ -178,28 +194,28 @@ fn newest_catalog(surveys: &BTreeMap<NodeId, Survey>) -> Result<Catalog, Recover
 fn survivor(
     catalog: &Catalog,
     partition: &PartitionDescription,
-    surveys: &BTreeMap<NodeId, Survey>,
+    inventories: &BTreeMap<NodeId, Inventory>,
 ) -> Option<Survivor> {
     let members = configurations(catalog, partition).flatten();
-    let left = members.filter_map(|member| Some((surveys.get(&member.node)?.replicas.get(&member.replica)?, *member)));
-    left.max_by_key(|(remains, _)| **remains)
-        .map(|(remains, member)| Survivor { member, written_ms: remains.written_ms })
+    let left =
+        members.filter_map(|member| Some((inventories.get(&member.node)?.replicas.get(&member.replica)?, *member)));
+    left.max_by_key(|(state, _)| **state).map(|(state, member)| Survivor { member, written_ms: state.written_ms })
 }
 
-/// Tries until the replica is open.
+/// Restarts a replica as the only member of its Raft group. Retries until the replica is open or the step times out.
 async fn restart(node: &Node, member: Member) -> Result<(), RecoveryError> {
-    let deadline = node.deadline(STEP_MAX);
+    let deadline = node.deadline(STEP_TIMEOUT);
     loop {
-        match node.ask(member.node, &Message::RestartAlone { replica: member.replica }, STEP_MAX).await {
+        match node.ask(member.node, &Message::RestartAsSoleMember { replica: member.replica }, STEP_TIMEOUT).await {
             Some(Answer::Done) => return Ok(()),
-            answer if node.deadline(RETRY_AFTER) > deadline => return Err(failed(member.node, answer)),
-            _ => node.environment().sleep(RETRY_AFTER).await,
+            answer if node.deadline(RETRY_DELAY) > deadline => return Err(failed(member.node, answer)),
+            _ => node.environment().sleep(RETRY_DELAY).await,
         }
     }
 }
 
 fn failed(node: NodeId, answer: Option<Answer>) -> RecoveryError {
-    let reason = if let Some(Answer::Failed(reason)) = answer { reason } else { "it does not answer".to_owned() };
+    let reason = if let Some(Answer::Failed(reason)) = answer { reason } else { "the node did not respond".to_owned() };
     RecoveryError::Failed { node, reason }
 }
 

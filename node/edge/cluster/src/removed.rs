@@ -1,8 +1,8 @@
-//! A replica that was removed from this node never comes back.
+//! Ensures that a replica that was removed from this node is never reopened.
 //!
-//! After a start, the node may get a copy of the catalog that still names it. Opened again, it would have forgotten its log and its votes,
-//! and could help a former member to a false majority. So the node keeps the revision by which it last removed a replica, and makes no
-//! empty replica by an older catalog.
+//! After a restart, the node may receive a stale catalog that still lists the replica. If reopened, the replica would
+//! have forgotten its log and its votes, and could give a former member a false majority. So the node stores the
+//! catalog revision at which it last removed a replica, and never creates an empty replica based on an older catalog.
 
 use crate::catalog::removed_key;
 use parking_lot::Mutex;
@@ -35,13 +35,15 @@ impl LastRemoval {
         *self.revision.lock()
     }
 
-    /// Whether the catalog may name a replica that was removed here.
+    /// Returns whether the last removal is newer than `catalog`, which may then still list a replica that this node has
+    /// removed.
     pub fn is_after(&self, catalog: &Catalog) -> bool {
         catalog.revision() < self.revision() && !stator_mutants::is(Mutant::ReopenRemoved)
     }
 
-    /// Called before a replica is removed by that catalog. Durable with the next flush, which has to come before its log goes.
-    pub fn note(&self, catalog: &Catalog) -> Result<(), DiskError> {
+    /// Records the catalog's revision before a replica is removed. The record is durable after the next flush, which
+    /// must happen before the replica's log is deleted.
+    pub fn record(&self, catalog: &Catalog) -> Result<(), DiskError> {
         let mut revision = self.revision.lock();
         *revision = catalog.revision().max(*revision);
         let mut batch = WriteBatch::default();

@@ -1,10 +1,10 @@
-//! Answers other nodes' questions (`Service::Catalog`), and tells what runs here.
+//! Handles requests from other nodes (`Service::Catalog`), and builds reports about the local replicas.
 
 use crate::{
-    catalog::{Answer, CatalogClient, Message, ReplicaReport, Report, WAIT_MAX, decode, encode},
+    catalog::{Answer, CatalogClient, LONG_POLL_TIMEOUT, Message, ReplicaReport, Report, decode, encode},
     health, heartbeat,
     host::Host,
-    members::{self, change_members, hand_over},
+    members::{self, change_members, transfer_leadership},
     recovery,
 };
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use stator_partition::PartitionState;
 use stator_replica::CapacityRequest;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How long the catalog's leader may work on a message. The sender gives up sooner.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Timeout for handling a request as the leader. The sender's own timeout is shorter.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct CatalogHandler {
     pub client: Arc<CatalogClient>,
@@ -27,7 +27,7 @@ impl Handler for CatalogHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let (client, host) = (self.client.clone(), self.host.clone());
         Box::pin(async move {
-            let message = decode::<Message>(&body).ok_or("a message about the catalog is unreadable")?;
+            let message = decode::<Message>(&body).ok_or("cannot decode the catalog service request")?;
             Ok(encode(&answer(&client, &host, message).await))
         })
     }
@@ -35,93 +35,95 @@ impl Handler for CatalogHandler {
 
 async fn answer(client: &CatalogClient, host: &Host, message: Message) -> Answer {
     match message {
-        Message::Change(_) | Message::Revision => client.answer_as_leader(&message, ANSWER_MAX).await,
+        Message::Change(_) | Message::Revision => client.answer_as_leader(&message, HANDLER_TIMEOUT).await,
         Message::Watch { newer_than } => {
-            let newer = client.copy.reaches(newer_than.saturating_add(1));
-            let _ = client.environment.timeout(WAIT_MAX, newer).await;
+            let newer = client.copy.wait_for_revision(newer_than.saturating_add(1));
+            let _ = client.environment.timeout(LONG_POLL_TIMEOUT, newer).await;
             let catalog = client.copy.catalog();
             Answer::Catalog((catalog.revision() > newer_than).then(|| catalog.encode()))
         }
         Message::SnapshotProgress => crate::snapshot_progress::answer(host),
         Message::Heartbeat => heartbeat::answer(host),
-        Message::Survey => {
-            recovery::survey(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Survey)
+        Message::Inventory => {
+            recovery::inventory(host).map_or_else(|error| Answer::Failed(error.to_string()), Answer::Inventory)
         }
-        Message::RestartAlone { replica } => match host.parts.groups.group(replica) {
+        Message::RestartAsSoleMember { replica } => match host.deps.groups.group(replica) {
             Some(group) => members::answer(group.restart_alone().await),
             None => Answer::Failed(format!("replica {replica} is not open")),
         },
         Message::Report => Answer::Report(report(client, host)),
         Message::Health { probe } => Answer::Health(health::own_report(host, probe).await),
         Message::Insights { table_id } => Answer::Insights(host.insights(table_id)),
-        Message::Leading => Answer::Leading(leading(client, host)),
-        Message::Lend { table_id, pool, wanted } => {
+        Message::LedPartitions => Answer::LedPartitions(led_partitions(client, host)),
+        Message::GrantCapacity { table_id, pool, wanted } => {
             let catalog = client.copy.catalog();
-            let now = host.parts.environment.clock.elapsed();
-            let lend = |table| host.parts.meters.lend(table, CapacityRequest { rows: table_id, pool, wanted }, now);
-            Answer::Lent(catalog.owning_table(table_id).map(|table| lend(table)).unwrap_or_default())
+            let now = host.deps.environment.clock.elapsed();
+            let grant =
+                |table| host.deps.meters.grant_capacity(table, CapacityRequest { rows: table_id, pool, wanted }, now);
+            Answer::CapacityGranted(catalog.owning_table(table_id).map(|table| grant(table)).unwrap_or_default())
         }
-        Message::Consumed => Answer::Consumed(host.parts.meters.consumed()),
+        Message::Consumed => Answer::Consumed(host.deps.meters.consumed()),
         Message::ChangeMembers { partition, members } => match host.group(partition) {
             Some(group) => change_members(host, &group, &members).await,
             None => Answer::NotLeader { leader: None },
         },
-        Message::HandOver { partition, to } => match host.group(partition) {
-            Some(_) if !may_hand_over(host, partition) => {
+        Message::TransferLeadership { partition, to } => match host.group(partition) {
+            Some(_) if !may_transfer_leadership(host, partition) => {
                 Answer::Failed("event source mappings are finishing their calls; retry later".to_owned())
             }
-            Some(group) => hand_over(&group, to, ANSWER_MAX).await,
+            Some(group) => transfer_leadership(&group, to, HANDLER_TIMEOUT).await,
             None => Answer::NotLeader { leader: None },
         },
     }
 }
 
 /// Asks the partition's event source mappings to pause, and returns whether they have finished their calls.
-fn may_hand_over(host: &Host, partition: PartitionId) -> bool {
-    let now = host.parts.environment.clock.elapsed();
-    host.replica(partition).is_none_or(|replica| replica.handover.request(replica.leadership().term, now))
+fn may_transfer_leadership(host: &Host, partition: PartitionId) -> bool {
+    let now = host.deps.environment.clock.elapsed();
+    host.replica(partition).is_none_or(|replica| replica.transfer_gate.request(replica.leadership().term, now))
 }
 
-/// What runs on this node.
+/// Builds the report about this node and its replicas.
 pub(crate) fn report(client: &CatalogClient, host: &Host) -> Report {
-    let now_ms = host.parts.environment.clock.wall_ms();
+    let now_ms = host.deps.environment.clock.wall_ms();
     let replicas = host.replicas.read();
     let tables = replicas.iter().filter_map(|(partition, replica)| {
         let counts = replica.applied(PartitionState::counts).unwrap_or_default();
         let items = counts.iter().find(|count| count.index == IndexNumber::ITEMS).copied().unwrap_or_default();
-        let report = one(*partition, replica.group(), (items.items, items.bytes))?;
+        let report = replica_report(*partition, replica.group(), (items.items, items.bytes))?;
         let backlogs = if report.leads { replica.backlogs.by_consumer() } else { BTreeMap::new() };
         let lags_ms = backlogs.into_iter().map(|(consumer, backlog)| (consumer.to_owned(), backlog.age_ms(now_ms)));
         Some(ReplicaReport { lags_ms: lags_ms.collect(), ..report })
     });
-    let catalog = client.replica().and_then(|replica| one(PartitionId::CATALOG, &replica.group, (0, 0)));
+    let catalog = client.replica().and_then(|replica| replica_report(PartitionId::CATALOG, &replica.group, (0, 0)));
     let everything = KeyRange { start: Bytes::new(), end: None };
     Report {
         replicas: catalog.into_iter().chain(tables).collect(),
         log_bytes: host.log.size(),
         rows_bytes: [Family::Items, Family::Changes, Family::State]
             .iter()
-            .map(|family| host.parts.rows.size(*family, &everything))
+            .map(|family| host.deps.rows.size(*family, &everything))
             .sum(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
     }
 }
 
-/// The partitions that this node leads. Called twice a second for thousands of replicas, so it reads no disk.
-fn leading(client: &CatalogClient, host: &Host) -> Vec<PartitionId> {
+/// Returns the partitions that this node leads. Does no disk I/O, because it is called twice a second for thousands of
+/// replicas.
+fn led_partitions(client: &CatalogClient, host: &Host) -> Vec<PartitionId> {
     let replicas = host.replicas.read();
     let led = replicas.iter().filter(|(_, replica)| replica.leadership().leads).map(|(partition, _)| *partition);
     led.chain(client.leads().then_some(PartitionId::CATALOG)).collect()
 }
 
-fn one(partition: PartitionId, group: &Group, (items, bytes): (u64, u64)) -> Option<ReplicaReport> {
+fn replica_report(partition: PartitionId, group: &Group, (items, bytes): (u64, u64)) -> Option<ReplicaReport> {
     let status = group.status().ok()?;
     Some(ReplicaReport {
         partition,
         replica: group.replica(),
         leads: status.leadership.leads,
         term: status.leadership.term,
-        asleep: status.activity != Activity::Active,
+        quiescent: status.activity != Activity::Active,
         last_index: status.last.unwrap_or(0),
         applied_index: status.applied.map_or(0, |applied| applied.index),
         items,
@@ -130,12 +132,12 @@ fn one(partition: PartitionId, group: &Group, (items, bytes): (u64, u64)) -> Opt
     })
 }
 
-/// The digests of the replicas on this node. Reads all their rows, and blocks on the disk.
+/// Computes a digest of each replica on this node. Reads all their rows and blocks on disk I/O.
 pub(crate) fn digests(client: &CatalogClient, host: &Host) -> Result<Vec<ReplicaDigest>, DiskError> {
     let replicas = host.all();
     let replica = client.replica();
     let catalog = replica.iter().map(|replica| {
-        let digest = Digest::of(&*replica.machine.snapshot()?)?;
+        let digest = Digest::of(&*replica.state_machine.snapshot()?)?;
         Ok(ReplicaDigest { partition: PartitionId::CATALOG, replica: replica.group.replica(), digest })
     });
     let tables = replicas.iter().map(|replica| {

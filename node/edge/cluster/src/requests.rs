@@ -1,4 +1,5 @@
-//! Counts the requests that replicas here work on. Background work that can wait runs while there are none.
+//! Counts the requests in flight on this node's replicas, so that low-priority background work can run while there are
+//! none.
 
 use stator_environment::Environment;
 use std::{
@@ -8,33 +9,34 @@ use std::{
 use tokio::sync::Notify;
 
 #[derive(Default)]
-pub struct Requests {
-    under_way: AtomicUsize,
+pub struct InFlightRequests {
+    in_flight: AtomicUsize,
     idle: Notify,
 }
 
-/// Counts one request until it is dropped.
-pub struct UnderWay<'a>(&'a Requests);
+/// A guard that counts one request as in flight until the guard is dropped.
+pub struct InFlightGuard<'a>(&'a InFlightRequests);
 
-impl Requests {
-    pub fn begin(&self) -> UnderWay<'_> {
-        self.under_way.fetch_add(1, Ordering::AcqRel);
-        UnderWay(self)
+impl InFlightRequests {
+    pub fn begin(&self) -> InFlightGuard<'_> {
+        self.in_flight.fetch_add(1, Ordering::AcqRel);
+        InFlightGuard(self)
     }
 
-    /// Waits until the node works on no request, or until the timeout: a busy node is never idle.
+    /// Waits until no request is in flight on this node. The timeout is needed because a busy node may never be idle.
     pub async fn idle(&self, environment: &Environment, timeout: Duration) {
-        // Made before the count is read, so that no notification between the two is missed.
+        // Register for notifications before reading the count, so that a notification between the two steps is not
+        // missed.
         let idle = self.idle.notified();
-        if self.under_way.load(Ordering::Acquire) > 0 && !timeout.is_zero() {
+        if self.in_flight.load(Ordering::Acquire) > 0 && !timeout.is_zero() {
             environment.timeout(timeout, idle).await;
         }
     }
 }
 
-impl Drop for UnderWay<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        if self.0.under_way.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if self.0.in_flight.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.0.idle.notify_waiters();
         }
     }
@@ -48,11 +50,11 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(5);
 
     #[tokio::test(start_paused = true)]
-    async fn a_lull_begins_with_the_end_of_the_last_request_or_of_patience() {
-        let (requests, environment) = (Requests::default(), Environment::system());
-        let begun = Instant::now();
+    async fn idle_wait_ends_when_last_request_finishes_or_on_timeout() {
+        let (requests, environment) = (InFlightRequests::default(), Environment::system());
+        let started = Instant::now();
         requests.idle(&environment, TIMEOUT).await;
-        assert_eq!(begun.elapsed(), Duration::ZERO, "nothing is under way");
+        assert_eq!(started.elapsed(), Duration::ZERO, "the wait should end immediately if no request is in flight");
 
         let one = async {
             let _first = requests.begin();
@@ -64,13 +66,13 @@ mod tests {
         };
         let idle = async {
             requests.idle(&environment, TIMEOUT).await;
-            begun.elapsed()
+            started.elapsed()
         };
         let ((), (), waited) = tokio::join!(one, other, idle);
-        assert_eq!(waited.as_secs(), 2, "the last request has ended");
+        assert_eq!(waited.as_secs(), 2, "the wait should end when the last request finishes");
 
         let _endless = requests.begin();
         requests.idle(&environment, TIMEOUT).await;
-        assert_eq!(begun.elapsed().as_secs(), 7, "timeout has ended");
+        assert_eq!(started.elapsed().as_secs(), 7, "the wait should end at the timeout");
     }
 }

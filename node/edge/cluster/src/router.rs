@@ -1,14 +1,15 @@
-//! The cluster's Door: token -> partition -> leader, forwarding and retries.
+//! The cluster's `PartitionClient`. It maps a token to its partition and the partition to its leader, then forwards and
+//! retries the command.
 //!
-//! Guarantees: all attempts of a command have the same id, so the command has its effect at most once.
+//! All attempts of a command have the same id, so the command is applied at most once.
 
 use crate::{
-    births::Births,
     catalog::{CatalogClient, OPERATIONS_FORMAT},
-    door::{Consistency, Deadline, Door},
     forward::{Forwarded, Forwarder},
     host::Host,
     metrics::Metrics,
+    partition_client::{Consistency, Deadline, PartitionClient},
+    start_ts_clock::StartTsClock,
 };
 use parking_lot::RwLock;
 use stator_catalog::{
@@ -20,16 +21,16 @@ use stator_environment::BoxFuture;
 use stator_item::{NodeId, PartitionId, TableId, Timestamp, Token};
 use stator_mutants::Mutant;
 use stator_partition::{
-    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestBirth, admission::ADMISSION_FORMAT,
+    Ask, Attempt, Command, CommandId, Refusal, RefusalKind, Reply, ShowLatestStartTs, admission::ADMISSION_FORMAT,
     transactions::Verdict,
 };
 use stator_replica::Request;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How long to wait for the catalog's leader where an older catalog is good enough.
-const REFRESH_MAX: Duration = Duration::from_secs(1);
-/// Timeout of a `CheckCapacity`. Short, because the request may not need that partition at all.
-const CHECK_CAPACITY_MAX: Duration = Duration::from_millis(250);
+/// Timeout for reaching the catalog leader when a stale catalog is an acceptable fallback.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a `CheckCapacity` command. It is short because the request may not need that partition at all.
+const CHECK_CAPACITY_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) struct Router {
     pub host: Arc<Host>,
@@ -37,17 +38,17 @@ pub(crate) struct Router {
     pub metrics: Arc<Metrics>,
     /// The last known leader of each partition.
     pub leaders: RwLock<BTreeMap<PartitionId, NodeId>>,
-    pub births: Births,
+    pub start_ts_clock: StartTsClock,
     pub forwarder: Forwarder,
 }
 
-/// A command, and the state that its attempts share.
+/// The state that all attempts of one command share.
 pub(crate) struct Attempts {
     id: CommandId,
-    birth: Timestamp,
-    /// Whether the birth may be replaced. That of a transaction may not.
-    may_be_born_again: bool,
-    /// Whether an earlier attempt may have had its effect.
+    start_ts: Timestamp,
+    /// Whether a retry may use a new start timestamp. Commands of a transaction must keep the transaction's timestamp.
+    may_renew_start_ts: bool,
+    /// Whether an earlier attempt may have been applied.
     latest: Attempt,
     consistency: Consistency,
     deadline: Deadline,
@@ -55,20 +56,22 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    /// The refusal as the caller gets it. After `NoSuchTable` callers take a write for one without effect, and may repeat it on a new table
-    /// of that name. So if an earlier attempt may have had its effect, the caller gets `DeadlinePassed`.
-    /// Not `Unavailable`: DAX clients take that for "not applied", too, and send the write again.
+    /// Maps the last attempt's refusal to the one that the caller receives. Callers treat `NoSuchTable` as "not
+    /// applied" and may repeat the write on a new table of the same name. So if an earlier attempt may have been
+    /// applied, it becomes `DeadlinePassed`. `Unavailable` would be wrong, because DAX clients also treat that as "not
+    /// applied" and resend the write.
     ///
-    /// A client's write that found no leader until its deadline ends with `NotLeader`, because its outcome is known.
-    fn told(&self, command: &Command, refusal: Refusal) -> Refusal {
+    /// A client's write that found no leader before its deadline ends with `NotLeader`, because it is known not to have
+    /// been applied.
+    fn final_refusal(&self, command: &Command, refusal: Refusal) -> Refusal {
         let commits = matches!(command, Command::Decide(decide) if decide.verdict != Verdict::Abort);
         let writes = command.capacity_kind() == Some(CapacityKind::Write);
-        let is_open = self.latest == Attempt::Repeated && (commits || writes);
+        let may_be_applied = self.latest == Attempt::Repeated && (commits || writes);
         match refusal {
             Refusal::DeadlinePassed if writes && self.latest == Attempt::First && self.tries > 0 => {
                 Refusal::NotLeader { leader: None }
             }
-            Refusal::NoSuchTable if is_open => Refusal::DeadlinePassed,
+            Refusal::NoSuchTable if may_be_applied => Refusal::DeadlinePassed,
             refusal => refusal,
         }
     }
@@ -79,15 +82,15 @@ impl Router {
         self.client.environment.clock.elapsed()
     }
 
-    /// Refreshes this node's copy of the catalog. Gives up soon, as an older copy is good enough.
-    pub async fn refresh_soon(&self, deadline: Deadline) {
-        let deadline = deadline.min(Deadline(self.elapsed() + REFRESH_MAX));
+    /// Refreshes this node's copy of the catalog with a short timeout, for callers that can accept a stale copy.
+    pub async fn try_refresh(&self, deadline: Deadline) {
+        let deadline = deadline.min(Deadline(self.elapsed() + REFRESH_TIMEOUT));
         if let Err(error) = self.client.refresh(deadline).await {
-            tracing::debug!(%error, "the catalog is taken as this node knows it");
+            tracing::debug!(%error, "could not refresh the catalog; using the local copy");
         }
     }
 
-    /// The partition of a token. Asks the catalog's leader before it says that there is none.
+    /// Returns the partition that holds `token`. Checks with the catalog leader before it returns `NoSuchTable`.
     async fn partition(
         &self,
         table: TableId,
@@ -101,24 +104,25 @@ impl Router {
         self.client.copy.catalog().routing().partition(table, token).cloned().ok_or(Refusal::NoSuchTable)
     }
 
-    /// The attempts of a new command. `birth` is that of its transaction, if it has one.
+    /// Creates the retry state for a new command. If the command belongs to a transaction, pass the transaction's start
+    /// timestamp.
     pub(crate) fn attempts(
         &self,
         command: &Command,
         consistency: Consistency,
-        birth: Option<Timestamp>,
+        start_ts: Option<Timestamp>,
         deadline: Deadline,
     ) -> Attempts {
         let environment = &self.client.environment;
         let deadline = match command {
-            Command::CheckCapacity(_) => deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_MAX)),
+            Command::CheckCapacity(_) => deadline.min(Deadline(self.elapsed() + CHECK_CAPACITY_TIMEOUT)),
             _ => deadline,
         };
         Attempts {
-            // Reads need no id, as partitions remember only writes.
+            // Reads need no id, because partitions deduplicate only writes.
             id: if command.is_write() { CommandId(environment.random.next_u128()) } else { CommandId::default() },
-            birth: birth.unwrap_or_else(|| self.birth()),
-            may_be_born_again: birth.is_none(),
+            start_ts: start_ts.unwrap_or_else(|| self.new_start_ts()),
+            may_renew_start_ts: start_ts.is_none(),
             latest: Attempt::First,
             consistency,
             deadline,
@@ -126,7 +130,7 @@ impl Router {
         }
     }
 
-    pub(crate) async fn carry_out(
+    pub(crate) async fn execute(
         &self,
         table: TableId,
         token: Token,
@@ -135,9 +139,9 @@ impl Router {
     ) -> Result<Reply, Refusal> {
         loop {
             let partition = self.partition(table, token, attempts.deadline).await;
-            let partition = partition.map_err(|refusal| attempts.told(&command, refusal))?;
+            let partition = partition.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
             if attempts.latest == Attempt::First {
-                self.check_room(&partition, &command)?;
+                self.check_disk_space(&partition, &command)?;
             }
             let node = self.choose(&partition, &attempts);
             let outcome = self.attempt(&partition, node, &command, &attempts).await;
@@ -147,51 +151,60 @@ impl Router {
             };
             match refusal {
                 Refusal::NotLeader { leader } => {
-                    self.note_leader(partition.id, leader.filter(|leader| *leader != node))
+                    self.set_cached_leader(partition.id, leader.filter(|leader| *leader != node))
                 }
                 Refusal::StaleEpoch { .. } => {
                     self.client.refresh(attempts.deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
                 }
                 Refusal::Unavailable(_) | Refusal::DeadlinePassed => {
-                    // The attempt may have had its effect.
+                    // The failed attempt may still have been applied.
                     attempts.latest = Attempt::Repeated;
                     let own = self.host.replica(partition.id).and_then(|own| own.leadership().leader);
-                    self.note_leader(partition.id, own.map(|(_, leader)| leader).filter(|leader| *leader != node));
+                    self.set_cached_leader(
+                        partition.id,
+                        own.map(|(_, leader)| leader).filter(|leader| *leader != node),
+                    );
                 }
-                // The caller would take this for "not applied", but an earlier attempt may have been applied, or may
-                // still be. So retry until the partition gives an outcome that it records.
+                // The caller would treat backpressure as "not applied", but an earlier attempt may have been applied,
+                // or may still be. So retry until the partition returns a definitive outcome, one that it stores for
+                // deduplication.
                 _ if refusal.kind() == RefusalKind::Backpressure && attempts.latest == Attempt::Repeated => {}
                 Refusal::TooOld => {
-                    // Boxed, as it is rare: else the future of every request would be larger by it.
-                    Box::pin(self.learn_births(&partition, node, &attempts)).await;
-                    // If no attempt had an effect, the command is not old: only its birth was.
-                    if attempts.latest == Attempt::Repeated || !attempts.may_be_born_again {
+                    // Box this rare path, so that it does not enlarge the future of every request.
+                    Box::pin(self.sync_start_ts(&partition, node, &attempts)).await;
+                    // A command can be retried with a new start timestamp only if no earlier attempt may have been
+                    // applied.
+                    if attempts.latest == Attempt::Repeated || !attempts.may_renew_start_ts {
                         return Err(Refusal::TooOld);
                     }
-                    attempts.birth = self.birth();
+                    attempts.start_ts = self.new_start_ts();
                 }
-                decided => return Err(attempts.told(&command, decided)),
+                decided => return Err(attempts.final_refusal(&command, decided)),
             }
             attempts.tries += 1;
             self.metrics.retries.inc();
-            self.pause(&attempts).await.map_err(|refusal| attempts.told(&command, refusal))?;
+            self.back_off(&attempts).await.map_err(|refusal| attempts.final_refusal(&command, refusal))?;
         }
     }
 
-    /// Asks the leader that has refused a command as too old from which birth on it takes them.
-    async fn learn_births(&self, partition: &PartitionDescription, leader: NodeId, attempts: &Attempts) {
-        if self.client.copy.catalog().format() < OPERATIONS_FORMAT || stator_mutants::is(Mutant::BirthByClock) {
+    /// Asks the leader that rejected a command as too old for a start timestamp that it accepts, and advances this
+    /// node's start timestamps to that value.
+    async fn sync_start_ts(&self, partition: &PartitionDescription, leader: NodeId, attempts: &Attempts) {
+        if self.client.copy.catalog().format() < OPERATIONS_FORMAT || stator_mutants::is(Mutant::StartTsFromClockOnly) {
             return;
         }
-        let question = Arc::new(ShowLatestBirth.into());
-        // After an error the next refusal leads here again.
-        if let Ok(birth_ms) = ShowLatestBirth::answered(self.attempt(partition, leader, &question, attempts).await) {
-            self.births.advance(birth_ms, &*self.client.environment.clock);
+        let request = Arc::new(ShowLatestStartTs.into());
+        // Errors are ignored, because the next `TooOld` refusal repeats this request.
+        if let Ok(start_ms) =
+            ShowLatestStartTs::parse_outcome(self.attempt(partition, leader, &request, attempts).await)
+        {
+            self.start_ts_clock.advance(start_ms, &*self.client.environment.clock);
         }
     }
 
-    /// Refuses new data that disks have no room for. Request tokens pass, as transactions that delete need them, too.
-    fn check_room(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
+    /// Rejects commands that add data when disks are full. Writes of request tokens are exempt, because transactions
+    /// that only delete items need them too.
+    fn check_disk_space(&self, partition: &PartitionDescription, command: &Command) -> Result<(), Refusal> {
         let is_token = || {
             let catalog = self.client.copy.catalog();
             catalog.system_table(SystemTable::RequestTokens).is_some_and(|tokens| tokens.id == partition.table)
@@ -205,12 +218,15 @@ impl Router {
         Ok(())
     }
 
-    /// Waits before the next attempt. The first redirection to a leader costs no wait; after that waits grow.
-    async fn pause(&self, attempts: &Attempts) -> Result<(), Refusal> {
+    /// Waits before the next attempt, with exponential backoff. The first retry, usually a redirect to the leader, is
+    /// immediate.
+    async fn back_off(&self, attempts: &Attempts) -> Result<(), Refusal> {
         let settings = &self.host.settings;
         let wait = match attempts.tries {
             0 | 1 => Duration::ZERO,
-            tries => (settings.retry_least * 2_u32.saturating_pow((tries - 2).min(16))).min(settings.retry_most),
+            tries => {
+                (settings.retry_delay_min * 2_u32.saturating_pow((tries - 2).min(16))).min(settings.retry_delay_max)
+            }
         };
         if self.elapsed() + wait >= attempts.deadline.0 {
             return Err(Refusal::DeadlinePassed);
@@ -221,14 +237,15 @@ impl Router {
         Ok(())
     }
 
-    /// The node for the next attempt: the leader if it is known, else one member after the other. Eventual reads try this node first.
+    /// Chooses the node for the next attempt: the leader if it is known, or else each member in turn. Eventually
+    /// consistent reads try the local replica first.
     fn choose(&self, partition: &PartitionDescription, attempts: &Attempts) -> NodeId {
         let own = self.host.replica(partition.id);
         if let Some(own) = &own {
-            // If the capacity of tables is enforced, their leaders have to count all reads.
+            // If capacity is enforced, all reads go to the leader, because the leader has to meter them.
             let serves = attempts.consistency == Consistency::Eventual
                 && attempts.tries == 0
-                && !self.host.parts.meters.enforces();
+                && !self.host.deps.meters.enforces();
             if serves || own.leadership().leads {
                 return self.host.node;
             }
@@ -249,7 +266,7 @@ impl Router {
         }
     }
 
-    /// The partition's leader if it is known here, else one of its members.
+    /// Returns the partition's leader if this node knows it, or else one of its members.
     pub fn probable_leader(&self, partition: &PartitionDescription) -> NodeId {
         let own = self.host.replica(partition.id).and_then(|own| own.leadership().leader);
         let known = own.map(|(_, node)| node).or_else(|| self.leaders.read().get(&partition.id).copied());
@@ -267,14 +284,14 @@ impl Router {
         if total_left.is_zero() {
             return Err(Refusal::DeadlinePassed);
         }
-        let left = total_left.min(self.host.settings.attempt_max);
+        let left = total_left.min(self.host.settings.attempt_timeout);
         let request = Request {
             id: if stator_mutants::is(Mutant::NewIdForEachAttempt) {
                 CommandId(self.client.environment.random.next_u128())
             } else {
                 attempts.id
             },
-            birth: attempts.birth,
+            start_ts: attempts.start_ts,
             attempt: attempts.latest,
             epoch: partition.epoch,
             deadline: self.elapsed() + left,
@@ -287,7 +304,7 @@ impl Router {
         if node == self.host.node {
             return match self.host.replica(partition.id) {
                 Some(replica) => self.host.submit(&replica, request).await,
-                None => Err(Refusal::Unavailable("its replica here is not open yet".to_owned())),
+                None => Err(Refusal::Unavailable("the partition's replica on this node is not open yet".to_owned())),
             };
         }
         self.metrics.forwarded.inc();
@@ -295,15 +312,15 @@ impl Router {
         tokio::select! {
             biased;
             outcome = self.forwarder.forward(node, &forwarded, left, total_left) => outcome,
-            () = self.led_elsewhere(partition.id, node) => {
-                Err(Refusal::Unavailable("another node leads by now".to_owned()))
+            () = self.wait_for_other_leader(partition.id, node) => {
+                Err(Refusal::Unavailable("the partition's leader changed during the attempt".to_owned()))
             }
         }
     }
 
-    /// Ends when the replica here, if there is one, learns of a new leader that is not on `node`. An attempt that waits for `node` can then
-    /// be given up, as a node that is cut off never answers.
-    async fn led_elsewhere(&self, partition: PartitionId, node: NodeId) {
+    /// Returns when the local replica, if there is one, learns of a new leader other than `node`. The caller can then
+    /// abandon its attempt on `node`, which may be isolated and never respond.
+    async fn wait_for_other_leader(&self, partition: PartitionId, node: NodeId) {
         let own = self.host.replica(partition).filter(|_| !stator_mutants::is(Mutant::WaitForFormerLeader));
         if let Some(own) = own {
             let mut leadership = own.group().leadership();
@@ -325,7 +342,7 @@ impl Router {
         }
     }
 
-    fn note_leader(&self, partition: PartitionId, leader: Option<NodeId>) {
+    fn set_cached_leader(&self, partition: PartitionId, leader: Option<NodeId>) {
         let mut leaders = self.leaders.write();
         match leader {
             Some(leader) => leaders.insert(partition, leader),
@@ -334,7 +351,7 @@ impl Router {
     }
 }
 
-impl Door for Router {
+impl PartitionClient for Router {
     fn table<'a>(
         &'a self,
         name: &'a str,
@@ -344,7 +361,8 @@ impl Door for Router {
             let known = served_table(&self.client.copy.catalog(), name);
             match known.as_ref().map(|table| table.status) {
                 Some(TableStatus::Active | TableStatus::Updating) => return Ok(known),
-                // The table may have been made or deleted since. A refusal needs the newest catalog.
+                // The table may have been created or deleted since the local copy was updated. Reject a request only
+                // based on the latest catalog.
                 Some(TableStatus::Creating | TableStatus::Deleting) | None => {
                     self.client.refresh(deadline).await.map_err(|_| Refusal::DeadlinePassed)?;
                 }
@@ -364,35 +382,35 @@ impl Door for Router {
         let consistency = if command.must_be_strong() { Consistency::Strong } else { consistency };
         let (attempts, command) = (self.attempts(&command, consistency, None, deadline), Arc::new(command));
         Box::pin(async move {
-            let asked = match &*command {
+            let strong_get = match &*command {
                 Command::Get(_) if consistency == Consistency::Strong => Some(command.clone()),
                 _ => None,
             };
-            match (self.carry_out(table, token, command, attempts).await, asked) {
-                // Boxed, as it is rare: else the future of every request would be larger by it.
-                (Ok(Reply::Intended(met)), Some(get)) => {
-                    Box::pin(self.resolve((table, token, get), met, deadline)).await
+            match (self.execute(table, token, command, attempts).await, strong_get) {
+                // Box this rare path, so that it does not enlarge the future of every request.
+                (Ok(Reply::Intended(intent)), Some(get)) => {
+                    Box::pin(self.resolve((table, token, get), intent, deadline)).await
                 }
                 (outcome, _) => outcome,
             }
         })
     }
 
-    fn birth(&self) -> Timestamp {
-        let wall_ms = self.births.now_ms(&*self.client.environment.clock);
+    fn new_start_ts(&self) -> Timestamp {
+        let wall_ms = self.start_ts_clock.now_ms(&*self.client.environment.clock);
         Timestamp { wall_ms, counter: 0, node: self.host.node.0 as u32 }
     }
 
-    fn submit_born(
+    fn submit_with_start_ts(
         &self,
         table: TableId,
         token: Token,
         command: Command,
-        birth: Timestamp,
+        start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        let attempts = self.attempts(&command, Consistency::Strong, Some(birth), deadline);
-        Box::pin(self.carry_out(table, token, Arc::new(command), attempts))
+        let attempts = self.attempts(&command, Consistency::Strong, Some(start_ts), deadline);
+        Box::pin(self.execute(table, token, Arc::new(command), attempts))
     }
 
     fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
@@ -400,7 +418,7 @@ impl Door for Router {
     }
 
     fn admitting_node(&self, table: TableId, token: Token) -> Option<NodeId> {
-        if !self.host.parts.meters.enforces() {
+        if !self.host.deps.meters.enforces() {
             return None;
         }
         let catalog = self.client.copy.catalog();

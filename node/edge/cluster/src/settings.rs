@@ -1,28 +1,33 @@
-//! The numbers of this crate, with their bounds.
+//! The settings of this crate and their defaults.
 
 use std::time::Duration;
 
-/// How a node takes part in its cluster.
+/// The settings that control how a node participates in its cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Partitions of a new table, whatever DynamoDB would give it; `None`: as DynamoDB.
+    /// Number of partitions of a new table. `None` uses the number that DynamoDB would choose.
     pub partitions_of_new_table: Option<u64>,
-    /// Most tables of the cluster, as this node asks for new ones; `None`: as DynamoDB.
+    /// Maximum number of tables in the cluster, checked for tables created through this node. `None` uses DynamoDB's
+    /// limit.
     pub tables_max: Option<u64>,
-    /// Between two heartbeats from node to node.
-    pub heartbeat_every: Duration,
-    /// A node that has not answered for this long counts as dead, and its groups elect other leaders.
+    /// Interval between heartbeats to each other node.
+    pub heartbeat_interval: Duration,
+    /// A node that has not responded for this long is considered dead, and the Raft groups that it leads elect new
+    /// leaders.
     pub dead_after: Duration,
-    /// How long one attempt of a forwarded command may take. The next one may go to another replica.
-    pub attempt_max: Duration,
-    /// Between two attempts: at least, and at most after several.
-    pub retry_least: Duration,
-    pub retry_most: Duration,
-    /// Whether time to live of a table may be changed again within an hour, as this node asks for it. AWS refuses that.
+    /// Timeout of one attempt of a command. The next attempt may go to another replica.
+    pub attempt_timeout: Duration,
+    /// Initial backoff delay between attempts of a command. It doubles with each retry.
+    pub retry_delay_min: Duration,
+    /// Maximum backoff delay between attempts of a command.
+    pub retry_delay_max: Duration,
+    /// Whether requests through this node may change a table's time to live setting again within an hour. AWS rejects
+    /// that.
     pub time_to_live_at_any_time: bool,
-    /// How long one change of members may take before it is given up.
-    pub move_max: Duration,
-    /// Memory for commands that other nodes forward to this one, and as much again for the replies to their reads.
+    /// Timeout of one Raft membership change.
+    pub membership_change_timeout: Duration,
+    /// Memory budget in bytes for commands forwarded to this node. Replies to forwarded reads have a second budget of
+    /// the same size.
     pub forwarded_bytes_max: usize,
 }
 
@@ -31,13 +36,13 @@ impl Default for Settings {
         Settings {
             partitions_of_new_table: None,
             tables_max: None,
-            heartbeat_every: Duration::from_millis(250),
+            heartbeat_interval: Duration::from_millis(250),
             dead_after: Duration::from_millis(1_000),
-            attempt_max: Duration::from_secs(1),
-            retry_least: Duration::from_millis(2),
-            retry_most: Duration::from_millis(100),
+            attempt_timeout: Duration::from_secs(1),
+            retry_delay_min: Duration::from_millis(2),
+            retry_delay_max: Duration::from_millis(100),
             time_to_live_at_any_time: false,
-            move_max: Duration::from_secs(60),
+            membership_change_timeout: Duration::from_secs(60),
             forwarded_bytes_max: 128 << 20,
         }
     }

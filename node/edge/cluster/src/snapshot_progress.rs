@@ -1,10 +1,11 @@
-//! Reports the progress of snapshots to the catalog's leader, which reverses a change of members only if it stalls.
+//! Reports the progress of snapshot transfers to the catalog leader, which reverses a membership change only if it
+//! stalls.
 
 use crate::{
     catalog::{Answer, Message},
     host::Host,
     node::Node,
-    questions::ask_all,
+    peer_requests::ask_all,
 };
 use stator_item::{NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The first cluster format with [`Message::SnapshotProgress`].
 const SNAPSHOT_PROGRESS_FORMAT: u32 = 5;
 
-/// For each replica that gets a snapshot from one of `senders` as part of a plan: the bytes that it has received in the
-/// current transfer. Senders that do not answer are left out. Empty while the cluster's format is below 5.
+/// Returns the bytes received in the current transfer by each replica that gets a snapshot from one of `senders` for a
+/// planned membership change. Unresponsive senders are omitted. The result is empty while the cluster format is
+/// below 5.
 pub async fn snapshot_progress(node: &Node, senders: BTreeSet<NodeId>) -> BTreeMap<ReplicaId, u64> {
     let mut received = BTreeMap::new();
     if node.catalog().format() < SNAPSHOT_PROGRESS_FORMAT {
@@ -30,7 +32,7 @@ pub async fn snapshot_progress(node: &Node, senders: BTreeSet<NodeId>) -> BTreeM
 pub(crate) fn answer(host: &Host) -> Answer {
     let catalog = host.client.copy.catalog();
     let groups = catalog.plans().filter_map(|(partition, _)| host.group(partition));
-    // A former leader still has the figures of its last transfer.
+    // Report only the groups that this node leads, because a former leader still has the stats of its last transfer.
     let led = groups.filter(|group| group.leadership().borrow().leads);
     Answer::SnapshotProgress(led.flat_map(|group| group.snapshot_progress()).collect())
 }

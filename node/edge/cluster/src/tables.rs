@@ -1,56 +1,60 @@
-//! The control plane as the edge needs it: reading the catalog, and changing it.
+//! The control plane interface for request handlers: reading and changing the catalog.
 
-use crate::{door::Deadline, error::ChangeError, node::Node};
+use crate::{error::ChangeError, node::Node, partition_client::Deadline};
 use stator_catalog::{Catalog, Change, Outcome, SystemTable, TableStatus};
 use stator_environment::BoxFuture;
 use stator_item::{TableId, Token};
 use std::sync::Arc;
 
-/// The catalog as this node sees it, and the way to its leader.
+/// Reads this node's copy of the catalog, and sends changes to the catalog leader.
 ///
-/// Two real users: a node of the cluster, and the tests of this crate.
+/// `Node` implements this trait. Tests in other crates implement it with fakes.
 pub trait Tables: Send + Sync + 'static {
-    /// This node's copy, which may lag a little behind the leader's. Called for every request: must be cheap.
+    /// Returns this node's copy of the catalog, which may lag slightly behind the leader. Called for every request, so
+    /// it must be cheap.
     fn catalog(&self) -> Arc<Catalog>;
 
-    /// The catalog as its leader has it; this node's copy where no leader answers soon.
+    /// Fetches the latest catalog from the catalog leader. Falls back to this node's copy if no leader responds
+    /// quickly.
     fn newest(&self, deadline: Deadline) -> BoxFuture<'_, Arc<Catalog>>;
 
-    /// Has the catalog's leader make a change. When it was made, this node's copy shows it.
+    /// Sends a change to the catalog leader. On success, this node's copy of the catalog includes the change.
     fn change(&self, change: Change, deadline: Deadline) -> BoxFuture<'_, Result<Outcome, ChangeError>>;
 
-    /// Waits until this node's copy satisfies `is_so`; `false`: not by the deadline.
-    fn becomes<'a>(&'a self, is_so: CatalogTest<'a>, deadline: Deadline) -> BoxFuture<'a, bool>;
+    /// Waits until this node's copy of the catalog satisfies the condition. Returns `false` if the deadline passes
+    /// first.
+    fn wait_until_catalog<'a>(&'a self, condition: CatalogPredicate<'a>, deadline: Deadline) -> BoxFuture<'a, bool>;
 
-    /// The catalog as its leader has it; `None` if no leader answers. Never this node's copy.
+    /// Fetches the latest catalog from the catalog leader. Returns `None`, never a stale copy, if no leader responds.
     fn fresh(&self, deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>>;
 
-    /// Whether the partition of a token is led here. Used to choose the one node that does some background work.
+    /// Returns whether this node leads the partition that holds `token`. Used to choose a single node for background
+    /// work.
     fn leads(&self, table: TableId, token: Token) -> bool;
 }
 
-/// The system table, created if it does not exist.
+/// Returns the id of a system table, creating the table if it does not exist.
 ///
 /// # Errors
 ///
-/// The catalog refuses the table, or it does not exist by the deadline.
+/// Fails if the catalog rejects the table, or if the table is not active by the deadline.
 pub async fn system_table(tables: &dyn Tables, table: SystemTable, deadline: Deadline) -> Result<TableId, ChangeError> {
     if let Some(id) = known_system_table(tables, table) {
         return Ok(id);
     }
-    // A table that is being cleared keeps its name until it is gone.
+    // Wait for a pending deletion, because a table that is being deleted keeps its name until the deletion completes.
     let is_not_deleting =
         move |catalog: &Catalog| catalog.system_table(table).is_none_or(|table| table.status != TableStatus::Deleting);
-    if !is_not_deleting(&tables.catalog()) && !tables.becomes(&is_not_deleting, deadline).await {
+    if !is_not_deleting(&tables.catalog()) && !tables.wait_until_catalog(&is_not_deleting, deadline).await {
         return Err(ChangeError::DeadlinePassed);
     }
     tables.change(Change::CreateSystemTable { table, avoid: Vec::new() }, deadline).await?;
     let is_active = move |catalog: &Catalog| active(catalog, table).is_some();
-    tables.becomes(&is_active, deadline).await;
+    tables.wait_until_catalog(&is_active, deadline).await;
     known_system_table(tables, table).ok_or(ChangeError::DeadlinePassed)
 }
 
-/// The system table, if it exists.
+/// Returns the id of a system table if it is active in this node's copy of the catalog.
 pub fn known_system_table(tables: &dyn Tables, table: SystemTable) -> Option<TableId> {
     active(&tables.catalog(), table)
 }
@@ -60,7 +64,7 @@ fn active(catalog: &Catalog, table: SystemTable) -> Option<TableId> {
 }
 
 /// A condition on the catalog.
-pub type CatalogTest<'a> = &'a (dyn Fn(&Catalog) -> bool + Send + Sync);
+pub type CatalogPredicate<'a> = &'a (dyn Fn(&Catalog) -> bool + Send + Sync);
 
 impl Tables for Node {
     fn catalog(&self) -> Arc<Catalog> {
@@ -75,8 +79,8 @@ impl Tables for Node {
         Box::pin(Node::change(self, change, deadline))
     }
 
-    fn becomes<'a>(&'a self, is_so: CatalogTest<'a>, deadline: Deadline) -> BoxFuture<'a, bool> {
-        Box::pin(self.catalog_becomes(is_so, deadline))
+    fn wait_until_catalog<'a>(&'a self, condition: CatalogPredicate<'a>, deadline: Deadline) -> BoxFuture<'a, bool> {
+        Box::pin(self.wait_for_catalog(condition, deadline))
     }
 
     fn fresh(&self, deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>> {

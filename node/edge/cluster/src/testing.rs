@@ -1,17 +1,18 @@
-//! Nodes on paused time, without the jobs that place replicas and describe tables: a test takes each step itself.
+//! A test cluster that runs on paused Tokio time. The background jobs that place replicas and activate tables do not
+//! run, so a test performs each step itself.
 //!
-//! Unlike in the simulation, a test can read what nodes say to each other, and answer in the place of one.
+//! Unlike in the simulation, a test can inspect the messages between nodes and respond on behalf of a node.
 
 mod machine;
-mod wires;
+mod network;
 
 pub(crate) use machine::{Machine, TestClock};
+pub(crate) use network::{Call, Delivery, Payload, TestNetwork};
 pub(crate) use stator_catalog::{Catalog, Change, Outcome};
 pub(crate) use stator_environment::{Clock, RaftLog, Rows};
 pub(crate) use stator_item::{NodeId, PartitionId, TableId};
 pub(crate) use std::{sync::Arc, time::Duration};
 pub(crate) use tokio::time::{Instant, sleep};
-pub(crate) use wires::{Call, Fate, Said, Wires};
 
 use crate::{
     ClusterError, Consistency, Impairment, Node, ReplicaReport, Settings,
@@ -31,32 +32,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::runtime::{Builder, RngSeed};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-/// Whatever must come about at all has come about by then.
-pub(crate) const AMPLE: Duration = Duration::from_secs(40);
+/// A timeout that is long enough for any operation that is expected to succeed.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(40);
 pub(crate) const HOUR_MS: i64 = 3_600_000;
 pub(crate) const CATALOG: PartitionId = PartitionId::CATALOG;
 
-/// Machines and their wires. The settings are for nodes that start from now on.
-pub(crate) struct Bench {
-    pub wires: Arc<Wires>,
+/// The machines and the network of a test cluster. Changed settings apply to nodes that start afterwards.
+pub(crate) struct TestCluster {
+    pub network: Arc<TestNetwork>,
     pub machines: BTreeMap<u64, Machine>,
     pub settings: Settings,
     pub replica_settings: stator_replica::Settings,
     pub format: u32,
 }
 
-pub(crate) fn play(test: impl AsyncFnOnce(&mut Bench)) {
+pub(crate) fn run_test(test: impl AsyncFnOnce(&mut TestCluster)) {
     let runtime =
         Builder::new_current_thread().enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(b"")).build();
     runtime.unwrap().block_on(async {
-        let mut bench = Bench {
-            wires: Wires::new(),
+        let mut cluster = TestCluster {
+            network: TestNetwork::new(),
             machines: BTreeMap::new(),
             settings: Settings::default(),
             replica_settings: Default::default(),
             format: stator_format::CLUSTER_FORMAT,
         };
-        tokio::time::timeout(10 * AMPLE, Box::pin(test(&mut bench))).await.expect("the test ends");
+        tokio::time::timeout(10 * LONG_TIMEOUT, Box::pin(test(&mut cluster)))
+            .await
+            .expect("the test should finish before its timeout");
     });
 }
 
@@ -68,10 +71,10 @@ pub(crate) fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-pub(crate) async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let by = Instant::now() + AMPLE;
-    while !is_so() {
-        assert!(Instant::now() < by, "never came: {what}");
+pub(crate) async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + LONG_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for condition: {what}");
         sleep(ms(10)).await;
     }
 }
@@ -80,7 +83,7 @@ pub(crate) fn spec(name: &str) -> TableSpec {
     TableSpec::plain(name, "pk", BillingSpec::OnDemand { throughput: None })
 }
 
-/// The same table with a global index of the same key and capacity.
+/// Adds a global index with the table's own key and capacity to a table spec.
 pub(crate) fn indexed(mut spec: TableSpec) -> TableSpec {
     let throughput = if let BillingSpec::Provisioned { throughput } = spec.billing { Some(throughput) } else { None };
     let (name, hash, projection) = ("index".to_owned(), vec![spec.key.hash.clone()], IndexProjection::All);
@@ -89,7 +92,8 @@ pub(crate) fn indexed(mut spec: TableSpec) -> TableSpec {
     spec
 }
 
-/// A table that avoids node 1: of two nodes the second has it, of four the last three.
+/// Builds a `CreateTable` change that avoids node 1. With two nodes, node 2 hosts the table. With four, nodes 2 to 4
+/// do.
 pub(crate) fn create(spec: TableSpec, partitions: u64) -> Change {
     Change::CreateTable {
         table: Box::new(spec),
@@ -103,7 +107,7 @@ pub(crate) fn key(pk: &str) -> Key {
     Key { hash: KeyPart::String(pk.into()), range: None }
 }
 
-/// Makes an item that has only its key.
+/// Builds a command that writes an item with only its key attribute.
 pub(crate) fn write(pk: &str) -> Command {
     UpdateItem { key: key(pk), update: None, options: Default::default() }.into()
 }
@@ -114,7 +118,9 @@ pub(crate) fn get(pk: &str) -> Command {
 
 /// Sends a command to the partition of the key "a".
 pub(crate) async fn submit(node: &Node, table: TableId, command: Command) -> Result<Reply, Refusal> {
-    node.door().submit(table, key("a").token(), command, Consistency::Strong, node.deadline(10 * SECOND)).await
+    node.partition_client()
+        .submit(table, key("a").token(), command, Consistency::Strong, node.deadline(10 * SECOND))
+        .await
 }
 
 pub(crate) fn heartbeat(wall_ms: u64, impairments: &[Impairment]) -> Answer {
@@ -122,24 +128,27 @@ pub(crate) fn heartbeat(wall_ms: u64, impairments: &[Impairment]) -> Answer {
     Answer::Heartbeat { revision: 0, wall_ms, cluster_ms: None, accelerator: None, impairments }
 }
 
-impl Bench {
+impl TestCluster {
     pub fn node(&self, id: u64) -> Arc<Node> {
-        self.machines[&id].node().expect("the node runs")
+        self.machines[&id].node().expect("the node should be running")
     }
 
     fn running(&self) -> impl Iterator<Item = Arc<Node>> {
         self.machines.values().filter_map(Machine::node)
     }
 
-    /// The newest one that any node has.
+    /// Returns the newest catalog copy of any running node.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.running().map(|node| node.catalog()).max_by_key(|catalog| catalog.revision()).expect("a node runs")
+        self.running()
+            .map(|node| node.catalog())
+            .max_by_key(|catalog| catalog.revision())
+            .expect("at least one node should be running")
     }
 
-    /// Through the first node that runs.
+    /// Applies a catalog change through the first running node.
     pub async fn change(&self, change: Change) -> Outcome {
-        let node = self.running().next().expect("a node runs");
-        node.change(change, node.deadline(AMPLE)).await.expect("the change is made")
+        let node = self.running().next().expect("at least one node should be running");
+        node.change(change, node.deadline(LONG_TIMEOUT)).await.expect("the catalog change should succeed")
     }
 
     fn info(&self, id: u64, start_counter: u64) -> NodeInfo {
@@ -147,7 +156,7 @@ impl Bench {
         NodeInfo { directory: id.into(), start_counter, peer_address, format: self.format, ..NodeInfo::default() }
     }
 
-    /// Nodes join that have no machine: only the test answers for them.
+    /// Adds nodes to the catalog without starting them. They respond only if the test fakes their responses.
     pub async fn admit(&self, ids: &[u64]) {
         for id in ids {
             let added = self.change(Change::AddNode { node: self.info(*id, 0), token: None }).await;
@@ -155,61 +164,67 @@ impl Bench {
         }
     }
 
-    /// The same for one that stores nothing.
+    /// Adds an accelerator-only node, which stores no data, to the catalog without starting it.
     pub async fn admit_accelerator(&self, id: u64) {
         self.change(Change::Accelerator(AcceleratorChange::AddNode { node: self.info(id, 0), token: None })).await;
     }
 
-    /// Nodes join and start. Node 1 makes the cluster, and has the only replica of the catalog.
+    /// Adds nodes to the cluster and starts them. Node 1 bootstraps the cluster and has the only replica of the
+    /// catalog.
     pub async fn add(&mut self, ids: &[u64]) {
         for &id in ids {
             if id != 1 {
                 self.admit(&[id]).await;
             }
-            self.machines.insert(id, Machine::new(self.wires.clock.twin(), id == 1));
-            self.start(id).await.expect("a new node starts");
+            self.machines.insert(id, Machine::new(self.network.clock.twin(), id == 1));
+            self.start(id).await.expect("a new node should start");
         }
     }
 
-    /// Nodes that all have a replica of the catalog, which the first leads, and may all campaign.
+    /// Starts nodes that are all voters of the catalog, led by the first node, and waits until all of them may start an
+    /// election.
     pub async fn add_voters(&mut self, ids: &[u64]) {
         self.add(ids).await;
         self.move_to(CATALOG, ids).await;
         sleep(2 * SECOND).await;
     }
 
-    /// Ends the node's process, with the rows that it has not flushed.
+    /// Kills the node's process, which loses all unflushed rows.
     pub fn kill(&self, id: u64) {
-        self.wires.unplug(NodeId(id));
+        self.network.disconnect(NodeId(id));
         self.machines[&id].kill();
     }
 
-    /// The same after a flush.
+    /// Flushes the node's rows, then kills its process.
     pub fn stop(&self, id: u64) {
         self.machines[&id].rows.flush().unwrap();
         self.kill(id);
     }
 
-    /// Lets the test answer the heartbeats of a node, by a clock that is so far ahead.
-    pub fn beat(&self, id: u64, ahead_ms: i64, impairments: &'static [Impairment]) {
-        let clock = self.wires.clock.clone();
-        self.wires.answer(id, move |message| {
+    /// Fakes a node's heartbeat responses, with these impairments and a clock that is `ahead_ms` milliseconds ahead.
+    pub fn fake_heartbeats(&self, id: u64, ahead_ms: i64, impairments: &'static [Impairment]) {
+        let clock = self.network.clock.clone();
+        self.network.answer(id, move |message| {
             let wall_ms = clock.wall_ms().saturating_add_signed(ahead_ms);
             matches!(message, Message::Heartbeat).then(|| heartbeat(wall_ms, impairments))
         });
     }
 
-    /// An active table whose partitions know nothing of it, as the test answers for them.
-    pub async fn listed_table(&self, spec: TableSpec, partitions: u64) -> Arc<TableDescription> {
-        let Outcome::Table(table) = self.change(create(spec, partitions)).await else { panic!("no table") };
+    /// Creates a table that is active in the catalog but not initialized in its partitions, for tests that fake the
+    /// partitions' replies.
+    pub async fn catalog_only_table(&self, spec: TableSpec, partitions: u64) -> Arc<TableDescription> {
+        let Outcome::Table(table) = self.change(create(spec, partitions)).await else {
+            panic!("expected a table description")
+        };
         self.change(Change::TableReady { id: table.id, version: table.version }).await;
         table
     }
 
-    /// A table that takes commands.
+    /// Creates a table and initializes its partitions, so that it accepts commands.
     pub async fn table(&self, spec: TableSpec, partitions: u64) -> TableId {
-        let (table, node) = (self.listed_table(spec, partitions).await, self.running().next().unwrap());
-        let described = node.door().ask_all((&node.catalog(), table.id), &*table, node.deadline(AMPLE)).await;
+        let (table, node) = (self.catalog_only_table(spec, partitions).await, self.running().next().unwrap());
+        let described =
+            node.partition_client().ask_all((&node.catalog(), table.id), &*table, node.deadline(LONG_TIMEOUT)).await;
         assert_eq!(described, vec![Ok(()); partitions as usize]);
         sleep(2 * SECOND).await;
         table.id
@@ -217,7 +232,7 @@ impl Bench {
 
     pub async fn delete_table(&self, name: &str) {
         let Outcome::Table(table) = self.change(Change::DeleteTable { name: name.to_owned() }).await else {
-            panic!("no table")
+            panic!("expected a table description")
         };
         self.change(Change::TableDeleted { id: table.id }).await;
     }
@@ -226,7 +241,7 @@ impl Bench {
         self.catalog().routing().partitions(table).map(|partition| partition.id).collect()
     }
 
-    /// Plans voters on these nodes.
+    /// Plans a membership change in the catalog that makes these nodes the partition's voters.
     pub async fn plan(&self, partition: PartitionId, ids: &[u64]) -> MembershipPlan {
         let catalog = self.catalog();
         let member = |node: NodeId| catalog.member_on(partition, node);
@@ -236,19 +251,19 @@ impl Bench {
         let epoch = catalog.partition(partition).unwrap().epoch;
         match self.change(Change::PlanMembers(MembershipProposal { partition, epoch, keep, add })).await {
             Outcome::Planned(plan) => plan,
-            other => panic!("no plan: {other:?}"),
+            other => panic!("expected a membership plan, got {other:?}"),
         }
     }
 
-    /// Has the group change to its plan. The catalog does not hear of it.
-    pub async fn follow(&self, partition: PartitionId, plan: &MembershipPlan) {
+    /// Executes a planned membership change in the partition's Raft group, without reporting the result to the catalog.
+    pub async fn execute_plan(&self, partition: PartitionId, plan: &MembershipPlan) {
         for node in self.running().collect::<Vec<_>>().iter().cycle().take(30) {
             if node.change_members(partition, &plan.members).await.is_ok() {
                 return;
             }
             sleep(ms(300)).await;
         }
-        panic!("partition {partition} does not follow its plan");
+        panic!("partition {partition} did not execute its membership plan");
     }
 
     pub async fn report_plan(&self, partition: PartitionId, plan: MembershipPlan) {
@@ -257,11 +272,11 @@ impl Bench {
 
     pub async fn move_to(&self, partition: PartitionId, ids: &[u64]) {
         let plan = self.plan(partition, ids).await;
-        self.follow(partition, &plan).await;
+        self.execute_plan(partition, &plan).await;
         self.report_plan(partition, plan).await;
     }
 
-    /// The node's replica of a partition, if it runs.
+    /// Returns the report of the node's replica of a partition, if that replica is running.
     pub fn replica(&self, id: u64, partition: PartitionId) -> Option<ReplicaReport> {
         let node = self.machines[&id].node()?;
         report(&node.client, &node.host).replicas.into_iter().find(|replica| replica.partition == partition)
@@ -271,24 +286,24 @@ impl Bench {
         self.machines.keys().copied().find(|id| self.replica(*id, partition).is_some_and(|replica| replica.leads))
     }
 
-    /// Has the leadership handed over, and waits until all know of it.
-    pub async fn lead_on(&self, partition: PartitionId, to: u64) {
-        let from = self.leader(partition).expect("a leader");
-        assert!(self.node(to).hand_over(partition, NodeId(from), NodeId(to)).await);
+    /// Transfers a partition's leadership to the node `to`, and waits until all nodes know the new leader.
+    pub async fn move_leader(&self, partition: PartitionId, to: u64) {
+        let from = self.leader(partition).expect("the partition should have a leader");
+        assert!(self.node(to).transfer_leadership(partition, NodeId(from), NodeId(to)).await);
         sleep(2 * SECOND).await;
         assert_eq!(self.leader(partition), Some(to));
     }
 
-    /// Starts a node that hears nothing but an old catalog.
-    pub async fn start_by(&mut self, id: u64, old: &Catalog) {
-        self.wires.isolate(id);
-        self.wires.watches_of(id, Fate::answer(ms(500), &Answer::Catalog(Some(old.encode()))));
+    /// Starts an isolated node that receives nothing but the stale catalog `old`.
+    pub async fn start_with_catalog(&mut self, id: u64, old: &Catalog) {
+        self.network.isolate(id);
+        self.network.set_watch_delivery(id, Delivery::answer(ms(500), &Answer::Catalog(Some(old.encode()))));
         drop(self.launch(id).await);
         sleep(2 * SECOND).await;
         assert_eq!(*self.node(id).catalog(), *old);
     }
 
     pub async fn start(&mut self, id: u64) -> Result<(), ClusterError> {
-        self.launch(id).await.await.expect("the process lives")
+        self.launch(id).await.await.expect("the node's process should still be running")
     }
 }

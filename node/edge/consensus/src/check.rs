@@ -1,4 +1,4 @@
-//! Checks the stored log of a replica, while no group runs on it.
+//! Offline consistency check of a replica's stored Raft log. The replica must not be running.
 
 use crate::{
     LogPosition,
@@ -13,16 +13,16 @@ use stator_item::ReplicaId;
 const READ_BYTES_MAX: usize = 4 << 20;
 const FINDINGS_MAX: usize = 20;
 
-/// What a log holds, and what is wrong with it.
+/// Result of checking a Raft log: its index range and the problems found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CheckedLog {
-    /// First and last index of the entries that are there.
+    /// First and last index of the stored entries.
     pub entries: Option<(u64, u64)>,
     pub findings: Vec<String>,
 }
 
-/// Reads a whole log. `applied` is the position of the replica's state, if it is known. `payload` checks what was proposed, and returns
-/// what is wrong with it.
+/// Reads a replica's whole log and reports the problems in it. `applied` is the state machine's applied position, if
+/// known. The `payload` callback validates one proposed payload and returns a description of the problem, if any.
 pub fn check_log(
     log: &dyn RaftLog,
     replica: ReplicaId,
@@ -47,18 +47,19 @@ pub fn check_log(
             Ok(PurgeMark::Applied(position)) => {
                 before = position;
                 if applied.is_some_and(|applied| applied.index < position.index) {
-                    checked
-                        .findings
-                        .push(format!("entries up to {} are gone, and not all of them are applied", position.index));
+                    checked.findings.push(format!(
+                        "entries up to index {} were purged, but not all of them were applied",
+                        position.index
+                    ));
                 }
             }
-            // The replica waits for a snapshot; nothing more can be said.
-            Ok(PurgeMark::Installing(_) | PurgeMark::InstallingUnplaced) => return Ok(checked),
+            // The replica is waiting for a snapshot, so there is nothing more to check.
+            Ok(PurgeMark::Installing(_) | PurgeMark::InstallingWithoutPosition) => return Ok(checked),
             Err(error) => checked.findings.push(error.to_string()),
         }
     }
     let Some(last) = state.last.filter(|last| *last > before.index) else { return Ok(checked) };
-    // The log of a group that was never purged begins with entry 0 or 1, depending on how the group was initialized.
+    // A log that was never purged starts at index 0 or 1, depending on how the group was initialized.
     let mut next = if state.purged.is_some() { before.index + 1 } else { 0 };
     let mut first = None;
     while next <= last && checked.findings.len() < FINDINGS_MAX {
@@ -68,7 +69,7 @@ pub fn check_log(
             continue;
         }
         if entries.is_empty() {
-            checked.findings.push(format!("entry {next} is missing; the last one is {last}"));
+            checked.findings.push(format!("entry {next} is missing, although the log ends at index {last}"));
             break;
         }
         for (index, bytes) in entries {
@@ -78,7 +79,10 @@ pub fn check_log(
     }
     checked.entries = first.map(|first| (first, last));
     if voted_term.is_none_or(|term| term < before.term) {
-        checked.findings.push(format!("its last entry is of term {}, and its vote of none so late", before.term));
+        checked.findings.push(format!(
+            "the last entry has term {}, but the stored vote is missing or has an earlier term",
+            before.term
+        ));
     }
     Ok(checked)
 }
@@ -91,14 +95,17 @@ fn check_entry(
     findings: &mut Vec<String>,
 ) {
     if index != *next {
-        findings.push(format!("entry {index} stands where {next} is due"));
+        findings.push(format!("found entry {index} where entry {next} was expected"));
     }
     *next = index + 1;
     match decode_entry(index, bytes) {
         Ok(entry) => {
             let term = entry.log_id.leader_id.term;
             if term < before.term {
-                findings.push(format!("entry {index} is of term {term}, the one before it of term {}", before.term));
+                findings.push(format!(
+                    "entry {index} has term {term}, which is lower than the previous entry's term {}",
+                    before.term
+                ));
             }
             *before = LogPosition { term, index };
             if let EntryPayload::Normal(proposed) = &entry.payload

@@ -1,42 +1,43 @@
-//! Sends a new commit position to a follower together with the next entry, if one is about to come.
+//! Piggybacks a new commit position on the next log entry to a follower, if an entry is expected soon.
 //!
-//! openraft sends each new commit position at once, in a message of its own if there is no entry to carry it. Under load that is half of
-//! the messages between replicas, each as expensive as one with an entry. So a commit position without an entry waits for the next entry
-//! for about as long as the last two were apart. Where entries are rare it does not wait.
+//! openraft sends each new commit position immediately, in a separate message if there is no entry to carry it. Under
+//! load these commit-only messages are half of the traffic between replicas, and each costs as much as a message with
+//! an entry. This module therefore delays a commit-only message, for a time based on the interval between the last two
+//! entries. If entries are rare, there is no delay.
 //!
-//! Guarantees: a commit position waits for [`WAIT_MAX`] at most; no other message waits, and order is kept. A request that is left out
-//! gets the answer to the one after it, which covers both.
+//! Guarantees: a commit position is delayed by at most [`WAIT_MAX`], no other message is delayed, and order is
+//! preserved. A dropped request is covered by the response to the request that replaced it.
 
 use futures::{Stream, StreamExt, stream};
 use stator_environment::Environment;
 use std::{sync::Arc, time::Duration};
 
-/// How long a commit position waits at most.
+/// Maximum time that a commit-only message is delayed while it waits for the next entry.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-/// A request to a follower.
+/// An append request from the leader to a follower.
 pub(crate) trait Append {
     fn has_entries(&self) -> bool;
 }
 
-struct Sharing<S> {
+struct Coalescer<S> {
     requests: S,
     environment: Arc<Environment>,
-    /// When the last request with entries was sent, and how long after the one before.
+    /// Send time of the last request with entries, and the interval since the one before it.
     last: Option<(Duration, Duration)>,
 }
 
-/// The requests, without those whose commit position the next request carries as well.
-pub(crate) fn share<S>(requests: S, environment: Arc<Environment>) -> impl Stream<Item = S::Item> + Send + 'static
+/// Returns `requests` without the commit-only requests that the next request makes redundant.
+pub(crate) fn coalesce<S>(requests: S, environment: Arc<Environment>) -> impl Stream<Item = S::Item> + Send + 'static
 where
     S: Stream<Item: Append + Send> + Unpin + Send + 'static,
 {
-    // Fused, as the stream may end while a commit position waits, and is polled again afterwards.
-    let sharing = Sharing { requests: requests.fuse(), environment, last: None };
-    stream::unfold(sharing, |mut sharing| async move { Some((sharing.next().await?, sharing)) })
+    // Fuse the stream, because it may end while a commit position is delayed and is polled again afterwards.
+    let coalescer = Coalescer { requests: requests.fuse(), environment, last: None };
+    stream::unfold(coalescer, |mut coalescer| async move { Some((coalescer.next().await?, coalescer)) })
 }
 
-impl<S: Stream<Item: Append> + Unpin> Sharing<S> {
+impl<S: Stream<Item: Append> + Unpin> Coalescer<S> {
     async fn next(&mut self) -> Option<S::Item> {
         let mut request = self.requests.next().await?;
         if !request.has_entries()
@@ -47,16 +48,16 @@ impl<S: Stream<Item: Append> + Unpin> Sharing<S> {
         }
         if request.has_entries() {
             let now = self.environment.clock.elapsed();
-            let apart = self.last.map_or(Duration::MAX, |(last, _)| now.saturating_sub(last));
-            self.last = Some((now, apart));
+            let interval = self.last.map_or(Duration::MAX, |(last, _)| now.saturating_sub(last));
+            self.last = Some((now, interval));
         }
         Some(request)
     }
 
-    /// How long to wait for the next entry. `None`: not at all.
+    /// Returns how long to wait for the next entry, or `None` if the commit position should be sent immediately.
     fn wait(&self) -> Option<Duration> {
-        let (_, apart) = self.last?;
-        (apart <= WAIT_MAX / 2).then(|| 2 * apart)
+        let (_, interval) = self.last?;
+        (interval <= WAIT_MAX / 2).then(|| 2 * interval)
     }
 }
 
@@ -69,14 +70,14 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[derive(Debug, PartialEq, Eq)]
-    enum Sent {
+    enum TestRequest {
         Entry,
         Commit(u32),
     }
 
-    impl Append for Sent {
+    impl Append for TestRequest {
         fn has_entries(&self) -> bool {
-            *self == Sent::Entry
+            *self == TestRequest::Entry
         }
     }
 
@@ -92,58 +93,63 @@ mod tests {
         }
     }
 
-    /// The requests that `share` lets through, each with its time in milliseconds, for requests that come at these times.
-    async fn sent(coming: Vec<(u64, Sent)>) -> Vec<(u64, Sent)> {
-        let begun = Instant::now();
+    /// Feeds timed requests through `coalesce` and returns the requests that come out, with their send times. Times are
+    /// in milliseconds.
+    async fn sent(input: Vec<(u64, TestRequest)>) -> Vec<(u64, TestRequest)> {
+        let start = Instant::now();
         let (sender, receiver) = mpsc::channel(1);
-        let requests = Box::pin(stream::unfold(receiver, |mut requests: mpsc::Receiver<Sent>| async move {
+        let requests = Box::pin(stream::unfold(receiver, |mut requests: mpsc::Receiver<TestRequest>| async move {
             Some((requests.recv().await?, requests))
         }));
         let source = tokio::spawn(async move {
-            for (at, request) in coming {
-                tokio::time::sleep_until(begun + MS * at as u32).await;
-                sender.send(request).await.expect("it is received");
+            for (at, request) in input {
+                tokio::time::sleep_until(start + MS * at as u32).await;
+                sender.send(request).await.expect("the receiver should be alive");
             }
         });
-        let clock = Arc::new(PausedClock(begun));
+        let clock = Arc::new(PausedClock(start));
         let environment = Environment { clock, random: Arc::new(SystemRandom), tasks: Arc::new(TokioTasks) };
-        let going = Box::pin(share(requests, Arc::new(environment)));
-        let gone = going.map(|request| (begun.elapsed().as_millis() as u64, request)).collect().await;
-        source.await.expect("all was sent");
-        gone
+        let output = Box::pin(coalesce(requests, Arc::new(environment)));
+        let collected = output.map(|request| (start.elapsed().as_millis() as u64, request)).collect().await;
+        source.await.expect("the sender task should finish");
+        collected
     }
 
-    fn entry(at: u64) -> (u64, Sent) {
-        (at, Sent::Entry)
+    fn entry(at: u64) -> (u64, TestRequest) {
+        (at, TestRequest::Entry)
     }
 
-    fn commit(at: u64, number: u32) -> (u64, Sent) {
-        (at, Sent::Commit(number))
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_commit_goes_with_the_next_entry_that_comes_soon() {
-        let coming = vec![entry(0), entry(5), entry(10), commit(11, 1), entry(14), commit(15, 2), entry(19)];
-        assert_eq!(sent(coming).await, [entry(0), entry(5), entry(10), entry(14), entry(19)]);
+    fn commit(at: u64, number: u32) -> (u64, TestRequest) {
+        (at, TestRequest::Commit(number))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_goes_alone_when_no_entry_comes() {
+    async fn commit_index_is_piggybacked_on_a_log_entry_that_follows_soon() {
+        let input = vec![entry(0), entry(5), entry(10), commit(11, 1), entry(14), commit(15, 2), entry(19)];
+        assert_eq!(sent(input).await, [entry(0), entry(5), entry(10), entry(14), entry(19)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_index_is_sent_alone_when_no_log_entry_follows() {
         let late = vec![entry(0), entry(5), commit(6, 1), entry(90)];
         assert_eq!(sent(late).await, [entry(0), entry(5), commit(16, 1), entry(90)]);
         let none = vec![entry(0), entry(5), commit(6, 1)];
-        assert_eq!(sent(none).await, [entry(0), entry(5), commit(6, 1)], "there will be none");
+        assert_eq!(
+            sent(none).await,
+            [entry(0), entry(5), commit(6, 1)],
+            "the commit should be sent immediately when the stream ends"
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_two_commits_the_later_goes_at_once() {
-        let coming = vec![entry(0), entry(5), commit(6, 1), commit(8, 2)];
-        assert_eq!(sent(coming).await, [entry(0), entry(5), commit(8, 2)]);
+    async fn newer_commit_index_replaces_the_delayed_one_and_is_sent_immediately() {
+        let input = vec![entry(0), entry(5), commit(6, 1), commit(8, 2)];
+        assert_eq!(sent(input).await, [entry(0), entry(5), commit(8, 2)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_entries_are_rare_no_commit_waits() {
-        let coming = vec![commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)];
-        assert_eq!(sent(coming).await, [commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)]);
+    async fn commit_index_is_not_delayed_when_log_entries_are_rare() {
+        let input = vec![commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)];
+        assert_eq!(sent(input).await, [commit(0, 1), entry(1), commit(2, 2), entry(50), commit(51, 3)]);
     }
 }

@@ -1,11 +1,12 @@
-//! Bounds the staleness of eventual reads on a leader, and on a quiescent follower.
+//! Bounds the staleness of eventually consistent reads on a leader and on a quiescent follower.
 //!
-//! A leader that is cut off does not learn that the others have elected a new one. So it answers eventual reads only
-//! while a majority has confirmed it within `Settings::silence_max`, the bound that followers obey. Heartbeats confirm
-//! an active leader. A quiescent leader sends none: it polls its followers when a read needs that, and stays quiescent.
+//! An isolated leader does not learn that the other replicas have elected a new one. It therefore serves eventually
+//! consistent reads only if a majority has confirmed it within `Settings::isolation_timeout`, the same bound that
+//! applies to followers. Heartbeats confirm an active leader. A quiescent leader sends no heartbeats, so it polls its
+//! followers when a read requires it, without waking the group.
 //!
-//! A quiescent follower hears no heartbeats, so it cannot tell an idle leader from one whose messages do not reach it.
-//! It asks its leader when a read needs that, and the read waits for the answer.
+//! A quiescent follower receives no heartbeats, so it cannot distinguish an idle leader from an unreachable one. It
+//! polls its leader when a read requires it, and the read waits for the response.
 
 use crate::{
     ConsensusError, Group,
@@ -22,47 +23,51 @@ use std::time::Duration;
 
 #[derive(Default)]
 pub(crate) struct Confirmation {
-    /// When the last successful poll was sent, on the elapsed clock. A leader polls a majority, a follower its leader.
+    /// When the last successful poll was sent, on the node's monotonic clock. A leader polls a majority, and a follower
+    /// polls its leader.
     polled_at: Mutex<Option<Duration>>,
-    /// Held during a poll, so that concurrent reads share it.
+    /// Lock held during a poll, so that concurrent reads share one poll.
     polling: tokio::sync::Mutex<()>,
 }
 
-/// Whether a majority has confirmed this leader recently enough for eventual reads.
+/// Returns whether a majority has confirmed this leader recently enough to serve eventually consistent reads.
 pub(crate) fn is_recent(replica: &Replica) -> bool {
-    let (now, bound) = (replica.node.now(), replica.node.settings.silence_max());
+    let (now, bound) = (replica.node.now(), replica.node.settings.isolation_timeout());
     let is_recent = |at: Duration| now <= at + bound;
-    let is_acknowledged = replica.look(|metrics| {
+    let is_acknowledged = replica.with_metrics(|metrics| {
         metrics.last_quorum_acked.is_some_and(|sent| is_recent(sent.into_inner().0))
             || members::leads_alone(replica.id, metrics)
     });
     is_acknowledged == Some(true) || replica.confirmation.polled_at.lock().is_some_and(is_recent)
 }
 
-/// Whether this follower has heard its leader recently enough for eventual reads.
-pub(crate) fn has_heard_leader(replica: &Replica) -> bool {
-    let (now, bound) = (replica.node.now(), replica.node.settings.silence_max());
+/// Returns whether this follower has had contact with its leader recently enough to serve eventually consistent reads.
+pub(crate) fn has_recent_leader_contact(replica: &Replica) -> bool {
+    let (now, bound) = (replica.node.now(), replica.node.settings.isolation_timeout());
     let is_recent = |at: Duration| now <= at + bound;
-    let heard_at = replica.catch_up.lock().heard_at();
-    heard_at.is_some_and(is_recent)
+    let last_seen_at = replica.catch_up.lock().last_seen_at();
+    last_seen_at.is_some_and(is_recent)
         || replica.quiescence.is_quiescent() && replica.confirmation.polled_at.lock().is_some_and(is_recent)
 }
 
 impl Group {
-    /// A leader asks a majority whether it still leads, and wakes a quiescent group only if no majority agrees. A
-    /// quiescent follower asks its leader whether it has the whole log. Any other follower fails at once.
+    /// Confirms that this replica is still in contact with its group.
     ///
-    /// On success [`Group::is_cut_off`] is false for some seconds.
+    /// A leader asks a majority whether it is still the leader, and wakes a quiescent group only if no majority agrees.
+    /// A quiescent follower asks its leader whether the follower's log is complete. Any other follower fails
+    /// immediately. After a success, [`Group::is_isolated`] returns `false` for several seconds.
     pub async fn confirm_leadership(&self, deadline: Duration) -> Result<(), ConsensusError> {
         let (replica, environment) = (&self.0, &self.0.node.environment);
         let leads = replica.leadership.borrow().leads;
         if !leads {
-            // Give up soon, so that the read has time to try another node.
+            // Use a short timeout, so that the read still has time to try another node.
             let deadline = deadline.min(Duration::from_millis(2 * replica.node.settings.heartbeat_ms));
             return match environment.timeout(deadline, poll_quiescent_leader(replica)).await {
                 Some(true) => Ok(()),
-                Some(false) => Err(ConsensusError::Refused("no leader confirms this replica's state".to_owned())),
-                None => Err(ConsensusError::TimedOut("asking the leader")),
+                Some(false) => {
+                    Err(ConsensusError::Refused("no leader confirmed that this replica is up to date".to_owned()))
+                }
+                None => Err(ConsensusError::TimedOut("confirmation by the leader")),
             };
         }
         let confirm = runtime::scope(environment.clone(), async {
@@ -72,26 +77,29 @@ impl Group {
             }
             let sent_at = replica.node.now();
             if !poll_quiescent_followers(replica).await {
-                self.read_index(replica.node.settings.message_deadline()).await?;
+                self.read_index(replica.node.settings.message_timeout()).await?;
             }
             *replica.confirmation.polled_at.lock() = Some(sent_at);
             Ok(())
         });
-        environment.timeout(deadline, confirm).await.unwrap_or(Err(ConsensusError::TimedOut("asking a quorum")))
+        environment
+            .timeout(deadline, confirm)
+            .await
+            .unwrap_or(Err(ConsensusError::TimedOut("confirmation by a quorum")))
     }
 }
 
-/// Whether the leader is quiescent, and its log ends at the entry that this follower applied last. An active leader
-/// confirms nothing: it may be committing entries that never arrive here.
+/// Returns whether the leader is quiescent and its log ends at this follower's last applied entry. An active leader's
+/// response does not count, because it may be committing entries that never reach this follower.
 async fn poll_quiescent_leader(replica: &Replica) -> bool {
     let _polling = replica.confirmation.polling.lock().await;
-    if has_heard_leader(replica) {
+    if has_recent_leader_contact(replica) {
         return true;
     }
     if !replica.quiescence.is_quiescent() || replica.leader_search.is_needed() {
         return false;
     }
-    let state = replica.look(|metrics| {
+    let state = replica.with_metrics(|metrics| {
         let last = position(metrics.last_applied.as_ref()?);
         Some((VoteRecord::of(&metrics.vote), last, leader_of(metrics)?))
     });
@@ -104,14 +112,15 @@ async fn poll_quiescent_leader(replica: &Replica) -> bool {
     is_confirmed
 }
 
-/// Repeats the request to quiesce. A follower agrees only if it has this leader's vote and exactly its log, so after a
-/// majority has agreed, no other leader had committed anything when the poll began.
+/// Resends the quiesce request to the followers and returns whether a majority agreed. A follower agrees only if it has
+/// this leader's vote and an identical log, so a majority proves that no other leader had committed anything when the
+/// poll started.
 async fn poll_quiescent_followers(replica: &Replica) -> bool {
-    let state = replica.look(|metrics| {
+    let state = replica.with_metrics(|metrics| {
         let last = position(metrics.last_applied.as_ref()?);
         let members = MembershipRecord::of(&metrics.membership_config).members();
-        let is_settled = quiescence::is_caught_up(metrics, last) && !members.changing;
-        is_settled.then(|| (VoteRecord::of(&metrics.vote), last, members.voters))
+        let is_stable = quiescence::is_caught_up(metrics, last) && !members.changing;
+        is_stable.then(|| (VoteRecord::of(&metrics.vote), last, members.voters))
     });
     let Some((vote, last, voters)) = state.flatten().filter(|_| replica.quiescence.is_quiescent()) else {
         return false;

@@ -1,6 +1,6 @@
-//! How entries, votes and marks look on disk and on the wire. The first byte is always the version.
+//! Disk and wire encoding of log entries, votes and purge marks. The first byte is always the format version.
 //!
-//! An entry's few bytes before its payload are laid out by hand, so that payloads are never copied; all else is a [`Record`].
+//! The entry header is encoded by hand so that payloads are never copied. Everything else is a [`Record`].
 
 use crate::{
     LogPosition,
@@ -17,14 +17,14 @@ const KIND_BLANK: u8 = 0;
 const KIND_PAYLOAD: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
-/// Version, kind, term.
+/// Size of the entry header: version (1 byte), kind (1 byte) and term (8 bytes).
 const ENTRY_HEADER_BYTES: usize = 1 + 1 + 8;
 
 first_version!(
     1,
     VoteRecord => "vote",
-    PurgeMark => "mark of purged entries",
-    MembershipRecord => "list of members",
+    PurgeMark => "log purge mark",
+    MembershipRecord => "membership record",
 );
 
 pub(crate) fn encode<T: Record>(value: &T) -> Bytes {
@@ -32,15 +32,15 @@ pub(crate) fn encode<T: Record>(value: &T) -> Bytes {
 }
 
 pub(crate) fn damaged(what: &'static str) -> FormatError {
-    FormatError::Damaged { what, reason: "these are no bytes of one".to_owned() }
+    FormatError::Damaged { what, reason: "the bytes are not a valid encoding".to_owned() }
 }
 
-/// A vote as we keep and send it.
+/// A Raft vote in the form that is stored and sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct VoteRecord {
     pub(crate) term: u64,
     pub(crate) candidate: u64,
-    /// Whether a quorum voted for the candidate, so that it leads the term.
+    /// Whether a quorum voted for the candidate, which makes it the leader of the term.
     pub(crate) elected: bool,
 }
 
@@ -58,15 +58,15 @@ impl VoteRecord {
     }
 }
 
-/// The mark that replaces purged entries in a log.
+/// The marker that a log stores in place of its purged entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum PurgeMark {
-    /// The entries up to here are in the state.
+    /// All entries up to this position have been applied to the state machine.
     Applied(LogPosition),
-    /// `Installing`, as cluster format 2 wrote it. Without a position the replica cannot vote.
-    InstallingUnplaced,
-    /// A snapshot is being installed: neither log nor state can be used before one is complete. The replica votes as if its log ended at
-    /// the position, which is at or after every entry that it has acknowledged.
+    /// The form of `Installing` that cluster format 2 wrote. It has no position, so the replica cannot vote.
+    InstallingWithoutPosition,
+    /// A snapshot is being installed, so the log and the state are unusable until a snapshot is complete. The replica
+    /// votes as if its log ended at this position, which is at or after every entry that it has acknowledged.
     Installing(LogPosition),
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Bytes {
     bytes.freeze()
 }
 
-/// The payload is a slice of `bytes`, not a copy.
+/// Decodes a log entry. Its payload is a slice of `bytes`, not a copy.
 pub(crate) fn decode_entry(index: u64, bytes: &Bytes) -> Result<Entry, FormatError> {
     let term = entry_term(bytes)?;
     let body = bytes.slice(ENTRY_HEADER_BYTES..);
@@ -122,7 +122,7 @@ pub(crate) fn encode_stored_membership(stored: &StoredRaftMembership) -> Bytes {
     encode(&MembershipRecord::of(stored))
 }
 
-/// No bytes at all mean that no membership was stored yet.
+/// Decodes the membership stored in the state machine. Empty input means that none has been stored yet.
 pub(crate) fn decode_stored_membership(bytes: &[u8]) -> Result<StoredRaftMembership, FormatError> {
     if bytes.is_empty() {
         return Ok(StoredRaftMembership::default());

@@ -1,47 +1,47 @@
-//! What can go wrong, by what the caller can do about it.
+//! Error types of this crate. The variants are distinguished by how the caller should react.
 
 use stator_environment::DiskError;
 use stator_item::{NodeId, ReplicaId};
 
-/// A member of a group and the node that it lives on.
+/// A member of a Raft group: its replica ID and the node that hosts it.
 pub type Member = (ReplicaId, NodeId);
 
-/// Why a proposal was not (or not surely) taken.
+/// The reason why a proposal failed or has an unknown outcome.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
-    /// This replica does not lead now: the proposal will never take effect. Ask the leader, if one is known.
-    #[error("this replica does not lead its group")]
+    /// This replica is not the leader, and the proposal will never take effect. Retry on the leader, if one is known.
+    #[error("this replica is not the leader of its Raft group")]
     NotLeader { leader: Option<Member> },
-    /// Leadership ended on the way: the proposal may still become committed, or never.
+    /// Leadership was lost while the proposal was in flight. The proposal may or may not be committed later.
     #[error("leadership was lost before the outcome was known")]
     Lost,
-    /// Too many proposals are in flight: nothing was proposed. Shed load, or wait.
+    /// Too many proposals are in flight, so nothing was proposed. Shed load or retry later.
     #[error("too many proposals are in flight")]
     Overloaded,
-    /// The payload is above `entry_bytes_max`: nothing was proposed.
-    #[error("a proposal of {bytes} bytes is above the limit of {bytes_max}")]
+    /// The payload exceeds `entry_bytes_max`, so nothing was proposed.
+    #[error("a proposal of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge { bytes: usize, bytes_max: usize },
-    /// The group is closed, or its core died: the proposal may still become committed through the other members.
+    /// The replica was closed or its Raft core failed. The other members may still commit the proposal.
     #[error("the replica has stopped")]
     Stopped,
 }
 
-/// Why something else than a proposal failed.
+/// The error of any group operation other than a proposal.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConsensusError {
-    /// Only the leader can do this. Ask it, if one is known.
-    #[error("this replica does not lead its group")]
+    /// Only the leader can perform this operation. Retry on the leader, if one is known.
+    #[error("this replica is not the leader of its Raft group")]
     NotLeader { leader: Option<Member> },
-    /// Not done within its deadline. It may still happen.
-    #[error("{0} took too long")]
+    /// The operation did not finish before its timeout. It may still take effect.
+    #[error("{0} timed out")]
     TimedOut(&'static str),
-    /// Another change of members is on its way; try again later.
-    #[error("another change of members is on its way")]
+    /// Another membership change is in progress. Retry later.
+    #[error("another membership change is in progress")]
     Busy,
-    /// The call makes no sense for this group: an error of the caller.
+    /// The call is not valid in the group's current state. The string gives the reason.
     #[error("{0}")]
     Refused(String),
-    /// The group is closed, or its core died.
+    /// The replica was closed or its Raft core failed.
     #[error("the replica has stopped")]
     Stopped,
     #[error(transparent)]

@@ -1,9 +1,9 @@
-//! One replica of one group, as its owner sees it.
+//! The public handle to the local replica of a Raft group.
 
 use crate::{
     Activity, ConsensusError, Failure, Leadership, Lease, LogPosition, Member, Members, ProposeError, Status,
-    confirmation, founding, leader_search, members, quiescence,
-    raft_types::{Answer, MembershipRecord, Payload, ProposalResult, Types, member, position},
+    bootstrap, confirmation, leader_search, members, quiescence,
+    raft_types::{MembershipRecord, Payload, ProposalResponder, ProposalResult, Types, member, position},
     replica::{Core, Replica, applied_of, fatal_error, leadership},
     runtime,
 };
@@ -18,7 +18,8 @@ use stator_mutants::Mutant;
 use std::{future::Future, sync::Arc, time::Duration};
 use tokio::sync::{oneshot, watch};
 
-/// A handle to a replica that runs. Cheap to clone; dropping it stops nothing: see [`close`](Group::close).
+/// A cheaply cloneable handle to a running replica. Dropping it does not stop the replica: call [`close`](Group::close)
+/// for that.
 #[derive(Clone)]
 pub struct Group(pub(crate) Arc<Replica>);
 
@@ -31,25 +32,28 @@ impl Group {
         self.0.id
     }
 
-    /// Makes `voters` the first members of a group that has none, and waits until it has a leader. Safe to repeat, and for several of
-    /// the members to call with the same voters; a group that has members already is left as it is.
+    /// Sets `voters` as the initial members of a new group and waits until the group has a leader. The call is
+    /// idempotent, and several members may make it with the same voters. A group that already has members is not
+    /// changed.
     pub async fn initialize(&self, voters: &[Member], deadline: Duration) -> Result<(), ConsensusError> {
-        self.within(deadline, "initializing a group", founding::initialize(&self.0, voters)).await
+        self.with_timeout(deadline, "group initialization", bootstrap::initialize(&self.0, voters)).await
     }
 
-    /// Who leads, now and from now on.
+    /// Returns a watch channel with the group's current leader and all later leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.0.leadership.subscribe()
     }
 
-    /// Proposes an entry. Entries of one caller come into the log in the order of the calls, whenever the futures are polled. The
-    /// future ends when the entry is *applied* here, with its position, or with an error. On a leader that is cut off it does not end
-    /// before the replica hears of the next leader: watch [`leadership`](Group::leadership) as well.
-    /// A quiescent group takes no proposals ([`ProposeError::NotLeader`]): wake it by [`read_index`](Group::read_index).
+    /// Proposes an entry. One caller's entries are appended in call order, regardless of when the futures are polled.
+    ///
+    /// The future resolves to the entry's position once the entry is *applied* locally, or to an error. On an isolated
+    /// leader it stays pending until the replica learns of the next leader, so also watch
+    /// [`leadership`](Group::leadership). A quiescent group rejects proposals with [`ProposeError::NotLeader`]: wake it
+    /// with [`read_index`](Group::read_index).
     pub fn propose(&self, payload: Bytes) -> impl Future<Output = Result<LogPosition, ProposeError>> + Send + 'static {
         let started = self.start_proposal(payload);
         let replica = self.0.clone();
-        let begun_at = replica.node.now();
+        let started_at = replica.node.now();
         async move {
             let outcome = match started {
                 Ok(receiver) => finish_proposal(&replica, receiver.await),
@@ -57,7 +61,7 @@ impl Group {
             };
             let metrics = &replica.node.metrics;
             match &outcome {
-                Ok(_) => metrics.commit_seconds.observe((replica.node.now().saturating_sub(begun_at)).as_secs_f64()),
+                Ok(_) => metrics.commit_seconds.observe((replica.node.now().saturating_sub(started_at)).as_secs_f64()),
                 Err(_) => _ = metrics.proposals_refused.inc(),
             }
             outcome
@@ -77,22 +81,23 @@ impl Group {
         if replica.node.unsynced.is_full() {
             return Err(ProposeError::Overloaded);
         }
-        let Ok(room) = replica.room.clone().try_acquire_owned() else {
+        let Ok(permit) = replica.proposal_permits.clone().try_acquire_owned() else {
             return Err(ProposeError::Overloaded);
         };
-        replica.quiescence.used(replica.node.now());
-        // Checked after the permit was taken. A group that quiesces says so first, and then looks for taken permits: so one of the two
-        // sees the other.
+        replica.quiescence.record_use(replica.node.now());
+        // Check for quiescence only after acquiring the permit. A quiescing group sets its flag first and then checks
+        // for acquired permits, so at least one side sees the other.
         if replica.quiescence.is_quiescent() {
-            if !running.look(|metrics| members::leads_alone(replica.id, metrics)) {
+            if !running.with_metrics(|metrics| members::leads_alone(replica.id, metrics)) {
                 return Err(ProposeError::NotLeader { leader: None });
             }
             quiescence::wake(replica, &running);
         }
-        let (answer, receiver) = Answer::new(room);
+        let (answer, receiver) = ProposalResponder::new(permit);
         let send = running.raft.client_write_ff(Payload(payload), Some(answer));
-        // The core's queue is longer than the room for proposals, so a queue that does not take the message at once is flooded.
-        // Unconstrained, as a used-up budget of tokio for the caller's task would look like a full queue.
+        // The Raft core's queue has more slots than there are proposal permits, so a send that would block means
+        // overload. The send is `unconstrained`, because an exhausted tokio task budget would otherwise look like a
+        // full queue.
         let sent =
             runtime::scope_sync(replica.node.environment.clone(), || tokio::task::unconstrained(send).now_or_never());
         match sent {
@@ -103,8 +108,8 @@ impl Group {
         Ok(receiver)
     }
 
-    /// The lease, if this replica leads and has applied an entry of its own term. With a lease it can answer strong reads without a
-    /// message to the other members. Cheap enough for each read.
+    /// Returns the leader lease, if this replica is the leader and has applied an entry of its own term. A lease holder
+    /// can serve strongly consistent reads without contacting other members. Cheap enough to call for every read.
     pub fn lease(&self) -> Option<Lease> {
         let replica = &self.0;
         let now = replica.node.now();
@@ -112,49 +117,52 @@ impl Group {
         let is_long = stator_mutants::is(Mutant::LeaseWithoutMargin);
         let full = if is_long { settings.no_vote() } else { settings.lease() };
         let is_quiescent = replica.quiescence.is_quiescent();
-        let is_kept =
-            stator_mutants::is(Mutant::LeaseForEver) || is_quiescent && stator_mutants::is(Mutant::LeaseAsleep);
-        replica.look(|metrics| {
+        let is_kept = stator_mutants::is(Mutant::LeaseNeverExpires)
+            || is_quiescent && stator_mutants::is(Mutant::LeaseWhileQuiescent);
+        replica.with_metrics(|metrics| {
             let term = metrics.current_term;
             if metrics.state != ServerState::Leader
                 || applied_of(metrics).is_none_or(|applied| applied.term != term)
                     && !stator_mutants::is(Mutant::ReadBeforeOwnTerm)
-                || replica.is_transferring(term) && !stator_mutants::is(Mutant::LeaseInTransfer)
+                || replica.is_transferring(term) && !stator_mutants::is(Mutant::LeaseDuringTransfer)
             {
                 return None;
             }
             if members::leads_alone(replica.id, metrics) || is_kept {
                 return Some(Lease { term, left: full });
             }
-            // The time at which openraft sent the last message that a quorum has acknowledged.
+            // The lease starts at the send time of the last message that a quorum acknowledged.
             let sent = metrics.last_quorum_acked?.into_inner().0;
             let left = (sent + full).checked_sub(now).filter(|left| !left.is_zero() && !is_quiescent)?;
             Some(Lease { term, left })
         })?
     }
 
-    /// Lends a part of the lease to another node, which may then answer reads for this leader for `time`. `None`: the lease ends before.
-    /// Leadership is not transferred in that time, and the group does not quiesce soon.
-    pub fn lend_lease(&self, time: Duration) -> Option<Lease> {
-        // Noted first: a transfer gives up the lease, and then looks at what is lent. So one of the two sees the other.
-        self.0.lend(time);
+    /// Grants another node a cache lease, which lets it serve reads on behalf of this leader for `time`. Returns `None`
+    /// if the leader lease would expire earlier. The grant delays leadership transfers until it expires, and counts as
+    /// activity that postpones quiescence.
+    pub fn grant_cache_lease(&self, time: Duration) -> Option<Lease> {
+        // Record the cache lease before checking the leader lease. A leadership transfer gives up the leader lease
+        // first and then checks for cache leases, so at least one side sees the other.
+        self.0.record_cache_lease(time);
         self.keep_active();
         self.lease().filter(|lease| lease.left >= time)
     }
 
-    /// How long other nodes may still answer reads for this replica, also by what it lent before a restart.
-    pub fn lent(&self) -> Duration {
-        self.0.lent()
+    /// Returns the time until all cache leases granted by this replica have expired, including any from before a
+    /// restart.
+    pub fn cache_lease_remaining(&self) -> Duration {
+        self.0.cache_lease_remaining()
     }
 
-    /// Confirms by a round of messages that this replica led at the time of the call, and waits until all entries committed by then are
-    /// applied here. On the leader it wakes a quiescent group.
+    /// Performs a Raft ReadIndex: confirms with a quorum that this replica was the leader at the time of the call, then
+    /// waits until all entries committed by then are applied locally. On the leader, this wakes a quiescent group.
     pub async fn read_index(&self, deadline: Duration) -> Result<LogPosition, ConsensusError> {
-        self.within(deadline, "asking a quorum", async {
-            let running = members::running(&self.0).inspect_err(|_| self.seek())?;
-            match running.look(|metrics| leadership(self.0.id, metrics).leads) {
+        self.with_timeout(deadline, "confirmation by a quorum", async {
+            let running = members::running(&self.0).inspect_err(|_| self.search_for_leader())?;
+            match running.with_metrics(|metrics| leadership(self.0.id, metrics).leads) {
                 true => quiescence::wake(&self.0, &running),
-                false => self.seek(),
+                false => self.search_for_leader(),
             }
             match running.raft.ensure_linearizable(ReadPolicy::ReadIndex).await {
                 Ok(read) => Ok(position(read.log_id())),
@@ -163,16 +171,19 @@ impl Group {
                     Err(ConsensusError::NotLeader { leader: member(to.leader_id, to.leader_node) })
                 }
                 Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                    Err(ConsensusError::TimedOut("asking a quorum"))
+                    Err(ConsensusError::TimedOut("confirmation by a quorum"))
                 }
             }
         })
         .await
     }
 
-    /// Changes the group to these members. New members join as learners; when the voters among them have caught up, all voters change at
-    /// once. Members in neither list leave. Only on the leader of `term`: what the caller has found out in that term may be wrong in a
-    /// later one. A leader that has to leave transfers its leadership and returns `NotLeader`: call the next leader. Safe to repeat.
+    /// Changes the group's membership to `voters` and `learners`. The call is idempotent.
+    ///
+    /// New members join as learners. Once the future voters have caught up, the voter set changes in one step. Members
+    /// in neither list are removed. Only the leader of `term` accepts the call, because the caller's decision may be
+    /// invalid in a later term. A leader that is not among `voters` transfers its leadership and returns `NotLeader`:
+    /// retry on the new leader.
     pub async fn change_members(
         &self,
         term: u64,
@@ -180,84 +191,93 @@ impl Group {
         learners: &[Member],
         deadline: Duration,
     ) -> Result<(), ConsensusError> {
-        self.within(deadline, "changing members", async { members::change(&self.0, term, voters, learners).await })
-            .await
+        self.with_timeout(deadline, "membership change", async {
+            members::change(&self.0, term, voters, learners).await
+        })
+        .await
     }
 
-    /// Transfers leadership to another voter that is nearly up to date. The lease is given up first and for the rest of the term, as a
-    /// late vote for the other one may still come. After an error other than `Refused` the group may have to elect a leader.
+    /// Transfers leadership to another voter that is nearly up to date.
+    ///
+    /// The lease is given up first and for the rest of the term, because a delayed vote for the target may still
+    /// arrive. After any error other than `Refused`, the group may need an election.
     pub async fn transfer(&self, to: ReplicaId, deadline: Duration) -> Result<(), ConsensusError> {
-        self.within(deadline, "handing leadership over", members::transfer(&self.0, to)).await
+        self.with_timeout(deadline, "leadership transfer", members::transfer(&self.0, to)).await
     }
 
-    /// The members as of the last entry that this replica has, committed or not. None while it is not running.
+    /// Returns the membership as of this replica's last log entry, committed or not. Empty while the replica is not
+    /// running.
     pub fn members(&self) -> Members {
-        self.0.look(|metrics| MembershipRecord::of(&metrics.membership_config).members()).unwrap_or_default()
+        self.0.with_metrics(|metrics| MembershipRecord::of(&metrics.membership_config).members()).unwrap_or_default()
     }
 
-    /// Counts as a use of the group, which delays its quiescence. Does not wake a quiescent group.
+    /// Records activity on the group, which postpones quiescence. Does not wake a quiescent group.
     pub fn keep_active(&self) {
-        self.0.quiescence.used(self.0.node.now());
+        self.0.quiescence.record_use(self.0.node.now());
     }
 
     pub fn activity(&self) -> Activity {
         match self.0.quiescence.is_quiescent() {
             false => Activity::Active,
-            true if self.0.is_dormant() => Activity::Dormant,
+            true if self.0.is_unloaded() => Activity::Unloaded,
             true => Activity::Quiescent,
         }
     }
 
-    /// Whether this replica knows its leader. After its start, and after the death of its leader's node, it does not until it has
-    /// searched for it. Meanwhile its state may be old.
+    /// Returns whether this replica knows its leader. After a restart, or after the leader's node dies, this is `false`
+    /// until a leader search succeeds, and the replica's state may be stale.
     pub fn knows_leader(&self) -> bool {
         !self.0.leader_search.is_needed()
     }
 
-    /// Whether this replica has had no contact with its group for some seconds, so that its state may be stale.
+    /// Returns whether this replica has had no contact with its group for several seconds, so that its state may be
+    /// stale.
     ///
-    /// - A follower has not heard its leader. It still names that leader, because it keeps its term until a majority
-    ///   would vote for it.
-    /// - A leader was not confirmed by a majority.
+    /// - A follower has received nothing from its leader. It still reports that leader, because it keeps its term until
+    ///   a majority would vote for it.
+    /// - A leader has not been confirmed by a majority.
     ///
-    /// Both are normal in a quiescent group, which sends no heartbeats: call [`Group::confirm_leadership`].
-    pub fn is_cut_off(&self) -> bool {
+    /// Both are normal in a quiescent group, which sends no heartbeats. Call [`Group::confirm_leadership`] in that
+    /// case.
+    pub fn is_isolated(&self) -> bool {
         let replica = &self.0;
         if replica.leadership.borrow().leads {
             return !confirmation::is_recent(replica);
         }
-        !confirmation::has_heard_leader(replica)
+        !confirmation::has_recent_leader_contact(replica)
     }
 
-    /// Whether this replica has applied what its leader had committed shortly before it was last heard. A leader has, once it has applied
-    /// an entry of its own term.
+    /// Returns whether this replica has applied every entry that was committed shortly before its last contact with the
+    /// leader. A leader counts as caught up once it has applied an entry of its own term.
     pub fn has_caught_up(&self) -> bool {
         let leadership = *self.0.leadership.borrow();
-        self.0.look(applied_of).flatten().is_some_and(|applied| {
+        self.0.with_metrics(applied_of).flatten().is_some_and(|applied| {
             leadership.leads && applied.term == leadership.term || self.0.catch_up.lock().is_done(applied.index)
         })
     }
 
-    /// Whether this replica sends a snapshot. Another leader would have to begin it again.
+    /// Returns whether this replica is sending a snapshot. A leadership change would restart that snapshot.
     pub fn is_sending_snapshot(&self) -> bool {
         self.0.outgoing.is_sending(self.0.node.now())
     }
 
-    /// For each replica to which this one is sending a snapshot, or has just sent one: the bytes that it has received.
+    /// Returns the number of bytes received so far by each replica that this one is sending, or has just sent, a
+    /// snapshot to.
     pub fn snapshot_progress(&self) -> std::collections::BTreeMap<ReplicaId, u64> {
         self.0.outgoing.received_bytes()
     }
 
-    /// A client needs this group: a replica that does not know its leader searches for it at once.
-    pub fn seek(&self) {
-        leader_search::seek(&self.0);
+    /// Starts a leader search immediately if this replica does not know its leader. Call this when a client needs the
+    /// group.
+    pub fn search_for_leader(&self) {
+        leader_search::search_now(&self.0);
     }
 
-    /// Reads the durable position from disk; everything else is in memory.
+    /// Returns the replica's status. Only the durable position is read from disk.
     pub fn status(&self) -> Result<Status, ConsensusError> {
         let durable = self.0.state.durable()?;
         let activity = self.activity();
-        let status = self.0.look(|metrics| Status {
+        let status = self.0.with_metrics(|metrics| Status {
             leadership: leadership(self.0.id, metrics),
             activity,
             last: metrics.last_log_index,
@@ -270,36 +290,37 @@ impl Group {
         status.ok_or(ConsensusError::Stopped)
     }
 
-    /// Why the replica's core died, if it did: the node must stop.
+    /// Returns the failure that stopped the replica's Raft core, if any. After such a failure the node must stop.
     pub fn failed(&self) -> Option<Failure> {
         self.0.failed()
     }
 
-    /// Stops the replica, and waits until it touches neither its log nor its state any more. Its log stays: see `Groups::remove`.
+    /// Stops the replica and waits until it no longer accesses its log or state. The log is kept: `Groups::remove`
+    /// deletes it.
     pub async fn close(&self) {
         let replica = &self.0;
-        // No snapshot is being installed from here on.
+        // Holding this lock prevents any further snapshot installation.
         let mut incoming = replica.incoming.lock().await;
         *incoming = None;
         replica.stop(Core::Closed).await;
         quiescence::forget(replica);
         let mut replicas = replica.node.replicas.lock();
-        // Its id may have been opened again by an impatient owner.
+        // Remove only this instance, because the owner may already have reopened a replica with the same ID.
         if replicas.get(&replica.id).is_some_and(|open| Arc::ptr_eq(open, replica)) {
             replicas.remove(&replica.id);
             replica.node.metrics.groups.dec();
         }
     }
 
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         deadline: Duration,
-        what: &'static str,
+        operation: &'static str,
         work: impl Future<Output = Result<T, ConsensusError>>,
     ) -> Result<T, ConsensusError> {
         let environment = &self.0.node.environment;
         let work = runtime::scope(environment.clone(), work);
-        environment.timeout(deadline, work).await.unwrap_or(Err(ConsensusError::TimedOut(what)))
+        environment.timeout(deadline, work).await.unwrap_or(Err(ConsensusError::TimedOut(operation)))
     }
 }
 
@@ -321,8 +342,8 @@ fn finish_proposal(
             Err(ProposeError::NotLeader { leader: member(to.leader_id, to.leader_node) })
         }
         Ok(Err(_)) => Err(ProposeError::Lost),
-        // The core dropped the answer, and still runs: the entry may be committed or not.
-        Err(_) if replica.running().is_some_and(|running| running.look(is_alive)) => Err(ProposeError::Lost),
+        // The Raft core dropped the responder but is still running, so the entry may or may not be committed.
+        Err(_) if replica.running().is_some_and(|running| running.with_metrics(is_alive)) => Err(ProposeError::Lost),
         Err(_) => Err(ProposeError::Stopped),
     }
 }

@@ -1,14 +1,14 @@
-//! All groups that have a replica on this node.
+//! The registry of all Raft groups that have a replica on this node.
 
 use crate::{
     ConsensusError, Failure, Group, Settings, StateMachine, leader_search,
     log_store::durably,
+    maintenance,
     metrics::Metrics,
     node::Node,
-    receive::RaftMessages,
+    receive::RaftHandler,
     replica::{Replica, leader_of},
-    snapshot::SnapshotMessages,
-    tend,
+    snapshot::SnapshotHandler,
 };
 use prometheus_client::registry::Registry;
 use stator_environment::{Environment, Network, RaftLog, Service};
@@ -16,11 +16,12 @@ use stator_item::{NodeId, PartitionId, ReplicaId};
 use std::sync::{Arc, atomic::Ordering};
 use tokio::sync::watch;
 
-/// The replicas that run on this node. Dropping it ends them all without closing them, as a crash would.
+/// The replicas running on this node. Dropping this value abandons them without a clean shutdown, like a crash.
 pub struct Groups(pub(crate) Arc<Node>);
 
 impl Groups {
-    /// Serves `Raft` and `Snapshot` on `network`. `settings` must pass [`Settings::check`]. To be called inside a tokio runtime.
+    /// Creates the registry and serves the `Raft` and `Snapshot` services on `network`. `settings` must pass
+    /// [`Settings::check`]. Must be called inside a tokio runtime.
     pub fn new(
         settings: Settings,
         node: NodeId,
@@ -30,9 +31,9 @@ impl Groups {
         registry: &mut Registry,
     ) -> Arc<Groups> {
         let node = Node::new(settings, node, environment, network, log, Metrics::new(registry));
-        node.network.serve(Service::Raft, Arc::new(RaftMessages(Arc::downgrade(&node))));
-        node.network.serve(Service::Snapshot, Arc::new(SnapshotMessages(Arc::downgrade(&node))));
-        tend::start(&node);
+        node.network.serve(Service::Raft, Arc::new(RaftHandler(Arc::downgrade(&node))));
+        node.network.serve(Service::Snapshot, Arc::new(SnapshotHandler(Arc::downgrade(&node))));
+        maintenance::start(&node);
         Arc::new(Groups(node))
     }
 
@@ -40,8 +41,8 @@ impl Groups {
         self.0.id
     }
 
-    /// Starts a replica over its log and its state. A new replica waits for `Group::initialize`, or for a leader that has it as a member. A
-    /// replica whose snapshot broke off waits for the next one.
+    /// Starts a replica from its log and state machine. A new replica waits for `Group::initialize`, or for a leader
+    /// that has it as a member. A replica whose snapshot installation was interrupted waits for the next snapshot.
     pub async fn open(
         &self,
         partition: PartitionId,
@@ -52,7 +53,7 @@ impl Groups {
         {
             let mut replicas = self.0.replicas.lock();
             if replicas.contains_key(&replica) {
-                return Err(ConsensusError::Refused(format!("replica {replica} is open already")));
+                return Err(ConsensusError::Refused(format!("replica {replica} is already open")));
             }
             replicas.insert(replica, opened.clone());
         }
@@ -67,17 +68,17 @@ impl Groups {
         }
     }
 
-    /// The replica, if it is open.
+    /// Returns the handle of a replica, or `None` if the replica is not open.
     pub fn group(&self, replica: ReplicaId) -> Option<Group> {
         self.0.replica(replica).map(Group)
     }
 
-    /// All open replicas, in order of their ids.
+    /// Returns all open replicas, ordered by replica ID.
     pub fn groups(&self) -> Vec<Group> {
         self.0.all().into_iter().map(Group).collect()
     }
 
-    /// Forgets a replica's log and vote; it must be closed. Its id must never come back as a member. Durable when it returns.
+    /// Durably deletes the log and vote of a closed replica. Its ID must never be used for a member again.
     pub async fn remove(&self, replica: ReplicaId) -> Result<(), ConsensusError> {
         if self.0.replica(replica).is_some() {
             return Err(ConsensusError::Refused(format!("replica {replica} is still open")));
@@ -85,27 +86,27 @@ impl Groups {
         Ok(durably(|done| self.0.log.remove(replica, done)).await?)
     }
 
-    /// Whether a write of the log has waited for the disk for too long.
+    /// Returns whether a Raft log write has been waiting for the disk for at least `stalled_after_ms`.
     pub fn is_stalled(&self) -> bool {
         self.0.unsynced.is_stalled()
     }
 
-    /// While space is short, logs keep nothing for followers that are behind.
+    /// Sets whether disk space is low. While it is, logs do not retain entries for lagging followers.
     pub fn set_short_of_space(&self, is_short: bool) {
         self.0.is_short_of_space.store(is_short, Ordering::Relaxed);
     }
 
-    /// The heartbeat between nodes says that `node` is dead. Replicas here whose quiescent group it leads search for another leader, a few
-    /// at a time.
+    /// Handles a report from the node-level failure detector that `node` is dead. Local replicas of quiescent groups
+    /// led by that node search for a new leader, a few at a time.
     pub fn node_is_dead(&self, node: NodeId) {
         for replica in self.0.all().into_iter().filter(|replica| replica.quiescence.is_quiescent()) {
-            if replica.look(leader_of).flatten().is_some_and(|leader| leader.1 == node) {
+            if replica.with_metrics(leader_of).flatten().is_some_and(|leader| leader.1 == node) {
                 leader_search::forget_leader(&replica);
             }
         }
     }
 
-    /// The first replica whose core died: the node must stop.
+    /// Returns a watch channel with the first fatal replica failure. After such a failure the node must stop.
     pub fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.0.failure.subscribe()
     }
@@ -119,7 +120,8 @@ impl Groups {
 }
 
 impl Drop for Groups {
-    /// Replicas and node refer to each other. This breaks the circle, so that a node that crashes in a simulation is freed.
+    /// Breaks the reference cycle between the node and its replicas, so that a node that crashes in a simulation is
+    /// freed.
     fn drop(&mut self) {
         self.0.replicas.lock().clear();
     }

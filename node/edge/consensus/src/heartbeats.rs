@@ -1,8 +1,8 @@
-//! Heartbeats of all groups to one node share messages.
+//! Batches the heartbeats of all groups that go to the same node.
 //!
-//! A heartbeat is sent at once if none was sent to that node just before; else it waits a moment for others. So a few groups lose no time,
-//! and thousands of active groups send each other node a bounded number of messages a second. The wait does not lengthen a lease, which
-//! counts from the time when openraft made the heartbeat.
+//! A heartbeat is sent immediately unless a batch was just sent to that node, in which case it waits briefly for the
+//! next batch. This adds no latency with few groups, and bounds the message rate per node with thousands of active
+//! groups. The delay does not extend a lease, because a lease starts when openraft creates the heartbeat.
 
 use crate::node::Node;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,13 +16,14 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-/// The least time between two messages of heartbeats to one node.
-const GATHER: Duration = Duration::from_millis(5);
+/// Minimum interval between two heartbeat batches to the same node.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Heartbeats in one message.
-const TOGETHER_MAX: usize = 1_024;
+/// Maximum number of heartbeats in one batch.
+const BATCH_SIZE_MAX: usize = 1_024;
 
-/// Heartbeats that wait for one node. More than all groups of a node send in [`GATHER`].
+/// Maximum number of heartbeats queued for one node. This is more than all groups of a node send in one
+/// [`BATCH_INTERVAL`].
 const WAITING_MAX: usize = 65_536;
 
 type Answer = Result<Bytes, NetworkError>;
@@ -33,104 +34,104 @@ struct Heartbeat {
 }
 
 #[derive(Default)]
-struct Lane {
+struct HeartbeatQueue {
     waiting: Vec<Heartbeat>,
     next_at: Duration,
-    /// Whether a task is sending its heartbeats.
-    moving: bool,
+    /// Whether a task is currently draining this queue.
+    is_sending: bool,
 }
 
-/// The heartbeats that wait, by the node that they go to.
+/// The queued heartbeats, by destination node.
 #[derive(Default)]
-pub(crate) struct Lanes(Mutex<BTreeMap<NodeId, Lane>>);
+pub(crate) struct HeartbeatQueues(Mutex<BTreeMap<NodeId, HeartbeatQueue>>);
 
-/// Sends a heartbeat, alone or with others.
+/// Sends a heartbeat, possibly batched with others, and returns the response.
 pub(crate) async fn send(node: &Arc<Node>, to: NodeId, message: Bytes) -> Answer {
     let (answer, receiver) = oneshot::channel();
     {
-        let mut lanes = node.heartbeats.0.lock();
-        let lane = lanes.entry(to).or_default();
-        if lane.waiting.len() >= WAITING_MAX {
+        let mut queues = node.heartbeats.0.lock();
+        let queue = queues.entry(to).or_default();
+        if queue.waiting.len() >= WAITING_MAX {
             return Err(NetworkError::Overloaded(to));
         }
-        lane.waiting.push(Heartbeat { message, answer });
-        if !std::mem::replace(&mut lane.moving, true) {
-            node.spawn("raft heartbeats", empty(Arc::downgrade(node), to));
+        queue.waiting.push(Heartbeat { message, answer });
+        if !std::mem::replace(&mut queue.is_sending, true) {
+            node.spawn("raft heartbeats", drain_queue(Arc::downgrade(node), to));
         }
     }
-    let closed = || NetworkError::Unreachable(to, "this node is closing".to_owned());
+    let closed = || NetworkError::Unreachable(to, "this node is shutting down".to_owned());
     receiver.await.unwrap_or_else(|_| Err(closed()))
 }
 
-/// Sends the heartbeats that wait for a node, until there are none.
-async fn empty(node: Weak<Node>, to: NodeId) {
+/// Sends the heartbeats queued for a node in batches, until the queue is empty.
+async fn drain_queue(node: Weak<Node>, to: NodeId) {
     while let Some(node) = node.upgrade() {
         let wait = {
-            let mut lanes = node.heartbeats.0.lock();
-            let lane = lanes.entry(to).or_default();
+            let mut queues = node.heartbeats.0.lock();
+            let queue = queues.entry(to).or_default();
             let now = node.now();
-            if lane.waiting.is_empty() {
-                lane.moving = false;
+            if queue.waiting.is_empty() {
+                queue.is_sending = false;
                 return;
             }
-            if now >= lane.next_at {
-                lane.next_at = now + GATHER;
-                let count = lane.waiting.len().min(TOGETHER_MAX);
-                let together = lane.waiting.drain(..count).collect();
+            if now >= queue.next_at {
+                queue.next_at = now + BATCH_INTERVAL;
+                let count = queue.waiting.len().min(BATCH_SIZE_MAX);
+                let batch = queue.waiting.drain(..count).collect();
                 let sender = node.clone();
-                node.spawn("raft heartbeats", async move { deliver(&sender, to, together).await });
+                node.spawn("raft heartbeats", async move { deliver(&sender, to, batch).await });
             }
-            lane.next_at - now
+            queue.next_at - now
         };
         node.environment.sleep(wait).await;
     }
 }
 
-async fn deliver(node: &Node, to: NodeId, together: Vec<Heartbeat>) {
-    let messages: Vec<Bytes> = together.iter().map(|heartbeat| heartbeat.message.clone()).collect();
+async fn deliver(node: &Node, to: NodeId, batch: Vec<Heartbeat>) {
+    let messages: Vec<Bytes> = batch.iter().map(|heartbeat| heartbeat.message.clone()).collect();
     let deadline = Duration::from_millis(node.settings.heartbeat_ms);
     let answers = match node.call(to, Service::Raft, join(&messages), deadline).await {
-        Ok(body) => split(body)
-            .filter(|answers| answers.len() == together.len())
-            .ok_or_else(|| NetworkError::Refused(to, "the answers do not fit the heartbeats".to_owned())),
+        Ok(body) => split(body).filter(|answers| answers.len() == batch.len()).ok_or_else(|| {
+            NetworkError::Refused(to, "the batch of responses does not match the batch of heartbeats".to_owned())
+        }),
         Err(error) => Err(error),
     };
     match answers {
         Ok(answers) => {
-            for (heartbeat, answer) in together.into_iter().zip(answers) {
+            for (heartbeat, answer) in batch.into_iter().zip(answers) {
                 let none = || NetworkError::Refused(to, "the replica did not answer".to_owned());
-                // An error says that the caller has stopped waiting.
+                // A send error only means that the caller has stopped waiting.
                 _ = heartbeat.answer.send(if answer.is_empty() { Err(none()) } else { Ok(answer) });
             }
         }
-        Err(error) => together.into_iter().for_each(|heartbeat| _ = heartbeat.answer.send(Err(error.clone()))),
+        Err(error) => batch.into_iter().for_each(|heartbeat| _ = heartbeat.answer.send(Err(error.clone()))),
     }
 }
 
-/// The first byte of several messages in one. Single messages begin with their version.
-const TOGETHER: u8 = 0x81;
+/// First byte of a batch of messages. A single message starts with its format version instead.
+const BATCH_TAG: u8 = 0x81;
 
-/// Several messages, or their answers, in one. An empty answer means that there is none.
+/// Encodes several messages, or their responses, as one batch. An empty element stands for a missing response.
 pub(crate) fn join(messages: &[Bytes]) -> Bytes {
     let mut joined = BytesMut::with_capacity(1 + messages.iter().map(|message| 4 + message.len()).sum::<usize>());
-    joined.put_u8(TOGETHER);
+    joined.put_u8(BATCH_TAG);
     for message in messages {
-        // Heartbeats are some dozens of bytes.
+        // The cast is safe, because a heartbeat is only a few dozen bytes long.
         joined.put_u32_le(message.len() as u32);
         joined.put_slice(message);
     }
     joined.freeze()
 }
 
-/// The messages in one, or `None` if it is a single message or none at all.
+/// Decodes a batch into its messages. Returns `None` if the input is a single message or is malformed.
 pub(crate) fn split(mut joined: Bytes) -> Option<Vec<Bytes>> {
-    if joined.try_get_u8() != Ok(TOGETHER) {
+    if joined.try_get_u8() != Ok(BATCH_TAG) {
         return None;
     }
     let mut messages = Vec::new();
     while !joined.is_empty() {
         let bytes = joined.try_get_u32_le().ok()? as usize;
-        if bytes > joined.len() || messages.len() == TOGETHER_MAX {
+        if bytes > joined.len() || messages.len() == BATCH_SIZE_MAX {
             return None;
         }
         messages.push(joined.split_to(bytes));
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_apart_as_they_were_joined() {
+    fn batch_round_trips_and_other_input_is_rejected() {
         let messages = vec![Bytes::from_static(b"one"), Bytes::new(), Bytes::from_static(b"three")];
         let joined = join(&messages);
         assert_eq!(split(joined.clone()), Some(messages));

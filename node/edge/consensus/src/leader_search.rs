@@ -1,13 +1,15 @@
-//! A replica that does not know its leader searches for it. Only a few replicas of a node do so at a time, so that a restart with
-//! thousands of groups is no storm of elections.
+//! Leader search for replicas that do not know their leader. Only a few replicas of a node search at a time, so that a
+//! restart with thousands of groups does not cause an election storm.
 //!
-//! A replica forgets its leader when it starts, when the node of a quiescent group's leader dies, and when it votes while it is
-//! quiescent. From then on it neither ticks nor campaigns until its search begins. The search asks the other members for the leader. A
-//! quiescent leader answers without waking if the replica has all of its log; else it wakes and sends the missing entries. If a majority
-//! answers and nobody leads, the replica campaigns. A replica that a client needs does not wait in the queue ([`seek`]).
+//! A replica forgets its leader when it starts, when the node of its quiescent leader dies, and when it receives a vote
+//! request while quiescent. It then neither ticks nor campaigns until its search starts. The search asks the other
+//! voters who the leader is. A quiescent leader responds without waking if the replica's log is complete. Otherwise the
+//! leader wakes and sends the missing entries. If a majority responds and there is no leader, the replica campaigns. A
+//! replica that a client needs skips the queue ([`search_now`]).
 //!
-//! The leader of a quiescent group may vanish unnoticed: its node has lost its log and gives the replica up, or has left the cluster. So
-//! when a client needs a quiescent follower, the follower asks its leader whether it is still there.
+//! The leader of a quiescent group can disappear unnoticed, for example when its node loses its log and drops the
+//! replica, or leaves the cluster. So when a client needs a quiescent follower, the follower checks that its leader
+//! still exists.
 
 use crate::{
     LogPosition,
@@ -33,50 +35,54 @@ use std::{
     time::Duration,
 };
 
-/// Between two rounds, each of which starts some searches.
-const ROUND: Duration = Duration::from_millis(100);
-/// Searches that a round starts while few groups are active. Each costs some messages, or an election. While many are, it starts one.
-const SEARCHES_A_ROUND: usize = 5;
-/// Searches that run at once. On a busy machine elections take long, and more of them would take longer still.
+/// Interval between rounds. Each round starts some of the queued leader searches.
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+/// Leader searches started per round while few groups are active. With many active groups a round starts only one,
+/// because each search costs several messages or an election.
+const SEARCHES_PER_ROUND: usize = 5;
+/// Maximum number of concurrent leader searches. Elections are slow on a busy machine, and more of them at once would
+/// be slower still.
 const SEARCHES_MAX: usize = 16;
-/// Campaigns in one search. The first ones may fail, as the other members may still keep to their no-vote time.
+/// Maximum number of election attempts per leader search. The first attempts may fail, because other members may still
+/// be in the period in which they refuse to vote.
 const CAMPAIGNS_MAX: usize = 4;
-/// A replica whose search failed goes back by this many ranks.
-const RANKS_BACK: u32 = 8;
-/// The last rank.
+/// Amount added to a replica's rank after a failed search, which moves it back in the search queue.
+const RETRY_RANK_PENALTY: u32 = 8;
+/// Highest rank in the search queue. Replicas with this rank search last.
 const RANK_MAX: u32 = 1 << 16;
-/// A group that was woken only to bring one replica up to date may quiesce again after this time.
-const BRIEF_USE: Duration = Duration::from_secs(2);
+/// Idle time after which a group may quiesce again, if it was woken only to bring one replica up to date.
+const BRIEF_WAKE_DURATION: Duration = Duration::from_secs(2);
 
-/// What a replica remembers about the search for its leader.
+/// The state of one replica's search for its leader.
 #[derive(Default)]
 pub(crate) struct LeaderSearch {
     needed: AtomicBool,
-    /// Whether a task of this replica searches now.
-    seeking: AtomicBool,
-    /// When its quiescent leader was last asked whether it is there, in milliseconds on the elapsed clock.
+    /// Whether a search task is currently running for this replica.
+    is_searching: AtomicBool,
+    /// When the replica last checked that its quiescent leader still exists, in milliseconds on the node's monotonic
+    /// clock.
     checked_ms: AtomicU64,
 }
 
 impl LeaderSearch {
-    /// Whether the replica does not know its leader.
+    /// Returns whether the replica does not know its leader and therefore needs a search.
     pub(crate) fn is_needed(&self) -> bool {
         self.needed.load(Ordering::SeqCst)
     }
 
-    /// `true` at most once in `every_ms` milliseconds.
-    fn may_check(&self, now: Duration, every_ms: u64) -> bool {
+    /// Rate-limits leader checks: returns `true` at most once per `interval_ms` milliseconds.
+    fn may_check(&self, now: Duration, interval_ms: u64) -> bool {
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-        let is_due = |last| (now_ms >= last + every_ms).then_some(now_ms);
+        let is_due = |last| (now_ms >= last + interval_ms).then_some(now_ms);
         self.checked_ms.fetch_update(Ordering::SeqCst, Ordering::SeqCst, is_due).is_ok()
     }
 }
 
-/// Replicas of a node that wait for their search to begin, the lowest rank first.
+/// The replicas of a node that are waiting to start a leader search, lowest rank first.
 #[derive(Default)]
 pub(crate) struct SearchQueue {
     waiting: Mutex<BTreeSet<(u32, ReplicaId)>>,
-    /// How many replicas search now.
+    /// Number of searches currently running.
     running: AtomicUsize,
 }
 
@@ -90,42 +96,43 @@ impl SearchQueue {
     }
 }
 
-/// The replica cannot trust what it knows of its group any more, and queues for a search. It must not tick.
+/// Marks the replica's leader as unknown and queues a leader search. The replica must not be ticking.
 pub(crate) fn forget_leader(replica: &Replica) {
     if !replica.leader_search.needed.swap(true, Ordering::SeqCst) {
         replica.node.searches.push(rank(replica), replica.id);
     }
 }
 
-/// The replica heard a leader, or leads.
+/// Ends the leader search, because the replica has received a message from a leader or has become leader itself.
 pub(crate) fn found_leader(replica: &Replica) {
     replica.leader_search.needed.store(false, Ordering::SeqCst);
 }
 
-/// The replica that led comes first, and is likely to lead again, so that leaders stay spread over the nodes. If it is gone, another one
-/// comes first, a different one in each partition. By the time of the last, most groups have a leader.
+/// Returns the replica's rank in the search queue. The previous leader ranks first and is likely to be re-elected,
+/// which keeps leaders spread across nodes. The order of the other voters varies by partition, in case the previous
+/// leader is gone. Most groups have a leader before their last-ranked replica searches.
 fn rank(replica: &Replica) -> u32 {
-    let rank = replica.look(|metrics| {
+    let rank = replica.with_metrics(|metrics| {
         let leader = metrics.vote.leader_id.voted_for;
         let voters = MembershipRecord::of(&metrics.membership_config).members().voters;
         let others: Vec<u64> = voters.keys().map(|voter| voter.0).filter(|voter| *voter != leader).collect();
-        let place = others.iter().position(|voter| *voter == replica.id.0)?;
-        Some((place + replica.partition.0 as usize % others.len()) % others.len() + 1)
+        let index = others.iter().position(|voter| *voter == replica.id.0)?;
+        Some((index + replica.partition.0 as usize % others.len()) % others.len() + 1)
     });
     match rank {
         Some(Some(rank)) => rank as u32,
-        // The leader itself, a learner, or one that has no members yet.
+        // The previous leader, a learner, or a replica that has no members yet.
         _ => 0,
     }
 }
 
-/// Starts queued searches, until the node is gone.
+/// Starts queued leader searches periodically, until the node is dropped.
 pub(crate) async fn run_all(node: Weak<Node>) {
     while let Some(alive) = node.upgrade() {
         let metrics = &alive.metrics;
-        let active = metrics.groups.get() - metrics.groups_asleep.get();
-        let is_calm = active < alive.settings.active_for_searches_max as i64;
-        let mut left = if is_calm { SEARCHES_A_ROUND } else { 1 };
+        let active = metrics.groups.get() - metrics.groups_quiescent.get();
+        let has_few_active = active < alive.settings.active_for_searches_max as i64;
+        let mut left = if has_few_active { SEARCHES_PER_ROUND } else { 1 };
         while left > 0
             && alive.searches.running.load(Ordering::SeqCst) < SEARCHES_MAX
             && let Some((rank, id)) = alive.searches.pop()
@@ -139,13 +146,13 @@ pub(crate) async fn run_all(node: Weak<Node>) {
         }
         let environment = alive.environment.clone();
         drop(alive);
-        environment.sleep(ROUND).await;
+        environment.sleep(ROUND_INTERVAL).await;
     }
 }
 
-/// A client needs the replica, which does not lead. It searches at once if it does not know its leader. If it is quiescent, it checks that
-/// its leader is still there.
-pub(crate) fn seek(replica: &Arc<Replica>) {
+/// Handles a client's need for a replica that is not the leader. The replica searches immediately if it does not know
+/// its leader. A quiescent replica checks that its leader still exists.
+pub(crate) fn search_now(replica: &Arc<Replica>) {
     let (search, node) = (&replica.leader_search, &replica.node);
     if search.is_needed()
         || replica.quiescence.is_quiescent() && search.may_check(node.now(), node.settings.heartbeat_ms)
@@ -155,31 +162,32 @@ pub(crate) fn seek(replica: &Arc<Replica>) {
 }
 
 fn start(replica: &Arc<Replica>, rank: u32) {
-    if replica.leader_search.seeking.swap(true, Ordering::SeqCst) {
+    if replica.leader_search.is_searching.swap(true, Ordering::SeqCst) {
         return;
     }
-    let seeker = replica.clone();
+    let searcher = replica.clone();
     replica.node.searches.running.fetch_add(1, Ordering::SeqCst);
     replica.node.spawn("raft leader search", async move {
-        if !seeker.leader_search.is_needed() {
-            check_leader(&seeker).await;
+        if !searcher.leader_search.is_needed() {
+            check_leader(&searcher).await;
         }
-        if seeker.leader_search.is_needed() {
-            find_leader(&seeker).await;
+        if searcher.leader_search.is_needed() {
+            find_leader(&searcher).await;
         }
-        seeker.leader_search.seeking.store(false, Ordering::SeqCst);
-        seeker.node.searches.running.fetch_sub(1, Ordering::SeqCst);
-        if seeker.leader_search.is_needed() {
-            seeker.node.searches.push(rank + RANKS_BACK, seeker.id);
+        searcher.leader_search.is_searching.store(false, Ordering::SeqCst);
+        searcher.node.searches.running.fetch_sub(1, Ordering::SeqCst);
+        if searcher.leader_search.is_needed() {
+            searcher.node.searches.push(rank + RETRY_RANK_PENALTY, searcher.id);
         }
     });
 }
 
-/// Asks the leader of a quiescent group whether it still leads. Unless it says so, the replica forgets it.
+/// Asks the leader of a quiescent group whether it is still the leader. The replica forgets the leader unless it
+/// confirms.
 async fn check_leader(replica: &Replica) {
     let Ok(Some(last)) = replica.log().last() else { return };
     let Some((vote, Some((leader, node)))) =
-        replica.look(|metrics| (VoteRecord::of(&metrics.vote), leader_of(metrics)))
+        replica.with_metrics(|metrics| (VoteRecord::of(&metrics.vote), leader_of(metrics)))
     else {
         return;
     };
@@ -188,33 +196,39 @@ async fn check_leader(replica: &Replica) {
     }
     let answer = ask(replica, vote, last, leader, node).await;
     if !matches!(answer, Ok(Response::Quiescent | Response::Active)) {
-        tracing::debug!(replica = replica.id.0, leader = leader.0, ?answer, "the leader of a quiescent group is gone");
+        tracing::debug!(
+            replica = replica.id.0,
+            leader = leader.0,
+            ?answer,
+            "the leader of a quiescent group did not confirm its leadership"
+        );
         forget_leader(replica);
     }
 }
 
-/// What the other members say about the group.
+/// The state of the group according to the responses of the other voters.
 enum GroupState {
-    /// The leader is quiescent, and this replica has all of its log.
+    /// The leader is quiescent, and this replica's log matches the leader's.
     Quiescent,
-    /// The leader is active, so its next heartbeat will come soon.
+    /// The leader is active, so its next heartbeat will arrive soon.
     Active,
-    /// A majority answered, and no member leads.
+    /// A majority responded, and none of them is the leader.
     Leaderless,
-    /// Fewer than a majority answered, and no leader.
+    /// Fewer than a majority responded, and none of them is the leader.
     Unknown,
 }
 
-/// One search. It may fail: see [`LeaderSearch::is_needed`] afterwards.
+/// Runs one leader search. Check [`LeaderSearch::is_needed`] afterwards, because the search may fail.
 async fn find_leader(replica: &Arc<Replica>) {
     let Ok(Some(last)) = replica.log().last() else { return };
     let Some((vote, leads)) =
-        replica.look(|metrics| (VoteRecord::of(&metrics.vote), leadership(replica.id, metrics).leads))
+        replica.with_metrics(|metrics| (VoteRecord::of(&metrics.vote), leadership(replica.id, metrics).leads))
     else {
         return;
     };
     if leads {
-        // The replica forgot its leader when it was asked for its vote. It refused that vote, and still leads.
+        // The replica marked its leader as unknown when it received a vote request. It rejected the request and is
+        // still the leader.
         return found_leader(replica);
     }
     match inquire(replica, vote, last).await {
@@ -226,7 +240,7 @@ async fn find_leader(replica: &Arc<Replica>) {
 }
 
 async fn inquire(replica: &Replica, vote: VoteRecord, last: LogPosition) -> GroupState {
-    let members = replica.look(|metrics| MembershipRecord::of(&metrics.membership_config).members());
+    let members = replica.with_metrics(|metrics| MembershipRecord::of(&metrics.membership_config).members());
     let voters = members.unwrap_or_default().voters;
     let others = voters.iter().filter(|(voter, _)| **voter != replica.id);
     let answers: Vec<Response> = join_all(others.map(|(voter, node)| ask(replica, vote, last, *voter, *node)))
@@ -254,20 +268,21 @@ pub(crate) async fn ask(
     node: NodeId,
 ) -> Result<Response, NetworkError> {
     let request = Request { to: to.0, vote, body: RequestBody::Inquire { last } };
-    let deadline = replica.node.settings.message_deadline();
+    let deadline = replica.node.settings.message_timeout();
     let answer = replica.node.call(node, Service::Raft, encode(&request), deadline).await?;
     decode(&answer).map_err(|error| NetworkError::Refused(node, error.to_string()))
 }
 
-/// Answers another member that searches for its leader.
+/// Responds to another member's leader search.
 ///
-/// `Quiescent` may be out of date, which does no harm: a leader elected meanwhile keeps its group active until this replica and the asker
-/// have its entries, and with them its vote.
+/// A stale `Quiescent` response is harmless. A leader elected in the meantime keeps the group active until both this
+/// replica and the requester have received its entries, and so have learned of the new leader.
 pub(crate) fn answer(replica: &Replica, running: &Running, vote: VoteRecord, last: LogPosition) -> Response {
-    let (leads, caught_up) = running.look(|metrics| {
-        let there = VoteRecord::of(&metrics.vote) == vote && quiescence::is_caught_up(metrics, last);
-        // While a leader transfers its leadership it sends no heartbeats. If the transfer fails, the asker must be free to campaign.
-        (leadership(replica.id, metrics).leads && !replica.is_transferring(metrics.current_term), there)
+    let (leads, caught_up) = running.with_metrics(|metrics| {
+        let is_up_to_date = VoteRecord::of(&metrics.vote) == vote && quiescence::is_caught_up(metrics, last);
+        // A leader sends no heartbeats during a leadership transfer. Report it as not leading, so that the requester
+        // can campaign if the transfer fails.
+        (leadership(replica.id, metrics).leads && !replica.is_transferring(metrics.current_term), is_up_to_date)
     });
     if !leads {
         return Response::NotLeading;
@@ -281,20 +296,20 @@ pub(crate) fn answer(replica: &Replica, running: &Running, vote: VoteRecord, las
     Response::Active
 }
 
-/// Wakes a group that no client uses: it quiesces again soon.
+/// Wakes a group that no client is using, so that it quiesces again soon instead of after the full idle time.
 fn wake_briefly(replica: &Replica, running: &Running) {
     quiescence::wake(replica, running);
     if let Some(after) = replica.node.settings.quiesce_after_ms.map(Duration::from_millis) {
-        let rest = after.saturating_sub(BRIEF_USE);
-        replica.quiescence.used(replica.node.now().saturating_sub(rest));
+        let backdate = after.saturating_sub(BRIEF_WAKE_DURATION);
+        replica.quiescence.record_use(replica.node.now().saturating_sub(backdate));
     }
 }
 
-/// The leader is quiescent, and its log ends where this replica's does. So every entry here is committed: applies them, as the leader's
-/// heartbeat would have done, and quiesces.
+/// Applies the whole log and quiesces, after the search found a quiescent leader with an identical log. All local
+/// entries are then committed, so this simulates the heartbeat that would have reported that.
 async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: LogPosition) {
     let Some(running) = replica.running() else {
-        // A dormant replica applied everything before it dropped its core.
+        // An unloaded replica applied all its entries before it dropped its Raft core.
         return found_leader(replica);
     };
     let heartbeat = AppendEntriesRequest {
@@ -306,16 +321,16 @@ async fn quiesce_with_leader(replica: &Arc<Replica>, vote: VoteRecord, last: Log
     if !matches!(running.raft.append_entries(heartbeat).await, Ok(AppendEntriesResponse::Success)) {
         return;
     }
-    let applied = running.raft.wait(Some(replica.node.settings.message_deadline()));
-    // If this times out, the next search will find the entries applied.
-    if applied.metrics(|metrics| quiescence::is_caught_up(metrics, last), "the end of the log").await.is_ok()
+    let applied = running.raft.wait(Some(replica.node.settings.message_timeout()));
+    // If this wait times out, the next search will find the entries applied.
+    if applied.metrics(|metrics| quiescence::is_caught_up(metrics, last), "the whole log is applied").await.is_ok()
         && quiescence::quiesce(replica, &running, vote, last) == Response::Active
     {
-        tracing::debug!(replica = replica.id.0, "the group woke meanwhile");
+        tracing::debug!(replica = replica.id.0, "the group woke up before this replica could quiesce");
     }
 }
 
-/// Campaigns until there is a leader, but at most [`CAMPAIGNS_MAX`] times.
+/// Starts elections until the group has a leader, at most [`CAMPAIGNS_MAX`] times.
 async fn campaign(replica: &Arc<Replica>) {
     let Ok(running) = replica.ensure_core().await else { return };
     let no_vote = replica.no_vote_left();
@@ -325,10 +340,10 @@ async fn campaign(replica: &Arc<Replica>) {
     let settings = &replica.node.settings;
     for _ in 0..CAMPAIGNS_MAX {
         if let Err(error) = running.raft.trigger().elect(true).await {
-            tracing::warn!(replica = replica.id.0, %error, "cannot campaign");
+            tracing::warn!(replica = replica.id.0, %error, "failed to start an election");
             return;
         }
-        // The other members may keep to their no-vote time a moment longer.
+        // Wait before the next attempt, because other members may still be in the period in which they refuse to vote.
         let timeout = settings.election_ms_min / 2;
         let timeout = timeout + replica.node.environment.random.next_u64() % timeout.max(1);
         if wait(replica, Duration::from_millis(timeout)).await {
@@ -337,16 +352,16 @@ async fn campaign(replica: &Arc<Replica>) {
     }
 }
 
-/// Waits until the replica hears a leader, or leads. `false`: neither happened within that time.
+/// Waits until the replica learns of a leader or becomes leader. Returns `false` if neither happens within `within`.
 async fn wait(replica: &Replica, within: Duration) -> bool {
     let mut leadership = replica.leadership.subscribe();
-    let heard = async { while replica.leader_search.is_needed() && leadership.changed().await.is_ok() {} };
-    _ = replica.node.environment.timeout(within, heard).await;
+    let found = async { while replica.leader_search.is_needed() && leadership.changed().await.is_ok() {} };
+    _ = replica.node.environment.timeout(within, found).await;
     !replica.leader_search.is_needed()
 }
 
-/// The replica was elected, perhaps by its search.
-pub(crate) fn elected(replica: &Replica, running: &Running) {
+/// Ends any pending leader search after this replica has been elected leader.
+pub(crate) fn on_elected(replica: &Replica, running: &Running) {
     if replica.leader_search.is_needed() {
         found_leader(replica);
         wake_briefly(replica, running);

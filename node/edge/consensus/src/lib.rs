@@ -1,11 +1,12 @@
-//! Many Raft groups on one node, over openraft. The crate's public interface has no type of openraft.
+//! Runs many Raft groups on one node (multi-Raft), on top of openraft. The public API exposes no openraft types.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
-// For the files of `tests/groups` that the crate's own tests share.
+// Lets the helper files in `tests/groups` refer to this crate by name when the unit tests include them.
 #[cfg(test)]
 extern crate self as stator_consensus;
 
+mod bootstrap;
 mod catch_up;
 mod check;
 mod check_quorum;
@@ -14,7 +15,6 @@ mod confirmation;
 mod digest;
 mod encoding;
 mod error;
-mod founding;
 pub mod fuzz;
 mod group;
 mod groups;
@@ -22,6 +22,7 @@ mod heartbeats;
 mod leader_search;
 mod link;
 mod log_store;
+mod maintenance;
 mod members;
 mod metrics;
 mod node;
@@ -36,7 +37,6 @@ mod snapshot;
 mod state;
 pub mod state_machine;
 mod status;
-mod tend;
 #[cfg(test)]
 mod tests;
 mod unsynced;
@@ -49,5 +49,5 @@ pub use group::Group;
 pub use groups::Groups;
 pub use settings::Settings;
 pub use state_machine::{Applied, Committed, LogPosition, SnapshotSink, SnapshotSource, StateMachine};
-pub use status::{Activity, CLOCK_RATIO, Failure, LENT_FOR, Leadership, Lease, Members, Status};
+pub use status::{Activity, CACHE_LEASE_DURATION, CLOCK_RATIO, Failure, Leadership, Lease, Members, Status};
 pub use wire::append_receiver;

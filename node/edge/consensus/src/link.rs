@@ -1,4 +1,4 @@
-//! Implements openraft's network: every message to another replica is one call of the node's network.
+//! Implements openraft's network traits. Each message to another replica is one call on the node's network.
 
 use crate::{
     check_quorum, commit_notices,
@@ -7,7 +7,7 @@ use crate::{
     node::Node,
     raft_types::{RaftVote, Types, log_id, position},
     snapshot,
-    state::Gate,
+    state::LockedStateMachine,
     wire::{Request, RequestBody, Response, encode_append},
 };
 use bytes::Bytes;
@@ -32,50 +32,50 @@ use std::{
     time::Duration,
 };
 
-/// Makes the links of one replica.
-pub(crate) struct Links {
-    /// Weak, as a core that is shutting down must not keep its node alive.
+/// Factory for the links from one replica to the other members of its group.
+pub(crate) struct LinkFactory {
+    /// A weak reference, so that a Raft core that is shutting down does not keep its node alive.
     node: Weak<Node>,
     from: ReplicaId,
 }
 
-impl Links {
-    pub(crate) fn new(node: &Arc<Node>, from: ReplicaId) -> Links {
-        Links { node: Arc::downgrade(node), from }
+impl LinkFactory {
+    pub(crate) fn new(node: &Arc<Node>, from: ReplicaId) -> LinkFactory {
+        LinkFactory { node: Arc::downgrade(node), from }
     }
 
-    fn link(&self, target: u64, node: u64, cargo: Cargo) -> Link {
-        Link { node: self.node.clone(), from: self.from, to: ReplicaId(target), to_node: NodeId(node), cargo }
+    fn link(&self, target: u64, node: u64, kind: MessageKind) -> Link {
+        Link { node: self.node.clone(), from: self.from, to: ReplicaId(target), to_node: NodeId(node), kind }
     }
 }
 
-impl RaftNetworkFactory<Types> for Links {
+impl RaftNetworkFactory<Types> for LinkFactory {
     type Network = Link;
 
     async fn new_client(&mut self, target: u64, node: &u64) -> Link {
-        self.link(target, *node, Cargo::Entries)
+        self.link(target, *node, MessageKind::Entries)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &u64) -> Link {
-        self.link(target, *node, Cargo::Heartbeats)
+        self.link(target, *node, MessageKind::Heartbeats)
     }
 }
 
-/// What goes over a link.
+/// The kind of messages that a link carries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Cargo {
+pub(crate) enum MessageKind {
     Entries,
     Heartbeats,
 }
 
-/// The way from one replica to another.
+/// The connection from one replica to another.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) node: Weak<Node>,
     pub(crate) from: ReplicaId,
     pub(crate) to: ReplicaId,
     pub(crate) to_node: NodeId,
-    cargo: Cargo,
+    kind: MessageKind,
 }
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
@@ -84,14 +84,14 @@ fn unreachable(reason: impl ToString) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
-/// The error for an answer that does not fit the request.
+/// Returns the error for a response whose type does not match the request.
 fn unexpected(response: &Response) -> RPCError<Types> {
-    RPCError::Network(NetworkError::from_string(format!("unexpected answer {response:?}")))
+    RPCError::Network(NetworkError::from_string(format!("unexpected response {response:?}")))
 }
 
 impl Link {
     pub(crate) fn node(&self) -> RpcResult<Arc<Node>> {
-        self.node.upgrade().ok_or_else(|| unreachable("this node is closing"))
+        self.node.upgrade().ok_or_else(|| unreachable("this node is shutting down"))
     }
 
     fn request(&self, vote: &RaftVote, body: RequestBody) -> Request {
@@ -100,9 +100,9 @@ impl Link {
 
     async fn call(&self, action: RPCTypes, message: Bytes, deadline: Duration) -> RpcResult<Response> {
         let node = self.node()?;
-        let answer = match self.cargo {
-            Cargo::Entries => node.call(self.to_node, Service::Raft, message, deadline).await,
-            Cargo::Heartbeats => heartbeats::send(&node, self.to_node, message).await,
+        let answer = match self.kind {
+            MessageKind::Entries => node.call(self.to_node, Service::Raft, message, deadline).await,
+            MessageKind::Heartbeats => heartbeats::send(&node, self.to_node, message).await,
         };
         let answer = answer.map_err(|error| match error {
             stator_environment::NetworkError::TimedOut(_) => {
@@ -113,13 +113,13 @@ impl Link {
         decode(&answer).map_err(|error| RPCError::Network(NetworkError::new(&error)))
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
         action: RPCTypes,
         vote: &RaftVote,
         body: RequestBody,
     ) -> RpcResult<VoteResponse<Types>> {
-        let deadline = self.node()?.settings.message_deadline();
+        let deadline = self.node()?.settings.message_timeout();
         match self.call(action, encode(&self.request(vote, body)), deadline).await? {
             Response::Voted { vote, granted, last } => {
                 Ok(VoteResponse { vote: vote.vote(), vote_granted: granted, last_log_id: last.map(log_id) })
@@ -128,24 +128,26 @@ impl Link {
         }
     }
 
-    /// Fails if no majority answers this leader. It then sends a probe instead of the append: see `check_quorum.rs`.
+    /// Implements check-quorum. If no majority responds to this leader, sends only a probe instead of the append, and
+    /// returns an error.
     async fn check_quorum(&self, node: &Node, vote: &RaftVote) -> RpcResult<()> {
         let Some(replica) = node.replica(self.from).filter(|replica| check_quorum::has_failed(replica)) else {
             return Ok(());
         };
         check_quorum::probe(&replica, self.to, self.to_node, VoteRecord::of(vote)).await;
         match check_quorum::has_failed(&replica) {
-            true => Err(unreachable("no majority has answered for too long")),
+            true => Err(unreachable("the leader has had no response from a majority within the election timeout")),
             false => Ok(()),
         }
     }
 
-    /// The receiver needs a snapshot. openraft sends one only if the entries that the receiver lacks are purged: so purges them.
+    /// Requests a full log purge because the receiver needs a snapshot. openraft sends a snapshot only if the entries
+    /// that the receiver lacks have been purged.
     fn purge_for_snapshot(&self) -> RPCError<Types> {
         if let Some(replica) = self.node.upgrade().and_then(|node| node.replica(self.from)) {
             replica.purge_all.store(true, Ordering::Relaxed);
         }
-        unreachable("an unfinished snapshot stands in the way")
+        unreachable("the receiver has an incomplete snapshot and needs a new one")
     }
 }
 
@@ -156,10 +158,11 @@ impl commit_notices::Append for AppendEntriesRequest<Types> {
 }
 
 impl RaftNetworkV2<Types> for Link {
-    type SnapshotData = Arc<Gate>;
+    type SnapshotData = Arc<LockedStateMachine>;
 
-    // One append at a time to each follower. Entries that come meanwhile go into the next one, so a second append in flight would gain
-    // little. And the answers to two equal appends could not be told apart, so the lease might count from the wrong one.
+    // Keep only one append in flight per follower. Pipelining would gain little, because entries that arrive in the
+    // meantime are batched into the next append. Also, responses to two identical appends would be indistinguishable,
+    // so the lease could start from the wrong send time.
     fn stream_append<'s, S>(
         &'s mut self,
         requests: S,
@@ -170,7 +173,7 @@ impl RaftNetworkV2<Types> for Link {
     {
         match self.node() {
             Ok(node) => {
-                let requests = Box::pin(commit_notices::share(requests, node.environment.clone()));
+                let requests = Box::pin(commit_notices::coalesce(requests, node.environment.clone()));
                 stream_append_sequential(self, requests, option)
             }
             Err(error) => Box::pin(std::future::ready(Err(error))),
@@ -187,17 +190,18 @@ impl RaftNetworkV2<Types> for Link {
         let body = RequestBody::Append {
             previous: request.prev_log_id.as_ref().map(position),
             committed: request.leader_commit.as_ref().map(position),
-            // Bounded by openraft's `max_payload_entries`.
+            // The cast is safe, because openraft's `max_payload_entries` bounds the count.
             entries_count: request.entries.len() as u32,
         };
         let message = encode_append(&self.request(&request.vote, body), &request.entries);
         let deadline = match request.entries.is_empty() {
             true => option.hard_ttl(),
-            false => node.settings.append_deadline(message.len()),
+            false => node.settings.append_timeout(message.len()),
         };
         match self.call(RPCTypes::AppendEntries, message, deadline).await? {
             Response::Appended => Ok(AppendEntriesResponse::Success),
-            // openraft's core would die at a conflict before the first entry.
+            // Ignore a log conflict if the append starts at the first entry, because reporting that conflict would
+            // crash openraft.
             Response::Conflict if request.prev_log_id.is_some() => Ok(AppendEntriesResponse::Conflict),
             Response::HigherVote(vote) => Ok(AppendEntriesResponse::HigherVote(vote.vote())),
             Response::NeedsSnapshot => Err(self.purge_for_snapshot()),
@@ -208,18 +212,18 @@ impl RaftNetworkV2<Types> for Link {
     async fn vote(&mut self, request: VoteRequest<Types>, _option: RPCOption) -> RpcResult<VoteResponse<Types>> {
         let last = request.last_log_id.as_ref().map(position);
         let body = RequestBody::Vote { last, for_transfer: request.leadership_transfer };
-        self.ask_for_vote(RPCTypes::Vote, &request.vote, body).await
+        self.request_vote(RPCTypes::Vote, &request.vote, body).await
     }
 
     async fn pre_vote(&mut self, request: VoteRequest<Types>, _option: RPCOption) -> RpcResult<VoteResponse<Types>> {
         let body = RequestBody::PreVote { last: request.last_log_id.as_ref().map(position) };
-        self.ask_for_vote(RPCTypes::Vote, &request.vote, body).await
+        self.request_vote(RPCTypes::Vote, &request.vote, body).await
     }
 
     async fn full_snapshot(
         &mut self,
         vote: RaftVote,
-        snapshot: SnapshotOf<Types, Arc<Gate>>,
+        snapshot: SnapshotOf<Types, Arc<LockedStateMachine>>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
@@ -238,7 +242,7 @@ impl RaftNetworkV2<Types> for Link {
         let last = request.last_log_id().map(position);
         let body = RequestBody::Transfer { target: *request.to_node_id(), last };
         let message = encode(&self.request(request.from_leader(), body));
-        let deadline = self.node()?.settings.message_deadline();
+        let deadline = self.node()?.settings.message_timeout();
         match self.call(RPCTypes::TransferLeader, message, deadline).await? {
             Response::Transferring => Ok(Ok(())),
             Response::TransferRefused => {

@@ -1,17 +1,17 @@
-//! Implements openraft's log storage: one replica's part of the node's log.
+//! Implements openraft's log storage on one replica's part of the node's shared Raft log.
 
 use crate::{
     LogPosition,
     encoding::{PurgeMark, VoteRecord, decode_entry, encode, encode_entry, entry_term},
     raft_types::{Entry, RaftLogId, RaftVote, Types, log_id, position},
-    unsynced::Unsynced,
+    unsynced::UnsyncedWrites,
 };
 use futures::{Stream, StreamExt, stream};
 use openraft::{
     OptionalSend, RaftLogReader,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
-use stator_environment::{DiskError, Done, RaftLog};
+use stator_environment::{DiskError, DoneCallback, RaftLog};
 use stator_format::{FormatError, decode};
 use stator_item::ReplicaId;
 use std::{
@@ -25,13 +25,13 @@ use tokio::sync::oneshot;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     pub(crate) log: Arc<dyn RaftLog>,
-    pub(crate) unsynced: Arc<Unsynced>,
+    pub(crate) unsynced: Arc<UnsyncedWrites>,
     pub(crate) replica: ReplicaId,
-    /// Entries are read in pieces of about this size.
+    /// Approximate maximum size of one read of log entries, in bytes.
     pub(crate) read_bytes_max: usize,
 }
 
-/// The content of a log, as it is before openraft runs over it.
+/// A summary of a replica's stored log, available without starting openraft.
 pub(crate) struct LogSummary {
     pub(crate) vote: Option<VoteRecord>,
     pub(crate) purged: Option<(u64, PurgeMark)>,
@@ -40,7 +40,7 @@ pub(crate) struct LogSummary {
 
 impl LogSummary {
     pub(crate) fn is_installing(&self) -> bool {
-        matches!(self.purged, Some((_, PurgeMark::Installing(_) | PurgeMark::InstallingUnplaced)))
+        matches!(self.purged, Some((_, PurgeMark::Installing(_) | PurgeMark::InstallingWithoutPosition)))
     }
 }
 
@@ -63,7 +63,7 @@ impl LogStore {
         Ok(LogSummary { vote, purged, last: state.last })
     }
 
-    /// The term of the entry at `index`, if it is there.
+    /// Returns the term of the entry at `index`, or `None` if the log has no such entry.
     pub(crate) fn term_at(&self, index: u64) -> Result<Option<u64>, DiskError> {
         let entries = self.log.read(self.replica, index, index.saturating_add(1), 1)?;
         match entries.first() {
@@ -72,23 +72,24 @@ impl LogStore {
         }
     }
 
-    /// The position of the last entry.
+    /// Returns the position of the last log entry.
     pub(crate) fn last(&self) -> Result<Option<LogPosition>, DiskError> {
         Ok(self.last_log_id(&self.summary()?)?.as_ref().map(position))
     }
 
-    /// Begins the log anew behind `applied`.
-    pub(crate) fn begin_behind(&self, applied: LogPosition) {
+    /// Discards all entries, so that the log continues directly after `applied`.
+    pub(crate) fn reset_to(&self, applied: LogPosition) {
         self.log.truncate_after(self.replica, applied.index);
         self.purge_applied(applied);
     }
 
-    /// Drops the entries that the state has. This also ends the installation of a snapshot.
+    /// Purges the entries up to `applied`, which the state machine already contains. This also clears the marker that
+    /// flags a snapshot installation as incomplete.
     pub(crate) fn purge_applied(&self, applied: LogPosition) {
         self.log.purge(self.replica, applied.index, encode(&PurgeMark::Applied(applied)));
     }
 
-    /// Marks log and state as unusable until a snapshot is complete, and drops all entries.
+    /// Marks the log and the state as unusable until a snapshot is complete, and discards all entries.
     pub(crate) fn begin_install(&self, snapshot: LogPosition) -> Result<(), DiskError> {
         let purged = self.summary()?.purged;
         let acknowledged = match purged {
@@ -96,29 +97,30 @@ impl LogStore {
             _ => self.last()?,
         };
         let (index, end) = (purged.map_or(0, |(index, _)| index), snapshot.max(acknowledged.unwrap_or_default()));
-        // The mark comes first, so that no crash leaves a shorter log without it.
+        // Write the "installing a snapshot" marker before truncating, so that a crash cannot leave a truncated log
+        // without that marker.
         self.log.purge(self.replica, index, encode(&PurgeMark::Installing(end)));
         self.log.truncate_after(self.replica, index);
         Ok(())
     }
 
-    /// When it returns, the vote and all earlier writes are durable.
+    /// Saves the vote. On return, the vote and all earlier log writes are durable.
     pub(crate) async fn save_vote_record(&self, vote: VoteRecord) -> Result<(), DiskError> {
-        durably(|done| self.log.save_vote(self.replica, encode(&vote), self.unsynced.count(0, done))).await
+        durably(|done| self.log.save_vote(self.replica, encode(&vote), self.unsynced.track(0, done))).await
     }
 
-    /// Appends entries while no core runs.
+    /// Appends entries and waits until they are durable. Only for use while no Raft core is running.
     pub(crate) async fn append_durably(&self, entries: Vec<Entry>) -> Result<(), DiskError> {
         durably(|done| self.write(entries, done)).await
     }
 
-    fn write(&self, entries: impl IntoIterator<Item = Entry>, done: Done) {
+    fn write(&self, entries: impl IntoIterator<Item = Entry>, done: DoneCallback) {
         let entries: Vec<_> = entries.into_iter().map(|entry| (entry.log_id.index, encode_entry(&entry))).collect();
         let bytes = entries.iter().map(|(_, entry)| entry.len()).sum();
-        self.log.append(self.replica, entries, self.unsynced.count(bytes, done));
+        self.log.append(self.replica, entries, self.unsynced.track(bytes, done));
     }
 
-    /// Entries from `start` to before `end`, as many as one message takes.
+    /// Reads the entries in `start..end`, up to the size limit of one append message.
     pub(crate) fn read(&self, start: u64, end: u64) -> Result<Vec<Entry>, DiskError> {
         let entries = self.log.read(self.replica, start, end, self.read_bytes_max)?;
         entries.iter().map(|(index, bytes)| decode_entry(*index, bytes).map_err(damaged)).collect()
@@ -150,8 +152,8 @@ impl LogStore {
     }
 }
 
-/// Makes a call of the log, and waits until it is durable.
-pub(crate) async fn durably(call: impl FnOnce(Done)) -> Result<(), DiskError> {
+/// Runs a log operation that takes a completion callback, and waits until the operation is durable.
+pub(crate) async fn durably(call: impl FnOnce(DoneCallback)) -> Result<(), DiskError> {
     let (sender, receiver) = oneshot::channel();
     call(Box::new(move |result| drop(sender.send(result))));
     let stopped = || DiskError::Failed { action: "write the raft log", reason: "the log has stopped".to_owned() };
@@ -173,15 +175,15 @@ fn bounds(range: impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<Types> for LogStore {
-    /// Reads the entries piece by piece, as there may be gigabytes to apply after a restart.
+    /// Streams the entries in batches, because there may be gigabytes to apply after a restart.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(range);
         let store = self.clone();
-        let pieces = stream::unfold(Some(start), move |next| {
-            let piece = next.filter(|start| *start < end).map(|start| {
+        let batches = stream::unfold(Some(start), move |next| {
+            let batch = next.filter(|start| *start < end).map(|start| {
                 let read = store.read(start, end).map_err(io_error);
                 let next = match read.as_deref() {
                     Ok([.., last]) => Some(last.log_id.index + 1),
@@ -189,9 +191,9 @@ impl RaftLogReader<Types> for LogStore {
                 };
                 (read, next)
             });
-            std::future::ready(piece)
+            std::future::ready(batch)
         });
-        pieces.flat_map(|piece| match piece {
+        batches.flat_map(|batch| match batch {
             Ok(entries) => stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()),
             Err(error) => stream::iter(vec![Err(error)]),
         })
@@ -250,9 +252,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> Result<(), io::Error> {
-        // The first entry of every group is the same on all its members, so no leader can contradict it.
+        // No leader can truncate the whole log, because a group's first entry is identical on all its members.
         let Some(last) = last else {
-            return Err(io_error(DiskError::Damaged("raft log: another group's first entry".to_owned())));
+            return Err(io_error(DiskError::Damaged(
+                "raft log: the first entry conflicts with the leader's, so it belongs to another group".to_owned(),
+            )));
         };
         self.log.truncate_after(self.replica, last.index);
         Ok(())

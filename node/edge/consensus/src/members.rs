@@ -1,4 +1,4 @@
-//! Changes of a group's members and of its leader.
+//! Membership changes and leadership transfers.
 
 use crate::{
     ConsensusError, LogPosition, Member,
@@ -25,15 +25,16 @@ use std::{
     time::Duration,
 };
 
-/// How many entries a new member may lack when it becomes a voter.
+/// Maximum number of entries by which a member may lag when it is promoted to voter or receives leadership.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
-/// Between two looks at a state of openraft that has no event to wait for.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Polling interval for openraft state that has no change notification.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The core of a replica that may lead. A dormant replica has none, and is never the leader.
+/// Returns the running Raft core for a leader-only operation. An unloaded replica has no core and is never the leader,
+/// so it returns `NotLeader`.
 pub(crate) fn running(replica: &Replica) -> Result<Running, ConsensusError> {
-    replica.running().ok_or_else(|| match replica.look(leader_of) {
+    replica.running().ok_or_else(|| match replica.with_metrics(leader_of) {
         Some(leader) => ConsensusError::NotLeader { leader },
         None => ConsensusError::Stopped,
     })
@@ -53,13 +54,13 @@ fn write_error(error: RaftError<Types, ClientWriteError<Types>>) -> ConsensusErr
 }
 
 fn check_leads(replica: &Replica, running: &Running) -> Result<(), ConsensusError> {
-    running.look(|metrics| match leadership(replica.id, metrics).leads {
+    running.with_metrics(|metrics| match leadership(replica.id, metrics).leads {
         true => Ok(()),
         false => Err(ConsensusError::NotLeader { leader: leader_of(metrics) }),
     })
 }
 
-/// See [`crate::Group::change_members`].
+/// Implements [`crate::Group::change_members`].
 pub(crate) async fn change(
     replica: &Arc<Replica>,
     term: u64,
@@ -70,38 +71,42 @@ pub(crate) async fn change(
     check_leads(replica, &running)?;
     quiescence::wake(replica, &running);
     let voter_ids: BTreeSet<u64> = voters.iter().map(|(replica, _)| replica.0).collect();
-    let wanted: BTreeMap<u64, u64> = voters.iter().chain(learners).map(|(replica, node)| (replica.0, node.0)).collect();
+    let desired: BTreeMap<u64, u64> =
+        voters.iter().chain(learners).map(|(replica, node)| (replica.0, node.0)).collect();
     if !voter_ids.contains(&replica.id.0) {
-        return leave_lead(replica, &voter_ids).await;
+        return transfer_before_leaving(replica, &voter_ids).await;
     }
     let before = committed_members(replica, &running, term).await?;
-    // `true` keeps former voters as learners, as `learners` may name them.
+    // The `true` argument below makes openraft keep removed voters as learners, because the requested `learners` may
+    // include them.
     let propose = async |change: ChangeMembers<u64, u64>| {
         let in_term = Precondition::CommittedLeaderId { committed_leader_id: CommittedLeaderId::new(term) };
         running.raft.change_membership_if(change, true, [in_term]).await.map(drop).map_err(write_error)
     };
-    for (id, node) in wanted.iter().filter(|(id, _)| !before.nodes.contains_key(*id)) {
+    for (id, node) in desired.iter().filter(|(id, _)| !before.nodes.contains_key(*id)) {
         propose(ChangeMembers::AddNodes([(*id, *node)].into())).await?;
     }
     let new_voters: Vec<u64> =
         voter_ids.iter().copied().filter(|id| !before.voters.iter().all(|set| set.contains(id))).collect();
-    caught_up(replica, &running, &new_voters).await?;
+    wait_until_caught_up(replica, &running, &new_voters).await?;
     if before.voters.len() != 1 || !before.voters.contains(&voter_ids) {
-        let _turn = replica.choosing_voters.lock().await;
-        if !has_living_majority(replica, &running, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
-            return Err(ConsensusError::Refused("too few of the future voters answer".to_owned()));
+        let _guard = replica.voter_change_lock.lock().await;
+        if !has_reachable_majority(replica, &running, voters).await && !stator_mutants::is(Mutant::ChangeToDeadVoters) {
+            return Err(ConsensusError::Refused(
+                "cannot change voters: no majority of the new voters is reachable".to_owned(),
+            ));
         }
         propose(ChangeMembers::ReplaceAllVoters(voter_ids)).await?;
     }
-    let extra: BTreeSet<u64> = before.nodes.into_keys().filter(|id| !wanted.contains_key(id)).collect();
+    let extra: BTreeSet<u64> = before.nodes.into_keys().filter(|id| !desired.contains_key(id)).collect();
     if !extra.is_empty() {
         propose(ChangeMembers::RemoveNodes(extra)).await?;
     }
     Ok(())
 }
 
-/// The group's members, once no entry for others is on its way. A call that was given up may have left one in the log, or in the core's
-/// queue, where metrics do not show it.
+/// Waits until no membership change is pending and returns the committed membership. A cancelled call may have left a
+/// change in the log, or in the Raft core's queue, where the metrics do not show it.
 async fn committed_members(
     replica: &Replica,
     running: &Running,
@@ -109,7 +114,7 @@ async fn committed_members(
 ) -> Result<MembershipRecord, ConsensusError> {
     loop {
         check_leads(replica, running)?;
-        let asked = running.raft.with_raft_state(|state| {
+        let query = running.raft.with_raft_state(|state| {
             let members = &state.membership_state;
             (
                 state.vote_ref().leader_id.term,
@@ -117,56 +122,59 @@ async fn committed_members(
                 MembershipRecord::of(members.committed()),
             )
         });
-        let (now, last, committed) = asked.await.map_err(|fatal| fatal_error(&fatal))?;
+        let (now, last, committed) = query.await.map_err(|fatal| fatal_error(&fatal))?;
         if now != term {
             return Err(ConsensusError::NotLeader { leader: None });
         }
         if last.position == committed.position {
             return Ok(last);
         }
-        replica.node.environment.sleep(LOOK_EVERY).await;
+        replica.node.environment.sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Whether most of these voters answer now. From the first entry of a change on the group needs them, and that cannot be taken back
-/// without them. The caller's knowledge of who is alive is seconds old.
-async fn has_living_majority(replica: &Replica, running: &Running, voters: &[Member]) -> bool {
-    let vote = running.look(|metrics| VoteRecord::of(&metrics.vote));
+/// Returns whether a majority of `voters` responds right now. The caller's liveness information is seconds old. Once a
+/// change's first entry is appended, the group needs that majority, even to undo the change.
+async fn has_reachable_majority(replica: &Replica, running: &Running, voters: &[Member]) -> bool {
+    let vote = running.with_metrics(|metrics| VoteRecord::of(&metrics.vote));
     let answers = voters.iter().map(async |&(to, node)| {
         to == replica.id || leader_search::ask(replica, vote, LogPosition { term: 0, index: 0 }, to, node).await.is_ok()
     });
     2 * join_all(answers).await.into_iter().filter(|has_answered| *has_answered).count() > voters.len()
 }
 
-/// A leader that is to leave transfers its leadership to a member that stays. The new leader then has to make the change.
-async fn leave_lead(replica: &Arc<Replica>, staying: &BTreeSet<u64>) -> Result<(), ConsensusError> {
+/// Transfers leadership to one of the remaining voters, because this leader is being removed. The new leader must then
+/// make the membership change.
+async fn transfer_before_leaving(replica: &Arc<Replica>, staying: &BTreeSet<u64>) -> Result<(), ConsensusError> {
     for to in staying {
         match transfer(replica, ReplicaId(*to)).await {
-            Ok(()) => return Err(ConsensusError::NotLeader { leader: replica.look(leader_of).flatten() }),
+            Ok(()) => return Err(ConsensusError::NotLeader { leader: replica.with_metrics(leader_of).flatten() }),
             Err(ConsensusError::Refused(_)) => {}
             Err(error) => return Err(error),
         }
     }
-    Err(ConsensusError::Refused("the leader is to leave, and nobody can take over from it now".to_owned()))
+    Err(ConsensusError::Refused(
+        "the leader is being removed, but no remaining voter can take over leadership now".to_owned(),
+    ))
 }
 
-/// Waits until these members have almost all entries that the log had at the beginning.
-async fn caught_up(replica: &Replica, running: &Running, members: &[u64]) -> Result<(), ConsensusError> {
-    let goal = running.look(|metrics| metrics.last_log_index.unwrap_or(0)).saturating_sub(CAUGHT_UP_ENTRIES);
+/// Waits until `members` have replicated almost all entries that the log had when the call started.
+async fn wait_until_caught_up(replica: &Replica, running: &Running, members: &[u64]) -> Result<(), ConsensusError> {
+    let goal = running.with_metrics(|metrics| metrics.last_log_index.unwrap_or(0)).saturating_sub(CAUGHT_UP_ENTRIES);
     loop {
         check_leads(replica, running)?;
-        let reached = running.look(|metrics| {
+        let reached = running.with_metrics(|metrics| {
             let matched = |id: &u64| metrics.replication.as_ref()?.get(id)?.as_ref().map(|matched| matched.index);
             members.iter().all(|id| *id == replica.id.0 || matched(id).is_some_and(|index| index >= goal))
         });
         if reached {
             return Ok(());
         }
-        replica.node.environment.sleep(LOOK_EVERY).await;
+        replica.node.environment.sleep(POLL_INTERVAL).await;
     }
 }
 
-/// See [`crate::Group::transfer`].
+/// Implements [`crate::Group::transfer`].
 pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<(), ConsensusError> {
     let running = running(replica)?;
     check_leads(replica, &running)?;
@@ -174,28 +182,29 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
         return Ok(());
     }
     quiescence::wake(replica, &running);
-    let Ok(turn) = replica.choosing_voters.try_lock() else {
-        return Err(ConsensusError::Refused("the voters are changing, or another transfer begins".to_owned()));
+    let Ok(guard) = replica.voter_change_lock.try_lock() else {
+        return Err(ConsensusError::Refused("a voter change or another leadership transfer is in progress".to_owned()));
     };
-    let turn = Some(turn).filter(|_| !stator_mutants::is(Mutant::TransferBesideChange));
-    // openraft never cancels a transfer, and the group has no leader until the next election. So the target must be able to win it.
-    let ready = running.look(|metrics| {
+    let guard = Some(guard).filter(|_| !stator_mutants::is(Mutant::TransferDuringMembershipChange));
+    // Check that the target can win the election. openraft never cancels a transfer, so a failed one leaves the group
+    // without a leader until the next election.
+    let ready = running.with_metrics(|metrics| {
         let is_voter = MembershipRecord::of(&metrics.membership_config).voters.iter().all(|set| set.contains(&to.0));
         let matched = metrics.replication.as_ref().and_then(|matched| matched.get(&to.0).cloned().flatten());
         is_voter
             && matched.is_some()
             && matched.map(|matched| matched.index + CAUGHT_UP_ENTRIES) >= metrics.last_log_index
     });
-    if !ready || !may_stand(replica, &running, to).await {
-        let reason = "the target is no voter that is nearly up to date and may stand for election";
+    if !ready || !may_campaign(replica, &running, to).await {
+        let reason = "the transfer target must be a voter that is nearly up to date and able to campaign";
         return Err(ConsensusError::Refused(reason.to_owned()));
     }
-    let term = running.look(|metrics| metrics.current_term);
+    let term = running.with_metrics(|metrics| metrics.current_term);
     replica.record_transfer(term);
-    // From here on nothing more is lent.
-    replica.node.environment.sleep(replica.lent()).await;
+    // No new cache leases are granted from here on. Wait for the existing ones to expire.
+    replica.node.environment.sleep(replica.cache_lease_remaining()).await;
     running.raft.trigger().transfer_leader(to.0).await.map_err(|fatal| fatal_error(&fatal))?;
-    drop(turn);
+    drop(guard);
     let mut leadership = replica.leadership.subscribe();
     loop {
         let now = *leadership.borrow_and_update();
@@ -207,20 +216,21 @@ pub(crate) async fn transfer(replica: &Arc<Replica>, to: ReplicaId) -> Result<()
     }
 }
 
-/// Whether the voter `to` answers and may campaign. One that has just started may not.
-async fn may_stand(replica: &Replica, running: &Running, to: ReplicaId) -> bool {
-    let (node, vote, last) = running.look(|metrics| {
+/// Returns whether the voter `to` responds and is allowed to campaign. A replica that has just started may not campaign
+/// yet.
+async fn may_campaign(replica: &Replica, running: &Running, to: ReplicaId) -> bool {
+    let (node, vote, last) = running.with_metrics(|metrics| {
         let node = metrics.membership_config.get_node(&to.0).copied();
         (node, VoteRecord::of(&metrics.vote), applied_of(metrics))
     });
     let Some(node) = node else { return false };
     let request = Request { to: to.0, vote, body: RequestBody::MayCampaign { last } };
     let answer =
-        replica.node.call(NodeId(node), Service::Raft, encode(&request), replica.node.settings.message_deadline());
+        replica.node.call(NodeId(node), Service::Raft, encode(&request), replica.node.settings.message_timeout());
     answer.await.is_ok_and(|answer| decode(&answer) == Ok(Response::MayCampaign))
 }
 
-/// Whether this replica leads and is the only voter.
+/// Returns whether this replica is the leader and the only voter.
 pub(crate) fn leads_alone(id: ReplicaId, metrics: &RaftMetrics<Types>) -> bool {
     metrics.state == ServerState::Leader
         && metrics.membership_config.voter_ids().all(|voter| voter == id.0)

@@ -17,11 +17,11 @@ pub(crate) struct Metrics {
     pub(crate) snapshot_sent_bytes: Counter,
     pub(crate) groups: Gauge,
     pub(crate) groups_led: Gauge,
-    pub(crate) groups_asleep: Gauge,
-    pub(crate) groups_dormant: Gauge,
+    pub(crate) groups_quiescent: Gauge,
+    pub(crate) groups_unloaded: Gauge,
 }
 
-/// From a fast local fsync to a client's timeout.
+/// Histogram buckets for commit latency in seconds, ranging from a fast local fsync to a client timeout.
 const COMMIT_SECONDS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
 
 impl Metrics {
@@ -29,21 +29,28 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("stator_consensus");
         Metrics {
             proposals: registry.metric("proposals", "Entries proposed by this node"),
-            proposals_refused: registry.metric("proposals_refused", "Proposals refused or lost"),
+            proposals_refused: registry
+                .metric("proposals_refused", "Proposals that were rejected or whose outcome is unknown"),
             commit_seconds: registry.metric_of(
                 "commit_seconds",
-                "From proposing an entry to its being applied on the leader",
+                "Time from proposing an entry until it is applied on the leader, in seconds",
                 Histogram::new(COMMIT_SECONDS),
             ),
-            leader_changes: registry.metric("leader_changes", "Leaders that replicas here came to know"),
-            message_errors: registry.metric("message_errors", "Raft messages without an answer"),
-            snapshots_sent: registry.metric("snapshots_sent", "Snapshots sent whole"),
+            leader_changes: registry.metric("leader_changes", "Leader changes observed by replicas on this node"),
+            message_errors: registry.metric("message_errors", "Raft messages that failed or timed out"),
+            snapshots_sent: registry.metric("snapshots_sent", "Snapshots sent completely"),
             snapshots_received: registry.metric("snapshots_received", "Snapshots installed"),
-            snapshot_sent_bytes: registry.metric("snapshot_sent_bytes", "Bytes of snapshots sent"),
+            snapshot_sent_bytes: registry.metric("snapshot_sent_bytes", "Bytes of snapshot data sent"),
             groups: registry.metric("groups", "Replicas open on this node"),
-            groups_led: registry.metric("groups_led", "Replicas on this node that lead"),
-            groups_asleep: registry.metric("groups_asleep", "Replicas on this node whose group sleeps"),
-            groups_dormant: registry.metric("groups_dormant", "Of these, replicas without a core"),
+            groups_led: registry.metric("groups_led", "Replicas on this node that are the leader of their Raft group"),
+            groups_quiescent: registry.metric(
+                "groups_quiescent",
+                "Replicas on this node whose Raft group is quiescent (idle, without heartbeats)",
+            ),
+            groups_unloaded: registry.metric(
+                "groups_unloaded",
+                "Quiescent replicas on this node whose Raft instance is unloaded to save memory",
+            ),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What all replicas of a node share.
+//! State shared by all replicas on a node.
 
 use crate::{
-    Failure, Settings, heartbeats::Lanes, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
-    replica::Replica, runtime, unsynced::Unsynced,
+    Failure, Settings, heartbeats::HeartbeatQueues, leader_search::SearchQueue, log_store::LogStore, metrics::Metrics,
+    replica::Replica, runtime, unsynced::UnsyncedWrites,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,9 +16,9 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Beside other writes, pieces of snapshots are under way for one in so many parts of the time.
+/// While the node has other writes, it spends at most 1/`SNAPSHOT_TIME_SHARE` of the time sending snapshot chunks.
 const SNAPSHOT_TIME_SHARE: u32 = 8;
-/// They go at least this often all the same, so that a slow link is not made slower still.
+/// Maximum delay of a snapshot chunk in favor of other writes, so that a slow link is not slowed down further.
 const YIELD_MAX: Duration = Duration::from_millis(250);
 
 pub(crate) struct Node {
@@ -27,15 +27,15 @@ pub(crate) struct Node {
     pub(crate) environment: Arc<Environment>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) log: Arc<dyn RaftLog>,
-    pub(crate) unsynced: Arc<Unsynced>,
+    pub(crate) unsynced: Arc<UnsyncedWrites>,
     pub(crate) is_short_of_space: AtomicBool,
     pub(crate) metrics: Metrics,
-    pub(crate) heartbeats: Lanes,
+    pub(crate) heartbeats: HeartbeatQueues,
     pub(crate) searches: SearchQueue,
     pub(crate) replicas: Mutex<BTreeMap<ReplicaId, Arc<Replica>>>,
     pub(crate) failure: watch::Sender<Option<Failure>>,
-    /// When the next piece of a snapshot may go out, on the elapsed clock.
-    next_piece_at: Mutex<Duration>,
+    /// Earliest time at which the next snapshot chunk may be sent, on the node's monotonic clock.
+    next_chunk_at: Mutex<Duration>,
 }
 
 impl Node {
@@ -48,7 +48,7 @@ impl Node {
         metrics: Metrics,
     ) -> Arc<Node> {
         Arc::new(Node {
-            unsynced: Unsynced::new(environment.clock.clone(), &settings),
+            unsynced: UnsyncedWrites::new(environment.clock.clone(), &settings),
             is_short_of_space: AtomicBool::new(false),
             settings,
             id,
@@ -56,11 +56,11 @@ impl Node {
             network,
             log,
             metrics,
-            heartbeats: Lanes::default(),
+            heartbeats: HeartbeatQueues::default(),
             searches: SearchQueue::default(),
             replicas: Mutex::default(),
             failure: watch::Sender::new(None),
-            next_piece_at: Mutex::default(),
+            next_chunk_at: Mutex::default(),
         })
     }
 
@@ -73,7 +73,7 @@ impl Node {
         LogStore { log, unsynced, replica, read_bytes_max: self.settings.append_bytes_max }
     }
 
-    /// All replicas, in order of their ids.
+    /// Returns all open replicas, ordered by replica ID.
     pub(crate) fn all(&self) -> Vec<Arc<Replica>> {
         self.replicas.lock().values().cloned().collect()
     }
@@ -82,7 +82,7 @@ impl Node {
         self.environment.clock.elapsed()
     }
 
-    /// Starts a task of this node inside the scope that openraft needs.
+    /// Spawns a task with this node's environment in task-local scope, which openraft requires.
     pub(crate) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let task: BoxFuture<'static, ()> = Box::pin(runtime::scope(self.environment.clone(), task));
         self.environment.tasks.spawn(name, task);
@@ -102,7 +102,7 @@ impl Node {
         answer
     }
 
-    /// The first failure is the one that is reported.
+    /// Logs a fatal replica failure. Only the node's first failure is published to watchers.
     pub(crate) fn report(&self, failure: Failure) {
         tracing::error!(replica = failure.replica.0, reason = failure.reason, "a replica failed");
         self.failure.send_if_modified(|first| {
@@ -114,9 +114,10 @@ impl Node {
         });
     }
 
-    /// Waits before a piece of `bytes` is sent, so that all snapshots together stay below their rate. While the node has other writes they
-    /// also yield to those: the longer the piece before `took`, the busier are the disks, processors and links that both need.
-    pub(crate) async fn pace(&self, bytes: usize, took: Duration) {
+    /// Throttles snapshots: waits before a chunk of `bytes` bytes is sent, so that all snapshots together stay below
+    /// the rate limit. While the node has other writes, the wait also grows with `took`, the duration of the previous
+    /// chunk, because a slow chunk indicates busy disks, CPUs or links.
+    pub(crate) async fn throttle_snapshot(&self, bytes: usize, took: Duration) {
         let rate = self.settings.snapshot_bytes_per_second.max(1);
         let mut cost = Duration::from_secs_f64(bytes as f64 / rate as f64);
         if self.unsynced.was_written_within(YIELD_MAX) {
@@ -124,7 +125,7 @@ impl Node {
         }
         let wait = {
             let now = self.now();
-            let mut next = self.next_piece_at.lock();
+            let mut next = self.next_chunk_at.lock();
             let start = (*next).max(now);
             *next = start + cost;
             start - now

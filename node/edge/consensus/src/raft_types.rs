@@ -1,4 +1,4 @@
-//! openraft's types as this crate uses them, and conversions to and from the crate's own.
+//! The openraft type configuration, and conversions between openraft's types and this crate's types.
 
 use crate::{LogPosition, Member, Members, runtime::StatorRuntime};
 use bytes::Bytes;
@@ -27,14 +27,14 @@ impl RaftTypeConfig for Types {
     type NodeId = u64;
     type Node = u64;
     type Term = u64;
-    // This kind of id allows only one leader in a term. So term and index identify an entry.
+    // This leader ID type allows only one leader per term, so term and index uniquely identify an entry.
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Payload, u64, u64>;
     type Entry = openraft::Entry<leader_id_std::CommittedLeaderId<u64>, Self::Payload>;
     type AsyncRuntime = StatorRuntime;
     type Responder<T>
-        = Answer<T>
+        = ProposalResponder<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>
@@ -51,7 +51,7 @@ pub(crate) type RaftLogId = LogIdOf<Types>;
 pub(crate) type RaftMembership = openraft::Membership<u64, u64>;
 pub(crate) type StoredRaftMembership = StoredMembershipOf<Types>;
 
-/// The bytes of a proposal. A type of its own, as openraft requires `Display`.
+/// The bytes of a proposal. This is a newtype because openraft requires `Display`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
@@ -67,20 +67,20 @@ impl fmt::Display for Payload {
     }
 }
 
-/// Sends the result of a proposal to its caller, and makes room for the next proposal.
-pub(crate) struct Answer<T> {
+/// Sends a proposal's result to the proposer, and releases the proposal's in-flight permit.
+pub(crate) struct ProposalResponder<T> {
     sender: oneshot::Sender<T>,
-    _room: Option<Arc<OwnedSemaphorePermit>>,
+    _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-impl<T> Answer<T> {
-    pub(crate) fn new(room: OwnedSemaphorePermit) -> (Answer<T>, oneshot::Receiver<T>) {
+impl<T> ProposalResponder<T> {
+    pub(crate) fn new(permit: OwnedSemaphorePermit) -> (ProposalResponder<T>, oneshot::Receiver<T>) {
         let (sender, receiver) = oneshot::channel();
-        (Answer { sender, _room: Some(Arc::new(room)) }, receiver)
+        (ProposalResponder { sender, _permit: Some(Arc::new(permit)) }, receiver)
     }
 }
 
-impl<T: Send + 'static> Responder<Types, T> for Answer<T> {
+impl<T: Send + 'static> Responder<Types, T> for ProposalResponder<T> {
     fn on_complete(self, result: T) {
         let _ = self.sender.send(result);
     }
@@ -96,13 +96,13 @@ pub(crate) fn log_id(position: LogPosition) -> RaftLogId {
     LogId { leader_id: position.term.into(), index: position.index }
 }
 
-/// A group's members, as they are stored in the state, the log and snapshots.
+/// A group's membership as stored in the state machine, the log and snapshots.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MembershipRecord {
     pub(crate) position: Option<LogPosition>,
-    /// One set of voters, or two while they change.
+    /// One set of voters, or two during a membership change (joint consensus).
     pub(crate) voters: Vec<BTreeSet<u64>>,
-    /// Node of each member, voters and learners.
+    /// Maps the replica ID of each voter and learner to its node ID.
     pub(crate) nodes: BTreeMap<u64, u64>,
 }
 
@@ -119,7 +119,8 @@ impl MembershipRecord {
         MembershipRecord::new(stored.log_id().as_ref().map(position), stored.membership())
     }
 
-    /// `None` if it is no valid membership: a voter without a node, or an empty set of voters.
+    /// Converts the record to openraft's membership type. Returns `None` if a voter has no node or a voter set is
+    /// empty.
     pub(crate) fn membership(&self) -> Option<RaftMembership> {
         if self.voters.is_empty() && self.nodes.is_empty() {
             return Some(RaftMembership::default());
@@ -142,7 +143,7 @@ impl MembershipRecord {
         }
     }
 
-    /// Whether this replica is the only voter.
+    /// Returns whether `replica` is the group's only voter.
     pub(crate) fn is_sole_voter(&self, replica: ReplicaId) -> bool {
         matches!(self.voters.as_slice(), [set] if set.len() == 1 && set.contains(&replica.0))
     }

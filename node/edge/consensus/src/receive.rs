@@ -1,4 +1,4 @@
-//! Answers the messages of other replicas.
+//! Handles Raft messages from other replicas.
 
 use crate::{
     Leadership, LogPosition,
@@ -22,24 +22,25 @@ use std::{
     time::Duration,
 };
 
-pub(crate) struct RaftMessages(pub(crate) Weak<Node>);
+pub(crate) struct RaftHandler(pub(crate) Weak<Node>);
 
-impl Handler for RaftMessages {
+impl Handler for RaftHandler {
     fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
-            return Box::pin(std::future::ready(Err("the node is closing".to_owned())));
+            return Box::pin(std::future::ready(Err("the node is shutting down".to_owned())));
         };
         Box::pin(runtime::scope(node.environment.clone(), async move {
             match heartbeats::split(body.clone()) {
-                Some(messages) => Ok(answer_together(&node, from, messages).await),
+                Some(messages) => Ok(answer_batch(&node, from, messages).await),
                 None => Ok(encode(&answer(&node, from, body).await?)),
             }
         }))
     }
 }
 
-/// Answers heartbeats that came in one message. A slow replica gets no answer, so that it does not delay those of the others.
-async fn answer_together(node: &Node, from: NodeId, messages: Vec<Bytes>) -> Bytes {
+/// Handles a batch of heartbeats. A replica that is too slow gets an empty response, so that it does not delay the
+/// responses of the others.
+async fn answer_batch(node: &Node, from: NodeId, messages: Vec<Bytes>) -> Bytes {
     let timeout = Duration::from_millis(node.settings.heartbeat_ms / 2);
     let answers = messages.into_iter().map(|message| async {
         match node.environment.timeout(timeout, answer(node, from, message)).await {
@@ -53,13 +54,13 @@ async fn answer_together(node: &Node, from: NodeId, messages: Vec<Bytes>) -> Byt
 async fn answer(node: &Node, from: NodeId, body: Bytes) -> Result<Response, String> {
     let (request, rest) = decode_request(&body).map_err(|error| error.to_string())?;
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
-        return Err(format!("replica {} is not open here", request.to));
+        return Err(format!("replica {} is not open on this node", request.to));
     };
     if replica.is_installing() {
         return snapshot::answer_installing(&replica, &request).await;
     }
     if let RequestBody::Inquire { last } = request.body {
-        // A dormant replica leads nothing, and needs no core to say so.
+        // An unloaded replica is never the leader, so it can respond without starting a Raft core.
         let running = replica.running();
         let answer = running.map(|running| leader_search::answer(&replica, &running, request.vote, last));
         return Ok(answer.unwrap_or(Response::NotLeading));
@@ -67,31 +68,36 @@ async fn answer(node: &Node, from: NodeId, body: Bytes) -> Result<Response, Stri
     let running = replica.ensure_core().await.map_err(|error| error.to_string())?;
     if let RequestBody::Append { committed, entries_count, .. } = request.body {
         let is_stalled = node.unsynced.is_stalled();
-        hear_leader(&replica, (request.vote, from), committed, is_stalled);
+        record_leader_contact(&replica, (request.vote, from), committed, is_stalled);
         if entries_count > 0 && (is_stalled || node.unsynced.is_full()) {
-            return Err("too much waits for the disk".to_owned());
+            return Err(
+                "the append was rejected because the disk is stalled or too many log writes are pending".to_owned()
+            );
         }
     }
-    // A core that waits for the disk answers nothing, and messages that wait for it take the room of others.
+    // Use a timeout, because a Raft core that is blocked on the disk never responds, and the waiting messages would use
+    // up the capacity for other messages.
     let answer = answer_running(&replica, &running, request, rest);
-    let answer = node.environment.timeout(2 * node.settings.message_deadline(), answer).await;
-    answer.unwrap_or_else(|| Err("the replica did not answer in time".to_owned()))
+    let answer = node.environment.timeout(2 * node.settings.message_timeout(), answer).await;
+    answer.unwrap_or_else(|| Err("the replica did not respond in time".to_owned()))
 }
 
-/// Notes what an append says of its leader, without waiting for the core.
-fn hear_leader(
+/// Records the leader and commit index from an append request, without waiting for the Raft core.
+fn record_leader_contact(
     replica: &Replica,
     (vote, from): (VoteRecord, NodeId),
     committed: Option<LogPosition>,
     is_stalled: bool,
 ) {
     let known_term = replica.leadership.borrow().term;
-    // A new leader does not know how much is committed before an entry of its own term is.
+    // Use the leader's commit index only once it points to an entry of the leader's own term. Until then, a new leader
+    // does not know how much is committed.
     if let Some(committed) = committed.filter(|committed| committed.term == vote.term && vote.term >= known_term) {
         let applied = replica.applied_index();
-        replica.catch_up.lock().hear(committed.index, applied, replica.node.now());
+        replica.catch_up.lock().record_commit_index(committed.index, applied, replica.node.now());
     }
-    // The core tells of a new leader only when it has saved the vote. Until then commands would go to the former one.
+    // If the disk is stalled, publish the new leader directly. The Raft core reports a new leader only after saving the
+    // vote, and until then commands would go to the old leader.
     if is_stalled && vote.term > known_term {
         replica.publish(Leadership { term: vote.term, leader: Some((ReplicaId(vote.candidate), from)), leads: false });
     }
@@ -117,23 +123,23 @@ async fn answer_running(
                 },
             )
             .await?;
-            // Wakes the replica only after the core has the append. A tick before that would find the leader's time over, and campaign.
+            // Wake the replica only after the Raft core has processed the append. An earlier tick would see an expired
+            // election timeout and start an election.
             if !matches!(answer, Response::HigherVote(_)) {
-                quiescence::heard(replica, running, AppendHeader { vote: request.vote, committed, entries_count });
+                quiescence::received_append(
+                    replica,
+                    running,
+                    AppendHeader { vote: request.vote, committed, entries_count },
+                );
             }
             Ok(answer)
         }
         RequestBody::Vote { last, for_transfer } => {
-            // Also if the vote is for a transfer: before its restart this replica may have promised its vote to another leader than the one
-            // that transfers.
+            // A restarted replica refuses to vote for a while, even for a leadership transfer. Before the restart, it
+            // may have acknowledged the lease of a leader other than the one that is transferring.
             refuse_early_votes(replica)?;
             let request = VoteRequest { vote, last_log_id: last.map(log_id), leadership_transfer: for_transfer };
-            let answer = running.raft.vote(request).await.map(voted).map_err(|error| error.to_string())?;
-            // The vote may have deposed the replica's leader. The candidate may fail, so the replica must search for a leader itself.
-            if replica.quiescence.is_quiescent() {
-                leader_search::forget_leader(replica);
-            }
-            Ok(answer)
+            answer_vote(replica, running, request).await
         }
         RequestBody::PreVote { last } => {
             refuse_early_votes(replica)?;
@@ -143,7 +149,8 @@ async fn answer_running(
         RequestBody::MayCampaign { last } => {
             refuse_early_votes(replica)?;
             wake_successor(replica, running);
-            // openraft refuses a transfer until its core has written the last entry itself. Entries from before its start do not count.
+            // openraft rejects a leadership transfer unless the running openraft instance wrote the last log entry
+            // itself. Entries written before that instance started do not count.
             let written = running.raft.watch_log_progress().get().and_then(|point| point.last_log_id);
             let is_ready = written.as_ref().map(position) >= last;
             Ok(if is_ready { Response::MayCampaign } else { Response::TransferRefused })
@@ -165,9 +172,24 @@ async fn answer_running(
     }
 }
 
-/// A leader that transfers sends no heartbeats any more, and never campaigns. So its successor has to tick, in case a message is lost.
+async fn answer_vote(
+    replica: &Arc<Replica>,
+    running: &Running,
+    request: VoteRequest<crate::raft_types::Types>,
+) -> Result<Response, String> {
+    let answer = running.raft.vote(request).await.map(voted).map_err(|error| error.to_string())?;
+    // The vote may have deposed this replica's leader, and the candidate may still lose. The replica must
+    // therefore search for a leader itself.
+    if replica.quiescence.is_quiescent() {
+        leader_search::forget_leader(replica);
+    }
+    Ok(answer)
+}
+
+/// Wakes the target of a leadership transfer. The old leader no longer sends heartbeats and never campaigns, so the
+/// target must tick in case a message is lost.
 fn wake_successor(replica: &Replica, running: &Running) {
-    if !stator_mutants::is(Mutant::SuccessorAsleep) {
+    if !stator_mutants::is(Mutant::SuccessorStaysQuiescent) {
         quiescence::wake(replica, running);
     }
 }
@@ -180,7 +202,7 @@ async fn append(
         AppendEntriesResponse::Success => Ok(Response::Appended),
         AppendEntriesResponse::Conflict => Ok(Response::Conflict),
         AppendEntriesResponse::HigherVote(vote) => Ok(Response::HigherVote(VoteRecord::of(&vote))),
-        AppendEntriesResponse::PartialSuccess(_) => Err("only a part was appended".to_owned()),
+        AppendEntriesResponse::PartialSuccess(_) => Err("only some of the entries were appended".to_owned()),
     }
 }
 

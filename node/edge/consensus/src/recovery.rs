@@ -1,4 +1,5 @@
-//! Starts a group anew from one replica, after its majority was lost for good. Entries that only the others had are lost.
+//! Restarts a group from a single replica after the permanent loss of its majority. Entries that only the lost replicas
+//! had are lost.
 
 use crate::{
     ConsensusError, Group, Groups, LogPosition,
@@ -12,11 +13,13 @@ use stator_environment::DiskError;
 use stator_item::ReplicaId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The lost members may have held elections that this replica did not hear of. None of their terms may be used again.
+/// Number of terms to skip in a recovery. The lost members may have held elections unknown to this replica, and their
+/// terms must not be reused.
 const TERMS_SKIPPED: u64 = 10_000;
 
 impl Groups {
-    /// Where the log of a replica ends, whether it is open or not. `None`: it has no entries, or only a part of a snapshot.
+    /// Returns the last position of a replica's log, whether or not the replica is open. Returns `None` if the log is
+    /// empty or a snapshot is only partly installed.
     pub fn log_end(&self, replica: ReplicaId) -> Result<Option<LogPosition>, DiskError> {
         let log = self.0.log_of(replica);
         if log.summary()?.is_installing() { Ok(None) } else { log.last() }
@@ -24,17 +27,19 @@ impl Groups {
 }
 
 impl Group {
-    /// What was proposed after `position`, committed or not: [`restart_alone`](Group::restart_alone) would apply it.
+    /// Returns the payloads of all entries after `position`, committed or not. [`restart_alone`](Group::restart_alone)
+    /// would apply all of them.
     pub fn proposals_after(&self, position: Option<LogPosition>) -> Result<Vec<Bytes>, DiskError> {
         let entries = self.0.log().read_all(position.map_or(0, |position| position.index + 1), u64::MAX)?;
         Ok(entries.iter().filter_map(entry_payload).collect())
     }
 
-    /// Makes this replica the group's only member, without asking the others. It then elects itself, and commits all of its log.
+    /// Forces this replica to become the group's only member, without consulting the others. It then elects itself and
+    /// commits its whole log.
     pub async fn restart_alone(&self) -> Result<(), ConsensusError> {
         let (replica, log) = (&self.0, self.0.log());
-        let _turn = replica.incoming.lock().await;
-        replica.look(|_| ()).ok_or(ConsensusError::Stopped)?;
+        let _guard = replica.incoming.lock().await;
+        replica.with_metrics(|_| ()).ok_or(ConsensusError::Stopped)?;
         let (id, node) = (replica.id.0, replica.node.id.0);
         let alone = RaftMembership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, node)]))
             .map_err(|error| ConsensusError::Refused(error.to_string()))?;

@@ -1,24 +1,25 @@
-//! One replica: the openraft core that runs it, and state beside that core.
+//! One replica: its Raft core (the openraft instance that runs it) and the state kept outside that core.
 //!
-//! A follower that was quiescent for long needs no core ([`Core::Dormant`]). A core can be made from log and state at any time, and the
-//! first message makes one. No promise is forgotten by that. `votes_from` is kept. And a core promises its leader not to vote for others
-//! for the no-vote time, but the last message of the leader came at least twice that time ago, as each message wakes the replica.
+//! A follower that has long been quiescent drops its core ([`Core::Unloaded`]), and the next message rebuilds the core
+//! from the log and state. The new core does not know when the leader was last in contact, but cannot vote too early
+//! and so break the leader's lease: `votes_from` is kept, and the leader's last message is at least two no-vote periods
+//! old, because every such message wakes the replica.
 
 use crate::{
-    CLOCK_RATIO, ConsensusError, Failure, LENT_FOR, Leadership, LogPosition, StateMachine,
+    CACHE_LEASE_DURATION, CLOCK_RATIO, ConsensusError, Failure, Leadership, LogPosition, StateMachine,
     catch_up::CatchUp,
     check_quorum::CheckQuorum,
     confirmation::Confirmation,
     encoding::PurgeMark,
     leader_search::{self, LeaderSearch},
-    link::Links,
+    link::LinkFactory,
     log_store::LogStore,
     node::Node,
     quiescence::{self, Quiescence},
     raft_types::{MembershipRecord, Raft, Types, member, position},
     runtime,
-    snapshot::{Incoming, Outgoing},
-    state::{Gate, State},
+    snapshot::{IncomingSnapshot, OutgoingSnapshots},
+    state::{LockedStateMachine, State},
 };
 use openraft::{
     Config, RaftMetrics, ServerState, SnapshotPolicy, StepDownPolicy,
@@ -38,33 +39,33 @@ use std::{
 };
 use tokio::sync::{Semaphore, watch};
 
-/// Messages that may wait for one core beside proposals, so that proposals never lock out votes and appends.
+/// Slots in a Raft core's queue beyond those for proposals, so that proposals never block votes and appends.
 const CORE_MESSAGES_MARGIN: u64 = 1_024;
-/// A core sends notifications to itself, too, so their queue must never be full. It takes memory only as it fills, and `tend.rs` keeps
-/// ticks out of it while the core may be waiting for the disk.
+/// Capacity of a Raft core's notification queue, which must never fill up because the core also sends to itself. Memory
+/// is allocated on demand, and ticks are paused while the core may be blocked on the disk.
 const NOTIFICATIONS_MAX: u64 = 1 << 22;
 
-/// A core that runs, and the metrics that it publishes.
+/// A running Raft core (an openraft instance) and the metrics that it publishes.
 #[derive(Clone)]
 pub(crate) struct Running {
     pub(crate) raft: Raft,
-    /// Tells the cores of this replica apart.
+    /// Distinguishes the successive Raft cores of one replica.
     number: u64,
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
 }
 
 impl Running {
-    /// Reads the metrics that the core published last. Sends it no message.
-    pub(crate) fn look<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
+    /// Calls `read` with the Raft core's latest published metrics, without sending a message to the core.
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> T {
         read(&self.metrics.borrow_watched())
     }
 }
 
 pub(crate) enum Core {
     Running(Running),
-    /// The replica needs no core. The metrics of the last one are still true.
-    Dormant(Box<RaftMetrics<Types>>),
-    /// A snapshot is being installed, or broke off, so there is no usable state.
+    /// The Raft core was dropped to save memory. Its last metrics are still valid.
+    Unloaded(Box<RaftMetrics<Types>>),
+    /// A snapshot installation is in progress or was interrupted, so there is no usable state.
     Installing,
     Closed,
 }
@@ -74,31 +75,32 @@ pub(crate) struct Replica {
     pub(crate) partition: PartitionId,
     pub(crate) id: ReplicaId,
     pub(crate) state: Arc<dyn StateMachine>,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) gate: Arc<LockedStateMachine>,
     core: RwLock<Core>,
     cores: AtomicU64,
     pub(crate) leadership: watch::Sender<Leadership>,
-    /// Room for proposals that are not yet applied.
-    pub(crate) room: Arc<Semaphore>,
-    /// The snapshot that is coming in. The lock is also held to start or stop the core.
-    pub(crate) incoming: tokio::sync::Mutex<Option<Incoming>>,
-    pub(crate) outgoing: Outgoing,
+    /// Limits the number of proposals that are not yet applied.
+    pub(crate) proposal_permits: Arc<Semaphore>,
+    /// The snapshot being received. This lock is also held while starting or stopping the Raft core.
+    pub(crate) incoming: tokio::sync::Mutex<Option<IncomingSnapshot>>,
+    pub(crate) outgoing: OutgoingSnapshots,
     pub(crate) catch_up: Mutex<CatchUp>,
-    /// The replica does not vote before this time on the elapsed clock.
+    /// End of the no-vote period: the replica does not vote before this time on the node's monotonic clock.
     votes_from: Mutex<Duration>,
-    /// The last term in which a transfer was tried. A vote for the new leader may be under way for as long as that term lasts, and
-    /// such votes ignore the no-vote time: so there is no lease in that term any more.
+    /// The last term in which a leadership transfer was attempted. The leader has no lease for the rest of that term,
+    /// because a vote for the target may still be in flight and such votes ignore the no-vote period.
     transfer_term: AtomicU64,
-    /// Held from the look at a transfer's target until the transfer has begun, and while voters change. A leader that transferred to
-    /// a replica which had just lost its vote would wait for it for ever, if it is the only voter left.
-    pub(crate) choosing_voters: tokio::sync::Mutex<()>,
-    /// Until when other nodes may answer reads on the strength of this replica's lease, in milliseconds of the elapsed clock.
-    lent_until_ms: AtomicU64,
+    /// Held during a voter change, and from checking the target of a leadership transfer until the transfer starts.
+    /// Otherwise a leader could transfer to a replica that was just removed as voter. If the leader were the only voter
+    /// left, it would wait for that replica forever.
+    pub(crate) voter_change_lock: tokio::sync::Mutex<()>,
+    /// When the last cache lease granted by this replica expires, in milliseconds on the node's monotonic clock.
+    cache_lease_until_ms: AtomicU64,
     pub(crate) quiescence: Quiescence,
     pub(crate) check_quorum: CheckQuorum,
     pub(crate) confirmation: Confirmation,
     pub(crate) leader_search: LeaderSearch,
-    /// A follower needs a snapshot: purge all applied entries, as openraft sends none before that.
+    /// Requests a purge of all applied entries, because openraft sends a follower a snapshot only after that.
     pub(crate) purge_all: AtomicBool,
     failed: Mutex<Option<Failure>>,
 }
@@ -114,19 +116,19 @@ impl Replica {
         Arc::new(Replica {
             partition,
             id,
-            gate: Gate::new(state.clone()),
+            gate: LockedStateMachine::new(state.clone()),
             state,
             core: RwLock::new(Core::Closed),
             cores: AtomicU64::new(0),
             leadership: watch::Sender::new(Leadership::default()),
-            room: Arc::new(Semaphore::new(node.settings.proposals_max)),
+            proposal_permits: Arc::new(Semaphore::new(node.settings.proposals_max)),
             incoming: tokio::sync::Mutex::new(None),
-            outgoing: Outgoing::default(),
+            outgoing: OutgoingSnapshots::default(),
             catch_up: Mutex::default(),
             votes_from: Mutex::new(now),
             transfer_term: AtomicU64::new(0),
-            choosing_voters: tokio::sync::Mutex::new(()),
-            lent_until_ms: AtomicU64::new(0),
+            voter_change_lock: tokio::sync::Mutex::new(()),
+            cache_lease_until_ms: AtomicU64::new(0),
             quiescence: Quiescence::new(now),
             check_quorum: CheckQuorum::default(),
             confirmation: Confirmation::default(),
@@ -144,35 +146,36 @@ impl Replica {
     pub(crate) fn running(&self) -> Option<Running> {
         match &*self.core.read() {
             Core::Running(running) => Some(running.clone()),
-            Core::Dormant(_) | Core::Installing | Core::Closed => None,
+            Core::Unloaded(_) | Core::Installing | Core::Closed => None,
         }
     }
 
-    /// The running core. Starts one if the replica is dormant.
+    /// Returns the running Raft core, starting one first if the replica is unloaded.
     pub(crate) async fn ensure_core(self: &Arc<Self>) -> Result<Running, ConsensusError> {
         if let Some(running) = self.running() {
             return Ok(running);
         }
-        let _turn = self.incoming.lock().await;
-        if self.is_dormant() {
-            let (running, _) = self.make_core(true).await.inspect_err(|error| self.fail(error.to_string()))?;
+        let _guard = self.incoming.lock().await;
+        if self.is_unloaded() {
+            let (running, _) = self.create_core(true).await.inspect_err(|error| self.fail(error.to_string()))?;
             self.run(&running);
             self.quiescence.core_started(self.node.now());
-            // An append may have woken the replica while it dropped its last core.
+            // An append may have woken the replica while it was dropping its previous Raft core.
             if !self.quiescence.is_quiescent() {
                 quiescence::wake(self, &running);
             }
-            // openraft treats the start of a core like a message of the leader, and would refuse a vote at that very time.
+            // Wait briefly, because openraft counts its own start as contact with the leader and would reject a vote
+            // request at that same instant.
             self.node.environment.sleep(Duration::from_millis(1)).await;
         }
         self.running().ok_or(ConsensusError::Stopped)
     }
 
-    /// Reads the core's last metrics without copying them. `None` if the replica has no core and is not dormant.
-    pub(crate) fn look<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> Option<T> {
+    /// Calls `read` with the latest Raft metrics. Returns `None` if the replica is closed or installing a snapshot.
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<Types>) -> T) -> Option<T> {
         match &*self.core.read() {
-            Core::Running(running) => Some(running.look(read)),
-            Core::Dormant(last) => Some(read(last)),
+            Core::Running(running) => Some(running.with_metrics(read)),
+            Core::Unloaded(last) => Some(read(last)),
             Core::Installing | Core::Closed => None,
         }
     }
@@ -181,26 +184,27 @@ impl Replica {
         matches!(&*self.core.read(), Core::Installing)
     }
 
-    pub(crate) fn is_dormant(&self) -> bool {
-        matches!(&*self.core.read(), Core::Dormant(_))
+    pub(crate) fn is_unloaded(&self) -> bool {
+        matches!(&*self.core.read(), Core::Unloaded(_))
     }
 
     pub(crate) fn may_vote(&self) -> bool {
         self.no_vote_left().is_zero()
     }
 
-    /// For how long the replica still refuses to vote, because of promises that it may have made before its restart.
+    /// Returns how much longer this replica refuses to vote. The delay protects leader leases that the replica
+    /// acknowledged before its restart.
     pub(crate) fn no_vote_left(&self) -> Duration {
         self.votes_from.lock().saturating_sub(self.node.now())
     }
 
-    pub(crate) fn begin_no_vote_time(&self) {
+    pub(crate) fn start_no_vote_period(&self) {
         *self.votes_from.lock() = self.node.now() + self.node.settings.no_vote();
     }
 
-    /// The index of the last applied entry; 0 without a usable state.
+    /// Returns the index of the last applied entry, or 0 if there is no usable state.
     pub(crate) fn applied_index(&self) -> u64 {
-        self.look(applied_of).flatten().map_or(0, |applied| applied.index)
+        self.with_metrics(applied_of).flatten().map_or(0, |applied| applied.index)
     }
 
     pub(crate) fn failed(&self) -> Option<Failure> {
@@ -213,7 +217,7 @@ impl Replica {
         self.node.report(failure);
     }
 
-    /// Takes the core away from all callers and waits until it has stopped.
+    /// Replaces the Raft core with `then` and waits until the old core has stopped.
     pub(crate) async fn stop(&self, then: Core) {
         let before = self.replace(then);
         self.publish(Leadership::default());
@@ -225,41 +229,41 @@ impl Replica {
     async fn shut_down(&self, running: &Running) {
         let stopped = runtime::scope(self.node.environment.clone(), running.raft.shutdown()).await;
         if let Err(error) = stopped {
-            tracing::warn!(replica = self.id.0, %error, "the core did not stop in order");
+            tracing::warn!(replica = self.id.0, %error, "the Raft core did not shut down cleanly");
         }
     }
 
-    /// Makes a quiescent follower dormant. The last metrics of its core are kept.
+    /// Unloads a quiescent follower: drops its Raft core but keeps the core's last metrics.
     pub(crate) async fn drop_core(&self) {
-        // If the lock is taken, a message is starting or stopping the core just now.
-        let Ok(_turn) = self.incoming.try_lock() else { return };
+        // If the lock is held, a message handler is starting or stopping the Raft core right now.
+        let Ok(_guard) = self.incoming.try_lock() else { return };
         let Some(running) = self.running() else { return };
-        self.replace(Core::Dormant(Box::new(running.look(Clone::clone))));
+        self.replace(Core::Unloaded(Box::new(running.with_metrics(Clone::clone))));
         self.shut_down(&running).await;
-        let mut last = running.look(Clone::clone);
+        let mut last = running.with_metrics(Clone::clone);
         last.running_state = Ok(());
         self.publish(leadership(self.id, &last));
-        self.replace(Core::Dormant(Box::new(last)));
+        self.replace(Core::Unloaded(Box::new(last)));
     }
 
-    /// Starts the core over log and state as they are. With an unfinished snapshot it starts none.
+    /// Starts the Raft core from the stored log and state, unless a snapshot installation is incomplete.
     pub(crate) async fn start(self: &Arc<Self>) -> Result<(), ConsensusError> {
         let log = self.log();
         let summary = log.summary()?;
         *self.catch_up.lock() = CatchUp::default();
         if summary.is_installing() {
-            self.begin_no_vote_time();
+            self.start_no_vote_period();
             self.replace(Core::Installing);
             return Ok(());
         }
         let applied = self.state.applied()?.position;
-        mend_log(&log, applied)?;
-        // A replica that never saved a vote or an entry has made no promise.
+        repair_log(&log, applied)?;
+        // A replica that never stored a vote or an entry has acknowledged no leader lease, so it may vote immediately.
         let is_fresh = summary.vote.is_none() && summary.last.is_none() && applied.is_none();
-        let (running, is_sole) = self.make_core(is_fresh).await?;
-        // A sole voter leads again at once, while what it lent before the restart may still be in use.
-        if is_sole && !stator_mutants::is(stator_mutants::Mutant::ForgetLent) {
-            self.lend(LENT_FOR);
+        let (running, is_sole) = self.create_core(is_fresh).await?;
+        // A sole voter leads again immediately, while cache leases from before its restart may still be valid.
+        if is_sole && !stator_mutants::is(stator_mutants::Mutant::ForgetCacheLeases) {
+            self.record_cache_lease(CACHE_LEASE_DURATION);
         }
         if is_fresh || is_sole {
             running.raft.runtime_config().elect(true);
@@ -274,53 +278,53 @@ impl Replica {
         Ok(())
     }
 
-    /// Makes a core that does not tick yet, and says whether the replica is its group's only voter.
-    async fn make_core(&self, enable_elect: bool) -> Result<(Running, bool), ConsensusError> {
+    /// Creates a Raft core that does not tick yet. Also returns whether the replica is its group's only voter.
+    async fn create_core(&self, enable_elect: bool) -> Result<(Running, bool), ConsensusError> {
         let state = State::new(self.gate.clone())?;
         let config = Arc::new(self.config(enable_elect)?);
-        let links = Links::new(&self.node, self.id);
+        let links = LinkFactory::new(&self.node, self.id);
         let id = self.id;
-        let made = async {
+        let created = async {
             let raft = Raft::new(id.0, config, links, self.log(), state).await?;
-            // The core publishes its metrics before it answers this.
+            // The Raft core publishes its metrics before it responds to this call.
             let is_sole = raft.with_raft_state(move |state| {
                 MembershipRecord::of(state.membership_state.effective()).is_sole_voter(id)
             });
             Ok((is_sole.await?, raft))
         };
-        let made: Result<(bool, Raft), Fatal<Types>> = runtime::scope(self.node.environment.clone(), made).await;
-        let (is_sole, raft) = made.map_err(|error| fatal_error(&error))?;
+        let created: Result<(bool, Raft), Fatal<Types>> = runtime::scope(self.node.environment.clone(), created).await;
+        let (is_sole, raft) = created.map_err(|error| fatal_error(&error))?;
         let number = self.cores.fetch_add(1, Ordering::Relaxed);
         Ok((Running { metrics: raft.metrics(), raft, number }, is_sole))
     }
 
-    /// Makes this the replica's core, and follows its leadership.
+    /// Installs `running` as the replica's Raft core and spawns a task that publishes its leadership changes.
     fn run(self: &Arc<Self>, running: &Running) {
         self.replace(Core::Running(running.clone()));
         let (replica, running) = (self.clone(), running.clone());
-        self.node.spawn("raft leadership", async move { replica.follow(running).await });
+        self.node.spawn("raft leadership", async move { replica.watch_leadership(running).await });
     }
 
     fn replace(&self, core: Core) -> Core {
-        let dormant = &self.node.metrics.groups_dormant;
-        if matches!(core, Core::Dormant(_)) {
-            dormant.inc();
+        let unloaded = &self.node.metrics.groups_unloaded;
+        if matches!(core, Core::Unloaded(_)) {
+            unloaded.inc();
         }
         let before = std::mem::replace(&mut *self.core.write(), core);
-        if matches!(before, Core::Dormant(_)) {
-            dormant.dec();
+        if matches!(before, Core::Unloaded(_)) {
+            unloaded.dec();
         }
         before
     }
 
-    /// Before its restart the replica may have promised a leader not to vote. So it neither votes nor campaigns until that promise would
-    /// be over. Not for a sole voter, which made none.
+    /// Starts the no-vote period, in which the replica neither votes nor campaigns, because it may have acknowledged a
+    /// leader's lease before its restart. A sole voter has no other leader and does not need this period.
     fn refuse_votes(self: &Arc<Self>, running: &Running) {
         if stator_mutants::is(stator_mutants::Mutant::VoteAfterRestart) {
             running.raft.runtime_config().elect(true);
             return;
         }
-        self.begin_no_vote_time();
+        self.start_no_vote_period();
         let (replica, raft) = (self.clone(), running.raft.clone());
         self.node.spawn("raft no-vote time", async move {
             while !replica.may_vote() {
@@ -338,7 +342,7 @@ impl Replica {
             election_timeout_min: settings.election_ms_min,
             election_timeout_max: settings.election_ms_max,
             snapshot_policy: SnapshotPolicy::Never,
-            // The log is purged by `tend.rs`, never as a side effect.
+            // Only the background purge task purges the log. openraft must never do so on its own.
             max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(settings.proposals_max as u64 + CORE_MESSAGES_MARGIN),
             notification_channel_size: Some(NOTIFICATIONS_MAX),
@@ -346,11 +350,11 @@ impl Replica {
             enable_elect,
             enable_tick: false,
             enable_pre_vote: Some(true),
-            // A leader that crashed before its own fsync would write two different entries with the same term and index.
+            // Otherwise a leader that crashed before its fsync could write two entries with the same term and index.
             enable_leader_restore: Some(false),
-            // A replica that dropped its log for a snapshot that then broke off answers appends with a conflict.
+            // A follower's log can shrink: it is discarded for a snapshot, which may then be interrupted.
             allow_log_reversion: Some(true),
-            // openraft would step down by an election that ignores the lease. The owner of the group transfers leadership instead.
+            // openraft's step-down election would ignore the lease. The caller transfers leadership instead.
             removed_leader_step_down: StepDownPolicy::Never,
             backoff: format!("{}ms", settings.heartbeat_ms),
             ..Config::default()
@@ -358,33 +362,33 @@ impl Replica {
         config.validate().map_err(|error| ConsensusError::Refused(error.to_string()))
     }
 
-    /// Publishes leadership until the core ends, and says why it ended.
-    async fn follow(self: Arc<Self>, running: Running) {
+    /// Publishes leadership changes until the Raft core stops, then reports any fatal error.
+    async fn watch_leadership(self: Arc<Self>, running: Running) {
         let mut server = running.raft.server_metrics();
         loop {
-            // Not the metrics of `look`: openraft updates them after these, and that would not wake this task.
+            // Use the server metrics: openraft updates the full metrics later, without waking this task.
             let now = {
-                let said = server.borrow_watched();
-                leadership_of(self.id, &said.vote, said.state, said.current_leader, &said.membership_config)
+                let metrics = server.borrow_watched();
+                leadership_of(self.id, &metrics.vote, metrics.state, metrics.current_leader, &metrics.membership_config)
             };
             if now.leads {
-                leader_search::elected(&self, &running);
+                leader_search::on_elected(&self, &running);
             }
-            self.publish_of(&running, now);
+            self.publish_if_current(&running, now);
             if server.changed().await.is_err() {
                 break;
             }
         }
-        if let Err(fatal) = running.look(|metrics| metrics.running_state.clone())
+        if let Err(fatal) = running.with_metrics(|metrics| metrics.running_state.clone())
             && fatal != Fatal::Stopped
         {
-            self.publish_of(&running, Leadership::default());
+            self.publish_if_current(&running, Leadership::default());
             self.fail(fatal.to_string());
         }
     }
 
-    /// Publishes the leadership that a core reports, unless the replica has another core by now.
-    fn publish_of(&self, running: &Running, now: Leadership) {
+    /// Publishes the leadership reported by `running`, unless that Raft core has since been replaced.
+    fn publish_if_current(&self, running: &Running, now: Leadership) {
         let core = self.core.read();
         if matches!(&*core, Core::Running(current) if current.number == running.number) {
             self.publish(now);
@@ -414,19 +418,19 @@ impl Replica {
         self.transfer_term.fetch_max(term, Ordering::SeqCst);
     }
 
-    /// Notes that a part of the lease is lent, before it is looked at.
-    pub(crate) fn lend(&self, time: Duration) {
+    /// Records a cache lease that lasts for `time`. Must be called before the leader lease is checked.
+    pub(crate) fn record_cache_lease(&self, time: Duration) {
         let until = self.node.now() + CLOCK_RATIO * time;
-        self.lent_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
+        self.cache_lease_until_ms.fetch_max(until.as_millis() as u64 + 1, Ordering::SeqCst);
     }
 
-    /// How long what was lent of the lease is still good for.
-    pub(crate) fn lent(&self) -> Duration {
-        Duration::from_millis(self.lent_until_ms.load(Ordering::SeqCst)).saturating_sub(self.node.now())
+    /// Returns the time until all cache leases granted by this replica have expired.
+    pub(crate) fn cache_lease_remaining(&self) -> Duration {
+        Duration::from_millis(self.cache_lease_until_ms.load(Ordering::SeqCst)).saturating_sub(self.node.now())
     }
 
-    /// Whether this replica, as the leader of that term, transfers its leadership. Then openraft sends no heartbeats in that term any more,
-    /// even if the transfer fails.
+    /// Returns whether this replica started a leadership transfer in `term`. If so, openraft sends no more heartbeats
+    /// in that term, even if the transfer fails.
     pub(crate) fn is_transferring(&self, term: u64) -> bool {
         self.transfer_term.load(Ordering::SeqCst) == term
     }
@@ -461,28 +465,29 @@ pub(crate) fn fatal_error(error: &Fatal<Types>) -> ConsensusError {
     }
 }
 
-/// After a crash the state may be ahead of the log, as entries are applied once a quorum has made them durable, perhaps before this
-/// log's own fsync. Then the log begins anew after the state's position. A state that ends before its log begins cannot be repaired.
-fn mend_log(log: &LogStore, applied: Option<LogPosition>) -> Result<(), DiskError> {
+/// Resets the log to the applied position if a crash left the state ahead of the log. This can happen because entries
+/// are applied once a quorum has them, possibly before the local fsync. Fails if the state is behind the purged
+/// position, which cannot be repaired.
+fn repair_log(log: &LogStore, applied: Option<LogPosition>) -> Result<(), DiskError> {
     let summary = log.summary()?;
     let purged = match summary.purged {
         Some((_, PurgeMark::Applied(position))) => Some(position),
         _ => None,
     };
     if applied < purged {
-        let reason = format!("the state ends at {applied:?}, before its log begins at {purged:?}");
+        let reason = format!("the state is at {applied:?}, but the log is already purged up to {purged:?}");
         return Err(DiskError::Damaged(reason));
     }
     match applied {
         Some(applied) if purged != Some(applied) && log.term_at(applied.index)? != Some(applied.term) => {
-            log.begin_behind(applied);
+            log.reset_to(applied);
             Ok(())
         }
         _ => Ok(()),
     }
 }
 
-/// The position of the last applied entry.
+/// Returns the position of the last applied entry.
 pub(crate) fn applied_of(metrics: &RaftMetrics<Types>) -> Option<LogPosition> {
     metrics.last_applied.as_ref().map(position)
 }

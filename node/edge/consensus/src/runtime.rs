@@ -1,10 +1,11 @@
-//! The async runtime that openraft sees: tokio's timers and channels, but clock, randomness and tasks of the node's environment.
+//! The async runtime for openraft: tokio's timers and channels, with the clock, randomness and task spawner of the
+//! node's environment.
 //!
-//! openraft asks for the time and for tasks through functions without an argument, so the environment is task-local: every
-//! future that calls into openraft runs inside [`scope`], and so does every task that openraft spawns from there. Several nodes with
-//! clocks of their own can therefore live in one process.
+//! openraft reads the time and spawns tasks through static functions, so the environment is stored in a task-local.
+//! Every future that calls into openraft runs inside [`scope`], as does every task that openraft spawns from there.
+//! This lets one process run several nodes, each with its own clock.
 
-#![allow(clippy::disallowed_methods, reason = "this is the way from the environment to openraft")]
+#![allow(clippy::disallowed_methods, reason = "this module adapts the node's environment to openraft")]
 
 use futures::FutureExt;
 use openraft_rt::{AsyncRuntime, Instant, OptionalSend, deterministic_rng::DeterministicRng};
@@ -26,17 +27,18 @@ tokio::task_local! {
     static ENVIRONMENT: Arc<Environment>;
 }
 
-/// Runs `future` as a part of the node that `environment` belongs to.
+/// Runs `future` with `environment` as the task-local environment that openraft uses.
 pub(crate) fn scope<F: Future>(environment: Arc<Environment>, future: F) -> impl Future<Output = F::Output> {
     ENVIRONMENT.scope(environment, future)
 }
 
-/// Calls `function` as a part of the node that `environment` belongs to.
+/// Calls `function` with `environment` as the task-local environment that openraft uses.
 pub(crate) fn scope_sync<T>(environment: Arc<Environment>, function: impl FnOnce() -> T) -> T {
     ENVIRONMENT.sync_scope(environment, function)
 }
 
-/// Outside of any scope openraft asks for the time only to print metrics, and gets the machine's.
+/// Reads the current node's monotonic clock. Outside of a scope it falls back to the system clock, which openraft then
+/// uses only to print metrics.
 fn elapsed() -> Duration {
     ENVIRONMENT.try_with(|environment| environment.clock.elapsed()).unwrap_or_else(|_| SystemClock.elapsed())
 }
@@ -45,7 +47,7 @@ fn real_duration(duration: Duration) -> Duration {
     ENVIRONMENT.try_with(|environment| environment.clock.real_duration(duration)).unwrap_or(duration)
 }
 
-/// A moment on the node's elapsed clock.
+/// An instant on the node's monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct StatorInstant(pub(crate) Duration);
 
@@ -91,30 +93,30 @@ impl Instant for StatorInstant {
     }
 }
 
-/// Why a task of openraft has no result.
+/// The reason why an openraft task ended without a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum TaskEnd {
+pub(crate) enum TaskError {
     Panicked,
     Stopped,
 }
 
-impl fmt::Display for TaskEnd {
+impl fmt::Display for TaskError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            TaskEnd::Panicked => "the task panicked",
-            TaskEnd::Stopped => "the task was stopped",
+            TaskError::Panicked => "the task panicked",
+            TaskError::Stopped => "the task was stopped",
         })
     }
 }
 
-/// Waits for the result of a task. Dropping it lets the task go on.
-pub(crate) struct TaskResult<T>(oneshot::Receiver<Result<T, TaskEnd>>);
+/// A future for the result of a spawned task. Dropping it does not cancel the task.
+pub(crate) struct TaskResult<T>(oneshot::Receiver<Result<T, TaskError>>);
 
 impl<T> Future for TaskResult<T> {
-    type Output = Result<T, TaskEnd>;
+    type Output = Result<T, TaskError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        self.0.poll_unpin(context).map(|received| received.unwrap_or(Err(TaskEnd::Stopped)))
+        self.0.poll_unpin(context).map(|received| received.unwrap_or(Err(TaskError::Stopped)))
     }
 }
 
@@ -127,7 +129,7 @@ impl fmt::Debug for StatorRuntime {
 }
 
 impl AsyncRuntime for StatorRuntime {
-    type JoinError = TaskEnd;
+    type JoinError = TaskError;
     type JoinHandle<T: OptionalSend + 'static> = TaskResult<T>;
     type Sleep = tokio::time::Sleep;
     type Instant = StatorInstant;
@@ -147,8 +149,8 @@ impl AsyncRuntime for StatorRuntime {
         let (sender, receiver) = oneshot::channel();
         let task = async move {
             let result = AssertUnwindSafe(future).catch_unwind().await;
-            // An error says that the result is not wanted, as for most tasks.
-            let _ = sender.send(result.map_err(|_| TaskEnd::Panicked));
+            // A send error only means that the caller dropped the join handle, as it does for most tasks.
+            let _ = sender.send(result.map_err(|_| TaskError::Panicked));
         };
         match ENVIRONMENT.try_with(Arc::clone) {
             Ok(environment) => {
@@ -176,17 +178,18 @@ impl AsyncRuntime for StatorRuntime {
         Self::timeout(deadline - StatorInstant::now(), future)
     }
 
-    fn is_panic(end: &TaskEnd) -> bool {
-        *end == TaskEnd::Panicked
+    fn is_panic(end: &TaskError) -> bool {
+        *end == TaskError::Panicked
     }
 
-    /// openraft draws election timeouts and the phase of ticks from it, for which a new generator in each call is good enough.
+    /// Returns a newly seeded generator on each call. That is sufficient, because openraft uses it only for election
+    /// timeouts and tick offsets.
     fn thread_rng() -> Self::ThreadLocalRng {
         let seed = ENVIRONMENT.try_with(|environment| environment.random.next_u64()).unwrap_or_default();
-        // The scope is the only way to give this generator a seed without depending on `rand` ourselves.
+        // Using a scope is the only way to seed this generator without a direct dependency on `rand`.
         DeterministicRng::<TokioRuntime>::scope(seed, async { DeterministicRng::<TokioRuntime>::thread_rng() })
             .now_or_never()
-            .expect("the future never waits")
+            .expect("the future has no await point, so it should be ready immediately")
     }
 
     fn new(threads: usize) -> StatorRuntime {

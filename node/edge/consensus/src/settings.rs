@@ -1,47 +1,55 @@
-//! The numbers of this crate, with their bounds.
+//! Timing and size settings of the Raft groups, and their validation.
 
 use std::time::Duration;
 
-/// How groups behave. The same on all nodes of a cluster, as the lease of one node rests on the promises of others.
+/// Settings for all Raft groups. They must be the same on all nodes of a cluster, because a leader's lease relies on
+/// the timeouts of its followers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Between two heartbeats of an active leader, in milliseconds.
+    /// Interval between heartbeats of an active leader, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A follower that hears no leader campaigns after a random time between these two, on top of the no-vote time.
+    /// Lower bound of the randomized election timeout, in milliseconds. A follower without leader contact campaigns
+    /// after the no-vote period plus this timeout.
     pub election_ms_min: u64,
-    /// Also the no-vote time: for this long after it heard its leader a follower votes for no other replica.
+    /// Upper bound of the election timeout, in milliseconds. This is also the no-vote period: for this long after
+    /// contact with its leader, a follower votes for no other replica.
     pub election_ms_max: u64,
-    /// For how long a leader answers strong reads by itself, counted from when it sent what a quorum acknowledged.
-    /// At most half of the no-vote time, so that a clock of twice the speed does no harm.
+    /// Duration of the leader lease in milliseconds, measured from the send time of the last message that a quorum
+    /// acknowledged. It must be at most half the no-vote period, to tolerate clocks that differ in speed by a factor of
+    /// two.
     pub lease_ms: u64,
-    /// The largest payload of one proposal.
+    /// Maximum payload size of one proposal, in bytes.
     pub entry_bytes_max: usize,
-    /// Proposals of one group that are not yet applied; the next one is refused.
+    /// Maximum number of unapplied proposals per group. Further proposals are rejected.
     pub proposals_max: usize,
-    /// After this time without use a group becomes quiescent. `None`: never.
+    /// Idle time after which a group quiesces, in milliseconds. `None` disables quiescence.
     pub quiesce_after_ms: Option<u64>,
-    /// After this time of quiescence a follower drops its core, which frees most of its memory. `None`: never.
-    /// At least twice the no-vote time: a new core does not know when the replica heard its leader.
-    pub dormant_after_ms: Option<u64>,
-    /// While this many replicas of a node are active, those that do not know their leader search for it one after the other.
+    /// Time of quiescence after which a follower drops its Raft core to free most of its memory, in milliseconds.
+    /// `None` disables unloading. Must be at least twice the no-vote period, because a new core does not know the time
+    /// of the last leader contact.
+    pub unload_after_ms: Option<u64>,
+    /// If a node has at least this many active (not quiescent) replicas, it starts searches for group leaders one at a
+    /// time.
     pub active_for_searches_max: usize,
-    /// The log of all groups on this node, in bytes. Above it, entries that slow followers still need are purged, too: they get a snapshot.
+    /// Size budget for the Raft log of all groups on this node, in bytes. Above it, even entries that slow followers
+    /// still need are purged, and those followers get a snapshot.
     pub log_bytes_max: u64,
-    /// By how many bytes the log may exceed that for entries that the receivers of snapshots need.
+    /// Additional bytes by which the log may exceed `log_bytes_max`, to retain entries that snapshot receivers need.
     pub snapshot_log_bytes_max: u64,
-    /// A disk that has not synced a write of the log for this long is stalled.
+    /// The disk counts as stalled when a log write has not been synced for this many milliseconds.
     pub stalled_after_ms: u64,
-    /// Bytes of entries that may wait for the disk, all groups together. Above it no more are taken.
+    /// Maximum bytes of log entries that may wait for an fsync, across all groups. Beyond this, new entries are
+    /// rejected.
     pub unsynced_bytes_max: usize,
-    /// Applied entries that stay in the log of each group, for followers that are a little behind.
+    /// Number of applied entries that each group's log retains for slightly lagging followers.
     pub log_entries_kept: u64,
-    /// Between two looks at what can be purged, in milliseconds.
-    pub purge_every_ms: u64,
-    /// Bytes of one append message, about.
+    /// Interval between purges of the Raft logs, in milliseconds.
+    pub purge_interval_ms: u64,
+    /// Approximate maximum size of one append message, in bytes.
     pub append_bytes_max: usize,
-    /// Bytes of one piece of a snapshot, about.
-    pub snapshot_piece_bytes: usize,
-    /// Snapshots are sent at most this fast by one node, all receivers together.
+    /// Approximate size of one snapshot chunk, in bytes.
+    pub snapshot_chunk_bytes: usize,
+    /// Rate limit for all snapshots that one node sends, in bytes per second.
     pub snapshot_bytes_per_second: u64,
 }
 
@@ -55,50 +63,53 @@ impl Default for Settings {
             entry_bytes_max: 2 << 20,
             proposals_max: 256,
             quiesce_after_ms: Some(10_000),
-            dormant_after_ms: Some(60_000),
+            unload_after_ms: Some(60_000),
             active_for_searches_max: 128,
             log_bytes_max: 4 << 30,
             snapshot_log_bytes_max: 4 << 30,
             stalled_after_ms: 1_000,
             unsynced_bytes_max: 64 << 20,
             log_entries_kept: 10_000,
-            purge_every_ms: 10_000,
+            purge_interval_ms: 10_000,
             append_bytes_max: 1 << 20,
-            snapshot_piece_bytes: 1 << 20,
+            snapshot_chunk_bytes: 1 << 20,
             snapshot_bytes_per_second: 64 << 20,
         }
     }
 }
 
 impl Settings {
-    /// Says what is wrong, if anything is.
+    /// Validates the settings. The error describes the first constraint that is violated.
     pub fn check(&self) -> Result<(), String> {
         if self.heartbeat_ms == 0 || self.election_ms_min <= 2 * self.heartbeat_ms {
-            return Err("an election must take more than two heartbeats".to_owned());
+            return Err(
+                "heartbeat_ms must be above zero, and election_ms_min must be more than twice heartbeat_ms".to_owned()
+            );
         }
         if self.election_ms_max <= self.election_ms_min {
             return Err("election_ms_max must be above election_ms_min".to_owned());
         }
         if self.lease_ms > self.election_ms_max / 2 {
-            return Err("a lease must be at most half of the no-vote time (election_ms_max)".to_owned());
+            return Err("lease_ms must be at most half of the no-vote period (election_ms_max)".to_owned());
         }
-        if self.dormant_after_ms.is_some_and(|after| after < 2 * self.election_ms_max) {
-            return Err("dormant_after_ms must be at least twice the no-vote time (election_ms_max)".to_owned());
+        if self.unload_after_ms.is_some_and(|after| after < 2 * self.election_ms_max) {
+            return Err("unload_after_ms must be at least twice the no-vote period (election_ms_max)".to_owned());
         }
-        if self.entry_bytes_max == 0 || self.proposals_max == 0 || self.snapshot_piece_bytes == 0 {
-            return Err("sizes and counts must be above zero".to_owned());
+        if self.entry_bytes_max == 0 || self.proposals_max == 0 || self.snapshot_chunk_bytes == 0 {
+            return Err("entry_bytes_max, proposals_max and snapshot_chunk_bytes must be above zero".to_owned());
         }
         Ok(())
     }
 
-    /// For this long after it heard its leader, or after its start, a replica votes for no other.
+    /// Returns the no-vote period: how long a replica refuses to vote for others after it starts or has contact with
+    /// its leader.
     pub fn no_vote(&self) -> Duration {
         Duration::from_millis(self.election_ms_max)
     }
 
-    /// A follower that has heard no leader for this long counts as cut off, and so does a leader that no majority has
-    /// confirmed. An election and its repetition fit into it.
-    pub(crate) fn silence_max(&self) -> Duration {
+    /// Returns the time after which a follower without leader contact, or a leader without confirmation by a majority,
+    /// counts as isolated. It is long enough for an election and one retry.
+    pub(crate) fn isolation_timeout(&self) -> Duration {
         4 * self.no_vote()
     }
 
@@ -106,14 +117,14 @@ impl Settings {
         Duration::from_millis(self.lease_ms)
     }
 
-    /// How long one Raft message may be under way before its sender gives up.
-    pub(crate) fn message_deadline(&self) -> Duration {
+    /// Returns the timeout of a single Raft message.
+    pub(crate) fn message_timeout(&self) -> Duration {
         Duration::from_millis(self.election_ms_max)
     }
 
-    /// The timeout of an append of this size: 250 ms more for each whole MiB. An entry cannot be split, so with a fixed
-    /// timeout a large one would be sent again forever on a slow link.
-    pub(crate) fn append_deadline(&self, bytes: usize) -> Duration {
-        self.message_deadline() + Duration::from_millis(250 * (bytes >> 20) as u64)
+    /// Returns the timeout of an append of `bytes` bytes: the message timeout plus 250 ms per whole MiB. An entry
+    /// cannot be split, so with a fixed timeout a large entry would be retried forever on a slow link.
+    pub(crate) fn append_timeout(&self, bytes: usize) -> Duration {
+        self.message_timeout() + Duration::from_millis(250 * (bytes >> 20) as u64)
     }
 }

@@ -1,11 +1,12 @@
-//! Sending a replica's whole state to another one, piece by piece.
+//! Snapshot transfer: sends a replica's whole state to another replica in chunks.
 //!
-//! The receiver wipes its state first. So its core is stopped during the installation, and `installing.rs` answers and votes in its place.
-//! A mark in its log, durable before the state is touched, keeps the core stopped after a crash, too, until another snapshot, of any leader,
-//! is complete. The receiver may forget its entries, as the leader had purged them: a quorum without this replica has them committed.
+//! The receiver wipes its state first, so its Raft core is stopped during the installation, and the `installing` module
+//! responds and votes in its place. A marker in the log is made durable before the state is touched. It keeps the core
+//! stopped, even across a crash, until a snapshot from any leader is complete. The receiver can safely discard its
+//! entries: the leader had already purged them, so a quorum without this replica has committed them.
 //!
-//! Entries that are written meanwhile travel between the pieces, and the leader keeps those that the receiver does not have yet
-//! (`outgoing.rs`). So a snapshot is not outdated when it is in, however long it took.
+//! Entries written during the transfer are sent between the chunks, and the leader retains those that the receiver
+//! still lacks. A snapshot is therefore not outdated on arrival, however long the transfer took.
 
 mod installing;
 mod outgoing;
@@ -13,11 +14,12 @@ mod receive;
 mod send;
 
 pub(crate) use installing::answer_installing;
-pub(crate) use outgoing::Outgoing;
-pub(crate) use receive::{Incoming, SnapshotMessages};
+pub(crate) use outgoing::OutgoingSnapshots;
+pub(crate) use receive::{IncomingSnapshot, SnapshotHandler};
 pub(crate) use send::send;
 
 use std::time::Duration;
 
-/// How long one piece may take. The receiver writes it to disk before it answers, and flushes everything after the last one.
-const PIECE_DEADLINE: Duration = Duration::from_secs(30);
+/// Timeout for sending one snapshot chunk. The receiver writes each chunk to disk before it responds, and flushes
+/// everything after the last one.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,4 +1,4 @@
-//! Implements openraft's state machine over the owner's.
+//! Adapts the application's `StateMachine` to openraft's state machine trait.
 
 use crate::{
     Committed, LogPosition, SnapshotSource, StateMachine,
@@ -16,43 +16,44 @@ use parking_lot::Mutex;
 use stator_environment::DiskError;
 use std::{io, sync::Arc};
 
-/// Entries given to the owner at once, at most.
+/// Maximum number of entries passed to the application's state machine in one call.
 const APPLY_ENTRIES_MAX: usize = 256;
 
-/// Keeps calls to the owner's state one at a time. A snapshot is pinned by the task that sends it, not by the one that applies.
-pub(crate) struct Gate {
+/// Serializes calls to the application's state machine. This is needed because the task that sends a snapshot takes it
+/// concurrently with the task that applies entries.
+pub(crate) struct LockedStateMachine {
     state: Arc<dyn StateMachine>,
-    turn: Mutex<()>,
+    mutex: Mutex<()>,
 }
 
-impl Gate {
-    pub(crate) fn new(state: Arc<dyn StateMachine>) -> Arc<Gate> {
-        Arc::new(Gate { state, turn: Mutex::new(()) })
+impl LockedStateMachine {
+    pub(crate) fn new(state: Arc<dyn StateMachine>) -> Arc<LockedStateMachine> {
+        Arc::new(LockedStateMachine { state, mutex: Mutex::new(()) })
     }
 
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
-        let _turn = self.turn.lock();
+        let _guard = self.mutex.lock();
         self.state.apply(entries)
     }
 
     pub(crate) fn pin(&self) -> Result<Arc<dyn SnapshotSource>, DiskError> {
-        let _turn = self.turn.lock();
+        let _guard = self.mutex.lock();
         self.state.snapshot()
     }
 }
 
-type Snapshot = SnapshotOf<Types, Arc<Gate>>;
+type Snapshot = SnapshotOf<Types, Arc<LockedStateMachine>>;
 
-/// The state machine that openraft drives. Its snapshots are only handles: the state is pinned when a follower accepts one, as a leader
-/// builds snapshots again and again while the follower is away.
+/// The state machine that openraft drives. Its snapshots are only handles, because a leader builds snapshots repeatedly
+/// while a follower is unreachable. The state is pinned only when a follower accepts a snapshot.
 pub(crate) struct State {
-    gate: Arc<Gate>,
+    gate: Arc<LockedStateMachine>,
     applied: Option<RaftLogId>,
     membership: StoredRaftMembership,
 }
 
 impl State {
-    pub(crate) fn new(gate: Arc<Gate>) -> Result<State, DiskError> {
+    pub(crate) fn new(gate: Arc<LockedStateMachine>) -> Result<State, DiskError> {
         let applied = gate.state.applied()?;
         let membership = decode_stored_membership(&applied.membership)
             .map_err(|error| DiskError::Damaged(format!("applied state: {error}")))?;
@@ -66,7 +67,7 @@ impl State {
         }
     }
 
-    /// Has the owner apply entries, and then answers their proposers.
+    /// Applies a batch of entries to the application's state machine, then notifies their proposers.
     fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> Result<(), io::Error> {
         let Some((last, _)) = batch.last() else { return Ok(()) };
         let applied = last.log_id;
@@ -101,8 +102,8 @@ impl State {
 }
 
 impl RaftStateMachine<Types> for State {
-    type SnapshotData = Arc<Gate>;
-    type SnapshotBuilder = Durable;
+    type SnapshotData = Arc<LockedStateMachine>;
+    type SnapshotBuilder = DurableSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, StoredRaftMembership), io::Error> {
         Ok((self.applied, self.membership.clone()))
@@ -119,19 +120,23 @@ impl RaftStateMachine<Types> for State {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Durable> {
-        // Without a durable position there is no snapshot, and so no purge, for now.
+    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<DurableSnapshotBuilder> {
+        // Without a durable position there is no snapshot yet, so the log cannot be purged yet either.
         let durable: LogPosition = self.gate.state.durable().ok()??;
-        Some(Durable(Some(self.snapshot(log_id(durable)))))
+        Some(DurableSnapshotBuilder(Some(self.snapshot(log_id(durable)))))
     }
 
-    async fn get_snapshot_builder(&mut self) -> Durable {
-        Durable(self.try_create_snapshot_builder(false).await.and_then(|durable| durable.0))
+    async fn get_snapshot_builder(&mut self) -> DurableSnapshotBuilder {
+        DurableSnapshotBuilder(self.try_create_snapshot_builder(false).await.and_then(|durable| durable.0))
     }
 
-    async fn install_snapshot(&mut self, _meta: &SnapshotMetaOf<Types>, _gate: Arc<Gate>) -> Result<(), io::Error> {
-        // Snapshots are installed while no core runs: see `snapshot/receive.rs`.
-        Err(io::Error::other("a snapshot came the wrong way"))
+    async fn install_snapshot(
+        &mut self,
+        _meta: &SnapshotMetaOf<Types>,
+        _gate: Arc<LockedStateMachine>,
+    ) -> Result<(), io::Error> {
+        // Never called, because this crate installs snapshots itself while the Raft core is stopped.
+        Err(io::Error::other("unexpected snapshot installation through openraft"))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -139,13 +144,16 @@ impl RaftStateMachine<Types> for State {
     }
 }
 
-/// A "snapshot" whose only use is its position: the log may be purged up to what is durable in the state.
-pub(crate) struct Durable(Option<Snapshot>);
+/// Builds a placeholder snapshot at the state machine's durable position, which tells openraft how far the log may be
+/// purged.
+pub(crate) struct DurableSnapshotBuilder(Option<Snapshot>);
 
-impl RaftSnapshotBuilder<Types> for Durable {
-    type SnapshotData = Arc<Gate>;
+impl RaftSnapshotBuilder<Types> for DurableSnapshotBuilder {
+    type SnapshotData = Arc<LockedStateMachine>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        self.0.take().ok_or_else(|| io::Error::other("nothing durable to make a snapshot of"))
+        self.0
+            .take()
+            .ok_or_else(|| io::Error::other("cannot build a snapshot, because the state has no durable position yet"))
     }
 }

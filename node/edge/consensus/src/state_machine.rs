@@ -1,22 +1,23 @@
-//! The state machine of a Raft group: implemented by `replica` for partitions and by `cluster` for the catalog.
+//! The state machine interface of a Raft group. The replica crate implements it for partitions, and the cluster crate
+//! for the catalog.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_environment::DiskError;
 use std::sync::Arc;
 
-/// A place in a group's log.
+/// The position of an entry in a group's Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct LogPosition {
     pub term: u64,
     pub index: u64,
 }
 
-/// The position up to which entries are applied to a state. Changes only together with the state, in one atomic batch.
+/// The position up to which entries have been applied to a state machine. It is updated atomically with the state.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Applied {
     pub position: Option<LogPosition>,
-    /// The group's members, in this crate's encoding. The state machine stores them and gives them back.
+    /// The group's membership in this crate's encoding. The state machine stores and returns these bytes unchanged.
     pub membership: Bytes,
 }
 
@@ -24,54 +25,59 @@ pub struct Applied {
 #[derive(Clone, Debug)]
 pub struct Committed {
     pub position: LogPosition,
-    /// The proposed bytes; `None` for entries that Raft makes itself (a new leader's first, changes of members).
+    /// The proposed bytes, or `None` for entries that Raft creates itself (a new leader's first entry, membership
+    /// changes).
     pub payload: Option<Bytes>,
-    /// The members as of this entry, where it changes them.
+    /// The group's new membership, if this entry changes it.
     pub membership: Option<Bytes>,
 }
 
-/// The state behind a group's log. Calls come one at a time; they may block for microseconds, as a cached read does.
+/// The state to which a group's log is applied. Calls are serialized and may block for microseconds, like a cached
+/// read.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Called once, before any other method.
+    /// Returns the applied position and the membership. Called whenever the replica starts a Raft core.
     fn applied(&self) -> Result<Applied, DiskError>;
 
-    /// Applies entries, in order and without gaps, each batch atomically with the position it brings the state to.
-    /// An error stops the replica, and the node with it: a state that cannot be written must not be served.
+    /// Applies entries in order and without gaps. Each batch must be written atomically with the new applied position.
+    /// An error stops the replica and the node, because a state that cannot be written must not be served.
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError>;
 
-    /// The position that a crash right now would come back to.
+    /// Returns the applied position that would survive a crash right now.
     fn durable(&self) -> Result<Option<LogPosition>, DiskError>;
 
-    /// Whether the state allows the group to become quiescent: no consumer has work left in it.
+    /// Returns whether the group may quiesce, which requires that the state machine holds no pending work for any
+    /// consumer.
     fn may_quiesce(&self) -> bool {
         true
     }
 
-    /// Pins the state as it is now. Cheap: called between two entries.
+    /// Pins the current state for reading as a snapshot. Must be cheap, because it is called between applying two
+    /// entries.
     fn snapshot(&self) -> Result<Arc<dyn SnapshotSource>, DiskError>;
 
-    /// Begins to replace the state by a snapshot from elsewhere.
+    /// Starts replacing the state with a snapshot received from another replica.
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError>;
 }
 
-/// A pinned state that is read piece by piece, never copied whole into memory.
+/// A point-in-time view of the state machine, which is read in chunks and never loaded into memory as a whole.
 pub trait SnapshotSource: Send + Sync + 'static {
     fn applied(&self) -> Applied;
 
-    /// The piece after `cursor` (`None`: the first), of about `bytes_max`, and the next cursor (`None`: it was the last piece).
+    /// Reads the chunk of about `bytes_max` bytes at `cursor`, or the first chunk if `cursor` is `None`. Also returns
+    /// the next cursor, which is `None` after the last chunk.
     fn chunk(&self, cursor: Option<Bytes>, bytes_max: usize) -> Result<(Bytes, Option<Bytes>), DiskError>;
 
-    /// A piece that adds nothing to the state.
-    fn empty_piece(&self) -> Bytes {
+    /// Returns a valid snapshot chunk that contains no data.
+    fn empty_chunk(&self) -> Bytes {
         Bytes::new()
     }
 }
 
-/// Takes a snapshot's pieces. A durable mark is written first, and a replica with a mark answers no reads, also after a restart, until
-/// [`finish`](SnapshotSink::finish) has flushed everything and removed the mark.
+/// Receives the chunks of a snapshot. A durable marker is written first. The replica serves no reads, even after a
+/// restart, until [`finish`](SnapshotSink::finish) has flushed everything and removed the marker.
 pub trait SnapshotSink: Send + 'static {
-    fn chunk(&mut self, piece: Bytes) -> Result<(), DiskError>;
+    fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError>;
 
-    /// Durable when it returns.
+    /// Completes the snapshot installation. The new state is durable on return.
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError>;
 }

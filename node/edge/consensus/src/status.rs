@@ -1,72 +1,75 @@
-//! The state of a group, as other crates see it.
+//! Public types that describe the state of a Raft group.
 
 use crate::{LogPosition, Member};
 use stator_item::{NodeId, ReplicaId};
 use std::{collections::BTreeMap, time::Duration};
 
-/// Who leads, as this replica knows it.
+/// This replica's view of its group's current leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leadership {
-    /// The term of the vote that this replica holds.
+    /// The term of this replica's current vote.
     pub term: u64,
-    /// The leader of `term`, if there is one that this replica has heard of.
+    /// The leader of `term`, if this replica knows of one.
     pub leader: Option<Member>,
-    /// Whether this replica is that leader. It may not know yet that it was deposed: see [`Lease`].
+    /// Whether this replica believes that it is the leader. It may have been deposed without knowing it: see [`Lease`].
     pub leads: bool,
 }
 
-/// By how much nodes' clocks may differ in speed. What one node counts for another lasts so many times as long.
+/// Maximum factor by which the clock speeds of two nodes may differ. A node multiplies a duration by this factor when
+/// it waits for that duration to pass on another node.
 pub const CLOCK_RATIO: u32 = 2;
 
-/// For how long a leader lets other nodes answer reads. Less than its own lease has left between two heartbeats.
-pub const LENT_FOR: Duration = Duration::from_millis(200);
+/// Duration of a cache lease, during which another node may serve cached reads on the leader's behalf. It is shorter
+/// than the time that the leader lease has left just before a heartbeat renews it.
+pub const CACHE_LEASE_DURATION: Duration = Duration::from_millis(200);
 
-/// The leader's right to answer strong reads by itself.
+/// The leader lease: the right to serve strongly consistent reads without contacting other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lease {
     pub term: u64,
-    /// How long it is still good for, from now. Above zero.
+    /// Remaining duration of the lease. Always greater than zero.
     pub left: Duration,
 }
 
-/// A group's members. During a change of voters: the old and the new ones together.
+/// A group's members. While the voters are changing, this includes both the old and the new voters.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Members {
     pub voters: BTreeMap<ReplicaId, NodeId>,
     pub learners: BTreeMap<ReplicaId, NodeId>,
-    /// The entry that made them members, if it is not the state itself.
+    /// Position of the log entry that established this membership, if there is one.
     pub position: Option<LogPosition>,
-    /// Whether the change to these members is still going on.
+    /// Whether a change of voters is still in progress (joint consensus).
     pub changing: bool,
 }
 
-/// Whether a group exchanges heartbeats.
+/// The activity level of a replica, which determines whether it exchanges heartbeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Activity {
     Active,
     Quiescent,
-    /// Quiescent for so long that the replica runs no core. The next message starts one.
-    Dormant,
+    /// The replica has been quiescent for so long that it dropped its Raft core. The next message starts a new one.
+    Unloaded,
 }
 
-/// The state of one replica.
+/// The leadership, activity and log positions of one replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
     pub leadership: Leadership,
     pub activity: Activity,
-    /// Index of the last entry of the log, durable or not.
+    /// Index of the last log entry, whether or not it is durable.
     pub last: Option<u64>,
     pub committed: Option<LogPosition>,
     pub applied: Option<LogPosition>,
-    /// The position of the durable state: a replica that crashes now starts from here.
+    /// The applied position of the durable state. After a crash, the replica would restart from here.
     pub durable: Option<LogPosition>,
-    /// The log begins after this.
+    /// Position of the last purged entry. The log starts after it.
     pub purged: Option<LogPosition>,
-    /// For each other member, the last entry known to be in its log, too. Empty unless this replica leads.
+    /// For each other member, the last entry known to be replicated to it. Empty unless this replica is the leader.
     pub followers: BTreeMap<ReplicaId, Option<LogPosition>>,
 }
 
-/// A replica whose core died. Its node must stop, as its other replicas may have met the same error.
+/// A fatal failure of a replica's Raft core. The node must stop, because its other replicas may have hit the same
+/// error.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     pub replica: ReplicaId,

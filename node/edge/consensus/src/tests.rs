@@ -1,24 +1,25 @@
-//! One real replica among members that the test plays (`stage.rs`). So each message and its answer can be looked at, also those that a
-//! group of real replicas sends once in a thousand runs. Whole groups are in `tests/groups`, whose nodes, log and state are used here.
+//! Unit tests that run one real replica against scripted mock peers. This lets a test inspect every message and
+//! response, including those that a group of real replicas sends only once in a thousand runs. Tests of whole groups
+//! are in `tests/groups`, whose harness, log and state machine are reused here.
 
 #[path = "../tests/groups/log.rs"]
 mod log;
 #[path = "../tests/groups/state.rs"]
 mod state;
-#[allow(dead_code, reason = "most of it is for whole groups")]
+#[allow(dead_code, reason = "most of this harness is used only by the tests of whole groups")]
 #[path = "../tests/groups/world.rs"]
 mod world;
 
+mod components;
+mod fixture;
 mod following;
 mod leading;
-mod life;
+mod lifecycle;
 mod members;
-mod parts;
 mod purging;
 mod quiescence;
 mod receiving;
 mod searching;
-mod stage;
 mod stored;
 
 use crate::{
@@ -28,20 +29,24 @@ use crate::{
     wire::{RequestBody, Response},
 };
 use bytes::Bytes;
+use fixture::{ALL, APPENDS, Fixture, Kind, LAST, LEADER, Reaction, respond};
 use openraft::EntryPayload;
-use stage::{ALL, APPENDS, Act, Kind, LAST, LEADER, Stage, say};
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::Instant;
-use world::{DEADLINE, World, members, node, payload, replica, settings, wait};
+use world::{DEADLINE, TestCluster, members, node, payload, replica, settings, wait};
 
-/// Both of the default settings.
+/// The no-vote period and the lease duration of the default settings, in milliseconds.
 const NO_VOTE_MS: u64 = 1_250;
 const LEASE_MS: u64 = 600;
-/// By then a follower that ticks has missed its leader.
+/// Time in milliseconds within which a ticking follower without leader contact starts an election.
 const ELECTION_MS: u64 = 3_500;
 
 fn run<T>(test: impl Future<Output = T>) -> T {
-    world::simulate(1, async { tokio::time::timeout(Duration::from_secs(600), test).await.expect("the test ends") })
+    world::simulate(1, async {
+        tokio::time::timeout(Duration::from_secs(600), test)
+            .await
+            .expect("the test should finish within 600 simulated seconds")
+    })
 }
 
 const fn ms(count: u64) -> Duration {
@@ -52,15 +57,15 @@ async fn pause(count_ms: u64) {
     tokio::time::sleep(ms(count_ms)).await;
 }
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    wait(what, || holds().then_some(())).await;
+async fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
+    wait(description, || condition().then_some(())).await;
 }
 
 const fn at(term: u64, index: u64) -> LogPosition {
     LogPosition { term, index }
 }
 
-/// The vote of the replica on node `number`, once it is elected.
+/// Returns the vote of the replica on node `number` as the elected leader of `term`.
 const fn leader(term: u64, number: u64) -> VoteRecord {
     VoteRecord { term, candidate: 100 + number, elected: true }
 }
@@ -69,7 +74,7 @@ const fn candidate(term: u64, number: u64) -> VoteRecord {
     VoteRecord { elected: false, ..leader(term, number) }
 }
 
-/// Who leads, as the replica on node 1 says it.
+/// Returns the leadership that the replica on node 1 reports when node `number` is the leader of `term`.
 fn led_by(term: u64, number: u64) -> Leadership {
     Leadership { term, leader: Some((replica(number), node(number))), leads: number == 1 }
 }
@@ -84,7 +89,7 @@ fn members_entry(position: LogPosition, voters: &[u64], learners: &[u64]) -> Ent
     Entry { log_id: log_id(position), payload: EntryPayload::Membership(membership(&[voters], learners)) }
 }
 
-/// The payload of each entry is its index.
+/// Returns log entries of `term` for `indexes`. The payload of each entry is its index.
 fn entries(term: u64, indexes: RangeInclusive<u64>) -> Vec<Entry> {
     let entry =
         |index| Entry { log_id: log_id(at(term, index)), payload: EntryPayload::Normal(Payload(payload(index))) };
@@ -100,7 +105,7 @@ fn vote_for(last: LogPosition) -> RequestBody {
 }
 
 fn quiescing() -> Settings {
-    Settings { quiesce_after_ms: Some(1_000), dormant_after_ms: Some(5_000), ..settings() }
+    Settings { quiesce_after_ms: Some(1_000), unload_after_ms: Some(5_000), ..settings() }
 }
 
 #[track_caller]
@@ -109,7 +114,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: &Result<T, ConsensusError>) {
 }
 
 #[track_caller]
-fn assert_sent_to<T: std::fmt::Debug>(number: u64, outcome: &Result<T, ConsensusError>) {
+fn assert_redirected_to<T: std::fmt::Debug>(number: u64, outcome: &Result<T, ConsensusError>) {
     let named = Some((replica(number), node(number)));
     assert!(matches!(outcome, Err(ConsensusError::NotLeader { leader }) if *leader == named), "{outcome:?}");
 }

@@ -1,50 +1,55 @@
-//! Writes of the log that wait for the disk.
+//! Tracks Raft log writes that are waiting for an fsync.
 //!
-//! A leader commits by its followers' disks, without waiting for its own. So nothing in Raft notices a disk that hangs, or bounds what
-//! waits for it.
+//! A leader can commit using only its followers' disks, without waiting for its own. Raft itself therefore neither
+//! notices a hung disk nor bounds the writes queued for it.
 
 use crate::Settings;
 use parking_lot::Mutex;
-use stator_environment::{Clock, Done};
+use stator_environment::{Clock, DoneCallback};
 use stator_mutants::Mutant;
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-pub(crate) struct Unsynced {
+pub(crate) struct UnsyncedWrites {
     clock: Arc<dyn Clock>,
     stalled_after: Duration,
     bytes_max: usize,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingWrites>,
 }
 
 #[derive(Default)]
-struct Waiting {
-    /// When each write began, the oldest first: the log completes them in their order.
-    begun: VecDeque<Duration>,
+struct PendingWrites {
+    /// Start time of each pending write, oldest first. The log completes writes in this order.
+    start_times: VecDeque<Duration>,
     bytes: usize,
-    /// When the last write began, also if it is complete.
+    /// Start time of the most recent write, even if it has completed.
     last: Option<Duration>,
 }
 
-impl Unsynced {
-    pub(crate) fn new(clock: Arc<dyn Clock>, settings: &Settings) -> Arc<Unsynced> {
+impl UnsyncedWrites {
+    pub(crate) fn new(clock: Arc<dyn Clock>, settings: &Settings) -> Arc<UnsyncedWrites> {
         let stalled_after = Duration::from_millis(settings.stalled_after_ms);
-        Arc::new(Unsynced { clock, stalled_after, bytes_max: settings.unsynced_bytes_max, waiting: Mutex::default() })
+        Arc::new(UnsyncedWrites {
+            clock,
+            stalled_after,
+            bytes_max: settings.unsynced_bytes_max,
+            waiting: Mutex::default(),
+        })
     }
 
-    /// Counts a write until the log calls what this returns.
-    pub(crate) fn count(self: &Arc<Self>, bytes: usize, done: Done) -> Done {
+    /// Tracks a write of `bytes` bytes as pending until the log calls the returned callback, which wraps `done`.
+    pub(crate) fn track(self: &Arc<Self>, bytes: usize, done: DoneCallback) -> DoneCallback {
         if stator_mutants::is(Mutant::IgnoreStall) {
             return done;
         }
         let mut waiting = self.waiting.lock();
         let now = self.clock.elapsed();
-        waiting.begun.push_back(now);
+        waiting.start_times.push_back(now);
         waiting.last = Some(now);
         waiting.bytes += bytes;
         let unsynced = self.clone();
         Box::new(move |result| {
             let mut waiting = unsynced.waiting.lock();
-            waiting.begun.pop_front();
+            waiting.start_times.pop_front();
             waiting.bytes -= bytes;
             drop(waiting);
             done(result);
@@ -56,7 +61,7 @@ impl Unsynced {
     }
 
     pub(crate) fn has_waited(&self, time: Duration) -> bool {
-        self.waiting.lock().begun.front().is_some_and(|oldest| self.clock.elapsed() >= *oldest + time)
+        self.waiting.lock().start_times.front().is_some_and(|oldest| self.clock.elapsed() >= *oldest + time)
     }
 
     pub(crate) fn was_written_within(&self, time: Duration) -> bool {

@@ -1,4 +1,4 @@
-//! The messages between replicas: a small header, followed by entries in the log's encoding.
+//! Wire format of the messages between replicas: a small header, followed by entries in the log's encoding.
 
 use crate::{
     LogPosition,
@@ -12,13 +12,13 @@ use stator_item::ReplicaId;
 
 first_version!(
     1,
-    Request => "message of Raft",
-    Response => "answer of Raft",
-    SnapshotRequest => "piece of a snapshot",
-    SnapshotResponse => "answer to a piece of a snapshot",
+    Request => "Raft request",
+    Response => "Raft response",
+    SnapshotRequest => "snapshot request",
+    SnapshotResponse => "snapshot response",
 );
 
-/// A message to one replica.
+/// A Raft request addressed to one replica.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) to: u64,
@@ -28,7 +28,7 @@ pub(crate) struct Request {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum RequestBody {
-    /// Entries that follow `previous`; none at all is a heartbeat.
+    /// Appends entries after `previous`. An append without entries is a heartbeat.
     Append {
         previous: Option<LogPosition>,
         committed: Option<LogPosition>,
@@ -41,20 +41,21 @@ pub(crate) enum RequestBody {
     PreVote {
         last: Option<LogPosition>,
     },
-    /// Asks whether the receiver may campaign and has written the log up to `last`. Sent before a transfer, which cannot be cancelled.
+    /// Asks whether the receiver may campaign and has written its log up to `last`. Sent before a leadership transfer,
+    /// because a transfer cannot be cancelled.
     MayCampaign {
         last: Option<LogPosition>,
     },
-    /// `target` has to campaign now; all other voters may vote for it.
+    /// Starts a leadership transfer: `target` must campaign now, and all other voters may vote for it.
     Transfer {
         target: u64,
         last: Option<LogPosition>,
     },
-    /// Asks the receiver to be quiescent, without ticks, until the next append.
+    /// Asks the receiver to quiesce, that is, to stop ticking until the next append.
     Quiesce {
         last: LogPosition,
     },
-    /// Asks whether the receiver leads the group, and whether it is quiescent. The asker's log ends at `last`.
+    /// Asks whether the receiver is the leader and whether it is quiescent. `last` is the end of the sender's log.
     Inquire {
         last: LogPosition,
     },
@@ -63,7 +64,7 @@ pub(crate) enum RequestBody {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
     Appended,
-    /// The receiver has no entry at `previous`, or another one.
+    /// The receiver's entry at `previous` is missing or has a different term.
     Conflict,
     HigherVote(VoteRecord),
     Voted {
@@ -73,16 +74,16 @@ pub(crate) enum Response {
     },
     MayCampaign,
     Transferring,
-    /// The receiver's log is not where the leader believes it to be, or it has another vote.
+    /// The receiver cannot take over leadership, because its log or its vote differs from what the leader expects.
     TransferRefused,
     Quiescent,
     Active,
-    /// The receiver has only a part of a snapshot, and needs a whole one.
+    /// The receiver has an incomplete snapshot and needs a new one.
     NeedsSnapshot,
     NotLeading,
 }
 
-/// A step of sending a snapshot.
+/// One message of a snapshot transfer.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotRequest {
     pub(crate) to: u64,
@@ -94,15 +95,15 @@ pub(crate) struct SnapshotRequest {
 pub(crate) enum SnapshotBody {
     /// Asks whether the receiver needs a snapshot at this position.
     Offer { position: LogPosition },
-    /// The piece follows the header.
-    Piece { transfer: u64, number: u64, place: Place },
-    /// Entries that were written after the snapshot's position. They follow the header, as in an append.
+    /// One chunk of the snapshot. The chunk's data follows the message header.
+    Chunk { transfer: u64, number: u64, chunk_kind: ChunkKind },
+    /// Log entries written after the snapshot's position. They follow the message header, as in an append.
     Entries { transfer: u64, previous: LogPosition, count: u32 },
 }
 
-/// The place of a piece in its snapshot.
+/// Distinguishes the first chunk of a snapshot, which carries the snapshot's metadata, from later chunks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) enum Place {
+pub(crate) enum ChunkKind {
     First(SnapshotHead),
     Middle,
 }
@@ -115,14 +116,14 @@ pub(crate) struct SnapshotHead {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotResponse {
-    /// The receiver waits for the next piece.
-    Wanted,
-    /// The receiver's state is at this position or a later one.
-    Has,
+    /// The receiver accepts the snapshot and is waiting for the next chunk.
+    Continue,
+    /// The receiver's state is already at the snapshot's position or a later one.
+    UpToDate,
     HigherVote(VoteRecord),
 }
 
-/// Whether the head has a valid membership. Checked before the receiver wipes its state.
+/// Returns whether the snapshot header has a valid membership. The receiver checks this before it wipes its state.
 pub(crate) fn head_is_valid(head: &SnapshotHead) -> bool {
     stator_format::decode::<MembershipRecord>(&head.membership).is_ok_and(|record| record.stored().is_some())
 }
@@ -134,21 +135,21 @@ pub(crate) fn encode_append(request: &impl Record, entries: &[Entry]) -> Bytes {
     let mut message = BytesMut::with_capacity(header.len() + entries_bytes);
     message.put_slice(&header);
     for entry in &encoded {
-        // Entries are bounded far below 4 GiB by `entry_bytes_max`.
+        // The cast is safe, because `entry_bytes_max` keeps entries far below 4 GiB.
         message.put_u32_le(entry.len() as u32);
         message.put_slice(entry);
     }
     message.freeze()
 }
 
-/// The request, and the bytes after it.
+/// Decodes a request header and returns it with the remaining bytes of the message.
 pub(crate) fn decode_request(message: &Bytes) -> Result<(Request, Bytes), FormatError> {
     let (request, rest) = stator_format::take(message)?;
     Ok((request, message.slice_ref(rest)))
 }
 
-/// The replica for which a message of [`Service::Raft`](stator_environment::Service) has log entries. `None` for other
-/// messages. The simulation uses it to slow down single partitions.
+/// Returns the destination replica of a [`Service::Raft`](stator_environment::Service) message that carries log
+/// entries, or `None` for any other message. The simulation uses this to slow down individual partitions.
 pub fn append_receiver(message: &Bytes) -> Option<ReplicaId> {
     let (request, _) = decode_request(message).ok()?;
     matches!(request.body, RequestBody::Append { entries_count: 1.., .. }).then_some(ReplicaId(request.to))
@@ -160,7 +161,7 @@ pub(crate) fn decode_entries(
     count: u32,
     mut rest: Bytes,
 ) -> Result<Vec<Entry>, FormatError> {
-    let damaged = || damaged("message of Raft with entries");
+    let damaged = || damaged("Raft append request");
     let mut index = match previous {
         Some(previous) => previous.index.checked_add(1).ok_or_else(damaged)?,
         None => 0,
@@ -177,13 +178,13 @@ pub(crate) fn decode_entries(
     if rest.is_empty() { Ok(entries) } else { Err(damaged()) }
 }
 
-/// A piece: its header, whether it is the last one, and its bytes.
-pub(crate) fn encode_piece(request: &SnapshotRequest, last: bool, piece: &[u8]) -> Bytes {
+/// Encodes a snapshot chunk message: the header, a flag for the last chunk, and the chunk's data.
+pub(crate) fn encode_chunk(request: &SnapshotRequest, last: bool, chunk: &[u8]) -> Bytes {
     let header = encode(request);
-    let mut message = BytesMut::with_capacity(header.len() + 1 + piece.len());
+    let mut message = BytesMut::with_capacity(header.len() + 1 + chunk.len());
     message.put_slice(&header);
     message.put_u8(u8::from(last));
-    message.put_slice(piece);
+    message.put_slice(chunk);
     message.freeze()
 }
 
@@ -192,12 +193,12 @@ pub(crate) fn decode_snapshot_request(message: &Bytes) -> Result<(SnapshotReques
     Ok((request, message.slice_ref(rest)))
 }
 
-/// Splits the bytes after a piece's header: whether it is the last piece, and its content.
-pub(crate) fn split_piece(mut rest: Bytes) -> Result<(bool, Bytes), FormatError> {
+/// Splits the bytes after a chunk's header into the last-chunk flag and the chunk's data.
+pub(crate) fn split_chunk(mut rest: Bytes) -> Result<(bool, Bytes), FormatError> {
     match rest.try_get_u8() {
         Ok(0) => Ok((false, rest)),
         Ok(1) => Ok((true, rest)),
-        _ => Err(damaged("piece of a snapshot")),
+        _ => Err(damaged("snapshot chunk")),
     }
 }
 

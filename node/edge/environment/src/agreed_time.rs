@@ -1,7 +1,8 @@
-//! One time for nodes, or for regions, although their clocks differ.
+//! Derives a common time from the differing clocks of several nodes or regions.
 
-/// The latest time that more than half of these clocks have reached. `None` if too few of the cluster's `nodes_count` clocks are known, as
-/// a single wrong one could then decide.
+/// Returns the lower median of `clocks`, which is the latest time that more than half of them have reached. Returns
+/// `None` if `clocks` covers fewer than half of the `nodes_count` nodes, because a single wrong clock could then
+/// determine the result.
 pub fn agreed_ms(mut clocks: Vec<u64>, nodes_count: usize) -> Option<u64> {
     if 2 * clocks.len() < nodes_count {
         return None;
@@ -15,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn more_than_half_of_the_clocks_agree() {
+    fn agreed_time_is_the_lower_median_and_is_unknown_if_under_half_of_the_nodes_report() {
         for (clocks, nodes_count, agreed) in [
             (vec![5], 1, Some(5)),
             (vec![90, 5], 2, Some(5)),
@@ -29,7 +30,11 @@ mod tests {
             (vec![90, 91], 5, None),
             (vec![], 0, None),
         ] {
-            assert_eq!(agreed_ms(clocks.clone(), nodes_count), agreed, "{clocks:?} of {nodes_count}");
+            assert_eq!(
+                agreed_ms(clocks.clone(), nodes_count),
+                agreed,
+                "clock readings {clocks:?} in a cluster of {nodes_count} nodes"
+            );
         }
     }
 }

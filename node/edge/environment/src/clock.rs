@@ -1,28 +1,30 @@
-//! Two clocks: wall time, which may jump, and elapsed time, which may not.
+//! A node's two clocks: wall time, which can jump, and monotonic elapsed time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A node's clocks.
+/// A node's wall clock and monotonic clock.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since 1970. May jump either way; decides only what `docs/architecture.md` lists under "Time".
+    /// Returns milliseconds since the Unix epoch. Wall time can jump in either direction, so use it only for the
+    /// purposes listed under "Time" in `docs/architecture.md`.
     fn wall_ms(&self) -> u64;
 
-    /// Time since some fixed moment before this process began. Never jumps, and counts the time in which the machine
-    /// was suspended (CLOCK_BOOTTIME): a lease must not survive a suspension.
+    /// Returns the monotonic time since a fixed point before this process started. It includes time during which the
+    /// machine was suspended (`CLOCK_BOOTTIME`), so that leases also expire during a suspension.
     fn elapsed(&self) -> Duration;
 
-    /// How long the runtime has to wait until `duration` has passed on this clock. Other than the same only in simulation.
+    /// Converts a duration on this clock to the duration that a tokio timer must wait. The two differ only in the
+    /// simulation, where clocks can run fast or slow.
     fn real_duration(&self, duration: Duration) -> Duration {
         duration
     }
 }
 
-/// The machine's clocks.
+/// The operating system's clocks.
 pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn wall_ms(&self) -> u64 {
-        // A machine whose clock stands before 1970 has other worries; zero is below every timestamp in use.
+        // Map a time before 1970 to zero, which is lower than every timestamp in use.
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
     }
 

@@ -1,63 +1,64 @@
-//! What is kept: rows, and the log of all Raft groups of a node.
+//! Storage interfaces: the key-value rows of a node, and the log shared by all its Raft groups.
 //!
-//! Calls block for as long as the page cache or the disk takes (microseconds when cached), as RocksDB's do.
+//! As in RocksDB, calls block until the page cache or the disk responds. Cached data takes microseconds.
 
 use bytes::Bytes;
 use stator_item::ReplicaId;
 use std::{ops::ControlFlow, sync::Arc};
 
-/// What went wrong on disk.
+/// A storage error.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Bytes that were once written are not what they were. The node must stop and give up its replicas.
+    /// Stored data is corrupt. The node must stop, and its replicas must be replaced.
     #[error("the data is damaged: {0}")]
     Damaged(String),
-    /// The operating system refused a read, write or sync. After a failed sync the node must stop.
-    #[error("{action} failed: {reason}")]
+    /// The operating system failed a read, write or sync. After a failed sync, the node must stop.
+    #[error("failed to {action}: {reason}")]
     Failed { action: &'static str, reason: String },
-    /// No space is left. Like `Failed`, with a reason that an operator can mend.
+    /// The disk is full. Separate from `Failed` because an operator can fix it by freeing space.
     #[error("no space is left on the disk while trying to {action}")]
     Full { action: &'static str },
-    /// Nothing is wrong: the reader did not want to wait for the disk, where the row is.
+    /// A memory-only read needed a row that is only on disk. This does not indicate a fault.
     #[error("the row is not in memory")]
     NotInMemory,
 }
 
-/// A group of rows with an order of its own.
+/// A column family: a separate, ordered key space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Family {
-    /// Items and local secondary indexes, by row key.
+    /// Items and local secondary index entries, keyed by row key.
     Items,
-    /// Change records, by partition and sequence number.
+    /// Change records, keyed by partition and sequence number.
     Changes,
-    /// What a partition remembers beside its rows: applied index, description, counters, ids, cursors.
+    /// Partition metadata: the applied index, the partition's description, counters, IDs and cursors.
     State,
 }
 
-/// Keys from `start` (included) to `end` (not included; `None`: to the last).
+/// The keys from `start` (inclusive) to `end` (exclusive). If `end` is `None`, the range has no upper bound.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyRange {
     pub start: Bytes,
     pub end: Option<Bytes>,
 }
 
-/// Which way to read a range.
+/// The order in which a scan visits keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
     Forward,
     Backward,
 }
 
-/// How far a read may go. Tasks read in memory, and go on by [`blocking`](crate::Environment::blocking) to what is on the disk: a
-/// cold row must not hold up all that share the thread.
+/// The slowest storage tier that a read may access. Async tasks first read from memory only and fall back to the disk
+/// through [`blocking`](crate::Environment::blocking), so that an uncached row does not stall the other tasks on the
+/// thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Reach {
-    /// No further than memory: [`DiskError::NotInMemory`] instead of a wait.
+pub enum MaxReadTier {
+    /// Reads from memory only, and fails with [`DiskError::NotInMemory`] instead of waiting for the disk.
     Memory,
     Disk,
 }
 
-/// One change of a batch.
+/// One operation in a [`WriteBatch`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
     Put { family: Family, key: Bytes, value: Bytes },
@@ -65,7 +66,7 @@ pub enum Write {
     DeleteRange { family: Family, range: KeyRange },
 }
 
-/// Changes that happen together or not at all, in their order.
+/// A list of writes that are applied atomically and in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WriteBatch {
     pub writes: Vec<Write>,
@@ -85,91 +86,100 @@ impl WriteBatch {
     }
 }
 
-/// Called for each row of a scan; `Break` ends it.
+/// Callback that receives the key and value of each scanned row. Returning `Break` ends the scan.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
-/// Rows as they stood at one moment.
+/// A consistent point-in-time snapshot of the rows.
 pub trait RowsView: Send + Sync {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
-    /// Visits the rows of `range` in order of their keys, or against it.
+    /// Calls `visit` for each row in `range`, in ascending or descending key order.
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError>;
 }
 
-/// A node's rows. A batch is atomic and visible when `write` returns; it is durable after a flush that began later.
-/// Batches become durable in the order in which they were written: what survives a crash is a prefix of them.
+/// A node's key-value store. A batch is atomic and is visible once `write` returns. It is durable once a flush that
+/// started after the write has finished. Batches become durable in write order, so a crash preserves a prefix of them.
 pub trait Rows: Send + Sync + 'static {
-    fn get_within(&self, reach: Reach, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
+    fn get_within(&self, tier: MaxReadTier, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        self.get_within(Reach::Disk, family, key)
+        self.get_within(MaxReadTier::Disk, family, key)
     }
 
-    /// Reads what a crash right now would leave of this row.
+    /// Returns the durable value of a row, which is the value that would survive a crash right now.
     fn get_durable(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
 
-    /// Rows as they stand now. Cheap; hold it shortly, as it keeps old versions alive. All its reads go as far as `reach`.
-    fn view_within(&self, reach: Reach) -> Result<Arc<dyn RowsView>, DiskError>;
+    /// Returns a snapshot of the current rows, whose reads are limited to the storage tier `tier`. Snapshots are cheap,
+    /// but release them quickly, because they keep old row versions alive.
+    fn view_within(&self, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError>;
 
     fn view(&self) -> Result<Arc<dyn RowsView>, DiskError> {
-        self.view_within(Reach::Disk)
+        self.view_within(MaxReadTier::Disk)
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError>;
 
-    /// Makes all that was written durable, and waits for it. Milliseconds to seconds: call it off the runtime.
+    /// Makes all previous writes durable. Blocks for milliseconds to seconds, so do not call it on an async runtime
+    /// thread.
     fn flush(&self) -> Result<(), DiskError>;
 
-    /// About how many bytes the rows of a range take on disk.
+    /// Returns the approximate size on disk of the rows in `range`, in bytes.
     fn size(&self, family: Family, range: &KeyRange) -> u64;
 
-    /// Whether no more is free on the disk than the reserve that flushes, compaction and deletes need. Call it off the runtime.
+    /// Returns whether free disk space has fallen below the reserve needed for flushes, compactions and deletes. May
+    /// block, so do not call it on an async runtime thread.
     fn is_nearly_full(&self) -> bool;
 }
 
-/// Called once when the bytes are on disk, or cannot be. From the log's own thread: must not block.
-pub type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
+/// Callback that is invoked once, when a Raft log write has become durable or has failed. It runs on the log's writer
+/// thread and must not block.
+pub type DoneCallback = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
 
-/// What the log knows of one replica.
+/// A summary of one replica's Raft log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ReplicaLogState {
-    /// The vote saved last, as it was given.
+    /// The most recently saved vote, as opaque bytes.
     pub vote: Option<Bytes>,
-    /// Entries up to this index are gone, with the mark given to [`RaftLog::purge`].
+    /// The index up to which entries have been purged, and the opaque marker that was passed to [`RaftLog::purge`].
     pub purged: Option<(u64, Bytes)>,
-    /// Index of the last entry that is there.
+    /// Index of the last stored entry, or `None` if there are no entries.
     pub last: Option<u64>,
 }
 
-/// The log of all Raft replicas of a node: entries and votes, made durable by one fsync for all that wait.
+/// The log shared by all Raft replicas of a node. It stores entries and votes, and makes all pending writes durable
+/// with a single fsync (group commit).
 ///
-/// Calls for one replica come in order, one at a time. What a crash leaves is a prefix of the calls of all replicas:
-/// every call that reported `done`, and maybe some after it.
+/// Calls for the same replica must be made in order, one at a time. A crash preserves a prefix of the calls of all
+/// replicas. That prefix includes every call whose `done` callback reported success, and possibly later calls.
 pub trait RaftLog: Send + Sync + 'static {
-    /// All replicas that have any state.
+    /// Returns the replicas that have a vote, entries or a purge marker in the log.
     fn replicas(&self) -> Vec<ReplicaId>;
 
     fn state(&self, replica: ReplicaId) -> ReplicaLogState;
 
-    /// Adds entries (index, bytes), which follow the last one without a gap (the first ones may begin anywhere above what was
-    /// purged). They can be read when this returns; `done` tells when they are durable. Never blocks on the disk.
-    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: Done);
+    /// Appends `(index, bytes)` entries, which must follow the replica's last entry without a gap. If it has no
+    /// entries, they may start at any index above the purged index. The entries are readable when this returns, and
+    /// `done` is called when they are durable. Never blocks on the disk.
+    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback);
 
-    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: Done);
+    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback);
 
-    /// Removes the entries above `index`. Ordered with appends; durable with the next one.
+    /// Removes the entries above `index`. The truncation is ordered with appends, and is durable once the next append
+    /// is.
     fn truncate_after(&self, replica: ReplicaId, index: u64);
 
-    /// Marks the entries up to `index` as no longer needed and keeps `mark` in their place. Never waits for the disk.
-    /// `index` may lie above the last entry (a snapshot was installed): then the log begins anew after it.
+    /// Discards the entries up to and including `index`, and stores the opaque marker `mark` in their place. Never
+    /// waits for the disk. After a snapshot is installed, `index` may be above the last entry. The log then restarts
+    /// after `index`.
     fn purge(&self, replica: ReplicaId, index: u64, mark: Bytes);
 
-    /// Entries from `start` to before `end`, in order, as many as fit `bytes_max`, but at least one. Stops at a gap.
+    /// Returns the consecutive entries in `start..end`, stopping at the first missing index. The result is limited to
+    /// `bytes_max` bytes, except that the first entry is returned even if it is larger.
     fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError>;
 
-    /// Forgets the replica, vote included.
-    fn remove(&self, replica: ReplicaId, done: Done);
+    /// Deletes all of a replica's state from the log, including its vote.
+    fn remove(&self, replica: ReplicaId, done: DoneCallback);
 
-    /// Bytes on disk, all replicas together.
+    /// Returns the size of the log on disk in bytes, for all replicas together.
     fn size(&self) -> u64;
 }

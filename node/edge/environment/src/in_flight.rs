@@ -1,27 +1,29 @@
-//! Work that a node does by itself, each piece at most once at a time.
+//! Deduplicates and limits background work, so that at most one job runs per key.
 
 use crate::Tasks;
 use parking_lot::Mutex;
 use std::{collections::BTreeSet, sync::Arc};
 
-/// The pieces of work that are in flight, by their keys. Bound: as many as it was made for.
+/// A bounded set of the keys of running background jobs.
 pub struct InFlight<K> {
-    most: usize,
+    capacity: usize,
     keys: Mutex<BTreeSet<K>>,
 }
 
 impl<K: Ord + Clone + Send + 'static> InFlight<K> {
-    pub fn new(most: usize) -> Arc<InFlight<K>> {
-        Arc::new(InFlight { most, keys: Mutex::default() })
+    pub fn new(capacity: usize) -> Arc<InFlight<K>> {
+        Arc::new(InFlight { capacity, keys: Mutex::default() })
     }
 
-    /// Counts a piece of work as in flight until what this returns is dropped; `None`: it is already, or there are too many.
-    pub fn begin(self: &Arc<Self>, key: K) -> Option<impl Drop + Send + use<K>> {
+    /// Marks `key` as in flight until the returned guard is dropped. Returns `None` if the key is already in flight or
+    /// the limit has been reached.
+    pub fn try_start(self: &Arc<Self>, key: K) -> Option<impl Drop + Send + use<K>> {
         let mut keys = self.keys.lock();
-        (keys.len() < self.most && keys.insert(key.clone())).then(|| Landing { in_flight: self.clone(), key })
+        (keys.len() < self.capacity && keys.insert(key.clone())).then(|| InFlightGuard { in_flight: self.clone(), key })
     }
 
-    /// Starts a task for a piece of work; `false`: one is in flight, or there are too many.
+    /// Spawns `work` as the job for `key`. Returns `false` without spawning if the key is already in flight or the
+    /// limit has been reached.
     pub fn spawn(
         self: &Arc<Self>,
         tasks: &dyn Tasks,
@@ -29,30 +31,30 @@ impl<K: Ord + Clone + Send + 'static> InFlight<K> {
         key: K,
         work: impl Future<Output = ()> + Send + 'static,
     ) -> bool {
-        let Some(landing) = self.begin(key) else { return false };
+        let Some(guard) = self.try_start(key) else { return false };
         let _task = tasks.spawn(
             name,
             Box::pin(async move {
-                let _landing = landing;
+                let _guard = guard;
                 work.await;
             }),
         );
         true
     }
 
-    /// Whether nothing more may begin now.
+    /// Returns whether the limit on concurrent jobs has been reached.
     pub fn is_full(&self) -> bool {
-        self.keys.lock().len() >= self.most
+        self.keys.lock().len() >= self.capacity
     }
 }
 
-/// Lets a piece of work begin again when it has ended, however that was.
-struct Landing<K: Ord> {
+/// Releases a job's key when dropped, even if the job panicked or was cancelled.
+struct InFlightGuard<K: Ord> {
     in_flight: Arc<InFlight<K>>,
     key: K,
 }
 
-impl<K: Ord> Drop for Landing<K> {
+impl<K: Ord> Drop for InFlightGuard<K> {
     fn drop(&mut self) {
         self.in_flight.keys.lock().remove(&self.key);
     }
@@ -65,13 +67,13 @@ mod tests {
     use tokio::sync::Notify;
 
     #[tokio::test]
-    async fn a_piece_of_work_is_in_flight_once_and_may_begin_again_after_a_panic() {
+    async fn spawn_rejects_duplicate_key_and_releases_key_after_panic() {
         let (in_flight, go_on) = (InFlight::new(2), Arc::new(Notify::new()));
         let begin = |key: u8| {
             let go_on = go_on.clone();
             in_flight.spawn(&TokioTasks, "work", key, async move {
                 go_on.notified().await;
-                assert_ne!(key, 1, "a mistake");
+                assert_ne!(key, 1, "deliberate panic to test that the key is released");
             })
         };
         assert!(begin(1) && !begin(1) && begin(2));

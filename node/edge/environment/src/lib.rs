@@ -1,8 +1,8 @@
-//! The seams: everything that a simulation replaces is reached through the traits of this crate.
+//! Traits for everything that the simulation replaces: clock, randomness, tasks, network, disk and object stores.
 //!
-//! Clock, randomness, tasks, network, disk and object stores. Production implements them over the operating system, `node/simulation`
-//! over a seed. Both run on tokio (the simulation on one thread with paused time), so timers are tokio's, reached
-//! through [`Environment::sleep`], which a node with a skewed clock stretches.
+//! Production implements them with the operating system, and `node/simulation` implements them deterministically from a
+//! seed. Both run on tokio (the simulation on one thread with paused time), so timers are tokio timers. Use them
+//! through [`Environment::sleep`], which scales the duration if the node's clock is skewed.
 
 pub mod age;
 pub mod agreed_time;
@@ -16,11 +16,12 @@ pub mod random;
 pub mod regions;
 pub mod tasks;
 
-pub use age::Age;
+pub use age::AgeClock;
 pub use agreed_time::agreed_ms;
 pub use clock::{Clock, SystemClock};
 pub use disk::{
-    Direction, DiskError, Done, Family, KeyRange, RaftLog, Reach, ReplicaLogState, Rows, RowsView, WriteBatch,
+    Direction, DiskError, DoneCallback, Family, KeyRange, MaxReadTier, RaftLog, ReplicaLogState, Rows, RowsView,
+    WriteBatch,
 };
 pub use in_flight::InFlight;
 pub use metrics::Register;
@@ -32,10 +33,10 @@ pub use tasks::{ScopedTask, Task, Tasks, TokioTasks};
 
 use std::{sync::Arc, time::Duration};
 
-/// A boxed future, as the object-safe traits of this crate return it.
+/// The boxed future that the object-safe traits of this crate return.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What one node may know of the world outside its own memory, disk and network apart.
+/// A node's clock, random source and task spawner. The disk and the network have separate interfaces.
 #[derive(Clone)]
 pub struct Environment {
     pub clock: Arc<dyn Clock>,
@@ -44,36 +45,39 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// The real clock, the operating system's randomness, and tasks of the current tokio runtime.
+    /// Returns the production environment: the system clock, the operating system's randomness and the current tokio
+    /// runtime.
     pub fn system() -> Environment {
         Environment { clock: Arc::new(SystemClock), random: Arc::new(SystemRandom), tasks: Arc::new(TokioTasks) }
     }
 
-    /// Waits until this node's clock says that `duration` has passed.
+    /// Sleeps for `duration`, as measured by this node's clock.
     pub async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(self.clock.real_duration(duration)).await;
     }
 
-    /// Runs `future` for at most `duration` of this node's clock.
+    /// Runs `future` for at most `duration`, as measured by this node's clock. Returns `None` on timeout.
     pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
         tokio::time::timeout(self.clock.real_duration(duration), future).await.ok()
     }
 
-    /// Runs work that may wait for the disk off the threads of tasks. `None`: it did not end, as it panicked or the node stops.
+    /// Runs `work`, which may block on the disk, outside the async runtime's threads. Returns `None` if it panicked or
+    /// the node is stopping.
     pub async fn blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let (sender, done) = tokio::sync::oneshot::channel();
         self.tasks.run_blocking(Box::new(move || drop(sender.send(work())))).await;
         done.await.ok()
     }
 
-    /// The same for work that writes: if it does not end, the disk counts as failed.
+    /// Runs a blocking disk write like [`Environment::blocking`], but returns [`DiskError::Failed`] if `work` does not
+    /// finish.
     pub async fn on_disk<T: Send + 'static>(
         &self,
         action: &'static str,
         work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
     ) -> Result<T, DiskError> {
-        self.blocking(work)
-            .await
-            .unwrap_or_else(|| Err(DiskError::Failed { action, reason: "it was broken off".to_owned() }))
+        self.blocking(work).await.unwrap_or_else(|| {
+            Err(DiskError::Failed { action, reason: "the task panicked or the node is stopping".to_owned() })
+        })
     }
 }

@@ -1,14 +1,15 @@
-//! Metrics that are made where they are registered, so that each is named once.
+//! Creates and registers a metric in one step, so that its name appears only once in the code.
 
 use prometheus_client::registry::{Metric, Registry};
 
 pub trait Register {
-    /// Registers a metric that has counted nothing yet, and returns it. The registry adds `_total` to the names of counters.
+    /// Creates a metric with its default value, registers it and returns it. The registry appends `_total` to counter
+    /// names.
     fn metric<M: Metric + Clone + Default>(&mut self, name: &str, help: &str) -> M {
         self.metric_of(name, help, M::default())
     }
 
-    /// The same of a metric that has to be told something first, as histograms are told their buckets.
+    /// Registers and returns a metric that needs constructor arguments, such as a histogram with its buckets.
     fn metric_of<M: Metric + Clone>(&mut self, name: &str, help: &str, metric: M) -> M;
 }
 

@@ -5,53 +5,56 @@ use bytes::Bytes;
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};
 
-/// What a message is for; the receiver has one [`Handler`] for each. The number is the one on the wire.
+/// The subsystem that a message is addressed to. The receiving node has one [`Handler`] per service. The discriminants
+/// are part of the wire format.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Service {
     /// Votes, appends and heartbeats of Raft groups.
     Raft = 1,
-    /// Commands that go to the node of a partition's leader, or of any replica.
+    /// Commands forwarded to the node that hosts a partition's leader, or any of its replicas.
     Forward = 2,
-    /// The catalog: changes, watching, the nodes' heartbeat.
+    /// Catalog changes, catalog watches and node heartbeats.
     Catalog = 3,
-    /// Chunks of snapshots: bulk, must not delay the others.
+    /// Snapshot chunks. This bulk traffic must not delay the other services.
     Snapshot = 4,
-    /// What the leaders of partitions tell nodes that keep items of them in memory.
+    /// Invalidations from partition leaders to the nodes that cache their items.
     Caches = 5,
-    /// Questions for the conflicts between regions that a node has seen.
+    /// Requests for the cross-region write conflicts that a node has observed.
     Conflicts = 6,
 }
 
-/// Why a message has no answer. The receiver may have acted, except after `NotSent` and `Overloaded`.
+/// The reason why a call to another node got no response. The receiver may still have processed the message, unless the
+/// error is `NotSent` or `Overloaded`.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// The node cannot be reached now; nothing says whether the message arrived.
+    /// The node is unreachable. It is unknown whether the message arrived.
     #[error("node {0} is unreachable: {1}")]
     Unreachable(NodeId, String),
-    /// There is no connection to the node: the message was not sent.
+    /// There is no connection to the node, so the message was not sent.
     #[error("node {0} is unreachable: {1}")]
     NotSent(NodeId, String),
-    /// No answer within the deadline.
+    /// No response arrived before the deadline.
     #[error("node {0} did not answer in time")]
     TimedOut(NodeId),
-    /// The queue to that node is full: the message was not sent.
-    #[error("the queue to node {0} is full")]
+    /// The send queue to the node is full, so the message was not sent.
+    #[error("the send queue to node {0} is full")]
     Overloaded(NodeId),
-    /// The receiver has no handler for the service, or its handler refused.
+    /// The receiver has no handler for the service, or the handler returned an error.
     #[error("node {0} refused the message: {1}")]
     Refused(NodeId, String),
 }
 
-/// Answers messages of one service.
+/// Handles the incoming messages of one [`Service`].
 pub trait Handler: Send + Sync + 'static {
-    /// Answers one message of `from`. Runs as its own task; the caller's deadline has been checked when it begins.
+    /// Handles one message from node `from` and returns the response. Runs as its own task. The caller's deadline has
+    /// already been checked when it starts.
     fn handle(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
-/// A node's connection to all others.
+/// A node's request-response transport to the other nodes of its cluster.
 pub trait Network: Send + Sync + 'static {
-    /// Sends `body` and waits for the answer, for at most `deadline`. A call to the own node is answered too.
+    /// Sends `body` to node `to` and waits at most `deadline` for the response. A node may also call itself.
     fn call(
         &self,
         to: NodeId,
@@ -60,9 +63,9 @@ pub trait Network: Send + Sync + 'static {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, NetworkError>>;
 
-    /// Sets the handler of a service; before that its messages are refused.
+    /// Registers the handler of a service. Until then, messages for that service are rejected.
     fn serve(&self, service: Service, handler: Arc<dyn Handler>);
 
-    /// Tells where a node listens. The last word counts; messages to an unknown node are unreachable.
-    fn introduce(&self, node: NodeId, address: &str);
+    /// Sets the address on which a node listens, replacing any earlier one. Nodes without an address are unreachable.
+    fn register_peer(&self, node: NodeId, address: &str);
 }

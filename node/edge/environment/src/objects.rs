@@ -1,78 +1,84 @@
-//! Objects outside the cluster: the archive, and the buckets of exports and imports. A folder, or a server with S3's API.
+//! The interface to object stores outside the cluster, used for the backup archive, exports and imports. A store is a
+//! folder or an S3-compatible server.
 
 use crate::BoxFuture;
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
 
-/// The most objects on one page of a listing.
+/// Maximum number of objects in one page of a listing.
 pub const LISTED_OBJECTS_MAX: usize = 1_000;
 
-/// Why a call has failed, with the store's own words. A write that is `Unavailable` may have happened, or may still happen.
+/// An object store error, with the store's own message. A write that failed with `Unavailable` may have taken effect,
+/// or may still take effect later.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ObjectError {
     #[error("{0} does not exist")]
     NotFound(String),
-    #[error("{0} exists already")]
+    #[error("{0} already exists")]
     AlreadyExists(String),
-    /// The object has another etag than the reader named.
-    #[error("{0} has changed while it was read")]
+    /// The object's ETag differs from the one that the reader specified.
+    #[error("{0} changed while it was being read")]
     Changed(String),
     #[error("{0}")]
     NoSuchBucket(String),
-    /// Credentials, the bucket's owner or the key are not accepted.
+    /// The store rejected the credentials, the expected bucket owner or the object key.
     #[error("{0}")]
     Denied(String),
-    /// Cut off, slow, full or failing: worth another attempt.
+    /// The store is unreachable, slow, full or failing. The call can be retried.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// An object as a listing shows it.
+/// An object's metadata, as returned by a listing.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Object {
     pub key: String,
     pub bytes: u64,
-    /// As the store reports it, without quotes.
+    /// The ETag that the store reports, without quotes.
     pub etag: String,
 }
 
-/// The outcome of a call. Each call has a deadline of the store's own.
+/// The future returned by an object store call. The store applies its own timeout to every call.
 pub type ObjectCall<'a, T> = BoxFuture<'a, Result<T, ObjectError>>;
 
-/// Objects under keys. An object appears whole or not at all, and is durable and listed when its write has returned.
+/// An object store. Writes are atomic, and an object is durable and visible in listings once its write has returned.
 pub trait Objects: Send + Sync + 'static {
-    /// Writes an object, in place of one that is there. Returns its etag.
+    /// Writes an object, replacing any existing one, and returns its ETag.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String>;
 
-    /// Writes an object unless the key is taken.
+    /// Writes a new object. Fails with [`ObjectError::AlreadyExists`] if the key exists.
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()>;
 
-    /// Reads as much of `range` as the object has; nothing if it ends before. With `etag`, only of that version.
+    /// Reads the byte `range` of an object. The result is shorter or empty if the object ends earlier. If `etag` is
+    /// given and does not match, fails with [`ObjectError::Changed`].
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes>;
 
-    /// Objects whose keys begin with the text `prefix` and come behind `after`, in the order of their keys' bytes: at most
-    /// [`LISTED_OBJECTS_MAX`], and none only at the end.
+    /// Returns up to [`LISTED_OBJECTS_MAX`] objects whose keys start with `prefix` and sort after `after`, in byte
+    /// order of their keys. An empty page means that the listing is complete.
     fn list<'a>(&'a self, prefix: &'a str, after: Option<&'a str>) -> ObjectCall<'a, Vec<Object>>;
 
-    /// Succeeds also if the object is not there.
+    /// Deletes an object. Also succeeds if the object does not exist.
     fn delete<'a>(&'a self, key: &'a str) -> ObjectCall<'a, ()>;
 
-    /// Where the objects are, for messages: `s3://bucket/prefix` or a folder. Without credentials.
+    /// Returns the store's location for use in messages: `s3://bucket/prefix` or a folder path. Never includes
+    /// credentials.
     fn location(&self) -> String;
 }
 
-/// A bucket that a client names in an export, an import or a bulk operation.
+/// A bucket that a client specifies in an export, an import or a bulk operation.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Bucket {
     pub name: String,
-    /// The account that must own it.
+    /// The ID of the account that is expected to own the bucket.
     pub owner: Option<String>,
-    /// Objects are written with `aws:kms`, under the key that is named or else the bucket's own.
+    /// If set, objects are written with `aws:kms` encryption. The inner value is the KMS key ID, or `None` for the
+    /// bucket's default key.
     pub kms: Option<Option<String>>,
 }
 
-/// The buckets that the operator lets clients use. The archive's own objects are never among them.
+/// The buckets that the operator allows clients to use. The backup archive's objects are never accessible through them.
 pub trait Buckets: Send + Sync + 'static {
-    /// Asks nobody: whether the bucket exists shows at the first call.
+    /// Returns a handle to a bucket without contacting the store. A missing bucket is reported by the first call on the
+    /// handle.
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError>;
 }

@@ -1,18 +1,19 @@
-//! Randomness: for ids, jitter and secrets.
+//! Random numbers for IDs, jitter and secrets.
 
-/// A source of random bytes. Production: the operating system's, fit for secrets. Simulation: from the seed.
+/// A source of random bytes. Production uses the operating system's generator, which is suitable for secrets. The
+/// simulation derives the bytes from its seed.
 pub trait Random: Send + Sync + 'static {
-    /// Fills `bytes`.
+    /// Fills `bytes` with random data.
     fn fill(&self, bytes: &mut [u8]);
 
-    /// A random number.
+    /// Returns a random 64-bit number.
     fn next_u64(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
         u64::from_le_bytes(bytes)
     }
 
-    /// A random number, wide enough that two are never equal.
+    /// Returns a random 128-bit number, which is wide enough to serve as a unique ID.
     fn next_u128(&self) -> u128 {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
@@ -30,8 +31,8 @@ impl Random for SystemRandom {
             match rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty()) {
                 Ok(count) => filled += count,
                 Err(rustix::io::Errno::INTR) => {}
-                // Documented to fail only for a bad address or an unknown flag, neither of which can happen here.
-                Err(error) => panic!("the operating system gives no random bytes: {error}"),
+                // `getrandom` is documented to fail only for a bad address or an unknown flag. Neither can happen here.
+                Err(error) => panic!("failed to get random bytes from the operating system: {error}"),
             }
         }
     }

@@ -1,24 +1,25 @@
-//! Messages between linked clusters, each a region.
+//! Messaging between linked clusters. Each cluster is one region.
 
 use crate::BoxFuture;
 use bytes::Bytes;
 use stator_item::RegionId;
 use std::{sync::Arc, time::Duration};
 
-/// The largest message to a region, and the largest answer.
+/// Maximum size in bytes of a request to another region, and of its response.
 pub const REGION_BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Where a region is, and by what its nodes are known.
+/// The addresses of a region and the CA certificate that authenticates its nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RegionAddress {
     pub id: RegionId,
-    /// The certificate of its authority, in PEM.
-    pub authority_pem: String,
-    /// `host:port` of some of its nodes, or of a balancer before them.
+    /// The PEM-encoded certificate of the region's certificate authority.
+    pub ca_pem: String,
+    /// The `host:port` addresses of some of the region's nodes, or of a load balancer in front of them.
     pub contacts: Vec<String>,
 }
 
-/// Why a message to a region has no answer. But for `Refused`, nothing says whether it arrived.
+/// The reason why a call to another region got no response. Except for `Refused`, it is unknown whether the message
+/// arrived.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RegionError {
     #[error("region {0} is unreachable: {1}")]
@@ -29,30 +30,33 @@ pub enum RegionError {
     Refused(RegionId, String),
 }
 
-/// Answers messages of other regions.
+/// Handles incoming messages from other regions.
 pub trait RegionHandler: Send + Sync + 'static {
-    /// Answers one message of a node that has proven to be of `from`. Runs as its own task.
+    /// Handles one message from an authenticated node of region `from` and returns the response. Runs as its own task.
     fn handle(&self, from: RegionId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
-/// A node's way to the nodes of other regions.
+/// A node's request-response transport to other regions.
 pub trait Regions: Send + Sync + 'static {
-    /// Sends `body` to some node of a linked region and waits for the answer, for at most `deadline`.
+    /// Sends `body` to any node of the linked region `to` and waits at most `deadline` for the response.
     fn call(&self, to: RegionId, body: Bytes, deadline: Duration) -> BoxFuture<'static, Result<Bytes, RegionError>>;
 
-    /// Sets who answers; before that, messages are refused.
+    /// Registers the handler for incoming messages. Until then, messages are rejected.
     fn serve(&self, handler: Arc<dyn RegionHandler>);
 
-    /// Sets all regions that are linked now. Nobody else is listened to.
+    /// Replaces the set of linked regions. Messages from any other region are rejected.
     fn link(&self, regions: Vec<RegionAddress>);
 }
 
-/// Of a cluster that is linked with no other: `stator dev`, and the simulation of one cluster.
+/// A [`Regions`] implementation for a cluster with no linked regions, as in `stator dev` and single-cluster
+/// simulations.
 pub struct NoRegions;
 
 impl Regions for NoRegions {
     fn call(&self, to: RegionId, _body: Bytes, _deadline: Duration) -> BoxFuture<'static, Result<Bytes, RegionError>> {
-        Box::pin(async move { Err(RegionError::Unreachable(to, "this cluster is linked with no other".to_owned())) })
+        Box::pin(async move {
+            Err(RegionError::Unreachable(to, "this cluster is not linked to any other region".to_owned()))
+        })
     }
 
     fn serve(&self, _handler: Arc<dyn RegionHandler>) {}

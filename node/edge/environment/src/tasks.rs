@@ -1,42 +1,44 @@
-//! Tasks belong to a node: a paused node's tasks are not polled, a crashed node's are dropped.
+//! Task spawning. Every task belongs to a node, so that the simulation can stop polling the tasks of a paused node and
+//! drop the tasks of a crashed node.
 
 use crate::BoxFuture;
 
-/// Starts tasks of one node.
+/// Spawns tasks on behalf of one node.
 pub trait Tasks: Send + Sync + 'static {
-    /// Starts `future`. `name` says what it is, for traces and stack dumps.
+    /// Spawns `future` as a task. `name` identifies the task in traces and stack dumps.
     fn spawn(&self, name: &'static str, future: BoxFuture<'static, ()>) -> Task;
 
-    /// Runs `work`, which may wait for the disk, where no task waits for it. Bounded in threads, not in what waits for one.
+    /// Runs `work`, which may block on the disk, on a thread where it does not stall async tasks. The number of threads
+    /// is bounded, but the queue of waiting work is not.
     fn run_blocking(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// A running task. Dropping it lets the task go on; [`Task::stop`] ends it at its next await.
+/// A handle to a running task. Dropping the handle detaches the task, and [`Task::stop`] cancels it.
 pub struct Task(tokio::task::JoinHandle<()>);
 
 impl Task {
-    /// For implementors of [`Tasks`].
+    /// Wraps a tokio join handle. Intended for implementations of [`Tasks`].
     pub fn new(handle: tokio::task::JoinHandle<()>) -> Task {
         Task(handle)
     }
 
-    /// Ends the task at its next await.
+    /// Cancels the task at its next await point.
     pub fn stop(&self) {
         self.0.abort();
     }
 
-    /// The same task, which ends with what this returns.
+    /// Converts this handle into one that cancels the task when dropped.
     pub fn scoped(self) -> ScopedTask {
         ScopedTask(self)
     }
 
-    /// Waits until the task has ended. `false` if it panicked or was stopped.
-    pub async fn ended(self) -> bool {
+    /// Waits for the task to finish. Returns `false` if it panicked or was cancelled.
+    pub async fn join(self) -> bool {
         self.0.await.is_ok()
     }
 }
 
-/// A task that ends when this is dropped.
+/// A task handle that cancels the task when dropped.
 pub struct ScopedTask(Task);
 
 impl Drop for ScopedTask {
@@ -45,7 +47,7 @@ impl Drop for ScopedTask {
     }
 }
 
-/// Tasks of the current tokio runtime.
+/// Spawns tasks on the current tokio runtime.
 pub struct TokioTasks;
 
 impl Tasks for TokioTasks {

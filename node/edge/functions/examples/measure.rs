@@ -1,16 +1,16 @@
-//! What an invocation costs: `cargo run --release -p stator-functions --features wasm --example measure [COUNT]`.
+//! Benchmarks invocations: `cargo run --release -p stator-functions --features wasm --example measure [COUNT]`.
 //!
-//! Measures from the call of `Runner::invoke` to its return, of handlers that answer at once, and what a cold start is made of.
-//! `STATOR_AWSLAMBDARIC_PYTHON` names a Python with awslambdaric, to measure that, too. The program is its own sandbox helper and
-//! its own runtime in Rust (`provided.al2023`).
+//! Measures the latency of `Runner::invoke` for handlers that return immediately, and the phases of a cold start. To
+//! include AWS's runtime client, set `STATOR_AWSLAMBDARIC_PYTHON` to a Python that has awslambdaric. This program also
+//! acts as its own sandbox helper and as the Rust runtime (`provided.al2023`).
 
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use sha2::{Digest, Sha256};
 use stator_environment::{BoxFuture, Environment};
 use stator_functions::{
-    CodeError, CodeSource, Credentials, CredentialsError, Deployment, Forward, Invocation, LogSink, Outcome, Runner,
-    RunnerSettings, SessionCredentials,
+    CodeError, CodeSource, CredentialIssuer, CredentialsError, Deployment, ForwardingEndpoint, Invocation, LogSink,
+    Outcome, Runner, RunnerSettings, SessionCredentials,
 };
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ use std::{
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 const COLD_STARTS: usize = 15;
-const WARM: usize = 2000;
+const WARM_INVOCATIONS: usize = 2000;
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     if let Some(code) = stator_functions::sandbox::entry() {
@@ -34,12 +34,12 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     if let Ok(api) = std::env::var("AWS_LAMBDA_RUNTIME_API") {
         return runtime(&api);
     }
-    let warm = std::env::args().nth(1).map_or(Ok(WARM), |count| count.parse())?;
+    let warm = std::env::args().nth(1).map_or(Ok(WARM_INVOCATIONS), |count| count.parse())?;
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(measure(warm))?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The smallest runtime there is: answers `null`.
+/// Runs a minimal Lambda runtime that responds to every event with `null`.
 fn runtime(api: &str) -> Result<ExitCode, Box<dyn Error>> {
     let mut stream = TcpStream::connect(api)?;
     stream.set_nodelay(true)?;
@@ -72,7 +72,7 @@ fn runtime(api: &str) -> Result<ExitCode, Box<dyn Error>> {
     }
 }
 
-/// The smallest module that answers `null`.
+/// A minimal WebAssembly module that responds with `null`.
 const MODULE: &str = r#"(module
     (import "wasi_snapshot_preview1" "fd_write" (func $fd_write (param i32 i32 i32 i32) (result i32)))
     (memory (export "memory") 1)
@@ -80,19 +80,19 @@ const MODULE: &str = r#"(module
     (func (export "_start")
         (drop (call $fd_write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 12)))))"#;
 
-/// Everything around the runner.
-struct Outside {
+/// Stub implementations of the runner's code source, credential issuer and log sink.
+struct Stubs {
     zips: Vec<([u8; 32], Bytes)>,
 }
 
-impl CodeSource for Outside {
+impl CodeSource for Stubs {
     fn code(&self, sha256: [u8; 32]) -> BoxFuture<'_, Result<Bytes, CodeError>> {
         let found = self.zips.iter().find(|(hash, _)| *hash == sha256).map(|(_, zip)| zip.clone());
         Box::pin(async move { found.ok_or(CodeError::NotFound) })
     }
 }
 
-impl Credentials for Outside {
+impl CredentialIssuer for Stubs {
     fn issue(&self, _: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
         let text = || "x".to_owned();
         let credentials = SessionCredentials {
@@ -105,7 +105,7 @@ impl Credentials for Outside {
     }
 }
 
-impl LogSink for Outside {
+impl LogSink for Stubs {
     fn write(&self, _: &str, _: &str, _: u64, _: Vec<String>) {}
 }
 
@@ -121,7 +121,7 @@ async fn measure(warm: usize) -> Result<(), Box<dyn Error>> {
     let python = zip("index.py", b"def handler(event, context):\n    return None\n")?;
     let node = zip("index.js", b"exports.handler = async () => null;\n")?;
     let own = zip("bootstrap", &std::fs::read(std::env::current_exe()?)?)?;
-    // The handler names the file.
+    // The handler name determines the module's file name.
     let module = zip("index.handler.wasm", &wat::parse_str(MODULE)?)?;
     let mut cases = vec![
         ("WebAssembly (provided.wasm)", "provided.wasm", module.0, None),
@@ -132,19 +132,19 @@ async fn measure(warm: usize) -> Result<(), Box<dyn Error>> {
     if let Some(aws) = std::env::var_os("STATOR_AWSLAMBDARIC_PYTHON") {
         cases.push(("Python, awslambdaric", "python3.11", python.0, Some(PathBuf::from(aws))));
     }
-    let outside = Arc::new(Outside { zips: vec![python, node, own, module] });
-    println!("| runtime | warm p50 µs | p90 | p99 | cold start p50 ms | of it sandbox | runtime |");
+    let stubs = Arc::new(Stubs { zips: vec![python, node, own, module] });
+    println!("| runtime | warm p50 µs | p90 | p99 | cold start p50 ms | sandbox phase ms | runtime phase ms |");
     println!("|---|---:|---:|---:|---:|---:|---:|");
     for (name, runtime, code, interpreter) in cases {
-        if let Err(error) = case(&outside, name, runtime, code, interpreter, warm).await {
+        if let Err(error) = measure_runtime(&stubs, name, runtime, code, interpreter, warm).await {
             println!("| {name} | {error} | | | | | |");
         }
     }
     Ok(())
 }
 
-async fn case(
-    outside: &Arc<Outside>,
+async fn measure_runtime(
+    stubs: &Arc<Stubs>,
     name: &str,
     runtime: &str,
     code_sha256: [u8; 32],
@@ -159,10 +159,10 @@ async fn case(
         settings,
         environment.clone(),
         &mut registry,
-        outside.clone(),
-        outside.clone(),
-        outside.clone(),
-        Arc::new(Forward(([127, 0, 0, 1], 1).into())),
+        stubs.clone(),
+        stubs.clone(),
+        stubs.clone(),
+        Arc::new(ForwardingEndpoint(([127, 0, 0, 1], 1).into())),
     )?;
     let deployment = Arc::new(Deployment {
         arn: "arn:aws:lambda:us-east-1:000000000000:function:measured:1".to_owned(),
@@ -190,24 +190,24 @@ async fn case(
         };
         let (deployment, runner) = (deployment.clone(), &runner);
         async move {
-            let begun = Instant::now();
+            let start = Instant::now();
             let invoked = runner.invoke(deployment, invocation).await?;
-            let took = begun.elapsed();
+            let took = start.elapsed();
             match invoked.outcome {
-                Outcome::Answered { .. } => Ok::<_, Box<dyn Error>>((took, invoked.init)),
+                Outcome::Succeeded { .. } => Ok::<_, Box<dyn Error>>((took, invoked.init)),
                 Outcome::Failed { payload, .. } => Err(String::from_utf8_lossy(&payload).into_owned().into()),
             }
         }
     };
-    // The first start also tries the sandbox, finds the interpreter and unpacks the code.
+    // Warm up first, because the first start also probes the sandbox, finds the interpreter and unpacks the code.
     invoke(0).await?;
     let mut cold = Vec::new();
-    let before = parts(&registry)?;
+    let before = phase_seconds(&registry)?;
     for number in 0..COLD_STARTS {
         runner.retire(&deployment.arn, None);
         cold.push(invoke(number).await?.1.unwrap_or_default());
     }
-    let after = parts(&registry)?;
+    let after = phase_seconds(&registry)?;
     let mean = |part: usize| (after[part] - before[part]) * 1000.0 / COLD_STARTS as f64;
     let mut times = Vec::with_capacity(warm);
     for number in 0..warm {
@@ -222,12 +222,12 @@ async fn case(
     Ok(())
 }
 
-/// Seconds that all starts have spent in the sandbox and in the runtime.
-fn parts(registry: &Registry) -> Result<[f64; 2], Box<dyn Error>> {
+/// Returns the total seconds that cold starts have spent in the sandbox phase and in the runtime phase.
+fn phase_seconds(registry: &Registry) -> Result<[f64; 2], Box<dyn Error>> {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, registry)?;
-    let sum = |part: &str| {
-        let name = format!("stator_functions_start_part_seconds_sum{{part=\"{part}\"}} ");
+    let sum = |phase: &str| {
+        let name = format!("stator_functions_cold_start_phase_seconds_sum{{phase=\"{phase}\"}} ");
         text.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).unwrap_or_default()
     };
     Ok([sum("sandbox"), sum("runtime")])

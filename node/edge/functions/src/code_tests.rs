@@ -12,10 +12,10 @@ fn zip(entries: &[(&str, &[u8])]) -> Bytes {
 }
 
 #[test]
-fn a_zip_is_unpacked_for_everybody_to_read() {
+fn unpacked_files_are_world_readable() {
     let folder = tempfile::tempdir().unwrap();
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
-    // As `bsdtar` begins a zip of the folder in which it is.
+    // `bsdtar` writes this entry first when it zips the current folder.
     writer.add_directory("./", SimpleFileOptions::default()).unwrap();
     writer.start_file("bootstrap", SimpleFileOptions::default().unix_permissions(0o700)).unwrap();
     writer.start_file("deep/er/data", SimpleFileOptions::default().unix_permissions(0o600)).unwrap();
@@ -29,19 +29,19 @@ fn a_zip_is_unpacked_for_everybody_to_read() {
 }
 
 #[test]
-fn what_leaves_the_folder_is_refused() {
+fn unpack_rejects_paths_outside_the_target_folder() {
     for name in ["../evil", "a/../../evil", "/etc/evil", "a\\..\\evil"] {
         let folder = tempfile::tempdir().unwrap();
         let refused = unpack(&zip(&[("fine", b""), (name, b"evil")]), &folder.path().join("code"));
         assert!(matches!(refused, Err(CodeError::Invalid(_))), "{name}: {refused:?}");
         assert!(!folder.path().join("evil").exists());
     }
-    assert_eq!(inner_path("./a/./b"), Some(PathBuf::from("a/b")));
-    assert_eq!(inner_path(&"a".repeat(PATH_MAX + 1)), None);
+    assert_eq!(safe_relative_path("./a/./b"), Some(PathBuf::from("a/b")));
+    assert_eq!(safe_relative_path(&"a".repeat(PATH_MAX + 1)), None);
 }
 
 #[test]
-fn links_bombs_and_rubbish_are_refused() {
+fn unpack_rejects_symlinks_zip_bombs_and_invalid_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
     writer.add_symlink("link", "/etc/passwd", SimpleFileOptions::default()).unwrap();
@@ -55,46 +55,48 @@ fn links_bombs_and_rubbish_are_refused() {
     let bomb: Bytes = writer.finish().unwrap().into_inner().into();
     assert!(bomb.len() < 1 << 20);
     for (name, bytes) in [("link", link), ("bomb", bomb), ("rubbish", Bytes::from_static(b"rubbish"))] {
-        let refused = place(&bytes, folder.path(), &folder.path().join(name));
+        let refused = unpack_atomically(&bytes, folder.path(), &folder.path().join(name));
         assert!(matches!(refused, Err(CodeError::Invalid(_))), "{name}: {refused:?}");
     }
-    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "nothing is left of any of them");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0, "a failed unpack must leave no files behind");
 }
 
-/// Zips by their hash, and how often they were asked for.
-struct Shelf {
+/// An in-memory code source that counts how often zip files are fetched.
+struct CountingSource {
     zips: HashMap<[u8; 32], Bytes>,
-    asked: std::sync::atomic::AtomicUsize,
+    fetches: std::sync::atomic::AtomicUsize,
 }
 
-impl CodeSource for Shelf {
+impl CodeSource for CountingSource {
     fn code(&self, sha256: [u8; 32]) -> stator_environment::BoxFuture<'_, Result<Bytes, CodeError>> {
-        self.asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        self.fetches.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let found = self.zips.get(&sha256).cloned().ok_or(CodeError::NotFound);
         Box::pin(async move { found })
     }
 }
 
 #[tokio::test]
-async fn code_is_unpacked_once_and_leaves_when_the_cache_is_full() {
+async fn cache_fetches_code_once_and_evicts_least_recently_used() {
     let zips: Vec<Bytes> = (0..3).map(|number| zip(&[("file", &vec![number; 1000])])).collect();
     let hashes: Vec<[u8; 32]> = zips.iter().map(|zip| Sha256::digest(zip).into()).collect();
-    let mut shelf =
-        Shelf { zips: hashes.iter().copied().zip(zips).collect(), asked: std::sync::atomic::AtomicUsize::new(0) };
-    shelf.zips.insert([7; 32], Bytes::from_static(b"other bytes than promised"));
-    let shelf = Arc::new(shelf);
+    let mut source = CountingSource {
+        zips: hashes.iter().copied().zip(zips).collect(),
+        fetches: std::sync::atomic::AtomicUsize::new(0),
+    };
+    source.zips.insert([7; 32], Bytes::from_static(b"other bytes than promised"));
+    let source = Arc::new(source);
     let folder = tempfile::tempdir().unwrap();
-    let cache = CodeCache::open(folder.path().join("code"), 2000, shelf.clone()).unwrap();
-    let (first, second) = tokio::join!(cache.hold(hashes[0]), cache.hold(hashes[0]));
+    let cache = CodeCache::open(folder.path().join("code"), 2000, source.clone()).unwrap();
+    let (first, second) = tokio::join!(cache.acquire(hashes[0]), cache.acquire(hashes[0]));
     assert_eq!(first.unwrap().path(), second.unwrap().path());
-    assert_eq!(shelf.asked.load(std::sync::atomic::Ordering::Relaxed), 1);
-    let held = cache.hold(hashes[1]).await.unwrap();
-    drop(cache.hold(hashes[2]).await.unwrap());
-    // All three are here: two of them idle, as much as may be.
+    assert_eq!(source.fetches.load(std::sync::atomic::Ordering::Relaxed), 1);
+    let handle = cache.acquire(hashes[1]).await.unwrap();
+    drop(cache.acquire(hashes[2]).await.unwrap());
+    // All three zip files are cached. The two unused ones exactly fill the size limit.
     assert!(cache.path(hashes[0]).exists());
-    drop(held);
-    assert!(!cache.path(hashes[0]).exists(), "the one that was used longest ago is gone");
+    drop(handle);
+    assert!(!cache.path(hashes[0]).exists(), "the least recently used code must be evicted");
     assert!(cache.path(hashes[1]).exists() && cache.path(hashes[2]).exists());
-    assert!(matches!(cache.hold([7; 32]).await, Err(CodeError::Unavailable(_))));
-    assert!(matches!(cache.hold([8; 32]).await, Err(CodeError::NotFound)));
+    assert!(matches!(cache.acquire([7; 32]).await, Err(CodeError::Unavailable(_))));
+    assert!(matches!(cache.acquire([8; 32]).await, Err(CodeError::NotFound)));
 }

@@ -1,185 +1,188 @@
-//! What the rest of the node tells the runner, and what it is told: the words of this crate's interface.
+//! The types and traits through which the rest of the node uses the function runner.
 
 use bytes::Bytes;
 use stator_environment::BoxFuture;
 use std::{collections::BTreeMap, time::Duration};
 
-/// What one version of a function needs to run. Two deployments with the same `arn` and `revision` are the same.
+/// Everything needed to run one version of a function. `arn` and `revision` together identify a deployment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Deployment {
-    /// The qualified ARN, as the function is told it.
+    /// The qualified ARN that is passed to the function.
     pub arn: String,
-    /// The bare name.
+    /// The function name, without ARN prefix or qualifier.
     pub name: String,
-    /// Unlike the name, never used for another function.
+    /// The function's unique id. Unlike the name, it is never reused for another function.
     pub function_id: u64,
-    /// `$LATEST` or a number.
+    /// The function version: `$LATEST` or a number.
     pub version: String,
-    /// As in CreateFunction: `python3.12`, `nodejs22.x`, `provided.al2023`.
+    /// The runtime identifier from CreateFunction, such as `python3.12`, `nodejs22.x` or `provided.al2023`.
     pub runtime: String,
     pub handler: String,
-    /// How long one invocation may take.
+    /// The maximum duration of one invocation.
     pub timeout: Duration,
     pub memory_mb: u32,
-    /// The size of `/tmp`.
+    /// The size of the function's `/tmp` in MiB.
     pub ephemeral_mb: u32,
-    /// The function's own variables. The reserved ones of the runtime win over them.
+    /// The function's configured environment variables. Variables reserved by Lambda override them.
     pub environment: BTreeMap<String, String>,
     pub code_sha256: [u8; 32],
-    /// Changes with every change of code or configuration: instances of another revision are not used.
+    /// An identifier that changes whenever the code or configuration changes. Instances are reused only for the same
+    /// revision.
     pub revision: String,
-    /// The function may open connections to anywhere, not to Stator only.
+    /// Whether the function may connect to any address. If `false`, it can reach only Stator.
     pub open_network: bool,
     pub log_group: String,
 }
 
-/// One event for a function.
+/// A request to run a function with one event.
 #[derive(Clone, Debug)]
 pub struct Invocation {
     pub request_id: String,
     pub payload: Bytes,
-    /// When the caller stops waiting, on the clock of elapsed time. The function's own timeout counts besides.
+    /// The time at which the caller stops waiting, on the monotonic clock. The function's own timeout also applies.
     pub deadline: Duration,
-    /// As in `X-Amzn-Trace-Id`; handed on to the function.
+    /// The `X-Amzn-Trace-Id` value, which is passed on to the function.
     pub trace_id: String,
-    /// The client context's JSON (not base64).
+    /// The client context as JSON (not base64-encoded).
     pub client_context: Option<String>,
 }
 
-/// What became of an event.
+/// The result of an invocation, with its log tail and resource usage.
 #[derive(Clone, Debug)]
-pub struct Invoked {
+pub struct InvocationResult {
     pub outcome: Outcome,
-    /// The last 4 KB of the log, framed by START, END and REPORT.
+    /// The last 4 KB of the invocation's log, including Lambda's START, END and REPORT lines.
     pub log_tail: Vec<u8>,
-    /// From handing over the event to the answer.
+    /// The time from passing the event to the function until its response.
     pub duration: Duration,
-    /// `duration` and `init`, rounded up to milliseconds.
+    /// The billed duration: `duration` plus `init`, rounded up to whole milliseconds.
     pub billed: Duration,
-    /// How long the instance took to start, if it was started for this event.
+    /// The time that the instance took to start. `None` if the invocation used a warm instance.
     pub init: Option<Duration>,
     pub max_memory_mb: u32,
 }
 
-/// What the function answered.
+/// The response or error that an invocation produced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    Answered {
+    Succeeded {
         payload: Bytes,
     },
-    /// `payload` is the error object as Lambda reports it: `errorMessage`, `errorType`, perhaps `stackTrace`.
+    /// The invocation failed. `payload` is Lambda's error object with `errorMessage`, `errorType` and optionally
+    /// `stackTrace`.
     Failed {
         kind: FailureKind,
         payload: Bytes,
     },
 }
 
-/// The value of `X-Amz-Function-Error`.
+/// The value of the `X-Amz-Function-Error` response header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FailureKind {
-    /// Only the earliest runtimes of Lambda told it apart; no runtime here reports it.
+    /// Reported only by Lambda's earliest runtimes. No runtime in Stator reports it.
     Handled,
-    /// An error that the handler raised, too, is reported as this by the Runtime API.
+    /// Reported by the Runtime API for all failures, including errors that the handler raised.
     Unhandled,
 }
 
-/// Why an event was not handed to a function, or nobody knows what became of it.
+/// An error that prevented an invocation or left its outcome unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// No instance is free, and the node has no room for another one. To be throttled.
-    #[error("the node has no room for another instance")]
-    NoRoom,
+    /// No instance is idle and the node has no capacity for another one. The request should be throttled.
+    #[error("the node has no capacity for another function instance")]
+    NoCapacity,
     /// The caller's deadline passed; the function may have run.
-    #[error("the function had not answered at the deadline")]
+    #[error("the function did not respond before the deadline")]
     DeadlineExceeded,
-    /// This node has no such runtime.
-    #[error("the runtime {runtime} cannot be run on this node: {reason}")]
+    /// The function's runtime is not available on this node.
+    #[error("the runtime {runtime} is not available on this node: {reason}")]
     RuntimeUnavailable { runtime: String, reason: String },
     #[error(transparent)]
     Code(#[from] CodeError),
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The setting asks for a sandbox that this machine cannot give; what it lacks.
+    /// The settings require a complete sandbox, but this machine cannot provide one. Holds the missing sandbox layers.
     #[error(
-        "this node runs no functions, as this machine cannot give them a whole sandbox; it lacks {0}. Started with \
-         --functions-sandbox best-effort, the node runs them without that"
+        "this node cannot run functions because its machine lacks these sandbox layers: {0}. To run functions without them, start the node with --functions-sandbox best-effort"
     )]
     Sandbox(String),
-    /// The operating system refused what it takes to start an instance.
-    #[error("an instance cannot be started: {0}")]
+    /// An instance could not be started, for example because the operating system denied a resource.
+    #[error("cannot start a function instance: {0}")]
     Start(String),
     /// The node is shutting down.
-    #[error("the runner is closed")]
+    #[error("the function runner is shutting down")]
     Closed,
 }
 
-/// Why there is no code.
+/// An error while fetching or unpacking a function's code.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CodeError {
-    #[error("the code is gone")]
+    #[error("the function's code was not found")]
     NotFound,
-    /// To be tried again.
-    #[error("the code cannot be read now: {0}")]
+    /// The code is temporarily unreadable. The caller may retry.
+    #[error("the function's code is temporarily unavailable: {0}")]
     Unavailable(String),
-    /// It is no zip, or one that is refused.
-    #[error("the code cannot be unpacked: {0}")]
+    /// The code is not a zip file, or the zip file fails validation.
+    #[error("cannot unpack the function's code: {0}")]
     Invalid(String),
 }
 
-/// Where the zips are.
+/// A store from which the runner fetches the zip files of functions.
 pub trait CodeSource: Send + Sync + 'static {
-    /// The bytes of the zip with this SHA-256.
+    /// Returns the contents of the zip file with this SHA-256.
     fn code(&self, sha256: [u8; 32]) -> BoxFuture<'_, Result<Bytes, CodeError>>;
 }
 
-/// What a function signs its requests with.
+/// Temporary credentials with which a function signs its requests.
 #[derive(Clone)]
 pub struct SessionCredentials {
     pub access_key_id: String,
     pub secret_access_key: String,
     pub session_token: String,
-    /// Milliseconds since 1970. An instance ends before it.
+    /// Expiry time in milliseconds since 1970. An instance is stopped before its credentials expire.
     pub expires_at_ms: u64,
 }
 
-/// Why there are no credentials. To be tried again.
+/// An error while issuing credentials for a function. The caller may retry.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("no credentials for the function: {0}")]
+#[error("cannot issue credentials for the function: {0}")]
 pub struct CredentialsError(pub String);
 
-/// Who issues credentials.
-pub trait Credentials: Send + Sync + 'static {
-    /// New credentials for one instance of the function with this [`Deployment::function_id`].
+/// Issues temporary credentials for function instances.
+pub trait CredentialIssuer: Send + Sync + 'static {
+    /// Issues credentials for one instance of the function with this [`Deployment::function_id`].
     fn issue(&self, function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>>;
 }
 
-/// Where the lines go that functions print.
+/// Receives the log lines that functions print.
 pub trait LogSink: Send + Sync + 'static {
-    /// Takes lines in their order. Must not block: what does not fit is dropped and counted there.
+    /// Appends lines to a log stream in order. Must not block: if its buffer is full, the sink drops lines and counts
+    /// them.
     fn write(&self, group: &str, stream: &str, at_ms: u64, lines: Vec<String>);
 }
 
-/// Stator's API, as functions reach it.
+/// Serves Stator's API to functions.
 pub trait Endpoint: Send + Sync + 'static {
-    /// Serves one connection that a function opened to `AWS_ENDPOINT_URL`: HTTP without TLS. It never leaves this machine.
+    /// Serves one connection that a function opened to `AWS_ENDPOINT_URL`. It uses HTTP without TLS, because the
+    /// traffic never leaves this machine.
     fn serve(&self, connection: tokio::net::TcpStream) -> BoxFuture<'static, ()>;
 }
 
-/// An endpoint that passes connections on to an address on which this node serves plain HTTP.
-pub struct Forward(pub std::net::SocketAddr);
+/// An endpoint that forwards a function's connections to an address on which this node serves plain HTTP.
+pub struct ForwardingEndpoint(pub std::net::SocketAddr);
 
-impl Endpoint for Forward {
+impl Endpoint for ForwardingEndpoint {
     fn serve(&self, mut connection: tokio::net::TcpStream) -> BoxFuture<'static, ()> {
         let address = self.0;
         Box::pin(async move {
-            let passed = async {
+            let forwarding = async {
                 let mut node = tokio::net::TcpStream::connect(address).await?;
                 node.set_nodelay(true)?;
                 connection.set_nodelay(true)?;
                 tokio::io::copy_bidirectional(&mut connection, &mut node).await
             };
-            if let Err(error) = passed.await {
-                tracing::debug!(%address, %error, "a function's connection to the node has ended");
+            if let Err(error) = forwarding.await {
+                tracing::debug!(%address, %error, "a function's connection to the node failed");
             }
         })
     }

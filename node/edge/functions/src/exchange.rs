@@ -1,79 +1,79 @@
-//! The meeting point of the runner and one instance: an event goes in, an answer comes out.
+//! Passes events from the runner to one function instance, and responses back.
 //!
-//! Invariant: at most one event is in an instance at a time, and each offered event gets exactly one [`Answer`].
+//! Invariant: an instance handles at most one event at a time, and each offered event gets exactly one [`EventResult`].
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-/// How the function's first process came to its end.
+/// The way in which the function's main process terminated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Exit {
     Code(i32),
     Signal(i32),
-    /// The program could not be begun.
+    /// The function's program could not be executed. Holds the reason.
     NotStarted(String),
-    /// A module did what none may, with the words of its engine.
-    #[cfg_attr(not(feature = "wasm"), expect(dead_code, reason = "no module, no trap"))]
+    /// A WebAssembly module trapped. Holds the engine's error message.
+    #[cfg_attr(not(feature = "wasm"), expect(dead_code, reason = "only WebAssembly modules can trap"))]
     Trapped(String),
 }
 
-/// An event as the function is given it.
+/// An event with the metadata that the function receives.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub request_id: String,
     pub payload: Bytes,
-    /// Milliseconds since 1970.
+    /// The invocation's deadline in milliseconds since 1970.
     pub deadline_ms: u64,
     pub function_arn: String,
     pub trace_id: String,
     pub client_context: Option<String>,
 }
 
-/// What became of an event.
+/// The outcome of an event that was offered to an instance.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Answer {
+pub(crate) enum EventResult {
     Response(Bytes),
     /// The error object that the function posted.
     Error(Bytes),
-    /// The response had more bytes than may be.
+    /// The response exceeded the size limit.
     TooLarge,
-    /// The instance ended while it had the event.
+    /// The instance exited while it was processing the event.
     Ended(Exit),
-    /// The instance ended before it took the event: another one may have it.
+    /// The instance exited before it fetched the event, so the event can be given to another instance.
     NotTaken,
 }
 
-/// How an instance's start ended.
+/// The outcome of an instance's initialization.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Started {
-    /// It asks for its first event.
+pub(crate) enum InitOutcome {
+    /// The instance has initialized and requested its first event.
     Ready,
-    /// The error object that it posted.
+    /// Initialization failed. Holds the error object that the runtime posted.
     InitError(Bytes),
     Ended(Exit),
 }
 
-/// Why the Runtime API refuses a request.
+/// The reason why the Runtime API rejects a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Refusal {
-    /// No event with this id was given to this instance.
+    /// This instance has not received an event with this request id.
     UnknownRequest,
-    /// The event has had its answer, or the instance is past its start.
+    /// The event already has a response, or an init error was posted after initialization had finished.
     InvalidState,
 }
 
-enum Turn {
+enum EventSlot {
     Free,
-    Offered { event: Event, answer: oneshot::Sender<Answer> },
-    Taken { request_id: String, answer: oneshot::Sender<Answer> },
+    Offered { event: Event, answer: oneshot::Sender<EventResult> },
+    Taken { request_id: String, answer: oneshot::Sender<EventResult> },
 }
 
 struct State {
-    turn: Turn,
-    /// The event answered last.
+    slot: EventSlot,
+    /// The request id of the most recently answered event.
     answered: Option<String>,
-    starting: Option<oneshot::Sender<Started>>,
+    starting: Option<oneshot::Sender<InitOutcome>>,
     ended: Option<Exit>,
 }
 
@@ -83,102 +83,103 @@ pub(crate) struct Exchange {
 }
 
 impl Exchange {
-    /// An exchange, and what tells how the start of its instance ends.
-    pub fn new() -> (Exchange, oneshot::Receiver<Started>) {
+    /// Creates an exchange, and a channel that receives the outcome of the instance's initialization.
+    pub fn new() -> (Exchange, oneshot::Receiver<InitOutcome>) {
         let (starting, started) = oneshot::channel();
-        let state = State { turn: Turn::Free, answered: None, starting: Some(starting), ended: None };
+        let state = State { slot: EventSlot::Free, answered: None, starting: Some(starting), ended: None };
         (Exchange { state: Mutex::new(state), offered: Notify::new() }, started)
     }
 
-    /// Gives an event to the instance. The previous one must have been answered.
-    pub fn offer(&self, event: Event) -> oneshot::Receiver<Answer> {
+    /// Offers an event to the instance. The previous event must have been answered.
+    pub fn offer(&self, event: Event) -> oneshot::Receiver<EventResult> {
         let (answer, answered) = oneshot::channel();
         let mut state = self.state.lock();
         if state.ended.is_some() {
-            // Nobody can have closed the channel yet.
-            let _ = answer.send(Answer::NotTaken);
+            // The send cannot fail, because this function still holds the receiver.
+            let _ = answer.send(EventResult::NotTaken);
             return answered;
         }
-        debug_assert!(matches!(state.turn, Turn::Free), "an instance takes one event at a time");
-        state.turn = Turn::Offered { event, answer };
+        debug_assert!(matches!(state.slot, EventSlot::Free), "an instance must handle only one event at a time");
+        state.slot = EventSlot::Offered { event, answer };
         drop(state);
         self.offered.notify_one();
         answered
     }
 
-    /// The instance asks for an event; `None` if it is being ended.
+    /// Waits for the next event on behalf of the instance. Returns `None` if the instance is being stopped.
     pub async fn next(&self) -> Option<Event> {
         loop {
             {
                 let mut state = self.state.lock();
                 if let Some(starting) = state.starting.take() {
-                    // Nobody waits if the start took too long; then the instance is about to be ended.
-                    let _ = starting.send(Started::Ready);
+                    // The receiver is gone if initialization timed out. In that case the instance is about to be
+                    // stopped.
+                    let _ = starting.send(InitOutcome::Ready);
                 }
                 if state.ended.is_some() {
                     return None;
                 }
-                match std::mem::replace(&mut state.turn, Turn::Free) {
-                    Turn::Offered { event, answer } => {
-                        state.turn = Turn::Taken { request_id: event.request_id.clone(), answer };
+                match std::mem::replace(&mut state.slot, EventSlot::Free) {
+                    EventSlot::Offered { event, answer } => {
+                        state.slot = EventSlot::Taken { request_id: event.request_id.clone(), answer };
                         return Some(event);
                     }
-                    other => state.turn = other,
+                    other => state.slot = other,
                 }
             }
             self.offered.notified().await;
         }
     }
 
-    /// Whether an answer to this event would be taken.
-    pub fn expects(&self, request_id: &str) -> Result<(), Refusal> {
+    /// Checks that the instance is currently processing the event with this request id.
+    pub fn check_pending(&self, request_id: &str) -> Result<(), Refusal> {
         let state = self.state.lock();
-        match &state.turn {
-            Turn::Taken { request_id: current, .. } if current == request_id => Ok(()),
+        match &state.slot {
+            EventSlot::Taken { request_id: current, .. } if current == request_id => Ok(()),
             _ if state.answered.as_deref() == Some(request_id) => Err(Refusal::InvalidState),
             _ => Err(Refusal::UnknownRequest),
         }
     }
 
-    /// The instance answers an event.
-    pub fn answer(&self, request_id: &str, with: Answer) -> Result<(), Refusal> {
-        self.expects(request_id)?;
+    /// Delivers the instance's response for an event to the waiting caller.
+    pub fn answer(&self, request_id: &str, result: EventResult) -> Result<(), Refusal> {
+        self.check_pending(request_id)?;
         let mut state = self.state.lock();
-        match std::mem::replace(&mut state.turn, Turn::Free) {
-            Turn::Taken { request_id: current, answer } if current == request_id => {
+        match std::mem::replace(&mut state.slot, EventSlot::Free) {
+            EventSlot::Taken { request_id: current, answer } if current == request_id => {
                 state.answered = Some(current);
-                // Whoever asked may have given up.
-                let _ = answer.send(with);
+                // The caller may have stopped waiting.
+                let _ = answer.send(result);
                 Ok(())
             }
             other => {
-                state.turn = other;
+                state.slot = other;
                 Err(Refusal::InvalidState)
             }
         }
     }
 
-    /// The instance says that it cannot start.
+    /// Reports that the instance failed to initialize.
     pub fn init_error(&self, error: Bytes) -> Result<(), Refusal> {
         match self.state.lock().starting.take() {
             Some(starting) => {
-                let _ = starting.send(Started::InitError(error));
+                let _ = starting.send(InitOutcome::InitError(error));
                 Ok(())
             }
             None => Err(Refusal::InvalidState),
         }
     }
 
-    /// The instance has ended.
+    /// Records that the instance has exited, and completes any pending initialization or event.
     pub fn end(&self, exit: Exit) {
         let mut state = self.state.lock();
         if let Some(starting) = state.starting.take() {
-            let _ = starting.send(Started::Ended(exit.clone()));
+            let _ = starting.send(InitOutcome::Ended(exit.clone()));
         }
-        match std::mem::replace(&mut state.turn, Turn::Free) {
-            Turn::Free => {}
-            Turn::Offered { answer, .. } => drop(answer.send(Answer::NotTaken)),
-            Turn::Taken { answer, .. } => drop(answer.send(Answer::Ended(exit.clone()))),
+        match std::mem::replace(&mut state.slot, EventSlot::Free) {
+            EventSlot::Free => {}
+            EventSlot::Offered { answer, .. } => drop(answer.send(EventResult::NotTaken)),
+            EventSlot::Taken { answer, .. } => drop(answer.send(EventResult::Ended(exit.clone()))),
         }
         state.ended.get_or_insert(exit);
         drop(state);
@@ -207,36 +208,44 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_event_is_answered_once() {
+    async fn event_accepts_exactly_one_response() {
         let (exchange, started) = Exchange::new();
         let answered = exchange.offer(event("a"));
-        assert_eq!(exchange.answer("a", Answer::TooLarge), Err(Refusal::UnknownRequest), "not taken yet");
+        assert_eq!(
+            exchange.answer("a", EventResult::TooLarge),
+            Err(Refusal::UnknownRequest),
+            "an event cannot be answered before it is fetched"
+        );
         assert_eq!(exchange.next().await.unwrap().request_id, "a");
-        assert_eq!(started.await, Ok(Started::Ready));
-        assert_eq!(exchange.answer("b", Answer::TooLarge), Err(Refusal::UnknownRequest));
-        assert_eq!(exchange.answer("a", Answer::Response(Bytes::new())), Ok(()));
-        assert_eq!(answered.await, Ok(Answer::Response(Bytes::new())));
-        assert_eq!(exchange.answer("a", Answer::Response(Bytes::new())), Err(Refusal::InvalidState));
-        assert_eq!(exchange.init_error(Bytes::new()), Err(Refusal::InvalidState), "it has started");
+        assert_eq!(started.await, Ok(InitOutcome::Ready));
+        assert_eq!(exchange.answer("b", EventResult::TooLarge), Err(Refusal::UnknownRequest));
+        assert_eq!(exchange.answer("a", EventResult::Response(Bytes::new())), Ok(()));
+        assert_eq!(answered.await, Ok(EventResult::Response(Bytes::new())));
+        assert_eq!(exchange.answer("a", EventResult::Response(Bytes::new())), Err(Refusal::InvalidState));
+        assert_eq!(
+            exchange.init_error(Bytes::new()),
+            Err(Refusal::InvalidState),
+            "an init error must be rejected after initialization"
+        );
     }
 
     #[tokio::test]
-    async fn an_end_answers_what_is_open() {
+    async fn instance_exit_is_reported_to_callers_waiting_for_initialization_or_an_event_result() {
         let (exchange, started) = Exchange::new();
         exchange.end(Exit::Code(1));
-        assert_eq!(started.await, Ok(Started::Ended(Exit::Code(1))));
-        assert_eq!(exchange.offer(event("a")).await, Ok(Answer::NotTaken));
+        assert_eq!(started.await, Ok(InitOutcome::Ended(Exit::Code(1))));
+        assert_eq!(exchange.offer(event("a")).await, Ok(EventResult::NotTaken));
         assert!(exchange.next().await.is_none());
 
         let (exchange, _started) = Exchange::new();
         let offered = exchange.offer(event("a"));
         exchange.end(Exit::Code(0));
-        assert_eq!(offered.await, Ok(Answer::NotTaken), "nobody saw the event");
+        assert_eq!(offered.await, Ok(EventResult::NotTaken), "the instance never fetched the event");
 
         let (exchange, _started) = Exchange::new();
         let taken = exchange.offer(event("a"));
         exchange.next().await.unwrap();
         exchange.end(Exit::Signal(9));
-        assert_eq!(taken.await, Ok(Answer::Ended(Exit::Signal(9))));
+        assert_eq!(taken.await, Ok(EventResult::Ended(Exit::Signal(9))));
     }
 }

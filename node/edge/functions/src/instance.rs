@@ -1,8 +1,8 @@
-//! One instance: the processes of one deployment, and the events that they are given one after the other.
+//! A function instance: the processes that run one deployment and handle its events one at a time.
 
 use crate::{
-    deployment::{Deployment, FailureKind, Invocation, Invoked, Outcome},
-    exchange::{Answer, Event, Exchange, Exit},
+    deployment::{Deployment, FailureKind, Invocation, InvocationResult, Outcome},
+    exchange::{Event, EventResult, Exchange, Exit},
     log::InstanceLog,
     pool::Lease,
     report::{self, Fault, Report},
@@ -18,38 +18,38 @@ use std::{
 };
 use tokio_util::sync::DropGuard;
 
-/// How often the memory of an instance at work is looked at.
-const MEMORY_CHECK: Duration = Duration::from_millis(100);
-/// An instance gets no event if its credentials would end so soon after the event's time is up.
+/// Interval at which an instance's memory usage is checked during an invocation.
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// An instance is reused only if its credentials outlast the function's timeout by at least this margin.
 const CREDENTIALS_MARGIN_MS: u64 = 60_000;
 
-/// Processes that wait for events. Dropping it ends them.
+/// A running function instance. Dropping it kills its processes.
 pub(crate) struct Instance {
     pub(crate) deployment: Arc<Deployment>,
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) log: Arc<InstanceLog>,
-    pub(crate) memory: Arc<Memory>,
-    pub(crate) credentials_end_ms: u64,
+    pub(crate) memory: Arc<MemoryUsage>,
+    pub(crate) credentials_expiry_ms: u64,
     pub(crate) environment: Environment,
     pub(crate) lease: Arc<Lease>,
-    pub(crate) _end: DropGuard,
+    pub(crate) _stop_guard: DropGuard,
 }
 
-/// What became of an event that was offered to an instance.
-pub(crate) enum Run {
-    /// The instance can be used again if the flag says so.
-    Done { invoked: Box<Invoked>, reusable: bool },
-    /// The instance had ended before; another one may have the event.
+/// The outcome of running one event on an instance.
+pub(crate) enum RunOutcome {
+    /// The invocation finished. `reusable` is true if the instance can handle another event.
+    Done { invocation_result: Box<InvocationResult>, reusable: bool },
+    /// The instance exited before it fetched the event, so the event can be given to another instance.
     NotTaken,
     /// The caller's deadline passed.
     DeadlineExceeded,
 }
 
-/// Where the time of an invocation stands when its event is handed over.
-pub(crate) struct Times {
-    /// When it must be answered, on the clock of elapsed time: the caller's deadline or the function's timeout.
+/// The deadline and the cold start time of an invocation.
+pub(crate) struct InvocationTiming {
+    /// The earlier of the caller's deadline and the function's timeout, on the monotonic clock.
     pub until: Duration,
-    /// Whether `until` is the function's timeout.
+    /// Whether the deadline comes from the function's timeout rather than from the caller.
     pub is_timeout: bool,
     pub init: Option<Duration>,
 }
@@ -59,23 +59,24 @@ impl Instance {
         &self.lease
     }
 
-    /// False if its processes have ended, or its credentials are about to.
+    /// Returns `false` if the instance has exited or its credentials are about to expire.
     pub fn is_usable(&self, wall_ms: u64) -> bool {
         let needed = self.deployment.timeout.as_millis() as u64 + CREDENTIALS_MARGIN_MS;
-        !self.exchange.has_ended() && wall_ms.saturating_add(needed) < self.credentials_end_ms
+        !self.exchange.has_ended() && wall_ms.saturating_add(needed) < self.credentials_expiry_ms
     }
 
-    /// Gives the event to the function and waits for what it answers.
-    pub async fn run(&self, invocation: &Invocation, times: Times) -> Run {
+    /// Passes the event to the function and waits for the response.
+    pub async fn run(&self, invocation: &Invocation, timing: InvocationTiming) -> RunOutcome {
         let clock = &self.environment.clock;
         self.log.drain();
-        if times.init.is_none() {
-            // What was printed between two events is no event's; what was printed at the start is the first one's.
+        if timing.init.is_none() {
+            // Discard output printed between two invocations, so that it is not in the log tail that Invoke returns.
+            // Only a cold start keeps its earlier output.
             self.log.take_tail();
         }
-        self.log.say(&report::start_line(&self.deployment, &invocation.request_id));
-        let begun = clock.elapsed();
-        let left = times.until.saturating_sub(begun);
+        self.log.write_line(&report::start_line(&self.deployment, &invocation.request_id));
+        let start = clock.elapsed();
+        let left = timing.until.saturating_sub(start);
         let mut answered = self.exchange.offer(Event {
             request_id: invocation.request_id.clone(),
             payload: invocation.payload.clone(),
@@ -88,54 +89,61 @@ impl Instance {
             let wait = async {
                 tokio::select! {
                     biased;
-                    // The sender is in the exchange, which this instance holds: it is never dropped without a word.
-                    answer = &mut answered => Some(answer.unwrap_or(Answer::NotTaken)),
-                    () = self.too_much_memory() => None,
+                    // Receiving cannot fail, because the instance's `Exchange` always sends a result before dropping
+                    // the sender.
+                    answer = &mut answered => Some(answer.unwrap_or(EventResult::NotTaken)),
+                    () = self.memory_limit_exceeded() => None,
                 }
             };
             self.environment.timeout(left, wait).await
         };
-        let duration = clock.elapsed().saturating_sub(begun);
+        let duration = clock.elapsed().saturating_sub(start);
         self.log.drain();
         let result = match answer {
-            None if !times.is_timeout => return Run::DeadlineExceeded,
+            None if !timing.is_timeout => return RunOutcome::DeadlineExceeded,
             None => Err(Fault::TimedOut),
             Some(None) => Err(Fault::OutOfMemory),
-            Some(Some(Answer::NotTaken)) => return Run::NotTaken,
-            Some(Some(Answer::Ended(exit))) => Err(self.fault_of(exit)),
-            Some(Some(Answer::Response(payload))) => Ok(Outcome::Answered { payload }),
-            Some(Some(Answer::Error(payload))) => Ok(Outcome::Failed { kind: FailureKind::Unhandled, payload }),
-            Some(Some(Answer::TooLarge)) => Ok(report::too_large()),
+            Some(Some(EventResult::NotTaken)) => return RunOutcome::NotTaken,
+            Some(Some(EventResult::Ended(exit))) => Err(self.fault_of(exit)),
+            Some(Some(EventResult::Response(payload))) => Ok(Outcome::Succeeded { payload }),
+            Some(Some(EventResult::Error(payload))) => Ok(Outcome::Failed { kind: FailureKind::Unhandled, payload }),
+            Some(Some(EventResult::TooLarge)) => Ok(report::too_large()),
         };
         let reusable = result.is_ok();
-        let invoked = Box::new(self.close(&invocation.request_id, result, duration, times.init));
-        Run::Done { invoked, reusable }
+        let invocation_result = Box::new(self.finish_invocation(&invocation.request_id, result, duration, timing.init));
+        RunOutcome::Done { invocation_result, reusable }
     }
 
-    /// An invocation whose instance never came to ask for it.
-    pub fn stillborn(&self, request_id: &str, result: Result<Outcome, Fault>, init: Duration) -> Invoked {
+    /// Builds the result of an invocation whose instance failed to initialize and never requested the event.
+    pub fn finish_failed_init(
+        &self,
+        request_id: &str,
+        result: Result<Outcome, Fault>,
+        init: Duration,
+    ) -> InvocationResult {
         self.log.drain();
-        self.log.say(&report::start_line(&self.deployment, request_id));
-        self.close(request_id, result, Duration::ZERO, Some(init))
+        self.log.write_line(&report::start_line(&self.deployment, request_id));
+        self.finish_invocation(request_id, result, Duration::ZERO, Some(init))
     }
 
-    /// Ends the invocation's log, and says what there is to say of it.
-    fn close(
+    /// Writes the END and REPORT log lines and builds the invocation's result.
+    fn finish_invocation(
         &self,
         request_id: &str,
         result: Result<Outcome, Fault>,
         duration: Duration,
         init: Option<Duration>,
-    ) -> Invoked {
+    ) -> InvocationResult {
         let fault = result.as_ref().err().cloned();
         let outcome = result.unwrap_or_else(|fault| {
-            let (outcome, line) = fault.tell(&self.deployment, request_id, self.environment.clock.wall_ms());
-            line.lines().for_each(|line| self.log.say(line));
+            let (outcome, line) =
+                fault.outcome_and_log_line(&self.deployment, request_id, self.environment.clock.wall_ms());
+            line.lines().for_each(|line| self.log.write_line(line));
             outcome
         });
-        let max_memory_mb = self.memory.highest_mb();
+        let max_memory_mb = self.memory.peak_mb();
         let billed = report::billed(duration + init.unwrap_or_default());
-        self.log.say(&report::end_line(request_id));
+        self.log.write_line(&report::end_line(request_id));
         let report = Report {
             deployment: &self.deployment,
             request_id,
@@ -145,11 +153,12 @@ impl Instance {
             max_memory_mb,
             fault: fault.as_ref(),
         };
-        self.log.say(&report.line());
-        Invoked { outcome, log_tail: self.log.take_tail(), duration, billed, init, max_memory_mb }
+        self.log.write_line(&report.line());
+        InvocationResult { outcome, log_tail: self.log.take_tail(), duration, billed, init, max_memory_mb }
     }
 
-    /// A process that the kernel killed for want of memory looks like any other that was killed, so the group is asked.
+    /// Maps a process exit to a fault. An out-of-memory kill looks like any other `SIGKILL`, so this checks whether the
+    /// memory limit was hit.
     pub fn fault_of(&self, exit: Exit) -> Fault {
         match exit {
             Exit::Signal(libc::SIGKILL) if self.memory.was_exceeded() => Fault::OutOfMemory,
@@ -157,55 +166,55 @@ impl Instance {
         }
     }
 
-    /// Waits until the processes have more memory than the deployment, if anything can tell.
-    async fn too_much_memory(&self) {
-        let most = u64::from(self.deployment.memory_mb) << 20;
+    /// Waits until the instance exceeds its memory limit. Never returns if no cgroup measures the usage.
+    async fn memory_limit_exceeded(&self) {
+        let limit_bytes = u64::from(self.deployment.memory_mb) << 20;
         loop {
-            self.environment.sleep(MEMORY_CHECK).await;
-            if self.memory.measure().is_some_and(|bytes| bytes > most) {
+            self.environment.sleep(MEMORY_CHECK_INTERVAL).await;
+            if self.memory.measure().is_some_and(|bytes| bytes > limit_bytes) {
                 return;
             }
         }
     }
 }
 
-/// The memory of an instance.
-pub(crate) struct Memory {
+/// Tracks the memory usage of an instance.
+pub(crate) struct MemoryUsage {
     pub group: Option<Group>,
-    /// The helper, whose only grandchild is the function.
+    /// The process id of the sandbox helper, from which the function's process descends.
     pub helper: Option<u32>,
-    highest_mb: AtomicU32,
-    /// A module was refused the memory that it needed.
+    peak_mb: AtomicU32,
+    /// Whether a WebAssembly module failed because it was denied more memory.
     refused: AtomicBool,
 }
 
-impl Memory {
-    pub fn new(group: Option<Group>, helper: Option<u32>) -> Memory {
-        Memory { group, helper, highest_mb: AtomicU32::new(0), refused: AtomicBool::new(false) }
+impl MemoryUsage {
+    pub fn new(group: Option<Group>, helper: Option<u32>) -> MemoryUsage {
+        MemoryUsage { group, helper, peak_mb: AtomicU32::new(0), refused: AtomicBool::new(false) }
     }
 
-    /// A module tells how much it had, and whether it ended because it was refused more.
+    /// Records a WebAssembly module's peak memory, and whether the module failed because it was denied more.
     #[cfg(feature = "wasm")]
-    pub fn had(&self, bytes: usize, refused: bool) {
-        self.highest_mb.fetch_max(bytes.div_ceil(1 << 20) as u32, Ordering::Relaxed);
+    pub fn record_module_usage(&self, bytes: usize, refused: bool) {
+        self.peak_mb.fetch_max(bytes.div_ceil(1 << 20) as u32, Ordering::Relaxed);
         self.refused.store(refused, Ordering::Relaxed);
     }
 
-    /// What the processes have now, where a control group counts it.
+    /// Returns the current memory usage in bytes, or `None` if no cgroup measures it.
     fn measure(&self) -> Option<u64> {
         let bytes = self.group.as_ref()?.process_bytes()?;
-        self.highest_mb.fetch_max(bytes.div_ceil(1 << 20) as u32, Ordering::Relaxed);
+        self.peak_mb.fetch_max(bytes.div_ceil(1 << 20) as u32, Ordering::Relaxed);
         Some(bytes)
     }
 
-    /// The most that was seen, in MiB. Without a control group only the first process of the function counts.
-    fn highest_mb(&self) -> u32 {
+    /// Returns the peak observed memory usage in MiB. Without a cgroup, only one process of the function is counted.
+    fn peak_mb(&self) -> u32 {
         if self.measure().is_none()
             && let Some(kib) = self.helper.and_then(first_process_kib)
         {
-            self.highest_mb.fetch_max(kib.div_ceil(1024) as u32, Ordering::Relaxed);
+            self.peak_mb.fetch_max(kib.div_ceil(1024) as u32, Ordering::Relaxed);
         }
-        self.highest_mb.load(Ordering::Relaxed)
+        self.peak_mb.load(Ordering::Relaxed)
     }
 
     fn was_exceeded(&self) -> bool {
@@ -213,7 +222,8 @@ impl Memory {
     }
 }
 
-/// The highest resident memory that the last in the line of only children ever had.
+/// Descends from the sandbox helper through each process's first child, and returns the peak resident memory of the
+/// last process in KiB.
 fn first_process_kib(helper: u32) -> Option<u64> {
     let mut process = helper;
     while let Some(child) = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"))

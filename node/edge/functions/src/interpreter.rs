@@ -1,4 +1,4 @@
-//! Which program runs a runtime's code, and what of the machine it needs to see.
+//! Finds the interpreter for a runtime, and the host folders that the interpreter must be able to read.
 
 use crate::{RunnerSettings, deployment::RunError, sandbox::plan::SYSTEM_FOLDERS};
 use parking_lot::Mutex;
@@ -11,57 +11,57 @@ use std::{
     time::Duration,
 };
 
-/// How long an interpreter may take to tell about itself.
-const PROBE_MAX: Duration = Duration::from_secs(20);
+/// Timeout for the probe script that reports an interpreter's paths.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The families of runtimes.
+/// A family of Lambda runtimes that are started in the same way.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Family {
-    /// With the version's name: `python3.12`.
+pub(crate) enum RuntimeFamily {
+    /// Python, with the runtime name, such as `python3.12`.
     Python(String),
     Node,
-    /// The zip brings its own program, `bootstrap`.
+    /// A custom runtime: the zip file contains an executable named `bootstrap`.
     Provided,
-    /// The zip brings a module of WebAssembly, which runs within the server.
+    /// The zip file contains a WebAssembly module, which runs inside the server process.
     Wasm,
 }
 
-impl Family {
-    pub fn of(runtime: &str) -> Option<Family> {
+impl RuntimeFamily {
+    pub fn of(runtime: &str) -> Option<RuntimeFamily> {
         match runtime {
-            "provided" | "provided.al2" | "provided.al2023" => Some(Family::Provided),
-            "provided.wasm" => Some(Family::Wasm),
-            _ if runtime.starts_with("nodejs") => Some(Family::Node),
+            "provided" | "provided.al2" | "provided.al2023" => Some(RuntimeFamily::Provided),
+            "provided.wasm" => Some(RuntimeFamily::Wasm),
+            _ if runtime.starts_with("nodejs") => Some(RuntimeFamily::Node),
             _ => {
                 let minor = runtime.strip_prefix("python3.")?;
                 let digits = !minor.is_empty() && minor.len() <= 3 && minor.bytes().all(|byte| byte.is_ascii_digit());
-                digits.then(|| Family::Python(runtime.to_owned()))
+                digits.then(|| RuntimeFamily::Python(runtime.to_owned()))
             }
         }
     }
 }
 
-/// Why this program cannot run a runtime that it was built without.
+/// Returns an error message if this binary was built without support for the runtime.
 pub fn missing_runtime(runtime: &str) -> Option<&'static str> {
-    let missing = cfg!(not(feature = "wasm")) && Family::of(runtime) == Some(Family::Wasm);
+    let missing = cfg!(not(feature = "wasm")) && RuntimeFamily::of(runtime) == Some(RuntimeFamily::Wasm);
     missing.then_some(
-        "this program was built without WebAssembly (`make release`, or `cargo build --features wasm`, has it)",
+        "this binary was built without WebAssembly support; build it with `make release` or `cargo build --features wasm`",
     )
 }
 
-/// An interpreter of this machine.
+/// A Python or Node.js interpreter that is installed on this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Interpreter {
     pub program: PathBuf,
-    /// What it needs beside the system's folders.
+    /// The folders that the interpreter needs in addition to the system folders.
     pub folders: Vec<PathBuf>,
-    /// Python: AWS's own runtime client is installed.
+    /// Whether AWS's runtime client (awslambdaric) is installed. Python only.
     pub aws_client: bool,
-    /// Node: where installed packages are.
+    /// The folders that contain installed packages. Node.js only.
     pub module_path: Vec<PathBuf>,
 }
 
-/// The interpreters that were looked for.
+/// A cache of the interpreters found so far, by runtime name.
 #[derive(Default)]
 pub(crate) struct Interpreters {
     found: Mutex<HashMap<String, Arc<Interpreter>>>,
@@ -81,7 +81,8 @@ impl Interpreters {
         self.find(settings, "nodejs", &candidates, &["-e", NODE_PROBE]).await
     }
 
-    /// The first candidate that answers. One that was found is remembered, a miss is not: it may be installed any time.
+    /// Returns the first candidate interpreter that passes the probe. Caches only successes, because a missing
+    /// interpreter may be installed at any time.
     async fn find(
         &self,
         settings: &RunnerSettings,
@@ -95,9 +96,9 @@ impl Interpreters {
         let mut reason = String::new();
         for candidate in candidates {
             match probe(candidate, arguments).await {
-                Ok(about) => {
-                    let interpreter = Arc::new(about.interpreter(&settings.data));
-                    tracing::info!(runtime, program = %interpreter.program.display(), "interpreter for functions");
+                Ok(probe_output) => {
+                    let interpreter = Arc::new(probe_output.into_interpreter(&settings.data));
+                    tracing::info!(runtime, program = %interpreter.program.display(), "found an interpreter for functions");
                     self.found.lock().insert(runtime.to_owned(), interpreter.clone());
                     return Ok(interpreter);
                 }
@@ -108,9 +109,9 @@ impl Interpreters {
     }
 }
 
-/// What an interpreter tells of itself.
+/// The JSON output of the probe script, in which an interpreter reports its paths.
 #[derive(Deserialize)]
-struct About {
+struct ProbeOutput {
     program: PathBuf,
     folders: Vec<PathBuf>,
     #[serde(default)]
@@ -138,14 +139,14 @@ const folders = [path.dirname(process.execPath), path.join(prefix, 'lib'), ...mo
 console.log(JSON.stringify({ program: process.execPath, folders, module_path }));
 "#;
 
-async fn probe(program: &Path, arguments: &[&str]) -> Result<About, String> {
+async fn probe(program: &Path, arguments: &[&str]) -> Result<ProbeOutput, String> {
     let mut command = tokio::process::Command::new(program);
-    // The server's own settings for Python are not the functions'.
+    // Functions do not inherit the server's Python variables, so the probe must not see them either.
     command.args(arguments).env_remove("PYTHONPATH").env_remove("PYTHONHOME").current_dir("/").kill_on_drop(true);
     command.stdin(Stdio::null()).stderr(Stdio::null());
-    let output = tokio::time::timeout(PROBE_MAX, command.output())
+    let output = tokio::time::timeout(PROBE_TIMEOUT, command.output())
         .await
-        .map_err(|_| "it does not answer".to_owned())?
+        .map_err(|_| "the interpreter did not respond in time".to_owned())?
         .map_err(|error| error.to_string())?;
     if !output.status.success() {
         return Err(output.status.to_string());
@@ -153,10 +154,10 @@ async fn probe(program: &Path, arguments: &[&str]) -> Result<About, String> {
     serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
 }
 
-impl About {
-    /// Reduces the folders to those that are there, absolute, not the system's, not within one another; and never the root or
-    /// anything else that contains the data directory.
-    fn interpreter(self, data: &Path) -> Interpreter {
+impl ProbeOutput {
+    /// Converts the probe output to an `Interpreter`. Drops folders that are missing, relative, system folders, or
+    /// nested in another listed folder. Also drops every folder that contains the data directory, such as `/`.
+    fn into_interpreter(self, data: &Path) -> Interpreter {
         let data = data.canonicalize().unwrap_or_else(|_| data.to_path_buf());
         let is_system = |path: &Path| SYSTEM_FOLDERS.iter().any(|system| path.starts_with(system));
         let mut folders: Vec<PathBuf> = self
@@ -165,7 +166,7 @@ impl About {
             .filter(|path| path.is_absolute() && path.exists() && !is_system(path) && !data.starts_with(path))
             .collect();
         folders.sort();
-        // Sorted, what is within a folder comes after it.
+        // After sorting, each folder precedes its subfolders.
         let mut kept: Vec<PathBuf> = Vec::new();
         for folder in folders {
             if !kept.iter().any(|outer| folder.starts_with(outer)) {
@@ -181,24 +182,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runtimes_are_known_by_their_names() {
-        assert_eq!(Family::of("python3.12"), Some(Family::Python("python3.12".to_owned())));
-        assert_eq!(Family::of("nodejs22.x"), Some(Family::Node));
-        assert_eq!(Family::of("provided.al2023"), Some(Family::Provided));
-        assert_eq!(Family::of("provided.wasm"), Some(Family::Wasm));
+    fn runtime_names_map_to_their_family() {
+        assert_eq!(RuntimeFamily::of("python3.12"), Some(RuntimeFamily::Python("python3.12".to_owned())));
+        assert_eq!(RuntimeFamily::of("nodejs22.x"), Some(RuntimeFamily::Node));
+        assert_eq!(RuntimeFamily::of("provided.al2023"), Some(RuntimeFamily::Provided));
+        assert_eq!(RuntimeFamily::of("provided.wasm"), Some(RuntimeFamily::Wasm));
         for unknown in ["python2.7", "python3.", "python3.1/../x", "java21", "dotnet8", "ruby3.4", ""] {
-            assert_eq!(Family::of(unknown), None, "{unknown}");
+            assert_eq!(RuntimeFamily::of(unknown), None, "{unknown}");
         }
     }
 
     #[test]
-    fn folders_never_contain_the_data() {
+    fn interpreter_folders_exclude_parents_of_the_data_directory() {
         let data = tempfile::tempdir().unwrap();
         let inner = data.path().join("inner");
         std::fs::create_dir_all(inner.join("deep")).unwrap();
         let root = PathBuf::from("/");
         let parent = data.path().to_path_buf();
-        let about = About {
+        let probe_output = ProbeOutput {
             program: PathBuf::from("/usr/bin/python3"),
             folders: vec![
                 root,
@@ -211,6 +212,6 @@ mod tests {
             aws_client: false,
             module_path: Vec::new(),
         };
-        assert_eq!(about.interpreter(data.path()).folders, [inner]);
+        assert_eq!(probe_output.into_interpreter(data.path()).folders, [inner]);
     }
 }

@@ -1,22 +1,22 @@
-//! Runs code: each function in processes of its own, behind a sandbox, over AWS Lambda's Runtime API; or, with the feature `wasm`,
-//! as a module of WebAssembly within this one.
+//! Runs Lambda functions. Each function runs in its own sandboxed processes and uses AWS Lambda's Runtime API. With the
+//! `wasm` feature, WebAssembly functions run inside the server process.
 //!
-//! A [`Runner`] is given a [`Deployment`] (what to run) and an [`Invocation`] (an event) and answers with what the function
-//! made of it. Instances stay warm and take one event at a time. It knows no tables, no streams and no catalog: the zip comes
-//! from a [`CodeSource`], credentials from [`Credentials`], lines go to a [`LogSink`], and requests of functions to Stator
-//! reach an [`Endpoint`].
+//! A [`Runner`] takes a [`Deployment`] (the function to run) and an [`Invocation`] (an event), and returns the
+//! function's result. Instances stay warm and handle one event at a time. The runner does not depend on tables, streams
+//! or the catalog: it gets code from a [`CodeSource`] and credentials from a [`CredentialIssuer`], writes log lines to
+//! a [`LogSink`], and passes functions' requests for Stator to an [`Endpoint`].
 //!
-//! `docs/sandbox.md` says what keeps a function from the rest of the machine, and what does not.
+//! `docs/sandbox.md` describes how functions are isolated from the machine, and the limits of that isolation.
 
 mod code;
 mod deployment;
 mod exchange;
 mod instance;
 mod interpreter;
-mod keeper;
 mod log;
 mod machine;
 mod metrics;
+mod monitor;
 mod pool;
 mod report;
 mod runner;
@@ -29,8 +29,8 @@ mod variables;
 mod wasm;
 
 pub use deployment::{
-    CodeError, CodeSource, Credentials, CredentialsError, Deployment, Endpoint, FailureKind, Forward, Invocation,
-    Invoked, LogSink, Outcome, RunError, SessionCredentials,
+    CodeError, CodeSource, CredentialIssuer, CredentialsError, Deployment, Endpoint, FailureKind, ForwardingEndpoint,
+    Invocation, InvocationResult, LogSink, Outcome, RunError, SessionCredentials,
 };
 pub use interpreter::missing_runtime;
 pub use runner::Runner;

@@ -1,12 +1,13 @@
-//! What this machine gives to functions. Found out when the first one is to run, as a node without functions need not know.
+//! Detects which sandbox features this machine supports. Detection is deferred until a function needs them, so nodes
+//! without functions skip it.
 
 use crate::{
     RunnerSettings, SandboxMode,
-    code::{CodeCache, make_folder},
+    code::{CodeCache, create_readable_folder},
     deployment::RunError,
     sandbox::{
         cgroup::Cgroups,
-        launch::{self, Probed},
+        launch::{self, ProbeResult},
         plan::{Layers, Limits, Plan, SYSTEM_FOLDERS},
     },
 };
@@ -21,8 +22,8 @@ use std::{
     sync::Arc,
 };
 
-/// Open files of a process (Lambda: 1,024).
-pub(crate) const FILES: u64 = 1024;
+/// Maximum number of open files per process (Lambda: 1,024).
+pub(crate) const OPEN_FILES_MAX: u64 = 1024;
 
 pub(crate) const PYTHON_BOOTSTRAP: &str = "stator_python.py";
 pub(crate) const NODE_BOOTSTRAP: &str = "stator_node.cjs";
@@ -31,43 +32,47 @@ const BOOTSTRAPS: [(&str, &str); 2] = [
     (NODE_BOOTSTRAP, include_str!("bootstrap/stator_node.cjs")),
 ];
 
-/// The layers of the sandbox that there are, and where functions find what is made for them.
+/// The sandbox features that this machine supports, and the location of the files prepared for functions.
 pub(crate) struct Machine {
     pub layers: Layers,
     pub cgroups: Cgroups,
-    /// What the machine refuses of the sandbox, and why; `None`: the sandbox is whole.
+    /// The unavailable sandbox layers with the reasons, or `None` if the sandbox is complete.
     pub missing: Option<String>,
-    /// The runner's own, or where a function's user can reach it.
+    /// The folder with the files for functions: the runner's folder, or a temporary one if the function's user cannot
+    /// access that.
     pub folder: PathBuf,
     pub code: Arc<CodeCache>,
 }
 
 impl Machine {
-    /// Tries the layers. `code`: the cache in the runner's own folder.
-    pub async fn find(settings: &RunnerSettings, code: &Arc<CodeCache>) -> Result<Machine, RunError> {
-        let Probed { layers, reasons, is_enough } = launch::probe(&settings.helper, &bare_plan(settings))
+    /// Probes which sandbox layers work on this machine. `code` is the code cache in the runner's folder.
+    pub async fn detect(settings: &RunnerSettings, code: &Arc<CodeCache>) -> Result<Machine, RunError> {
+        let ProbeResult { layers, reasons, is_usable } = launch::probe(&settings.helper, &base_plan(settings))
             .await
-            .map_err(|error| RunError::Start(format!("the sandbox cannot be tried: {error}")))?;
-        let cgroups = Cgroups::find(settings.cgroup.as_deref());
+            .map_err(|error| RunError::Start(format!("cannot probe the sandbox: {error}")))?;
+        let cgroups = Cgroups::detect(settings.cgroup.as_deref());
         if cgroups == Cgroups::None {
-            // They guard the machine's memory and processor, not what is others': limits of each process stand in for them.
-            tracing::warn!("functions' memory is limited process by process: this node may not make control groups");
+            // Only warn: cgroups limit memory and CPU but do not protect data, and per-process limits can replace them.
+            tracing::warn!(
+                "this node cannot create cgroups, so the memory of functions is limited per process instead of per instance"
+            );
         }
         let missing = layers.missing();
         let reasons = if reasons.is_empty() { String::new() } else { format!(" ({})", reasons.join("; ")) };
-        if !is_enough && settings.sandbox == SandboxMode::BestEffort {
-            return Err(RunError::Start(format!("this machine lets no function run{reasons}")));
+        if !is_usable && settings.sandbox == SandboxMode::BestEffort {
+            return Err(RunError::Start(format!("this machine cannot run functions{reasons}")));
         }
         let missing = (!missing.is_empty()).then(|| format!("{}{reasons}", missing.join(", ")));
-        let runs = missing.is_none() || settings.sandbox == SandboxMode::BestEffort;
-        tell(layers, missing.as_deref(), runs);
-        let (folder, code) = match user(settings) {
-            // With namespaces it sees what it needs in a root of its own.
-            Some(user) if runs && !layers.namespaces => {
-                let folder = folder_for(user, &settings.data)
-                    .and_then(|folder| furnish(&folder).map(|()| folder))
-                    .map_err(|error| RunError::Start(format!("there is no folder for functions: {error}")))?;
-                let code = code.elsewhere(folder.join("code")).map_err(|error| RunError::Start(error.to_string()))?;
+        let can_run = missing.is_none() || settings.sandbox == SandboxMode::BestEffort;
+        warn_about_missing_layers(layers, missing.as_deref(), can_run);
+        let (folder, code) = match function_user(settings) {
+            // A separate folder is needed only if the sandbox has no Linux namespaces. With namespaces, the function's
+            // files are mounted into its private root file system.
+            Some(user) if can_run && !layers.namespaces => {
+                let folder = create_folder_for_user(user, &settings.data)
+                    .and_then(|folder| prepare_folder(&folder).map(|()| folder))
+                    .map_err(|error| RunError::Start(format!("cannot create a folder for functions: {error}")))?;
+                let code = code.with_folder(folder.join("code")).map_err(|error| RunError::Start(error.to_string()))?;
                 (folder, code)
             }
             _ => (settings.folder.clone(), code.clone()),
@@ -76,30 +81,31 @@ impl Machine {
     }
 }
 
-/// Tells the log what is missing.
-fn tell(layers: Layers, missing: Option<&str>, runs: bool) {
+/// Logs warnings about the missing sandbox layers and their consequences.
+fn warn_about_missing_layers(layers: Layers, missing: Option<&str>, can_run: bool) {
     let Some(missing) = missing else { return };
-    if !runs {
-        tracing::warn!(missing, "this node runs no functions, as their sandbox would not be whole");
+    if !can_run {
+        tracing::warn!(missing, "this node will not run functions, because sandbox layers are missing");
         return;
     }
-    tracing::warn!(missing, "functions run without some layers of their sandbox");
+    tracing::warn!(missing, "functions run with an incomplete sandbox, because some layers are missing");
     if !layers.namespaces && !layers.landlock {
-        tracing::warn!("functions can read whatever the server's user can read, and connect to anything");
+        tracing::warn!("functions can read every file that the server's user can read, and can connect to any address");
     } else if !layers.namespaces {
         tracing::warn!(
-            "functions can connect to anything if this kernel is older than Linux 6.7, and end the server if it is older than 6.12"
+            "functions can connect to any address on Linux older than 6.7, and can kill the server on Linux older than 6.12"
         );
     }
 }
 
-/// Who functions are if the server is root.
-pub(crate) fn user(settings: &RunnerSettings) -> Option<u32> {
+/// Returns the user id under which functions run if the server is root, and `None` otherwise.
+pub(crate) fn function_user(settings: &RunnerSettings) -> Option<u32> {
     rustix::process::geteuid().is_root().then_some(settings.user)
 }
 
-/// What all plans have in common; by itself one that tries all layers.
-pub(crate) fn bare_plan(settings: &RunnerSettings) -> Plan {
+/// Returns the sandbox configuration common to all functions. Used unchanged, it tests all sandbox layers without
+/// running a function.
+pub(crate) fn base_plan(settings: &RunnerSettings) -> Plan {
     Plan {
         probe: true,
         layers: Layers { namespaces: settings.namespaces, ..Layers::ALL },
@@ -114,28 +120,28 @@ pub(crate) fn bare_plan(settings: &RunnerSettings) -> Plan {
         scratch_bytes: 1 << 20,
         open_network: false,
         ports: Vec::new(),
-        user: user(settings),
-        limits: Limits { processes: settings.processes_max, files: FILES, data_bytes: None },
+        user: function_user(settings),
+        limits: Limits { processes: settings.processes_max, files: OPEN_FILES_MAX, data_bytes: None },
     }
 }
 
-/// Warns of secrets in folders that functions see.
+/// Logs a warning for each secret file that is inside a folder that functions can read.
 pub(crate) fn check_secrets(secrets: &[PathBuf]) {
     let folders: Vec<PathBuf> = SYSTEM_FOLDERS.iter().filter_map(|folder| fs::canonicalize(folder).ok()).collect();
     for secret in secrets.iter().filter(|secret| folders.iter().any(|folder| secret.starts_with(folder))) {
         tracing::warn!(
             file = %secret.display(),
-            "a secret lies in a folder that functions may read: it is hidden from them only where they have namespaces, and until it is \
-             replaced; keep it elsewhere"
+            "a secret file is in a folder that functions can read; move it elsewhere. It is hidden from functions only if namespaces are available, and only until the file is replaced"
         );
     }
 }
 
-/// Puts what every function needs into a folder. Scratch files that a server which is gone has left are removed.
-pub(crate) fn furnish(folder: &Path) -> io::Result<()> {
-    make_folder(&folder.join("root"))?;
+/// Writes the bootstrap scripts and creates the subfolders that functions need. Deletes scratch files left by an
+/// earlier server process.
+pub(crate) fn prepare_folder(folder: &Path) -> io::Result<()> {
+    create_readable_folder(&folder.join("root"))?;
     let (runtime, scratch) = (folder.join("runtime"), folder.join("scratch"));
-    make_folder(&runtime)?;
+    create_readable_folder(&runtime)?;
     for (name, text) in BOOTSTRAPS {
         fs::write(runtime.join(name), text)?;
         fs::set_permissions(runtime.join(name), fs::Permissions::from_mode(0o644))?;
@@ -143,22 +149,27 @@ pub(crate) fn furnish(folder: &Path) -> io::Result<()> {
     if scratch.exists() {
         fs::remove_dir_all(&scratch)?;
     }
-    make_folder(&scratch)
+    create_readable_folder(&scratch)
 }
 
-/// A folder outside of the data directory, which a function's user may not enter; none but that user and root may enter this one.
-/// The same at each start, so that nothing is left for ever.
-fn folder_for(user: u32, data: &Path) -> io::Result<PathBuf> {
+/// Creates a folder for functions outside the data directory, because the function's user cannot enter the data
+/// directory. Only that user and root can enter the new folder. Its path is the same after a restart, so leftover files
+/// are cleaned up.
+fn create_folder_for_user(user: u32, data: &Path) -> io::Result<PathBuf> {
     let name = hex::encode(&Sha256::digest(data.as_os_str().as_bytes())[..8]);
     let folder = std::env::temp_dir().join(format!("stator-functions-{name}"));
     match fs::DirBuilder::new().mode(0o700).create(&folder) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    // Everybody may make folders there: one of somebody else's, or a link, could lead functions to other code.
+    // Anyone can write to the temporary directory. A symlink or another user's folder could make functions run foreign
+    // code.
     let found = fs::symlink_metadata(&folder)?;
     if !found.is_dir() || found.uid() != rustix::process::geteuid().as_raw() {
-        return Err(io::Error::other(format!("{} belongs to somebody else: remove it", folder.display())));
+        return Err(io::Error::other(format!(
+            "{} is not a folder owned by the server's user; remove it",
+            folder.display()
+        )));
     }
     chown(&folder, None, Some(user))?;
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o710))?;

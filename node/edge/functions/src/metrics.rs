@@ -1,4 +1,4 @@
-//! What an operator sees of functions.
+//! Prometheus metrics of the function runner.
 
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -19,11 +19,11 @@ pub(crate) struct FunctionLabel {
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, EncodeLabelSet)]
-pub(crate) struct PartLabel {
-    part: &'static str,
+pub(crate) struct PhaseLabel {
+    phase: &'static str,
 }
 
-/// As many labels as there are functions, which the catalog bounds.
+/// The runner's metrics. Most have one series per function, so the catalog's limit on functions bounds their number.
 pub(crate) struct Metrics {
     invocations: Family<FunctionLabel, Counter>,
     errors: Family<FunctionLabel, Counter>,
@@ -31,7 +31,7 @@ pub(crate) struct Metrics {
     cold_starts: Family<FunctionLabel, Counter>,
     seconds: Family<FunctionLabel, Histogram>,
     init_seconds: Family<FunctionLabel, Histogram>,
-    start_part_seconds: Family<PartLabel, Histogram>,
+    cold_start_phase_seconds: Family<PhaseLabel, Histogram>,
     pub instances: Gauge,
     pub memory_megabytes: Gauge,
 }
@@ -41,28 +41,33 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("stator_functions");
         Metrics {
             invocations: registry
-                .metric("invocations", "Events that were handed to a function, or that its start failed for"),
-            errors: registry.metric("errors", "Invocations that ended with an error of the function"),
-            throttles: registry.metric("throttles", "Events that were refused because the node had no room"),
-            cold_starts: registry.metric("cold_starts", "Instances that were started"),
-            seconds: registry.metric_of("invocation_seconds", "From handing over an event to the answer", histograms()),
+                .metric("invocations", "Function invocations, including those that failed during initialization"),
+            errors: registry.metric("errors", "Invocations that ended with a function error"),
+            throttles: registry
+                .metric("throttles", "Invocations throttled because the node had no capacity for another instance"),
+            cold_starts: registry.metric("cold_starts", "Function instances started"),
+            seconds: registry.metric_of(
+                "invocation_seconds",
+                "Time from passing an event to a function until its response",
+                histograms(),
+            ),
             init_seconds: registry.metric_of(
                 "init_seconds",
-                "From starting an instance to its first question for an event",
+                "Time from starting a function instance until it requests its first event",
                 histograms(),
             ),
-            start_part_seconds: registry.metric_of(
-                "start_part_seconds",
-                "Parts of a start: code (fetched, unpacked), credentials, sandbox, compile, runtime",
+            cold_start_phase_seconds: registry.metric_of(
+                "cold_start_phase_seconds",
+                "Duration of each cold start phase: code (fetch and unpack), credentials, sandbox, compile, runtime",
                 histograms(),
             ),
-            instances: registry.metric("instances", "Instances that are there, at work or waiting"),
+            instances: registry.metric("instances", "Function instances on this node, busy or idle"),
             memory_megabytes: registry
-                .metric("reserved_memory_megabytes", "Memory that all instances together were given"),
+                .metric("reserved_memory_megabytes", "Total memory reserved for function instances, in MiB"),
         }
     }
 
-    pub fn invoked(&self, function: &str, failed: bool, took: Duration) {
+    pub fn record_invocation(&self, function: &str, failed: bool, took: Duration) {
         let label = label(function);
         self.invocations.get_or_create(&label).inc();
         self.seconds.get_or_create(&label).observe(took.as_secs_f64());
@@ -71,21 +76,21 @@ impl Metrics {
         }
     }
 
-    pub fn throttled(&self, function: &str) {
+    pub fn record_throttle(&self, function: &str) {
         self.throttles.get_or_create(&label(function)).inc();
     }
 
-    pub fn start_part(&self, part: &'static str, took: Duration) {
-        self.start_part_seconds.get_or_create(&PartLabel { part }).observe(took.as_secs_f64());
+    pub fn record_start_phase(&self, phase: &'static str, took: Duration) {
+        self.cold_start_phase_seconds.get_or_create(&PhaseLabel { phase }).observe(took.as_secs_f64());
     }
 
-    pub fn started(&self, function: &str, took: Duration) {
+    pub fn record_cold_start(&self, function: &str, took: Duration) {
         let label = label(function);
         self.cold_starts.get_or_create(&label).inc();
         self.init_seconds.get_or_create(&label).observe(took.as_secs_f64());
     }
 
-    /// The function is gone.
+    /// Removes the metric series of a deleted function.
     pub fn forget(&self, function: &str) {
         let label = label(function);
         for counters in [&self.invocations, &self.errors, &self.throttles, &self.cold_starts] {
@@ -96,7 +101,7 @@ impl Metrics {
     }
 }
 
-/// From a quarter of a millisecond to nine minutes.
+/// Creates a family of histograms with buckets from 0.25 ms to about nine minutes.
 fn histograms<L: Clone + Eq + Hash>() -> Family<L, Histogram> {
     Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.000_25, 2.0, 22)))
 }

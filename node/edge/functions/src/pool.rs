@@ -1,7 +1,8 @@
-//! The node's room for instances, and those that wait for work.
+//! Limits the number and memory of a node's function instances, and keeps idle instances for reuse.
 //!
-//! Invariant: the leases are the instances whose processes may exist, however they stand; a lease ends only when they are gone.
-//! Neither their number nor their memory exceeds the bounds, but for one instance that is larger than all room.
+//! Invariant: every instance that may have processes holds a lease, which is released only after the processes are
+//! gone. The number of leases and their total memory stay within the limits. The only exception is an instance larger
+//! than the memory limit, which runs alone.
 
 use crate::{deployment::RunError, instance::Instance, metrics::Metrics};
 use parking_lot::Mutex;
@@ -17,52 +18,53 @@ use std::{
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// How long the processes of evicted instances may take to end before an event is throttled.
-const EVICTION_MAX: Duration = Duration::from_secs(5);
+/// Maximum time to wait for evicted instances to exit before the invocation is throttled.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which instances are alike.
+/// Identifies a deployment. Instances with the same key are interchangeable.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Key {
+pub(crate) struct InstanceKey {
     pub arn: String,
     pub revision: String,
 }
 
-/// The room of one instance, from before its start until its processes are gone.
+/// The pool capacity reserved for one instance, from before it starts until its processes are gone.
 pub(crate) struct Lease {
     number: u64,
     memory_mb: u64,
-    terms: Arc<Terms>,
+    shared: Arc<LeaseState>,
     pool: Arc<Pool>,
 }
 
-/// What the pool knows of a lease. Apart from it, as the end of a lease locks the pool.
-struct Terms {
-    key: Key,
+/// The state that a capacity lease shares with the pool. The pool cannot hold the `Lease` itself, because dropping a
+/// lease locks the pool.
+struct LeaseState {
+    key: InstanceKey,
     retired: AtomicBool,
-    end: CancellationToken,
+    stop_token: CancellationToken,
 }
 
 impl Lease {
-    /// Ends the instance.
-    pub fn end(&self) -> &CancellationToken {
-        &self.terms.end
+    /// Returns the token whose cancellation stops the instance.
+    pub fn stop_token(&self) -> &CancellationToken {
+        &self.shared.stop_token
     }
 
     fn is_retired(&self) -> bool {
-        self.terms.retired.load(Ordering::Acquire)
+        self.shared.retired.load(Ordering::Acquire)
     }
 }
 
-struct Idle {
+struct IdleInstance {
     instance: Instance,
     since: Duration,
 }
 
 #[derive(Default)]
 struct State {
-    /// Ordered by when their work ended.
-    idle: VecDeque<Idle>,
-    leases: HashMap<u64, Arc<Terms>>,
+    /// Idle instances, ordered by the time at which they became idle, oldest first.
+    idle: VecDeque<IdleInstance>,
+    leases: HashMap<u64, Arc<LeaseState>>,
     memory_mb: u64,
     next: u64,
     closed: bool,
@@ -82,14 +84,14 @@ impl Pool {
         Pool { state: Mutex::default(), freed: Notify::new(), environment, metrics, instances_max, memory_max_mb }
     }
 
-    // In all that follows: an instance is never dropped while the pool is locked, as it may bring its lease to its end.
+    // Never drop an instance while the pool is locked: that may drop its lease, which locks the pool again.
 
-    /// An instance that waits for work, the one that worked last.
-    pub fn take(&self, key: &Key) -> Option<Instance> {
+    /// Takes the most recently used idle instance for `key` out of the pool.
+    pub fn take(&self, key: &InstanceKey) -> Option<Instance> {
         let mut unusable = Vec::new();
         let mut state = self.state.lock();
         let mut found = None;
-        while let Some(at) = state.idle.iter().rposition(|idle| idle.instance.lease().terms.key == *key) {
+        while let Some(at) = state.idle.iter().rposition(|idle| idle.instance.lease().shared.key == *key) {
             let Some(idle) = state.idle.remove(at) else { break };
             if idle.instance.is_usable(self.environment.clock.wall_ms()) {
                 found = Some(idle.instance);
@@ -101,20 +103,20 @@ impl Pool {
         found
     }
 
-    /// Takes an instance back after its work. One that cannot work any more is ended.
+    /// Returns an instance to the pool after an invocation, or stops it if it is no longer usable.
     pub fn give_back(&self, instance: Instance) {
         let mut state = self.state.lock();
         let usable = !state.closed && !instance.lease().is_retired();
         if usable && instance.is_usable(self.environment.clock.wall_ms()) {
-            state.idle.push_back(Idle { instance, since: self.environment.clock.elapsed() });
+            state.idle.push_back(IdleInstance { instance, since: self.environment.clock.elapsed() });
         } else {
             drop(state);
             drop(instance);
         }
     }
 
-    /// Room for a new instance. If there is none, those that have waited longest for work make it.
-    pub async fn reserve(self: &Arc<Self>, key: Key, memory_mb: u32) -> Result<Arc<Lease>, RunError> {
+    /// Reserves capacity for a new instance. If the pool is full, evicts the instances that have been idle longest.
+    pub async fn reserve(self: &Arc<Self>, key: InstanceKey, memory_mb: u32) -> Result<Arc<Lease>, RunError> {
         let started = self.environment.clock.elapsed();
         loop {
             let freed = self.freed.notified();
@@ -123,7 +125,7 @@ impl Pool {
                 if state.closed {
                     return Err(RunError::Closed);
                 }
-                if self.has_room(&state, u64::from(memory_mb)) {
+                if self.has_capacity(&state, u64::from(memory_mb)) {
                     return Ok(self.lease(&mut state, key, u64::from(memory_mb)));
                 }
                 state.idle.pop_front()
@@ -131,35 +133,36 @@ impl Pool {
             let evicting = evicted.is_some();
             drop(evicted);
             let waited = self.environment.clock.elapsed().saturating_sub(started);
-            if !evicting && !self.is_ending() || waited >= EVICTION_MAX {
-                return Err(RunError::NoRoom);
+            if !evicting && !self.has_stopping_instance() || waited >= EVICTION_TIMEOUT {
+                return Err(RunError::NoCapacity);
             }
-            let _ = self.environment.timeout(EVICTION_MAX - waited, freed).await;
+            let _ = self.environment.timeout(EVICTION_TIMEOUT - waited, freed).await;
         }
     }
 
-    fn has_room(&self, state: &State, memory_mb: u64) -> bool {
+    fn has_capacity(&self, state: &State, memory_mb: u64) -> bool {
         state.leases.is_empty()
             || state.leases.len() < self.instances_max && state.memory_mb + memory_mb <= self.memory_max_mb
     }
 
-    /// Whether some instance is on its way out, so that room will be there soon.
-    fn is_ending(&self) -> bool {
-        self.state.lock().leases.values().any(|terms| terms.end.is_cancelled())
+    /// Returns whether an instance is being stopped, in which case capacity will be free soon.
+    fn has_stopping_instance(&self) -> bool {
+        self.state.lock().leases.values().any(|shared| shared.stop_token.is_cancelled())
     }
 
-    fn lease(self: &Arc<Self>, state: &mut State, key: Key, memory_mb: u64) -> Arc<Lease> {
+    fn lease(self: &Arc<Self>, state: &mut State, key: InstanceKey, memory_mb: u64) -> Arc<Lease> {
         let number = state.next;
         state.next += 1;
         state.memory_mb += memory_mb;
-        let terms = Arc::new(Terms { key, retired: AtomicBool::new(false), end: CancellationToken::new() });
-        state.leases.insert(number, terms.clone());
+        let shared =
+            Arc::new(LeaseState { key, retired: AtomicBool::new(false), stop_token: CancellationToken::new() });
+        state.leases.insert(number, shared.clone());
         self.metrics.instances.inc();
         self.metrics.memory_megabytes.inc_by(memory_mb as i64);
-        Arc::new(Lease { number, memory_mb, terms, pool: self.clone() })
+        Arc::new(Lease { number, memory_mb, shared, pool: self.clone() })
     }
 
-    /// Ends the instances that waited for `idle_max`, and those that cannot be used any more.
+    /// Stops idle instances that have been idle for `idle_max` or are no longer usable.
     pub fn expire(&self, idle_max: Duration) {
         let now = self.environment.clock.elapsed();
         let wall_ms = self.environment.clock.wall_ms();
@@ -172,11 +175,11 @@ impl Pool {
         drop(ended);
     }
 
-    /// Ends the instances that fit: at once if they wait, else after the event that they work on.
-    pub fn retire(&self, fits: impl Fn(&Key) -> bool) {
+    /// Stops the instances whose key matches: idle ones immediately, busy ones after their current event.
+    pub fn retire(&self, matches_key: impl Fn(&InstanceKey) -> bool) {
         let mut state = self.state.lock();
-        for terms in state.leases.values().filter(|terms| fits(&terms.key)) {
-            terms.retired.store(true, Ordering::Release);
+        for shared in state.leases.values().filter(|shared| matches_key(&shared.key)) {
+            shared.retired.store(true, Ordering::Release);
         }
         let (ended, kept): (VecDeque<_>, VecDeque<_>) =
             std::mem::take(&mut state.idle).into_iter().partition(|idle| idle.instance.lease().is_retired());
@@ -185,12 +188,13 @@ impl Pool {
         drop(ended);
     }
 
-    /// Ends all instances, at work or not, takes no more, and waits until their processes are gone or `most` has passed.
-    pub async fn close(&self, most: Duration) -> bool {
+    /// Stops all instances, including busy ones, and rejects new ones. Waits for their processes to exit, and returns
+    /// `false` if that takes longer than `timeout`.
+    pub async fn close(&self, timeout: Duration) -> bool {
         let idle = {
             let mut state = self.state.lock();
             state.closed = true;
-            state.leases.values().for_each(|terms| terms.end.cancel());
+            state.leases.values().for_each(|shared| shared.stop_token.cancel());
             std::mem::take(&mut state.idle)
         };
         drop(idle);
@@ -203,7 +207,7 @@ impl Pool {
                 freed.await;
             }
         };
-        self.environment.timeout(most, gone).await.is_some()
+        self.environment.timeout(timeout, gone).await.is_some()
     }
 
     pub fn is_closed(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Lambda's words: error objects, and the lines that frame an invocation's log.
+//! Formats error objects and the START, END and REPORT log lines in the same way as AWS Lambda.
 
 use crate::{
     deployment::{Deployment, FailureKind, Outcome},
@@ -12,17 +12,17 @@ use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::forma
 const TIMESTAMP: &[BorrowedFormatItem<'static>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
-/// Why an invocation has no answer of the function's own.
+/// The reason why an invocation ended without a response or error from the function.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
     TimedOut,
-    /// The processes had more memory than the deployment has.
+    /// The instance exceeded its configured memory.
     OutOfMemory,
     Exited(Exit),
 }
 
 impl Fault {
-    /// `Status` and `Error Type` of the REPORT line.
+    /// Returns the `Status` and `Error Type` fields of the REPORT log line.
     fn status(&self) -> (&'static str, Option<&'static str>) {
         match self {
             Fault::TimedOut => ("timeout", None),
@@ -32,8 +32,8 @@ impl Fault {
         }
     }
 
-    /// The error object, and the line that the log has for it.
-    pub fn tell(&self, deployment: &Deployment, request_id: &str, wall_ms: u64) -> (Outcome, String) {
+    /// Returns Lambda's error object and the log line for this fault.
+    pub fn outcome_and_log_line(&self, deployment: &Deployment, request_id: &str, wall_ms: u64) -> (Outcome, String) {
         let (kind, message) = match self {
             Fault::TimedOut => {
                 let task = format!("Task timed out after {:.2} seconds", deployment.timeout.as_secs_f64());
@@ -59,7 +59,7 @@ impl Fault {
     }
 }
 
-/// The error object for a response that had too many bytes.
+/// Returns Lambda's error object for a response that exceeds the size limit.
 pub(crate) fn too_large() -> Outcome {
     let message = format!("Response payload size exceeded maximum allowed payload size ({RESPONSE_MAX} bytes).");
     failed("Function.ResponseSizeTooLarge", &message)
@@ -78,7 +78,7 @@ pub(crate) fn end_line(request_id: &str) -> String {
     format!("END RequestId: {request_id}")
 }
 
-/// What the REPORT line says.
+/// The fields of the REPORT log line that ends each invocation.
 pub(crate) struct Report<'a> {
     pub deployment: &'a Deployment,
     pub request_id: &'a str,
@@ -116,12 +116,12 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
-/// `duration` rounded up to whole milliseconds, as it is billed.
+/// Rounds `duration` up to whole milliseconds, as Lambda does for billing.
 pub(crate) fn billed(duration: Duration) -> Duration {
     Duration::from_millis(duration.as_micros().div_ceil(1000).try_into().unwrap_or(u64::MAX))
 }
 
-/// A moment as in log lines.
+/// Formats a wall-clock time as the ISO 8601 timestamp used in log lines.
 pub(crate) fn timestamp(wall_ms: u64) -> String {
     OffsetDateTime::from_unix_timestamp_nanos(i128::from(wall_ms) * 1_000_000)
         .ok()
@@ -129,7 +129,7 @@ pub(crate) fn timestamp(wall_ms: u64) -> String {
         .unwrap_or_default()
 }
 
-/// The words that Lambda has for signals, which are those of Go's library.
+/// Returns the signal description that Lambda uses, which comes from Go's standard library.
 fn signal_name(signal: i32) -> String {
     match signal {
         libc::SIGABRT => "aborted".to_owned(),

@@ -1,19 +1,20 @@
-//! The runner: events in, answers out.
+//! The function runner, which executes each invocation on a warm or newly started instance.
 
 use crate::{
     RunnerSettings,
-    code::{CodeCache, make_folder},
+    code::{CodeCache, create_readable_folder},
     deployment::{
-        CodeSource, Credentials, Deployment, Endpoint, FailureKind, Invocation, Invoked, LogSink, Outcome, RunError,
+        CodeSource, CredentialIssuer, Deployment, Endpoint, FailureKind, Invocation, InvocationResult, LogSink,
+        Outcome, RunError,
     },
-    exchange::Started,
-    instance::{Instance, Run, Times},
-    interpreter::Family,
+    exchange::InitOutcome,
+    instance::{Instance, InvocationTiming, RunOutcome},
+    interpreter::RuntimeFamily,
     machine::check_secrets,
     metrics::Metrics,
-    pool::{Key, Pool},
+    pool::{InstanceKey, Pool},
     report::Fault,
-    starter::{Birth, Starter},
+    starter::{Starter, StartingInstance},
 };
 use prometheus_client::registry::Registry;
 use stator_environment::{Environment, Task};
@@ -23,53 +24,53 @@ use std::{
     time::Duration,
 };
 
-/// How often instances without work are looked through.
-const EXPIRY_CHECK: Duration = Duration::from_secs(1);
-/// How long the end of all instances may take.
-const CLOSE_MAX: Duration = Duration::from_secs(10);
-/// Instances that may turn out to have ended before one gets an event that it was given.
-const ATTEMPTS: usize = 3;
+/// Interval at which idle instances are checked for expiry.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time to wait for all instances to exit at shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of instances tried for one event. An instance may exit before it fetches the event.
+const ATTEMPTS_MAX: usize = 3;
 
-struct Parts {
+struct RunnerInner {
     starter: Starter,
     pool: Arc<Pool>,
     metrics: Arc<Metrics>,
     environment: Environment,
-    init_max: Duration,
-    idle_max: Duration,
+    init_timeout: Duration,
+    idle_timeout: Duration,
 }
 
 /// Runs the functions of a node.
 pub struct Runner {
-    parts: Arc<Parts>,
+    inner: Arc<RunnerInner>,
     expiry: Task,
 }
 
-/// How an instance's first moments went.
-enum Begun {
-    Working(Box<Instance>, Times),
-    /// It never asked for its event.
-    Failed(Box<Invoked>),
+/// The outcome of starting a new instance for an invocation.
+enum ColdStart {
+    Ready(Box<Instance>, InvocationTiming),
+    /// Initialization failed, so the instance never requested its event.
+    Failed(Box<InvocationResult>),
 }
 
 impl Runner {
-    /// A runner without instances. Makes its folder; starts nothing before the first event.
+    /// Creates a runner and its working folder. No instance is started before the first invocation.
     ///
     /// # Errors
-    /// The folder cannot be made or written.
+    /// Fails if the folder cannot be created or written.
     pub fn new(
         settings: RunnerSettings,
         environment: Environment,
         registry: &mut Registry,
         code: Arc<dyn CodeSource>,
-        credentials: Arc<dyn Credentials>,
+        credentials: Arc<dyn CredentialIssuer>,
         logs: Arc<dyn LogSink>,
         endpoint: Arc<dyn Endpoint>,
     ) -> io::Result<Runner> {
-        make_folder(&settings.folder)?;
-        // The helper works from the root.
+        create_readable_folder(&settings.folder)?;
+        // Make the paths absolute, because the sandbox helper runs with `/` as its working directory.
         let (folder, data) = (settings.folder.canonicalize()?, settings.data.canonicalize()?);
-        // As they are called where they lie. One that is not there has nothing to hide.
+        // Resolve the secret files to their real paths. A file that does not exist need not be hidden from functions.
         let secrets: Vec<_> = settings.secrets.iter().filter_map(|secret| secret.canonicalize().ok()).collect();
         check_secrets(&secrets);
         let settings = RunnerSettings { folder, data, secrets, ..settings };
@@ -77,66 +78,79 @@ impl Runner {
         let code = CodeCache::open(settings.folder.join("code"), settings.code_cache_bytes, code)?;
         let pool =
             Arc::new(Pool::new(environment.clone(), metrics.clone(), settings.instances_max, settings.memory_max_mb));
-        let (init_max, idle_max) = (settings.init_max, settings.idle_max);
+        let (init_timeout, idle_timeout) = (settings.init_timeout, settings.idle_timeout);
         let starter = Starter::new(settings, environment.clone(), metrics.clone(), code, credentials, logs, endpoint)?;
-        let parts = Arc::new(Parts { starter, pool, metrics, environment: environment.clone(), init_max, idle_max });
-        let expiry = environment.tasks.spawn("function expiry", Box::pin(expire(Arc::downgrade(&parts))));
-        Ok(Runner { parts, expiry })
+        let inner = Arc::new(RunnerInner {
+            starter,
+            pool,
+            metrics,
+            environment: environment.clone(),
+            init_timeout,
+            idle_timeout,
+        });
+        let expiry = environment.tasks.spawn("function expiry", Box::pin(expire(Arc::downgrade(&inner))));
+        Ok(Runner { inner, expiry })
     }
 
-    /// Has a function work on an event, on an instance that waits or a new one. Dropping the future ends the instance.
+    /// Invokes a function on an idle instance or a new one. Dropping the future stops the instance.
     ///
     /// # Errors
-    /// See [`RunError`]. A function that fails is no error here but an [`Outcome::Failed`].
-    pub async fn invoke(&self, deployment: Arc<Deployment>, invocation: Invocation) -> Result<Invoked, RunError> {
-        let invoked = self.parts.invoke(&deployment, &invocation).await;
-        match &invoked {
-            Ok(invoked) => {
-                let failed = matches!(invoked.outcome, Outcome::Failed { .. });
-                self.parts.metrics.invoked(&deployment.name, failed, invoked.duration);
+    /// See [`RunError`]. A failure of the function itself is returned as [`Outcome::Failed`], not as an error.
+    pub async fn invoke(
+        &self,
+        deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> Result<InvocationResult, RunError> {
+        let invocation_result = self.inner.invoke(&deployment, &invocation).await;
+        match &invocation_result {
+            Ok(invocation_result) => {
+                let failed = matches!(invocation_result.outcome, Outcome::Failed { .. });
+                self.inner.metrics.record_invocation(&deployment.name, failed, invocation_result.duration);
             }
-            Err(RunError::NoRoom) => self.parts.metrics.throttled(&deployment.name),
-            Err(error) => tracing::debug!(function = deployment.arn, %error, "an event was not handed over"),
+            Err(RunError::NoCapacity) => self.inner.metrics.record_throttle(&deployment.name),
+            Err(error) => tracing::debug!(function = deployment.arn, %error, "cannot complete a function invocation"),
         }
-        invoked
+        invocation_result
     }
 
-    /// Why no function of this runtime runs here, if the machine cannot give it a whole sandbox and the settings ask for one.
-    pub async fn refusal_of(&self, runtime: &str) -> Option<RunError> {
-        if Family::of(runtime) == Some(Family::Wasm) {
+    /// Returns an error if the runtime needs the process sandbox, the settings require a complete one, and this machine
+    /// cannot provide it.
+    pub async fn sandbox_error_for(&self, runtime: &str) -> Option<RunError> {
+        if RuntimeFamily::of(runtime) == Some(RuntimeFamily::Wasm) {
             return None;
         }
-        // If the machine could not be asked now, the function's first event will tell.
-        self.parts.starter.machine().await.err().filter(|error| matches!(error, RunError::Sandbox(_)))
+        // Ignore other probe errors here. The function's first invocation reports them.
+        self.inner.starter.machine().await.err().filter(|error| matches!(error, RunError::Sandbox(_)))
     }
 
-    /// The same as far as it is known: `None` as long as nobody wanted a function to run.
-    pub fn known_refusal(&self) -> Option<RunError> {
-        self.parts.starter.refusal()
+    /// Returns the error that an incomplete sandbox causes, without probing the machine. Returns `None` if no probe has
+    /// run yet.
+    pub fn known_sandbox_error(&self) -> Option<RunError> {
+        self.inner.starter.sandbox_error()
     }
 
-    /// Ends the instances of a function's version, or of all its versions if `arn` has no qualifier; of one revision if it is
-    /// given. Those at work end after their event.
+    /// Stops the instances of a function version, or of all versions if `arn` has no qualifier. If `revision` is given,
+    /// stops only that revision. Busy instances finish their current event first.
     pub fn retire(&self, arn: &str, revision: Option<&str>) {
-        self.parts.pool.retire(|key| {
+        self.inner.pool.retire(|key| {
             let qualifier = key.arn.strip_prefix(arn);
             let same = qualifier.is_some_and(|rest| rest.is_empty() || rest.starts_with(':'));
             same && revision.is_none_or(|revision| key.revision == revision)
         });
     }
 
-    /// Drops the figures of a function that is gone.
+    /// Removes the metrics of a deleted function.
     pub fn forget(&self, function: &str) {
-        self.parts.metrics.forget(function);
+        self.inner.metrics.forget(function);
     }
 
-    /// Ends all instances, those at work too, and takes no more events.
+    /// Stops all instances, including busy ones, and rejects further invocations.
     pub async fn close(&self) {
         self.expiry.stop();
-        if !self.parts.pool.close(CLOSE_MAX).await {
-            tracing::warn!("some processes of functions have not ended in time");
+        if !self.inner.pool.close(CLOSE_TIMEOUT).await {
+            tracing::warn!("some function processes did not exit before the shutdown timeout");
         }
-        self.parts.starter.close();
+        self.inner.starter.close();
     }
 }
 
@@ -146,94 +160,101 @@ impl Drop for Runner {
     }
 }
 
-/// Looks through the instances without work, as long as there is a runner.
-async fn expire(parts: Weak<Parts>) {
-    while let Some(parts) = parts.upgrade() {
-        parts.pool.expire(parts.idle_max);
-        let environment = parts.environment.clone();
-        drop(parts);
-        environment.sleep(EXPIRY_CHECK).await;
+/// Periodically stops expired idle instances until the runner is dropped.
+async fn expire(inner: Weak<RunnerInner>) {
+    while let Some(inner) = inner.upgrade() {
+        inner.pool.expire(inner.idle_timeout);
+        let environment = inner.environment.clone();
+        drop(inner);
+        environment.sleep(EXPIRY_CHECK_INTERVAL).await;
     }
 }
 
-impl Parts {
+impl RunnerInner {
     async fn invoke(
         self: &Arc<Self>,
         deployment: &Arc<Deployment>,
         invocation: &Invocation,
-    ) -> Result<Invoked, RunError> {
-        let key = Key { arn: deployment.arn.clone(), revision: deployment.revision.clone() };
-        for _ in 0..ATTEMPTS {
-            let (instance, times) = match self.pool.take(&key) {
-                Some(instance) => (Box::new(instance), self.times(deployment, invocation, Duration::ZERO, None)),
-                None => match self.begin(deployment, invocation, &key).await? {
-                    Begun::Working(instance, times) => (instance, times),
-                    Begun::Failed(invoked) => return Ok(*invoked),
+    ) -> Result<InvocationResult, RunError> {
+        let key = InstanceKey { arn: deployment.arn.clone(), revision: deployment.revision.clone() };
+        for _ in 0..ATTEMPTS_MAX {
+            let (instance, timing) = match self.pool.take(&key) {
+                Some(instance) => (Box::new(instance), self.timing(deployment, invocation, Duration::ZERO, None)),
+                None => match self.cold_start(deployment, invocation, &key).await? {
+                    ColdStart::Ready(instance, timing) => (instance, timing),
+                    ColdStart::Failed(invocation_result) => return Ok(*invocation_result),
                 },
             };
-            match instance.run(invocation, times).await {
-                Run::Done { invoked, reusable } => {
+            match instance.run(invocation, timing).await {
+                RunOutcome::Done { invocation_result, reusable } => {
                     if reusable {
                         self.pool.give_back(*instance);
                     } else if self.pool.is_closed() {
                         return Err(RunError::Closed);
                     }
-                    return Ok(*invoked);
+                    return Ok(*invocation_result);
                 }
-                Run::DeadlineExceeded => return Err(RunError::DeadlineExceeded),
-                Run::NotTaken => {}
+                RunOutcome::DeadlineExceeded => return Err(RunError::DeadlineExceeded),
+                RunOutcome::NotTaken => {}
             }
         }
-        Err(RunError::Start("instances end before they take their event".to_owned()))
+        Err(RunError::Start("instances repeatedly exited before they fetched the event".to_owned()))
     }
 
-    /// Until when an event handed over now must be answered; `late` is what the start took of the function's own time.
-    fn times(&self, deployment: &Deployment, invocation: &Invocation, late: Duration, init: Option<Duration>) -> Times {
-        let timeout = self.environment.clock.elapsed() + deployment.timeout.saturating_sub(late);
+    /// Computes the deadline for an event that is passed to the function now. `init_overrun` is the part of the
+    /// function's timeout that a slow start has used up.
+    fn timing(
+        &self,
+        deployment: &Deployment,
+        invocation: &Invocation,
+        init_overrun: Duration,
+        init: Option<Duration>,
+    ) -> InvocationTiming {
+        let timeout = self.environment.clock.elapsed() + deployment.timeout.saturating_sub(init_overrun);
         let until = timeout.min(invocation.deadline);
-        Times { until, is_timeout: timeout <= invocation.deadline, init }
+        InvocationTiming { until, is_timeout: timeout <= invocation.deadline, init }
     }
 
-    /// Starts an instance and waits until it asks for its first event. A start that takes longer than it may goes on within the
-    /// time that the function has for its event.
-    async fn begin(
+    /// Starts an instance and waits until it requests its first event. Initialization time beyond `init_timeout` is
+    /// deducted from the function's timeout.
+    async fn cold_start(
         self: &Arc<Self>,
         deployment: &Arc<Deployment>,
         invocation: &Invocation,
-        key: &Key,
-    ) -> Result<Begun, RunError> {
+        key: &InstanceKey,
+    ) -> Result<ColdStart, RunError> {
         let lease = self.pool.reserve(key.clone(), deployment.memory_mb).await?;
         let clock = &self.environment.clock;
-        let begun = clock.elapsed();
-        let left = invocation.deadline.saturating_sub(begun);
-        let limit = (begun + self.init_max + deployment.timeout).min(invocation.deadline);
+        let start_time = clock.elapsed();
+        let left = invocation.deadline.saturating_sub(start_time);
+        let limit = (start_time + self.init_timeout + deployment.timeout).min(invocation.deadline);
         let is_timeout = limit < invocation.deadline;
-        // A task of its own: whoever asks may give up at any moment, and half a start would leave something behind. What a whole
-        // one made goes when its instance is dropped.
-        let (parts, starting) = (self.clone(), deployment.clone());
-        let start = tokio::spawn(async move { parts.starter.start(&starting, lease).await });
-        let birth = self.environment.timeout(left, start).await.ok_or(RunError::DeadlineExceeded)?;
-        let Birth { instance, started } = birth.map_err(|error| RunError::Start(error.to_string()))??;
+        // Start the instance in its own task, because the caller may cancel at any time and an interrupted start would
+        // leak resources. After a complete start, dropping the instance releases them.
+        let (inner, starting) = (self.clone(), deployment.clone());
+        let start = tokio::spawn(async move { inner.starter.start(&starting, lease).await });
+        let spawned = self.environment.timeout(left, start).await.ok_or(RunError::DeadlineExceeded)?;
+        let StartingInstance { instance, started } = spawned.map_err(|error| RunError::Start(error.to_string()))??;
         let instance = Box::new(instance);
         let before_runtime = clock.elapsed();
         let started = self.environment.timeout(limit.saturating_sub(before_runtime), started).await;
-        let init = clock.elapsed().saturating_sub(begun);
+        let init = clock.elapsed().saturating_sub(start_time);
         let result = match started {
-            Some(Ok(Started::Ready)) => {
-                self.metrics.started(&deployment.name, init);
-                self.metrics.start_part("runtime", clock.elapsed().saturating_sub(before_runtime));
-                let late = init.saturating_sub(self.init_max);
-                return Ok(Begun::Working(instance, self.times(deployment, invocation, late, Some(init))));
+            Some(Ok(InitOutcome::Ready)) => {
+                self.metrics.record_cold_start(&deployment.name, init);
+                self.metrics.record_start_phase("runtime", clock.elapsed().saturating_sub(before_runtime));
+                let init_overrun = init.saturating_sub(self.init_timeout);
+                return Ok(ColdStart::Ready(instance, self.timing(deployment, invocation, init_overrun, Some(init))));
             }
-            Some(Ok(Started::InitError(payload))) => Ok(Outcome::Failed { kind: FailureKind::Unhandled, payload }),
-            Some(Ok(Started::Ended(exit))) => Err(instance.fault_of(exit)),
+            Some(Ok(InitOutcome::InitError(payload))) => Ok(Outcome::Failed { kind: FailureKind::Unhandled, payload }),
+            Some(Ok(InitOutcome::Ended(exit))) => Err(instance.fault_of(exit)),
             None if !is_timeout => return Err(RunError::DeadlineExceeded),
-            // The sender is in the exchange, which the instance holds.
+            // The channel cannot be closed here, because the instance's `Exchange` owns the sender.
             None | Some(Err(_)) => Err(Fault::TimedOut),
         };
         if self.pool.is_closed() {
             return Err(RunError::Closed);
         }
-        Ok(Begun::Failed(Box::new(instance.stillborn(&invocation.request_id, result, init))))
+        Ok(ColdStart::Failed(Box::new(instance.finish_failed_init(&invocation.request_id, result, init))))
     }
 }

@@ -1,7 +1,7 @@
 //! Lambda's Runtime API, one server for each instance.
 //! <https://docs.aws.amazon.com/lambda/latest/dg/runtimes-api.html>
 
-use crate::exchange::{Answer, Event, Exchange, Refusal};
+use crate::exchange::{Event, EventResult, Exchange, Refusal};
 use base64::Engine;
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
@@ -11,23 +11,24 @@ use hyper_util::rt::TokioIo;
 use std::{convert::Infallible, sync::Arc};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Largest answer (Lambda: 6 MB and some).
+/// Maximum size of a function's response in bytes (Lambda: slightly over 6 MB).
 pub(crate) const RESPONSE_MAX: usize = 6_291_556;
-/// Largest error object; Lambda cuts them, too.
+/// Maximum size of an error object in bytes. Lambda also limits this size.
 const ERROR_MAX: usize = 1 << 20;
-/// What is read of a body that is too large, so that its sender comes to read the refusal.
+/// Maximum number of bytes read and discarded from an oversized body. Draining the body lets the sender read the error
+/// response.
 const DISCARDED_MAX: usize = 64 << 20;
-/// Head of a request. Runtimes put whole stack traces into headers (64 KB).
+/// Maximum size of a request's headers in bytes. Runtimes put whole stack traces (64 KB) into headers.
 const HEAD_MAX: usize = 96 * 1024;
-/// Connections of one instance at a time; a runtime needs one.
+/// Maximum number of concurrent Runtime API connections per instance. A runtime needs only one.
 const CONNECTIONS_MAX: usize = 32;
 
 const PREFIX: &str = "/2018-06-01/runtime/";
 
-/// Serves one instance until it is stopped.
+/// Serves the Runtime API for one instance until the task is cancelled.
 pub(crate) async fn serve(listener: TcpListener, exchange: Arc<Exchange>) {
     let free = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
-    // Ends its connections when it is dropped, and this task with it.
+    // Cancelling this task drops the set, which aborts all connection tasks.
     let mut connections = tokio::task::JoinSet::new();
     loop {
         let Ok(permit) = free.clone().acquire_owned().await else { return };
@@ -36,50 +37,50 @@ pub(crate) async fn serve(listener: TcpListener, exchange: Arc<Exchange>) {
             Ok((stream, _)) => {
                 let exchange = exchange.clone();
                 connections.spawn(async move {
-                    connection(stream, exchange).await;
+                    serve_connection(stream, exchange).await;
                     drop(permit);
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "no connection of a function was accepted");
+                tracing::debug!(%error, "cannot accept a Runtime API connection");
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;
             }
         }
     }
 }
 
-async fn connection(stream: TcpStream, exchange: Arc<Exchange>) {
-    // A small reply must not wait for the acknowledgement of the one before.
+async fn serve_connection(stream: TcpStream, exchange: Arc<Exchange>) {
+    // Disable Nagle's algorithm, so that a small reply does not wait for the previous one to be acknowledged.
     let _ = stream.set_nodelay(true);
     let service = service_fn(move |request| {
         let exchange = exchange.clone();
-        async move { Ok::<_, Infallible>(answer(request, &exchange).await) }
+        async move { Ok::<_, Infallible>(handle_request(request, &exchange).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .max_buf_size(HEAD_MAX)
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {
-        tracing::debug!(%error, "a connection to a Runtime API has ended");
+        tracing::debug!(%error, "a Runtime API connection failed");
     }
 }
 
-async fn answer(request: Request<Incoming>, exchange: &Exchange) -> Response<Full<Bytes>> {
+async fn handle_request(request: Request<Incoming>, exchange: &Exchange) -> Response<Full<Bytes>> {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path().strip_prefix(PREFIX).unwrap_or_default();
     let steps: Vec<&str> = path.split('/').collect();
     match (&parts.method, steps.as_slice()) {
         (&Method::GET, ["invocation", "next"]) => match exchange.next().await {
             Some(event) => event_reply(event),
-            None => refused(StatusCode::GONE, "Runtime.Ended", "The instance is being ended"),
+            None => refused(StatusCode::GONE, "Runtime.Ended", "The instance is shutting down"),
         },
         (&Method::POST, ["invocation", request_id, "response"]) => respond(exchange, request_id, body).await,
         (&Method::POST, ["invocation", request_id, "error"]) => {
-            if let Err(refusal) = exchange.expects(request_id) {
+            if let Err(refusal) = exchange.check_pending(request_id) {
                 return refusal_reply(refusal);
             }
             let Some(error) = read(body, ERROR_MAX).await else { return too_large() };
-            accepted(exchange.answer(request_id, Answer::Error(error_object(error.bytes, &parts.headers))))
+            accepted(exchange.answer(request_id, EventResult::Error(error_object(error.bytes, &parts.headers))))
         }
         (&Method::POST, ["init", "error"]) => {
             let Some(error) = read(body, ERROR_MAX).await else { return too_large() };
@@ -89,37 +90,37 @@ async fn answer(request: Request<Incoming>, exchange: &Exchange) -> Response<Ful
     }
 }
 
-/// The answer of a handler.
+/// Handles the request with which the runtime posts the handler's response.
 async fn respond(exchange: &Exchange, request_id: &str, body: Incoming) -> Response<Full<Bytes>> {
-    if let Err(refusal) = exchange.expects(request_id) {
+    if let Err(refusal) = exchange.check_pending(request_id) {
         return refusal_reply(refusal);
     }
-    let Some(Posted { bytes, trailers }) = read(body, RESPONSE_MAX).await else {
-        return match exchange.answer(request_id, Answer::TooLarge) {
+    let Some(RequestBody { bytes, trailers }) = read(body, RESPONSE_MAX).await else {
+        return match exchange.answer(request_id, EventResult::TooLarge) {
             Ok(()) => too_large(),
             Err(refusal) => refusal_reply(refusal),
         };
     };
-    // A runtime that streams its answer learns of an error when half of it is sent: then the error is in the trailers.
+    // A runtime that streams its response may hit an error midway. It then reports the error in the HTTP trailers.
     let answer = match trailers.get("lambda-runtime-function-error-type") {
-        None => Answer::Response(bytes),
+        None => EventResult::Response(bytes),
         Some(_) => {
             let posted = trailers.get("lambda-runtime-function-error-body").map_or(&b""[..], |value| value.as_bytes());
             let posted = base64::engine::general_purpose::STANDARD.decode(posted).unwrap_or_default();
-            Answer::Error(error_object(posted.into(), &trailers))
+            EventResult::Error(error_object(posted.into(), &trailers))
         }
     };
     accepted(exchange.answer(request_id, answer))
 }
 
-/// A whole body.
-struct Posted {
+/// A complete request body with its HTTP trailers.
+struct RequestBody {
     bytes: Bytes,
     trailers: HeaderMap,
 }
 
-/// Reads a body; `None` if it has more than `most` bytes, or the connection broke.
-async fn read(mut body: Incoming, most: usize) -> Option<Posted> {
+/// Reads a request body. Returns `None` if it exceeds `bytes_max` bytes or the connection breaks.
+async fn read(mut body: Incoming, bytes_max: usize) -> Option<RequestBody> {
     let mut taken = BytesMut::new();
     let mut seen = 0usize;
     let mut trailers = HeaderMap::new();
@@ -127,7 +128,7 @@ async fn read(mut body: Incoming, most: usize) -> Option<Posted> {
         match frame.ok()?.into_data() {
             Ok(data) => {
                 seen = seen.saturating_add(data.len());
-                if seen <= most {
+                if seen <= bytes_max {
                     taken.extend_from_slice(&data);
                 } else if seen > DISCARDED_MAX {
                     return None;
@@ -136,10 +137,11 @@ async fn read(mut body: Incoming, most: usize) -> Option<Posted> {
             Err(frame) => trailers.extend(frame.into_trailers().unwrap_or_default()),
         }
     }
-    (seen <= most).then(|| Posted { bytes: taken.freeze(), trailers })
+    (seen <= bytes_max).then(|| RequestBody { bytes: taken.freeze(), trailers })
 }
 
-/// The error object as it was posted; one is made of the header where there is none.
+/// Returns the posted body if it is valid JSON. Otherwise builds an error object from the body text and the error type
+/// header.
 fn error_object(posted: Bytes, headers: &HeaderMap) -> Bytes {
     if serde_json::from_slice::<serde::de::IgnoredAny>(&posted).is_ok() {
         return posted;
@@ -164,7 +166,8 @@ fn event_reply(event: Event) -> Response<Full<Bytes>> {
         ("lambda-runtime-client-context", event.client_context),
     ];
     for (name, text) in texts {
-        // What no header can carry (a line break) is left out; the API lets none of it come this far.
+        // Skip values that are invalid in a header, such as those with a line break. The Lambda API already rejects
+        // them.
         if let Some(value) = text.and_then(|text| HeaderValue::try_from(text).ok()) {
             headers.insert(name, value);
         }
@@ -210,30 +213,30 @@ fn json(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exchange::Started;
+    use crate::exchange::InitOutcome;
     use std::time::Duration;
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         sync::oneshot,
     };
 
-    struct World {
+    struct Fixture {
         exchange: Arc<Exchange>,
-        started: Option<oneshot::Receiver<Started>>,
+        started: Option<oneshot::Receiver<InitOutcome>>,
         client: TcpStream,
     }
 
-    impl World {
-        async fn new() -> World {
+    impl Fixture {
+        async fn new() -> Fixture {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
             let (exchange, started) = Exchange::new();
             let exchange = Arc::new(exchange);
             tokio::spawn(serve(listener, exchange.clone()));
-            World { exchange, started: Some(started), client: TcpStream::connect(address).await.unwrap() }
+            Fixture { exchange, started: Some(started), client: TcpStream::connect(address).await.unwrap() }
         }
 
-        fn offer(&self, id: &str) -> oneshot::Receiver<Answer> {
+        fn offer(&self, id: &str) -> oneshot::Receiver<EventResult> {
             self.exchange.offer(Event {
                 request_id: id.to_owned(),
                 payload: Bytes::from_static(b"{}"),
@@ -244,8 +247,8 @@ mod tests {
             })
         }
 
-        /// Status and whole head and body of the answer.
-        async fn ask(&mut self, request: &[u8]) -> (u16, String) {
+        /// Sends a raw HTTP request, and returns the status code and the full response text.
+        async fn send(&mut self, request: &[u8]) -> (u16, String) {
             self.client.write_all(request).await.unwrap();
             let mut answer = Vec::new();
             loop {
@@ -262,7 +265,7 @@ mod tests {
                     .await
                     .unwrap()
                     .unwrap();
-                assert!(read > 0, "closed after {text}");
+                assert!(read > 0, "the connection closed after this partial response: {text}");
                 answer.extend_from_slice(&buffer[..read]);
             }
         }
@@ -271,72 +274,79 @@ mod tests {
             let length = body.len();
             let request =
                 format!("POST {PREFIX}{path} HTTP/1.1\r\nhost: x\r\n{headers}content-length: {length}\r\n\r\n{body}");
-            self.ask(request.as_bytes()).await
+            self.send(request.as_bytes()).await
         }
 
         async fn next(&mut self) -> (u16, String) {
-            self.ask(format!("GET {PREFIX}invocation/next HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await
+            self.send(format!("GET {PREFIX}invocation/next HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await
         }
     }
 
     #[tokio::test]
-    async fn an_event_and_its_answer() {
-        let mut world = World::new().await;
-        let answered = world.offer("a");
-        let (status, text) = world.next().await;
+    async fn runtime_api_delivers_an_event_and_accepts_one_response() {
+        let mut fixture = Fixture::new().await;
+        let answered = fixture.offer("a");
+        let (status, text) = fixture.next().await;
         assert_eq!(status, 200);
         assert!(
             text.contains("lambda-runtime-aws-request-id: a\r\n") && text.contains("lambda-runtime-deadline-ms: 7\r\n")
         );
-        assert!(!text.contains("trace-id"), "no header can carry it: {text}");
-        assert_eq!(world.started.take().unwrap().await, Ok(Started::Ready));
-        assert_eq!(world.post("invocation/b/response", "", "1").await.0, 400);
-        // As large as the stack traces that runtimes put into a header.
+        assert!(!text.contains("trace-id"), "a trace id with a line break must be omitted: {text}");
+        assert_eq!(fixture.started.take().unwrap().await, Ok(InitOutcome::Ready));
+        assert_eq!(fixture.post("invocation/b/response", "", "1").await.0, 400);
+        // This header is as large as the stack traces that runtimes send.
         let large = format!("lambda-runtime-function-xray-error-cause: {}\r\n", "x".repeat(64 * 1024));
-        assert_eq!(world.post("invocation/a/response", &large, "1").await.0, 202);
-        assert_eq!(answered.await, Ok(Answer::Response(Bytes::from_static(b"1"))));
-        let (status, text) = world.post("invocation/a/response", "", "2").await;
+        assert_eq!(fixture.post("invocation/a/response", &large, "1").await.0, 202);
+        assert_eq!(answered.await, Ok(EventResult::Response(Bytes::from_static(b"1"))));
+        let (status, text) = fixture.post("invocation/a/response", "", "2").await;
         assert!(status == 403 && text.contains("InvalidStateTransition"), "{text}");
-        assert_eq!(world.post("init/error", "", "{}").await.0, 403, "it has started");
-        assert_eq!(world.post("restore/next", "", "").await.0, 404);
+        assert_eq!(
+            fixture.post("init/error", "", "{}").await.0,
+            403,
+            "an init error must be rejected after initialization"
+        );
+        assert_eq!(fixture.post("restore/next", "", "").await.0, 404);
     }
 
     #[tokio::test]
-    async fn errors_in_every_place() {
-        let mut world = World::new().await;
+    async fn runtime_can_report_an_error_during_init_for_an_invocation_or_in_response_trailers() {
+        let mut fixture = Fixture::new().await;
         let init = r#"{"errorType":"Own","errorMessage":"words"}"#;
-        assert_eq!(world.post("init/error", "", init).await.0, 202);
-        assert_eq!(world.started.take().unwrap().await, Ok(Started::InitError(Bytes::from_static(init.as_bytes()))));
-        let answered = world.offer("a");
-        world.next().await;
+        assert_eq!(fixture.post("init/error", "", init).await.0, 202);
+        assert_eq!(
+            fixture.started.take().unwrap().await,
+            Ok(InitOutcome::InitError(Bytes::from_static(init.as_bytes())))
+        );
+        let answered = fixture.offer("a");
+        fixture.next().await;
         let kind = "lambda-runtime-function-error-type: Kind\r\n";
-        assert_eq!(world.post("invocation/a/error", kind, "plain words").await.0, 202);
-        let Ok(Answer::Error(error)) = answered.await else { panic!() };
+        assert_eq!(fixture.post("invocation/a/error", kind, "plain words").await.0, 202);
+        let Ok(EventResult::Error(error)) = answered.await else { panic!() };
         let error: serde_json::Value = serde_json::from_slice(&error).unwrap();
         assert_eq!(error, serde_json::json!({"errorType": "Kind", "errorMessage": "plain words"}));
 
-        let answered = world.offer("b");
-        world.next().await;
+        let answered = fixture.offer("b");
+        fixture.next().await;
         let body = base64::engine::general_purpose::STANDARD.encode(init);
         let streamed = format!(
             "POST {PREFIX}invocation/b/response HTTP/1.1\r\nhost: x\r\ntransfer-encoding: chunked\r\ntrailer: x\r\n\r\n\
              4\r\nhalf\r\n0\r\nLambda-Runtime-Function-Error-Type: Own\r\nLambda-Runtime-Function-Error-Body: {body}\r\n\r\n"
         );
-        assert_eq!(world.ask(streamed.as_bytes()).await.0, 202);
-        assert_eq!(answered.await, Ok(Answer::Error(Bytes::from_static(init.as_bytes()))));
+        assert_eq!(fixture.send(streamed.as_bytes()).await.0, 202);
+        assert_eq!(answered.await, Ok(EventResult::Error(Bytes::from_static(init.as_bytes()))));
     }
 
     #[tokio::test]
-    async fn what_is_too_large_is_refused_and_told() {
-        let mut world = World::new().await;
-        let answered = world.offer("a");
-        world.next().await;
-        let (status, text) = world.post("invocation/a/response", "", &"x".repeat(RESPONSE_MAX + 1)).await;
+    async fn oversized_response_is_rejected_and_reported_to_the_caller() {
+        let mut fixture = Fixture::new().await;
+        let answered = fixture.offer("a");
+        fixture.next().await;
+        let (status, text) = fixture.post("invocation/a/response", "", &"x".repeat(RESPONSE_MAX + 1)).await;
         assert!(status == 413 && text.contains("RequestEntityTooLarge"), "{text}");
-        assert_eq!(answered.await, Ok(Answer::TooLarge));
-        let answered = world.offer("b");
-        assert_eq!(world.next().await.0, 200, "the connection goes on");
-        assert_eq!(world.post("invocation/b/response", "", &"x".repeat(RESPONSE_MAX)).await.0, 202);
-        assert!(matches!(answered.await, Ok(Answer::Response(bytes)) if bytes.len() == RESPONSE_MAX));
+        assert_eq!(answered.await, Ok(EventResult::TooLarge));
+        let answered = fixture.offer("b");
+        assert_eq!(fixture.next().await.0, 200, "the connection must stay usable after an oversized response");
+        assert_eq!(fixture.post("invocation/b/response", "", &"x".repeat(RESPONSE_MAX)).await.0, 202);
+        assert!(matches!(answered.await, Ok(EventResult::Response(bytes)) if bytes.len() == RESPONSE_MAX));
     }
 }

@@ -1,9 +1,9 @@
-//! The wall around a function: what the server prepares (`launch`, `cgroup`), and what the helper process does on its own
-//! side of it before the function's program begins ([`entry`] and the modules below it).
+//! The sandbox that isolates a function. The server prepares it (`launch`, `cgroup`), and a helper process completes it
+//! from the inside before executing the function's program ([`entry`] and the modules that it uses).
 //!
-//! The helper is this very program, called as `stator sandbox-exec`: after a fork a server with many threads may hardly do
-//! anything, a process of one thread may do all of it. It is told its `Plan` over a socket, its standard input; that
-//! socket is its life line, too: when the server is gone, it ends, and with it all processes of the function.
+//! The helper is this same binary, run as `stator sandbox-exec`. It is a separate process because almost nothing is
+//! safe after forking a multi-threaded server. The helper receives its `Plan` over a control socket on its standard
+//! input. When the server dies, that socket closes, and the helper exits together with all of the function's processes.
 
 pub(crate) mod cgroup;
 pub(crate) mod control;

@@ -1,59 +1,61 @@
-//! What an operator may choose about functions.
+//! Operator settings for the function runner.
 
 use std::{path::PathBuf, time::Duration};
 
-/// How much the sandbox matters.
+/// Determines whether functions may run in an incomplete sandbox.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum SandboxMode {
-    /// Functions run with the layers that this machine allows; the log names those that are missing.
+    /// Functions run with the sandbox layers that this machine supports. Missing layers are logged.
     #[default]
     BestEffort,
-    /// Functions do not run where a layer is missing.
+    /// Functions run only if all sandbox layers are available.
     Required,
 }
 
-/// The runner's settings. [`RunnerSettings::new`] has the defaults.
+/// The function runner's settings. [`RunnerSettings::new`] returns the defaults.
 #[derive(Clone, Debug)]
 pub struct RunnerSettings {
-    /// A folder of this node's own, for unpacked code. What it holds can be made again.
+    /// The node's private working folder for unpacked code. Its contents can be recreated.
     pub folder: PathBuf,
     /// The node's data directory, which no function may see.
     pub data: PathBuf,
-    /// Files of the server that no function may see, wherever they lie: keys and other secrets.
+    /// Server files that must be hidden from functions regardless of their location, such as private keys.
     pub secrets: Vec<PathBuf>,
-    /// The program that enters the sandbox when called with `sandbox-exec`; see [`crate::sandbox::entry`].
+    /// The executable that acts as the sandbox helper when run with `sandbox-exec`. See [`crate::sandbox::entry`].
     pub helper: PathBuf,
     pub sandbox: SandboxMode,
-    /// `false`: does without namespaces, as on a machine that forbids them. For tests.
+    /// Whether to use Linux namespaces. Tests set `false` to imitate a machine that forbids them.
     pub namespaces: bool,
-    /// The interpreter of `python3.x`; else `python3.x`, then `python3`, is looked for in `PATH`.
+    /// The interpreter for `python3.x` runtimes. If `None`, `PATH` is searched for `python3.x` and then `python3`.
     pub python: Option<PathBuf>,
-    /// The interpreter of `nodejs*`; else `node` is looked for in `PATH`.
+    /// The interpreter for `nodejs*` runtimes. If `None`, `PATH` is searched for `node`.
     pub node: Option<PathBuf>,
-    /// What `AWS_REGION` says.
+    /// The value of `AWS_REGION` in a function's environment.
     pub region: String,
-    /// Most instances at a time, of all functions.
+    /// Maximum number of concurrent instances across all functions.
     pub instances_max: usize,
-    /// Most memory that all instances together may be given. One that is larger runs alone.
+    /// Maximum total memory of all instances in MiB. An instance larger than this limit runs alone.
     pub memory_max_mb: u64,
-    /// Most processes and threads of an instance (Lambda: 1,024).
+    /// Maximum number of processes and threads per instance (Lambda: 1,024).
     pub processes_max: u64,
-    /// How long an instance without work is kept.
-    pub idle_max: Duration,
-    /// How long an instance may take to start before it takes from the invocation's own time (Lambda: 10 seconds).
-    pub init_max: Duration,
-    /// Most bytes of unpacked code that nothing uses at the moment.
+    /// The time after which an idle instance is stopped.
+    pub idle_timeout: Duration,
+    /// The time allowed for initializing an instance. Any excess is deducted from the function's timeout (Lambda: 10
+    /// seconds).
+    pub init_timeout: Duration,
+    /// Maximum size in bytes of cached unpacked code that no instance is using.
     pub code_cache_bytes: u64,
-    /// Most bytes of compiled modules of WebAssembly that are kept for the next start.
+    /// Maximum size in bytes of the cache of compiled WebAssembly modules.
     pub module_cache_bytes: usize,
-    /// If the server runs as root, functions run as this user of the machine, who should own nothing.
+    /// The host user id under which functions run if the server is root. This user should own no files.
     pub user: u32,
-    /// A cgroup (version 2) that is the server's to divide; else its own one, if it is writable.
+    /// A cgroup v2 folder that is delegated to the server. If `None`, the server uses its own cgroup if that is
+    /// writable.
     pub cgroup: Option<PathBuf>,
 }
 
 impl RunnerSettings {
-    /// The defaults: a quarter of the machine's memory, 64 instances.
+    /// Returns the default settings, which allow 64 instances and a quarter of the machine's memory.
     pub fn new(data: PathBuf) -> RunnerSettings {
         RunnerSettings {
             folder: data.join("functions"),
@@ -68,8 +70,8 @@ impl RunnerSettings {
             instances_max: 64,
             memory_max_mb: machine_memory_mb() / 4,
             processes_max: 1024,
-            idle_max: Duration::from_secs(300),
-            init_max: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(300),
+            init_timeout: Duration::from_secs(10),
             code_cache_bytes: 2 << 30,
             module_cache_bytes: 256 << 20,
             user: 65_534,
@@ -78,7 +80,7 @@ impl RunnerSettings {
     }
 }
 
-/// The machine's memory in MiB; 4 GiB where it cannot be asked.
+/// Returns the machine's memory in MiB, or 4 GiB if it cannot be determined.
 fn machine_memory_mb() -> u64 {
     let total = || {
         let text = std::fs::read_to_string("/proc/meminfo").ok()?;

@@ -1,24 +1,24 @@
-//! From a deployment to processes: code, interpreter, credentials, sandbox, Runtime API.
+//! Starts a function instance: prepares its code, interpreter, credentials, sandbox and Runtime API server.
 
 use crate::{
     RunnerSettings, SandboxMode,
-    code::{CodeCache, Held},
-    deployment::{Credentials, Deployment, Endpoint, LogSink, RunError, SessionCredentials},
-    exchange::{Exchange, Started},
-    instance::{Instance, Memory},
-    interpreter::{Family, Interpreter, Interpreters, missing_runtime},
-    keeper::{Keeper, remove_when_empty, serve_endpoint},
+    code::{CodeCache, CodeHandle},
+    deployment::{CredentialIssuer, Deployment, Endpoint, LogSink, RunError, SessionCredentials},
+    exchange::{Exchange, InitOutcome},
+    instance::{Instance, MemoryUsage},
+    interpreter::{Interpreter, Interpreters, RuntimeFamily, missing_runtime},
     log::InstanceLog,
-    machine::{FILES, Machine, NODE_BOOTSTRAP, PYTHON_BOOTSTRAP, bare_plan, furnish, user},
+    machine::{Machine, NODE_BOOTSTRAP, OPEN_FILES_MAX, PYTHON_BOOTSTRAP, base_plan, function_user, prepare_folder},
     metrics::Metrics,
+    monitor::{InstanceMonitor, remove_when_empty, serve_endpoint},
     pool::Lease,
     runtime_api,
     sandbox::{
-        cgroup::{Cgroups, Group, Share},
-        launch::{self, Launched},
+        cgroup::{Cgroups, Group, InstanceLimits},
+        launch::{self, RunningSandbox},
         plan::{Bind, ENDPOINT_PORT, Limits, Plan, RUNTIME_API_PORT},
     },
-    variables::{Places, variables},
+    variables::{Locations, variables},
 };
 #[cfg(feature = "wasm")]
 use crate::{
@@ -37,42 +37,43 @@ use std::{
 };
 use tokio::{net::TcpListener, sync::OnceCell, sync::oneshot, task::JoinSet};
 
-/// How long each part of a start may take. None takes more than a second where nothing is wrong.
-const PART_MAX: Duration = Duration::from_secs(60);
-/// Where a function sees its code, and what runs it.
+/// Timeout for each phase of a cold start. A phase normally takes less than a second.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The paths inside the sandbox of the function's code and of the runtime's bootstrap scripts.
 const TASK_ROOT: &str = "/var/task";
 const RUNTIME_ROOT: &str = "/var/runtime";
 
-/// All that it takes to start an instance.
+/// Starts function instances and holds the dependencies needed for that.
 pub(crate) struct Starter {
     settings: RunnerSettings,
     environment: Environment,
     metrics: Arc<Metrics>,
     code: Arc<CodeCache>,
-    credentials: Arc<dyn Credentials>,
+    credentials: Arc<dyn CredentialIssuer>,
     logs: Arc<dyn LogSink>,
     endpoint: Arc<dyn Endpoint>,
     interpreters: Interpreters,
     machine: OnceCell<Machine>,
-    /// Made for the first module: its engine handles signals of the whole process.
+    /// The WebAssembly module cache. Created on first use, because its engine installs process-wide signal handlers.
     #[cfg(feature = "wasm")]
     modules: OnceCell<Arc<Modules>>,
 }
 
-/// Processes on their way to ask for an event.
-pub(crate) struct Birth {
+/// An instance that has been started but may still be initializing.
+pub(crate) struct StartingInstance {
     pub instance: Instance,
-    pub started: oneshot::Receiver<Started>,
+    pub started: oneshot::Receiver<InitOutcome>,
 }
 
-/// Where the function's program finds things: as it sees them, which differs with the layers of the sandbox.
+/// The paths and ports as the function sees them. They depend on the available sandbox layers.
 struct Layout {
     task: PathBuf,
     runtime: PathBuf,
     scratch: PathBuf,
     binds: Vec<Bind>,
     ports: [u16; 2],
-    /// Without a network namespace, the server's own.
+    /// The Runtime API and Stator endpoint listeners. The server creates them only if the function has no network
+    /// namespace.
     listeners: Option<[TcpListener; 2]>,
 }
 
@@ -82,11 +83,11 @@ impl Starter {
         environment: Environment,
         metrics: Arc<Metrics>,
         code: Arc<CodeCache>,
-        credentials: Arc<dyn Credentials>,
+        credentials: Arc<dyn CredentialIssuer>,
         logs: Arc<dyn LogSink>,
         endpoint: Arc<dyn Endpoint>,
     ) -> io::Result<Starter> {
-        furnish(&settings.folder)?;
+        prepare_folder(&settings.folder)?;
         Ok(Starter {
             settings,
             environment,
@@ -103,42 +104,43 @@ impl Starter {
     }
 
     /// Starts the processes of an instance.
-    pub async fn start(&self, deployment: &Arc<Deployment>, lease: Arc<Lease>) -> Result<Birth, RunError> {
+    pub async fn start(&self, deployment: &Arc<Deployment>, lease: Arc<Lease>) -> Result<StartingInstance, RunError> {
         let unavailable = |reason: &str| RunError::RuntimeUnavailable {
             runtime: deployment.runtime.clone(),
             reason: reason.to_owned(),
         };
-        let family = Family::of(&deployment.runtime).ok_or_else(|| unavailable("it is not known"))?;
+        let family = RuntimeFamily::of(&deployment.runtime).ok_or_else(|| unavailable("unknown runtime"))?;
         if let Some(reason) = missing_runtime(&deployment.runtime) {
             return Err(unavailable(reason));
         }
         #[cfg(feature = "wasm")]
-        if family == Family::Wasm {
+        if family == RuntimeFamily::Wasm {
             return self.start_module(deployment, lease).await;
         }
         let machine = self.machine().await?;
         let interpreter = match &family {
-            Family::Python(version) => Some(self.interpreters.python(&self.settings, version).await?),
-            Family::Node => Some(self.interpreters.node(&self.settings).await?),
-            Family::Provided | Family::Wasm => None,
+            RuntimeFamily::Python(version) => Some(self.interpreters.python(&self.settings, version).await?),
+            RuntimeFamily::Node => Some(self.interpreters.node(&self.settings).await?),
+            RuntimeFamily::Provided | RuntimeFamily::Wasm => None,
         };
-        let held = self.part("code", machine.code.hold(deployment.code_sha256)).await?;
-        let credentials = self.part("credentials", self.credentials.issue(deployment.function_id)).await?;
+        let code_handle = self.phase("code", machine.code.acquire(deployment.code_sha256)).await?;
+        let credentials = self.phase("credentials", self.credentials.issue(deployment.function_id)).await?;
         let id = format!("{:032x}", self.environment.random.next_u128());
-        let stream = self.stream(deployment, &id);
+        let stream = self.log_stream_name(deployment, &id);
         let start = |error: io::Error| RunError::Start(error.to_string());
-        let layout = self.layout(deployment, machine, &held, interpreter.as_deref(), &id).await.map_err(start)?;
+        let layout =
+            self.layout(deployment, machine, &code_handle, interpreter.as_deref(), &id).await.map_err(start)?;
         let plan = self.plan(deployment, machine, &layout, &family, interpreter.as_deref(), &credentials, &stream);
-        let share = Share {
+        let limits = InstanceLimits {
             memory_mb: deployment.memory_mb,
             scratch_mb: deployment.ephemeral_mb,
             processes: self.settings.processes_max,
         };
-        let group = machine.cgroups.make(&id, share).map_err(start)?;
+        let group = machine.cgroups.create_group(&id, limits).map_err(start)?;
         let launch =
             async { launch::launch(&self.settings.helper, &plan, group.as_ref()).await.map_err(RunError::from) };
-        let mut launched = match self.part("sandbox", launch).await {
-            Ok(launched) => launched,
+        let mut sandbox = match self.phase("sandbox", launch).await {
+            Ok(sandbox) => sandbox,
             Err(error) => {
                 if let Some(group) = group {
                     tokio::spawn(async move { remove_when_empty(&group).await });
@@ -148,9 +150,9 @@ impl Starter {
         };
         let listeners = match layout.listeners {
             Some(listeners) => listeners,
-            None => take_listeners(&mut launched).map_err(start)?,
+            None => take_listeners(&mut sandbox).map_err(start)?,
         };
-        let pipe = launched.log.take().ok_or_else(|| RunError::Start("the log has no pipe".to_owned()))?;
+        let pipe = sandbox.log.take().ok_or_else(|| RunError::Start("the sandbox has no log pipe".to_owned()))?;
         let log = InstanceLog::new(
             Some(pipe),
             self.logs.clone(),
@@ -160,69 +162,84 @@ impl Starter {
         )
         .map_err(start)?;
         let scratch = (!machine.layers.namespaces).then_some(layout.scratch);
-        Ok(self.keep(deployment, lease, credentials.expires_at_ms, log, launched, group, listeners, held, scratch))
+        Ok(self.spawn_instance_tasks(
+            deployment,
+            lease,
+            credentials.expires_at_ms,
+            log,
+            sandbox,
+            group,
+            listeners,
+            code_handle,
+            scratch,
+        ))
     }
 
-    /// Starts a thread that runs a module. What holds it in is the module's own engine.
+    /// Starts an instance as a thread that runs a WebAssembly module. The WebAssembly engine provides the isolation.
     #[cfg(feature = "wasm")]
-    async fn start_module(&self, deployment: &Arc<Deployment>, lease: Arc<Lease>) -> Result<Birth, RunError> {
+    async fn start_module(
+        &self,
+        deployment: &Arc<Deployment>,
+        lease: Arc<Lease>,
+    ) -> Result<StartingInstance, RunError> {
         let start = |error: io::Error| RunError::Start(error.to_string());
         let modules = || async { Modules::new(self.settings.module_cache_bytes).map(Arc::new) };
         let modules =
             self.modules.get_or_try_init(modules).await.map_err(|error| RunError::Start(error.to_string()))?;
-        let held = self.part("code", self.code.hold(deployment.code_sha256)).await?;
-        let program = async { Ok::<_, RunError>(modules.program(&held, &deployment.handler).await) };
-        let program = self.part("compile", program).await?;
-        let stream = self.stream(deployment, &format!("{:032x}", self.environment.random.next_u128()));
+        let code_handle = self.phase("code", self.code.acquire(deployment.code_sha256)).await?;
+        let program = async { Ok::<_, RunError>(modules.program(&code_handle, &deployment.handler).await) };
+        let program = self.phase("compile", program).await?;
+        let stream = self.log_stream_name(deployment, &format!("{:032x}", self.environment.random.next_u128()));
         let variables = module_variables(deployment, &self.settings.region, &stream);
         let (clock, group) = (self.environment.clock.clone(), deployment.log_group.clone());
         let log = InstanceLog::new(None, self.logs.clone(), clock, group, stream).map_err(start)?;
         let (exchange, started) = Exchange::new();
-        // Without credentials, as it could not use them: they never end.
-        let instance = self.instance(deployment, lease, exchange, log, Memory::new(None, None), u64::MAX);
+        // A module cannot use credentials, so it gets none and its instance has no credential expiry.
+        let instance = self.instance(deployment, lease, exchange, log, MemoryUsage::new(None, None), u64::MAX);
         match program {
-            Ok(program) => Worker::begin(&instance, program, variables).map_err(start)?,
+            Ok(program) => Worker::spawn(&instance, program, variables).map_err(start)?,
             Err(reason) => instance.exchange.end(Exit::NotStarted(reason)),
         }
-        Ok(Birth { instance, started })
+        Ok(StartingInstance { instance, started })
     }
 
-    /// Has a part of a start counted, and given up when it takes too long.
-    async fn part<T, E>(&self, part: &'static str, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError>
+    /// Runs one phase of a cold start with a timeout, and records its duration.
+    async fn phase<T, E>(&self, phase: &'static str, work: impl Future<Output = Result<T, E>>) -> Result<T, RunError>
     where
         RunError: From<E>,
     {
-        let begun = self.environment.clock.elapsed();
-        let done = self.environment.timeout(PART_MAX, work).await;
-        self.metrics.start_part(part, self.environment.clock.elapsed().saturating_sub(begun));
-        Ok(done.ok_or_else(|| RunError::Start(format!("{part} took too long")))??)
+        let start_time = self.environment.clock.elapsed();
+        let done = self.environment.timeout(PHASE_TIMEOUT, work).await;
+        self.metrics.record_start_phase(phase, self.environment.clock.elapsed().saturating_sub(start_time));
+        Ok(done.ok_or_else(|| RunError::Start(format!("the {phase} phase timed out")))??)
     }
 
-    /// What this machine gives, if functions are to run with it.
+    /// Returns this machine's sandbox features, probing them on first use. Fails if a required layer is missing.
     pub async fn machine(&self) -> Result<&Machine, RunError> {
-        let machine = self.machine.get_or_try_init(|| Machine::find(&self.settings, &self.code)).await?;
-        self.refusal().map_or(Ok(machine), Err)
+        let machine = self.machine.get_or_try_init(|| Machine::detect(&self.settings, &self.code)).await?;
+        self.sandbox_error().map_or(Ok(machine), Err)
     }
 
-    /// Why functions in processes do not run on this machine; `None` also as long as nobody wanted one to.
-    pub fn refusal(&self) -> Option<RunError> {
+    /// Returns the error for a required sandbox layer that is missing. Returns `None` if the machine has not been
+    /// probed yet.
+    pub fn sandbox_error(&self) -> Option<RunError> {
         let missing = self.machine.get()?.missing.clone()?;
         (self.settings.sandbox == SandboxMode::Required).then_some(RunError::Sandbox(missing))
     }
 
-    /// The end of the runner: no instance is left.
+    /// Removes the parent cgroup and any temporary folder at shutdown. Call this after all instances have exited.
     pub fn close(&self) {
         let Some(machine) = self.machine.get() else { return };
         machine.cgroups.remove();
         if machine.folder != self.settings.folder
             && let Err(error) = fs::remove_dir_all(&machine.folder)
         {
-            tracing::warn!(%error, "the folder of functions cannot be removed");
+            tracing::warn!(%error, "cannot delete the temporary folder for functions");
         }
     }
 
-    /// The name of an instance's log stream, as Lambda has it.
-    fn stream(&self, deployment: &Deployment, id: &str) -> String {
+    /// Returns the name of an instance's log stream in Lambda's format.
+    fn log_stream_name(&self, deployment: &Deployment, id: &str) -> String {
         let now = crate::report::timestamp(self.environment.clock.wall_ms());
         let day = now.get(..10).unwrap_or_default().replace('-', "/");
         format!("{day}/[{}]{id}", deployment.version)
@@ -232,7 +249,7 @@ impl Starter {
         &self,
         deployment: &Deployment,
         machine: &Machine,
-        held: &Held,
+        code_handle: &CodeHandle,
         interpreter: Option<&Interpreter>,
         id: &str,
     ) -> io::Result<Layout> {
@@ -252,7 +269,7 @@ impl Starter {
         };
         if machine.layers.namespaces {
             let (task, inner_runtime) = (PathBuf::from(TASK_ROOT), PathBuf::from(RUNTIME_ROOT));
-            binds.push(Bind { source: absolute(&held.path())?, target: task.clone() });
+            binds.push(Bind { source: absolute(&code_handle.path())?, target: task.clone() });
             binds.push(Bind { source: absolute(&runtime)?, target: inner_runtime.clone() });
             return Ok(Layout {
                 task,
@@ -263,10 +280,10 @@ impl Starter {
                 listeners,
             });
         }
-        let (task, runtime) = (absolute(&held.path())?, absolute(&runtime)?);
+        let (task, runtime) = (absolute(&code_handle.path())?, absolute(&runtime)?);
         let scratch = machine.folder.join("scratch").join(id);
         fs::DirBuilder::new().mode(0o700).create(&scratch)?;
-        if let Some(user) = user(&self.settings) {
+        if let Some(user) = function_user(&self.settings) {
             chown(&scratch, Some(user), Some(user))?;
         }
         let scratch = absolute(&scratch)?;
@@ -280,12 +297,12 @@ impl Starter {
         deployment: &Deployment,
         machine: &Machine,
         layout: &Layout,
-        family: &Family,
+        family: &RuntimeFamily,
         interpreter: Option<&Interpreter>,
         credentials: &SessionCredentials,
         stream: &str,
     ) -> Plan {
-        let places = Places {
+        let locations = Locations {
             task: &layout.task,
             runtime: &layout.runtime,
             scratch: &layout.scratch,
@@ -293,14 +310,15 @@ impl Starter {
             endpoint: format!("127.0.0.1:{}", layout.ports[1]),
         };
         let (program, arguments) = command(deployment, layout, family, interpreter);
-        // Node reserves far more than it uses, and is given a bound of its own.
-        let limit_data = machine.cgroups == Cgroups::None && *family != Family::Node;
+        // Exempt Node.js from the per-process memory limit, because it reserves far more than it uses. It gets a heap
+        // limit instead.
+        let limit_data = machine.cgroups == Cgroups::None && *family != RuntimeFamily::Node;
         Plan {
             probe: false,
             layers: machine.layers,
             program,
             arguments,
-            environment: variables(deployment, &places, credentials, interpreter, &self.settings.region, stream),
+            environment: variables(deployment, &locations, credentials, interpreter, &self.settings.region, stream),
             directory: layout.task.clone(),
             binds: layout.binds.clone(),
             scratch: layout.scratch.clone(),
@@ -309,45 +327,45 @@ impl Starter {
             ports: layout.ports.to_vec(),
             limits: Limits {
                 processes: self.settings.processes_max,
-                files: FILES,
+                files: OPEN_FILES_MAX,
                 data_bytes: limit_data.then(|| u64::from(deployment.memory_mb) << 20),
             },
-            ..bare_plan(&self.settings)
+            ..base_plan(&self.settings)
         }
     }
 
-    /// Makes the instance, and the task that sees to its end.
+    /// Creates the `Instance`, and spawns its servers and the task that cleans up after it exits.
     #[allow(clippy::too_many_arguments)]
-    fn keep(
+    fn spawn_instance_tasks(
         &self,
         deployment: &Arc<Deployment>,
         lease: Arc<Lease>,
-        credentials_end_ms: u64,
+        credentials_expiry_ms: u64,
         log: InstanceLog,
-        launched: Launched,
+        sandbox: RunningSandbox,
         group: Option<Group>,
         [api, endpoint]: [TcpListener; 2],
-        held: Held,
+        code_handle: CodeHandle,
         scratch: Option<PathBuf>,
-    ) -> Birth {
+    ) -> StartingInstance {
         let (exchange, started) = Exchange::new();
-        let memory = Memory::new(group, launched.helper_id());
-        let instance = self.instance(deployment, lease, exchange, log, memory, credentials_end_ms);
+        let memory = MemoryUsage::new(group, sandbox.helper_id());
+        let instance = self.instance(deployment, lease, exchange, log, memory, credentials_expiry_ms);
         let mut servers = JoinSet::new();
         servers.spawn(runtime_api::serve(api, instance.exchange.clone()));
         servers.spawn(serve_endpoint(endpoint, self.endpoint.clone()));
         let follow = instance.log.clone();
         servers.spawn(async move { follow.follow().await });
-        let keeper = Keeper {
+        let monitor = InstanceMonitor {
             exchange: instance.exchange.clone(),
             log: instance.log.clone(),
             memory: instance.memory.clone(),
             lease: instance.lease.clone(),
-            held,
+            code: code_handle,
             scratch,
         };
-        self.environment.tasks.spawn("function instance", Box::pin(keeper.keep(launched, servers)));
-        Birth { instance, started }
+        self.environment.tasks.spawn("function instance", Box::pin(monitor.run(sandbox, servers)));
+        StartingInstance { instance, started }
     }
 
     fn instance(
@@ -356,37 +374,37 @@ impl Starter {
         lease: Arc<Lease>,
         exchange: Exchange,
         log: InstanceLog,
-        memory: Memory,
-        credentials_end_ms: u64,
+        memory: MemoryUsage,
+        credentials_expiry_ms: u64,
     ) -> Instance {
         Instance {
             deployment: deployment.clone(),
             exchange: Arc::new(exchange),
             log: Arc::new(log),
             memory: Arc::new(memory),
-            credentials_end_ms,
+            credentials_expiry_ms,
             environment: self.environment.clone(),
-            _end: lease.end().clone().drop_guard(),
+            _stop_guard: lease.stop_token().clone().drop_guard(),
             lease,
         }
     }
 }
 
-/// The program and its arguments.
+/// Returns the program and arguments that start the function's runtime.
 fn command(
     deployment: &Deployment,
     layout: &Layout,
-    family: &Family,
+    family: &RuntimeFamily,
     interpreter: Option<&Interpreter>,
 ) -> (PathBuf, Vec<String>) {
     let Some(interpreter) = interpreter else { return (layout.task.join("bootstrap"), Vec::new()) };
     let bootstrap = |name: &str| layout.runtime.join(name).to_string_lossy().into_owned();
     let handler = deployment.handler.clone();
     let arguments = match family {
-        Family::Python(_) if interpreter.aws_client => {
+        RuntimeFamily::Python(_) if interpreter.aws_client => {
             vec!["-s".to_owned(), "-m".to_owned(), "awslambdaric".to_owned(), handler]
         }
-        Family::Node => {
+        RuntimeFamily::Node => {
             let heap_mb = u64::from(deployment.memory_mb) * 9 / 10;
             vec![format!("--max-old-space-size={heap_mb}"), bootstrap(NODE_BOOTSTRAP), handler]
         }
@@ -399,11 +417,11 @@ fn absolute(path: &Path) -> io::Result<PathBuf> {
     path.canonicalize()
 }
 
-/// The sockets that the helper made in the network namespace.
-fn take_listeners(launched: &mut Launched) -> io::Result<[TcpListener; 2]> {
-    let listeners = std::mem::take(&mut launched.listeners)
+/// Takes the listening sockets that the helper created in the function's network namespace.
+fn take_listeners(sandbox: &mut RunningSandbox) -> io::Result<[TcpListener; 2]> {
+    let listeners = std::mem::take(&mut sandbox.listeners)
         .into_iter()
         .map(TcpListener::from_std)
         .collect::<io::Result<Vec<_>>>()?;
-    listeners.try_into().map_err(|_| io::Error::other("the helper made no sockets"))
+    listeners.try_into().map_err(|_| io::Error::other("the sandbox helper did not send both listening sockets"))
 }

@@ -1,4 +1,5 @@
-//! The environment of a function: nothing of the server's own, what Lambda promises, and the function's variables.
+//! Builds a function's environment from the variables that Lambda defines and the function's configured ones. Nothing
+//! is inherited from the server.
 //! <https://docs.aws.amazon.com/lambda/latest/dg/configuration-envvars.html>
 
 use crate::{
@@ -7,8 +8,8 @@ use crate::{
 };
 use std::{collections::BTreeMap, path::Path};
 
-/// Where things are, as the function sees them.
-pub(crate) struct Places<'a> {
+/// The paths and addresses that a function sees inside its sandbox.
+pub(crate) struct Locations<'a> {
     pub task: &'a Path,
     pub runtime: &'a Path,
     pub scratch: &'a Path,
@@ -16,26 +17,27 @@ pub(crate) struct Places<'a> {
     pub endpoint: String,
 }
 
-/// The variables of one instance. Those that Lambda reserves win over the function's own; of the others the function's win.
+/// Returns the environment variables of one instance. The function's configured variables override the defaults, but
+/// not the variables that Lambda reserves.
 pub(crate) fn variables(
     deployment: &Deployment,
-    places: &Places<'_>,
+    locations: &Locations<'_>,
     credentials: &SessionCredentials,
     interpreter: Option<&Interpreter>,
     region: &str,
     stream: &str,
 ) -> Vec<(String, String)> {
     let text = |path: &Path| path.to_string_lossy().into_owned();
-    let endpoint = format!("http://{}", places.endpoint);
+    let endpoint = format!("http://{}", locations.endpoint);
     let module_path: Vec<String> =
         interpreter.map_or(Vec::new(), |found| found.module_path.iter().map(|path| text(path)).collect());
     let mut variables: BTreeMap<String, String> = [
         ("LANG", "en_US.UTF-8".to_owned()),
         ("TZ", ":UTC".to_owned()),
         ("PATH", "/usr/local/bin:/usr/bin:/bin:/opt/bin".to_owned()),
-        ("LD_LIBRARY_PATH", format!("{0}:{0}/lib:/opt/lib", text(places.task))),
-        ("HOME", text(places.scratch)),
-        ("TMPDIR", text(places.scratch)),
+        ("LD_LIBRARY_PATH", format!("{0}:{0}/lib:/opt/lib", text(locations.task))),
+        ("HOME", text(locations.scratch)),
+        ("TMPDIR", text(locations.scratch)),
         ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
         ("NODE_PATH", module_path.join(":")),
         ("AWS_ENDPOINT_URL", endpoint.clone()),
@@ -49,31 +51,32 @@ pub(crate) fn variables(
     variables.retain(|_, value| !value.is_empty());
     variables.extend(deployment.environment.clone());
     let reserved = [
-        ("LAMBDA_TASK_ROOT", text(places.task)),
-        ("LAMBDA_RUNTIME_DIR", text(places.runtime)),
-        ("AWS_LAMBDA_RUNTIME_API", places.runtime_api.clone()),
+        ("LAMBDA_TASK_ROOT", text(locations.task)),
+        ("LAMBDA_RUNTIME_DIR", text(locations.runtime)),
+        ("AWS_LAMBDA_RUNTIME_API", locations.runtime_api.clone()),
         ("AWS_ACCESS_KEY_ID", credentials.access_key_id.clone()),
         ("AWS_SECRET_ACCESS_KEY", credentials.secret_access_key.clone()),
         ("AWS_SESSION_TOKEN", credentials.session_token.clone()),
     ];
     variables.extend(reserved.map(|(name, value)| (name.to_owned(), value)));
-    variables.extend(told(deployment, region, stream));
+    variables.extend(metadata_variables(deployment, region, stream));
     variables.into_iter().collect()
 }
 
-/// The variables of a module. It has no files and no network, so it is told no places, and given no credentials.
+/// Returns the environment variables of a WebAssembly module. A module has no files or network, so it gets no paths,
+/// addresses or credentials.
 #[cfg(feature = "wasm")]
 pub(crate) fn module_variables(deployment: &Deployment, region: &str, stream: &str) -> BTreeMap<String, String> {
     let mut variables = BTreeMap::from(
         [("LANG", "en_US.UTF-8"), ("TZ", ":UTC")].map(|(name, value)| (name.to_owned(), value.to_owned())),
     );
     variables.extend(deployment.environment.clone());
-    variables.extend(told(deployment, region, stream));
+    variables.extend(metadata_variables(deployment, region, stream));
     variables
 }
 
-/// What every function is told of itself; reserved.
-fn told(deployment: &Deployment, region: &str, stream: &str) -> [(String, String); 10] {
+/// Returns the reserved variables that describe the function, such as its name, version and region.
+fn metadata_variables(deployment: &Deployment, region: &str, stream: &str) -> [(String, String); 10] {
     [
         ("_HANDLER", deployment.handler.clone()),
         ("AWS_LAMBDA_FUNCTION_NAME", deployment.name.clone()),

@@ -1,8 +1,9 @@
-//! The runtime `provided.wasm`: modules of WebAssembly, within the server's process.
+//! The `provided.wasm` runtime, which runs WebAssembly modules inside the server process.
 //!
-//! A module is a command of WASI preview 1: it reads the event from its input, prints its answer and ends. Each event has a fresh
-//! instance of the module ([`worker`]), so nothing of one event is there for the next. What the pool keeps warm is a thread that
-//! waits for events as processes do, at an [`Exchange`](crate::exchange::Exchange); compiled modules are kept in [`modules`].
+//! A module is a WASI preview 1 command: it reads the event from standard input, writes its response to standard output
+//! and exits. Each event gets a fresh instance of the module ([`worker`]), so no state carries over. The pool keeps a
+//! warm thread that waits for events on an [`Exchange`](crate::exchange::Exchange), as a process would. Compiled
+//! modules are cached in [`modules`].
 
 mod host;
 mod modules;
@@ -14,15 +15,15 @@ pub(crate) use worker::Worker;
 
 use std::{io, thread};
 
-/// Stack of a module.
+/// Maximum stack size of a WebAssembly module.
 const STACK_BYTES: usize = 1 << 20;
-/// How far the threads of modules give way to the server's own.
+/// The nice value of WebAssembly threads, which gives them a lower priority than the server's threads.
 const NICE: i32 = 5;
 
-/// Starts a thread that runs or compiles a module.
+/// Starts a low-priority thread that runs or compiles a WebAssembly module.
 fn start_thread(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let work = move || {
-        // Linux has it for each thread. Without it the module runs all the same.
+        // On Linux, the priority is per thread. If setting it fails, the module still runs.
         let _ = rustix::process::setpriority_process(None, NICE);
         work();
     };

@@ -1,168 +1,169 @@
-//! Which instances there are, and when they go.
+//! Tests how the instance pool starts, reuses and stops function instances.
 
-mod world;
+mod fixture;
 
+use fixture::{Fixture, TEST_TIMEOUT, namespaces_allowed, processes_with};
 use serde_json::json;
 use stator_environment::Clock;
 use stator_functions::{Deployment, RunError};
 use std::time::Duration;
-use world::{PATIENCE, World, namespaces_allowed, processes_with};
 
 const COUNTS: &str = "count = 0\ndef handler(event, context):\n    global count\n    count += 1\n    return count\n";
 const SLEEPS: &str = "import time\ndef handler(event, context):\n    time.sleep(event)\n    return 'slept'\n";
 
-/// Waits at the endpoint until the test lets it go on.
+/// A handler that blocks on a request to the endpoint until the test opens the gate.
 const WAITS: &str = "import os, urllib.request\ndef handler(event, context):\n    \
     urllib.request.urlopen(os.environ['AWS_ENDPOINT_URL'] + '/gate')\n    return 'waited'\n";
 
-/// Has `waits` work, and invokes `other` meanwhile, which finds no room.
-async fn refused_meanwhile(world: &World, waits: &Deployment, other: &Deployment) {
-    let (waited, ()) = tokio::join!(world.answer(waits, "{}"), async {
-        world.gate.reached().await;
-        let refused = world.try_invoke(other, "{}").await;
-        assert!(matches!(refused, Err(RunError::NoRoom)), "{refused:?}");
-        world.gate.open();
+/// Asserts that invoking `other` is throttled while an invocation of `waits` occupies the node.
+async fn assert_throttled_while_busy(fixture: &Fixture, waits: &Deployment, other: &Deployment) {
+    let (waited, ()) = tokio::join!(fixture.answer(waits, "{}"), async {
+        fixture.gate.reached().await;
+        let refused = fixture.try_invoke(other, "{}").await;
+        assert!(matches!(refused, Err(RunError::NoCapacity)), "{refused:?}");
+        fixture.gate.open();
     });
     assert_eq!(waited, json!("waited"));
 }
 
 #[tokio::test]
-async fn a_full_node_throttles_and_makes_room_of_idle_instances() {
-    let world = World::with(|settings| settings.instances_max = 1);
-    let (waits, counts) = (world.python(WAITS), world.python(COUNTS));
-    refused_meanwhile(&world, &waits, &counts).await;
-    assert_eq!(world.answer(&counts, "{}").await, json!(1), "the idle instance has made room");
+async fn node_at_its_instance_limit_evicts_an_idle_instance_or_throttles_if_all_are_busy() {
+    let fixture = Fixture::with(|settings| settings.instances_max = 1);
+    let (waits, counts) = (fixture.python(WAITS), fixture.python(COUNTS));
+    assert_throttled_while_busy(&fixture, &waits, &counts).await;
+    assert_eq!(fixture.answer(&counts, "{}").await, json!(1), "the idle instance must be evicted for the new one");
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &world.registry).unwrap();
+    prometheus_client::encoding::text::encode(&mut text, &fixture.registry).unwrap();
     assert!(text.contains("stator_functions_throttles_total{function=\"tested\"} 1\n"), "{text}");
     assert!(text.contains("stator_functions_invocations_total{function=\"tested\"} 2\n"), "{text}");
     assert!(text.contains("stator_functions_cold_starts_total{function=\"tested\"} 2\n"), "{text}");
     assert!(text.contains("stator_functions_instances 1\n"), "{text}");
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn memory_is_bounded_for_all_together() {
-    let world = World::with(|settings| settings.memory_max_mb = 300);
-    let (mut large, mut small) = (world.python(WAITS), world.python(COUNTS));
+async fn memory_limit_applies_to_the_total_of_all_instances() {
+    let fixture = Fixture::with(|settings| settings.memory_max_mb = 300);
+    let (mut large, mut small) = (fixture.python(WAITS), fixture.python(COUNTS));
     (large.memory_mb, small.memory_mb) = (256, 128);
-    refused_meanwhile(&world, &large, &small).await;
-    let mut huge = world.python(COUNTS);
+    assert_throttled_while_busy(&fixture, &large, &small).await;
+    let mut huge = fixture.python(COUNTS);
     (huge.memory_mb, huge.revision) = (1024, "huge".to_owned());
-    assert_eq!(world.answer(&huge, "{}").await, json!(1), "larger than all room, it runs alone");
-    world.close().await;
+    assert_eq!(fixture.answer(&huge, "{}").await, json!(1), "an instance above the memory limit must run alone");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn retired_instances_get_no_more_events() {
-    let world = World::new();
-    let deployment = world.python(COUNTS);
-    assert_eq!(world.answer(&deployment, "{}").await, json!(1));
-    assert_eq!(world.answer(&deployment, "{}").await, json!(2));
+async fn instances_of_a_retired_function_version_get_no_more_events() {
+    let fixture = Fixture::new();
+    let deployment = fixture.python(COUNTS);
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(2));
     let mut updated = deployment.clone();
     updated.revision = "2".to_owned();
-    assert_eq!(world.answer(&updated, "{}").await, json!(1), "another revision is another process");
-    world.runner.retire(&deployment.arn, Some("1"));
-    assert_eq!(world.answer(&updated, "{}").await, json!(2));
-    assert_eq!(world.answer(&deployment, "{}").await, json!(1));
-    world.runner.retire(deployment.arn.strip_suffix(":$LATEST").unwrap(), None);
-    assert_eq!(world.answer(&updated, "{}").await, json!(1));
-    world.close().await;
+    assert_eq!(fixture.answer(&updated, "{}").await, json!(1), "a new revision must get a new process");
+    fixture.runner.retire(&deployment.arn, Some("1"));
+    assert_eq!(fixture.answer(&updated, "{}").await, json!(2));
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
+    fixture.runner.retire(deployment.arn.strip_suffix(":$LATEST").unwrap(), None);
+    assert_eq!(fixture.answer(&updated, "{}").await, json!(1));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn an_instance_that_is_retired_at_work_answers_first() {
-    let world = World::new();
-    let waits = world.python(WAITS);
-    let (waited, ()) = tokio::join!(world.answer(&waits, "{}"), async {
-        world.gate.reached().await;
-        world.runner.retire(&waits.arn, None);
-        world.gate.open();
+async fn busy_instance_of_a_retired_function_version_finishes_its_current_event() {
+    let fixture = Fixture::new();
+    let waits = fixture.python(WAITS);
+    let (waited, ()) = tokio::join!(fixture.answer(&waits, "{}"), async {
+        fixture.gate.reached().await;
+        fixture.runner.retire(&waits.arn, None);
+        fixture.gate.open();
     });
     assert_eq!(waited, json!("waited"));
-    world.gate.open();
-    assert!(world.invoke(&waits, "{}").await.init.is_some(), "the next event has a new one");
-    world.close().await;
+    fixture.gate.open();
+    assert!(fixture.invoke(&waits, "{}").await.init.is_some(), "the next event must start a new instance");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn an_instance_goes_before_its_credentials_end() {
-    let world = World::new();
-    let deployment = world.python(COUNTS);
-    *world.outside.expires_at_ms.lock() = stator_environment::SystemClock.wall_ms() + 90_000;
-    assert_eq!(world.answer(&deployment, "{}").await, json!(1));
-    *world.outside.expires_at_ms.lock() = u64::MAX;
-    // The timeout is 60 s, and a minute is kept to spare.
-    assert_eq!(world.answer(&deployment, "{}").await, json!(1), "it was replaced");
-    assert_eq!(world.answer(&deployment, "{}").await, json!(2));
-    assert_eq!(*world.outside.issued.lock(), 2);
-    world.close().await;
+async fn instance_is_replaced_before_its_credentials_expire() {
+    let fixture = Fixture::new();
+    let deployment = fixture.python(COUNTS);
+    *fixture.stubs.expires_at_ms.lock() = stator_environment::SystemClock.wall_ms() + 90_000;
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
+    *fixture.stubs.expires_at_ms.lock() = u64::MAX;
+    // Credentials that expire in 90 s do not cover the function's 60 s timeout plus the one-minute margin.
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(1), "the instance must be replaced");
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(2));
+    assert_eq!(*fixture.stubs.issued.lock(), 2);
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn idle_instances_end_and_so_do_abandoned_ones() {
-    let world = World::with(|settings| settings.idle_max = Duration::from_millis(100));
+async fn instance_stops_after_idle_timeout_or_cancelled_invocation() {
+    let fixture = Fixture::with(|settings| settings.idle_timeout = Duration::from_millis(100));
     let file = ("marker_idle.py", COUNTS, false);
-    let deployment = world.deploy("python3.11", "marker_idle.handler", &[file]);
-    assert_eq!(world.answer(&deployment, "{}").await, json!(1));
-    gone("marker_idle").await;
-    let deployment = world.deploy("python3.11", "marker_abandoned.handler", &[("marker_abandoned.py", SLEEPS, false)]);
-    let abandoned = tokio::time::timeout(Duration::from_secs(3), world.invoke(&deployment, "1000"));
-    assert!(abandoned.await.is_err(), "whoever asked has gone");
-    gone("marker_abandoned").await;
-    world.close().await;
+    let deployment = fixture.deploy("python3.11", "marker_idle.handler", &[file]);
+    assert_eq!(fixture.answer(&deployment, "{}").await, json!(1));
+    all_exited("marker_idle").await;
+    let deployment =
+        fixture.deploy("python3.11", "marker_abandoned.handler", &[("marker_abandoned.py", SLEEPS, false)]);
+    let abandoned = tokio::time::timeout(Duration::from_secs(3), fixture.invoke(&deployment, "1000"));
+    assert!(abandoned.await.is_err(), "the caller must time out before the function returns");
+    all_exited("marker_abandoned").await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn closing_ends_everything() {
-    let world = World::new();
-    let deployment = world.deploy("python3.11", "marker_closing.handler", &[("marker_closing.py", SLEEPS, false)]);
-    assert_eq!(world.answer(&deployment, "0").await, json!("slept"));
-    let (ended, ()) = tokio::join!(world.try_invoke(&deployment, "1000"), async {
+async fn close_stops_busy_instances_and_rejects_new_invocations() {
+    let fixture = Fixture::new();
+    let deployment = fixture.deploy("python3.11", "marker_closing.handler", &[("marker_closing.py", SLEEPS, false)]);
+    assert_eq!(fixture.answer(&deployment, "0").await, json!("slept"));
+    let (ended, ()) = tokio::join!(fixture.try_invoke(&deployment, "1000"), async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        world.runner.close().await;
+        fixture.runner.close().await;
     });
     assert!(matches!(ended, Err(RunError::Closed)), "{ended:?}");
     assert_eq!(processes_with("marker_closing"), 0);
-    assert!(matches!(world.try_invoke(&deployment, "0").await, Err(RunError::Closed)));
+    assert!(matches!(fixture.try_invoke(&deployment, "0").await, Err(RunError::Closed)));
 }
 
-/// What [`functions_end_with_the_server`] runs as a server of its own.
+/// Acts as the server process that [`functions_exit_when_the_server_is_killed`] starts and then kills.
 #[tokio::test]
-#[ignore = "run by functions_end_with_the_server"]
-async fn a_server_that_will_be_killed() {
-    let world = World::new();
-    let deployment = world.deploy("python3.11", "marker_widow.handler", &[("marker_widow.py", SLEEPS, false)]);
-    world.invoke(&deployment, "1000").await;
+#[ignore = "run by functions_exit_when_the_server_is_killed"]
+async fn helper_server_runs_a_function_until_killed() {
+    let fixture = Fixture::new();
+    let deployment = fixture.deploy("python3.11", "marker_widow.handler", &[("marker_widow.py", SLEEPS, false)]);
+    fixture.invoke(&deployment, "1000").await;
 }
 
 #[tokio::test]
-async fn functions_end_with_the_server() {
-    if !namespaces_allowed("functions_end_with_the_server") {
+async fn functions_exit_when_the_server_is_killed() {
+    if !namespaces_allowed("functions_exit_when_the_server_is_killed") {
         return;
     }
     let mut server = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--ignored", "--exact", "a_server_that_will_be_killed"])
+        .args(["--ignored", "--exact", "helper_server_runs_a_function_until_killed"])
         .spawn()
         .unwrap();
-    for _ in 0..PATIENCE.as_millis() / 20 {
+    for _ in 0..TEST_TIMEOUT.as_millis() / 20 {
         if processes_with("marker_widow") > 0 {
             break;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert!(processes_with("marker_widow") > 0, "the function has begun");
+    assert!(processes_with("marker_widow") > 0, "the function must be running before the server is killed");
     server.kill().unwrap();
     server.wait().unwrap();
-    gone("marker_widow").await;
+    all_exited("marker_widow").await;
 }
 
-async fn gone(marker: &str) {
-    for _ in 0..PATIENCE.as_millis() / 20 {
+async fn all_exited(marker: &str) {
+    for _ in 0..TEST_TIMEOUT.as_millis() / 20 {
         if processes_with(marker) == 0 {
             return;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("processes of {marker} are left");
+    panic!("processes matching {marker} are still running");
 }

@@ -1,16 +1,16 @@
-//! Handlers in Python, JavaScript and of their own kind, as real processes.
+//! Tests Python, JavaScript and custom runtimes with real processes.
 
-mod world;
+mod fixture;
 
+use fixture::{Fixture, error_of, response_of, tail};
 use serde_json::{Value, json};
 use stator_functions::{Outcome, RunError};
 use std::time::Duration;
-use world::{World, answered, failed, tail};
 
 #[tokio::test]
-async fn python_answers_and_stays_warm() {
-    let world = World::new();
-    let deployment = world.python(
+async fn python_handler_responds_and_its_instance_is_reused() {
+    let fixture = Fixture::new();
+    let deployment = fixture.python(
         r#"
 import os, sys
 count = 0
@@ -22,32 +22,32 @@ def handler(event, context):
             "left": context.get_remaining_time_in_millis(), "root": os.environ["LAMBDA_TASK_ROOT"]}
 "#,
     );
-    let first = world.invoke(&deployment, r#"{"n": 1}"#).await;
-    let answer = answered(&first);
+    let first = fixture.invoke(&deployment, r#"{"n": 1}"#).await;
+    let answer = response_of(&first);
     assert_eq!((answer["n"].as_i64(), answer["count"].as_i64()), (Some(2), Some(1)));
     assert_eq!((answer["own"].as_str(), answer["root"].as_str()), (Some("variable"), Some("/var/task")));
     assert!(answer["left"].as_i64().unwrap() > 0 && answer["left"].as_i64().unwrap() <= 60_000);
     assert!(first.init.is_some() && first.max_memory_mb > 0);
-    let second = world.invoke(&deployment, r#"{"n": 5}"#).await;
-    assert_eq!(answered(&second)["count"], json!(2), "the same process");
+    let second = fixture.invoke(&deployment, r#"{"n": 5}"#).await;
+    assert_eq!(response_of(&second)["count"], json!(2), "the second invocation must reuse the process");
     assert!(second.init.is_none());
     let lines: Vec<String> = tail(&second).lines().map(str::to_owned).collect();
-    let id = answered(&second)["id"].as_str().unwrap().to_owned();
+    let id = response_of(&second)["id"].as_str().unwrap().to_owned();
     assert_eq!(
         lines[..3],
         [format!("START RequestId: {id} Version: $LATEST"), "working on 5".to_owned(), format!("END RequestId: {id}")]
     );
     assert!(lines[3].starts_with(&format!("REPORT RequestId: {id}\tDuration: ")), "{}", lines[3]);
     assert!(lines[3].contains("\tMemory Size: 256 MB\tMax Memory Used: "), "{}", lines[3]);
-    assert!(world.outside.lines.lock().iter().any(|line| line == "working on 1"));
-    world.close().await;
+    assert!(fixture.stubs.lines.lock().iter().any(|line| line == "working on 1"));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn python_errors_have_the_shapes_of_lambda() {
-    let world = World::new();
-    let raises = world.python("def handler(event, context):\n    raise ValueError('bad ' + event)\n");
-    let invoked = world.invoke(&raises, r#""luck""#).await;
+async fn python_errors_match_lambda_error_format() {
+    let fixture = Fixture::new();
+    let raises = fixture.python("def handler(event, context):\n    raise ValueError('bad ' + event)\n");
+    let invoked = fixture.invoke(&raises, r#""luck""#).await;
     let Outcome::Failed { payload, .. } = &invoked.outcome else { panic!("{invoked:?}") };
     let error: Value = serde_json::from_slice(payload).unwrap();
     assert_eq!((error["errorType"].as_str(), error["errorMessage"].as_str()), (Some("ValueError"), Some("bad luck")));
@@ -74,24 +74,24 @@ async fn python_errors_have_the_shapes_of_lambda() {
         ),
     ];
     for (code, kind, message) in cases {
-        let invoked = world.invoke(&world.python(code), "{}").await;
-        let (found_kind, found) = failed(&invoked);
+        let invoked = fixture.invoke(&fixture.python(code), "{}").await;
+        let (found_kind, found) = error_of(&invoked);
         assert!(found_kind == kind && found.starts_with(message), "{found_kind}: {found}");
     }
-    let (kind, message) = failed(&world.invoke(&world.python("import sys\nsys.exit(3)\n"), "{}").await);
+    let (kind, message) = error_of(&fixture.invoke(&fixture.python("import sys\nsys.exit(3)\n"), "{}").await);
     assert_eq!(kind, "Runtime.ExitError");
     assert!(message.ends_with("Error: Runtime exited with error: exit status 3"), "{message}");
-    let mut bad_name = world.python("x = 1\n");
+    let mut bad_name = fixture.python("x = 1\n");
     bad_name.handler = "index".to_owned();
-    assert_eq!(failed(&world.invoke(&bad_name, "{}").await).0, "Runtime.MalformedHandlerName");
-    world.close().await;
+    assert_eq!(error_of(&fixture.invoke(&bad_name, "{}").await).0, "Runtime.MalformedHandlerName");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn nothing_of_the_server_leaks_into_the_environment() {
-    let world = World::new();
-    let deployment = world.python("import os\ndef handler(event, context):\n    return dict(os.environ)\n");
-    let answer = world.answer(&deployment, "{}").await;
+async fn function_gets_lambda_environment_variables_but_inherits_none_from_the_server() {
+    let fixture = Fixture::new();
+    let deployment = fixture.python("import os\ndef handler(event, context):\n    return dict(os.environ)\n");
+    let answer = fixture.answer(&deployment, "{}").await;
     let found = answer.as_object().unwrap();
     for (name, value) in [
         ("AWS_ACCESS_KEY_ID", "KEY"),
@@ -109,45 +109,45 @@ async fn nothing_of_the_server_leaks_into_the_environment() {
     for name in ["CARGO_MANIFEST_DIR", "CARGO", "USER", "PWD", "OLDPWD"] {
         assert!(!found.contains_key(name), "{name}");
     }
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_function_reaches_stator_at_its_endpoint() {
-    let world = World::new();
+async fn function_reaches_stator_through_aws_endpoint_url() {
+    let fixture = Fixture::new();
     let code = "import os, urllib.request\ndef handler(event, context):\n    \
                 return urllib.request.urlopen(os.environ['AWS_ENDPOINT_URL']).read().decode()\n";
-    assert_eq!(world.answer(&world.python(code), "{}").await, json!("hello"));
-    let mut open = world.python(code);
+    assert_eq!(fixture.answer(&fixture.python(code), "{}").await, json!("hello"));
+    let mut open = fixture.python(code);
     open.open_network = true;
     open.revision = "open".to_owned();
-    assert_eq!(world.answer(&open, "{}").await, json!("hello"));
-    world.close().await;
+    assert_eq!(fixture.answer(&open, "{}").await, json!("hello"));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn an_unknown_runtime_is_refused_by_name() {
-    let world = World::new();
-    let mut deployment = world.python("");
+async fn invoke_with_unknown_runtime_is_rejected() {
+    let fixture = Fixture::new();
+    let mut deployment = fixture.python("");
     deployment.runtime = "java21".to_owned();
-    assert!(matches!(world.try_invoke(&deployment, "{}").await, Err(RunError::RuntimeUnavailable { .. })));
-    world.close().await;
+    assert!(matches!(fixture.try_invoke(&deployment, "{}").await, Err(RunError::RuntimeUnavailable { .. })));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_slow_start_takes_from_the_time_of_the_event() {
-    let world = World::with(|settings| settings.init_max = Duration::from_millis(1));
-    let mut deployment = world.python("import time\ntime.sleep(30)\ndef handler(event, context):\n    pass\n");
+async fn slow_initialization_counts_against_the_function_timeout() {
+    let fixture = Fixture::with(|settings| settings.init_timeout = Duration::from_millis(1));
+    let mut deployment = fixture.python("import time\ntime.sleep(30)\ndef handler(event, context):\n    pass\n");
     deployment.timeout = Duration::from_secs(1);
-    let invoked = world.invoke(&deployment, "{}").await;
-    let (kind, message) = failed(&invoked);
+    let invoked = fixture.invoke(&deployment, "{}").await;
+    let (kind, message) = error_of(&invoked);
     assert_eq!(kind, "Sandbox.Timedout");
     assert!(message.ends_with("Task timed out after 1.00 seconds"), "{message}");
     assert!(tail(&invoked).contains("Status: timeout"));
-    world.close().await;
+    fixture.close().await;
 }
 
-/// A runtime of its own in a shell, over the shell's sockets.
+/// A custom runtime written in Bash, which calls the Runtime API through `/dev/tcp`.
 const SHELL_BOOTSTRAP: &str = r#"#!/bin/bash
 exec 3<>"/dev/tcp/${AWS_LAMBDA_RUNTIME_API/://}"
 call() { # method, path, body
@@ -177,81 +177,81 @@ done
 "#;
 
 #[tokio::test]
-async fn a_runtime_of_its_own_speaks_the_runtime_api() {
-    let world = World::new();
-    let deployment = world.deploy("provided.al2023", "whatever", &[("bootstrap", SHELL_BOOTSTRAP, true)]);
-    assert_eq!(world.answer(&deployment, r#"{"a":1}"#).await, json!({"handler": "whatever", "event": {"a": 1}}));
-    assert_eq!(world.answer(&deployment, r#""stranger""#).await, json!(400), "another id is refused");
-    assert_eq!(world.answer(&deployment, r#""twice""#).await, json!("first"));
-    let (kind, message) = failed(&world.invoke(&deployment, r#""error""#).await);
+async fn custom_runtime_can_use_the_runtime_api() {
+    let fixture = Fixture::new();
+    let deployment = fixture.deploy("provided.al2023", "whatever", &[("bootstrap", SHELL_BOOTSTRAP, true)]);
+    assert_eq!(fixture.answer(&deployment, r#"{"a":1}"#).await, json!({"handler": "whatever", "event": {"a": 1}}));
+    assert_eq!(fixture.answer(&deployment, r#""stranger""#).await, json!(400), "a wrong request id must be rejected");
+    assert_eq!(fixture.answer(&deployment, r#""twice""#).await, json!("first"));
+    let (kind, message) = error_of(&fixture.invoke(&deployment, r#""error""#).await);
     assert_eq!((kind.as_str(), message.as_str()), ("Own.Kind", "own words"));
-    assert!(world.outside.lines.lock().iter().any(|line| line == "second: 403"), "{:?}", world.outside.lines.lock());
-    let Outcome::Answered { payload } = world.invoke(&deployment, r#""text""#).await.outcome else { panic!() };
-    assert_eq!(&payload[..], b"no json {", "answers are the function's own business");
-    world.close().await;
+    assert!(fixture.stubs.lines.lock().iter().any(|line| line == "second: 403"), "{:?}", fixture.stubs.lines.lock());
+    let Outcome::Succeeded { payload } = fixture.invoke(&deployment, r#""text""#).await.outcome else { panic!() };
+    assert_eq!(&payload[..], b"no json {", "a response that is not JSON must be passed on unchanged");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_bootstrap_that_cannot_be_run_is_told() {
-    let world = World::new();
-    let missing = world.deploy("provided", "x", &[("other", "", true)]);
-    let forbidden = world.deploy("provided.al2", "x", &[("bootstrap", SHELL_BOOTSTRAP, false)]);
-    let ends = world.deploy("provided.al2023", "x", &[("bootstrap", "#!/bin/sh\necho last words\nexit 5\n", true)]);
+async fn missing_or_failing_bootstrap_is_reported_as_function_error() {
+    let fixture = Fixture::new();
+    let missing = fixture.deploy("provided", "x", &[("other", "", true)]);
+    let forbidden = fixture.deploy("provided.al2", "x", &[("bootstrap", SHELL_BOOTSTRAP, false)]);
+    let ends = fixture.deploy("provided.al2023", "x", &[("bootstrap", "#!/bin/sh\necho last words\nexit 5\n", true)]);
     for (deployment, reason) in [(missing, "No such file or directory"), (forbidden, "Permission denied")] {
-        let (kind, message) = failed(&world.invoke(&deployment, "{}").await);
+        let (kind, message) = error_of(&fixture.invoke(&deployment, "{}").await);
         assert_eq!(kind, "Runtime.InvalidEntrypoint");
         assert!(message.contains(reason), "{message}");
     }
-    let invoked = world.invoke(&ends, "{}").await;
-    let (kind, message) = failed(&invoked);
+    let invoked = fixture.invoke(&ends, "{}").await;
+    let (kind, message) = error_of(&invoked);
     assert!(kind == "Runtime.ExitError" && message.ends_with("exit status 5"), "{kind} {message}");
     assert!(tail(&invoked).contains("last words\n"), "{}", tail(&invoked));
-    world.close().await;
+    fixture.close().await;
 }
 
-/// False, and said so, where Node.js is not installed.
+/// Returns whether Node.js is installed. If it is not, prints that `test` is skipped.
 fn node_installed(test: &str) -> bool {
     let installed =
         std::process::Command::new("node").arg("--version").output().is_ok_and(|output| output.status.success());
     if !installed {
-        eprintln!("skipped: {test}: there is no node");
+        eprintln!("skipped: {test}: Node.js is not installed");
     }
     installed
 }
 
 #[tokio::test]
-async fn javascript_answers_in_every_way() {
-    if !node_installed("javascript_answers_in_every_way") {
+async fn javascript_promise_callback_and_es_module_handlers_work() {
+    if !node_installed("javascript_promise_callback_and_es_module_handlers_work") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let promise = "exports.handler = async (event, context) => { console.log('event', event); return { n: event.n + 1, name: context.functionName }; };";
     let callback = "exports.handler = (event, context, callback) => { setTimeout(() => callback(null, { n: event.n + 1, name: context.functionName }), 1); };";
     let module = "import { basename } from 'path'; export const handler = async (event, context) => ({ n: event.n + 1, name: basename('/x/' + context.functionName) });";
     let nothing = "exports.handler = (event) => {};";
     for (file, code) in [("index.js", promise), ("index.cjs", callback), ("index.mjs", module)] {
-        let deployment = world.deploy("nodejs20.x", "index.handler", &[(file, code, false)]);
+        let deployment = fixture.deploy("nodejs20.x", "index.handler", &[(file, code, false)]);
         for n in 1..3 {
-            let answer = world.answer(&deployment, &json!({"n": n}).to_string()).await;
+            let answer = fixture.answer(&deployment, &json!({"n": n}).to_string()).await;
             assert_eq!(answer, json!({"n": n + 1, "name": "tested"}), "{file}");
         }
     }
     let package = [("lib/index.js", module, false), ("package.json", r#"{"type":"module"}"#, false)];
-    let deployment = world.deploy("nodejs20.x", "lib/index.handler", &package);
-    assert_eq!(world.answer(&deployment, r#"{"n": 1}"#).await["n"], json!(2), "a package of modules");
-    let deployment = world.deploy("nodejs20.x", "index.handler", &[("index.js", nothing, false)]);
-    assert_eq!(world.answer(&deployment, "{}").await, Value::Null);
-    let lines = world.outside.lines.lock().clone();
+    let deployment = fixture.deploy("nodejs20.x", "lib/index.handler", &package);
+    assert_eq!(fixture.answer(&deployment, r#"{"n": 1}"#).await["n"], json!(2), "a package of ES modules must load");
+    let deployment = fixture.deploy("nodejs20.x", "index.handler", &[("index.js", nothing, false)]);
+    assert_eq!(fixture.answer(&deployment, "{}").await, Value::Null);
+    let lines = fixture.stubs.lines.lock().clone();
     assert!(lines.iter().any(|line| line.ends_with("\tINFO\tevent { n: 1 }")), "{lines:?}");
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn javascript_errors_have_the_shapes_of_lambda() {
-    if !node_installed("javascript_errors_have_the_shapes_of_lambda") {
+async fn javascript_errors_match_lambda_error_format() {
+    if !node_installed("javascript_errors_match_lambda_error_format") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let cases = [
         ("exports.handler = async () => { throw new TypeError('wrong'); };", "TypeError", "wrong"),
         ("exports.handler = (event, context, callback) => callback(new RangeError('far'));", "RangeError", "far"),
@@ -273,24 +273,24 @@ async fn javascript_errors_have_the_shapes_of_lambda() {
         ("exports.handler = async () => { process.exit(0); };", "Runtime.ExitError", "RequestId: "),
     ];
     for (code, kind, message) in cases {
-        let deployment = world.deploy("nodejs20.x", "index.handler", &[("index.js", code, false)]);
-        let (found_kind, found) = failed(&world.invoke(&deployment, "{}").await);
+        let deployment = fixture.deploy("nodejs20.x", "index.handler", &[("index.js", code, false)]);
+        let (found_kind, found) = error_of(&fixture.invoke(&deployment, "{}").await);
         assert!(found_kind == kind && found.starts_with(message), "{code}: {found_kind}: {found}");
     }
-    let deployment = world.deploy("nodejs20.x", "missing.handler", &[("index.js", "", false)]);
-    assert_eq!(failed(&world.invoke(&deployment, "{}").await).0, "Runtime.ImportModuleError");
-    world.close().await;
+    let deployment = fixture.deploy("nodejs20.x", "missing.handler", &[("index.js", "", false)]);
+    assert_eq!(error_of(&fixture.invoke(&deployment, "{}").await).0, "Runtime.ImportModuleError");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn awss_own_client_runs_unmodified() {
+async fn aws_python_runtime_client_runs_unmodified() {
     let Some(python) = std::env::var_os("STATOR_AWSLAMBDARIC_PYTHON") else {
         eprintln!(
-            "skipped: awss_own_client_runs_unmodified: STATOR_AWSLAMBDARIC_PYTHON names no Python with awslambdaric"
+            "skipped: aws_python_runtime_client_runs_unmodified: set STATOR_AWSLAMBDARIC_PYTHON to a Python with awslambdaric"
         );
         return;
     };
-    let world = World::with(|settings| settings.python = Some(python.into()));
+    let fixture = Fixture::with(|settings| settings.python = Some(python.into()));
     let code = "
 import sys, logging
 def handler(event, context):
@@ -300,13 +300,13 @@ def handler(event, context):
         raise KeyError('x')
     return {'event': event, 'client': 'awslambdaric' in sys.modules, 'left': context.get_remaining_time_in_millis()}
 ";
-    let deployment = world.python(code);
-    let invoked = world.invoke(&deployment, r#"{"a": 1}"#).await;
-    let answer = answered(&invoked);
+    let deployment = fixture.python(code);
+    let invoked = fixture.invoke(&deployment, r#"{"a": 1}"#).await;
+    let answer = response_of(&invoked);
     assert_eq!((&answer["event"], &answer["client"]), (&json!({"a": 1}), &json!(true)));
     assert!(tail(&invoked).contains("printed\n[ERROR]"), "{}", tail(&invoked));
-    assert_eq!(failed(&world.invoke(&deployment, r#""raise""#).await).0, "KeyError");
-    let (kind, _) = failed(&world.invoke(&world.python("import nothing_like_this\n"), "{}").await);
+    assert_eq!(error_of(&fixture.invoke(&deployment, r#""raise""#).await).0, "KeyError");
+    let (kind, _) = error_of(&fixture.invoke(&fixture.python("import nothing_like_this\n"), "{}").await);
     assert_eq!(kind, "Runtime.ImportModuleError");
-    world.close().await;
+    fixture.close().await;
 }

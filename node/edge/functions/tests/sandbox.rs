@@ -1,7 +1,8 @@
-//! Functions that mean harm, or have gone wrong: contained and reported.
+//! Tests that the sandbox contains malicious or broken functions and reports their failures.
 
-mod world;
+mod fixture;
 
+use fixture::{Fixture, TEST_TIMEOUT, error_of, namespaces_allowed, processes_with, tail};
 use serde_json::json;
 use stator_functions::Deployment;
 use std::{
@@ -10,15 +11,14 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-use world::{PATIENCE, World, failed, namespaces_allowed, processes_with, tail};
 
-/// A function in a module of its own, by whose name its processes can be found.
-fn marked(world: &World, marker: &str, code: &str) -> Deployment {
-    world.deploy("python3.11", &format!("{marker}.handler"), &[(&format!("{marker}.py"), code, false)])
+/// Deploys Python code in a module named `marker`, so that its processes can be found by command line.
+fn deploy_marked(fixture: &Fixture, marker: &str, code: &str) -> Deployment {
+    fixture.deploy("python3.11", &format!("{marker}.handler"), &[(&format!("{marker}.py"), code, false)])
 }
 
-async fn gone(marker: &str) -> bool {
-    for _ in 0..PATIENCE.as_millis() / 20 {
+async fn all_exited(marker: &str) -> bool {
+    for _ in 0..TEST_TIMEOUT.as_millis() / 20 {
         if processes_with(marker) == 0 {
             return true;
         }
@@ -28,22 +28,22 @@ async fn gone(marker: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_handler_that_hangs_is_ended_and_replaced() {
-    let world = World::new();
+async fn hanging_handler_times_out_and_its_instance_is_replaced() {
+    let fixture = Fixture::new();
     let code = "import time\ndef handler(event, context):\n    print('begun', flush=True)\n    time.sleep(event)\n    return 'done'\n";
-    let mut deployment = marked(&world, "marker_hangs", code);
+    let mut deployment = deploy_marked(&fixture, "marker_hangs", code);
     deployment.timeout = Duration::from_secs(3);
-    assert_eq!(world.answer(&deployment, "0").await, json!("done"));
-    let invoked = world.invoke(&deployment, "1000").await;
-    let (kind, message) = failed(&invoked);
+    assert_eq!(fixture.answer(&deployment, "0").await, json!("done"));
+    let invoked = fixture.invoke(&deployment, "1000").await;
+    let (kind, message) = error_of(&invoked);
     assert_eq!(kind, "Sandbox.Timedout");
     assert!(message.ends_with("Error: Task timed out after 3.00 seconds"), "{message}");
     let tail = tail(&invoked);
     assert!(tail.contains("begun\n") && tail.contains(" Task timed out after 3.00 seconds\nEND "), "{tail}");
     assert!(tail.contains("Status: timeout"), "{tail}");
-    assert!(gone("marker_hangs").await, "its processes are left");
-    assert_eq!(world.answer(&deployment, "0").await, json!("done"));
-    world.close().await;
+    assert!(all_exited("marker_hangs").await, "the function's processes are still running");
+    assert_eq!(fixture.answer(&deployment, "0").await, json!("done"));
+    fixture.close().await;
 }
 
 #[tokio::test]
@@ -51,8 +51,8 @@ async fn a_fork_bomb_is_contained() {
     if !namespaces_allowed("a_fork_bomb_is_contained") {
         return;
     }
-    // Few, so that others who use the machine meanwhile notice little of it.
-    let world = World::with(|settings| settings.processes_max = 100);
+    // Use a low process limit, so that the fork bomb barely affects other users of the machine.
+    let fixture = Fixture::with(|settings| settings.processes_max = 100);
     let code = "
 import os
 def handler(event, context):
@@ -62,40 +62,40 @@ def handler(event, context):
         except OSError:
             pass
 ";
-    let mut bomb = marked(&world, "marker_bomb", code);
+    let mut bomb = deploy_marked(&fixture, "marker_bomb", code);
     bomb.timeout = Duration::from_secs(2);
-    let harmless = world.python("def handler(event, context):\n    return 'alive'\n");
-    let (bombed, alive) = tokio::join!(world.invoke(&bomb, "{}"), async {
+    let harmless = fixture.python("def handler(event, context):\n    return 'alive'\n");
+    let (bombed, alive) = tokio::join!(fixture.invoke(&bomb, "{}"), async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        world.answer(&harmless, "{}").await
+        fixture.answer(&harmless, "{}").await
     });
-    // Whichever of its limits it meets first.
-    assert!(["Sandbox.Timedout", "Runtime.OutOfMemory"].contains(&failed(&bombed).0.as_str()), "{bombed:?}");
+    // The fork bomb may hit either the timeout or the memory limit first.
+    assert!(["Sandbox.Timedout", "Runtime.OutOfMemory"].contains(&error_of(&bombed).0.as_str()), "{bombed:?}");
     assert_eq!(alive, json!("alive"));
-    assert!(gone("marker_bomb").await, "its processes are left");
-    world.close().await;
+    assert!(all_exited("marker_bomb").await, "the function's processes are still running");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_function_has_as_much_memory_as_it_was_given() {
-    let world = World::new();
+async fn function_that_exceeds_its_memory_limit_fails() {
+    let fixture = Fixture::new();
     let code = "def handler(event, context):\n    return len(bytearray(event << 20))\n";
-    let deployment = world.python(code);
-    assert_eq!(world.answer(&deployment, "100").await, json!(100 << 20));
-    let invoked = world.invoke(&deployment, "2000").await;
-    // By the control group, or where there is none by the limit of the process.
-    let (kind, _) = failed(&invoked);
+    let deployment = fixture.python(code);
+    assert_eq!(fixture.answer(&deployment, "100").await, json!(100 << 20));
+    let invoked = fixture.invoke(&deployment, "2000").await;
+    // The error type depends on whether a cgroup or the per-process limit stops the function.
+    let (kind, _) = error_of(&invoked);
     assert!(["Runtime.OutOfMemory", "MemoryError"].contains(&kind.as_str()), "{kind} {}", tail(&invoked));
-    assert_eq!(world.answer(&deployment, "1").await, json!(1 << 20), "it is replaced");
-    world.close().await;
+    assert_eq!(fixture.answer(&deployment, "1").await, json!(1 << 20), "the next invocation must succeed");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn scratch_has_its_size_and_is_its_own() {
-    if !namespaces_allowed("scratch_has_its_size_and_is_its_own") {
+async fn tmp_folder_is_private_and_limited_in_size() {
+    if !namespaces_allowed("tmp_folder_is_private_and_limited_in_size") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let code = "
 import os
 def handler(event, context):
@@ -107,22 +107,22 @@ def handler(event, context):
     except OSError as error:
         return [error.errno, written, os.listdir('/tmp')]
 ";
-    let mut deployment = world.python(code);
+    let mut deployment = fixture.python(code);
     deployment.memory_mb = 128;
-    let answer = world.answer(&deployment, "{}").await;
+    let answer = fixture.answer(&deployment, "{}").await;
     assert_eq!(answer[0], json!(28), "ENOSPC");
     let written = answer[1].as_u64().unwrap();
     assert!((500 << 20..=512 << 20).contains(&written), "{written}");
     assert_eq!(answer[2], json!(["fill"]));
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn the_machine_is_out_of_sight() {
-    if !namespaces_allowed("the_machine_is_out_of_sight") {
+async fn host_files_and_processes_are_hidden_from_functions() {
+    if !namespaces_allowed("host_files_and_processes_are_hidden_from_functions") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let code = "
 import os
 def attempt(act):
@@ -148,7 +148,7 @@ def handler(event, context):
         'descriptors': sorted(os.listdir('/proc/self/fd')) if proc else None,
     }
 ";
-    let answer = world.answer(&world.python(code), &json!(world.data.path()).to_string()).await;
+    let answer = fixture.answer(&fixture.python(code), &json!(fixture.data.path()).to_string()).await;
     assert_eq!(
         (answer["data"].as_str(), answer["folder"].as_str()),
         (Some("FileNotFoundError"), Some("FileNotFoundError"))
@@ -164,21 +164,21 @@ def handler(event, context):
     }
     if !answer["processes"].is_null() {
         assert_eq!(answer["processes"], json!(["1", "2"]));
-        // Standard input, output, error, the connection, and the folder that is being listed.
+        // Only standard input, output and error, the Runtime API connection, and the folder being listed are open.
         assert_eq!(answer["descriptors"], json!(["0", "1", "2", "3", "4"]));
     }
     assert_eq!((answer["user"].as_u64(), answer["host"].as_str()), (Some(1000), Some("function")));
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn certificates_are_in_sight_and_keys_are_not() {
-    if !namespaces_allowed("certificates_are_in_sight_and_keys_are_not") {
+async fn function_can_read_ca_certificates_but_not_private_keys() {
+    if !namespaces_allowed("function_can_read_ca_certificates_but_not_private_keys") {
         return;
     }
-    // Any file that all functions see stands for a key that somebody has put there.
+    // This file is visible to all functions, so it stands in for a private key stored in a system folder.
     let key = "/usr/bin/env";
-    let world = World::with(|settings| settings.secrets = vec![key.into()]);
+    let fixture = Fixture::with(|settings| settings.secrets = vec![key.into()]);
     let code = "
 import os, ssl
 def handler(event, context):
@@ -190,17 +190,17 @@ def handler(event, context):
     return [key, folders, ssl.create_default_context().cert_store_stats()['x509_ca'] > 0]
 ";
     let has_certificates = Path::new("/etc/ssl/certs/ca-certificates.crt").exists();
-    let answer = world.answer(&world.python(code), &json!(key).to_string()).await;
+    let answer = fixture.answer(&fixture.python(code), &json!(key).to_string()).await;
     assert_eq!(answer, json!(["PermissionError", [], has_certificates]));
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn only_stator_is_reached_unless_the_network_is_opened() {
-    if !namespaces_allowed("only_stator_is_reached_unless_the_network_is_opened") {
+async fn function_can_connect_only_to_stator_unless_open_network_is_enabled() {
+    if !namespaces_allowed("function_can_connect_only_to_stator_unless_open_network_is_enabled") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     udp.set_nonblocking(true).unwrap();
@@ -224,26 +224,26 @@ def handler(event, context):
     ]
 ";
     let payload = json!({"tcp": tcp.local_addr().unwrap().port(), "udp": udp.local_addr().unwrap().port()}).to_string();
-    let closed = world.python(code);
-    let answer = world.answer(&closed, &payload).await;
+    let closed = fixture.python(code);
+    let answer = fixture.answer(&closed, &payload).await;
     assert_eq!(answer[0], json!("ConnectionRefusedError"));
-    assert_eq!(answer[1], json!("OSError"), "the network is unreachable");
-    assert!(udp.recv(&mut [0; 8]).is_err(), "a datagram got out");
+    assert_eq!(answer[1], json!("OSError"), "external addresses must be unreachable");
+    assert!(udp.recv(&mut [0; 8]).is_err(), "a UDP datagram escaped the sandbox");
     assert_eq!(answer[3], json!("OSError"));
     assert_eq!((&answer[4], &answer[5]), (&json!("PermissionError"), &json!("PermissionError")));
     assert_eq!(answer[6], json!("ConnectionRefusedError"));
-    let mut open = world.python(code);
+    let mut open = fixture.python(code);
     open.open_network = true;
     open.revision = "open".to_owned();
-    let answer = world.answer(&open, &payload).await;
+    let answer = fixture.answer(&open, &payload).await;
     assert_eq!((&answer[0], &answer[2]), (&json!("done"), &json!("done")));
     assert!(udp.recv(&mut [0; 8]).is_ok());
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn the_kernel_is_out_of_reach() {
-    let world = World::new();
+async fn dangerous_system_calls_are_blocked() {
+    let fixture = Fixture::new();
     let code = "
 import ctypes, os
 libc = ctypes.CDLL(None, use_errno=True)
@@ -264,23 +264,23 @@ def handler(event, context):
     }
 ";
     if cfg!(not(target_arch = "x86_64")) {
-        eprintln!("skipped: the numbers are those of x86-64");
+        eprintln!("skipped: this test uses x86-64 system call numbers");
         return;
     }
-    let answer = world.answer(&world.python(code), "{}").await;
+    let answer = fixture.answer(&fixture.python(code), "{}").await;
     for name in ["unshare", "mount", "ptrace", "bpf", "io_uring", "clone newuser", "keyctl"] {
         assert_eq!(answer[name], json!(1), "{name}: EPERM");
     }
     assert_eq!(answer["x32"], json!(38), "ENOSYS");
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_function_that_kills_hurts_only_itself() {
-    if !namespaces_allowed("a_function_that_kills_hurts_only_itself") {
+async fn function_can_kill_only_its_own_processes() {
+    if !namespaces_allowed("function_can_kill_only_its_own_processes") {
         return;
     }
-    let world = World::new();
+    let fixture = Fixture::new();
     let code = "
 import os, signal
 def handler(event, context):
@@ -293,18 +293,18 @@ def handler(event, context):
         os.kill(os.getpid(), signal.SIGKILL)
     return 'alive'
 ";
-    let deployment = marked(&world, "marker_kills", code);
-    assert_eq!(world.answer(&deployment, r#""others""#).await, json!("alive"));
-    let (kind, message) = failed(&world.invoke(&deployment, r#""itself""#).await);
+    let deployment = deploy_marked(&fixture, "marker_kills", code);
+    assert_eq!(fixture.answer(&deployment, r#""others""#).await, json!("alive"));
+    let (kind, message) = error_of(&fixture.invoke(&deployment, r#""itself""#).await);
     assert_eq!(kind, "Runtime.ExitError");
     assert!(message.ends_with("Error: Runtime exited with error: signal: killed"), "{message}");
-    assert_eq!(world.answer(&deployment, r#""others""#).await, json!("alive"), "it is replaced");
-    world.close().await;
+    assert_eq!(fixture.answer(&deployment, r#""others""#).await, json!("alive"), "a new instance must start");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn every_way_to_end_is_told() {
-    let world = World::new();
+async fn crashes_exits_and_invalid_payloads_are_reported_as_lambda_errors() {
+    let fixture = Fixture::new();
     let code = "
 import os, sys
 def handler(event, context):
@@ -316,74 +316,74 @@ def handler(event, context):
         os._exit(7)
     return 'x' * event
 ";
-    let deployment = world.python(code);
+    let deployment = fixture.python(code);
     for (event, ending) in [
         ("abort", "Runtime exited with error: signal: aborted"),
         ("exit", "Runtime exited without providing a reason"),
         ("leave", "Runtime exited with error: exit status 7"),
     ] {
-        let invoked = world.invoke(&deployment, &json!(event).to_string()).await;
-        let (kind, message) = failed(&invoked);
+        let invoked = fixture.invoke(&deployment, &json!(event).to_string()).await;
+        let (kind, message) = error_of(&invoked);
         assert_eq!(kind, "Runtime.ExitError");
         assert!(message.ends_with(ending), "{message}");
         assert!(tail(&invoked).contains("Status: error\tError Type: Runtime.ExitError"));
     }
-    // 6,291,556 bytes may be; two of them are quotes.
-    let largest = world.answer(&deployment, "6291554").await;
+    // The response limit is 6,291,556 bytes, including the two quotes of the JSON string.
+    let largest = fixture.answer(&deployment, "6291554").await;
     assert_eq!(largest.as_str().unwrap().len(), 6_291_554);
-    let (kind, message) = failed(&world.invoke(&deployment, "6291555").await);
+    let (kind, message) = error_of(&fixture.invoke(&deployment, "6291555").await);
     assert_eq!(kind, "Function.ResponseSizeTooLarge");
     assert_eq!(message, "Response payload size exceeded maximum allowed payload size (6291556 bytes).");
-    assert_eq!(world.answer(&deployment, "1").await, json!("x"));
-    let (kind, _) = failed(&world.invoke(&deployment, "{no json").await);
+    assert_eq!(fixture.answer(&deployment, "1").await, json!("x"));
+    let (kind, _) = error_of(&fixture.invoke(&deployment, "{no json").await);
     assert_eq!(kind, "Runtime.UnmarshalError");
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_chatty_function_is_heard_in_order_and_cut() {
-    let world = World::new();
+async fn large_output_is_logged_in_order_and_its_tail_is_truncated() {
+    let fixture = Fixture::new();
     let code = "def handler(event, context):\n    for n in range(event):\n        print('line', n, 'x' * 50)\n    return 'done'\n";
-    let deployment = world.python(code);
-    let invoked = world.invoke(&deployment, "50000").await;
-    assert_eq!(world::answered(&invoked), json!("done"));
+    let deployment = fixture.python(code);
+    let invoked = fixture.invoke(&deployment, "50000").await;
+    assert_eq!(fixture::response_of(&invoked), json!("done"));
     let tail = tail(&invoked);
     assert_eq!(tail.len(), 4096);
     assert!(tail.contains("line 49999 ") && tail.contains("\nREPORT RequestId: "), "{tail}");
-    let numbers: Vec<usize> = world
-        .outside
+    let numbers: Vec<usize> = fixture
+        .stubs
         .lines
         .lock()
         .iter()
         .filter_map(|line| line.strip_prefix("line ")?.split(' ').next()?.parse().ok())
         .collect();
     assert_eq!(numbers, (0..50_000).collect::<Vec<_>>());
-    world.close().await;
+    fixture.close().await;
 }
 
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// Whether Linux is at least of that version.
-fn linux(major: u32, minor: u32) -> bool {
+/// Returns whether the Linux kernel has at least the given version.
+fn linux_at_least(major: u32, minor: u32) -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let mut numbers = release.split(['.', '-']).map_while(|number| number.parse().ok());
     (numbers.next(), numbers.next()) >= (Some(major), Some(minor))
 }
 
-/// A runner as on a machine that forbids namespaces.
-fn without_namespaces() -> World {
-    World::with(|settings| {
+/// Creates a fixture that behaves as on a machine that forbids namespaces.
+fn without_namespaces() -> Fixture {
+    Fixture::with(|settings| {
         settings.namespaces = false;
-        // A server that is root has functions run as another user, who may not look into root's home.
+        // Use the system Python. If the server is root, functions run as another user, which cannot read root's home.
         settings.python = Some("/usr/bin/python3".into()).filter(|python: &PathBuf| python.exists());
     })
 }
 
 #[tokio::test]
-async fn without_namespaces_the_other_layers_hold() {
-    let world = without_namespaces();
+async fn landlock_and_seccomp_confine_functions_without_namespaces() {
+    let fixture = without_namespaces();
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let code = "
 import os, socket, subprocess, urllib.request
@@ -404,27 +404,31 @@ def handler(event, context):
         'endpoint': urllib.request.urlopen(os.environ['AWS_ENDPOINT_URL']).read().decode(),
     }
 ";
-    // What Landlock learned late; another user than the server's needs it not.
-    let (network_stays, signals_stay) = (linux(6, 7), linux(6, 12) || is_root());
+    // Landlock restricts TCP since Linux 6.7 and signals since 6.12. If the server is root, the different user already
+    // blocks signals.
+    let (blocks_tcp, blocks_signals) = (linux_at_least(6, 7), linux_at_least(6, 12) || is_root());
     let port = tcp.local_addr().unwrap().port();
-    let payload = json!({"data": world.data.path(), "tcp": port, "signals_stay": signals_stay}).to_string();
-    let answer = world.answer(&marked(&world, "marker_bare", code), &payload).await;
+    let payload = json!({"data": fixture.data.path(), "tcp": port, "signals_stay": blocks_signals}).to_string();
+    let answer = fixture.answer(&deploy_marked(&fixture, "marker_bare", code), &payload).await;
     let refused = json!("PermissionError");
     for (name, is_refused) in
-        [("data", true), ("write", true), ("tcp", network_stays), ("udp", true), ("parent", signals_stay)]
+        [("data", true), ("write", true), ("tcp", blocks_tcp), ("udp", true), ("parent", blocks_signals)]
     {
         assert_eq!(answer[name] == refused, is_refused, "{name}: {}", answer[name]);
     }
     assert_eq!(answer["endpoint"], json!("hello"));
-    world.close().await;
-    assert!(gone("marker_bare").await && gone("marker_orphan").await, "its processes are left");
+    fixture.close().await;
+    assert!(
+        all_exited("marker_bare").await && all_exited("marker_orphan").await,
+        "function processes are still running"
+    );
 }
 
 #[tokio::test]
-async fn without_namespaces_nothing_of_the_server_is_reached() {
-    let world = without_namespaces();
+async fn function_without_namespaces_cannot_reach_server_sockets_or_process() {
+    let fixture = without_namespaces();
     let listeners = [
-        world.data.path().join("admin.sock"),
+        fixture.data.path().join("admin.sock"),
         std::env::temp_dir().join(format!("stator-test-{}.sock", std::process::id())),
     ];
     let _unix = listeners.each_ref().map(|path| UnixListener::bind(path).unwrap());
@@ -454,7 +458,7 @@ def handler(event, context):
 ";
     let port = tcp.local_addr().unwrap().port();
     let payload = json!({"unix": listeners, "tcp": port, "server": std::process::id()}).to_string();
-    let answer = world.answer(&world.python(code), &payload).await;
+    let answer = fixture.answer(&fixture.python(code), &payload).await;
     std::fs::remove_file(&listeners[1]).unwrap();
     let refused = json!("PermissionError");
     assert_eq!(answer["unix"], json!([refused, refused]), "{answer}");
@@ -466,21 +470,23 @@ def handler(event, context):
     if is_root() {
         assert_eq!(answer["groups"], json!([]));
     }
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_required_sandbox_is_whole_or_nothing_runs() {
-    let world = World::with(|settings| {
+async fn functions_are_rejected_if_a_complete_sandbox_is_required_but_unavailable() {
+    let fixture = Fixture::with(|settings| {
         settings.namespaces = false;
         settings.sandbox = stator_functions::SandboxMode::Required;
     });
-    assert!(world.runner.known_refusal().is_none(), "nobody has asked");
-    let refused = world.try_invoke(&world.python("def handler(event, context):\n    pass\n"), "{}").await;
-    for refusal in [refused.err(), world.runner.refusal_of("python3.11").await, world.runner.known_refusal()] {
-        let text = refusal.expect("it is refused").to_string();
-        assert!(text.contains("it lacks namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
+    assert!(fixture.runner.known_sandbox_error().is_none(), "the sandbox must not be probed before first use");
+    let refused = fixture.try_invoke(&fixture.python("def handler(event, context):\n    pass\n"), "{}").await;
+    for refusal in
+        [refused.err(), fixture.runner.sandbox_error_for("python3.11").await, fixture.runner.known_sandbox_error()]
+    {
+        let text = refusal.expect("the incomplete sandbox must be rejected").to_string();
+        assert!(text.contains("layers: namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
     }
-    assert!(world.runner.refusal_of("provided.wasm").await.is_none(), "modules have a sandbox of their own");
-    world.close().await;
+    assert!(fixture.runner.sandbox_error_for("provided.wasm").await.is_none(), "WebAssembly needs no OS sandbox");
+    fixture.close().await;
 }

@@ -1,15 +1,15 @@
-//! Modules of WebAssembly, written as text here: `make test-wasm`.
+//! Tests the WebAssembly runtime with modules written in the text format. Run with `make test-wasm`.
 #![cfg(feature = "wasm")]
 
-mod world;
+mod fixture;
 
+use fixture::{Fixture, TEST_TIMEOUT, error_of, tail};
 use serde_json::json;
 use stator_functions::{Deployment, Outcome};
 use std::{sync::Arc, time::Duration};
-use world::{PATIENCE, World, failed, tail};
 
-/// What every module of these tests has. `$event` reads the event to 1024 and returns its length; `$print` takes a descriptor, a
-/// place and a length.
+/// Imports and helpers shared by all test modules. `$event` reads the event to address 1024 and returns its length.
+/// `$print` takes a descriptor, an address and a length.
 const PRELUDE: &str = r#"
 (import "wasi_snapshot_preview1" "fd_read" (func $fd_read (param i32 i32 i32 i32) (result i32)))
 (import "wasi_snapshot_preview1" "fd_write" (func $fd_write (param i32 i32 i32 i32) (result i32)))
@@ -33,24 +33,25 @@ const PRELUDE: &str = r#"
     (drop (call $fd_write (local.get $file) (i32.const 0) (i32.const 1) (i32.const 8))))
 "#;
 
-/// A module with these fields, and these instructions as its `_start`.
+/// Assembles a module with the extra `fields`, and with the instructions `start` as its `_start` function.
 fn module(fields: &str, start: &str) -> Vec<u8> {
     wat::parse_str(format!("(module {PRELUDE} {fields} (func (export \"_start\") {start}))")).unwrap()
 }
 
-fn deploy(world: &World, fields: &str, start: &str) -> Deployment {
-    world.deploy("provided.wasm", "main.wasm", &[("main.wasm", module(fields, start), false)])
+fn deploy(fixture: &Fixture, fields: &str, start: &str) -> Deployment {
+    fixture.deploy("provided.wasm", "main.wasm", &[("main.wasm", module(fields, start), false)])
 }
 
-/// Answers with its event.
+/// Instructions that return the event as the response.
 const ECHO: &str = "(call $print (i32.const 1) (i32.const 1024) (call $event))";
 
 #[tokio::test]
-async fn a_module_answers_and_forgets() {
-    let world = World::new();
-    // Says "seen" in its log, and answers how often it has counted: once, as each event has an instance of its own.
+async fn module_responds_and_keeps_no_state_between_events() {
+    let fixture = Fixture::new();
+    // This module logs "seen" and returns a call counter. The counter is always 1, because each event gets a fresh
+    // instance.
     let counts = deploy(
-        &world,
+        &fixture,
         r#"(global $count (mut i32) (i32.const 48)) (data (i32.const 16) "seen\n")"#,
         "(drop (call $event))
          (global.set $count (i32.add (global.get $count) (i32.const 1)))
@@ -58,32 +59,36 @@ async fn a_module_answers_and_forgets() {
          (call $print (i32.const 2) (i32.const 16) (i32.const 5))
          (call $print (i32.const 1) (i32.const 32) (i32.const 1))",
     );
-    let first = world.invoke(&counts, "{}").await;
-    let second = world.invoke(&counts, "{}").await;
-    assert_eq!((world::answered(&first), world::answered(&second)), (json!(1), json!(1)));
+    let first = fixture.invoke(&counts, "{}").await;
+    let second = fixture.invoke(&counts, "{}").await;
+    assert_eq!((fixture::response_of(&first), fixture::response_of(&second)), (json!(1), json!(1)));
     assert!(first.init.is_some() && second.init.is_none() && second.max_memory_mb == 1);
     let lines: Vec<String> = tail(&second).lines().map(str::to_owned).collect();
     assert!(lines[0].starts_with("START RequestId: ") && lines[1] == "seen", "{lines:?}");
     assert!(lines[2].starts_with("END RequestId: ") && lines[3].starts_with("REPORT RequestId: "), "{lines:?}");
 
-    let echo = world.deploy("provided.wasm", "lib/main", &[("lib/main.wasm", module("", ECHO), false)]);
-    assert_eq!(world.answer(&echo, r#"{"a": [1, "ü"]}"#).await, json!({"a": [1, "ü"]}), "without the file's ending");
-    assert_eq!(*world.outside.issued.lock(), 0, "a module cannot use credentials");
-    world.close().await;
+    let echo = fixture.deploy("provided.wasm", "lib/main", &[("lib/main.wasm", module("", ECHO), false)]);
+    assert_eq!(
+        fixture.answer(&echo, r#"{"a": [1, "ü"]}"#).await,
+        json!({"a": [1, "ü"]}),
+        "the handler may omit the .wasm extension"
+    );
+    assert_eq!(*fixture.stubs.issued.lock(), 0, "no credentials must be issued for a module");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_module_is_told_of_itself_and_of_the_event() {
-    let world = World::new();
-    // The texts of all variables, each with a zero at its end.
-    let tells = deploy(
-        &world,
+async fn module_gets_function_and_event_metadata_as_environment_variables() {
+    let fixture = Fixture::new();
+    // This module returns all of its environment variables as NUL-terminated strings.
+    let prints_environment = deploy(
+        &fixture,
         "",
         "(drop (call $environ_sizes (i32.const 16) (i32.const 20)))
          (drop (call $environ (i32.const 1024) (i32.const 8192)))
          (call $print (i32.const 1) (i32.const 8192) (i32.load (i32.const 20)))",
     );
-    let Outcome::Answered { payload } = world.invoke(&tells, "{}").await.outcome else { panic!() };
+    let Outcome::Succeeded { payload } = fixture.invoke(&prints_environment, "{}").await.outcome else { panic!() };
     let variables: Vec<&str> = std::str::from_utf8(&payload).unwrap().split_terminator('\0').collect();
     let has = |name: &str| variables.iter().any(|variable| variable.split_once('=').unwrap().0 == name);
     for expected in [
@@ -99,15 +104,16 @@ async fn a_module_is_told_of_itself_and_of_the_event() {
     for absent in ["AWS_SECRET_ACCESS_KEY", "AWS_LAMBDA_RUNTIME_API", "PATH", "HOME"] {
         assert!(!has(absent), "{absent}");
     }
-    world.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn clocks_chance_and_no_files() {
-    let world = World::new();
-    // Waits 20 ms, opens a file in vain, and answers 1 if all was as it should be.
+async fn module_can_use_clocks_and_random_numbers_but_not_files() {
+    let fixture = Fixture::new();
+    // This module sleeps 20 ms, reads random bytes and tries to open a file. It returns 1 if all calls behave as
+    // expected.
     let tries = deploy(
-        &world,
+        &fixture,
         r#"(data (i32.const 16) "01")"#,
         "(local $good i32)
          (drop (call $clock (i32.const 1) (i64.const 0) (i32.const 100)))
@@ -123,13 +129,13 @@ async fn clocks_chance_and_no_files() {
              (i32.const 16) (i32.const 1) (i32.const 0) (i64.const 0) (i64.const 0) (i32.const 0) (i32.const 128)))))
          (call $print (i32.const 1) (i32.add (i32.const 16) (local.get $good)) (i32.const 1))",
     );
-    assert_eq!(world.answer(&tries, "{}").await, json!(1));
-    world.close().await;
+    assert_eq!(fixture.answer(&tries, "{}").await, json!(1));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn every_way_to_fail_is_told() {
-    let world = World::new();
+async fn module_exits_and_traps_are_reported_as_function_errors() {
+    let fixture = Fixture::new();
     let recurses = "(func $deep (call $deep) (call $deep))";
     let cases = [
         ("", "(call $exit (i32.const 3))", "Runtime.ExitError", "exit status 3"),
@@ -143,100 +149,100 @@ async fn every_way_to_fail_is_told() {
             "words",
         ),
     ];
-    for (fields, start, kind, words) in cases {
-        let invoked = world.invoke(&deploy(&world, fields, start), "{}").await;
-        let (told, message) = failed(&invoked);
-        assert!(told == kind && message.ends_with(words), "{told} {message}");
+    for (fields, start, kind, expected_text) in cases {
+        let invoked = fixture.invoke(&deploy(&fixture, fields, start), "{}").await;
+        let (error_type, message) = error_of(&invoked);
+        assert!(error_type == kind && message.ends_with(expected_text), "{error_type} {message}");
     }
-    let ends_well = deploy(&world, "", &format!("{ECHO} (call $exit (i32.const 0))"));
-    assert_eq!(world.answer(&ends_well, "5").await, json!(5));
-    world.close().await;
+    let exits_with_zero = deploy(&fixture, "", &format!("{ECHO} (call $exit (i32.const 0))"));
+    assert_eq!(fixture.answer(&exits_with_zero, "5").await, json!(5));
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn what_is_no_module_is_told() {
-    let world = World::new();
+async fn invalid_or_missing_module_is_reported_as_invalid_entrypoint() {
+    let fixture = Fixture::new();
     let library = wat::parse_str(r#"(module (func (export "run")))"#).unwrap();
     let foreign = wat::parse_str(r#"(module (import "env" "f" (func)) (func (export "_start")))"#).unwrap();
     let component = b"\0asm\x0d\0\x01\0".to_vec();
-    let mut cut = module("", ECHO);
-    cut.truncate(cut.len() / 2);
+    let mut truncated = module("", ECHO);
+    truncated.truncate(truncated.len() / 2);
     let cases = [
-        ("main.wasm", cut, "main.wasm: "),
+        ("main.wasm", truncated, "main.wasm: "),
         ("main.wasm", b"#!/bin/sh".to_vec(), "main.wasm: "),
         ("main.wasm", component, "component"),
         ("main.wasm", library, "exports no function _start"),
         ("main.wasm", foreign, "env::f"),
         ("other.wasm", module("", ECHO), "No such file"),
     ];
-    for (name, bytes, words) in cases {
-        let broken = world.deploy("provided.wasm", "main.wasm", &[(name, bytes, false)]);
-        let (kind, message) = failed(&world.invoke(&broken, "{}").await);
-        assert!(kind == "Runtime.InvalidEntrypoint" && message.contains(words), "{kind} {message}");
+    for (name, bytes, expected_text) in cases {
+        let broken = fixture.deploy("provided.wasm", "main.wasm", &[(name, bytes, false)]);
+        let (kind, message) = error_of(&fixture.invoke(&broken, "{}").await);
+        assert!(kind == "Runtime.InvalidEntrypoint" && message.contains(expected_text), "{kind} {message}");
     }
-    let outside = world.deploy("provided.wasm", "../../secret", &[("main.wasm", module("", ECHO), false)]);
-    let (_, message) = failed(&world.invoke(&outside, "{}").await);
-    assert!(message.contains("leaves its folder"), "{message}");
-    world.close().await;
+    let outside = fixture.deploy("provided.wasm", "../../secret", &[("main.wasm", module("", ECHO), false)]);
+    let (_, message) = error_of(&fixture.invoke(&outside, "{}").await);
+    assert!(message.contains("outside the code folder"), "{message}");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn a_module_that_does_not_end_is_ended() {
-    let world = World::new();
-    // A loop, and a wait of an hour.
+async fn looping_or_sleeping_module_is_stopped_at_the_timeout() {
+    let fixture = Fixture::new();
+    // Test both an infinite loop and a one-hour sleep.
     let waits = "(i32.store (i32.const 216) (i32.const 1)) (i64.store (i32.const 224) (i64.const 3600000000000))
         (drop (call $poll (i32.const 200) (i32.const 300) (i32.const 1) (i32.const 116)))";
     for start in ["(loop (br 0))", waits] {
-        let mut endless = deploy(&world, "", start);
+        let mut endless = deploy(&fixture, "", start);
         endless.timeout = Duration::from_secs(1);
-        let invoked = world.invoke(&endless, "{}").await;
-        assert_eq!(failed(&invoked).0, "Sandbox.Timedout");
+        let invoked = fixture.invoke(&endless, "{}").await;
+        assert_eq!(error_of(&invoked).0, "Sandbox.Timedout");
         assert!(tail(&invoked).contains("Status: timeout"), "{}", tail(&invoked));
     }
-    // Its end is that of the threads.
-    world.runner.close().await;
+    // Closing the runner waits for the modules' threads to exit.
+    fixture.runner.close().await;
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &world.registry).unwrap();
+    prometheus_client::encoding::text::encode(&mut text, &fixture.registry).unwrap();
     assert!(text.contains("stator_functions_instances 0\n"), "{text}");
 }
 
 #[tokio::test]
-async fn a_module_has_as_much_memory_as_it_was_given() {
-    let world = World::new();
+async fn module_memory_cannot_grow_beyond_the_limit() {
+    let fixture = Fixture::new();
     let grow = "(loop $more (br_if $more (i32.ne (memory.grow (i32.const 16)) (i32.const -1))))";
-    let gives_up = deploy(&world, "", &format!("{grow} unreachable"));
-    let invoked = world.invoke(&gives_up, "{}").await;
-    assert_eq!(failed(&invoked).0, "Runtime.OutOfMemory");
+    let gives_up = deploy(&fixture, "", &format!("{grow} unreachable"));
+    let invoked = fixture.invoke(&gives_up, "{}").await;
+    assert_eq!(error_of(&invoked).0, "Runtime.OutOfMemory");
     assert!(invoked.max_memory_mb > 250 && invoked.max_memory_mb <= 256, "{}", invoked.max_memory_mb);
-    let goes_on = deploy(&world, "", &format!("{grow} {ECHO}"));
-    assert_eq!(world.answer(&goes_on, "7").await, json!(7), "a module may live with what it has");
+    let goes_on = deploy(&fixture, "", &format!("{grow} {ECHO}"));
+    assert_eq!(fixture.answer(&goes_on, "7").await, json!(7), "a module may continue after being denied memory");
     let starts_large = wat::parse_str(r#"(module (memory (export "memory") 5000) (func (export "_start")))"#).unwrap();
-    let starts_large = world.deploy("provided.wasm", "main", &[("main.wasm", starts_large, false)]);
-    assert_eq!(failed(&world.invoke(&starts_large, "{}").await).0, "Runtime.OutOfMemory");
-    world.close().await;
+    let starts_large = fixture.deploy("provided.wasm", "main", &[("main.wasm", starts_large, false)]);
+    assert_eq!(error_of(&fixture.invoke(&starts_large, "{}").await).0, "Runtime.OutOfMemory");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn an_answer_has_its_bound() {
-    let world = World::new();
-    let endless = deploy(&world, "", "(loop (call $print (i32.const 1) (i32.const 0) (i32.const 65536)) (br 0))");
-    assert_eq!(failed(&world.invoke(&endless, "{}").await).0, "Function.ResponseSizeTooLarge");
-    let again = world.invoke(&endless, "{}").await;
-    assert!(again.init.is_none(), "the instance is as good as before");
-    world.close().await;
+async fn oversized_module_response_fails_the_invocation_but_the_instance_is_reused() {
+    let fixture = Fixture::new();
+    let endless = deploy(&fixture, "", "(loop (call $print (i32.const 1) (i32.const 0) (i32.const 65536)) (br 0))");
+    assert_eq!(error_of(&fixture.invoke(&endless, "{}").await).0, "Function.ResponseSizeTooLarge");
+    let again = fixture.invoke(&endless, "{}").await;
+    assert!(again.init.is_none(), "the instance must be reused after an oversized response");
+    fixture.close().await;
 }
 
 #[tokio::test]
-async fn many_work_at_once() {
-    let world = World::with(|settings| settings.module_cache_bytes = 0);
-    let echo = Arc::new(deploy(&world, "", ECHO));
-    let world = Arc::new(world);
-    let mut asked = tokio::task::JoinSet::new();
+async fn concurrent_module_invocations_get_their_own_responses() {
+    let fixture = Fixture::with(|settings| settings.module_cache_bytes = 0);
+    let echo = Arc::new(deploy(&fixture, "", ECHO));
+    let fixture = Arc::new(fixture);
+    let mut invocations = tokio::task::JoinSet::new();
     for number in 0..50 {
-        let (world, echo) = (world.clone(), echo.clone());
-        asked.spawn(async move { (number, world.answer(&echo, &number.to_string()).await) });
+        let (fixture, echo) = (fixture.clone(), echo.clone());
+        invocations.spawn(async move { (number, fixture.answer(&echo, &number.to_string()).await) });
     }
-    let answers = tokio::time::timeout(PATIENCE, asked.join_all()).await.unwrap();
+    let answers = tokio::time::timeout(TEST_TIMEOUT, invocations.join_all()).await.unwrap();
     assert!(answers.iter().all(|(number, answer)| json!(number) == *answer), "{answers:?}");
-    world.runner.close().await;
+    fixture.runner.close().await;
 }

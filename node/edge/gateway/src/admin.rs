@@ -1,7 +1,9 @@
-//! Administration by address and access key: the calls of `admin.proto` that need no access to a node's machine.
+//! Remote administration, authenticated by an access key: the `admin.proto` calls that need no access to a node's
+//! machine.
 //!
-//! A call is a POST to `/`, signed as those of DynamoDB, whose `X-Amz-Target` names it. Bodies are messages in gRPC's frames, errors are
-//! DynamoDB's: so it passes whatever stands before the clients' port. Calls that make or tell secrets are not served here.
+//! A call is a POST to `/`, signed like a DynamoDB request and named by `X-Amz-Target`. Bodies are gRPC-framed messages
+//! and errors use DynamoDB's format, so calls pass through any proxy in front of the client port. Calls that create or
+//! reveal secrets are not served here.
 
 use crate::{
     authorization::Rights,
@@ -16,12 +18,12 @@ use stator_cluster::NoMajority;
 use stator_environment::BoxFuture;
 use std::borrow::Cow;
 
-/// What `X-Amz-Target` has before the name of a call.
+/// Prefix of the `X-Amz-Target` header of admin requests. The operation's name follows it.
 pub const ADMIN_TARGET_PREFIX: &str = "StatorAdmin.";
-/// Room for the resume token of a table with many partitions.
+/// Maximum body size of an admin request. Large enough for the resume token of a table with many partitions.
 pub const ADMIN_REQUEST_BYTES_MAX: usize = 1 << 20;
 
-/// A call that is served at the clients' port.
+/// An admin operation that is available on the client port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AdminOperation {
     FindLogs,
@@ -41,12 +43,13 @@ const OPERATIONS: [(&str, AdminOperation); 6] = [
     ("Tail", AdminOperation::Tail),
 ];
 
-/// Knows how the cluster is, and carries out calls of administration.
+/// Reports cluster health and executes admin operations for the gateway.
 pub trait Administrator: Send + Sync {
-    /// Which nodes are missing for majorities: all services name them in their errors.
+    /// Returns the missing nodes if a Raft group has lost its majority. All services name these nodes in their errors.
     fn no_majority(&self) -> Option<NoMajority>;
 
-    /// The reply's body. The caller may make this call; `rights` say of which tables he may be told.
+    /// Executes an already authorized admin operation and returns the reply body. `rights` determine which tables the
+    /// caller may see.
     fn answer<'a>(
         &'a self,
         operation: AdminOperation,
@@ -54,16 +57,16 @@ pub trait Administrator: Send + Sync {
         rights: Rights<'a>,
     ) -> BoxFuture<'a, Result<Vec<u8>, ApiError>>;
 
-    /// What the audit log is told of a call's body.
+    /// Returns the request parameters to record in the audit log.
     fn parameters(&self, operation: &str, body: &[u8]) -> serde_json::Value;
 }
 
-/// A request of administration; `None`: of no call that is served here.
+/// An admin request. Holds `None` if the operation is unknown or not available remotely.
 pub(crate) struct Admin(Option<(&'static str, AdminOperation)>);
 
 impl Service for Admin {
     const NAME: &'static str = stator_audit::STATOR;
-    const IS_LIKE_DYNAMODB: bool = false;
+    const HAS_DYNAMODB_HEADERS: bool = false;
     type Error = ApiError;
 
     fn claim(head: &request::Parts) -> Option<Admin> {

@@ -1,5 +1,5 @@
-//! Admission: how many requests are worked on at once, and how much memory their bodies have. What exceeds a budget is refused
-//! before it costs anything.
+//! Admission control: limits the number of concurrent requests and the memory of their bodies. A request that exceeds a
+//! budget is rejected before any work is done for it.
 
 use crate::metrics::Metrics;
 use prometheus_client::metrics::gauge::Gauge;
@@ -11,12 +11,13 @@ use std::sync::{
 
 /// A body up to this size may use the whole budget.
 const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
-/// Larger bodies leave this much to smaller requests, or 1/32 of the budget if that is less.
-const SPARED_BYTES_MAX: usize = 1 << 20;
-/// A parsed request above this size leaves a quarter of the budget to bodies and smaller requests.
+/// Headroom that large bodies must leave for small requests, capped at 1/32 of the budget.
+const HEADROOM_BYTES_MAX: usize = 1 << 20;
+/// A request whose parsed form needs more bytes than this must leave a quarter of the memory budget free for request
+/// bodies and smaller requests.
 const SMALL_PARSED_BYTES_MAX: usize = 1 << 20;
 
-/// A number of bytes or of requests that may be reserved at once.
+/// A limit on the bytes or requests that can be reserved at the same time.
 pub(crate) struct Budget {
     reserved: AtomicUsize,
     max: usize,
@@ -27,19 +28,19 @@ impl Budget {
         Arc::new(Budget { reserved: AtomicUsize::new(0), max })
     }
 
-    /// Reserves `amount` if at least `spared` stays free. A large amount that does not fit is never added, not even
-    /// briefly, because concurrent small ones would be refused.
-    fn reserve(&self, amount: usize, spared: usize) -> bool {
-        let add = |reserved: usize| reserved.checked_add(amount).filter(|sum| *sum <= self.max - spared);
+    /// Reserves `amount` if at least `headroom` stays free. An amount that does not fit is never added, not even
+    /// briefly, because that would make concurrent small reservations fail.
+    fn reserve(&self, amount: usize, headroom: usize) -> bool {
+        let add = |reserved: usize| reserved.checked_add(amount).filter(|sum| *sum <= self.max - headroom);
         amount == 0 || self.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
-    fn spared_by_large_bodies(&self) -> usize {
-        (self.max / 32).min(SPARED_BYTES_MAX)
+    fn large_body_headroom(&self) -> usize {
+        (self.max / 32).min(HEADROOM_BYTES_MAX)
     }
 }
 
-/// Part of a budget, given back when dropped.
+/// A reserved part of a budget, released when dropped.
 pub(crate) struct Reservation {
     budget: Arc<Budget>,
     amount: usize,
@@ -50,29 +51,29 @@ impl Reservation {
         Reservation { budget: budget.clone(), amount: 0 }
     }
 
-    /// Reserves `amount` more. `false`: the budget has less than that left, and the reservation stays as it was.
+    /// Reserves `amount` more. Returns `false` and leaves the reservation unchanged if the budget is too low.
     pub fn grow(&mut self, amount: usize) -> bool {
         let is_small = self.amount.saturating_add(amount) <= SMALL_BODY_BYTES_MAX;
-        self.grow_sparing(amount, if is_small { 0 } else { self.budget.spared_by_large_bodies() })
+        self.grow_with_headroom(amount, if is_small { 0 } else { self.budget.large_body_headroom() })
     }
 
-    /// Like [`grow`](Reservation::grow), for the parsed form of a request. Leaves room for bodies, because a request
-    /// can wait before it is parsed, but a body that finds no room is refused.
+    /// Like [`grow`](Reservation::grow), but for the parsed form of a request. Leaves headroom for bodies, because
+    /// parsing can wait for memory, whereas a body that does not fit is rejected.
     pub fn grow_for_parsing(&mut self, bytes: usize) -> bool {
         let (budget, is_small) = (&self.budget, bytes <= SMALL_PARSED_BYTES_MAX);
-        let spared = if is_small { budget.spared_by_large_bodies() / 2 } else { budget.max / 4 };
-        self.grow_sparing(bytes, spared)
+        let headroom = if is_small { budget.large_body_headroom() / 2 } else { budget.max / 4 };
+        self.grow_with_headroom(bytes, headroom)
     }
 
-    fn grow_sparing(&mut self, amount: usize, spared: usize) -> bool {
-        let fits = self.budget.reserve(amount, spared);
+    fn grow_with_headroom(&mut self, amount: usize, headroom: usize) -> bool {
+        let fits = self.budget.reserve(amount, headroom);
         if fits {
             self.amount += amount;
         }
         fits
     }
 
-    /// Grows to at least `amount`; `false` as with [`grow`](Reservation::grow).
+    /// Grows the reservation to at least `amount`. Returns `false` if the budget is too low.
     pub fn grow_to(&mut self, amount: usize) -> bool {
         self.grow(amount.saturating_sub(self.amount))
     }
@@ -84,14 +85,14 @@ impl Drop for Reservation {
     }
 }
 
-/// One of the requests or connections that a budget allows. A gauge shows how many permits are held.
+/// A slot for one request or connection in a budget. A gauge tracks how many permits are held.
 pub(crate) struct Permit {
     _reservation: Reservation,
     gauge: Gauge,
 }
 
 impl Permit {
-    /// `None`: all permits of the budget are held.
+    /// Takes a permit from the budget, or returns `None` if all permits are in use.
     pub fn acquire(budget: &Arc<Budget>, gauge: &Gauge) -> Option<Permit> {
         let mut reservation = Reservation::empty(budget);
         reservation.grow(1).then(|| {
@@ -107,10 +108,10 @@ impl Drop for Permit {
     }
 }
 
-/// The error for a request that exceeds a budget. Counts it.
+/// Counts a request as shed, and returns the throttling error for it.
 pub(crate) fn shed(metrics: &Metrics) -> ApiError {
     metrics.shed_requests.inc();
-    ApiError::Throttled("The node has too many requests under way. Retry the request after a while.".into())
+    ApiError::Throttled("The node has too many requests in progress. Retry the request later.".into())
 }
 
 #[cfg(test)]
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reservations_never_exceed_their_budget_and_come_back() {
+    fn reservations_stay_within_budget_and_are_released_on_drop() {
         let budget = Budget::new(10);
         let mut first = Reservation::empty(&budget);
         let mut second = Reservation::empty(&budget);
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn large_requests_leave_room_for_small_ones() {
+    fn large_requests_leave_headroom_for_small_requests() {
         let budget = Budget::new(64 << 20);
         let mut parsed = Reservation::empty(&budget);
         assert!(parsed.grow_for_parsing(48 << 20) && !parsed.grow_for_parsing(2 << 20));

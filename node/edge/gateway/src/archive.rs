@@ -1,4 +1,5 @@
-//! Operations that need the archive or clients' buckets. They are recorded here; the catalog's leader does their work.
+//! Backup, restore, export, import and bulk operations. The gateway only records them in the catalog, and the catalog
+//! leader does the work.
 
 mod backups;
 mod exports;
@@ -10,7 +11,7 @@ use stator_backups::{Archive, ArchiveError};
 use stator_catalog::CatalogRefusal;
 use stator_cluster::ChangeError;
 
-/// Writes the reply's body.
+/// Dispatches a backup, export, import or bulk operation, and writes its reply body.
 pub(crate) async fn answer(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let body = handler.body;
     match handler.operation {
@@ -18,7 +19,7 @@ pub(crate) async fn answer(handler: &mut OperationHandler<'_>) -> Result<(), Api
         Operation::DeleteBackup => backups::delete(handler).await,
         Operation::DescribeBackup => backups::describe(handler).await,
         Operation::DescribeContinuousBackups => {
-            backups::recovery(handler, ContinuousBackups::parse_describe(body)?).await
+            backups::continuous_backups(handler, ContinuousBackups::parse_describe(body)?).await
         }
         Operation::DescribeExport => exports::describe(handler).await,
         Operation::ExportTableToPointInTime => exports::start(handler).await,
@@ -26,7 +27,9 @@ pub(crate) async fn answer(handler: &mut OperationHandler<'_>) -> Result<(), Api
         Operation::ListExports => exports::list(handler).await,
         Operation::RestoreTableFromBackup => backups::restore(handler).await,
         Operation::RestoreTableToPointInTime => backups::restore_to_time(handler).await,
-        Operation::UpdateContinuousBackups => backups::recovery(handler, ContinuousBackups::parse_update(body)?).await,
+        Operation::UpdateContinuousBackups => {
+            backups::continuous_backups(handler, ContinuousBackups::parse_update(body)?).await
+        }
         Operation::ImportTable => imports::import_table(handler).await,
         Operation::DescribeImport => imports::describe_import(handler).await,
         Operation::ListImports => imports::list_imports(handler).await,
@@ -43,24 +46,26 @@ impl<'a> OperationHandler<'a> {
     }
 }
 
-/// What a client is told of a failure. `backup_arn`: of the backup that the request is about, if it is about one.
+/// Converts an archive error into the error for the client. `backup_arn` is empty unless the request refers to a
+/// backup.
 fn refusal(handler: &OperationHandler<'_>, error: ArchiveError, backup_arn: &str) -> ApiError {
     if let Ok(archive) = handler.archive() {
-        archive.note(&error);
+        archive.record_failure(&error);
     }
     match error {
         ArchiveError::Catalog(ChangeError::Refused(CatalogRefusal::Archive(refusal))) => {
-            ApiError::of_archive(refusal, backup_arn)
+            ApiError::from_archive_refusal(refusal, backup_arn)
         }
         ArchiveError::Catalog(ChangeError::Refused(refusal)) => refusal.into(),
-        // The change may still be made, so the client must not take this for a refusal.
+        // The catalog change may still be applied, so return an error that tells the client that the outcome is
+        // unknown.
         ArchiveError::Catalog(ChangeError::DeadlinePassed) => ApiError::internal(),
         ArchiveError::ClockSkew { from_ms, until_ms } => {
             BackupError::InvalidRestoreTime(BackupError::skew_text(from_ms, until_ms)).into()
         }
         ArchiveError::Partition(_) | ArchiveError::NotYet(_) => ApiError::unavailable(),
-        of_archive => {
-            BackupError::ContinuousBackupsUnavailable(format!("Backups are unavailable: {of_archive}")).into()
+        archive_error => {
+            BackupError::ContinuousBackupsUnavailable(format!("Backups are unavailable: {archive_error}")).into()
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who sent a request: its signature against the catalog's access keys.
+//! Authenticates requests by verifying their signatures against the access keys in the catalog.
 
 use crate::settings::Authentication;
 use http::request;
@@ -13,10 +13,10 @@ use stator_environment::Clock;
 use stator_lambda::{Session, SessionKey};
 use std::sync::Arc;
 
-/// Derived signing keys kept: one for each access key, day and region in use.
+/// Capacity of the signing key cache, which has one entry per access key, day and region in use.
 const SIGNING_KEYS_MAX: usize = 1_000;
 
-/// Checks signatures.
+/// Verifies the Signature Version 4 of requests.
 pub(crate) struct Authenticator {
     authentication: Authentication,
     keys: CatalogKeys,
@@ -28,14 +28,14 @@ impl Authenticator {
         Authenticator { authentication, keys: CatalogKeys { tables, clock, derived } }
     }
 
-    /// The request's headers as signatures cover them. Empty if signatures are not verified.
+    /// Returns the request's headers in the form needed to verify its signature. Empty if authentication is disabled.
     pub fn headers<'h>(&self, head: &'h request::Parts) -> Vec<(&'h str, &'h [u8])> {
         if self.authentication == Authentication::Anyone {
             return Vec::new();
         }
         let mut headers: Vec<(&str, &[u8])> = Vec::with_capacity(head.headers.len() + 1);
         headers.extend(head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())));
-        // Over HTTP/2 the host stands in `:authority`.
+        // HTTP/2 carries the host in `:authority` instead of a `Host` header.
         if !head.headers.contains_key(http::header::HOST)
             && let Some(authority) = head.uri.authority()
         {
@@ -44,7 +44,8 @@ impl Authenticator {
         headers
     }
 
-    /// Who the request says has sent it. Checks all but the signature, which covers the body. `None`: signatures are not verified.
+    /// Returns the caller identity that the request claims, or `None` if authentication is disabled. Checks everything
+    /// except the signature, which needs the body.
     pub fn claim<'h>(
         &self,
         head: &'h request::Parts,
@@ -58,7 +59,8 @@ impl Authenticator {
         sigv4::claim(&without_body(head, headers), &self.keys, now).map(Some)
     }
 
-    /// Who says that he sends the requests of a connection, with what proves it. `None`: signatures are not verified.
+    /// Authenticates a DAX connection, and returns its caller and credential. Returns `None` if authentication is
+    /// disabled.
     pub fn authorize_connection(
         &self,
         given: &Authorization,
@@ -71,17 +73,18 @@ impl Authenticator {
         sigv4::authorize_connection(given, &self.keys, now).map(Some)
     }
 
-    /// Whether an access key is still the one with which a connection was authorized.
-    pub fn is_valid_still(&self, caller: &Caller, credential: &Credential) -> bool {
-        sigv4::is_valid_still(caller, credential, &self.keys)
+    /// Returns whether the credential that authorized a connection is still valid.
+    pub fn is_still_valid(&self, caller: &Caller, credential: &Credential) -> bool {
+        sigv4::is_still_valid(caller, credential, &self.keys)
     }
 
     /// Whether requests need a signature.
-    pub fn verifies(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.authentication == Authentication::Verify
     }
 
-    /// The region for which the request is signed. `None`: signatures are not verified, or this one is malformed.
+    /// Returns the region that the request is signed for, or `None` if authentication is disabled or the signature is
+    /// malformed.
     pub fn region(&self, head: &request::Parts) -> Option<String> {
         (self.authentication == Authentication::Verify)
             .then(|| sigv4::signed_region(&without_body(head, &self.headers(head))))
@@ -89,11 +92,12 @@ impl Authenticator {
     }
 
     /// Verifies the signature over the body as it was sent, and returns the caller.
-    pub fn prove(&self, claim: &Claim<'_>, body: &[u8]) -> Result<Caller, ApiError> {
-        claim.prove(body, &self.keys)
+    pub fn verify_signature(&self, claim: &Claim<'_>, body: &[u8]) -> Result<Caller, ApiError> {
+        claim.verify_signature(body, &self.keys)
     }
 
-    /// Whether a function may have sent the request: it was signed with a function's session, or signatures are not verified.
+    /// Returns whether a Lambda function may have sent the request: it was signed with a function's session
+    /// credentials, or authentication is disabled.
     pub fn may_be_function(&self, verified: Option<&Caller>) -> bool {
         verified.is_none_or(|caller| self.keys.session(&caller.access_key).is_some())
     }
@@ -109,7 +113,7 @@ fn without_body<'h>(head: &'h request::Parts, headers: &'h [(&'h str, &'h [u8])]
     }
 }
 
-/// The access keys of the catalog and those of functions' sessions, with their derived signing keys.
+/// Looks up access keys in the catalog and in Lambda function sessions, and caches their derived signing keys.
 struct CatalogKeys {
     tables: Arc<dyn Tables>,
     clock: Arc<dyn Clock>,
@@ -121,7 +125,7 @@ impl CatalogKeys {
         let catalog = self.tables.catalog();
         let now_ms = self.clock.wall_ms();
         let session = SessionKey::of(&catalog, now_ms)?.open(access_key, now_ms)?;
-        // A session ends with its function.
+        // A session becomes invalid when its function is deleted.
         catalog.functions().iter().any(|function| function.id == session.function).then_some(session)
     }
 }
@@ -137,11 +141,11 @@ impl Keyring for CatalogKeys {
         Some(Credential { secret: key.secret.0.clone(), session_token: None, disabled: key.disabled })
     }
 
-    fn kept(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
+    fn cached_signing_key(&self, credential_scope: &str, secret: &Arc<str>) -> Option<SigningKey> {
         self.derived.lock().find(credential_scope, secret)
     }
 
-    fn keep(&self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
-        self.derived.lock().keep(credential_scope, secret, key);
+    fn cache_signing_key(&self, credential_scope: &str, secret: &Arc<str>, key: SigningKey) {
+        self.derived.lock().insert(credential_scope, secret, key);
     }
 }

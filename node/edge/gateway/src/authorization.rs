@@ -1,6 +1,6 @@
-//! Refuses what the resource-based policy of a table or stream denies the caller. Everything else is allowed.
+//! Rejects requests that the resource-based policy of a table or stream denies. Everything else is allowed.
 
-use crate::{audit::Trail, dynamodb::OperationHandler, gateway::Gateway, service::Call};
+use crate::{audit::AuditTrail, dynamodb::OperationHandler, gateway::Gateway, service::Call};
 use parking_lot::Mutex;
 use stator_api::{
     ApiError, Operation,
@@ -12,21 +12,21 @@ use stator_lambda::SessionKey;
 use stator_policy::{Caller, Policy, Request};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
-/// Most parsed policies that are kept.
+/// Capacity of the cache of parsed policies.
 const POLICIES_MAX: usize = 1_000;
 
-/// The client's end of a connection.
+/// Information about the client side of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Peer {
-    /// `None`: the request did not come over the network.
+    /// The client's IP address, or `None` if the request did not arrive over the network.
     pub address: Option<IpAddr>,
     /// Whether the connection uses TLS or does not leave this machine.
     pub is_secure: bool,
-    /// Whether the client came to [`Port::Operators`](crate::Port), where there is no API.
+    /// Whether the client connected to [`Port::Operators`](crate::Port), which serves only probes and metrics.
     pub is_operator: bool,
 }
 
-/// Parsed policies by their revisions, which no two policies share. Bound: [`POLICIES_MAX`]; when it is full it begins anew.
+/// Cache of parsed policies, keyed by their unique revision. It is cleared when it reaches [`POLICIES_MAX`] entries.
 #[derive(Default)]
 pub(crate) struct PolicyCache(Mutex<BTreeMap<u64, Arc<Policy>>>);
 
@@ -36,9 +36,10 @@ impl PolicyCache {
         if let Some(policy) = policies.get(&stored.revision) {
             return Ok(policy.clone());
         }
-        // Policies are checked before they are stored, but a newer version of the program may have stored this one.
+        // Policies are validated before they are stored, but a newer release may have stored one that this release
+        // cannot parse.
         let policy = Policy::parse(&stored.document).map_err(|error| {
-            tracing::warn!(%error, revision = stored.revision, "a resource-based policy cannot be read: requests are refused");
+            tracing::warn!(%error, revision = stored.revision, "cannot parse a resource-based policy, so requests that it covers are rejected");
             ApiError::internal()
         })?;
         if policies.len() >= POLICIES_MAX {
@@ -49,10 +50,10 @@ impl PolicyCache {
 }
 
 impl OperationHandler<'_> {
-    /// Refuses the ARN of another region's or account's table. If signatures are not verified, clients make up region and account, and
-    /// any ARN is taken.
+    /// Rejects the ARN of a table in another region or account. With authentication disabled, clients use arbitrary
+    /// regions and accounts, so any ARN is accepted.
     pub(crate) fn check_owner(&self, table: &TableReference) -> Result<(), ApiError> {
-        // Most requests have a name instead of an ARN.
+        // Fast path: most requests give a table name instead of an ARN.
         if self.call.caller().is_none() || table.given == table.name {
             return Ok(());
         }
@@ -66,21 +67,21 @@ impl OperationHandler<'_> {
         Rights { gateway: self.gateway, call: self.call }
     }
 
-    /// Refuses what the table's policy denies the caller.
+    /// Fails if the table's policy denies the action to the caller.
     pub(crate) fn authorize(&self, action: TableAction<'_>) -> Result<(), ApiError> {
         let checked = self.rights().check_table(action.name, &action.table.name, action.index);
-        Trail::action(self, action.name, &action.table.name, checked.is_err());
+        AuditTrail::action(self, action.name, &action.table.name, checked.is_err());
         checked
     }
 
-    /// Refuses what the stream's policy denies the caller.
+    /// Fails if the stream's policy denies the operation to the caller.
     pub(crate) fn authorize_stream(&self, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
         let checked = self.rights().check_stream(self.operation.name(), table, stream);
-        Trail::action(self, self.operation.name(), &table.name, checked.is_err());
+        AuditTrail::action(self, self.operation.name(), &table.name, checked.is_err());
         checked
     }
 
-    /// Refuses a new policy under which the caller could not put another one.
+    /// Rejects a new policy that would prevent the caller from replacing it later.
     pub(crate) fn check_lockout(&self, policy: &Policy, resource: &str) -> Result<(), ApiError> {
         let Some(caller) = self.rights().principal(&self.gateway.tables.catalog())? else { return Ok(()) };
         if policy.denies(&self.rights().policy_request(&caller, "dynamodb:PutResourcePolicy", resource)) {
@@ -93,7 +94,7 @@ impl OperationHandler<'_> {
     }
 }
 
-/// What the sender of a request may do.
+/// Checks the permissions of a request's caller.
 #[derive(Clone, Copy)]
 pub struct Rights<'a> {
     pub(crate) gateway: &'a Gateway,
@@ -101,10 +102,10 @@ pub struct Rights<'a> {
 }
 
 impl Rights<'_> {
-    /// Refuses an action, such as `GetItem`, that the table's policy denies.
+    /// Fails if the table's policy denies the action, such as `GetItem`.
     pub fn check_table(&self, action: &str, table: &str, index: Option<&str>) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
-        // Most clusters have none, so this spares most requests the look-up.
+        // Fast path: most clusters have no policies, so skip the table lookup.
         if catalog.resource_policies().is_empty() {
             return Ok(());
         }
@@ -118,7 +119,7 @@ impl Rights<'_> {
         self.check_policy(&catalog, policy, action, &resource)
     }
 
-    /// Refuses an action that the stream's policy denies.
+    /// Fails if the stream's policy denies the action.
     pub fn check_stream(&self, action: &str, table: &TableDescription, stream: StreamLabel) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
         let Some(policy) = catalog.resource_policies().get(table.id, Some(stream)) else { return Ok(()) };
@@ -126,21 +127,21 @@ impl Rights<'_> {
         self.check_policy(&catalog, policy, action, &resource)
     }
 
-    /// Refuses an action on a backup that the policy of its table denies, also after the table was deleted.
+    /// Fails if the policy of the backup's table denies the action, even after that table was deleted.
     pub(crate) fn check_backup(&self, action: &str, table: &TableDescription) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
         let Some(policy) = catalog.resource_policies().get(table.id, None) else { return Ok(()) };
         self.check_policy(&catalog, policy, action, &self.gateway.owner()?.table_arn(&table.name))
     }
 
-    /// Refuses administration to functions, and what changes the cluster to all but the root key.
+    /// Denies all admin operations to Lambda functions, and allows only the root key to change the cluster.
     pub(crate) fn check_administration(&self, name: &str, changes_cluster: bool) -> Result<(), ApiError> {
         let catalog = self.gateway.tables.catalog();
         let Some((caller, signed)) = self.principal(&catalog)?.zip(self.call.caller()) else { return Ok(()) };
         let reason = if catalog.access_keys().get(&signed.access_key).is_none() {
-            "functions do not administer the cluster"
+            "functions cannot administer the cluster"
         } else if changes_cluster && !caller.is_root() {
-            "that takes the root access key, or --data on the machine of a node"
+            "it takes the root access key, or --data on a node's machine"
         } else {
             return Ok(());
         };
@@ -180,8 +181,8 @@ impl Rights<'_> {
         Request { caller, action, resource, now_ms, is_secure: peer.is_secure, source: peer.address }
     }
 
-    /// The caller as an IAM principal: the cluster's first access key is the account's root, any other key a user, a function a session of
-    /// its role. `None`: signatures are not verified.
+    /// Returns the caller as an IAM principal, or `None` if authentication is disabled. The cluster's first access key
+    /// is the account root, any other key is a user, and a Lambda function is a session of its role.
     pub(crate) fn principal(&self, catalog: &Catalog) -> Result<Option<Caller>, ApiError> {
         let Some(sigv4::Caller { access_key }) = self.call.caller() else { return Ok(None) };
         let identity = catalog.identity().ok_or_else(ApiError::unavailable)?;
@@ -191,9 +192,10 @@ impl Rights<'_> {
         }
         let now_ms = self.gateway.environment.clock.wall_ms();
         let session = SessionKey::of(catalog, now_ms).and_then(|key| key.open(access_key, now_ms));
-        let of = |function: &&Arc<Function>| session.as_ref().is_some_and(|session| session.function == function.id);
+        let owns_session =
+            |function: &&Arc<Function>| session.as_ref().is_some_and(|session| session.function == function.id);
         // The key or function was deleted after the signature was verified.
-        let function = catalog.functions().iter().find(of).ok_or(ApiError::UnrecognizedClient)?;
+        let function = catalog.functions().iter().find(owns_session).ok_or(ApiError::UnrecognizedClient)?;
         Ok(Some(Caller::session(account, &function.latest.configuration.role, &function.name)))
     }
 }

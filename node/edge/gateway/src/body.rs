@@ -1,4 +1,4 @@
-//! Request bodies: read to their end, within limits of size, time and memory.
+//! Reads request bodies within limits on size, time and memory.
 
 use crate::admission::Reservation;
 use bytes::{Bytes, BytesMut};
@@ -9,65 +9,66 @@ use hyper::body::Body;
 use stator_environment::Environment;
 use std::{io::Read, time::Duration};
 
-/// Longest body of a request, compressed or not, where its service says nothing else: DynamoDB's own limit.
+/// Default maximum size of a request body, both before and after decompression. This is DynamoDB's limit.
 pub(crate) const BODY_BYTES_MAX: usize = 16 << 20;
-/// Longest body of a refused request that is read to its end, so that the client gets to hear the refusal.
+/// The body of a rejected request is drained up to this size, so that the client receives the error response.
 pub(crate) const REFUSED_BYTES_MAX: usize = 1 << 20;
-/// Pace at which even the longest body of a stranger comes in time. The largest one, a function's code, then has some nine minutes.
+/// Minimum sustained upload rate for unauthenticated clients. At this rate the largest body, a function's code, takes
+/// about nine minutes.
 const BYTES_PER_SECOND_MIN: u32 = 128 << 10;
 
-/// The whole body of a request. Its memory is reserved until it is dropped.
+/// A complete request body. Its size counts against the memory budget for as long as this value exists.
 pub(crate) struct RequestBody {
     pub bytes: Bytes,
-    /// The same as it was sent, if it was compressed.
+    /// The original bytes, if the body was sent compressed.
     compressed: Option<Bytes>,
     reservation: Reservation,
 }
 
-/// Why a body was not read.
+/// The reason why reading a request body failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BodyError {
     TooLarge,
-    /// No memory is left for it in the budget of all bodies.
+    /// The memory budget shared by all request bodies is exhausted.
     NoMemory,
     /// The connection broke, or the body ended early.
     Broken,
     Timeout,
-    /// Its `Content-Encoding` is unknown or not what the bytes are.
+    /// The `Content-Encoding` is unknown, or the body is not valid in that encoding.
     Encoding,
 }
 
 /// How long a client may take to send a body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum BodyTimeout {
-    PerPiece(Duration),
-    /// For all pieces together, and a second more for each [`BYTES_PER_SECOND_MIN`] bytes that have come.
+    PerChunk(Duration),
+    /// Timeout for the whole body, extended by one second for every [`BYTES_PER_SECOND_MIN`] bytes received.
     WholeBody(Duration),
 }
 
-/// Reads a body piece by piece.
+/// Reads a request body chunk by chunk.
 pub(crate) struct BodyReader<'e, B> {
     body: B,
     environment: &'e Environment,
-    /// Elapsed time.
-    began: Duration,
+    /// Monotonic time at which reading started.
+    started_at: Duration,
     timeout: BodyTimeout,
     bytes_read: usize,
 }
 
 impl<'e, B: Body<Data = Bytes> + Unpin> BodyReader<'e, B> {
     pub fn new(body: B, environment: &'e Environment, timeout: BodyTimeout) -> BodyReader<'e, B> {
-        BodyReader { body, environment, began: environment.clock.elapsed(), timeout, bytes_read: 0 }
+        BodyReader { body, environment, started_at: environment.clock.elapsed(), timeout, bytes_read: 0 }
     }
 
-    /// The next piece; `None` at the end of the body.
+    /// Returns the next chunk, or `None` at the end of the body.
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         while !self.body.is_end_stream() {
             let left = match self.timeout {
-                BodyTimeout::PerPiece(wait_max) => wait_max,
-                BodyTimeout::WholeBody(wait_max) => {
-                    let earned = Duration::from_secs(self.bytes_read as u64) / BYTES_PER_SECOND_MIN;
-                    (self.began + wait_max + earned).saturating_sub(self.environment.clock.elapsed())
+                BodyTimeout::PerChunk(limit) => limit,
+                BodyTimeout::WholeBody(limit) => {
+                    let extension = Duration::from_secs(self.bytes_read as u64) / BYTES_PER_SECOND_MIN;
+                    (self.started_at + limit + extension).saturating_sub(self.environment.clock.elapsed())
                 }
             };
             let frame = self.environment.timeout(left, self.body.frame()).await.ok_or(BodyError::Timeout)?;
@@ -80,13 +81,13 @@ impl<'e, B: Body<Data = Bytes> + Unpin> BodyReader<'e, B> {
         Ok(None)
     }
 
-    /// The whole body, of at most `bytes_max` bytes. `reserve` is called with the length of each piece and says whether there is memory
-    /// for it. A body whose `Content-Length` is too large is refused before it is read.
+    /// Reads the whole body, up to `bytes_max` bytes. `reserve` is called with each chunk's length and returns whether
+    /// memory is available. A body whose `Content-Length` is too large is rejected without being read.
     pub async fn read(mut self, bytes_max: usize, mut reserve: impl FnMut(usize) -> bool) -> Result<Bytes, BodyError> {
         if self.body.size_hint().lower() > bytes_max as u64 {
             return Err(BodyError::TooLarge);
         }
-        // Most bodies come in one piece, which is then taken as it is.
+        // Most bodies arrive in a single chunk, which is then used without copying.
         let mut first = Bytes::new();
         let mut joined = BytesMut::new();
         while let Some(data) = self.next().await? {
@@ -106,7 +107,8 @@ impl<'e, B: Body<Data = Bytes> + Unpin> BodyReader<'e, B> {
         Ok(if joined.is_empty() { first } else { joined.freeze() })
     }
 
-    /// Reads the body and drops its bytes. `false`: it is longer than `bytes_max` or timed out, and its end was not read.
+    /// Reads and discards the body. Returns `false` if it stopped early, because the body exceeded `bytes_max` or timed
+    /// out.
     pub async fn discard(mut self, bytes_max: usize) -> Result<bool, BodyError> {
         if self.body.size_hint().lower() > bytes_max as u64 {
             return Ok(false);
@@ -123,7 +125,7 @@ impl<'e, B: Body<Data = Bytes> + Unpin> BodyReader<'e, B> {
 }
 
 impl RequestBody {
-    /// `reservation` covers `bytes`.
+    /// Creates a body whose memory is already reserved in `reservation`.
     pub fn new(bytes: Bytes, reservation: Reservation) -> RequestBody {
         RequestBody { bytes, compressed: None, reservation }
     }
@@ -133,7 +135,7 @@ impl RequestBody {
         self.compressed.as_ref().unwrap_or(&self.bytes)
     }
 
-    /// The body without its `Content-Encoding`, of at most `bytes_max` bytes.
+    /// Decompresses the body according to its `Content-Encoding`. The result may have at most `bytes_max` bytes.
     pub fn decode(mut self, headers: &HeaderMap, bytes_max: usize) -> Result<RequestBody, BodyError> {
         let Some(encoding) = headers.get(header::CONTENT_ENCODING) else { return Ok(self) };
         let encoding = encoding.as_bytes();
@@ -156,7 +158,7 @@ impl RequestBody {
 
 fn decompress(decoder: impl Read, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
     let mut decoded = Vec::new();
-    // One byte more than allowed tells "too large" from "just fits".
+    // Read one byte beyond the limit to distinguish "too large" from "exactly at the limit".
     decoder.take(bytes_max as u64 + 1).read_to_end(&mut decoded).map_err(|_| BodyError::Encoding)?;
     if decoded.len() > bytes_max { Err(BodyError::TooLarge) } else { Ok(decoded) }
 }
@@ -182,8 +184,8 @@ mod tests {
 
     fn gzip(bytes: &[u8]) -> Vec<u8> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(bytes).expect("memory takes whatever is written");
-        encoder.finish().expect("memory takes whatever is written")
+        encoder.write_all(bytes).expect("writing to memory cannot fail");
+        encoder.finish().expect("writing to memory cannot fail")
     }
 
     fn decode(bytes: Vec<u8>, encoding: &'static str) -> Result<Bytes, BodyError> {
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn gzip_is_unpacked_within_bounds() {
+    fn gzip_body_is_decompressed_up_to_the_size_limit() {
         assert_eq!(decode(gzip(b"{}"), "gzip"), Ok(Bytes::from_static(b"{}")));
         assert_eq!(decode(b"{}".to_vec(), "identity"), Ok(Bytes::from_static(b"{}")));
         assert_eq!(decode(gzip(&vec![0; BODY_BYTES_MAX]), "GZIP").map(|bytes| bytes.len()), Ok(BODY_BYTES_MAX));
@@ -203,15 +205,15 @@ mod tests {
     }
 
     #[test]
-    fn deflate_is_unpacked_as_well() {
+    fn deflate_body_is_decompressed() {
         let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
-        encoder.write_all(b"{}").expect("memory takes whatever is written");
-        let packed = encoder.finish().expect("memory takes whatever is written");
-        assert_eq!(decode(packed, "Deflate"), Ok(Bytes::from_static(b"{}")));
+        encoder.write_all(b"{}").expect("writing to memory cannot fail");
+        let compressed = encoder.finish().expect("writing to memory cannot fail");
+        assert_eq!(decode(compressed, "Deflate"), Ok(Bytes::from_static(b"{}")));
         assert_eq!(decode(gzip(b"{}"), "deflate"), Err(BodyError::Encoding));
     }
 
-    async fn keep(length: usize, budget: &Arc<Budget>) -> Result<RequestBody, BodyError> {
+    async fn read_with_budget(length: usize, budget: &Arc<Budget>) -> Result<RequestBody, BodyError> {
         let (environment, mut reservation) = (Environment::system(), Reservation::empty(budget));
         let timeout = BodyTimeout::WholeBody(Duration::from_secs(9));
         let reader = BodyReader::new(Full::new(Bytes::from(vec![1; length])), &environment, timeout);
@@ -220,16 +222,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bodies_are_bounded_by_size_and_budget() {
+    async fn body_over_size_limit_or_memory_budget_is_rejected() {
         let budget = Budget::new(100);
-        assert_eq!(keep(60, &budget).await.map(|body| body.bytes.len()), Ok(60));
-        let held = keep(60, &budget).await.ok();
-        assert!(held.is_some(), "a dropped body gave its bytes back");
-        assert_eq!(keep(60, &budget).await.err(), Some(BodyError::NoMemory));
-        assert_eq!(keep(BODY_BYTES_MAX + 1, &budget).await.err(), Some(BodyError::TooLarge));
+        assert_eq!(read_with_budget(60, &budget).await.map(|body| body.bytes.len()), Ok(60));
+        let held = read_with_budget(60, &budget).await.ok();
+        assert!(held.is_some(), "dropping a body should release its reservation");
+        assert_eq!(read_with_budget(60, &budget).await.err(), Some(BodyError::NoMemory));
+        assert_eq!(read_with_budget(BODY_BYTES_MAX + 1, &budget).await.err(), Some(BodyError::TooLarge));
     }
 
-    /// The runtime's time, which runs as fast as a test can.
+    /// A clock that follows Tokio's time, which tests can pause and fast-forward.
     struct RuntimeClock(Instant);
 
     impl Clock for RuntimeClock {
@@ -242,32 +244,32 @@ mod tests {
         }
     }
 
-    /// A body whose pieces of that length come one every so many seconds.
-    async fn in_pieces(
+    /// Reads a body of `count` chunks of `length` bytes, which arrive `seconds` apart. Returns the total length.
+    async fn read_in_chunks(
         count: usize,
         length: usize,
         seconds: u64,
         timeout: fn(Duration) -> BodyTimeout,
     ) -> Result<usize, BodyError> {
         let environment = Environment { clock: Arc::new(RuntimeClock(Instant::now())), ..Environment::system() };
-        let pieces = stream::iter(0..count).then(move |_| async move {
+        let chunks = stream::iter(0..count).then(move |_| async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             Ok::<_, Infallible>(Frame::data(Bytes::from(vec![1; length])))
         });
-        let body = StreamBody::new(Box::pin(pieces));
+        let body = StreamBody::new(Box::pin(chunks));
         let reader = BodyReader::new(body, &environment, timeout(Duration::from_secs(20)));
         reader.read(BODY_BYTES_MAX, |_| true).await.map(|bytes| bytes.len())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_long_body_gets_time_as_long_as_it_keeps_its_pace() {
-        assert_eq!(in_pieces(60, 128 << 10, 1, BodyTimeout::WholeBody).await, Ok(60 * (128 << 10)));
-        assert_eq!(in_pieces(30, 1, 1, BodyTimeout::WholeBody).await, Err(BodyError::Timeout));
+    async fn whole_body_timeout_is_extended_only_while_the_client_keeps_the_minimum_upload_rate() {
+        assert_eq!(read_in_chunks(60, 128 << 10, 1, BodyTimeout::WholeBody).await, Ok(60 * (128 << 10)));
+        assert_eq!(read_in_chunks(30, 1, 1, BodyTimeout::WholeBody).await, Err(BodyError::Timeout));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_known_senders_body_may_be_slow_but_not_stand_still() {
-        assert_eq!(in_pieces(100, 1, 19, BodyTimeout::PerPiece).await, Ok(100));
-        assert_eq!(in_pieces(2, 1, 21, BodyTimeout::PerPiece).await, Err(BodyError::Timeout));
+    async fn per_chunk_timeout_allows_slow_body_but_not_stalled_body() {
+        assert_eq!(read_in_chunks(100, 1, 19, BodyTimeout::PerChunk).await, Ok(100));
+        assert_eq!(read_in_chunks(2, 1, 21, BodyTimeout::PerChunk).await, Err(BodyError::Timeout));
     }
 }

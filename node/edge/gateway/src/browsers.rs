@@ -1,9 +1,9 @@
-//! Requests of web pages: which are answered, and the headers (CORS) that let a page read the replies.
+//! Decides which browser requests are allowed, and adds the CORS headers that let a page read the replies.
 //!
-//! A browser sends a page's requests to any address, even to this machine. A page has no access key, so signatures stop them. If the
-//! node verifies no signatures, `Origin` must be a page of this machine or one that a setting allows, and `Host` a name of this node.
-//! Without the second rule a page could have its own host name point to this machine (DNS rebinding), and the browser would take
-//! page and node for one site.
+//! A web page can make the browser send requests to any address, including this machine. Pages have no access key, so
+//! authentication normally stops them. With authentication disabled, `Origin` must be local or explicitly allowed, and
+//! `Host` must be a name of this node. The second rule prevents DNS rebinding, where a page points its own host name at
+//! this machine so that the browser treats page and node as the same origin.
 
 use crate::settings::{Authentication, Settings};
 use http::{HeaderMap, HeaderValue, Method, Uri, header, request};
@@ -14,33 +14,34 @@ use std::{
     time::Duration,
 };
 
-/// Longest time for which a browser may remember the answer to a preflight: two days, as DynamoDB says.
+/// How long a browser may cache a preflight response, in seconds: two days, as in DynamoDB.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("172800");
-/// The headers that a page may read, as DynamoDB says.
+/// The response headers that a page may read, the same as in DynamoDB.
 const EXPOSED: HeaderValue = HeaderValue::from_static("x-amzn-RequestId,x-amzn-ErrorType,x-amzn-ErrorMessage,Date");
 const ANY: HeaderValue = HeaderValue::from_static("*");
 const POST: HeaderValue = HeaderValue::from_static("POST");
 const ORIGIN: HeaderValue = HeaderValue::from_static("origin");
-/// Paths that any `Host` may name, as load balancers have names of their own for the node. Their replies tell nothing secret.
+/// Paths exempt from the `Host` check, because load balancers use their own names for the node. Their replies contain
+/// no secrets.
 const PROBES: [&str; 2] = ["/healthz", "/readyz"];
-/// A refusal is written to the log at most once in each such period.
+/// Rejected browser requests are logged at most once per period of this length.
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
-/// Decides about the requests of web pages, for all services alike.
+/// Applies the CORS and `Host` rules to the requests of all services.
 pub(crate) struct BrowserPolicy {
-    /// Whether no signatures are verified.
-    is_open: bool,
+    /// Whether authentication is disabled.
+    is_auth_disabled: bool,
     origins: Vec<String>,
     hosts: Vec<String>,
-    /// The [`WARNING_PERIOD`] in which a refusal was last written to the log, counted from 1.
+    /// The 1-based number of the [`WARNING_PERIOD`] in which a rejection was last logged.
     last_warning_period: AtomicU64,
 }
 
-/// What to do with a request.
+/// The result of checking a request against the browser policy.
 pub(crate) enum Verdict {
-    /// Have its service answer it.
+    /// Pass the request on to its service.
     Pass,
-    /// Answer yes: the browser asks whether a page may send a request.
+    /// The request is a CORS preflight from an allowed origin. Answer it with success.
     Preflight,
     Refuse(ApiError),
 }
@@ -48,17 +49,17 @@ pub(crate) enum Verdict {
 impl BrowserPolicy {
     pub fn new(settings: &Settings) -> BrowserPolicy {
         BrowserPolicy {
-            is_open: settings.authentication == Authentication::Anyone,
+            is_auth_disabled: settings.authentication == Authentication::Anyone,
             origins: settings.allowed_origins.iter().map(|origin| without_default_port(origin).to_owned()).collect(),
             hosts: settings.allowed_hosts.iter().map(|host| without_port(host).to_owned()).collect(),
             last_warning_period: AtomicU64::new(0),
         }
     }
 
-    /// `now`: elapsed time.
+    /// Checks the request's `Origin` and `Host`. `now` is monotonic time, used to rate-limit warnings.
     pub fn check(&self, head: &request::Parts, now: Duration) -> Verdict {
         let origin = head.headers.get(header::ORIGIN);
-        if self.is_open
+        if self.is_auth_disabled
             && let Some(reason) = self.refusal_reason(head, origin)
         {
             let period = now.as_secs() / WARNING_PERIOD.as_secs() + 1;
@@ -73,41 +74,40 @@ impl BrowserPolicy {
         Verdict::Pass
     }
 
-    /// Why a request may be that of a page which is not allowed; `None`: it is none.
+    /// Returns the error message if the request's `Origin` or `Host` is not allowed.
     fn refusal_reason(&self, head: &request::Parts, origin: Option<&HeaderValue>) -> Option<String> {
         if let Some(origin) = origin.filter(|origin| !self.allows(origin)) {
             let origin = String::from_utf8_lossy(origin.as_bytes());
             return Some(format!(
-                "This node serves anyone, and of web pages therefore only those of this machine, not those of {origin}. To \
-                 let them in, start it with --allow-origin {origin}"
+                "Authentication is disabled on this node, so it only accepts web pages from this machine, not from {origin}. To allow that origin, start the node with --allow-origin {origin}"
             ));
         }
         if matches!(head.method, Method::GET | Method::HEAD) && PROBES.contains(&head.uri.path()) {
             return None;
         }
-        // HTTP/2 has the host in `:authority`. Browsers always send one of both.
+        // HTTP/2 carries the host in `:authority`. Browsers always send either that or a `Host` header.
         let sent = head.headers.get_all(header::HOST).iter().map(|host| String::from_utf8_lossy(host.as_bytes()));
         let mut sent = sent.chain(head.uri.authority().map(|authority| authority.as_str().into()));
-        let host = sent.find(|host| !self.is_own(without_port(host)))?;
+        let host = sent.find(|host| !self.is_own_host(without_port(host)))?;
         let host = without_port(&host);
         Some(format!(
-            "This node serves anyone, and therefore only those who call it by a name of its own, which '{host}' is not. If it \
-             is one, start it with --allow-host {host}"
+            "Authentication is disabled on this node, so it only accepts requests to its own host names, and '{host}' is not one of them. To allow that name, start the node with --allow-host {host}"
         ))
     }
 
-    /// Whether a host names this node. Without signatures a node listens on loopback only, so other addresses are not its own.
-    fn is_own(&self, host: &str) -> bool {
+    /// Returns whether `host` is a name of this node. With authentication disabled a node listens only on loopback, so
+    /// other IP addresses do not count.
+    fn is_own_host(&self, host: &str) -> bool {
         is_loopback(host) || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(host))
     }
 
-    /// Whether pages of that origin may send requests.
+    /// Returns whether pages from `origin` may send requests.
     fn allows(&self, origin: &HeaderValue) -> bool {
         let listed = |allowed: &String| allowed == "*" || allowed.as_bytes() == origin.as_bytes();
-        self.origins.iter().any(listed) || (self.is_open && is_of_this_machine(origin))
+        self.origins.iter().any(listed) || (self.is_auth_disabled && is_local_origin(origin))
     }
 
-    /// Adds the headers to a reply that let an allowed page read it, and after a preflight send its request.
+    /// Adds the CORS headers that let an allowed page read the reply or, after a preflight, send its request.
     pub fn add_headers(&self, request: &request::Parts, reply: &mut HeaderMap) {
         let requested = &request.headers;
         if !requested.get(header::ORIGIN).is_some_and(|origin| self.allows(origin)) {
@@ -115,7 +115,7 @@ impl BrowserPolicy {
         }
         reply.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, ANY);
         reply.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED);
-        // A browser must not take a cached reply for a request of another page.
+        // Prevent browsers from reusing a cached reply for a different origin.
         reply.insert(header::VARY, ORIGIN);
         if request.method == Method::OPTIONS {
             let method = requested.get(header::ACCESS_CONTROL_REQUEST_METHOD).cloned().unwrap_or(POST);
@@ -128,20 +128,20 @@ impl BrowserPolicy {
     }
 }
 
-/// Whether an origin is `http` or `https` of `localhost` or a loopback address, at any port.
-fn is_of_this_machine(origin: &HeaderValue) -> bool {
+/// Returns whether the origin is `localhost` or a loopback address, with scheme `http` or `https` and any port.
+fn is_local_origin(origin: &HeaderValue) -> bool {
     let Ok(origin) = Uri::try_from(origin.as_bytes()) else { return false };
     matches!(origin.scheme_str(), Some("http" | "https")) && origin.host().is_some_and(is_loopback)
 }
 
-/// Whether a host of a URL is `localhost` or a loopback address. One of IPv6 is in brackets.
+/// Returns whether a URL host is `localhost` or a loopback address. IPv6 addresses are in brackets.
 fn is_loopback(host: &str) -> bool {
     let inside = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     let address = inside.unwrap_or(host).parse::<IpAddr>();
     host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
 }
 
-/// An origin as browsers write it: without its scheme's default port.
+/// Strips the scheme's default port from an origin, as browsers do.
 fn without_default_port(origin: &str) -> &str {
     let port = match origin.split_once("://") {
         Some(("http", _)) => ":80",
@@ -153,7 +153,7 @@ fn without_default_port(origin: &str) -> &str {
 
 fn without_port(authority: &str) -> &str {
     match authority.rsplit_once(':') {
-        // The last colon of a bare `[::1]` is one of the address.
+        // In `[::1]` without a port, the last colon is part of the address.
         Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
         _ => authority,
     }
@@ -170,13 +170,13 @@ mod tests {
         BrowserPolicy::new(&Settings { authentication, allowed_origins, allowed_hosts, ..Settings::default() })
     }
 
-    /// Why it is refused; empty: it is not.
+    /// Returns the message with which a request is rejected, or an empty string if it is allowed.
     fn refusal(browsers: &BrowserPolicy, path: &str, headers: &[(&str, &str)]) -> String {
         let mut request = Request::get(path);
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let head = request.body(()).expect("a request").into_parts().0;
+        let head = request.body(()).expect("the request should be valid").into_parts().0;
         match browsers.check(&head, Duration::ZERO) {
             Verdict::Refuse(ApiError::AccessDenied(reason)) => reason,
             Verdict::Refuse(other) => panic!("{other:?}"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn where_anyone_may_call_only_pages_of_this_machine_may() {
+    fn without_auth_only_local_and_listed_origins_are_allowed() {
         let open = browsers(Authentication::Anyone, &["https://a.example"]);
         for origin in [
             "http://localhost:4200",
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn where_anyone_may_call_the_host_is_one_of_the_nodes_own() {
+    fn without_auth_unknown_host_header_is_rejected() {
         let open = browsers(Authentication::Anyone, &[]);
         for host in
             ["localhost", "LOCALHOST:8000", "127.0.0.1:8000", "[::1]", "[::1]:8000", "127.9.9.9:8000", "DB.test:80"]
@@ -232,16 +232,23 @@ mod tests {
             for path in ["/", "/metrics", "/nodes", "/2015-03-31/functions"] {
                 assert!(refusal(&open, path, &[("host", host)]).contains("--allow-host"), "{host}");
             }
-            assert_eq!(refusal(&open, "/healthz", &[("host", host)]), "", "a load balancer may ask by any name");
+            assert_eq!(refusal(&open, "/healthz", &[("host", host)]), "", "health checks should accept any host name");
         }
-        assert!(refusal(&open, "http://a.example/metrics", &[]).ends_with("--allow-host a.example"), "over HTTP/2");
-        assert_eq!(refusal(&open, "/metrics", &[]), "", "no browser leaves it out");
+        assert!(
+            refusal(&open, "http://a.example/metrics", &[]).ends_with("--allow-host a.example"),
+            "the HTTP/2 authority should be checked like a Host header"
+        );
+        assert_eq!(
+            refusal(&open, "/metrics", &[]),
+            "",
+            "a request without Host should be allowed, because browsers always send one"
+        );
         let both = [("host", "localhost"), ("host", "a.example")];
         assert!(refusal(&open, "/", &both).contains("--allow-host"));
     }
 
     #[test]
-    fn ports_make_no_difference_where_browsers_leave_them_out() {
+    fn allowed_origins_ignore_a_default_port_and_allowed_hosts_ignore_any_port() {
         let settings = Settings {
             authentication: Authentication::Anyone,
             allowed_origins: ["https://a.example:443", "http://b.example:80", "https://c.example:80"]
@@ -261,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn signatures_need_no_other_guard() {
+    fn with_auth_origin_and_host_are_not_checked() {
         let signed = browsers(Authentication::Verify, &[]);
         assert_eq!(refusal(&signed, "/", &[("host", "a.example"), ("origin", "https://a.example")]), "");
     }

@@ -1,4 +1,4 @@
-//! Operations on tables, which read or change the catalog.
+//! Control-plane operations on tables, which read or change the catalog.
 
 use crate::{
     dynamodb::OperationHandler,
@@ -15,16 +15,17 @@ use stator_api::{
     },
 };
 use stator_catalog::{
-    Catalog, Change, Outcome, TableDescription, TableStatus, global_table::is_being_filled, loading::is_loading,
+    Catalog, Change, Outcome, TableDescription, TableStatus, global_table::is_backfilling, loading::is_loading,
 };
-use stator_cluster::{CatalogTest, ChangeError};
+use stator_cluster::{CatalogPredicate, ChangeError};
 use stator_item::TableId;
 use std::{sync::Arc, time::Duration};
 
-/// Longest wait with a reply until the change is complete. Clients ask whether it is right after the reply, and then only every 20 s.
-const COMPLETION_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Longest time for counting a table's items.
-const COUNT_TIME_MAX: Duration = Duration::from_millis(500);
+/// Maximum time that a reply waits for a table change to complete. Waiting helps because clients poll the table's
+/// status right after the reply, and then only every 20 s.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for counting a table's items.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl OperationHandler<'_> {
     pub(crate) async fn create_table(&mut self) -> Result<(), ApiError> {
@@ -70,7 +71,7 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn list_tables(&mut self) -> Result<(), ApiError> {
         let input = ListTables::parse(self.body)?;
-        // This node's copy may lack a table that was made through another node a moment ago.
+        // The local catalog copy may lack a table that was just created through another node.
         input.render(&*self.newest_catalog().await, &mut self.out);
         Ok(())
     }
@@ -142,7 +143,7 @@ impl OperationHandler<'_> {
         Ok(())
     }
 
-    /// As [`find_table`](OperationHandler::find_table), with an error if there is no such table.
+    /// Like [`find_table`](OperationHandler::find_table), but fails if the table does not exist.
     pub(crate) async fn require_table(
         &mut self,
         reference: &TableReference,
@@ -151,18 +152,19 @@ impl OperationHandler<'_> {
         found.ok_or_else(|| ApiError::table_not_found(&reference.name))
     }
 
-    /// The table that the request names, if there is one. An error if its policy denies the operation to the caller.
+    /// Returns the table that the request names, if it exists. Fails if its policy denies the operation to the caller.
     pub(crate) async fn find_table(
         &mut self,
         reference: &TableReference,
     ) -> Result<Option<Arc<TableDescription>>, ApiError> {
         self.check_owner(reference)?;
-        *self.table = self.gateway.door.table(&reference.name, self.deadline).await?;
+        *self.table = self.gateway.partition_client.table(&reference.name, self.deadline).await?;
         self.authorize(self.operation.on(reference))?;
         let catalog = self.gateway.tables.catalog();
-        // DeleteTable is told that a table is in use while it is restored or imported.
+        // While a table is still receiving its initial items (backfill, restore or import), only DescribeTable sees it.
+        // DeleteTable also sees a table that is being restored or imported, and reports it as in use.
         let is_filling = |table: &Arc<TableDescription>| {
-            is_being_filled(&catalog, table.id)
+            is_backfilling(&catalog, table.id)
                 || (is_loading(&catalog, table.id) && self.operation != Operation::DeleteTable)
         };
         if self.operation != Operation::DescribeTable && self.table.as_ref().is_some_and(is_filling) {
@@ -171,12 +173,13 @@ impl OperationHandler<'_> {
         Ok(self.table.clone())
     }
 
-    /// The catalog as its leader has it, or this node's copy if no leader answers.
+    /// Returns the leader's version of the catalog, or the local copy if no leader answers.
     pub(crate) async fn newest_catalog(&self) -> Arc<Catalog> {
         self.gateway.tables.newest(self.deadline).await
     }
 
-    /// Brings this node's copy up to the leader's, before a request is refused for what the copy lacks.
+    /// Brings the local catalog copy up to date with the leader. Used before rejecting a request because of something
+    /// the copy lacks.
     pub(crate) async fn refresh_catalog(&self) -> Result<(), ApiError> {
         self.gateway.tables.fresh(self.deadline).await.map(drop).ok_or_else(ApiError::internal)
     }
@@ -184,25 +187,26 @@ impl OperationHandler<'_> {
     pub(crate) async fn change(&self, change: Change) -> Result<Outcome, ApiError> {
         self.gateway.tables.change(change, self.deadline).await.map_err(|error| match error {
             ChangeError::Refused(refusal) => refusal.into(),
-            // The change may still be made, so the client must not take this for a refusal.
+            // The catalog change may still be applied, so return an error that tells the client that the outcome is
+            // unknown.
             ChangeError::DeadlinePassed => ApiError::internal(),
         })
     }
 
-    /// A change that has a table as its outcome.
+    /// Applies a catalog change and returns the table that it affected.
     async fn change_table(&mut self, change: Change) -> Result<Arc<TableDescription>, ApiError> {
         let Outcome::Table(table) = self.change(change).await? else { return Err(ApiError::internal()) };
         *self.table = Some(table.clone());
         Ok(table)
     }
 
-    /// Waits until the catalog shows that a change is complete, for at most [`COMPLETION_WAIT_MAX`].
-    pub(crate) async fn wait_until(&self, is_complete: CatalogTest<'_>) {
-        self.gateway.tables.becomes(is_complete, self.gateway.deadline_in(COMPLETION_WAIT_MAX)).await;
+    /// Waits until the catalog shows that a change is complete, for at most [`COMPLETION_TIMEOUT`].
+    pub(crate) async fn wait_until(&self, is_complete: CatalogPredicate<'_>) {
+        self.gateway.tables.wait_until_catalog(is_complete, self.gateway.deadline_in(COMPLETION_TIMEOUT)).await;
     }
 
     async fn count_items(&self, table: &TableDescription) -> Counts {
-        fan_out::counts(&*self.gateway.door, table, self.gateway.deadline_in(COUNT_TIME_MAX)).await
+        fan_out::counts(&*self.gateway.partition_client, table, self.gateway.deadline_in(COUNT_TIMEOUT)).await
     }
 
     fn render_table(
@@ -235,7 +239,7 @@ impl OperationHandler<'_> {
     }
 }
 
-/// The status of a table; `None`: it is gone.
+/// Returns the table's status, or `None` if the table does not exist.
 fn status(catalog: &Catalog, table: TableId) -> Option<TableStatus> {
     catalog.table_by_id(table).map(|table| table.status)
 }

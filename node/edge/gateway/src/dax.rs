@@ -1,6 +1,6 @@
-//! The accelerator's door: clients of DynamoDB Accelerator (DAX) reach the same operations, over a protocol of their own.
+//! The DynamoDB Accelerator (DAX) protocol, which gives DAX clients access to the same item operations as HTTP clients.
 //!
-//! They pass the same limits as those who speak HTTP: strangers, budgets, access keys, policies.
+//! The same checks apply as for HTTP: limits on unauthenticated connections, memory budgets, access keys and policies.
 
 mod attribute_lists;
 mod connection;
@@ -9,5 +9,5 @@ mod serve;
 
 pub(crate) use attribute_lists::AttributeLists;
 
-/// The service in metrics and log.
+/// The service name of DAX requests in metrics and logs.
 const SERVICE: &str = "dax";

@@ -1,4 +1,4 @@
-//! DynamoDB with its Streams: which function answers each operation.
+//! The DynamoDB and DynamoDB Streams services. Dispatches each operation to its handler.
 
 use crate::{
     archive,
@@ -12,8 +12,8 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderValue, Response, request};
 use stator_api::{
-    ApiError, Operation, Wire,
-    error_table::NOT_THE_PROTOCOL,
+    ApiError, ErrorResponse, Operation,
+    error_table::WRONG_PROTOCOL_RESPONSE,
     operation::{
         ChangeTags, DeleteItem, DescribeLimits, GetItem, PutItem, Query, Scan, UpdateItem, legacy_global_tables,
     },
@@ -21,11 +21,11 @@ use stator_api::{
 };
 use stator_catalog::TableDescription;
 use stator_changelog::ChangedBy;
-use stator_cluster::{Deadline, Door};
+use stator_cluster::{Deadline, PartitionClient};
 use stator_lambda::lineage::{self, TRACE_HEADER};
 use std::{borrow::Cow, sync::Arc};
 
-/// A request of DynamoDB or its Streams, or of no known protocol.
+/// A DynamoDB or DynamoDB Streams request. Also used for requests that match no known protocol.
 #[derive(Default)]
 pub(crate) struct DynamoDb {
     pub is_json: bool,
@@ -60,15 +60,15 @@ impl Service for DynamoDb {
 
     fn refuse(&self, gateway: &Gateway, error: ApiError) -> Refusal {
         if error == ApiError::UnknownOperation && !self.is_json {
-            let (status, body) = NOT_THE_PROTOCOL;
-            return (Wire::from(error).short_name().into(), reply::plain(status, body));
+            let (status, body) = WRONG_PROTOCOL_RESPONSE;
+            return (ErrorResponse::from(error).short_name().into(), reply::plain(status, body));
         }
         gateway.json_refusal(error, JSON_1_0)
     }
 }
 
 impl Gateway {
-    /// Answers an operation. `table` is set to the operation's table, `content_type` is that of the reply.
+    /// Executes an operation and builds a reply with the given `content_type`. Sets `table` to the operation's table.
     pub(crate) async fn answer_operation(
         &self,
         operation: Option<Operation>,
@@ -80,32 +80,32 @@ impl Gateway {
         let body = &call.admitted()?.body.bytes;
         let mut memory = RequestMemory::new(self);
         memory.reserve(stator_api::memory::of_json(body)).await?;
-        // SDKs of functions send the trace of the call that they run in.
+        // An SDK inside a Lambda function sends the trace header of the current invocation.
         let trace = call.head.headers.get(TRACE_HEADER).and_then(|trace| trace.to_str().ok());
         let mut handler = OperationHandler {
             operation,
             gateway: self,
-            door: match operation {
-                Operation::ExecuteStatement | Operation::BatchExecuteStatement => &*self.statement_door,
-                _ => &*self.door,
+            partition_client: match operation {
+                Operation::ExecuteStatement | Operation::BatchExecuteStatement => &*self.statement_partition_client,
+                _ => &*self.partition_client,
             },
             call,
             body,
-            deadline: self.deadline_in(self.settings.request_time_max),
-            writer: ChangedBy::at(trace.map_or(0, lineage::hops)),
+            deadline: self.deadline_in(self.settings.request_timeout),
+            writer: ChangedBy::from_hops(trace.map_or(0, lineage::hops)),
             table,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             out: Vec::with_capacity(256),
         };
         handler.answer().await?;
-        let body: ReplyBody = handler.pieces.into_iter().chain([handler.out.into()]).collect();
+        let body: ReplyBody = handler.chunks.into_iter().chain([handler.out.into()]).collect();
         call.reply_memory.reserve_reply(body.len())?;
         Ok(reply::typed(200, body, content_type))
     }
 
-    /// An error's name, and the JSON response for it.
+    /// Returns the error's name and its JSON response.
     pub(crate) fn json_refusal(&self, error: ApiError, content_type: HeaderValue) -> Refusal {
-        let wire = Wire::from(error);
+        let wire = ErrorResponse::from(error);
         let owner = wire.throttled.as_ref().and_then(|_| self.owner().ok());
         let mut body = Vec::with_capacity(256);
         wire.write_json(owner.as_ref(), &mut body);
@@ -113,27 +113,27 @@ impl Gateway {
     }
 }
 
-/// Answers one operation: what it needs for that, and the reply as far as it is written.
+/// The context for executing one operation, including the reply written so far.
 pub(crate) struct OperationHandler<'a> {
     pub operation: Operation,
     pub gateway: &'a Gateway,
-    /// Where commands on items go.
-    pub door: &'a dyn Door,
+    /// The client that sends item commands to partitions.
+    pub partition_client: &'a dyn PartitionClient,
     pub call: &'a Call<'a>,
     pub body: &'a [u8],
     pub deadline: Deadline,
-    /// Whether a function sent the request.
+    /// The origin of the request's writes, which shows whether a Lambda function sent it.
     pub writer: ChangedBy,
-    /// The operation's table, once it is known; for metrics and log.
+    /// The operation's table once it is resolved, for metrics and logging.
     pub table: &'a mut Option<Arc<TableDescription>>,
-    /// The beginning of the reply's body; `out` follows it.
-    pub pieces: Vec<Bytes>,
-    /// The end of the reply's body, mostly all of it. Ignored after an error.
+    /// The leading chunks of the reply body, which are sent before `out`.
+    pub chunks: Vec<Bytes>,
+    /// The last part of the reply body, and usually all of it. Ignored if the operation fails.
     pub out: Vec<u8>,
 }
 
 impl OperationHandler<'_> {
-    /// Writes the reply's body.
+    /// Executes the operation and writes the reply body.
     async fn answer(&mut self) -> Result<(), ApiError> {
         match self.operation {
             Operation::BatchExecuteStatement => self.batch_execute_statement().await,

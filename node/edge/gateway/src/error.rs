@@ -1,20 +1,20 @@
-//! Why the edge cannot begin to serve.
+//! Errors that prevent the gateway from starting.
 
 use std::path::PathBuf;
 
-/// What an operator has to put right before the edge can serve.
+/// A configuration error that an operator must fix before the gateway can start.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     #[error(
-        "cannot read the TLS certificate {path}: {reason}. --tls-cert wants a PEM file with the server's certificate and those that lead to its authority"
+        "cannot read the TLS certificate {path}: {reason}. --tls-cert must be a PEM file with the server certificate and any intermediate CA certificates"
     )]
     Certificate { path: PathBuf, reason: String },
     #[error(
-        "cannot read the TLS key {path}: {reason}. --tls-key wants a PEM file with the certificate's private key, not encrypted"
+        "cannot read the TLS key {path}: {reason}. --tls-key must be a PEM file with the certificate's unencrypted private key"
     )]
     Key { path: PathBuf, reason: String },
     #[error(
-        "the TLS certificate {certificate} and the key {key} cannot be used: {reason}. Check that they belong together"
+        "the TLS certificate {certificate} and the key {key} cannot be used: {reason}. Check that the key matches the certificate"
     )]
     Pair { certificate: PathBuf, key: PathBuf, reason: String },
 }

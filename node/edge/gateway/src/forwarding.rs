@@ -1,7 +1,8 @@
-//! Requests that came to another region than they are signed for, as tools with one fixed endpoint send them.
+//! Forwards requests that are signed for another region, as sent by tools with a single fixed endpoint.
 //!
-//! The region that a control operation is signed for answers it, if it is linked. It gets the request as the client signed it, and verifies the
-//! signature against its own access keys. Reads and writes of items are served where they come.
+//! A control-plane request is forwarded to the region it is signed for, if that region is linked. The region receives
+//! the request unchanged and verifies the signature against its own access keys. Item reads and writes are always
+//! served locally.
 
 use crate::{
     authorization::Peer,
@@ -16,27 +17,28 @@ use http::{HeaderValue, Request, Response, request};
 use stator_api::{ApiError, Operation};
 use stator_catalog::{LinkedRegion, Secret};
 use stator_environment::BoxFuture;
-use stator_regions::{ClientEdge, ClientReply, ClientRequest};
+use stator_regions::{ClientReply, ClientRequest, ForwardedRequestHandler};
 
-/// Longest body that is taken to another region. No control operation has a longer one.
+/// Maximum size of a body that is forwarded to another region. No control-plane request is larger.
 const FORWARDED_BYTES_MAX: usize = 2 << 20;
-/// What clients get of the headers of another region's reply.
+/// The headers of another region's reply that are passed on to the client.
 const REPLY_HEADERS: [&str; 4] = ["content-type", "content-encoding", "x-amzn-requestid", "x-amz-crc32"];
 
 impl Gateway {
-    /// The linked region that answers a request instead of this one.
+    /// Returns the linked region to forward the request to, or `None` if this region handles it.
     pub(crate) fn other_region(
         &self,
         operation: Option<Operation>,
         call: &Call<'_>,
     ) -> Result<Option<LinkedRegion>, ApiError> {
-        // Only for a caller who is known here, too: strangers do not reach the link.
+        // Forward only for callers that are also authenticated here, so that unauthenticated clients cannot reach the
+        // other region.
         if !operation.is_some_and(Operation::is_control) || call.caller().is_none() {
             return Ok(None);
         }
         let Some(region) = self.authenticator.region(call.head) else { return Ok(None) };
         let catalog = self.tables.catalog();
-        // Else what is meant for its table would change the one of the same name here.
+        // Reject requests for a formerly linked region. They would otherwise change the local table of the same name.
         if catalog.regions().was_linked(&region) {
             return Err(ApiError::Validation(format!(
                 "The request is signed for region {region}, which is not linked with this one any more: send it to that region itself"
@@ -45,7 +47,7 @@ impl Gateway {
         Ok(catalog.regions().named(&region).cloned())
     }
 
-    /// Has a linked region answer a request.
+    /// Forwards a request to a linked region and returns its reply.
     pub(crate) async fn forward(
         &self,
         region: &LinkedRegion,
@@ -70,10 +72,10 @@ impl Gateway {
             tracing::warn!(
                 request = id,
                 region,
-                "the region for which a request is signed does not answer it: {reason}"
+                "forwarded a request to the region it is signed for, but that region does not answer it: {reason}"
             );
             ApiError::Unavailable(format!(
-                "The request is signed for region {region}, which does not answer. Retry it after a while."
+                "The request is signed for region {region}, which does not answer. Retry the request later."
             ))
         })
     }
@@ -82,13 +84,13 @@ impl Gateway {
         let peer = Peer { address: request.address, is_secure: request.is_secure, is_operator: false };
         let (head, body) = read_request(request).map_err(|error| error.to_string())?;
         let service = DynamoDb::claim(&head).filter(|service| service.operation.is_some_and(Operation::is_control));
-        let service = service.ok_or("it is no control operation")?;
-        // So it is never taken any further.
+        let service = service.ok_or("only control-plane operations can be forwarded")?;
+        // Requiring this region in the signature ensures that a request is never forwarded twice.
         let own = self.owner().map_err(|error| error.to_string())?.region;
         if self.authenticator.region(&head) != Some(own) {
-            return Err("it is not signed for this region".to_owned());
+            return Err("the forwarded request is not signed for this region".to_owned());
         }
-        let received = self.receive_whole(&head, body);
+        let received = self.receive_forwarded(&head, body);
         let id = self.ids.next();
         let call = Call::new(self, &id, &head, peer, &received);
         let response = self.answer(service, &call).await;
@@ -97,12 +99,12 @@ impl Gateway {
         Ok(ClientReply {
             status: response.status().as_u16(),
             headers: Secret(headers),
-            body: Secret(response.body().pieces().flatten().copied().collect()),
+            body: Secret(response.body().chunks().flatten().copied().collect()),
         })
     }
 }
 
-impl ClientEdge for Gateway {
+impl ForwardedRequestHandler for Gateway {
     fn answer_client(&self, request: ClientRequest) -> BoxFuture<'_, Result<ClientReply, String>> {
         Box::pin(self.answer_forwarded(request))
     }
@@ -115,7 +117,8 @@ fn read_request(request: ClientRequest) -> Result<(request::Parts, Bytes), http:
     read.body(body).map(Request::into_parts)
 }
 
-/// Only what says how to read the body: the connection is this node's.
+/// Converts another region's reply into a response. Connection headers are dropped, because this node owns the client
+/// connection.
 fn read_reply(reply: ClientReply) -> Response<ReplyBody> {
     let ClientReply { status, headers: Secret(headers), body: Secret(body) } = reply;
     let mut response = reply::plain(status, body);

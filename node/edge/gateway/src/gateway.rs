@@ -1,4 +1,4 @@
-//! The gateway: its dependencies, and what happens to every request, whichever service it is for.
+//! The gateway, its dependencies, and the request handling that is common to all services.
 
 use crate::{
     admin::Administrator,
@@ -17,7 +17,7 @@ use crate::{
     request_id::RequestIds,
     service::Call,
     settings::Settings,
-    strangers::{ClientConnection, Strangers},
+    unauthenticated::{ClientConnection, UnauthenticatedConnections},
 };
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
@@ -27,7 +27,7 @@ use prometheus_client::registry::Registry;
 use stator_api::{ApiError, Operation, arn::Owner};
 use stator_audit::Audit;
 use stator_backups::Archive;
-use stator_cluster::{Accelerators, Deadline, Door, Tables};
+use stator_cluster::{Accelerators, Deadline, PartitionClient, Tables};
 use stator_environment::Environment;
 use stator_invocation::{Functions, Logs};
 use stator_item::NodeId;
@@ -35,55 +35,55 @@ use stator_regions::Links;
 use stator_transactions::Coordinator;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// Whether the node is ready to serve, or why not.
-pub type Ready = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
+/// A callback that returns `Ok` if the node is ready to serve, or else the reason why it is not.
+pub type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// The nodes that were heard of lately, this one among them.
-pub type Alive = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
+/// A callback that returns the nodes seen recently, including this node.
+pub type LiveNodes = Arc<dyn Fn() -> BTreeSet<NodeId> + Send + Sync>;
 
-/// What a gateway is made of.
-pub struct GatewayParts {
+/// The dependencies of a gateway.
+pub struct GatewayDeps {
     pub environment: Environment,
-    pub door: Arc<dyn Door>,
-    /// Where clients of the accelerator send their operations on items.
-    pub dax_door: Arc<dyn Door>,
-    /// For PartiQL statements, whose reads bypass the cache.
-    pub statement_door: Arc<dyn Door>,
+    pub partition_client: Arc<dyn PartitionClient>,
+    /// The partition client for the item operations of DAX clients.
+    pub dax_partition_client: Arc<dyn PartitionClient>,
+    /// The partition client for PartiQL statements, whose reads bypass the cache.
+    pub statement_partition_client: Arc<dyn PartitionClient>,
     pub accelerators: Arc<Accelerators>,
     pub tables: Arc<dyn Tables>,
-    /// Asked by `/readyz`.
-    pub ready: Ready,
-    /// Asked by `/localnodes`. `None`: that is not answered.
-    pub alive: Option<Alive>,
-    /// Shown by `/metrics`; the gateway adds its own to it.
+    /// The readiness check behind `/readyz`.
+    pub ready: ReadinessCheck,
+    /// The source of live nodes for `/localnodes`. `None` disables that endpoint.
+    pub alive: Option<LiveNodes>,
+    /// The metrics served at `/metrics`. The gateway registers its own metrics here too.
     pub registry: Arc<Mutex<Registry>>,
     pub settings: Settings,
-    /// `None`: there are no functions here, and the Lambda API knows no operation.
+    /// The Lambda backend. If `None`, every Lambda operation is reported as unknown.
     pub functions: Option<Arc<Functions>>,
-    /// `None`: the Logs API knows no operation.
+    /// The CloudWatch Logs backend. If `None`, every Logs operation is reported as unknown.
     pub logs: Option<Arc<Logs>>,
-    /// `None`: there are no other regions.
+    /// The links to other regions, or `None` if there are no other regions.
     pub links: Option<Arc<Links>>,
-    /// `None`: there are no backups, exports and imports.
+    /// The backup archive. If `None`, backups, exports and imports are unavailable.
     pub archive: Option<Arc<Archive>>,
-    /// `None`: administration knows no operation.
+    /// The backend for admin requests. If `None`, every admin operation is reported as unknown.
     pub administrator: Option<Arc<dyn Administrator>>,
-    /// `None`: nothing is recorded.
+    /// The audit log, or `None` if auditing is disabled.
     pub audit: Option<Arc<Audit>>,
 }
 
-/// The HTTP edge of one node.
+/// The client-facing server of one node.
 pub struct Gateway {
     pub(crate) environment: Environment,
-    pub(crate) door: Arc<dyn Door>,
-    pub(crate) dax_door: Arc<dyn Door>,
-    pub(crate) statement_door: Arc<dyn Door>,
+    pub(crate) partition_client: Arc<dyn PartitionClient>,
+    pub(crate) dax_partition_client: Arc<dyn PartitionClient>,
+    pub(crate) statement_partition_client: Arc<dyn PartitionClient>,
     pub(crate) accelerators: Arc<Accelerators>,
     pub(crate) attribute_lists: AttributeLists,
     pub(crate) coordinator: Coordinator,
     pub(crate) tables: Arc<dyn Tables>,
-    pub(crate) ready: Ready,
-    pub(crate) alive: Option<Alive>,
+    pub(crate) ready: ReadinessCheck,
+    pub(crate) alive: Option<LiveNodes>,
     pub(crate) registry: Arc<Mutex<Registry>>,
     pub(crate) settings: Settings,
     pub(crate) metrics: Metrics,
@@ -97,53 +97,65 @@ pub struct Gateway {
     pub(crate) policies: PolicyCache,
     browsers: BrowserPolicy,
     pub(crate) ids: RequestIds,
-    pub(crate) strangers: Arc<Strangers>,
+    pub(crate) unauthenticated: Arc<UnauthenticatedConnections>,
     pub(crate) requests: Arc<Budget>,
     pub(crate) bodies: Arc<Budget>,
-    /// Held by the one request that runs beyond `bodies`. Fair, so requests get it in order of arrival.
+    /// Held by the one request that may exceed the `bodies` budget. The mutex is fair, so requests get it in order of
+    /// arrival.
     pub(crate) overdraft: tokio::sync::Mutex<()>,
     pub(crate) waiters: Arc<Budget>,
     pub(crate) replies: Arc<ReplyPool>,
     pub(crate) slow_readers: Arc<SlowReaders>,
 }
 
-/// Instead of a response, the connection is closed.
+/// An error that closes the connection without sending a response.
 #[derive(Debug, thiserror::Error)]
-#[error("the request did not arrive whole, or earlier replies are not taken")]
+#[error("the request was incomplete, or the client has not read earlier replies")]
 pub(crate) struct CloseConnection;
 
 impl Gateway {
-    /// Made once a node; then [`serve`](Gateway::serve) as many listeners as there are.
-    pub fn new(parts: GatewayParts) -> Arc<Gateway> {
-        let GatewayParts { environment, door, tables, ready, registry, settings, functions, logs, links, .. } = parts;
+    /// Creates the node's gateway. Call [`serve`](Gateway::serve) on it once for each listener.
+    pub fn new(deps: GatewayDeps) -> Arc<Gateway> {
+        let GatewayDeps {
+            environment,
+            partition_client,
+            tables,
+            ready,
+            registry,
+            settings,
+            functions,
+            logs,
+            links,
+            ..
+        } = deps;
         let metrics = Metrics::new(&mut registry.lock());
         let replies = ReplyPool::new(settings.replies_bytes_max, metrics.reply_bytes.clone());
         Arc::new(Gateway {
             functions,
             logs,
             links,
-            alive: parts.alive,
-            archive: parts.archive,
-            administrator: parts.administrator,
-            audit: parts.audit,
+            alive: deps.alive,
+            archive: deps.archive,
+            administrator: deps.administrator,
+            audit: deps.audit,
             authenticator: Authenticator::new(settings.authentication, tables.clone(), environment.clock.clone()),
             policies: PolicyCache::default(),
             browsers: BrowserPolicy::new(&settings),
             ids: RequestIds::new(&*environment.random),
-            strangers: Strangers::new(&settings, metrics.connections.clone()),
+            unauthenticated: UnauthenticatedConnections::new(&settings, metrics.connections.clone()),
             requests: Budget::new(settings.requests_max),
             bodies: Budget::new(settings.bodies_bytes_max),
             overdraft: tokio::sync::Mutex::new(()),
             waiters: Budget::new(settings.waiters_max),
-            slow_readers: SlowReaders::new(replies.clone(), settings.body_wait_max, metrics.slow_readers.clone()),
+            slow_readers: SlowReaders::new(replies.clone(), settings.body_timeout, metrics.slow_readers.clone()),
             replies,
-            coordinator: Coordinator::new(door.clone(), tables.clone(), environment.clone()),
-            dax_door: parts.dax_door,
-            statement_door: parts.statement_door,
-            accelerators: parts.accelerators,
-            attribute_lists: AttributeLists::new(door.clone(), tables.clone(), &settings),
+            coordinator: Coordinator::new(partition_client.clone(), tables.clone(), environment.clone()),
+            dax_partition_client: deps.dax_partition_client,
+            statement_partition_client: deps.statement_partition_client,
+            accelerators: deps.accelerators,
+            attribute_lists: AttributeLists::new(partition_client.clone(), tables.clone(), &settings),
             environment,
-            door,
+            partition_client,
             tables,
             ready,
             registry,
@@ -152,7 +164,7 @@ impl Gateway {
         })
     }
 
-    /// Answers one request.
+    /// Handles one HTTP request.
     pub(crate) async fn handle(
         &self,
         request: Request<Incoming>,
@@ -171,31 +183,31 @@ impl Gateway {
         if let Some(pending) = &response.body().pending {
             self.slow_readers.watch(pending, &client.abort, &self.environment);
         }
-        if !client.is_known() {
+        if !client.is_authenticated() {
             let unsent = client.reserve_reply(response.body().len()).ok_or(CloseConnection)?;
             response = response.map(|body| body.guarded(unsent));
         }
         Ok(response)
     }
 
-    /// Answers a request of the simulation, which does not come over HTTP, with status and body.
+    /// Executes a request from the simulation, without HTTP. Returns the status code and the reply body.
     pub async fn ask(&self, operation: Operation, body: Bytes) -> (u16, Vec<u8>) {
         let head = Request::new(()).into_parts().0;
         let outcome = self.admit(RequestBody::new(body, Reservation::empty(&self.bodies)), None);
         let received_at = self.environment.clock.elapsed();
-        let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
+        let received = ReceivedRequest { received_at, is_fully_read: true, outcome };
         let id = self.ids.next();
         let call = Call::new(self, &id, &head, Peer::default(), &received);
         let service = DynamoDb { operation: Some(operation), ..DynamoDb::default() };
         let response = self.answer(service, &call).await;
-        (response.status().as_u16(), response.body().pieces().flatten().copied().collect())
+        (response.status().as_u16(), response.body().chunks().flatten().copied().collect())
     }
 
     pub(crate) fn deadline_in(&self, time: Duration) -> Deadline {
         Deadline(self.environment.clock.elapsed() + time)
     }
 
-    /// The region and account of this cluster's ARNs. An error before the cluster's first start is over.
+    /// Returns the region and account used in this cluster's ARNs. Fails until the cluster has been bootstrapped.
     pub(crate) fn owner(&self) -> Result<Owner, ApiError> {
         let catalog = self.tables.catalog();
         let identity = catalog.identity().ok_or_else(ApiError::unavailable)?;

@@ -1,7 +1,7 @@
-//! Operations on items, whatever they are asked in: finds the table, and sends commands to its partitions.
+//! Protocol-independent execution of item operations: resolves the table and sends commands to its partitions.
 
 use crate::{
-    audit::Trail,
+    audit::AuditTrail,
     dynamodb::OperationHandler,
     fan_out::{self, consistency},
     reply_memory::{wait_before_write, write_returns_item},
@@ -19,21 +19,28 @@ use stator_mutants::Mutant;
 use stator_partition::{Refusal, RefusalKind, Reply};
 use std::sync::Arc;
 
-/// Of a batch, in the order of its commands.
+/// The results of a batch's commands, in command order.
 pub(crate) type Outcomes = Vec<Result<Reply, Refusal>>;
 
-/// The global or vector index of that name.
+/// Finds a table's global or vector index by name.
 fn global_index<'a>(table: &'a TableDescription, name: Option<&str>) -> Option<&'a GlobalIndex> {
     table.global_indexes.iter().find(|index| Some(index.name.as_str()) == name)
 }
 
 /// Records the commands of a batch for the audit log, and sends them to their partitions.
 pub(crate) async fn submit_batch(handler: &OperationHandler<'_>, commands: Vec<BatchCommand>) -> Outcomes {
-    fan_out::batch(handler.door, Trail::batch(handler, commands), &handler.call.reply_memory, handler.deadline).await
+    fan_out::batch(
+        handler.partition_client,
+        AuditTrail::batch(handler, commands),
+        &handler.call.reply_memory,
+        handler.deadline,
+    )
+    .await
 }
 
-/// Whether a table of the batch is deleted. A new table may have its name, if this node's copy of the catalog is old.
-pub(crate) fn met_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
+/// Returns whether any command of the batch hit a deleted table. If the local catalog copy is stale, a new table may
+/// have the same name.
+pub(crate) fn hit_deleted_table(outcomes: &[Result<Reply, Refusal>]) -> bool {
     outcomes.iter().any(|outcome| matches!(outcome, Err(Refusal::NoSuchTable)))
 }
 
@@ -47,7 +54,8 @@ fn had_no_effect(outcome: &Result<Reply, Refusal>) -> bool {
 }
 
 impl OperationHandler<'_> {
-    /// Carries out an operation on one item. Returns its table, too, which may be another one than at first.
+    /// Executes a single-item operation. Also returns the table that was used, which changes if the table was
+    /// recreated.
     pub(crate) async fn one_item<T: OneItem>(
         &mut self,
         input: &T,
@@ -74,12 +82,12 @@ impl OperationHandler<'_> {
             wait_before_write(self).await?;
         }
         routed.command.set_writer(self.writer);
-        Trail::command(self, table.id, &routed.command);
-        let outcome = self.door.submit(table.id, routed.token, routed.command, read, self.deadline).await;
+        AuditTrail::command(self, table.id, &routed.command);
+        let outcome = self.partition_client.submit(table.id, routed.token, routed.command, read, self.deadline).await;
         Ok(self.call.reply_memory.admit(outcome, ITEM_BYTES_MAX))
     }
 
-    /// Carries out a Query or Scan. Returns its table, too, which may be another one than at first.
+    /// Executes a Query or Scan. Also returns the table that was used, which changes if the table was recreated.
     pub(crate) async fn many_items<T: ManyItems>(
         &mut self,
         input: &T,
@@ -88,13 +96,16 @@ impl OperationHandler<'_> {
         let mut table = self.authorized_table(action).await?;
         let (mut paging, memory) = (input.paging(&table)?, &self.call.reply_memory);
         let mut paged =
-            fan_out::pages(self.door, &table, &mut paging, input.consistency(), memory, self.deadline).await;
+            fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
+                .await;
         if matches!(paged, Err(ApiError::ResourceNotFound(_)))
             && let Some(successor) = self.find_recreated_table(&table, action).await?
         {
             table = successor;
             paging = input.paging(&table)?;
-            paged = fan_out::pages(self.door, &table, &mut paging, input.consistency(), memory, self.deadline).await;
+            paged =
+                fan_out::pages(self.partition_client, &table, &mut paging, input.consistency(), memory, self.deadline)
+                    .await;
         }
         paged?;
         Ok((table, paging))
@@ -104,38 +115,41 @@ impl OperationHandler<'_> {
         let input = SearchVectors::parse(self.body)?;
         let action = TableAction { index: Some(&input.index_name), ..self.operation.on(&input.table) };
         let table = self.authorized_table(action).await?;
-        let mut searching = input.begin(&table)?;
-        let mut searched = fan_out::search(self.door, &mut searching, &self.call.reply_memory, self.deadline).await;
+        let mut vector_search = input.begin(&table)?;
+        let mut searched =
+            fan_out::search(self.partition_client, &mut vector_search, &self.call.reply_memory, self.deadline).await;
         if matches!(searched, Err(ApiError::ResourceNotFound(_)))
             && let Some(successor) = self.find_recreated_table(&table, action).await?
         {
-            searching = input.begin(&successor)?;
-            searched = fan_out::search(self.door, &mut searching, &self.call.reply_memory, self.deadline).await;
+            vector_search = input.begin(&successor)?;
+            searched =
+                fan_out::search(self.partition_client, &mut vector_search, &self.call.reply_memory, self.deadline)
+                    .await;
         }
         searched?;
-        searching.render(&mut self.out)
+        vector_search.render(&mut self.out)
     }
 
-    /// The table that now has the name of a deleted one, if there is one, or the same table with an index that was made again: this
-    /// node's copy of the catalog may be old.
+    /// Refreshes the possibly stale catalog copy, and returns the current table if the table or the requested index was
+    /// recreated under the same name.
     pub(crate) async fn find_recreated_table(
         &mut self,
-        gone: &TableDescription,
+        stale: &TableDescription,
         action: TableAction<'_>,
     ) -> Result<Option<Arc<TableDescription>>, ApiError> {
         self.refresh_catalog().await?;
         let ids = |table: &TableDescription| (table.id, global_index(table, action.index).map(|index| index.id));
-        Ok(Some(self.authorized_table(action).await?).filter(|table| ids(table) != ids(gone)))
+        Ok(Some(self.authorized_table(action).await?).filter(|table| ids(table) != ids(stale)))
     }
 
-    /// Carries out a BatchGetItem: the tables, and the outcomes of its commands.
+    /// Executes a BatchGetItem, and returns its tables and the outcomes of its commands.
     pub(crate) async fn read_batch(&mut self, input: &BatchGetItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
         let mut is_refreshed = false;
         loop {
             let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
             let outcomes = submit_batch(self, input.commands(&tables)?).await;
-            if is_refreshed || !met_deleted_table(&outcomes) {
+            if is_refreshed || !hit_deleted_table(&outcomes) {
                 return Ok((tables, outcomes));
             }
             self.refresh_catalog().await?;
@@ -143,7 +157,7 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// Carries out a BatchWriteItem: the tables, and the outcomes of its commands.
+    /// Executes a BatchWriteItem, and returns its tables and the outcomes of its commands.
     pub(crate) async fn write_batch(&mut self, input: &BatchWriteItem) -> Result<(TablesByName, Outcomes), ApiError> {
         let operation = self.operation;
         let mut is_refreshed = false;
@@ -151,8 +165,9 @@ impl OperationHandler<'_> {
             let tables = self.authorized_tables(input.references().map(|table| operation.on(table))).await?;
             let commands = self.with_writer(input.commands(&tables)?);
             let outcomes = submit_batch(self, commands).await;
-            // If other writes succeeded, those on the deleted table are reported as unprocessed.
-            if is_refreshed || !met_deleted_table(&outcomes) || !outcomes.iter().all(had_no_effect) {
+            // Retry only if no write took effect. Otherwise the writes to the deleted table are reported as
+            // unprocessed.
+            if is_refreshed || !hit_deleted_table(&outcomes) || !outcomes.iter().all(had_no_effect) {
                 return Ok((tables, outcomes));
             }
             self.refresh_catalog().await?;
@@ -160,23 +175,23 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// Notes in each command whether a function writes.
+    /// Marks each command with the request's origin, which shows whether a Lambda function sent it.
     pub(crate) fn with_writer(&self, mut commands: Vec<BatchCommand>) -> Vec<BatchCommand> {
         commands.iter_mut().for_each(|one| one.command.set_writer(self.writer));
         commands
     }
 
-    /// The table of an action that its policy does not deny the caller. An error if there is no such table.
+    /// Resolves the action's table. Fails if the table does not exist or its policy denies the action to the caller.
     pub(crate) async fn authorized_table(
         &mut self,
         action: TableAction<'_>,
     ) -> Result<Arc<TableDescription>, ApiError> {
         let mut table = self.look_up_table(action.table).await?;
         self.authorize(action)?;
-        // The index may have become active since this node's copy of the catalog.
+        // The local catalog copy may be stale, so refresh it before reporting that the index is missing or not active.
         if action.index.is_some_and(|name| table.local_index(name).is_none())
             && !global_index(&table, action.index).is_some_and(GlobalIndex::is_queryable)
-            && !stator_mutants::is(Mutant::RefuseByOldCopy)
+            && !stator_mutants::is(Mutant::RefuseFromStaleCatalog)
         {
             self.refresh_catalog().await?;
             table = self.look_up_table(action.table).await?;
@@ -185,18 +200,19 @@ impl OperationHandler<'_> {
         Ok(table)
     }
 
-    /// The table that the request names, without a look at its policy. An error if there is no such table.
+    /// Resolves the table that the request names, without checking its policy. Fails if the table does not exist.
     pub(crate) async fn look_up_table(
         &mut self,
         reference: &TableReference,
     ) -> Result<Arc<TableDescription>, ApiError> {
         self.check_owner(reference)?;
-        let table = self.door.table(&reference.name, self.deadline).await?.ok_or_else(ApiError::no_such_table)?;
+        let table =
+            self.partition_client.table(&reference.name, self.deadline).await?.ok_or_else(ApiError::no_such_table)?;
         *self.table = Some(table.clone());
         Ok(table)
     }
 
-    /// The tables of a batch or a transaction, none of whose actions is denied to the caller.
+    /// Resolves the tables of a batch or transaction. Fails if any action is denied to the caller.
     pub(crate) async fn authorized_tables<'n>(
         &mut self,
         actions: impl Iterator<Item = TableAction<'n>>,

@@ -1,4 +1,5 @@
-//! Operations on items that are asked and answered in JSON: reads the body, has the operation carried out, writes the reply's body.
+//! Item operations in DynamoDB's JSON protocol. Each function parses the body, executes the operation and writes the
+//! reply body.
 
 use crate::dynamodb::OperationHandler;
 use stator_api::{
@@ -15,14 +16,14 @@ pub(crate) async fn one_item<T: OneItem>(handler: &mut OperationHandler<'_>) -> 
 pub(crate) async fn many_items<T: ManyItems>(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = T::parse(handler.body)?;
     let (table, paging) = handler.many_items(&input).await?;
-    paging.render(&table, &mut handler.pieces, &mut handler.out);
+    paging.render(&table, &mut handler.chunks, &mut handler.out);
     Ok(())
 }
 
 pub(crate) async fn batch_get(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = BatchGetItem::parse(handler.body)?;
     let (tables, outcomes) = handler.read_batch(&input).await?;
-    // With room for base64, because a buffer that grows is copied, and needs its memory twice meanwhile.
+    // Preallocate, allowing for base64 expansion, because growing the buffer would briefly double its memory.
     handler.out.reserve(handler.call.reply_memory.read_bytes() / 8 * 11);
     input.render(&tables, outcomes, &mut handler.out)
 }
@@ -35,8 +36,8 @@ pub(crate) async fn batch_write(handler: &mut OperationHandler<'_>) -> Result<()
 
 pub(crate) async fn transact_get(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let input = TransactGetItems::parse(handler.body)?;
-    let (tables, got) = handler.transact_get(&input).await?;
-    input.render(&tables, &got, &mut handler.out)
+    let (tables, items) = handler.transact_get(&input).await?;
+    input.render(&tables, &items, &mut handler.out)
 }
 
 pub(crate) async fn transact_write(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {

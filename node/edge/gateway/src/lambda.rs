@@ -1,4 +1,4 @@
-//! The Lambda API: requests whose paths begin with the date of a version.
+//! The Lambda API, whose request paths start with an API version date such as `/2015-03-31`.
 
 use crate::{
     admission::Permit,
@@ -13,19 +13,19 @@ use crate::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header, request};
 use stator_api::{ApiError, arn::Owner, memory, sigv4::is_lambda_path};
-use stator_invocation::{Answer, RequestContext};
+use stator_invocation::{LambdaResponse, RequestContext};
 use stator_lambda::{
-    CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, Operation, Routed, Wire, lineage::TRACE_HEADER, query,
-    request::Header, route,
+    CODE_BODY_BYTES_MAX, HttpRequest, LambdaError, LambdaErrorResponse, Operation, RouteMatch, lineage::TRACE_HEADER,
+    query, request::Header, route,
 };
 use std::borrow::Cow;
 
 const ERROR_TYPE: HeaderName = HeaderName::from_static("x-amzn-errortype");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
-/// For throttled clients.
+/// The `Retry-After` value for throttled requests, in seconds.
 const RETRY_AFTER: HeaderValue = HeaderValue::from_static("1");
 
-/// Headers as the API reads them.
+/// Adapts HTTP headers to the header trait of the Lambda API.
 #[derive(Debug)]
 struct Headers<'a>(&'a HeaderMap);
 
@@ -35,12 +35,12 @@ impl Header for Headers<'_> {
     }
 }
 
-/// A request of the Lambda API; `None`: of no operation that there is.
-pub(crate) struct Lambda(Option<Routed>);
+/// A Lambda API request. Holds `None` if the operation is unknown.
+pub(crate) struct Lambda(Option<RouteMatch>);
 
 impl Service for Lambda {
     const NAME: &'static str = "lambda";
-    const IS_LIKE_DYNAMODB: bool = false;
+    const HAS_DYNAMODB_HEADERS: bool = false;
     type Error = LambdaError;
 
     fn claim(head: &request::Parts) -> Option<Lambda> {
@@ -63,7 +63,7 @@ impl Service for Lambda {
     async fn answer(&mut self, gateway: &Gateway, call: &Call<'_>) -> Result<Response<ReplyBody>, LambdaError> {
         let functions = gateway.functions.as_ref().ok_or(LambdaError::UnknownOperation)?;
         let admitted = call.admitted().map_err(|error| match (error, &self.0) {
-            (ApiError::RequestTooLarge, Some(Routed { operation, .. })) => {
+            (ApiError::RequestTooLarge, Some(RouteMatch { operation, .. })) => {
                 LambdaError::EntityTooLarge { bytes_max: operation.body_bytes_max(), operation: operation.name() }
             }
             (ApiError::RequestTooLarge, None) => LambdaError::UnknownOperation,
@@ -82,7 +82,7 @@ impl Service for Lambda {
         let host = headers.text("host").or(head.uri.authority().map(|authority| authority.as_str()));
         let (host, trace_id) = (host.unwrap_or_default(), headers.text(TRACE_HEADER));
         let context = RequestContext { request_id: call.id.as_str(), host, trace_id };
-        let Answer { status, headers, body } = functions.answer(routed.operation, &request, context).await?;
+        let LambdaResponse { status, headers, body } = functions.answer(routed.operation, &request, context).await?;
         let mut response = reply::plain(status, body);
         for (name, value) in headers {
             if let Ok(value) = HeaderValue::from_str(&value) {
@@ -93,8 +93,8 @@ impl Service for Lambda {
     }
 
     fn refuse(&self, gateway: &Gateway, error: LambdaError) -> Refusal {
-        let nobody = |_| Owner { region: String::new(), account_id: String::new() };
-        let wire = Wire::of(error, &gateway.owner().unwrap_or_else(nobody));
+        let empty_owner = |_| Owner { region: String::new(), account_id: String::new() };
+        let wire = LambdaErrorResponse::from_error(error, &gateway.owner().unwrap_or_else(empty_owner));
         let mut response = reply::typed(wire.status, wire.body(), JSON);
         let headers = response.headers_mut();
         if let Ok(type_name) = HeaderValue::from_str(&wire.type_name) {
@@ -107,10 +107,10 @@ impl Service for Lambda {
     }
 }
 
-/// The memory to reserve for the parsed form of a body.
+/// Returns the bytes of memory to reserve for the parsed form of a request body.
 fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError> {
     match operation {
-        // A payload is never parsed into a tree, and a call must not block other requests for as long as it runs.
+        // Reserve nothing: a payload is never parsed into a tree, and a long invocation must not block other requests.
         Operation::Invoke | Operation::InvokeAsync => Ok(0),
         Operation::CreateFunction | Operation::UpdateFunctionCode => memory::of_upload(body).ok_or_else(|| {
             let text = format!("The request body has more than {} JSON values", memory::UPLOAD_VALUES_MAX);
@@ -121,7 +121,7 @@ fn parsed_bytes(operation: Operation, body: &[u8]) -> Result<usize, LambdaError>
 }
 
 impl Gateway {
-    /// Serves a function's zip to a client that has a token for it.
+    /// Serves a function's code as a zip file to a client that has a download token.
     pub(crate) async fn code(&self, token: &str, id: &RequestId) -> Response<ReplyBody> {
         let Some(functions) = &self.functions else { return reply::text(StatusCode::NOT_FOUND, "", id) };
         let try_again = || reply::text(StatusCode::SERVICE_UNAVAILABLE, "try again\n", id);
@@ -136,7 +136,7 @@ impl Gateway {
             Err(_) => return try_again(),
         };
         let reserving = self.replies.reserve(CODE_BODY_BYTES_MAX);
-        let Some(mut reservation) = self.environment.timeout(self.settings.request_time_max, reserving).await else {
+        let Some(mut reservation) = self.environment.timeout(self.settings.request_timeout, reserving).await else {
             return try_again();
         };
         match download.await {
@@ -157,9 +157,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_are_charged_unless_they_are_payloads_and_uploads_of_many_values_are_refused() {
+    fn invoke_reserves_no_parsing_memory_and_code_upload_with_too_many_json_values_is_rejected() {
         let zip = format!(r#"{{"ZipFile":"{}"}}"#, "A".repeat(1 << 20));
-        let charged = parsed_bytes(Operation::UpdateFunctionCode, zip.as_bytes()).expect("it has one value");
+        let charged = parsed_bytes(Operation::UpdateFunctionCode, zip.as_bytes())
+            .expect("an upload with one JSON value should be accepted");
         assert!((2 << 20..3 << 20).contains(&charged), "{charged}");
         let list = format!("[{}0]", "0,".repeat(memory::UPLOAD_VALUES_MAX));
         let of_list = |operation| parsed_bytes(operation, list.as_bytes());
@@ -169,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn refusals_of_authentication_are_told_as_lambda_does() {
-        let wire = Wire::of(
+    fn authentication_error_uses_lambda_status_and_error_type() {
+        let wire = LambdaErrorResponse::from_error(
             LambdaError::Shared(ApiError::MissingAuthenticationToken),
             &Owner { region: String::new(), account_id: String::new() },
         );

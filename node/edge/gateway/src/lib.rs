@@ -1,8 +1,9 @@
-//! The edge, HTTP and the accelerator's protocol (DAX): bytes -> request -> authenticate -> parse -> Door -> render -> bytes.
+//! The client-facing server for HTTP and DAX. It authenticates and parses each request, sends commands through the
+//! partition client, and encodes the reply.
 //!
-//! Guarantees: every request that arrives whole is answered, with 500 after a panic. Requests are limited in number, memory and time, and
-//! those beyond a limit are throttled before they cost anything. No secret and no part of an item reaches the log. Knows no replicas and
-//! no storage.
+//! Guarantees: every complete request is answered, with status 500 after a panic. Requests are limited in number,
+//! memory and time, and those over a limit are throttled before any work is done. Secrets and item data never reach the
+//! log. This crate does not depend on replicas or storage.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -42,18 +43,18 @@ mod serve;
 mod service;
 mod settings;
 mod statements;
-mod strangers;
 mod streams;
 #[cfg(test)]
 mod tests;
 mod tls;
 mod transaction_retries;
 mod transactions;
+mod unauthenticated;
 
 pub use admin::{ADMIN_REQUEST_BYTES_MAX, ADMIN_TARGET_PREFIX, AdminOperation, Administrator};
 pub use authorization::Rights;
 pub use error::GatewayError;
-pub use gateway::{Alive, Gateway, GatewayParts, Ready};
+pub use gateway::{Gateway, GatewayDeps, LiveNodes, ReadinessCheck};
 pub use serve::Port;
 pub use settings::{Authentication, Settings};
 pub use stator_lambda::CODE_BODY_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The Logs API: requests whose target says so.
+//! The CloudWatch Logs API, whose requests are recognized by their `X-Amz-Target` header.
 
 use crate::{
     gateway::Gateway,
@@ -10,10 +10,10 @@ use crate::{
 };
 use http::{Response, request};
 use stator_api::operation::targets_logs;
-use stator_logs::{LogsError, Operation, Wire};
+use stator_logs::{LogsError, LogsWireError, Operation};
 use std::borrow::Cow;
 
-/// A request of the Logs API, or why it names no operation.
+/// A CloudWatch Logs request. Holds its operation, or the error for an unknown operation.
 pub(crate) struct Logs(Result<Operation, LogsError>);
 
 impl Service for Logs {
@@ -40,7 +40,7 @@ impl Service for Logs {
     }
 
     fn refuse(&self, _gateway: &Gateway, error: LogsError) -> Refusal {
-        let wire = Wire::from(error);
+        let wire = LogsWireError::from(error);
         (wire.type_name.into(), reply::typed(wire.status, wire.body(), JSON_1_1))
     }
 }

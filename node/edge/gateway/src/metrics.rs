@@ -1,4 +1,4 @@
-//! What an operator sees of the edge.
+//! The gateway's Prometheus metrics.
 
 use crate::{
     dynamodb::DynamoDb,
@@ -18,41 +18,41 @@ use stator_api::Operation;
 use stator_environment::Register;
 use std::{borrow::Cow, collections::BTreeMap};
 
-/// Labels by name.
+/// Metric labels, as pairs of name and value.
 type Labels<const N: usize> = [(&'static str, Cow<'static, str>); N];
 
-/// A limit for all strangers together.
+/// A limit that all unauthenticated connections share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum StrangerLimit {
+pub(crate) enum UnauthenticatedLimit {
     Connections,
     Memory,
 }
 
-/// The metrics of connections.
+/// Metrics about client connections.
 #[derive(Clone)]
 pub(crate) struct ConnectionMetrics {
     pub connections: Gauge,
-    pub strangers: Gauge,
-    dismissed: Family<Labels<1>, Counter>,
+    pub unauthenticated: Gauge,
+    evicted: Family<Labels<1>, Counter>,
 }
 
 impl ConnectionMetrics {
-    /// Counts a stranger that was closed because of that limit.
-    pub fn dismissed(&self, limit: StrangerLimit) {
-        let lack = match limit {
-            StrangerLimit::Connections => "connections",
-            StrangerLimit::Memory => "memory",
+    /// Counts an unauthenticated connection that was evicted because `limit` was exceeded.
+    pub fn record_eviction(&self, limit: UnauthenticatedLimit) {
+        let label = match limit {
+            UnauthenticatedLimit::Connections => "connections",
+            UnauthenticatedLimit::Memory => "memory",
         };
-        self.dismissed.get_or_create(&[("lack", lack.into())]).inc();
+        self.evicted.get_or_create(&[("limit", label.into())]).inc();
     }
 }
 
-/// The metrics of the edge.
+/// All metrics of the gateway.
 pub(crate) struct Metrics {
     requests: Family<Labels<1>, Counter>,
     seconds: Family<Labels<1>, Histogram, fn() -> Histogram>,
-    /// `requests` and `seconds` of each operation of DynamoDB, so that they are not looked up for each request.
-    of_operations: BTreeMap<&'static str, (Counter, Histogram)>,
+    /// The `requests` and `seconds` series of each DynamoDB operation, cached to avoid a label lookup on every request.
+    by_operation: BTreeMap<&'static str, (Counter, Histogram)>,
     errors: Family<Labels<2>, Counter>,
     pub connections: ConnectionMetrics,
     pub accepted_connections: Counter,
@@ -74,50 +74,59 @@ impl Metrics {
         let new: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let seconds: Family<Labels<1>, Histogram, _> = registry.metric_of(
             "request_seconds",
-            "From the last byte of a request to the reply, ready to be sent",
+            "Time from receiving the last byte of a request until its reply is ready to send",
             Family::new_with_constructor(new),
         );
         let names = Operation::ALL.iter().map(|operation| operation.name()).chain([UNKNOWN_OPERATION]);
-        let of_operations = names.map(|name| {
+        let by_operation = names.map(|name| {
             let label = [("operation", name.into())];
             (name, (requests.get_or_create_owned(&label), seconds.get_or_create_owned(&label)))
         });
         Metrics {
-            of_operations: of_operations.collect(),
+            by_operation: by_operation.collect(),
             requests,
             seconds,
-            errors: registry.metric("errors", "Requests answered with an error, by its type"),
+            errors: registry.metric("errors", "Requests answered with an error, by operation and error type"),
             connections: ConnectionMetrics {
-                connections: registry
-                    .metric("connections", "Open connections that have sent a request of a known sender"),
-                strangers: registry.metric("strangers", "Open connections that have not yet done so"),
-                dismissed: registry
-                    .metric("dismissed_strangers", "Strangers that had to go, by what they had too much of together"),
+                connections: registry.metric("connections", "Open connections that have sent an authenticated request"),
+                unauthenticated: registry.metric(
+                    "unauthenticated_connections",
+                    "Open connections that have not yet sent an authenticated request",
+                ),
+                evicted: registry.metric(
+                    "evicted_connections",
+                    "Unauthenticated connections evicted, by the limit that was exceeded",
+                ),
             },
             accepted_connections: registry.metric("accepted_connections", "Connections that clients opened"),
-            requests_in_flight: registry.metric("requests_in_flight", "Requests that are being worked on"),
-            waiters: registry.metric("stream_waiters", "Requests that wait for records of streams"),
-            shed_requests: registry.metric("shed_requests", "Requests throttled because too much was under way"),
-            requests_over_budget: registry
-                .metric("requests_over_budget", "Requests that ran one at a time for lack of memory"),
+            requests_in_flight: registry.metric("requests_in_flight", "Requests currently being processed"),
+            waiters: registry.metric("stream_waiters", "GetRecords requests currently waiting for new stream records"),
+            shed_requests: registry
+                .metric("shed_requests", "Requests throttled because the node was at its concurrency or memory limit"),
+            requests_over_budget: registry.metric(
+                "requests_over_budget",
+                "Requests that ran one at a time because the memory budget was exhausted",
+            ),
             reply_bytes: registry.metric("reply_bytes", "Memory reserved for replies that are being built or sent"),
-            slow_readers: registry.metric("slow_readers", "Connections closed because a reply was not read"),
-            panics: registry.metric("panics", "Requests answered with 500 because of a mistake in the program"),
-            received_bytes: registry.metric("received_bytes", "Request bodies received, as sent"),
-            sent_bytes: registry.metric("sent_bytes", "Reply bodies, as sent"),
+            slow_readers: registry
+                .metric("slow_readers", "Connections closed because the client stopped reading a reply"),
+            panics: registry.metric("panics", "Requests answered with 500 because their handler panicked"),
+            received_bytes: registry.metric("received_bytes", "Bytes of request bodies received, before decompression"),
+            sent_bytes: registry.metric("sent_bytes", "Bytes of reply bodies sent, after compression"),
         }
     }
 
-    /// Counts a request.
+    /// Updates the metrics for a completed request.
     pub fn completed(&self, request: &CompletedRequest<'_>) {
         self.sent_bytes.inc_by(request.sent_bytes as u64);
-        // As IAM writes actions, as more than one service has a TagResource. DynamoDB's came first and have bare names.
+        // Prefix the service name, as in IAM actions, because several services have a TagResource operation. DynamoDB's
+        // operations were added first and have no prefix.
         let operation = match request.service {
             DynamoDb::NAME | Scaling::NAME => request.operation.clone(),
             service => format!("{service}:{}", request.operation).into(),
         };
         let took = request.took.as_secs_f64();
-        if let Some((requests, seconds)) = self.of_operations.get(&*operation) {
+        if let Some((requests, seconds)) = self.by_operation.get(&*operation) {
             requests.inc();
             seconds.observe(took);
         } else {

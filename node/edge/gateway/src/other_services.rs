@@ -1,5 +1,5 @@
-//! Requests for services that Stator does not have. AWS tools send them here when `AWS_ENDPOINT_URL` is set, and could make nothing of an
-//! answer of DynamoDB's.
+//! Rejects requests for AWS services that Stator does not implement. AWS tools send them here when `AWS_ENDPOINT_URL`
+//! is set, and could not parse an error in DynamoDB's format.
 
 use crate::{
     accelerator::Accelerator,
@@ -21,32 +21,32 @@ const ERROR: &str = "UnknownOperationException";
 const XML: HeaderValue = HeaderValue::from_static("text/xml");
 const SERVICE_BYTES_MAX: usize = 64;
 
-/// A request that is signed for a service that Stator does not have.
+/// A request signed for an AWS service that Stator does not implement.
 pub(crate) struct OtherService {
-    /// As the signature names it: lower-case letters, digits and `-`.
+    /// The service name from the signature's scope: lowercase letters, digits and `-`.
     name: String,
     protocol: Protocol,
 }
 
-/// How the service's clients read an error.
+/// The error format that the service's clients expect.
 enum Protocol {
     Json,
-    /// That of STS, IAM and other services whose requests are forms.
+    /// The AWS Query protocol, used by STS, IAM and other services with form-encoded requests.
     Query,
     S3,
 }
 
 impl Service for OtherService {
     const NAME: &'static str = "other";
-    const IS_LIKE_DYNAMODB: bool = false;
+    const HAS_DYNAMODB_HEADERS: bool = false;
     type Error = ApiError;
 
     fn claim(head: &request::Parts) -> Option<OtherService> {
-        // DynamoDB has an answer of its own to a signature for the wrong service.
+        // DynamoDB has its own error for a request that is signed for the wrong service.
         if target(head).is_some_and(|target| target.starts_with("DynamoDB")) {
             return None;
         }
-        let name = signed_for(head)?;
+        let name = signed_service(head)?;
         if [DynamoDb::NAME, Lambda::NAME, Logs::NAME, Scaling::NAME, Accelerator::NAME].contains(&name) {
             return None;
         }
@@ -69,7 +69,7 @@ impl Service for OtherService {
 
     fn refuse(&self, _: &Gateway, _: ApiError) -> Refusal {
         let text = format!(
-            "Stator does not serve {}. Set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL, and AWS answers for its other services.",
+            "Stator does not serve {}. Set AWS_ENDPOINT_URL_DYNAMODB instead of AWS_ENDPOINT_URL, so that requests for other services go to AWS.",
             self.name
         );
         let xml = format!("<Error><Code>{ERROR}</Code><Message>{text}</Message></Error>");
@@ -82,8 +82,9 @@ impl Service for OtherService {
     }
 }
 
-/// The service in the signature's scope, `access key/date/region/service/aws4_request`. Nothing is believed for it.
-fn signed_for(head: &request::Parts) -> Option<&str> {
+/// Returns the service name from the signature's scope, `access key/date/region/service/aws4_request`. The signature is
+/// not verified.
+fn signed_service(head: &request::Parts) -> Option<&str> {
     let authorization = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let credential = authorization.split_once("Credential=")?.1.split([',', ' ']).next()?;
     let name = credential.strip_suffix("/aws4_request")?.rsplit('/').next()?;

@@ -1,10 +1,10 @@
-//! Answers to GET and HEAD without authentication: health, readiness, metrics, the nodes, code of functions.
+//! Unauthenticated GET and HEAD endpoints: health, readiness, metrics, node discovery and function code downloads.
 
 use crate::{authorization::Peer, gateway::Gateway, reply, reply_body::ReplyBody};
 use http::{HeaderValue, Method, Response, StatusCode, header, request};
 use percent_encoding::percent_decode_str;
 use stator_api::ApiError;
-use stator_catalog::{Accelerated, Catalog};
+use stator_catalog::{AcceleratorView, Catalog};
 use stator_invocation::CODE_PATH;
 use stator_item::NodeId;
 use std::{
@@ -16,7 +16,7 @@ const OPEN_METRICS: HeaderValue =
     HeaderValue::from_static("application/openmetrics-text; version=1.0.0; charset=utf-8");
 
 impl Gateway {
-    /// Answers a request that is for no service.
+    /// Handles a request that belongs to no AWS service, such as a health check.
     pub(crate) async fn answer_probe(&self, head: &request::Parts, peer: Peer) -> Response<ReplyBody> {
         let refuse = || self.refuse(head, peer, ApiError::UnknownOperation);
         if !matches!(head.method, Method::GET | Method::HEAD) {
@@ -25,7 +25,7 @@ impl Gateway {
         let id = &self.ids.next();
         let not_ready = |reason| reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"), id);
         match head.uri.path() {
-            // The text is that of DynamoDB's own endpoint: load balancers look for it.
+            // Reply with the same text as DynamoDB's endpoint, because load balancers match on it.
             "/" if !self.settings.is_starting => {
                 let catalog = self.tables.catalog();
                 let region = catalog.identity().map_or("us-east-1", |identity| &identity.region);
@@ -33,14 +33,14 @@ impl Gateway {
                 reply::text(StatusCode::OK, healthy, id)
             }
             "/healthz" => reply::text(StatusCode::OK, "ok\n", id),
-            // Where clients that spread their load find all nodes from any one (`stator-client`).
+            // Load-balancing clients such as `stator-client` use this to discover all nodes from any one node.
             "/nodes" if !self.settings.is_starting => {
                 let catalog = self.tables.catalog();
                 let nodes: Vec<&str> =
-                    Accelerated(&catalog).storing_nodes().map(|node| node.info.client_address.as_str()).collect();
+                    AcceleratorView(&catalog).storage_nodes().map(|node| node.info.client_address.as_str()).collect();
                 reply::text(StatusCode::OK, serde_json::json!({ "nodes": nodes }).to_string(), id)
             }
-            // Clients join the answers of all nodes: one that is cut off must not name itself.
+            // Clients merge the answers of all nodes, so an isolated node must not list itself.
             "/localnodes" => match ((self.ready)(), &self.alive) {
                 (Err(reason), _) => not_ready(reason),
                 (Ok(()), None) => refuse(),
@@ -56,7 +56,7 @@ impl Gateway {
             "/metrics" if peer.is_operator || !self.settings.metrics_for_operators_only => {
                 let mut text = String::new();
                 if prometheus_client::encoding::text::encode(&mut text, &self.registry.lock()).is_err() {
-                    return reply::text(StatusCode::INTERNAL_SERVER_ERROR, "metrics cannot be shown\n", id);
+                    return reply::text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics\n", id);
                 }
                 let mut response = reply::text(StatusCode::OK, text, id);
                 response.headers_mut().insert(header::CONTENT_TYPE, OPEN_METRICS);
@@ -70,15 +70,16 @@ impl Gateway {
     }
 }
 
-/// The living nodes as the client libraries of ScyllaDB's Alternator ask for them: addresses without ports, of the region `dc` and the zone
-/// `rack`. One name among them, and these clients would drop the whole list.
+/// Returns the live nodes in the format of ScyllaDB's Alternator client libraries: IP addresses without ports, filtered
+/// by the query parameters `dc` (region) and `rack` (zone). Host names are omitted, because a single one makes these
+/// clients discard the whole list.
 fn local_nodes(catalog: &Catalog, alive: &BTreeSet<NodeId>, query: &str) -> BTreeSet<IpAddr> {
-    let is_wanted = |name: &str, value: &str| {
-        let asked = query.split('&').filter_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        asked.filter(|wanted| !wanted.is_empty()).all(|wanted| percent_decode_str(wanted).eq(value.bytes()))
+    let matches_filter = |name: &str, value: &str| {
+        let filters = query.split('&').filter_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+        filters.filter(|wanted| !wanted.is_empty()).all(|wanted| percent_decode_str(wanted).eq(value.bytes()))
     };
-    let is_here = catalog.identity().is_some_and(|identity| is_wanted("dc", &identity.region));
-    let nodes = Accelerated(catalog).storing_nodes().filter(|node| is_here && alive.contains(&node.id));
-    let nodes = nodes.filter(|node| is_wanted("rack", &node.info.zone));
+    let is_this_region = catalog.identity().is_some_and(|identity| matches_filter("dc", &identity.region));
+    let nodes = AcceleratorView(catalog).storage_nodes().filter(|node| is_this_region && alive.contains(&node.id));
+    let nodes = nodes.filter(|node| matches_filter("rack", &node.info.zone));
     nodes.filter_map(|node| node.info.client_address.parse().ok()).map(|address: SocketAddr| address.ip()).collect()
 }

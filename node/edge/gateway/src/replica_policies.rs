@@ -8,11 +8,12 @@ use stator_api::ApiError;
 use stator_catalog::{ReplicaAction, ReplicaStatus, ReplicaUpdate, TableDescription};
 use stator_regions::{Access, Principal, ReplicaAccess};
 
-/// A replica exposes all items, and its writes reach the source. So its creator must be allowed these on the source.
+/// The actions that a caller must be allowed on the source table to create a replica. They are required because a
+/// replica exposes all items, and its writes reach the source.
 const CREATE_ACTIONS: [&str; 8] =
     ["CreateTableReplica", "Query", "Scan", "GetItem", "PutItem", "UpdateItem", "DeleteItem", "BatchWriteItem"];
 
-/// Refuses `update` if the policy of `table`, or of the replica that it names, denies it to the caller.
+/// Fails if the policy of `table`, or of the affected replica, denies `update` to the caller.
 pub(crate) async fn authorize(
     handler: &OperationHandler<'_>,
     table: &TableDescription,
@@ -31,7 +32,7 @@ pub(crate) async fn authorize(
     let (Some(signed), Some(links)) = (handler.call.caller(), &handler.gateway.links) else { return Ok(()) };
     let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
     let Some(caller) = rights.principal(&catalog)? else { return Ok(()) };
-    // The catalog refuses an update of a replica that does not exist.
+    // No check is needed if the replica does not exist, because the catalog rejects the update.
     let Some((own, global)) = catalog.regions().own().zip(catalog.regions().table(table.id)) else { return Ok(()) };
     let Some((region, replica)) = global.others(own).find(|(_, replica)| replica.region == update.region) else {
         return Ok(());
@@ -58,12 +59,12 @@ pub(crate) async fn authorize(
 
 fn authorize_creation(rights: Rights<'_>, table: &TableDescription) -> Result<(), ApiError> {
     CREATE_ACTIONS.iter().try_for_each(|action| rights.check_table(action, &table.name, None))?;
-    // The replica gets a stream of its own, with the same records.
+    // The replica gets its own stream with the same records, so the caller must be allowed to read the source's stream.
     table.stream().map_or(Ok(()), |stream| rights.check_stream("GetRecords", table, stream.label))
 }
 
-/// Refuses a new replica of a table with a policy unless all active replicas run a release that copies policies. Any of
-/// them may activate the new replica, and an older release would do so without a policy.
+/// Refuses to add a replica to a table that has a resource policy, unless all active replicas run a release that copies
+/// policies. Any of them may activate the new replica, and an older release would do so without the policy.
 async fn check_policy_copying(handler: &OperationHandler<'_>, table: &TableDescription) -> Result<(), ApiError> {
     let Some(links) = &handler.gateway.links else { return Ok(()) };
     let catalog = handler.gateway.tables.fresh(handler.deadline).await.ok_or_else(ApiError::internal)?;
@@ -71,7 +72,8 @@ async fn check_policy_copying(handler: &OperationHandler<'_>, table: &TableDescr
     if catalog.resource_policies().get(table.id, None).is_none() {
         return Ok(());
     }
-    // Without actions nothing can be denied, so the answer only shows whether the region knows the message.
+    // An authorization request without actions cannot be denied, so its answer only shows whether the region supports
+    // this message.
     let principal = Principal::AccessKey(String::new());
     let probe = ReplicaAccess { group: global.group, actions: Vec::new(), principal, address: None, is_secure: false };
     for (region, replica) in &global.replicas {

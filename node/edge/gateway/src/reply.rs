@@ -1,4 +1,4 @@
-//! Makes responses with the headers that AWS's have.
+//! Builds HTTP responses with the same headers as AWS.
 
 use crate::{reply_body::ReplyBody, request_id::RequestId};
 use bytes::Bytes;
@@ -12,14 +12,14 @@ use std::io::{self, Write};
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const SERVER: HeaderValue = HeaderValue::from_static("Stator");
-/// The content type of DynamoDB's replies: all versions of JSON are read, one is written.
+/// The content type of DynamoDB replies. Requests may use any JSON protocol version, but replies always use 1.0.
 pub(crate) const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
-/// That of all other services that speak JSON.
+/// The content type of replies from the other services that use AWS's JSON protocol.
 pub(crate) const JSON_1_1: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.1");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 const DEFLATE: HeaderValue = HeaderValue::from_static("deflate");
 
-/// The complete response to a request that is for no service.
+/// Builds a complete plain-text response, for requests that belong to no service.
 pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -> Response<ReplyBody> {
     let mut response = typed(status.as_u16(), text, HeaderValue::from_static("text/plain; charset=utf-8"));
     compress(&mut response, ReplyEncoding::Plain);
@@ -27,14 +27,14 @@ pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>, id: &RequestId) -
     response
 }
 
-/// A response with a content type. The request id and further headers are still to be added.
+/// Builds a response with a content type. The request id and other headers are added later.
 pub(crate) fn typed(status: u16, body: impl Into<ReplyBody>, content_type: HeaderValue) -> Response<ReplyBody> {
     let mut response = plain(status, body);
     response.headers_mut().insert(header::CONTENT_TYPE, content_type);
     response
 }
 
-/// A response without content type and request id.
+/// Builds a response without a content type or request id.
 pub(crate) fn plain(status: u16, body: impl Into<ReplyBody>) -> Response<ReplyBody> {
     let mut response = Response::new(body.into());
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -42,14 +42,14 @@ pub(crate) fn plain(status: u16, body: impl Into<ReplyBody>) -> Response<ReplyBo
     response
 }
 
-/// Makes the response to GET one to HEAD: with the length of the body, but without the body.
+/// Turns a GET response into a HEAD response: removes the body, and sets `Content-Length` to its length.
 pub(crate) fn without_body(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
     let length = std::mem::take(response.body_mut()).len();
     response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
     response
 }
 
-/// Encodes a response's body and adds the checksum of what is sent.
+/// Compresses a response body with `encoding`, and adds the CRC32 of the bytes as sent.
 pub(crate) fn compress(response: &mut Response<ReplyBody>, encoding: ReplyEncoding) {
     let encoded = match encoding {
         ReplyEncoding::Gzip => Some((gzip(response.body()), GZIP)),
@@ -61,7 +61,7 @@ pub(crate) fn compress(response: &mut Response<ReplyBody>, encoding: ReplyEncodi
         response.headers_mut().insert(header::CONTENT_ENCODING, encoding);
     }
     let mut crc32 = crc32fast::Hasher::new();
-    response.body().pieces().for_each(|piece| crc32.update(piece));
+    response.body().chunks().for_each(|chunk| crc32.update(chunk));
     response.headers_mut().insert(CRC32, HeaderValue::from(crc32.finalize()));
 }
 
@@ -71,12 +71,13 @@ pub(crate) fn insert_id(headers: &mut HeaderMap, id: &RequestId) {
     }
 }
 
-/// Whether a response has its request id: another region has made it, and it is sent as it is.
+/// Returns whether a response already has a request id. Such a response comes from another region and is sent
+/// unchanged.
 pub(crate) fn has_id(response: &Response<ReplyBody>) -> bool {
     response.headers().contains_key(REQUEST_ID)
 }
 
-/// How a body is sent.
+/// The compression of a reply body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ReplyEncoding {
     Plain,
@@ -85,7 +86,7 @@ pub(crate) enum ReplyEncoding {
 }
 
 impl ReplyEncoding {
-    /// The encoding that the client prefers. Bodies shorter than `compressed_bytes_min` are not compressed.
+    /// Returns the encoding that the client prefers. Bodies shorter than `compressed_bytes_min` are not compressed.
     pub fn choose(headers: &HeaderMap, body_bytes: usize, compressed_bytes_min: usize) -> ReplyEncoding {
         if body_bytes < compressed_bytes_min {
             return ReplyEncoding::Plain;
@@ -95,7 +96,7 @@ impl ReplyEncoding {
     }
 }
 
-/// The one of gzip and deflate that has the higher quality value in `Accept-Encoding`, gzip if both have the same.
+/// Chooses gzip or deflate by their quality values in `Accept-Encoding`. On a tie, gzip wins.
 fn preferred<'a>(codings: impl Iterator<Item = &'a str>) -> ReplyEncoding {
     let (mut gzip, mut deflate, mut rest) = (None, None, 0.0);
     for coding in codings {
@@ -121,20 +122,20 @@ fn preferred<'a>(codings: impl Iterator<Item = &'a str>) -> ReplyEncoding {
     }
 }
 
-// `Compression::fast`, as each reply is sent only once.
+// Both encoders use `Compression::fast`, because each reply is sent only once.
 
 fn gzip(body: &ReplyBody) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::with_capacity(body.len() / 2), Compression::fast());
-    write_pieces(body, &mut encoder).and_then(|()| encoder.finish()).expect("memory takes whatever is written")
+    write_chunks(body, &mut encoder).and_then(|()| encoder.finish()).expect("writing to memory cannot fail")
 }
 
 fn deflate(body: &ReplyBody) -> Vec<u8> {
     let mut encoder = ZlibEncoder::new(Vec::with_capacity(body.len() / 2), Compression::fast());
-    write_pieces(body, &mut encoder).and_then(|()| encoder.finish()).expect("memory takes whatever is written")
+    write_chunks(body, &mut encoder).and_then(|()| encoder.finish()).expect("writing to memory cannot fail")
 }
 
-fn write_pieces(body: &ReplyBody, encoder: &mut impl Write) -> io::Result<()> {
-    body.pieces().try_for_each(|piece| encoder.write_all(piece))
+fn write_chunks(body: &ReplyBody, encoder: &mut impl Write) -> io::Result<()> {
+    body.chunks().try_for_each(|chunk| encoder.write_all(chunk))
 }
 
 #[cfg(test)]
@@ -142,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_are_compressed_as_the_client_likes_best() {
+    fn reply_encoding_follows_accept_encoding_preferences() {
         use ReplyEncoding::{Deflate, Gzip, Plain};
         for (accepted, encoding) in [
             ("gzip", Gzip),

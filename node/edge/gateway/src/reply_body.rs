@@ -1,4 +1,4 @@
-//! The body of every response, in pieces: items are sent from where they were read, without a copy.
+//! The response body type. It is a list of chunks, so that items can be sent from their read buffers without copying.
 
 use crate::reply_memory::PendingReply;
 use bytes::Bytes;
@@ -13,59 +13,61 @@ use std::{
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplyBody {
-    pieces: VecDeque<Bytes>,
-    /// The memory of a large reply. It is held until the last piece is written.
+    chunks: VecDeque<Bytes>,
+    /// The memory reservation of a large reply, held until the last chunk is written.
     pub pending: Option<Arc<PendingReply>>,
 }
 
 impl ReplyBody {
-    /// Bytes that are not sent yet.
+    /// Returns the number of bytes not yet sent.
     pub fn len(&self) -> usize {
-        self.pieces().map(Bytes::len).sum()
+        self.chunks().map(Bytes::len).sum()
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = &Bytes> {
-        self.pieces.iter()
+    pub fn chunks(&self) -> impl Iterator<Item = &Bytes> {
+        self.chunks.iter()
     }
 
-    /// Drops `guard` only after the last byte was sent. The body itself is dropped earlier, as the connection takes its pieces.
+    /// Keeps `guard` alive until the last byte has been sent. The body itself is dropped earlier, once the connection
+    /// has taken its chunks.
     pub fn guarded<G: Send + Sync + 'static>(self, guard: G) -> ReplyBody {
         let guard = Arc::new(guard);
-        let pieces = self.pieces.into_iter().map(|bytes| Bytes::from_owner(Guarded { bytes, _guard: guard.clone() }));
-        ReplyBody { pieces: pieces.collect(), pending: self.pending }
+        let chunks =
+            self.chunks.into_iter().map(|bytes| Bytes::from_owner(GuardedChunk { bytes, _guard: guard.clone() }));
+        ReplyBody { chunks: chunks.collect(), pending: self.pending }
     }
 
-    /// The next piece for the connection. A large reply is handed over in short pieces, which shows the client's
-    /// progress.
-    fn next_piece(&mut self) -> Option<Bytes> {
-        let mut piece = self.pieces.pop_front()?;
-        let Some(pending) = &self.pending else { return Some(piece) };
-        if piece.len() > PendingReply::PROGRESS_BYTES {
-            self.pieces.push_front(piece.split_off(PendingReply::PROGRESS_BYTES));
+    /// Returns the next chunk to send. A large reply is split into small chunks, so that the client's read progress can
+    /// be measured.
+    fn next_chunk(&mut self) -> Option<Bytes> {
+        let mut chunk = self.chunks.pop_front()?;
+        let Some(pending) = &self.pending else { return Some(chunk) };
+        if chunk.len() > PendingReply::PROGRESS_BYTES {
+            self.chunks.push_front(chunk.split_off(PendingReply::PROGRESS_BYTES));
         }
-        pending.advance(piece.len());
-        if self.pieces.is_empty() {
-            piece = Bytes::from_owner(Guarded { bytes: piece, _guard: pending.clone() });
+        pending.advance(chunk.len());
+        if self.chunks.is_empty() {
+            chunk = Bytes::from_owner(GuardedChunk { bytes: chunk, _guard: pending.clone() });
         }
-        Some(piece)
+        Some(chunk)
     }
 }
 
-/// A piece that keeps the guard alive.
-struct Guarded<G> {
+/// A body chunk that keeps a guard alive.
+struct GuardedChunk<G> {
     bytes: Bytes,
     _guard: Arc<G>,
 }
 
-impl<G> AsRef<[u8]> for Guarded<G> {
+impl<G> AsRef<[u8]> for GuardedChunk<G> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
 impl FromIterator<Bytes> for ReplyBody {
-    fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> ReplyBody {
-        ReplyBody { pieces: pieces.into_iter().filter(|piece| !piece.is_empty()).collect(), pending: None }
+    fn from_iter<I: IntoIterator<Item = Bytes>>(chunks: I) -> ReplyBody {
+        ReplyBody { chunks: chunks.into_iter().filter(|chunk| !chunk.is_empty()).collect(), pending: None }
     }
 }
 
@@ -80,11 +82,11 @@ impl Body for ReplyBody {
     type Error = Infallible;
 
     fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Poll::Ready(self.get_mut().next_piece().map(|piece| Ok(Frame::data(piece))))
+        Poll::Ready(self.get_mut().next_chunk().map(|chunk| Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.pieces.is_empty()
+        self.chunks.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -98,19 +100,19 @@ mod tests {
     use http_body_util::BodyExt;
 
     #[tokio::test]
-    async fn pieces_are_sent_as_one() {
+    async fn chunks_are_concatenated_and_empty_chunks_are_skipped() {
         let body: ReplyBody = ["one, ", "", "two"].into_iter().map(Bytes::from).collect();
         assert_eq!((body.len(), body.size_hint().exact(), body.is_end_stream()), (8, Some(8), false));
         assert_eq!(body.collect().await.map(|sent| sent.to_bytes()), Ok(Bytes::from("one, two")));
-        assert!(ReplyBody::from("").is_end_stream(), "nobody waits for an empty piece");
+        assert!(ReplyBody::from("").is_end_stream(), "an empty body should end immediately");
     }
 
     #[tokio::test]
-    async fn a_guard_stays_as_long_as_any_byte() {
+    async fn guard_is_held_until_all_chunks_are_dropped() {
         let guard = Arc::new(());
         let body: ReplyBody = ["one, ", "two"].into_iter().map(Bytes::from).collect();
-        let sent = body.guarded(guard.clone()).collect().await.expect("nothing can fail");
-        assert_eq!(Arc::strong_count(&guard), 2, "the body is gone, its bytes are not");
+        let sent = body.guarded(guard.clone()).collect().await.expect("reading an in-memory body cannot fail");
+        assert_eq!(Arc::strong_count(&guard), 2, "the chunks should keep the guard alive after the body is dropped");
         assert_eq!(sent.to_bytes(), "one, two");
         assert_eq!(Arc::strong_count(&guard), 1);
     }

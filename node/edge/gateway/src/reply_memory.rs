@@ -1,11 +1,11 @@
-//! Bounds the memory of replies, from the moment their items are read until their last byte is written.
+//! Bounds the memory of replies, from reading their items until writing their last byte.
 //!
-//! The size of a reply is not known before its items are read. So a read reserves memory as items arrive, and before
-//! the reply is built from them. If the pool has no room, the request drops its items, waits in a queue for memory, and
-//! runs again. A small reply never touches the pool.
+//! The size of a reply is unknown until its items are read. A read therefore reserves memory as items arrive, before
+//! the reply is built from them. If the pool is full, the request drops its items, queues for memory and runs again.
+//! Small replies never use the pool.
 //!
-//! A write or a function call cannot be repeated, so its reply may overdraw the pool. Those whose reply can be large
-//! wait while it is overdrawn. See `docs/design/memory.md`.
+//! Writes and function invocations cannot be repeated, so their replies may overdraw the pool. If their reply can be
+//! large, they wait while the pool is overdrawn. See `docs/design/memory.md`.
 
 mod item_sizes;
 mod overdraft;
@@ -27,16 +27,18 @@ use stator_item::TableId;
 use stator_partition::{Refusal, Reply};
 use std::sync::Arc;
 
-/// Replies up to this size reserve nothing. A socket's buffer takes them at once.
+/// Replies up to this size reserve no memory, because they fit in a socket's send buffer.
 const SMALL_BYTES_MAX: usize = 16 << 10;
-/// The most that a page of a Query, Scan, search or stream reads: 1 MiB, and the item that crosses that limit.
+/// Maximum bytes read by one page of a Query, Scan, vector search or stream: 1 MiB plus the item that crosses that
+/// limit.
 pub(crate) const PAGE_BYTES_MAX: usize = (1 << 20) + stator_item::size::ITEM_BYTES_MAX;
-/// Items and the reply that is built from them are in memory together. A longer reply is reserved once it is built.
+/// Reads reserve this multiple of their item bytes, because the items and the reply built from them are in memory
+/// together. A larger reply is reserved after it is built.
 const COPIES: usize = 2;
 /// A reservation up to this size may use the whole pool, and does not queue behind larger ones.
 const PAGE_RESERVATION_BYTES: usize = PAGE_BYTES_MAX * COPIES;
 
-/// The memory for the reply of one request.
+/// Tracks the reply memory that one request has reserved.
 pub(crate) struct ReplyMemory<'p> {
     pool: &'p Arc<ReplyPool>,
     state: Mutex<State>,
@@ -46,25 +48,28 @@ pub(crate) struct ReplyMemory<'p> {
 struct State {
     /// Bytes of the items that this attempt has read.
     read_bytes: usize,
-    /// The most bytes of items that the operation can read.
+    /// The maximum bytes of items that the operation can read.
     bytes_max: usize,
-    /// The number of keys of a batch (0 for other operations), and the number that this attempt has read.
+    /// The number of keys in the batch, or 0 for other operations. `read_keys` counts the keys that this attempt has
+    /// read.
     batch_keys: usize,
     read_keys: usize,
     reservation: Option<ReplyReservation>,
-    /// Set when this attempt found no room: the bytes to wait for before the next one.
+    /// Set if this attempt ran out of memory: the bytes to wait for before the next attempt.
     shortage: Option<usize>,
-    /// The request has been through the queue.
+    /// Whether the request has already queued for memory.
     has_queued: bool,
-    /// The request has waited for its worst case, so its items are not refused again.
-    has_waited: bool,
-    /// An attempt found no room for its finished reply, so the request's wait covers the length of that reply.
+    /// Whether the request has queued for the most memory that it can need. If so, reserving memory for its items
+    /// cannot fail.
+    has_worst_case: bool,
+    /// Whether an attempt ran out of memory for its finished reply, so that the next wait covers that reply's length.
     is_length_known: bool,
 }
 
 impl State {
-    /// Bytes of items to queue for, given that `items_bytes` were read or are expected. A batch first tries an
-    /// estimate, because its worst case is often far larger and takes most of the pool.
+    /// Returns how many bytes of items the request must wait for in the memory queue, given that `items_bytes` were
+    /// read or are expected. A batch first waits only for its estimated size, because its maximum size is often far
+    /// larger and takes most of the pool.
     fn items_bytes_to_wait_for(&self, items_bytes: usize) -> usize {
         if self.batch_keys == 0 || self.has_queued {
             return items_bytes.max(self.bytes_max);
@@ -83,24 +88,26 @@ impl<'p> ReplyMemory<'p> {
     /// that can be repeated.
     ///
     /// # Errors
-    /// `Overloaded` if the pool has no room. The caller drops the items and fails; the gateway then runs it again.
+    /// `Overloaded` if the pool is full. The caller drops the items and fails, and the gateway runs the request again.
     pub fn reserve(&self, bytes: usize, bytes_max: usize) -> Result<(), Refusal> {
         let state = &mut *self.state.lock();
         state.read_bytes += bytes;
         self.cover(state, state.read_bytes, bytes_max)
     }
 
-    /// Reserves memory before a batch reads `count` items of a table, if the table's last item was large. Then a node
-    /// under load does not fetch items only to drop them. Fails as [`reserve`](ReplyMemory::reserve) does.
+    /// Reserves memory up front for a batch of `count` items, if the last item read from the table was large. This
+    /// keeps a loaded node from fetching items only to drop them. Fails like [`reserve`](ReplyMemory::reserve).
     pub fn reserve_for_batch(&self, table: TableId, count: usize, bytes_max: usize) -> Result<(), Refusal> {
         let state = &mut *self.state.lock();
         state.batch_keys = count;
-        // A batch that has queued holds its memory already. Another estimate must not send it back to the queue.
+        // A batch that has already waited in the memory queue holds its memory. A new size estimate must not send it
+        // back to the queue.
         let expected = if state.has_queued { 0 } else { (self.pool.item_sizes.last(table) * count).min(bytes_max) };
         self.cover(state, expected, bytes_max)
     }
 
-    /// As [`admit`](ReplyMemory::admit), for an item of a batch. Remembers its size for later batches.
+    /// Like [`admit`](ReplyMemory::admit), but for one item of a batch. Records the item's size as an estimate for
+    /// later batches.
     pub fn admit_to_batch(
         &self,
         table: TableId,
@@ -122,7 +129,7 @@ impl<'p> ReplyMemory<'p> {
         if state.read_bytes == 0 || length <= SMALL_BYTES_MAX || state.shortage.is_some() {
             return Ok(());
         }
-        let may_overdraw = state.has_waited && state.is_length_known;
+        let may_overdraw = state.has_worst_case && state.is_length_known;
         if self.grow(state, length, may_overdraw) {
             return Ok(());
         }
@@ -138,7 +145,7 @@ impl<'p> ReplyMemory<'p> {
             return Err(Refusal::Overloaded);
         }
         state.bytes_max = bytes_max;
-        let may_overdraw = state.has_waited;
+        let may_overdraw = state.has_worst_case;
         if items_bytes <= SMALL_BYTES_MAX || self.grow(state, items_bytes * COPIES, may_overdraw) {
             return Ok(());
         }
@@ -146,10 +153,10 @@ impl<'p> ReplyMemory<'p> {
         Err(Refusal::Overloaded)
     }
 
-    /// Grows the reservation to at least `needed` bytes. Returns `false` if there is no room.
+    /// Grows the reservation to at least `needed` bytes. Returns `false` if the memory is not available.
     fn grow(&self, state: &mut State, needed: usize, may_overdraw: bool) -> bool {
         let is_large = state.bytes_max > PAGE_BYTES_MAX && needed > PAGE_RESERVATION_BYTES;
-        // A large reservation does not overtake waiting requests, unless it has had its turn in the queue.
+        // A large reservation must not overtake waiting requests, unless it has already queued.
         let must_queue = is_large && !state.has_queued && self.pool.has_waiters();
         let reservation = state.reservation.get_or_insert_with(|| self.pool.empty());
         if may_overdraw {
@@ -158,7 +165,8 @@ impl<'p> ReplyMemory<'p> {
         needed <= reservation.bytes() || (!must_queue && reservation.try_grow_to(needed, is_large))
     }
 
-    /// Passes a partition's reply on if there is memory for its items. Fails as [`reserve`](ReplyMemory::reserve) does.
+    /// Reserves memory for the items in a partition's reply, and returns the reply. Fails like
+    /// [`reserve`](ReplyMemory::reserve).
     pub fn admit(&self, outcome: Result<Reply, Refusal>, bytes_max: usize) -> Result<Reply, Refusal> {
         let reply = outcome?;
         match item_bytes(&reply) {
@@ -167,18 +175,18 @@ impl<'p> ReplyMemory<'p> {
         }
     }
 
-    /// Whether this attempt found no room, so that its outcome must be dropped.
-    pub fn is_short(&self) -> bool {
+    /// Returns whether this attempt ran out of reply memory, in which case its outcome must be discarded.
+    pub fn is_exhausted(&self) -> bool {
         self.state.lock().shortage.is_some()
     }
 
-    /// Bytes of the items that this attempt has read.
+    /// Returns the bytes of the items that this attempt has read.
     pub fn read_bytes(&self) -> usize {
         self.state.lock().read_bytes
     }
 
-    /// Changes the reservation to the length of the finished reply, even if that overdraws the pool. `None`: it is
-    /// small.
+    /// Resizes the reservation to the finished reply's length, even if that overdraws the pool. Returns `None` for a
+    /// small reply, which needs no reservation.
     pub fn finish(&self, length: usize) -> Option<Arc<PendingReply>> {
         let reservation = self.state.lock().reservation.take();
         (length > SMALL_BYTES_MAX).then(|| {
@@ -190,19 +198,20 @@ impl<'p> ReplyMemory<'p> {
 
     /// Waits for the memory that the last attempt lacked.
     async fn wait(&self) {
-        // This also releases the reservation of the last attempt.
+        // Taking the state also releases the previous attempt's reservation.
         let State { shortage, bytes_max, is_length_known, .. } = std::mem::take(&mut *self.state.lock());
         let Some(bytes) = shortage else { return };
         let reservation = Some(self.pool.reserve(bytes).await);
-        let has_waited = bytes >= bytes_max * COPIES;
-        *self.state.lock() = State { reservation, has_queued: true, has_waited, is_length_known, ..State::default() };
+        let has_worst_case = bytes >= bytes_max * COPIES;
+        *self.state.lock() =
+            State { reservation, has_queued: true, has_worst_case, is_length_known, ..State::default() };
     }
 }
 
-/// Bytes of the items in the reply to a read; 0 for all other replies.
+/// Returns the bytes of items in the reply to a read, or 0 for any other reply.
 fn item_bytes(reply: &Reply) -> usize {
     match reply {
-        Reply::Got(got) => got.item.as_ref().map_or(0, |item| item.len()),
+        Reply::Get(result) => result.item.as_ref().map_or(0, |item| item.len()),
         Reply::Page(page) => page.items.iter().map(|items| items.len()).sum(),
         Reply::SearchResult(found) => found.nearest.iter().map(|neighbour| neighbour.item.len()).sum(),
         Reply::ShardRecords(read) => read.records.iter().map(|record| record.size_bytes as usize).sum(),
@@ -210,16 +219,16 @@ fn item_bytes(reply: &Reply) -> usize {
     }
 }
 
-/// Called before each attempt of a request. Returns at once unless the last attempt found no room.
+/// Waits for reply memory if the request's previous attempt ran out of it. Called before each attempt.
 ///
 /// # Errors
-/// `Throttled` if there is no room within the time limit of a request.
-pub(crate) async fn wait_for_room(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
-    if !call.reply_memory.is_short() {
+/// `Throttled` if the memory does not become available within the request timeout.
+pub(crate) async fn wait_for_memory(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
+    if !call.reply_memory.is_exhausted() {
         return Ok(());
     }
     call.trail.clear_items();
-    // Boxed, because it is rare and would enlarge the future of every request.
-    let waiting = Box::pin(gateway.environment.timeout(gateway.settings.request_time_max, call.reply_memory.wait()));
+    // Box this rarely used future, because it would otherwise enlarge the future of every request.
+    let waiting = Box::pin(gateway.environment.timeout(gateway.settings.request_timeout, call.reply_memory.wait()));
     waiting.await.ok_or_else(|| shed(&gateway.metrics))
 }

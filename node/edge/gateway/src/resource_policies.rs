@@ -1,4 +1,4 @@
-//! PutResourcePolicy, GetResourcePolicy and DeleteResourcePolicy. Policies are evaluated in `authorization.rs`.
+//! Handles PutResourcePolicy, GetResourcePolicy and DeleteResourcePolicy. This module does not evaluate policies.
 
 use crate::dynamodb::OperationHandler;
 use stator_api::{
@@ -11,7 +11,7 @@ use stator_api::{
 use stator_catalog::{Change, Outcome, StreamLabel, TableDescription};
 use std::sync::Arc;
 
-/// What a policy belongs to: a table, or one of its streams.
+/// The resource that a policy is attached to: a table, or one of its streams.
 type PolicyHolder = (Arc<TableDescription>, Option<StreamLabel>);
 
 impl OperationHandler<'_> {
@@ -37,7 +37,7 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn get_resource_policy(&mut self) -> Result<(), ApiError> {
         let input = GetResourcePolicy::parse(self.body)?;
-        // This node's copy may lack a policy that was put through another node a moment ago.
+        // The local catalog copy may lack a policy that was just stored through another node.
         let catalog = self.newest_catalog().await;
         let (table, stream) = self.policy_holder(&input.resource).await?;
         GetResourcePolicy::render(catalog.resource_policies().get(table.id, stream), &mut self.out)
@@ -56,7 +56,7 @@ impl OperationHandler<'_> {
     async fn change_policy(&mut self, change: Change) -> Result<(), ApiError> {
         let revision = match self.change(change).await? {
             Outcome::ResourcePolicy { revision } => Some(revision),
-            // There was none to delete.
+            // There was no policy to delete.
             _ => None,
         };
         render_revision(revision, &mut self.out);

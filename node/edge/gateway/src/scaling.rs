@@ -1,4 +1,5 @@
-//! Application Auto Scaling: reads and changes targets and policies in the catalog. The catalog's leader does the scaling.
+//! The Application Auto Scaling API, which reads and changes scalable targets and scaling policies in the catalog. The
+//! catalog leader does the scaling.
 
 use crate::{
     dynamodb::OperationHandler,
@@ -14,13 +15,13 @@ use stator_api::{
     scaling::{
         ChangeScalingTags, DeleteScalingPolicy, DeregisterScalableTarget, DescribeScalableTargets,
         DescribeScalingActivities, DescribeScalingPolicies, ListScalingTags, PutScalingPolicy, RegisterScalableTarget,
-        render_nothing,
+        render_empty,
     },
 };
 use stator_catalog::Change;
 use std::borrow::Cow;
 
-/// A request of Application Auto Scaling, whose operations are listed among DynamoDB's.
+/// An Application Auto Scaling request. Its operations share the `Operation` enum with DynamoDB's.
 pub(crate) struct Scaling(Option<Operation>);
 
 impl Service for Scaling {
@@ -110,10 +111,10 @@ impl OperationHandler<'_> {
         Ok(())
     }
 
-    /// Makes a change whose reply is an empty object.
+    /// Applies a catalog change and replies with an empty JSON object.
     async fn change_without_result(&mut self, change: Change) -> Result<(), ApiError> {
         self.change(change).await?;
-        render_nothing(&mut self.out);
+        render_empty(&mut self.out);
         Ok(())
     }
 }

@@ -1,12 +1,13 @@
-//! Listeners and connections: accepts them, does TLS, finds out the version of HTTP, closes them when idle and at the shutdown.
+//! Listeners and connections: accepts connections, terminates TLS, detects the HTTP version, and closes connections
+//! when idle or at shutdown.
 
-#![allow(clippy::disallowed_methods, reason = "sockets are real wherever they are served")]
+#![allow(clippy::disallowed_methods, reason = "listeners always use real sockets")]
 
 use crate::{
     authorization::Peer,
     gateway::Gateway,
-    strangers::{ClientConnection, RequestInFlight},
     tls::Tls,
+    unauthenticated::{ClientConnection, RequestInFlight},
 };
 use futures::future::{AbortHandle, Abortable, Aborted};
 use hyper::{
@@ -28,29 +29,30 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Longest head of a request, and about the most that is read or written at once: a page of a hundred items of 1 KB goes out in one
-/// write, which costs a twentieth less of its processor time than two.
+/// Maximum size of a request's headers, and roughly of a single socket read or write. A page of 100 items of 1 KB fits
+/// in one write, which takes about 5% less CPU time than two writes.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// Requests on one HTTP/2 connection at once.
+/// Maximum number of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 250;
-/// How often a silent HTTP/2 peer is asked whether it is still there, and how long it may take to say so.
+/// Interval between keep-alive pings to a silent HTTP/2 peer. The peer must answer within `PING_TIMEOUT`.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-const PING_WAIT_MAX: Duration = Duration::from_secs(20);
-/// Longest time for a TLS handshake.
-const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Pause after a listener's error, most likely too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Pause between the first two looks at a connection's first bytes, when fewer than three came; it doubles each time.
-const PEEK_PAUSE: Duration = Duration::from_millis(20);
-/// First bytes of an HTTP/2 connection without TLS. No method of HTTP/1.1 begins with them.
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay after a failed `accept`, which usually means too many open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Initial delay before peeking again at a connection that has sent too few bytes to identify its protocol. Doubles on
+/// each retry.
+const PEEK_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// The first bytes of a cleartext HTTP/2 connection. No HTTP/1.1 method starts with them.
 const HTTP2_PREFACE_START: &[u8] = b"PRI";
 
-/// Who may use a listener.
+/// The audience of a listener, which determines the endpoints it serves.
 #[derive(Clone)]
 pub enum Port {
-    /// Clients: the API and the probes; with TLS if there is some.
+    /// The client port, which serves the API and the probes, over TLS if configured.
     Clients(Option<Tls>),
-    /// Operators: only the probes, over plain HTTP.
+    /// The operator port, which serves only the probes, over plain HTTP.
     Operators,
 }
 
@@ -61,7 +63,7 @@ enum Protocol {
 }
 
 impl Gateway {
-    /// Serves a listener until `shutdown`, then waits up to `shutdown_time_max` for the requests in flight.
+    /// Serves a listener until `shutdown`, then waits up to `shutdown_timeout` for the requests in flight.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, port: Port, shutdown: CancellationToken) {
         let (tls, is_operator) = match port {
             Port::Clients(tls) => (tls, false),
@@ -72,7 +74,8 @@ impl Gateway {
         let accepted = |stream, address: SocketAddr| {
             let peer = Peer { address: Some(address.ip()), is_secure, is_operator };
             let (gateway, tls) = (self.clone(), tls.clone());
-            // With a token of its own no connection contends for the lock of a shared one, which it would take at every poll.
+            // Give each connection its own token. Connections would contend for a shared token's lock, which is taken
+            // on every poll.
             let shutdown = shutdown.child_token();
             let serve = move |client| gateway.serve_connection(stream, tls, client, shutdown);
             self.spawn_connection(peer, &tracker, serve);
@@ -82,17 +85,17 @@ impl Gateway {
         self.wait_for_connections(&tracker).await;
     }
 
-    /// Waits for the last connections of a listener, which were told to close.
+    /// Waits for a listener's remaining connections to finish after they were signalled to close.
     pub(crate) async fn wait_for_connections(&self, tracker: &TaskTracker) {
         tracker.close();
-        // Every connection closes itself after `shutdown_time_max`, which takes a moment.
-        let time_max = self.settings.shutdown_time_max + Duration::from_secs(1);
-        if self.environment.timeout(time_max, tracker.wait()).await.is_none() {
-            tracing::warn!(connections = tracker.len(), "connections are left open at the shutdown");
+        // Connections close themselves after `shutdown_timeout`, so allow one extra second for that.
+        let limit = self.settings.shutdown_timeout + Duration::from_secs(1);
+        if self.environment.timeout(limit, tracker.wait()).await.is_none() {
+            tracing::warn!(connections = tracker.len(), "timed out waiting for connections to close during shutdown");
         }
     }
 
-    /// Accepts connections of a listener until `end`.
+    /// Accepts connections on `listener` until `end` completes.
     pub(crate) async fn accept_until(
         &self,
         end: impl Future<Output = ()>,
@@ -110,13 +113,13 @@ impl Gateway {
                 Ok((stream, address)) => accepted(stream, address),
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
-                    self.environment.sleep(ACCEPT_PAUSE).await;
+                    self.environment.sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
     }
 
-    /// Serves a new connection, at first as a stranger's, in a task of its own.
+    /// Spawns a task that serves a new connection, which starts out as unauthenticated.
     pub(crate) fn spawn_connection<F>(
         &self,
         peer: Peer,
@@ -127,11 +130,11 @@ impl Gateway {
     {
         self.metrics.accepted_connections.inc();
         let (abort, registration) = AbortHandle::new_pair();
-        let serving = serve(self.strangers.accept(peer, abort));
+        let serving = serve(self.unauthenticated.accept(peer, abort));
         let connection = async move {
             match Abortable::new(serving, registration).await {
                 Ok(Ok(())) => {}
-                Ok(Err(reason)) => tracing::debug!(reason, "a connection broke"),
+                Ok(Err(reason)) => tracing::debug!(reason, "a client connection ended with an error"),
                 Err(Aborted) => tracing::debug!(?peer, "a connection was closed to free memory or a connection slot"),
             }
         };
@@ -148,14 +151,14 @@ impl Gateway {
         configure_socket(&stream).map_err(|error| error.to_string())?;
         let Some(tls) = tls else {
             let protocol = tokio::select! {
-                protocol = self.environment.timeout(self.idle_timeout(&client), first_protocol(&stream)) => protocol,
+                protocol = self.environment.timeout(self.idle_timeout(&client), detect_protocol(&stream)) => protocol,
                 () = shutdown.cancelled() => return Ok(()),
             };
             return match protocol {
                 Some(Ok(Some(protocol))) => self.serve_http(protocol, stream, client, shutdown).await,
                 Some(Ok(None)) => Ok(()),
                 Some(Err(error)) => Err(error.to_string()),
-                None => Err("nothing was sent".into()),
+                None => Err("timed out waiting for the client's first bytes".into()),
             };
         };
         let stream = tokio::select! {
@@ -169,13 +172,13 @@ impl Gateway {
         self.serve_http(protocol, stream, client, shutdown).await
     }
 
-    /// Does the TLS handshake with a client.
+    /// Performs the TLS handshake with a client.
     pub(crate) async fn tls_stream(&self, tls: &Tls, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
-        let handshake = Box::pin(self.environment.timeout(HANDSHAKE_WAIT_MAX, tls.acceptor().accept(stream)));
-        handshake.await.ok_or("the TLS handshake took too long")?.map_err(|error| error.to_string())
+        let handshake = Box::pin(self.environment.timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)));
+        handshake.await.ok_or("the TLS handshake timed out")?.map_err(|error| error.to_string())
     }
 
-    /// Boxed, so that a connection without requests takes little memory.
+    /// Serves HTTP on a connection. The future is boxed, so that a connection that has sent nothing uses little memory.
     fn serve_http<S>(
         self: Arc<Self>,
         protocol: Protocol,
@@ -188,9 +191,9 @@ impl Gateway {
     {
         let (gateway, requesting) = (self.clone(), client.clone());
         let service = service_fn(move |request: Request<Incoming>| {
-            let in_flight = RequestInFlight::begin(&requesting);
+            let in_flight = RequestInFlight::start(&requesting);
             let gateway = gateway.clone();
-            // Boxed, too, as idle connections should not have the size of a request.
+            // Box the future, so that idle connections do not take as much memory as a running request.
             Box::pin(async move { gateway.handle(request, &in_flight.0).await })
         });
         let stream = TokioIo::new(stream);
@@ -198,7 +201,7 @@ impl Gateway {
             Protocol::Http1 => {
                 let connection = http1::Builder::new()
                     .timer(TokioTimer::new())
-                    .header_read_timeout(self.settings.head_wait_max)
+                    .header_read_timeout(self.settings.header_timeout)
                     .max_buf_size(BUFFER_BYTES_MAX)
                     // A client may close its sending half and still wait for the reply.
                     .half_close(true)
@@ -209,7 +212,7 @@ impl Gateway {
                 let connection = http2::Builder::new(TokioExecutor::new())
                     .timer(TokioTimer::new())
                     .keep_alive_interval(PING_INTERVAL)
-                    .keep_alive_timeout(PING_WAIT_MAX)
+                    .keep_alive_timeout(PING_TIMEOUT)
                     .max_concurrent_streams(STREAMS_MAX)
                     .max_header_list_size(BUFFER_BYTES_MAX as u32)
                     .serve_connection(stream, service);
@@ -218,7 +221,8 @@ impl Gateway {
         }
     }
 
-    /// Runs a connection until it ends, is idle for too long, or the node shuts down; then its requests in flight may finish.
+    /// Runs a connection until it ends, times out while idle, or the node shuts down. Requests in flight may then
+    /// finish.
     async fn run_connection<C>(
         self: Arc<Self>,
         connection: C,
@@ -230,34 +234,34 @@ impl Gateway {
         C::Error: std::fmt::Display,
     {
         let mut connection = pin!(connection);
-        let mut begun_before = 0;
+        let mut started_before = 0;
         loop {
-            // hyper closes idle HTTP/1.1 connections itself, but for strangers too late, and HTTP/2 connections never.
+            // hyper's own idle timeout is too long for unauthenticated HTTP/1.1 connections, and does not cover HTTP/2.
             let idle = self.environment.sleep(self.idle_timeout(&client));
             tokio::select! {
                 ended = connection.as_mut() => return ended.map_err(|error| error.to_string()),
                 () = shutdown.cancelled() => break,
                 () = idle => {}
             }
-            let (begun, have_ended) = client.requests();
-            // A function may work longer on a request than a connection may be idle.
-            if begun == begun_before && have_ended {
-                if client.is_known() {
+            let (started, have_ended) = client.requests();
+            // A connection with a request in flight is not idle. A function invocation can outlast the idle timeout.
+            if started == started_before && have_ended {
+                if client.is_authenticated() {
                     break;
                 }
-                return Err("a stranger was idle".into());
+                return Err("an unauthenticated connection was idle for too long".into());
             }
-            begun_before = begun;
+            started_before = started;
         }
         connection.as_mut().graceful_shutdown();
-        let ended = self.environment.timeout(self.settings.shutdown_time_max, connection).await;
+        let ended = self.environment.timeout(self.settings.shutdown_timeout, connection).await;
         ended.unwrap_or(Ok(())).map_err(|error| error.to_string())
     }
 
-    /// How long a connection may be idle, or take for the head of a request.
+    /// Returns how long a connection may be idle, or take to send a request's headers.
     pub(crate) fn idle_timeout(&self, client: &ClientConnection) -> Duration {
-        let for_all = self.settings.head_wait_max;
-        if client.is_known() { for_all } else { for_all.min(self.settings.stranger_wait_max) }
+        let general = self.settings.header_timeout;
+        if client.is_authenticated() { general } else { general.min(self.settings.unauthenticated_timeout) }
     }
 }
 
@@ -273,23 +277,23 @@ pub(crate) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
             tracing::debug!(%error, "cannot set TCP_NOTSENT_LOWAT");
         }
     }
-    // Replies are written whole: waiting for more would only delay them.
+    // Disable Nagle's algorithm. Replies are written in full, so waiting for more data would only delay them.
     stream.set_nodelay(true)
 }
 
-/// Which HTTP a client speaks, by its first bytes, which are left unread; `None`: it closed the connection.
-async fn first_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
-    let (mut bytes, mut pause) = ([0; HTTP2_PREFACE_START.len()], PEEK_PAUSE);
+/// Detects the client's HTTP version by peeking at its first bytes. Returns `None` if the client closed the connection.
+async fn detect_protocol(stream: &TcpStream) -> io::Result<Option<Protocol>> {
+    let (mut bytes, mut pause) = ([0; HTTP2_PREFACE_START.len()], PEEK_RETRY_DELAY);
     loop {
         let count = stream.peek(&mut bytes).await?;
-        let begin = bytes.get(..count).unwrap_or_default();
+        let prefix = bytes.get(..count).unwrap_or_default();
         if count == 0 {
             return Ok(None);
         }
-        if begin == HTTP2_PREFACE_START {
+        if prefix == HTTP2_PREFACE_START {
             return Ok(Some(Protocol::Http2));
         }
-        if !HTTP2_PREFACE_START.starts_with(begin) {
+        if !HTTP2_PREFACE_START.starts_with(prefix) {
             return Ok(Some(Protocol::Http1));
         }
         tokio::time::sleep(pause).await;
@@ -303,7 +307,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_configured_socket_limits_its_unsent_bytes() {
+    async fn configure_socket_limits_unsent_bytes_and_sets_nodelay() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();

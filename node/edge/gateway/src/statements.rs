@@ -1,10 +1,10 @@
-//! PartiQL: ExecuteStatement and BatchExecuteStatement.
+//! Handles the PartiQL operations ExecuteStatement and BatchExecuteStatement.
 
 use crate::{
-    audit::Trail,
+    audit::AuditTrail,
     dynamodb::OperationHandler,
     fan_out,
-    items::{met_deleted_table, submit_batch},
+    items::{hit_deleted_table, submit_batch},
     reply_memory::{wait_before_write, write_returns_item},
 };
 use stator_api::{
@@ -48,14 +48,16 @@ impl OperationHandler<'_> {
                     wait_before_write(self).await?;
                 }
                 command.set_writer(self.writer);
-                Trail::command(self, table.id, &command);
-                let outcome = self.door.submit(table.id, token, command, Consistency::Strong, self.deadline).await;
+                AuditTrail::command(self, table.id, &command);
+                let outcome =
+                    self.partition_client.submit(table.id, token, command, Consistency::Strong, self.deadline).await;
                 input.render_written(table, outcome, &mut self.out)
             }
             Execution::Read(mut pages) => {
                 pages.set_cluster_format(self.gateway.tables.catalog().format());
                 let (consistency, memory) = (input.consistency(), &self.call.reply_memory);
-                fan_out::pages(self.door, table, pages.paging_mut(), consistency, memory, self.deadline).await?;
+                fan_out::pages(self.partition_client, table, pages.paging_mut(), consistency, memory, self.deadline)
+                    .await?;
                 input.render_read(table, &pages, &mut self.out)
             }
         }
@@ -71,13 +73,13 @@ impl OperationHandler<'_> {
         }
         let mut outcomes = submit_batch(self, self.with_writer(commands)).await;
         // A failed refresh does not fail the request, because other statements may have been applied.
-        if met_deleted_table(&outcomes) && self.refresh_catalog().await.is_ok() {
+        if hit_deleted_table(&outcomes) && self.refresh_catalog().await.is_ok() {
             tables = find_tables(self, &input).await;
-            let (places, commands) =
+            let (positions, commands) =
                 input.retry_commands(&tables, &mut batch, &outcomes, |action| self.authorize(action));
             let mut retried = submit_batch(self, self.with_writer(commands)).await.into_iter();
-            for place in places {
-                outcomes[place] = retried.next().unwrap_or(Err(Refusal::Overloaded));
+            for position in positions {
+                outcomes[position] = retried.next().unwrap_or(Err(Refusal::Overloaded));
             }
         }
         input.render(&tables, &batch, outcomes, &mut self.out)

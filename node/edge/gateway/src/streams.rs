@@ -1,4 +1,4 @@
-//! The Streams API: finds streams in the catalog, and reads shards and records from the table's partitions.
+//! The DynamoDB Streams API. Finds streams in the catalog, and reads shards and records from the table's partitions.
 
 use crate::{admission::Permit, dynamodb::OperationHandler, fan_out, reply_memory::PAGE_BYTES_MAX};
 use futures::{StreamExt, stream};
@@ -19,7 +19,7 @@ use stator_partition::{
 };
 use std::{sync::Arc, time::Duration};
 
-/// Partitions that are asked for their shards at once.
+/// Maximum number of partitions that DescribeStream queries concurrently for their shards.
 const DESCRIBE_CONCURRENT_MAX: usize = 16;
 
 type TableStream = (Arc<TableDescription>, StreamDescription);
@@ -34,13 +34,13 @@ impl OperationHandler<'_> {
 
     pub(crate) async fn describe_stream(&mut self) -> Result<(), ApiError> {
         let input = DescribeStream::parse(self.body)?;
-        // This node's copy may have an old status of the stream.
+        // Refresh the catalog, because the local copy may have a stale stream status.
         self.newest_catalog().await;
         let (table, described) = self.find_stream(&input.stream).await?;
         let tokens: Vec<Token> = match input.children_of {
-            // Child shards are in the partition of their parent.
+            // Child shards are stored in the same partition as their parent shard.
             Some(parent) => vec![self.shard_token(table.id, parent)?],
-            None => fan_out::partitions(&*self.gateway.door, table.id).map(|tokens| tokens.first).collect(),
+            None => fan_out::partitions(&*self.gateway.partition_client, table.id).map(|tokens| tokens.first).collect(),
         };
         let command = input.command(&described);
         let handler = &*self;
@@ -48,7 +48,7 @@ impl OperationHandler<'_> {
         let mut outcomes = stream::iter(tokens).map(ask).buffer_unordered(DESCRIBE_CONCURRENT_MAX);
         let mut shards: Vec<Shard> = Vec::new();
         while let Some(outcome) = outcomes.next().await {
-            shards.extend(ShowShards::answered(outcome)?);
+            shards.extend(ShowShards::parse_outcome(outcome)?);
         }
         drop(outcomes);
         input.render((&*table, &described), &self.gateway.owner()?, shards, &mut self.out);
@@ -61,7 +61,7 @@ impl OperationHandler<'_> {
         let now_ms = self.gateway.environment.clock.wall_ms();
         let command = input.command(&described, now_ms)?;
         let token = self.shard_token(table.id, input.shard)?;
-        let from = FindRecord::answered(self.ask_partition(table.id, token, command).await)?;
+        let from = FindRecord::parse_outcome(self.ask_partition(table.id, token, command).await)?;
         input.render((table.id, &described), from, (&self.iterator_key()?, now_ms), &mut self.out);
         Ok(())
     }
@@ -86,7 +86,7 @@ impl OperationHandler<'_> {
         GetRecords::render(&iterator, &described, &read, (&self.gateway.owner()?, &key, now_ms), &mut self.out)
     }
 
-    /// Reads until there is a record, the shard ends, or `wait` is over.
+    /// Long-polls a shard until it has a record, the shard ends, or `wait` has passed.
     async fn read_records(
         &self,
         input: &GetRecords,
@@ -95,27 +95,29 @@ impl OperationHandler<'_> {
     ) -> Result<ShardRecords, ApiError> {
         let gateway = self.gateway;
         let token = self.shard_token(iterator.table, iterator.shard).map_err(|_| ApiError::TrimmedDataAccess)?;
-        // Without a permit the request is answered at once.
+        // If too many requests are already waiting, there is no permit, and this request returns without waiting.
         let permit = if wait.is_zero() { None } else { Permit::acquire(&gateway.waiters, &gateway.metrics.waiters) };
         let until = gateway.environment.clock.elapsed() + permit.as_ref().map_or(Duration::ZERO, |_| wait);
         loop {
-            let began = gateway.environment.clock.elapsed();
-            let piece = until.saturating_sub(began).min(RECORD_WAIT_MAX);
-            let command = input.command(iterator, piece.as_millis() as u64);
-            let deadline = gateway.deadline_in(gateway.settings.request_time_max);
-            let outcome = gateway.door.submit(iterator.table, token, command, Consistency::Strong, deadline).await;
+            let started_at = gateway.environment.clock.elapsed();
+            let poll_wait = until.saturating_sub(started_at).min(RECORD_WAIT_MAX);
+            let command = input.command(iterator, poll_wait.as_millis() as u64);
+            let deadline = gateway.deadline_in(gateway.settings.request_timeout);
+            let outcome =
+                gateway.partition_client.submit(iterator.table, token, command, Consistency::Strong, deadline).await;
             let outcome = self.call.reply_memory.admit(outcome, PAGE_BYTES_MAX);
-            let read = ReadShard::answered(outcome).map_err(GetRecords::refusal)?;
+            let read = ReadShard::parse_outcome(outcome).map_err(GetRecords::refusal)?;
             let now = gateway.environment.clock.elapsed();
-            // A partition with too many waiting requests answers at once. Asking it again would only add to its load.
-            let came_early = now < began + piece;
-            if !read.records.is_empty() || read.next.is_none() || now >= until || came_early {
+            // A partition with too many waiting requests answers immediately. Polling it again would only add to its
+            // load.
+            let returned_early = now < started_at + poll_wait;
+            if !read.records.is_empty() || read.next.is_none() || now >= until || returned_early {
                 return Ok(*read);
             }
         }
     }
 
-    /// The stream that the request names. An error if its policy denies the operation to the caller.
+    /// Returns the stream that the request names. Fails if its policy denies the operation to the caller.
     pub(crate) async fn find_stream(&mut self, reference: &StreamReference) -> Result<TableStream, ApiError> {
         let owner = self.gateway.owner()?;
         let find = |catalog: &Catalog, now_ms| reference.find(catalog, &owner, now_ms).map(cloned);
@@ -125,7 +127,7 @@ impl OperationHandler<'_> {
         Ok(found)
     }
 
-    /// Looks into this node's copy of the catalog and, if the stream is not there, into the leader's.
+    /// Looks up a stream in the local catalog copy and, if it is not found there, in the leader's catalog.
     async fn find_in_catalog(
         &self,
         find: impl Fn(&Catalog, u64) -> Result<TableStream, ApiError>,
@@ -137,7 +139,7 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// A token of the partition that has, or had, a shard.
+    /// Returns a key hash (token) that routes to the partition that holds, or once held, the stream shard.
     fn shard_token(&self, table: TableId, shard: ShardId) -> Result<Token, ApiError> {
         let catalog = self.gateway.tables.catalog();
         let partition = catalog.partition(shard_partition(shard)).filter(|partition| partition.table == table);
@@ -145,7 +147,7 @@ impl OperationHandler<'_> {
     }
 
     async fn ask_partition(&self, table: TableId, token: Token, command: Command) -> Result<Reply, Refusal> {
-        self.gateway.door.submit(table, token, command, Consistency::Strong, self.deadline).await
+        self.gateway.partition_client.submit(table, token, command, Consistency::Strong, self.deadline).await
     }
 
     fn iterator_key(&self) -> Result<IteratorKey, ApiError> {

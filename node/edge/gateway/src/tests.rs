@@ -1,4 +1,4 @@
-//! The whole edge on a real listener, before partitions in memory.
+//! End-to-end tests of the gateway on a real listener, backed by in-memory partitions.
 
 mod api;
 mod authentication;
@@ -8,7 +8,7 @@ mod client;
 mod connections;
 mod dax;
 mod events;
-mod exactness;
+mod fixture;
 mod forwarding;
 mod functions;
 mod logs;
@@ -17,6 +17,6 @@ mod partitions;
 mod replies;
 mod resource_policies;
 mod services;
-mod strangers;
 mod transactions;
-mod world;
+mod unauthenticated;
+mod wire_format;

@@ -1,4 +1,4 @@
-//! TLS for clients. Certificate and key are read again when their files change.
+//! TLS for client connections. The certificate and key are reloaded when their files change.
 
 #![allow(clippy::disallowed_methods, reason = "the simulation has no TLS")]
 
@@ -12,57 +12,59 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 use tokio_rustls::TlsAcceptor;
 
-/// Where certificate and key lie: `--tls-cert` and `--tls-key`.
+/// Paths of the TLS certificate and key, from `--tls-cert` and `--tls-key`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TlsSettings {
     pub certificate: PathBuf,
     pub key: PathBuf,
 }
 
-/// How often the files are read again.
+/// Interval at which the certificate and key files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Certificate and key, ready for use: TLS 1.2 and 1.3, HTTP/2 and HTTP/1.1 by ALPN. Clones share them.
+/// A loaded TLS configuration, shared by its clones. Supports TLS 1.2 and 1.3, and offers HTTP/2 and HTTP/1.1 through
+/// ALPN.
 #[derive(Clone)]
 pub struct Tls {
     settings: TlsSettings,
-    current: Arc<Mutex<Current>>,
+    current: Arc<Mutex<LoadedCertificate>>,
 }
 
-struct Current {
+struct LoadedCertificate {
     acceptor: TlsAcceptor,
-    /// The files' content when they were read last.
+    /// The contents of the certificate and key files when they were last read.
     content: FileContent,
 }
 
-/// Bytes of certificate and key; `None`: not readable. Times of files do not show every change, as some tools copy them, too.
+/// The contents of the certificate and key files, each `None` if unreadable. Contents are compared because some tools
+/// preserve modification times.
 type FileContent = [Option<Vec<u8>>; 2];
 
 impl Tls {
-    /// Reads both files. Blocks shortly on the disk: call it before serving.
+    /// Loads the certificate and key. Does blocking file I/O, so call it before serving.
     pub fn load(settings: &TlsSettings) -> Result<Tls, GatewayError> {
         let content = settings.content();
         let acceptor = settings.acceptor()?;
-        Ok(Tls { settings: settings.clone(), current: Arc::new(Mutex::new(Current { acceptor, content })) })
+        Ok(Tls { settings: settings.clone(), current: Arc::new(Mutex::new(LoadedCertificate { acceptor, content })) })
     }
 
-    /// For a connection that begins now.
+    /// Returns an acceptor with the current certificate, for a new connection.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.current.lock().acceptor.clone()
     }
 
-    /// Reloads the files when they change. Never ends.
-    pub async fn follow(self) {
+    /// Periodically reloads the certificate and key if their files have changed. Never returns.
+    pub async fn reload_periodically(self) {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let tls = self.clone();
-            // An error would be a panic. The next round tries again.
+            // The task fails only if the reload panics. Ignore that, because the next iteration tries again.
             let _ = tokio::task::spawn_blocking(move || tls.reload()).await;
         }
     }
 
-    /// Uses the files if they have changed. If they cannot be used, warns once and keeps the certificate that was in use.
-    /// Blocks shortly on the disk.
+    /// Reloads the certificate and key if their files have changed. If the new files are unusable, warns once and keeps
+    /// the current certificate. Does blocking file I/O.
     pub fn reload(&self) {
         let content = self.settings.content();
         if self.current.lock().content == content {
@@ -74,14 +76,17 @@ impl Tls {
         match outcome {
             Ok(acceptor) => {
                 current.acceptor = acceptor;
-                tracing::info!(certificate = %self.settings.certificate.display(), "the TLS certificate was renewed");
+                tracing::info!(certificate = %self.settings.certificate.display(), "reloaded the TLS certificate");
             }
-            Err(error) => tracing::warn!(%error, "the TLS files have changed; the certificate from before serves on"),
+            Err(error) => {
+                tracing::warn!(%error, "the TLS files have changed but cannot be used, so the previous certificate stays in use")
+            }
         }
     }
 }
 
-/// Ring's algorithms. None of them is meant for the time after quantum computers, hence the deprecation; those that are build for minutes.
+/// Returns the `ring` crypto provider. It is deprecated because it has no post-quantum algorithms, but the providers
+/// that have them take minutes to compile.
 #[allow(deprecated)]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
@@ -99,7 +104,7 @@ impl TlsSettings {
             .and_then(|certificates| certificates.collect::<Result<Vec<_>, _>>())
             .map_err(|error| bad_certificate(error.to_string()))?;
         if chain.is_empty() {
-            return Err(bad_certificate("there is no certificate in it".into()));
+            return Err(bad_certificate("the file contains no certificate".into()));
         }
         let private_key = PrivateKeyDer::from_pem_file(key)
             .map_err(|error| GatewayError::Key { path: key.clone(), reason: error.to_string() })?;
@@ -126,52 +131,53 @@ mod tests {
     use rustls_pki_types::ServerName;
     use tokio_rustls::TlsConnector;
 
-    /// Writes a new certificate and, unless it is to be left out, its key.
+    /// Writes a new certificate and, if `with_key` is set, its key.
     fn renew(settings: &TlsSettings, with_key: bool) -> CertificateDer<'static> {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("a certificate");
-        fs::write(&settings.certificate, made.cert.pem()).expect("written");
+        let generated = rcgen::generate_simple_self_signed(vec!["localhost".into()])
+            .expect("generating a certificate should succeed");
+        fs::write(&settings.certificate, generated.cert.pem()).expect("writing the file should succeed");
         if with_key {
-            fs::write(&settings.key, made.signing_key.serialize_pem()).expect("written");
+            fs::write(&settings.key, generated.signing_key.serialize_pem()).expect("writing the file should succeed");
         }
-        made.cert.der().clone()
+        generated.cert.der().clone()
     }
 
-    /// Whether a client that trusts this certificate only is served.
-    async fn serves_with(tls: &Tls, certificate: &CertificateDer<'static>) -> bool {
+    /// Returns whether the handshake succeeds for a client that trusts only this certificate.
+    async fn handshake_succeeds(tls: &Tls, certificate: &CertificateDer<'static>) -> bool {
         let mut roots = RootCertStore::empty();
-        roots.add(certificate.clone()).expect("a root");
+        roots.add(certificate.clone()).expect("the root certificate should be valid");
         let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .expect("the usual versions")
+            .expect("the default TLS versions should be supported")
             .with_root_certificates(roots)
             .with_no_client_auth();
         let (client, server) = tokio::io::duplex(1 << 16);
-        let name = ServerName::try_from("localhost").expect("a name");
+        let name = ServerName::try_from("localhost").expect("the server name should be valid");
         let connector = TlsConnector::from(Arc::new(config));
         let (client, _) = tokio::join!(connector.connect(name, client), tls.acceptor().accept(server));
         client.is_ok()
     }
 
     #[tokio::test]
-    async fn a_renewed_certificate_is_taken_up_and_a_broken_one_is_not() {
-        let directory = tempfile::tempdir().expect("a directory");
+    async fn reload_uses_renewed_certificate_and_ignores_unusable_files() {
+        let directory = tempfile::tempdir().expect("creating a temporary directory should succeed");
         let settings =
             TlsSettings { certificate: directory.path().join("cert.pem"), key: directory.path().join("key.pem") };
         let first = renew(&settings, true);
-        let tls = Tls::load(&settings).expect("both are there");
+        let tls = Tls::load(&settings).expect("the certificate and key should load");
         tls.reload();
-        assert!(serves_with(&tls, &first).await);
+        assert!(handshake_succeeds(&tls, &first).await);
 
-        // In the midst of a renewal the new certificate is beside the old key.
+        // Simulate a half-finished renewal: the new certificate with the old key.
         renew(&settings, false);
         tls.reload();
-        assert!(serves_with(&tls, &first).await);
-        fs::remove_file(&settings.key).expect("it is there");
+        assert!(handshake_succeeds(&tls, &first).await);
+        fs::remove_file(&settings.key).expect("the key file should exist");
         tls.reload();
-        assert!(serves_with(&tls, &first).await);
+        assert!(handshake_succeeds(&tls, &first).await);
 
         let second = renew(&settings, true);
         tls.reload();
-        assert!(serves_with(&tls, &second).await && !serves_with(&tls, &first).await);
+        assert!(handshake_succeeds(&tls, &second).await && !handshake_succeeds(&tls, &first).await);
     }
 }

@@ -1,7 +1,9 @@
-//! Recognizes the retry of a committed transaction that no longer fits its tables.
+//! Recognizes the retry of a committed transaction, even if the request has since become invalid because its tables
+//! changed.
 //!
-//! A request is checked against the current schemas before it reaches the partition that stores its token. Without a
-//! look at the token, the client would be told that a committed transaction had no effect.
+//! A request is validated against the current schemas before it reaches the partition that stores its
+//! `ClientRequestToken`. Without checking that token, the gateway would report that a committed transaction had no
+//! effect.
 
 use crate::dynamodb::OperationHandler;
 use stator_api::{
@@ -11,7 +13,7 @@ use stator_api::{
 use stator_catalog::{TableDescription, TableStatus};
 use stator_partition::{
     Refusal,
-    transactions::{PlacedWrite, RequestToken},
+    transactions::{LocatedWrite, RequestToken},
 };
 use std::sync::Arc;
 
@@ -19,15 +21,15 @@ const TABLE_DELETED: &str = "A transaction with this ClientRequestToken has comm
                              this request, which names a table that does not exist. Read the items of the other \
                              tables before you write them again";
 
-/// TransactWriteItems or ExecuteTransaction.
+/// A request that can contain a write transaction: TransactWriteItems or ExecuteTransaction.
 pub(crate) trait WriteRequest: Sized + Send + Sync {
     fn table_actions(&self) -> Vec<TableAction<'_>>;
 
-    /// The request with only its first item. `None` if it has no token.
+    /// Returns a copy of the request with only its first item, or `None` if it has no `ClientRequestToken`.
     fn first_item(&self) -> Option<Self>;
 
-    /// `None` if the request does not fit the tables, has no token, or only reads.
-    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<PlacedWrite>, RequestToken)>;
+    /// Returns the request's writes and token, or `None` if it is invalid for the tables, has no token, or only reads.
+    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<LocatedWrite>, RequestToken)>;
 }
 
 impl WriteRequest for TransactWriteItems {
@@ -39,7 +41,7 @@ impl WriteRequest for TransactWriteItems {
         self.first_item_with_token()
     }
 
-    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<PlacedWrite>, RequestToken)> {
+    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<LocatedWrite>, RequestToken)> {
         let (writes, request) = self.writes(tables).ok()?;
         Some((writes, request?))
     }
@@ -54,19 +56,19 @@ impl WriteRequest for ExecuteTransaction {
         self.first_item_with_token()
     }
 
-    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<PlacedWrite>, RequestToken)> {
+    fn writes_with_token(&self, tables: &TablesByName) -> Option<(Vec<LocatedWrite>, RequestToken)> {
         let Transaction::Writes(writes, request) = self.transaction(tables).ok()? else { return None };
         Some((writes, request?))
     }
 }
 
-/// The tables and writes of a request that failed with `error` before it was sent, if an earlier attempt has committed.
-/// Otherwise `error`, or an error that leaves the outcome open.
+/// Checks whether a request that failed validation with `error` is the retry of a committed transaction. If so, returns
+/// its tables and writes. Otherwise returns `error`, or an error that tells the client that the outcome is unknown.
 pub(crate) async fn find_committed<R: WriteRequest>(
     handler: &mut OperationHandler<'_>,
     input: &R,
     error: ApiError,
-) -> Result<(TablesByName, Vec<PlacedWrite>), ApiError> {
+) -> Result<(TablesByName, Vec<LocatedWrite>), ApiError> {
     let depends_on_tables = matches!(
         error,
         ApiError::Validation(_)
@@ -75,18 +77,19 @@ pub(crate) async fn find_committed<R: WriteRequest>(
             | ApiError::ResourceNotFound(_)
     );
     let Some(first) = input.first_item().filter(|_| depends_on_tables) else { return Err(error) };
-    let home = handler.authorized_tables(first.table_actions().into_iter()).await?;
-    // The token is deleted with the table of the first item.
-    if home.values().any(|table| matches!(table.status, TableStatus::Creating | TableStatus::Deleting)) {
+    let first_table = handler.authorized_tables(first.table_actions().into_iter()).await?;
+    // The request token is stored in the first item's table, so it is gone if that table is being deleted or created.
+    if first_table.values().any(|table| matches!(table.status, TableStatus::Creating | TableStatus::Deleting)) {
         return Err(error);
     }
-    // The request's hash depends on the key schemas of all its tables. If one is gone, only the token can be looked up.
+    // The request's hash depends on the key schemas of all its tables. If a table is gone, only the token can be looked
+    // up.
     let (tables, request) = match handler.authorized_tables(input.table_actions().into_iter()).await {
         Ok(tables) => (Some(tables), input),
         Err(ApiError::ResourceNotFound(_)) => (None, &first),
         Err(other) => return Err(other),
     };
-    let relaxed = without_later_changes(tables.as_ref().unwrap_or(&home));
+    let relaxed = without_later_changes(tables.as_ref().unwrap_or(&first_table));
     let Some((writes, token)) = request.writes_with_token(&relaxed) else { return Err(error) };
     let Some(first_write) = writes.first() else { return Err(error) };
     let committed = handler.gateway.coordinator.has_committed(first_write, token, handler.deadline).await;
@@ -98,7 +101,8 @@ pub(crate) async fn find_committed<R: WriteRequest>(
     }
 }
 
-/// The tables without the changes that can make a valid request invalid: new indexes, and the start of a deletion.
+/// Returns copies of the tables without the changes that can invalidate an earlier request: new indexes, and a deletion
+/// in progress.
 fn without_later_changes(tables: &TablesByName) -> TablesByName {
     let mut relaxed = TablesByName::new();
     for (name, table) in tables {

@@ -1,7 +1,7 @@
-//! TransactWriteItems, TransactGetItems and ExecuteTransaction.
+//! Handles TransactWriteItems, TransactGetItems and ExecuteTransaction.
 
 use crate::{
-    audit::Trail,
+    audit::AuditTrail,
     dynamodb::OperationHandler,
     reply_memory::{transaction_returns_items, wait_before_write},
     transaction_retries::find_committed,
@@ -15,36 +15,37 @@ use stator_api::{
 };
 use stator_partition::{
     Refusal,
-    items::Got,
-    transactions::{PlacedGet, PlacedWrite, RequestToken, TRANSACTION_BYTES_MAX},
+    items::GetReply,
+    transactions::{LocatedGet, LocatedWrite, RequestToken, TRANSACTION_BYTES_MAX},
 };
-use stator_transactions::Transacted;
+use stator_transactions::WriteOutcome;
 use std::time::Duration;
 
-/// How long the reply to a repeated transaction waits for the read that measures its capacity.
+/// Timeout for the read that computes `ConsumedCapacity` for a repeated transaction.
 const CAPACITY_READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Reads items as of one moment, within the memory for replies.
-async fn read(handler: &OperationHandler<'_>, gets: Vec<PlacedGet>) -> Result<Vec<Got>, Refusal> {
+/// Reads items in one transaction, reserving reply memory for them.
+async fn read(handler: &OperationHandler<'_>, gets: Vec<LocatedGet>) -> Result<Vec<GetReply>, Refusal> {
     let memory = &handler.call.reply_memory;
     let reserve = |bytes| memory.reserve(bytes, TRANSACTION_BYTES_MAX as usize);
-    handler.gateway.coordinator.get_within(Trail::gets(handler, gets), &reserve, handler.deadline).await
+    handler.gateway.coordinator.get_within(AuditTrail::gets(handler, gets), &reserve, handler.deadline).await
 }
 
-/// Answers a request that failed with `error` before it was sent as a repeat, if an earlier attempt has committed.
+/// Handles a request that failed validation with `error`. If an earlier attempt has committed, writes the reply for a
+/// repeated transaction instead.
 async fn render_if_committed(
     handler: &mut OperationHandler<'_>,
     input: &ExecuteTransaction,
     error: ApiError,
 ) -> Result<(), ApiError> {
     let (tables, writes) = Box::pin(find_committed(handler, input, error)).await?;
-    let outcome = handler.write_outcome(Transacted::Repeated, input.reads_of_repeat(&writes)).await;
+    let outcome = handler.write_outcome(WriteOutcome::Repeated, input.reads_of_repeat(&writes)).await;
     input.render_written(&tables, &outcome, &mut handler.out);
     Ok(())
 }
 
 impl OperationHandler<'_> {
-    /// Carries out a TransactWriteItems: its tables, and what it came to.
+    /// Executes a TransactWriteItems, and returns its tables and outcome.
     pub(crate) async fn transact_write(
         &mut self,
         input: &TransactWriteItems,
@@ -54,9 +55,9 @@ impl OperationHandler<'_> {
         let (mut tables, (mut writes, request)) = match planned {
             Ok(planned) => planned,
             Err(error) => {
-                // Boxed, because it is rare and would enlarge the future of every request.
+                // Box this rarely used future, because it would otherwise enlarge the future of every request.
                 let (tables, writes) = Box::pin(find_committed(self, input, error)).await?;
-                let outcome = self.write_outcome(Transacted::Repeated, input.reads_of_repeat(&writes)).await;
+                let outcome = self.write_outcome(WriteOutcome::Repeated, input.reads_of_repeat(&writes)).await;
                 return Ok((tables, outcome));
             }
         };
@@ -76,23 +77,24 @@ impl OperationHandler<'_> {
         Ok((tables, outcome))
     }
 
-    async fn write(&self, writes: &[PlacedWrite], request: Option<RequestToken>) -> Result<Transacted, Refusal> {
-        Trail::writes(self, writes);
+    async fn write(&self, writes: &[LocatedWrite], request: Option<RequestToken>) -> Result<WriteOutcome, Refusal> {
+        AuditTrail::writes(self, writes);
         let mut writes = writes.to_vec();
         writes.iter_mut().for_each(|placed| placed.write.set_writer(self.writer));
         self.gateway.coordinator.write(writes, request, self.deadline).await
     }
 
-    /// The outcome of a committed transaction. A repeat writes nothing, and reads the items for `ConsumedCapacity`.
-    /// A failed read must not fail the request, so each item is then reported at the minimum cost.
-    async fn write_outcome(&self, done: Transacted, reads_of_repeat: Vec<PlacedGet>) -> Outcome {
+    /// Returns the outcome of a committed transaction. A repeated request writes nothing, and reads the items to
+    /// compute `ConsumedCapacity`. If that read fails, the request still succeeds, and each item is reported at the
+    /// minimum cost.
+    async fn write_outcome(&self, done: WriteOutcome, reads_of_repeat: Vec<LocatedGet>) -> Outcome {
         match done {
-            Transacted::Written(written) => Outcome::Written(written),
-            Transacted::Repeated => {
+            WriteOutcome::Written(written) => Outcome::Written(written),
+            WriteOutcome::Repeated => {
                 let count = reads_of_repeat.len();
                 let deadline = self.deadline.min(self.gateway.deadline_in(CAPACITY_READ_TIMEOUT));
-                let got = self.gateway.coordinator.get(reads_of_repeat, deadline).await;
-                Outcome::Repeated(got.unwrap_or_else(|_| vec![Got::default(); count]))
+                let items = self.gateway.coordinator.get(reads_of_repeat, deadline).await;
+                Outcome::Repeated(items.unwrap_or_else(|_| vec![GetReply::default(); count]))
             }
         }
     }
@@ -121,8 +123,8 @@ impl OperationHandler<'_> {
         };
         match transaction {
             Transaction::Reads(reads) => {
-                let got = read(self, reads.gets()).await?;
-                input.render_read(tables, &reads, &got, &mut self.out)
+                let items = read(self, reads.gets()).await?;
+                input.render_read(tables, &reads, &items, &mut self.out)
             }
             Transaction::Writes(writes, request) => {
                 if transaction_returns_items(&writes) {
@@ -137,31 +139,32 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// Carries out a TransactGetItems: its tables, and the items in the order of the reads.
+    /// Executes a TransactGetItems, and returns its tables and the items in request order.
     pub(crate) async fn transact_get(
         &mut self,
         input: &TransactGetItems,
-    ) -> Result<(TablesByName, Vec<Got>), ApiError> {
+    ) -> Result<(TablesByName, Vec<GetReply>), ApiError> {
         let mut tables = self.authorized_tables(input.actions()).await?;
-        let mut got = read(self, input.gets(&tables)?).await;
-        if got == Err(Refusal::NoSuchTable)
+        let mut items = read(self, input.gets(&tables)?).await;
+        if items == Err(Refusal::NoSuchTable)
             && let Some(successors) = self.find_recreated_tables(&tables, input.actions()).await?
         {
             tables = successors;
-            got = read(self, input.gets(&tables)?).await;
+            items = read(self, input.gets(&tables)?).await;
         }
-        Ok((tables, got?))
+        Ok((tables, items?))
     }
 
-    /// The tables that now have these names, if one of them was deleted and made again: this node's copy of the catalog may be old.
+    /// Refreshes the possibly stale catalog copy, and returns the current tables if any was recreated under the same
+    /// name.
     async fn find_recreated_tables<'n>(
         &mut self,
-        gone: &TablesByName,
+        stale: &TablesByName,
         actions: impl Iterator<Item = TableAction<'n>>,
     ) -> Result<Option<TablesByName>, ApiError> {
         self.refresh_catalog().await?;
         let tables = self.authorized_tables(actions).await?;
-        let is_same = tables.iter().all(|(name, table)| gone.get(name).is_some_and(|gone| gone.id == table.id));
+        let is_same = tables.iter().all(|(name, table)| stale.get(name).is_some_and(|stale| stale.id == table.id));
         Ok((!is_same).then_some(tables))
     }
 }

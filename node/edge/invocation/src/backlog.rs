@@ -1,4 +1,4 @@
-//! The first event of each queue, for the monitor of stalled work.
+//! Reports the first event of each queue to the monitor that detects stalled work.
 
 use crate::{
     queue::{EventQueue, queue_name},
@@ -12,16 +12,16 @@ use stator_cluster::{
 };
 use std::time::Duration;
 
-/// One item for each queue that is led here and not empty. A queue advances when another event becomes its first, so
-/// an event that is never removed is noticed even if later ones overtake it. An event whose function cannot be called
-/// moves in the queue with each retry, so the sum of its waits counts as time without progress.
+/// Returns one entry for each non-empty event queue that this node leads. A queue makes progress only when its first
+/// event changes, so a stuck event is noticed even if later ones overtake it. A throttled event moves back in the queue
+/// with each retry, so its total backoff counts as time without progress.
 pub(crate) async fn pending_events(queues: &EventQueue, settings: &Settings, deadline: Deadline) -> Vec<PendingWork> {
     let (items, now_ms) = (&queues.items, queues.environment.clock.wall_ms());
-    let Some(table) = items.known(SystemTable::FunctionEvents) else { return Vec::new() };
+    let Some(table) = items.existing_table(SystemTable::FunctionEvents) else { return Vec::new() };
     let mut pending = Vec::new();
-    for queue in queues.led() {
+    for queue in queues.led_queues() {
         let (id, name) = (WorkId::new(WorkKind::Events, queue.into()), queue_name(queue));
-        // An eventual read does not wake a quiescent group.
+        // Use an eventually consistent read, which does not wake a quiescent Raft group.
         let Ok(page) = items.query(table, &name, (None, None), 1, Consistency::Eventual, deadline).await else {
             pending.push(PendingWork::unreadable(id));
             continue;
@@ -39,9 +39,10 @@ pub(crate) async fn pending_events(queues: &EventQueue, settings: &Settings, dea
     pending
 }
 
-/// How long an event has waited at least, after `throttles` temporary errors in a row. The last wait may not be over.
+/// Returns a lower bound for an event's total backoff after `throttles` consecutive temporary errors. Excludes the last
+/// backoff, which may not be over.
 fn time_throttled(settings: &Settings, throttles: u64) -> Duration {
-    // Bounds the loop. With the default waits, this many take days.
+    // Cap the number of iterations. With the default settings, 1,000 backoffs already add up to days.
     let waits = throttles.saturating_sub(1).min(1_000);
     (0..waits).map(|earlier| settings.backoff(earlier)).fold(Duration::ZERO, Duration::saturating_add)
 }
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_throttled_sums_the_waits_that_are_over() {
+    fn throttled_time_of_an_event_is_the_sum_of_its_completed_retry_backoffs() {
         let time = |throttles: u64| time_throttled(&Settings::default(), throttles);
         assert_eq!([0, 1, 2, 4, 11].map(|throttles| time(throttles).as_secs()), [0, 0, 1, 7, 811]);
         assert!(time(u64::MAX) > WorkKind::Events.stall_limit());

@@ -1,4 +1,4 @@
-//! Limits how many executions run at once. Each node enforces its share of the cluster's limits, rounded up.
+//! Limits concurrent function executions. Each node enforces its share of the cluster-wide limits, rounded up.
 
 use parking_lot::Mutex;
 use stator_catalog::{CONCURRENCY_MAX, Catalog, Function, FunctionId};
@@ -6,27 +6,27 @@ use stator_lambda::ThrottleReason;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Default)]
-struct Running {
-    /// The running executions of each function.
+struct ExecutionCounts {
+    /// The number of running executions of each function.
     by_function: BTreeMap<FunctionId, u32>,
-    /// The running executions of all functions without reserved concurrency.
+    /// The total number of running executions of functions without reserved concurrency.
     unreserved: u32,
 }
 
-/// The executions of this node.
+/// Counts the function executions that are running on this node.
 #[derive(Clone, Default)]
-pub(crate) struct Concurrency(Arc<Mutex<Running>>);
+pub(crate) struct Concurrency(Arc<Mutex<ExecutionCounts>>);
 
-/// One execution, counted until it is dropped.
+/// A guard that counts one running execution until it is dropped.
 pub(crate) struct Execution {
-    of: Concurrency,
+    concurrency: Concurrency,
     function: FunctionId,
     is_reserved: bool,
 }
 
 impl Concurrency {
-    /// Counts one more execution of the function, or says which limit forbids it.
-    pub fn begin(&self, function: &Function, catalog: &Catalog) -> Result<Execution, ThrottleReason> {
+    /// Registers a new execution of the function, or returns the concurrency limit that it would exceed.
+    pub fn try_acquire(&self, function: &Function, catalog: &Catalog) -> Result<Execution, ThrottleReason> {
         let nodes = u32::try_from(catalog.joined_nodes().count().max(1)).unwrap_or(u32::MAX);
         let mut running = self.0.lock();
         let of_function = running.by_function.get(&function.id).copied().unwrap_or_default();
@@ -44,13 +44,13 @@ impl Concurrency {
             }
         };
         running.by_function.insert(function.id, of_function + 1);
-        Ok(Execution { of: self.clone(), function: function.id, is_reserved })
+        Ok(Execution { concurrency: self.clone(), function: function.id, is_reserved })
     }
 }
 
 impl Drop for Execution {
     fn drop(&mut self) {
-        let mut running = self.of.0.lock();
+        let mut running = self.concurrency.0.lock();
         if !self.is_reserved {
             running.unreserved = running.unreserved.saturating_sub(1);
         }
@@ -70,7 +70,8 @@ mod tests {
         LoggingConfig, NodeInfo, Secret, Stamp, UploadedCode,
     };
 
-    /// A cluster of `nodes` nodes with two functions: `f` with `reserved` reserved executions, and `g` without any.
+    /// Builds the catalog of a cluster with `nodes` nodes and two functions: `f` has a reserved concurrency of
+    /// `reserved`, and `g` has none.
     fn cluster(nodes: u64, reserved: u32) -> Catalog {
         let mut catalog = Catalog::default();
         let node = |number: u64| NodeInfo {
@@ -116,28 +117,37 @@ mod tests {
         }
         changes.push(change("f", FunctionChangeKind::ReserveConcurrency(Some(reserved))));
         for change in changes {
-            catalog.step(change, &Stamp { now_ms: 0 }).expect("the change is made");
+            catalog.step(change, &Stamp { now_ms: 0 }).expect("the catalog must accept the change");
         }
         catalog
     }
 
     #[test]
-    fn a_node_holds_functions_to_its_share() {
+    fn node_enforces_its_share_of_the_concurrency_limits() {
         for (nodes, reserved, share) in [(1, 2, 2), (3, 2, 1), (3, 7, 3), (1, 0, 0)] {
             let catalog = cluster(nodes, reserved);
             let (f, g) = (catalog.functions().get("f").expect("made"), catalog.functions().get("g").expect("made"));
             let concurrency = Concurrency::default();
-            let running: Vec<Execution> = (0..share).filter_map(|_| concurrency.begin(f, &catalog).ok()).collect();
+            let running: Vec<Execution> =
+                (0..share).filter_map(|_| concurrency.try_acquire(f, &catalog).ok()).collect();
             assert_eq!(running.len(), share, "{nodes} nodes, {reserved} reserved");
-            assert_eq!(concurrency.begin(f, &catalog).err(), Some(ThrottleReason::Reserved));
+            assert_eq!(concurrency.try_acquire(f, &catalog).err(), Some(ThrottleReason::Reserved));
             drop(running);
-            assert_eq!(concurrency.begin(f, &catalog).is_ok(), share > 0, "what has ended counts no more");
+            assert_eq!(
+                concurrency.try_acquire(f, &catalog).is_ok(),
+                share > 0,
+                "finished executions must free their concurrency"
+            );
 
             let left = (CONCURRENCY_MAX - reserved).div_ceil(u32::try_from(nodes).expect("few"));
-            let running: Vec<Execution> = (0..left).filter_map(|_| concurrency.begin(g, &catalog).ok()).collect();
+            let running: Vec<Execution> = (0..left).filter_map(|_| concurrency.try_acquire(g, &catalog).ok()).collect();
             assert_eq!(running.len(), left as usize);
-            assert_eq!(concurrency.begin(g, &catalog).err(), Some(ThrottleReason::Region));
-            assert_eq!(concurrency.begin(f, &catalog).is_ok(), share > 0, "what is reserved is left");
+            assert_eq!(concurrency.try_acquire(g, &catalog).err(), Some(ThrottleReason::Region));
+            assert_eq!(
+                concurrency.try_acquire(f, &catalog).is_ok(),
+                share > 0,
+                "other functions must not use up reserved concurrency"
+            );
         }
     }
 }

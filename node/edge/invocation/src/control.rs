@@ -1,8 +1,8 @@
-//! Answers the requests of the Lambda API: those that read or change functions here, and Invoke in `invoke.rs`.
+//! Dispatches Lambda API requests, and implements the operations that read or change functions.
 
 use crate::{
     code::CODE_PATH,
-    functions::{Answer, Functions, RequestContext},
+    functions::{Functions, LambdaResponse, RequestContext},
 };
 use bytes::Bytes;
 use serde_json::{Value, json};
@@ -25,13 +25,13 @@ use stator_lambda::{
 use std::sync::Arc;
 
 impl Functions {
-    /// Answers a request whose sender is known.
+    /// Handles an authenticated Lambda API request.
     pub async fn answer(
         &self,
         operation: Operation,
         request: &HttpRequest<'_>,
         context: RequestContext<'_>,
-    ) -> Result<Answer, LambdaError> {
+    ) -> Result<LambdaResponse, LambdaError> {
         let reply = match operation {
             Operation::Invoke => return self.invoke(Invoke::parse(request)?, request.body, context).await,
             Operation::InvokeAsync => return self.invoke(Invoke::parse_async(request)?, request.body, context).await,
@@ -41,33 +41,33 @@ impl Functions {
         };
         let content_type = ("content-type", "application/json".to_owned());
         let headers = if reply.body.is_empty() { Vec::new() } else { vec![content_type] };
-        Ok(Answer { status: reply.status, headers, body: reply.body.into() })
+        Ok(LambdaResponse { status: reply.status, headers, body: reply.body.into() })
     }
 
-    /// Checks a token and returns the download of its zip, which starts when it is awaited. `None`: the token is not
-    /// valid.
+    /// Validates a code download token. Returns a future that reads the zip file when awaited, or `None` if the token
+    /// is invalid.
     pub fn fetch_code(
         &self,
         token: &str,
     ) -> Result<Option<impl Future<Output = Result<Option<Bytes>, LambdaError>>>, LambdaError> {
         let now_ms = self.environment.clock.wall_ms();
         let key = CodeKey::of(&self.tables.catalog(), now_ms).ok_or_else(LambdaError::internal)?;
-        let Some(sha256) = key.open(token, now_ms) else { return Ok(None) };
-        Ok(Some(async move { Ok(self.code.read(sha256, self.deadline(self.settings.upload_time_max)).await?) }))
+        let Some(sha256) = key.verify(token, now_ms) else { return Ok(None) };
+        Ok(Some(async move { Ok(self.code.read(sha256, self.deadline(self.settings.upload_timeout)).await?) }))
     }
 
     async fn create_function(&self, request: &HttpRequest<'_>) -> Result<Reply, LambdaError> {
         let owner = self.owner()?;
         let mut input = CreateFunction::parse(request, &owner)?;
-        let deadline = self.deadline(self.settings.upload_time_max);
+        let deadline = self.deadline(self.settings.upload_timeout);
         input.function.check(&owner)?;
         self.check_runtime(input.runtime()).await?;
         if self.tables.catalog().functions().get(&input.function.name).is_some() {
-            // Checked before the code is stored.
+            // Reject a duplicate name early, before the code is stored.
             let name = input.function.name.clone();
             return Err(LambdaError::Refused(stator_catalog::FunctionRefusal::FunctionExists(name)));
         }
-        self.find_destinations(input.dead_letter().into_iter(), deadline).await?;
+        self.check_destinations(input.dead_letter().into_iter(), deadline).await?;
         let code = self.store(std::mem::take(&mut input.zip).into(), deadline).await?;
         let change = input.change(code, self.settings.code_bytes_max, self.revision());
         let function = self.change(change, deadline).await?;
@@ -77,11 +77,11 @@ impl Functions {
     async fn update_code(&self, request: &HttpRequest<'_>) -> Result<Reply, LambdaError> {
         let owner = self.owner()?;
         let mut input = UpdateFunctionCode::parse(request)?;
-        let deadline = self.deadline(self.settings.upload_time_max);
+        let deadline = self.deadline(self.settings.upload_timeout);
         input.function.check(&owner)?;
-        let known = self.known(&input.function, deadline).await?;
+        let known = self.resolve(&input.function, deadline).await?;
         let zip = std::mem::take(&mut input.zip).into();
-        if input.is_dry {
+        if input.is_dry_run {
             check_package(&self.environment, zip).await?;
             return Ok(Reply::json(200, &input.json(&known, &owner)));
         }
@@ -90,7 +90,7 @@ impl Functions {
         Ok(Reply::json(200, &input.json(&function, &owner)))
     }
 
-    /// Checks a zip and stores it.
+    /// Validates a zip file and stores it.
     async fn store(&self, zip: Bytes, deadline: Deadline) -> Result<UploadedCode, LambdaError> {
         check_package(&self.environment, zip.clone()).await?;
         self.code.write(zip, deadline).await
@@ -102,7 +102,7 @@ impl Functions {
         request: &HttpRequest<'_>,
         context: RequestContext<'_>,
     ) -> Result<Reply, LambdaError> {
-        let deadline = self.deadline(self.settings.control_time_max);
+        let deadline = self.deadline(self.settings.control_timeout);
         match operation {
             Operation::GetFunction
             | Operation::GetFunctionConfiguration
@@ -140,7 +140,7 @@ impl Functions {
             | Operation::PutFunctionRecursionConfig
             | Operation::GetFunctionRecursionConfig
             | Operation::PutRuntimeManagementConfig
-            | Operation::GetRuntimeManagementConfig => self.settings_of(operation, request, deadline).await,
+            | Operation::GetRuntimeManagementConfig => self.other_settings(operation, request, deadline).await,
             Operation::Invoke | Operation::InvokeAsync | Operation::CreateFunction | Operation::UpdateFunctionCode => {
                 Err(LambdaError::UnknownOperation)
             }
@@ -166,7 +166,7 @@ impl Functions {
                 if let Some(runtime) = input.runtime() {
                     self.check_runtime(runtime).await?;
                 }
-                self.find_destinations(input.dead_letter().into_iter(), deadline).await?;
+                self.check_destinations(input.dead_letter().into_iter(), deadline).await?;
                 let function = self.change(input.change(self.revision()), deadline).await?;
                 Ok(Reply::json(200, &latest_json(&function, &owner)))
             }
@@ -174,8 +174,8 @@ impl Functions {
                 let FunctionRequest { function } = FunctionRequest::parse(request)?;
                 function.check(&owner)?;
                 let change = FunctionRequest { function: function.clone() }.delete(self.revision())?;
-                self.make(change, deadline).await?;
-                // The newest model answers 200 with its status as a member of no body; older SDKs take it as well.
+                self.apply(change, deadline).await?;
+                // AWS's latest API model specifies status 200 here. Return 204, which older SDKs also accept.
                 Ok(Reply { status: 204, body: Vec::new() })
             }
             Operation::PublishVersion => {
@@ -203,7 +203,7 @@ impl Functions {
         }
     }
 
-    /// Where a zip may be fetched for a while.
+    /// Returns a temporary URL for downloading a function's zip file.
     fn code_location(&self, sha256: &[u8; 32], context: RequestContext<'_>) -> Result<String, LambdaError> {
         let now_ms = self.environment.clock.wall_ms();
         let key = CodeKey::of(&self.tables.catalog(), now_ms).ok_or_else(LambdaError::internal)?;
@@ -219,7 +219,7 @@ impl Functions {
         deadline: Deadline,
     ) -> Result<Reply, LambdaError> {
         let owner = self.owner()?;
-        let shown = |function: &Function, name: &str, status: u16| match function.aliases.get(name) {
+        let render = |function: &Function, name: &str, status: u16| match function.aliases.get(name) {
             Some(alias) => Ok(Reply::json(status, &alias_json(function, name, alias, &owner))),
             None => Err(LambdaError::Refused(stator_catalog::FunctionRefusal::NoSuchAlias {
                 function: function.name.clone(),
@@ -231,19 +231,19 @@ impl Functions {
                 let input = CreateAlias::parse(request)?;
                 input.function.check(&owner)?;
                 let function = self.change(input.change(self.revision()), deadline).await?;
-                shown(&function, &input.name, 201)
+                render(&function, &input.name, 201)
             }
             Operation::UpdateAlias => {
                 let input = UpdateAlias::parse(request)?;
                 input.function.check(&owner)?;
                 let function = self.change(input.change(self.revision()), deadline).await?;
-                shown(&function, &input.name, 200)
+                render(&function, &input.name, 200)
             }
             Operation::DeleteAlias => {
                 let input = AliasReference::parse(request)?;
                 input.function.check(&owner)?;
-                self.make(input.delete(self.revision()), deadline).await?;
-                Ok(Reply::nothing())
+                self.apply(input.delete(self.revision()), deadline).await?;
+                Ok(Reply::no_content())
             }
             Operation::ListAliases => {
                 let input = ListAliases::parse(request)?;
@@ -253,7 +253,7 @@ impl Functions {
             _ => {
                 let input = AliasReference::parse(request)?;
                 let function = self.newest(&input.function, deadline).await?;
-                shown(&function, &input.name, 200)
+                render(&function, &input.name, 200)
             }
         }
     }
@@ -269,14 +269,14 @@ impl Functions {
             Operation::AddPermission => {
                 let input = AddPermission::parse(request, &owner)?;
                 input.function.check(&owner)?;
-                self.make(input.change(self.revision()), deadline).await?;
+                self.apply(input.change(self.revision()), deadline).await?;
                 Ok(Reply::json(201, &input.json()))
             }
             Operation::RemovePermission => {
                 let input = RemovePermission::parse(request)?;
                 input.function.check(&owner)?;
-                self.make(input.change(self.revision()), deadline).await?;
-                Ok(Reply::nothing())
+                self.apply(input.change(self.revision()), deadline).await?;
+                Ok(Reply::no_content())
             }
             Operation::GetPolicy => {
                 let FunctionRequest { function: reference } = FunctionRequest::parse(request)?;
@@ -293,8 +293,8 @@ impl Functions {
                     _ => ChangeTags::parse_tag(request)?,
                 };
                 input.function.check(&owner)?;
-                self.make(input.change(self.revision()), deadline).await?;
-                Ok(Reply::nothing())
+                self.apply(input.change(self.revision()), deadline).await?;
+                Ok(Reply::no_content())
             }
         }
     }
@@ -306,7 +306,7 @@ impl Functions {
         deadline: Deadline,
     ) -> Result<Reply, LambdaError> {
         let owner = self.owner()?;
-        let shown = |function: &Function, qualifier: &str| match function.event_invoke_configs.get(qualifier) {
+        let render = |function: &Function, qualifier: &str| match function.event_invoke_configs.get(qualifier) {
             Some(events) => Ok(Reply::json(200, &event_invoke_json(function, qualifier, events, &owner))),
             None => Err(LambdaError::Refused(stator_catalog::FunctionRefusal::NoEventInvokeConfig {
                 function: function.name.clone(),
@@ -322,13 +322,13 @@ impl Functions {
             Operation::GetFunctionEventInvokeConfig => {
                 let input = EventsReference::parse(request)?;
                 let function = self.newest(&input.function, deadline).await?;
-                shown(&function, &input.qualifier())
+                render(&function, &input.qualifier())
             }
             Operation::DeleteFunctionEventInvokeConfig => {
                 let input = EventsReference::parse(request)?;
                 input.function.check(&owner)?;
-                self.make(input.forget(self.revision()), deadline).await?;
-                Ok(Reply::nothing())
+                self.apply(input.delete(self.revision()), deadline).await?;
+                Ok(Reply::no_content())
             }
             _ => {
                 let input = match operation {
@@ -336,14 +336,14 @@ impl Functions {
                     _ => ConfigureEvents::parse_put(request, &owner)?,
                 };
                 input.function.check(&owner)?;
-                self.find_destinations(input.destinations(), deadline).await?;
+                self.check_destinations(input.destinations(), deadline).await?;
                 let function = self.change(input.change(self.revision()), deadline).await?;
-                shown(&function, input.function.qualifier.as_deref().unwrap_or(LATEST))
+                render(&function, input.function.qualifier.as_deref().unwrap_or(LATEST))
             }
         }
     }
 
-    async fn settings_of(
+    async fn other_settings(
         &self,
         operation: Operation,
         request: &HttpRequest<'_>,
@@ -364,17 +364,17 @@ impl Functions {
             Operation::DeleteFunctionConcurrency => {
                 let FunctionRequest { function } = FunctionRequest::parse_unqualified(request)?;
                 function.check(&owner)?;
-                self.make(PutFunctionConcurrency::reserve(&function, None, self.revision()), deadline).await?;
-                Ok(Reply::nothing())
+                self.apply(PutFunctionConcurrency::reserve(&function, None, self.revision()), deadline).await?;
+                Ok(Reply::no_content())
             }
             Operation::GetFunctionConcurrency | Operation::GetFunctionRecursionConfig => {
                 let FunctionRequest { function } = FunctionRequest::parse_unqualified(request)?;
                 let function = self.newest(&function, deadline).await?;
-                let shown = match operation {
+                let body = match operation {
                     Operation::GetFunctionConcurrency => concurrency_json(&function),
                     _ => recursion_json(&function),
                 };
-                Ok(Reply::json(200, &shown))
+                Ok(Reply::json(200, &body))
             }
             Operation::PutFunctionRecursionConfig => {
                 let input = PutFunctionRecursionConfig::parse(request)?;
@@ -391,12 +391,12 @@ impl Functions {
             _ => {
                 let FunctionRequest { function: reference } = FunctionRequest::parse(request)?;
                 let function = self.newest(&reference, deadline).await?;
-                let shown = match operation {
-                    // No function has one. Clients only check that the request succeeds.
+                let body = match operation {
+                    // No function has a code signing configuration. Clients only need success.
                     Operation::GetFunctionCodeSigningConfig => json!({ "FunctionName": function.name }),
                     _ => runtime_management_json(&function, reference.qualifier.as_deref(), &owner),
                 };
-                Ok(Reply::json(200, &shown))
+                Ok(Reply::json(200, &body))
             }
         }
     }
@@ -405,7 +405,7 @@ impl Functions {
         self.environment.random.next_u128()
     }
 
-    /// The function as the catalog's leader has it, with changes that other nodes have just made.
+    /// Fetches a function from the catalog leader, including changes just made through other nodes.
     async fn newest(&self, reference: &FunctionReference, deadline: Deadline) -> Result<Arc<Function>, LambdaError> {
         reference.check(&self.owner()?)?;
         let catalog = self.tables.newest(deadline).await;
@@ -413,21 +413,21 @@ impl Functions {
         found.ok_or_else(|| LambdaError::no_such_function(&reference.name, None))
     }
 
-    /// Has the catalog's leader make a change.
-    async fn make(&self, change: FunctionChange, deadline: Deadline) -> Result<Outcome, LambdaError> {
+    /// Applies a function change through the catalog leader.
+    async fn apply(&self, change: FunctionChange, deadline: Deadline) -> Result<Outcome, LambdaError> {
         self.lease.change(Change::Function(Box::new(change)), deadline).await.map_err(|error| match error {
             ChangeError::Refused(refusal) => refusal.into(),
-            // The change may still be made.
+            // The outcome is unknown: the change may still be applied.
             ChangeError::DeadlinePassed => LambdaError::internal(),
         })
     }
 
-    /// Has the catalog's leader make a change, and returns the function after it.
+    /// Applies a function change through the catalog leader, and returns the updated function.
     async fn change(&self, change: FunctionChange, deadline: Deadline) -> Result<Arc<Function>, LambdaError> {
         let name = change.function.clone();
-        match self.make(change, deadline).await? {
+        match self.apply(change, deadline).await? {
             Outcome::Function(function) => Ok(function),
-            // The function was like this before.
+            // The change had no effect, so return the function as it is.
             _ => {
                 let catalog = self.tables.newest(deadline).await;
                 catalog.functions().get(&name).cloned().ok_or_else(|| LambdaError::no_such_function(&name, None))
@@ -435,17 +435,17 @@ impl Functions {
         }
     }
 
-    /// Refuses runtimes that this node cannot run.
+    /// Rejects a runtime that this node cannot run.
     async fn check_runtime(&self, runtime: &str) -> Result<(), LambdaError> {
-        let refused = |reason: &str| LambdaError::invalid(format!("The runtime {runtime} cannot be had: {reason}"));
+        let refused = |reason: &str| LambdaError::invalid(format!("The runtime {runtime} is unavailable: {reason}"));
         if let Some(reason) = missing_runtime(runtime) {
             return Err(refused(reason));
         }
         self.runner.refusal(runtime).await.map_or(Ok(()), |error| Err(refused(&error.to_string())))
     }
 
-    /// Refuses destinations that do not exist, or that cannot take events.
-    async fn find_destinations<'a>(
+    /// Rejects destinations that do not exist or cannot receive events.
+    async fn check_destinations<'a>(
         &self,
         arns: impl Iterator<Item = &'a str>,
         deadline: Deadline,
@@ -455,17 +455,17 @@ impl Functions {
             let refused = |why: &str| Err(LambdaError::invalid(format!("The destination ARN {arn} is invalid: {why}")));
             match Destination::parse(arn, &owner) {
                 None => return refused("it names neither a function nor a table of this cluster"),
-                Some(Destination::Function(reference)) => match self.known(&reference, deadline).await {
+                Some(Destination::Function(reference)) => match self.resolve(&reference, deadline).await {
                     Ok(_) => {}
                     Err(LambdaError::Refused(_)) => return refused("there is no such function"),
                     Err(error) => return Err(error),
                 },
                 Some(Destination::Table(name)) => {
-                    let Some(table) = self.door.table(&name, deadline).await? else {
+                    let Some(table) = self.partition_client.table(&name, deadline).await? else {
                         return refused("there is no such table");
                     };
                     if !table.has_only_string_hash_key() {
-                        return refused("the table's key must be a string hash key alone");
+                        return refused("the table must have a string hash key and no range key");
                     }
                 }
             }
@@ -474,7 +474,7 @@ impl Functions {
     }
 }
 
-/// Checks a zip on a thread for blocking work, so that it does not delay other requests.
+/// Validates a zip file on the blocking thread pool, so that other requests are not delayed.
 async fn check_package(environment: &Environment, zip: Bytes) -> Result<(), LambdaError> {
     let checked = environment.blocking(move || package::check(&zip)).await;
     checked.unwrap_or_else(|| Err(LambdaError::internal()))
@@ -484,7 +484,7 @@ fn latest_json(function: &Function, owner: &stator_api::arn::Owner) -> Value {
     VersionView { function, number: None, version: &function.latest, qualifier: None, owner }.json()
 }
 
-/// The function as a qualifier shows it.
+/// Resolves a qualifier to the function version that API responses describe.
 fn view<'a>(
     function: &'a Function,
     qualifier: Option<&'a str>,

@@ -1,14 +1,14 @@
-//! Credentials for functions. They are derived from a key of the cluster, so they are stored nowhere.
+//! Issues credentials for functions. They are derived from a cluster key, so they need not be stored.
 
 use stator_catalog::FunctionId;
 use stator_cluster::Tables;
 use stator_environment::{BoxFuture, Environment};
-use stator_functions::{Credentials, CredentialsError, SessionCredentials};
+use stator_functions::{CredentialIssuer, CredentialsError, SessionCredentials};
 use stator_lambda::SessionKey;
 use std::{sync::Arc, time::Duration};
 
-/// How long credentials are valid. No instance of a function lives as long.
-const SESSION: Duration = Duration::from_secs(12 * 60 * 60);
+/// Lifetime of a function's credentials. Instances are stopped before their credentials expire.
+const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 
 /// Issues credentials for functions.
 pub struct FunctionCredentials {
@@ -25,12 +25,12 @@ impl FunctionCredentials {
         let catalog = self.tables.catalog();
         let error = |text: &str| CredentialsError(text.to_owned());
         let now_ms = self.environment.clock.wall_ms();
-        let key = SessionKey::of(&catalog, now_ms).ok_or_else(|| error("the cluster is not made yet"))?;
+        let key = SessionKey::of(&catalog, now_ms).ok_or_else(|| error("the cluster is not bootstrapped yet"))?;
         if !catalog.functions().iter().any(|function| function.id == id) {
-            return Err(error("the function is gone"));
+            return Err(error("the function was deleted"));
         }
-        let ends_ms = now_ms.saturating_add(SESSION.as_millis() as u64);
-        let session = key.issue(id, ends_ms, self.environment.random.next_u64());
+        let expires_ms = now_ms.saturating_add(SESSION_LIFETIME.as_millis() as u64);
+        let session = key.issue(id, expires_ms, self.environment.random.next_u64());
         Ok(SessionCredentials {
             access_key_id: session.access_key,
             secret_access_key: session.secret,
@@ -40,7 +40,7 @@ impl FunctionCredentials {
     }
 }
 
-impl Credentials for FunctionCredentials {
+impl CredentialIssuer for FunctionCredentials {
     fn issue(&self, function_id: u64) -> BoxFuture<'_, Result<SessionCredentials, CredentialsError>> {
         let session = self.session(FunctionId(function_id));
         Box::pin(async move { session })

@@ -1,12 +1,12 @@
-//! Sends the outcome of events to the destinations of their function.
+//! Sends the outcome of asynchronous invocations to the function's destinations.
 //!
 //! Source: AWS Lambda Developer Guide, "Capturing records of Lambda asynchronous invocations".
 
 use crate::{
-    events::{AGE_S_MAX, STEP_MAX, event_settings},
+    events::{AGE_S_MAX, STEP_TIMEOUT, event_settings},
     functions::Functions,
-    invoke::{Event, Ran, failure},
-    queue::{Delivery, Queued},
+    invoke::{CompletedCall, Event, function_error_header},
+    queue::{Delivery, QueueEntry},
 };
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -27,43 +27,43 @@ use stator_partition::{
 };
 use stator_policy::{Caller, Policy, Request};
 
-/// Most bytes of an item's `record`. The rest is left for the key and the other attributes.
+/// Maximum size of the `record` attribute in a destination table. Leaves space for the item's key and other attributes.
 const ITEM_RECORD_BYTES_MAX: usize = ITEM_BYTES_MAX - 1_024;
 
-/// How an event ended.
-pub(crate) enum Fate {
-    Answered(Ran),
-    /// The function failed for the last time.
-    Failed(Ran),
+/// The final outcome of an asynchronous event.
+pub(crate) enum FinalOutcome {
+    Succeeded(CompletedCall),
+    /// The function failed and has no retries left.
+    Failed(CompletedCall),
     TooOld,
-    /// Too many calls of functions in a row have led to the event.
-    Looped,
+    /// The event was dropped as a recursive loop, because too long a chain of function calls led to it.
+    RecursiveLoop,
 }
 
-impl Fate {
-    /// `requestContext.condition` of the invocation record.
+impl FinalOutcome {
+    /// Returns the `requestContext.condition` value of the invocation record.
     fn condition(&self) -> &'static str {
         match self {
-            Fate::Answered(_) => "Success",
-            Fate::Failed(_) => "RetriesExhausted",
-            Fate::TooOld => "EventAgeExceeded",
-            Fate::Looped => "RecursiveInvocation",
+            FinalOutcome::Succeeded(_) => "Success",
+            FinalOutcome::Failed(_) => "RetriesExhausted",
+            FinalOutcome::TooOld => "EventAgeExceeded",
+            FinalOutcome::RecursiveLoop => "RecursiveInvocation",
         }
     }
 }
 
-/// An event, and how it ended.
+/// A finished asynchronous event with its function and its outcome.
 #[derive(Clone, Copy)]
-pub(crate) struct EventOutcome<'a> {
-    pub queued: &'a Queued,
+pub(crate) struct FinishedEvent<'a> {
+    pub queued: &'a QueueEntry,
     pub function: &'a Function,
-    pub fate: &'a Fate,
+    pub outcome: &'a FinalOutcome,
 }
 
-/// The answer of a destination that no retry would change.
-enum Sent {
+/// The final result of sending a message to a destination. A retry would not change it.
+enum DeliveryResult {
     Delivered,
-    /// With the reason.
+    /// The message can never be delivered. Holds the reason.
     Rejected(String),
 }
 
@@ -75,15 +75,15 @@ pub(crate) struct Destinations<'a> {
 
 impl Destinations<'_> {
     /// Sends the outcome to the function's destinations. Returns the messages that must be queued for a retry.
-    pub async fn notify(&self, outcome: EventOutcome<'_>) -> Vec<Queued> {
-        let messages = self.messages(outcome);
-        if !matches!(outcome.fate, Fate::Answered(_)) {
-            self.report_discard(outcome.queued, outcome.fate.condition(), !messages.is_empty());
+    pub async fn notify(&self, finished: FinishedEvent<'_>) -> Vec<QueueEntry> {
+        let messages = self.messages(finished);
+        if !matches!(finished.outcome, FinalOutcome::Succeeded(_)) {
+            self.report_discard(finished.queued, finished.outcome.condition(), !messages.is_empty());
         }
         let mut undelivered = Vec::new();
         for message in messages {
             if let Err(error) = self.deliver(&message).await {
-                tracing::info!(function = %message.function, request = %outcome.queued.event.request_id, %error,
+                tracing::info!(function = %message.function, request = %finished.queued.event.request_id, %error,
                     "a destination is unavailable; its message is queued");
                 undelivered.push(message);
             }
@@ -91,51 +91,51 @@ impl Destinations<'_> {
         undelivered
     }
 
-    /// Counts and logs an event that leaves the queue without a successful call.
-    pub fn report_discard(&self, queued: &Queued, reason: &str, has_destination: bool) {
+    /// Counts and logs an event that is removed from the queue without a successful invocation.
+    pub fn report_discard(&self, queued: &QueueEntry, reason: &str, has_destination: bool) {
         self.functions.metrics.events_discarded.inc();
         if !has_destination {
             self.functions.metrics.events_dropped.inc();
         }
         tracing::warn!(function = %queued.function, request = %queued.event.request_id, reason, has_destination,
-            "an event was discarded");
+            "discarded an asynchronous function event");
     }
 
-    fn messages(&self, outcome: EventOutcome<'_>) -> Vec<Queued> {
-        let EventOutcome { queued, function, fate } = outcome;
+    fn messages(&self, finished: FinishedEvent<'_>) -> Vec<QueueEntry> {
+        let FinishedEvent { queued, function, outcome } = finished;
         let hops = lineage::hops(&queued.event.trace_id);
         if hops > HOPS_MAX && !function.allows_recursion {
-            // The destination itself is a part of this loop, so a message to it would continue the loop.
+            // The destination is itself part of this recursive loop, so a message to it would continue the loop.
             return Vec::new();
         }
         let message = |arn: String, payload: Bytes| {
             let trace_id = lineage::with_hops(&queued.event.trace_id, &function.name, hops.saturating_add(1));
             let event = Event { request_id: self.functions.new_request_id(), payload, trace_id, client_context: None };
             let role = function.latest.configuration.role.clone();
-            let mut message = Queued::new(function, None, event, self.functions.environment.clock.wall_ms());
+            let mut message = QueueEntry::new(function, None, event, self.functions.environment.clock.wall_ms());
             message.delivery = Some(Delivery { arn, role, request_id: queued.event.request_id.clone() });
             message
         };
         let settings = event_settings(function, queued.qualifier.as_deref());
-        let (destination, letter_target) = match fate {
-            Fate::Answered(_) => (settings.on_success, None),
+        let (destination, letter_target) = match outcome {
+            FinalOutcome::Succeeded(_) => (settings.on_success, None),
             _ => (settings.on_failure, dead_letter(function, queued.qualifier.as_deref())),
         };
         let record = destination.map(|arn| {
             let is_table = matches!(Destination::parse(&arn, &self.owner), Some(Destination::Table(_)));
-            message(arn, self.record(outcome, if is_table { ITEM_RECORD_BYTES_MAX } else { EVENT_PAYLOAD_BYTES_MAX }))
+            message(arn, self.record(finished, if is_table { ITEM_RECORD_BYTES_MAX } else { EVENT_PAYLOAD_BYTES_MAX }))
         });
-        // A dead letter is the event itself.
+        // A dead-letter target receives the original event payload instead of an invocation record.
         let letter = letter_target.map(|arn| message(arn, queued.event.payload.clone()));
         record.into_iter().chain(letter).collect()
     }
 
-    /// Lambda's invocation record, in at most `bytes_max` bytes.
-    fn record(&self, outcome: EventOutcome<'_>, bytes_max: usize) -> Bytes {
-        let EventOutcome { queued, function, fate } = outcome;
-        let ran = match fate {
-            Fate::Answered(ran) | Fate::Failed(ran) => Some(ran),
-            Fate::TooOld | Fate::Looped => None,
+    /// Builds Lambda's invocation record, limited to `bytes_max` bytes.
+    fn record(&self, finished: FinishedEvent<'_>, bytes_max: usize) -> Bytes {
+        let FinishedEvent { queued, function, outcome } = finished;
+        let call = match outcome {
+            FinalOutcome::Succeeded(call) | FinalOutcome::Failed(call) => Some(call),
+            FinalOutcome::TooOld | FinalOutcome::RecursiveLoop => None,
         };
         let qualifier = queued.qualifier.as_deref().unwrap_or(LATEST);
         let mut record = json!({
@@ -144,17 +144,17 @@ impl Destinations<'_> {
             "requestContext": {
                 "requestId": queued.event.request_id,
                 "functionArn": self.owner.function_arn(&function.name, Some(qualifier)),
-                "condition": fate.condition(),
-                "approximateInvokeCount": queued.failures + u64::from(ran.is_some()),
+                "condition": outcome.condition(),
+                "approximateInvokeCount": queued.failures + u64::from(call.is_some()),
             },
         });
         let mut payloads = vec![("requestPayload", &queued.event.payload[..])];
-        if let Some(ran) = ran {
-            let mut response = json!({ "statusCode": 200, "executedVersion": ran.version });
-            let payload = match &ran.invoked.outcome {
-                Outcome::Answered { payload } => payload,
+        if let Some(call) = call {
+            let mut response = json!({ "statusCode": 200, "executedVersion": call.version });
+            let payload = match &call.result.outcome {
+                Outcome::Succeeded { payload } => payload,
                 Outcome::Failed { kind, payload } => {
-                    response["functionError"] = failure(*kind).into();
+                    response["functionError"] = function_error_header(*kind).into();
                     payload
                 }
             };
@@ -170,13 +170,14 @@ impl Destinations<'_> {
         text.into()
     }
 
-    /// Sends a message once. `Ok`: it was delivered or given up. `Err`: it must be sent again later.
-    pub async fn deliver(&self, message: &Queued) -> Result<(), LambdaError> {
+    /// Makes one attempt to deliver a message. Returns `Ok` if it was delivered or permanently discarded, and `Err` if
+    /// it must be retried.
+    pub async fn deliver(&self, message: &QueueEntry) -> Result<(), LambdaError> {
         let Some(delivery) = &message.delivery else { return Ok(()) };
         let age_ms = self.functions.age.now_ms().saturating_sub(message.accepted_ms);
         let reason = match self.send(message, delivery).await {
-            Ok(Sent::Delivered) => return Ok(()),
-            Ok(Sent::Rejected(reason)) => reason,
+            Ok(DeliveryResult::Delivered) => return Ok(()),
+            Ok(DeliveryResult::Rejected(reason)) => reason,
             Err(error) if age_ms > u64::from(AGE_S_MAX) * 1_000 => format!("unavailable for six hours: {error}"),
             Err(error) => {
                 self.functions.metrics.delivery_retries.inc();
@@ -185,32 +186,32 @@ impl Destinations<'_> {
         };
         self.functions.metrics.delivery_failures.inc();
         tracing::warn!(function = %message.function, request = %delivery.request_id, destination = %delivery.arn,
-            %reason, "the outcome of an event cannot be delivered and is lost");
+            %reason, "cannot deliver an event's outcome to its destination; the message is discarded");
         Ok(())
     }
 
-    async fn send(&self, message: &Queued, delivery: &Delivery) -> Result<Sent, LambdaError> {
+    async fn send(&self, message: &QueueEntry, delivery: &Delivery) -> Result<DeliveryResult, LambdaError> {
         let functions = self.functions;
-        let deadline = functions.deadline(STEP_MAX);
-        let rejected = |reason: &str| Ok(Sent::Rejected(reason.to_owned()));
+        let deadline = functions.deadline(STEP_TIMEOUT);
+        let rejected = |reason: &str| Ok(DeliveryResult::Rejected(reason.to_owned()));
         match Destination::parse(&delivery.arn, &self.owner) {
-            Some(Destination::Function(reference)) => match functions.known(&reference, deadline).await {
+            Some(Destination::Function(reference)) => match functions.resolve(&reference, deadline).await {
                 Ok(function) => {
                     let event = Event { request_id: functions.new_request_id(), ..message.event.clone() };
                     functions.accept(&function, reference.qualifier.as_deref(), event, deadline).await?;
-                    Ok(Sent::Delivered)
+                    Ok(DeliveryResult::Delivered)
                 }
                 Err(LambdaError::Refused(_)) => rejected("the function does not exist"),
                 Err(error) => Err(error),
             },
             Some(Destination::Table(name)) => {
-                // An old catalog could lack the table or its policy.
+                // Refresh the catalog first, because a stale copy could lack the table or its policy.
                 functions.lease.catalog(deadline).await?;
-                let Some(table) = functions.door.table(&name, deadline).await? else {
+                let Some(table) = functions.partition_client.table(&name, deadline).await? else {
                     return rejected("the table does not exist");
                 };
                 if !table.has_only_string_hash_key() {
-                    return rejected("the table's key is not a string hash key alone");
+                    return rejected("the table must have a string hash key and no range key");
                 }
                 let (catalog, now_ms) = (functions.tables.catalog(), functions.environment.clock.wall_ms());
                 if functions.settings.policies_are_enforced
@@ -219,8 +220,8 @@ impl Destinations<'_> {
                     return rejected("the table's policy denies PutItem to the function's role");
                 }
                 match self.write_items(&table, message, &delivery.request_id, deadline).await {
-                    Ok(()) => Ok(Sent::Delivered),
-                    Err(Refusal::Invalid(reason)) => Ok(Sent::Rejected(reason)),
+                    Ok(()) => Ok(DeliveryResult::Delivered),
+                    Err(Refusal::Invalid(reason)) => Ok(DeliveryResult::Rejected(reason)),
                     Err(refusal) => Err(refusal.into()),
                 }
             }
@@ -228,18 +229,18 @@ impl Destinations<'_> {
         }
     }
 
-    /// Writes a message under its event's request id, so that a repeated delivery adds no item. A dead letter that
-    /// exceeds one item continues under `ID#2`, `ID#3`.
+    /// Writes a message to a destination table, keyed by the event's request id so that a repeated delivery adds no
+    /// item. A dead letter that is too large for one item continues under the keys `ID#2`, `ID#3` and so on.
     async fn write_items(
         &self,
         table: &TableDescription,
-        message: &Queued,
+        message: &QueueEntry,
         request_id: &str,
         deadline: Deadline,
     ) -> Result<(), Refusal> {
         let parts = split(&message.event.payload, ITEM_RECORD_BYTES_MAX);
         let count = parts.len();
-        // The first part is written last, so that its reader finds all the others.
+        // Write the first part last, so that a reader who sees it also finds all other parts.
         for (index, part) in parts.into_iter().enumerate().rev() {
             let id = if index == 0 { request_id.to_owned() } else { format!("{request_id}#{}", index + 1) };
             let mut item = Item::from([
@@ -249,43 +250,44 @@ impl Destinations<'_> {
             if count > 1 {
                 item.insert("parts".to_owned(), Value::Number(Number::from_u64(count as u64)));
             }
-            // Inserted last, as the key's attribute may have the name of another one.
+            // Insert the key last, because its attribute may have the same name as one of the attributes above.
             item.insert(table.key.hash.name.clone(), Value::String(id.clone()));
             let key = Key { hash: KeyPart::String(id), range: None };
-            let place = (table.id, key.token());
-            let by = ChangedBy::at(lineage::hops(&message.event.trace_id));
+            let route = (table.id, key.token());
+            let by = ChangedBy::from_hops(lineage::hops(&message.event.trace_id));
             let options = WriteOptions { by, ..WriteOptions::default() };
             let put = Put { key, item: item_encoding(&item).into(), options };
-            self.functions.door.ask(place, put, Consistency::Strong, deadline).await?;
+            self.functions.partition_client.ask(route, put, Consistency::Strong, deadline).await?;
         }
         Ok(())
     }
 }
 
 impl Functions {
-    /// A UUID.
+    /// Generates a random UUID for use as a request id.
     pub(crate) fn new_request_id(&self) -> String {
         Uuid(self.environment.random.next_u128()).to_string()
     }
 }
 
-/// Whether a destination table's policy denies `PutItem` to a function. `role` is the ARN of its execution role.
+/// Returns whether a destination table's policy denies `PutItem` to a function. `role` is the ARN of the function's
+/// execution role.
 pub fn denies_put_item(catalog: &Catalog, table: &TableDescription, function: &str, role: &str, now_ms: u64) -> bool {
     let Some(stored) = catalog.resource_policies().get(table.id, None) else { return false };
     // A stored policy that cannot be parsed comes from a newer release. Deny, to be safe.
     let (Ok(policy), Some(identity)) = (Policy::parse(&stored.document), catalog.identity()) else { return true };
     let owner = Owner::from(identity);
     let (caller, resource) = (Caller::session(&owner.account_id, role, function), owner.table_arn(&table.name));
-    // The node itself writes, so the request has no source address, and counts as secure.
+    // The node itself performs the write, so the request has no source address and counts as secure.
     let action = "dynamodb:PutItem";
     policy.denies(&Request { caller: &caller, action, resource: &resource, now_ms, is_secure: true, source: None })
 }
 
-/// The text of the non-empty object `record` with the payloads as further members, and the names of those payloads
-/// that are `null` because they do not fit. JSON is copied and not parsed, because parsing would round its numbers.
-/// Any other payload becomes a string.
+/// Serializes the non-empty JSON object `record` with the payloads appended as fields. Payloads that do not fit in
+/// `bytes_max` become `null`, and their names are returned. JSON payloads are copied verbatim, because parsing would
+/// round their numbers. Other payloads become strings.
 fn with_payloads<'n>(record: &Json, payloads: &[(&'n str, &[u8])], bytes_max: usize) -> (String, Vec<&'n str>) {
-    /// Room for a later payload's name with `null`, and for the closing brace.
+    /// Bytes reserved for a following payload's name and `null` value, and for the closing brace.
     const RESERVED_BYTES: usize = 32;
     let (mut text, mut omitted) = (record.to_string(), Vec::new());
     text.pop();
@@ -322,7 +324,7 @@ fn split(payload: &Bytes, bytes_max: usize) -> Vec<Value> {
     parts
 }
 
-/// The ARN of a version's dead-letter destination.
+/// Returns the ARN of a function version's dead-letter target.
 fn dead_letter(function: &Function, qualifier: Option<&str>) -> Option<String> {
     use stator_catalog::ResolvedQualifier;
     let version = match function.resolve_qualifier(qualifier.unwrap_or(LATEST))? {
@@ -337,7 +339,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_copies_json_payloads_and_quotes_others() {
+    fn invocation_record_embeds_json_payloads_verbatim_and_other_payloads_as_strings() {
         let numbers = "[123456789012345678901234567890, 51.248178375505404]";
         let payloads = [("a", numbers.as_bytes()), ("b", "1, \"c\": 2".as_bytes())];
         let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 1_000);
@@ -346,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_leaves_out_only_the_payload_that_does_not_fit() {
+    fn invocation_record_omits_only_the_oversized_payload() {
         let large = "1".repeat(100);
         let payloads = [("a", "2".as_bytes()), ("b", large.as_bytes())];
         let (text, omitted) = with_payloads(&json!({ "v": 1 }), &payloads, 100);
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn splitting_keeps_characters_whole_and_invalid_utf8_unchanged() {
+    fn splitting_a_payload_never_cuts_a_character_or_alters_invalid_utf8() {
         let text = |part: &str| Value::String(part.to_owned());
         assert_eq!(split(&Bytes::from("abc€d"), 4), [text("abc"), text("€d")]);
         let binary = |part: &'static [u8]| Value::Binary(Bytes::from_static(part));

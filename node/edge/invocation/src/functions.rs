@@ -1,4 +1,4 @@
-//! The functions of a cluster, as one node serves them.
+//! The per-node service that serves the Lambda API and invokes the cluster's functions.
 
 use crate::{
     catalog_lease::{CatalogLease, no_leader},
@@ -12,9 +12,9 @@ use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use stator_api::arn::Owner;
 use stator_catalog::{Function, FunctionId, LATEST};
-use stator_cluster::{Deadline, Door, Tables};
-use stator_environment::{Age, BoxFuture, Environment, Task};
-use stator_functions::{Deployment, Invocation, Invoked, RunError, Runner};
+use stator_cluster::{Deadline, PartitionClient, Tables};
+use stator_environment::{AgeClock, BoxFuture, Environment, Task};
+use stator_functions::{Deployment, Invocation, InvocationResult, RunError, Runner};
 use stator_lambda::{FunctionReference, LambdaError};
 use std::{
     collections::BTreeMap,
@@ -23,33 +23,42 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// How often to look for functions that were deleted or changed.
-const RETIRE_LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which the catalog is checked for deleted or changed functions.
+const RETIRE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What runs code.
+/// Executes function code.
 ///
-/// Two real users: the runner of a node, and the tests of this crate.
-pub trait Runs: Send + Sync + 'static {
-    /// Runs a function with an event. Dropping the future may end the execution.
-    fn run(&self, deployment: Arc<Deployment>, invocation: Invocation) -> BoxFuture<'_, Result<Invoked, RunError>>;
+/// Implemented by the node's [`Runner`] and by test doubles.
+pub trait FunctionRunner: Send + Sync + 'static {
+    /// Runs a function with an event. Dropping the future may abort the execution.
+    fn run(
+        &self,
+        deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>>;
 
-    /// Why this node cannot run functions of this runtime; `None` if it can.
+    /// Returns the reason why this node cannot run functions of this runtime, or `None` if it can.
     fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>>;
 
-    /// Ends idle instances of a function's version, or of all its versions if the ARN has no qualifier.
+    /// Stops the instances of a function version, or of all versions if the ARN has no qualifier. Busy instances finish
+    /// their event first.
     fn retire(&self, arn: &str);
 
-    /// Drops the metrics of a deleted function.
+    /// Removes the metrics of a deleted function.
     fn forget(&self, function: &str);
 }
 
-impl Runs for Runner {
-    fn run(&self, deployment: Arc<Deployment>, invocation: Invocation) -> BoxFuture<'_, Result<Invoked, RunError>> {
+impl FunctionRunner for Runner {
+    fn run(
+        &self,
+        deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>> {
         Box::pin(self.invoke(deployment, invocation))
     }
 
     fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>> {
-        Box::pin(self.refusal_of(runtime))
+        Box::pin(self.sandbox_error_for(runtime))
     }
 
     fn retire(&self, arn: &str) {
@@ -61,84 +70,85 @@ impl Runs for Runner {
     }
 }
 
-/// The parts that [`Functions`] are given.
-pub struct FunctionsParts {
+/// The dependencies of [`Functions`].
+pub struct FunctionsDeps {
     pub environment: Environment,
-    pub door: Arc<dyn Door>,
+    pub partition_client: Arc<dyn PartitionClient>,
     pub tables: Arc<dyn Tables>,
-    pub runner: Arc<dyn Runs>,
+    pub runner: Arc<dyn FunctionRunner>,
     pub settings: Settings,
 }
 
-/// The functions of a cluster, as one node serves them.
+/// The per-node service that serves the Lambda API and invokes the cluster's functions.
 pub struct Functions {
     pub(crate) environment: Environment,
-    pub(crate) door: Arc<dyn Door>,
+    pub(crate) partition_client: Arc<dyn PartitionClient>,
     pub(crate) tables: Arc<dyn Tables>,
     pub(crate) lease: CatalogLease,
-    pub(crate) runner: Arc<dyn Runs>,
+    pub(crate) runner: Arc<dyn FunctionRunner>,
     pub(crate) code: StoredCode,
     pub(crate) queue: EventQueue,
     pub(crate) concurrency: Concurrency,
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings,
-    /// The clock for the age of events. It ignores forward jumps of the wall clock, which would discard events.
-    pub(crate) age: Age,
-    /// Notified when an event may be due.
+    /// The clock that measures the age of events. It ignores forward jumps of the wall clock, which would make events
+    /// expire early.
+    pub(crate) age: AgeClock,
+    /// Wakes the event dispatcher when an event may be due.
     pub(crate) wake: Notify,
-    /// A reference to itself, for tasks that outlive their caller.
+    /// A weak self-reference for spawning tasks that outlive their caller.
     me: Weak<Functions>,
 }
 
-/// Facts about a request that handlers need beside its input.
+/// Request metadata that handlers need in addition to the operation's input.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
-    /// `x-amzn-RequestId`, a UUID.
+    /// The UUID that is returned as `x-amzn-RequestId`.
     pub request_id: &'a str,
-    /// `Host`: the name by which the client reaches this node.
+    /// The `Host` header: the name under which the client reaches this node.
     pub host: &'a str,
-    /// `X-Amzn-Trace-Id`, if the client sent it.
+    /// The `X-Amzn-Trace-Id` header, if the client sent one.
     pub trace_id: Option<&'a str>,
 }
 
-/// The answer to a request.
+/// The HTTP response to a Lambda API request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answer {
+pub struct LambdaResponse {
     pub status: u16,
-    /// Names are in lower case.
+    /// The response headers, with lowercase names.
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
 }
 
 impl Functions {
-    /// Called once for each node. Call [`begin`](Functions::begin) afterwards.
-    pub fn new(parts: FunctionsParts, registry: &mut Registry) -> Arc<Functions> {
-        let FunctionsParts { environment, door, tables, runner, settings } = parts;
-        let code = StoredCode::new(door.clone(), tables.clone(), environment.clone());
+    /// Creates a node's function service. Call [`start`](Functions::start) afterwards to start its background tasks.
+    pub fn new(deps: FunctionsDeps, registry: &mut Registry) -> Arc<Functions> {
+        let FunctionsDeps { environment, partition_client, tables, runner, settings } = deps;
+        let code = StoredCode::new(partition_client.clone(), tables.clone(), environment.clone());
         Arc::new_cyclic(|me| Functions {
             queue: EventQueue { items: code.items.clone(), environment: environment.clone() },
             code,
             lease: CatalogLease::new(tables.clone(), environment.clone()),
             concurrency: Concurrency::default(),
             metrics: Metrics::new(registry),
-            age: Age::new(environment.clock.clone()),
+            age: AgeClock::new(environment.clock.clone()),
             wake: Notify::new(),
             me: me.clone(),
             environment,
-            door,
+            partition_client,
             tables,
             runner,
             settings,
         })
     }
 
-    /// Starts the tasks that work on accepted events and remove unused code.
-    pub fn begin(self: &Arc<Functions>) -> Vec<Task> {
+    /// Starts the background tasks that process queued events, delete unused code and stop outdated instances.
+    pub fn start(self: &Arc<Functions>) -> Vec<Task> {
         let tasks = &self.environment.tasks;
         vec![
-            tasks.spawn("function events", Box::pin(self.clone().work_on_events())),
+            tasks.spawn("function events", Box::pin(self.clone().dispatch_events())),
             tasks.spawn("function code", Box::pin(self.clone().sweep_code())),
-            tasks.spawn("retired functions", Box::pin(self.clone().retire_old())),
+            tasks.spawn("retired functions", Box::pin(self.clone().retire_outdated_instances())),
         ]
     }
 
@@ -146,7 +156,7 @@ impl Functions {
         self.me.upgrade()
     }
 
-    /// The region and the account in ARNs.
+    /// Returns the cluster's region and account id, for building ARNs.
     pub(crate) fn owner(&self) -> Result<Owner, LambdaError> {
         let catalog = self.tables.catalog();
         let identity = catalog.identity().ok_or_else(LambdaError::internal)?;
@@ -157,9 +167,9 @@ impl Functions {
         Deadline(self.environment.clock.elapsed() + time)
     }
 
-    /// The function that a request names, with all acknowledged changes. The error is `Refused` only if the catalog's
-    /// leader confirms that there is none.
-    pub(crate) async fn known(
+    /// Looks up a function, including all acknowledged changes. Returns `Refused` only if the catalog leader confirms
+    /// that the function or qualifier does not exist.
+    pub(crate) async fn resolve(
         &self,
         reference: &FunctionReference,
         deadline: Deadline,
@@ -176,13 +186,13 @@ impl Functions {
         found.ok_or_else(|| LambdaError::no_such_function(&reference.name, reference.qualifier.as_deref()))
     }
 
-    /// Ends instances of functions that were deleted, or whose `$LATEST` has changed. Works by the catalog, so it sees changes of all
-    /// nodes.
-    async fn retire_old(self: Arc<Functions>) {
+    /// Stops the instances of functions that were deleted or whose `$LATEST` changed. Polls the catalog, so it also
+    /// sees changes made through other nodes.
+    async fn retire_outdated_instances(self: Arc<Functions>) {
         let mut before: BTreeMap<String, (FunctionId, u128)> = BTreeMap::new();
         let mut seen = None;
         loop {
-            self.environment.sleep(RETIRE_LOOK_EVERY).await;
+            self.environment.sleep(RETIRE_POLL_INTERVAL).await;
             let catalog = self.tables.catalog();
             let (Ok(owner), true) = (self.owner(), seen.replace(catalog.revision()) != Some(catalog.revision())) else {
                 continue;
@@ -211,18 +221,18 @@ impl Functions {
 
     async fn sweep_code(self: Arc<Functions>) {
         loop {
-            self.environment.sleep(self.settings.sweep_every).await;
-            match self.code.sweep(self.settings.code_kept_for, self.environment.clock.wall_ms()).await {
+            self.environment.sleep(self.settings.code_sweep_interval).await;
+            match self.code.sweep(self.settings.unused_code_retention, self.environment.clock.wall_ms()).await {
                 Ok(0) => {}
-                Ok(removed) => tracing::info!(removed, "code that no function uses was removed"),
-                Err(refusal) => tracing::debug!(%refusal, "code that no function uses is not removed yet"),
+                Ok(removed) => tracing::info!(removed, "deleted unused function code"),
+                Err(refusal) => tracing::debug!(%refusal, "cannot delete unused function code; will retry"),
             }
         }
     }
 }
 
-/// Drops the metrics of a function if it is deleted. Called after each count, too: an invocation may outlive its function, and would leave its
-/// series behind.
+/// Removes a function's metrics if the function has been deleted. Also called after each invocation, because an
+/// invocation can outlive its function and recreate the series.
 pub(crate) fn forget_deleted(functions: &Functions, name: &str) {
     if functions.tables.catalog().functions().get(name).is_none() {
         functions.runner.forget(name);

@@ -1,50 +1,51 @@
-//! How triggers call functions.
+//! The interface through which triggers call functions.
 
 use bytes::Bytes;
 use stator_cluster::{Deadline, progress::PendingWork};
 use stator_environment::BoxFuture;
 
-/// Calls functions. Two real users: the service that runs them, and the simulation's closures.
+/// Calls functions for triggers. Implemented by the function service and by the simulation.
 pub trait Invoker: Send + Sync + 'static {
-    /// Calls a function, an ARN that may name a version or alias, and waits for its answer. `hops`: calls in a row, this one included.
-    /// Dropping the future ends the call.
+    /// Calls a function and waits for its response. `function` is an ARN, optionally with a version or alias. `hops` is
+    /// the length of the chain of calls, including this one. Dropping the future aborts the call.
     fn invoke<'a>(
         &'a self,
         function: &'a str,
         payload: Bytes,
         hops: u8,
         deadline: Deadline,
-    ) -> BoxFuture<'a, Result<Invoked, InvokeError>>;
+    ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>>;
 
-    /// The first event of each asynchronous queue that this node works on. Empty for an invoker without queues.
+    /// Returns the first event of each asynchronous queue that this node processes. The default implementation has no
+    /// queues and returns nothing.
     fn pending_events(&self, _deadline: Deadline) -> BoxFuture<'_, Vec<PendingWork>> {
         Box::pin(std::future::ready(Vec::new()))
     }
 }
 
-/// The answer of a function.
+/// The response or error that a function returned to a trigger.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Invoked {
-    Answered(Bytes),
-    /// The function returned an error, crashed, or took too long. Has the error's JSON object.
+pub enum InvokeOutcome {
+    Succeeded(Bytes),
+    /// The function returned an error, crashed or timed out. `error` is the JSON error object.
     Failed {
         error: Bytes,
     },
 }
 
-/// Why a function was not called, or why its answer is not known.
+/// An error that prevented a function call or left its outcome unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvokeError {
-    #[error("the function may not be called as often")]
+    #[error("the function call was throttled")]
     Throttled,
-    #[error("the function is called in a loop")]
-    Looped,
-    #[error("there is no such function")]
+    #[error("the function call was stopped as a recursive loop")]
+    RecursiveLoop,
+    #[error("the function does not exist")]
     NoSuchFunction,
-    #[error("the function cannot be called now: {0}")]
+    #[error("the function is temporarily unavailable: {0}")]
     Unavailable(String),
-    #[error("the function has not answered in time")]
+    #[error("the function did not respond before the deadline")]
     DeadlinePassed,
-    #[error("the node stops")]
+    #[error("the node is shutting down")]
     Stopping,
 }

@@ -1,10 +1,10 @@
 //! Invokes functions: resolves names to versions, limits concurrency, stores code, and queues asynchronous events.
 //!
-//! Guarantees: an accepted event is in a system table. Some node works on it until the function has answered it, or until its retries are
-//! used up or it is too old, and until its destinations have the outcome. So a function gets each event at least once. Code that a version
-//! refers to is never removed.
+//! Guarantees: an accepted event is stored in a system table. Some node processes it until the function succeeds, the
+//! retries are exhausted or the event expires, and then delivers the outcome to its destinations. Events are therefore
+//! delivered at least once. Code that a function version refers to is never deleted.
 //!
-//! Not here: HTTP, sandboxes, processes.
+//! HTTP, sandboxes and processes are handled by other crates.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
@@ -30,8 +30,8 @@ mod system_items;
 pub use code::{CODE_PATH, StoredCode};
 pub use credentials::FunctionCredentials;
 pub use destinations::denies_put_item;
-pub use functions::{Answer, Functions, FunctionsParts, RequestContext, Runs};
+pub use functions::{FunctionRunner, Functions, FunctionsDeps, LambdaResponse, RequestContext};
 pub use invoke::log_group;
-pub use invoker::{InvokeError, Invoked, Invoker};
+pub use invoker::{InvokeError, InvokeOutcome, Invoker};
 pub use logs::{EventPage, FoundEvent, Logs};
 pub use settings::Settings;

@@ -1,18 +1,19 @@
-//! The output of functions, in the form of CloudWatch Logs: collected from instances, stored in a system table, and served by the Logs API.
+//! Collects the output of functions, stores it in a system table, and serves it through the CloudWatch Logs API.
 //!
-//! Guarantees: an invocation neither waits nor fails because of its log. Memory for lines is bounded; if lines are dropped, the log says
-//! so. Stored lines are on a quorum, and every node serves them until their group's retention is over.
+//! Guarantees: logging never blocks or fails an invocation. The memory for buffered lines is bounded, and the log
+//! contains a notice wherever lines were dropped. Stored lines are replicated to a quorum, and every node serves them
+//! until their log group's retention period ends.
 
-mod answers;
 mod lines;
+mod operations;
 mod search;
 mod shipper;
 mod store;
 mod sweep;
 
 use crate::{settings::Settings, system_items::SystemItems};
-pub use answers::{EventPage, FoundEvent};
 use lines::{LineQueue, StreamName};
+pub use operations::{EventPage, FoundEvent};
 use parking_lot::Mutex;
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
@@ -20,7 +21,7 @@ use prometheus_client::{
 };
 use shipper::Streams;
 use stator_api::arn::Owner;
-use stator_cluster::{Deadline, Door, Tables};
+use stator_cluster::{Deadline, PartitionClient, Tables};
 use stator_environment::{Environment, Register, Task};
 use stator_functions::LogSink;
 use stator_logs::LogsError;
@@ -34,31 +35,31 @@ use std::{
 use store::LogStore;
 use tokio::sync::Notify;
 
-/// How long storing the last lines may take when the node stops.
-const FLUSH_MAX: Duration = Duration::from_secs(3);
-const FLUSH_LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Maximum time to wait for buffered log lines to be stored, for example at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 struct Metrics {
     lines: Counter,
     dropped: Counter,
-    waiting_bytes: Gauge,
+    pending_bytes: Gauge,
 }
 
 impl Metrics {
     fn new(registry: &mut Registry) -> Metrics {
         let registry = registry.sub_registry_with_prefix("stator_invocation_log");
         Metrics {
-            lines: registry.metric("lines", "Lines of functions that were stored"),
+            lines: registry.metric("lines", "Function log lines stored"),
             dropped: registry.metric(
                 "lines_dropped",
-                "Lines of functions that were dropped, as they came faster than they could be stored",
+                "Function log lines dropped because they arrived faster than they could be stored",
             ),
-            waiting_bytes: registry.metric("waiting_bytes", "Bytes of lines of functions that wait to be stored"),
+            pending_bytes: registry.metric("pending_bytes", "Bytes of function log lines waiting to be stored"),
         }
     }
 }
 
-/// The logs of functions: stores those of this node, and reads those of all.
+/// The function log service. Stores the logs written on this node and reads the logs of the whole cluster.
 pub struct Logs {
     environment: Environment,
     tables: Arc<dyn Tables>,
@@ -67,23 +68,23 @@ pub struct Logs {
     streams: Streams,
     metrics: Metrics,
     settings: Settings,
-    /// Notified when lines may be due.
+    /// Wakes the log shipper when a batch of lines may be due.
     wake: Notify,
-    /// The node stops: lines do not wait for others any more.
+    /// Set at shutdown, so that lines are stored immediately instead of waiting for a fuller batch.
     is_closing: AtomicBool,
 }
 
 impl Logs {
-    /// Called once for each node. Call [`begin`](Logs::begin) afterwards.
+    /// Creates a node's log service. Call [`start`](Logs::start) afterwards to start its background tasks.
     pub fn new(
-        door: Arc<dyn Door>,
+        partition_client: Arc<dyn PartitionClient>,
         tables: Arc<dyn Tables>,
         environment: Environment,
         settings: Settings,
         registry: &mut Registry,
     ) -> Arc<Logs> {
         Arc::new(Logs {
-            store: LogStore { items: SystemItems { door, tables: tables.clone() } },
+            store: LogStore { items: SystemItems { partition_client, tables: tables.clone() } },
             tables,
             lines: Mutex::new(LineQueue::new(settings.log_bytes_max)),
             streams: Streams::default(),
@@ -96,7 +97,7 @@ impl Logs {
     }
 
     /// Starts the tasks that store lines and remove the contents of deleted groups and streams.
-    pub fn begin(self: &Arc<Logs>) -> Vec<Task> {
+    pub fn start(self: &Arc<Logs>) -> Vec<Task> {
         let tasks = &self.environment.tasks;
         vec![
             tasks.spawn("function logs", Box::pin(self.clone().ship())),
@@ -104,27 +105,28 @@ impl Logs {
         ]
     }
 
-    /// Stores waiting lines, for at most `FLUSH_MAX`. To be called after the last function has ended, and before the tasks are stopped.
+    /// Waits up to `FLUSH_TIMEOUT` for all buffered lines to be stored. Call this after the last function has exited
+    /// and before stopping the background tasks.
     pub async fn flush(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
         self.wake.notify_one();
-        let until = self.environment.clock.elapsed() + FLUSH_MAX;
+        let until = self.environment.clock.elapsed() + FLUSH_TIMEOUT;
         while !self.lines.lock().is_empty() && self.environment.clock.elapsed() < until {
-            self.environment.sleep(FLUSH_LOOK_EVERY).await;
+            self.environment.sleep(FLUSH_POLL_INTERVAL).await;
         }
         let left = self.lines.lock().bytes();
         if left > 0 {
-            tracing::warn!(bytes = left, "lines of functions were not stored in time and are lost");
+            tracing::warn!(bytes = left, "some function log lines were not stored before shutdown and are lost");
         }
     }
 
-    /// As [`LogSink::write`], for who can wait: returns when the lines are stored, or after `FLUSH_MAX`.
+    /// Writes lines like [`LogSink::write`], then waits up to `FLUSH_TIMEOUT` until they are stored.
     pub async fn store(&self, group: &str, stream: &str, lines: Vec<String>) {
         self.write(group, stream, self.environment.clock.wall_ms(), lines);
         let name = StreamName { group: group.to_owned(), stream: stream.to_owned() };
-        let until = self.environment.clock.elapsed() + FLUSH_MAX;
+        let until = self.environment.clock.elapsed() + FLUSH_TIMEOUT;
         while self.lines.lock().has(&name) && self.environment.clock.elapsed() < until {
-            self.environment.sleep(FLUSH_LOOK_EVERY).await;
+            self.environment.sleep(FLUSH_POLL_INTERVAL).await;
         }
     }
 
@@ -132,14 +134,14 @@ impl Logs {
         Deadline(self.environment.clock.elapsed() + time)
     }
 
-    /// The region and the account in ARNs.
+    /// Returns the cluster's region and account id, for building ARNs.
     fn owner(&self) -> Result<Owner, LogsError> {
         let catalog = self.tables.catalog();
         let identity = catalog.identity().ok_or_else(LogsError::internal)?;
         Ok(Owner::from(identity))
     }
 
-    /// A new id for a group or a stream.
+    /// Generates a random id for a log group or log stream.
     fn new_id(&self) -> String {
         format!("{:016x}", self.environment.random.next_u64())
     }
@@ -158,7 +160,7 @@ impl LogSink for Logs {
             (is_first, waiting.push(name, at_ms, lines, now), waiting.bytes())
         };
         self.metrics.dropped.inc_by(dropped);
-        self.metrics.waiting_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.metrics.pending_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
         if is_first || bytes >= shipper::BATCH_BYTES {
             self.wake.notify_one();
         }

@@ -1,9 +1,9 @@
-//! Event source mappings: the requests that create and change them, and the calls of functions for them.
+//! Implements the Lambda API's event source mapping operations, and the function calls that the mappings trigger.
 
 use crate::{
     functions::{Functions, forget_deleted},
     invoke::Event,
-    invoker::{InvokeError, Invoked, Invoker},
+    invoker::{InvokeError, InvokeOutcome, Invoker},
 };
 use bytes::Bytes;
 use stator_api::arn::Owner;
@@ -19,8 +19,8 @@ use stator_lambda::{
 };
 use std::time::Duration;
 
-/// How long finding a function may take before it is called.
-const FIND_WAIT_MAX: Duration = Duration::from_secs(5);
+/// Timeout for looking up a function before a trigger calls it.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Functions {
     pub(crate) async fn mappings(
@@ -36,16 +36,16 @@ impl Functions {
                 let catalog = self.tables.newest(deadline).await;
                 let (random, now_ms) = (self.environment.random.next_u128(), self.environment.clock.wall_ms());
                 let change = input.change(&catalog, &owner, random, now_ms)?;
-                self.map(change, &owner, |refusal| input.refusal(refusal), deadline).await
+                self.change_mapping(change, &owner, |refusal| input.refusal(refusal), deadline).await
             }
             Operation::UpdateEventSourceMapping => {
                 let input = UpdateEventSourceMapping::parse(request, &owner)?;
                 let change = input.change(&*self.tables.newest(deadline).await, &owner)?;
-                self.map(change, &owner, LambdaError::from, deadline).await
+                self.change_mapping(change, &owner, LambdaError::from, deadline).await
             }
             Operation::DeleteEventSourceMapping => {
                 let change = MappingReference::parse(request)?.delete();
-                self.map(change, &owner, LambdaError::from, deadline).await
+                self.change_mapping(change, &owner, LambdaError::from, deadline).await
             }
             Operation::ListEventSourceMappings => {
                 let input = ListEventSourceMappings::parse(request)?;
@@ -58,8 +58,8 @@ impl Functions {
         }
     }
 
-    /// Has the catalog's leader make a change, and returns the mapping after it.
-    async fn map(
+    /// Applies a mapping change through the catalog leader, and returns the updated mapping as the API reply.
+    async fn change_mapping(
         &self,
         change: MappingChange,
         owner: &Owner,
@@ -68,32 +68,33 @@ impl Functions {
     ) -> Result<Reply, LambdaError> {
         match self.tables.change(Change::Mapping(Box::new(change)), deadline).await {
             Ok(Outcome::Mapping(mapping)) => Ok(mapping_reply(&mapping, owner)),
-            // The change may still be made.
+            // The outcome is unknown: the change may still be applied.
             Ok(_) | Err(ChangeError::DeadlinePassed) => Err(LambdaError::internal()),
             Err(ChangeError::Refused(refusal)) => Err(refused(refusal)),
         }
     }
 
-    /// Calls a function for a trigger. Dropping the future ends the call, so it cannot overlap with the next leader's.
-    async fn call(&self, arn: &str, payload: Bytes, hops: u8) -> Result<Invoked, InvokeError> {
+    /// Calls a function for a trigger. Dropping the future aborts the call, so that it cannot overlap with a call by
+    /// the partition's next leader.
+    async fn call(&self, arn: &str, payload: Bytes, hops: u8) -> Result<InvokeOutcome, InvokeError> {
         let reference = FunctionReference::parse(arn).ok_or(InvokeError::NoSuchFunction)?;
-        let function = self.known(&reference, self.deadline(FIND_WAIT_MAX)).await.map_err(not_called)?;
-        let behind = hops.saturating_sub(1);
-        let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, behind));
+        let function = self.resolve(&reference, self.deadline(LOOKUP_TIMEOUT)).await.map_err(to_invoke_error)?;
+        let previous_hops = hops.saturating_sub(1);
+        let (request_id, trace_id) = (self.new_request_id(), lineage::with_hops(&self.new_trace(), arn, previous_hops));
         let event = Event { request_id, payload, trace_id, client_context: None };
-        let ran = self.run_here(&function, reference.qualifier.as_deref(), event).await;
+        let result = self.run_inline(&function, reference.qualifier.as_deref(), event).await;
         forget_deleted(self, &function.name);
-        Ok(match ran.map_err(not_called)?.invoked.outcome {
-            Ended::Answered { payload } => Invoked::Answered(payload),
-            Ended::Failed { payload, .. } => Invoked::Failed { error: payload },
+        Ok(match result.map_err(to_invoke_error)?.result.outcome {
+            Ended::Succeeded { payload } => InvokeOutcome::Succeeded(payload),
+            Ended::Failed { payload, .. } => InvokeOutcome::Failed { error: payload },
         })
     }
 }
 
-fn not_called(error: LambdaError) -> InvokeError {
+fn to_invoke_error(error: LambdaError) -> InvokeError {
     match error {
         LambdaError::TooManyRequests(_) => InvokeError::Throttled,
-        LambdaError::RecursiveInvocation(_) => InvokeError::Looped,
+        LambdaError::RecursiveInvocation(_) => InvokeError::RecursiveLoop,
         LambdaError::Refused(FunctionRefusal::NoSuchFunction { .. }) => InvokeError::NoSuchFunction,
         LambdaError::Stopping(_) => InvokeError::Stopping,
         other => InvokeError::Unavailable(other.to_string()),
@@ -107,7 +108,7 @@ impl Invoker for Functions {
         payload: Bytes,
         hops: u8,
         deadline: Deadline,
-    ) -> BoxFuture<'a, Result<Invoked, InvokeError>> {
+    ) -> BoxFuture<'a, Result<InvokeOutcome, InvokeError>> {
         Box::pin(async move {
             let left = deadline.0.saturating_sub(self.environment.clock.elapsed());
             match self.environment.timeout(left, self.call(function, payload, hops)).await {

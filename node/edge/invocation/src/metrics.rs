@@ -1,4 +1,4 @@
-//! Metrics of invocations and events. Those of running code are in the crate of the runner.
+//! Metrics for invocations and asynchronous events. The runner's crate has the metrics for code execution.
 
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -13,7 +13,7 @@ struct FunctionLabel {
 }
 
 pub(crate) struct Metrics {
-    /// By the name of the function.
+    /// Throttled invocations, by function name.
     throttles: Family<FunctionLabel, Counter>,
     loops: Family<FunctionLabel, Counter>,
     pub events_in_flight: Gauge,
@@ -31,33 +31,36 @@ impl Metrics {
         Metrics {
             throttles: registry.metric(
                 "throttles",
-                "Invocations refused for what is reserved for the function, or left for all others",
+                "Invocations throttled by the function's reserved concurrency or by the shared unreserved concurrency",
             ),
-            loops: registry
-                .metric("loops_stopped", "Invocations refused as so many functions in a row had led to them"),
-            events_in_flight: registry.metric("events_in_flight", "Accepted events that this node works on"),
-            events_accepted: registry.metric("events_accepted", "Events that were accepted"),
+            loops: registry.metric(
+                "loops_stopped",
+                "Invocations rejected as recursive loops, because the chain of function calls was too long",
+            ),
+            events_in_flight: registry.metric("events_in_flight", "Asynchronous events that this node is processing"),
+            events_accepted: registry.metric("events_accepted", "Asynchronous events accepted"),
             events_discarded: registry
-                .metric("events_discarded", "Accepted events that ended without a successful call"),
+                .metric("events_discarded", "Asynchronous events discarded without a successful invocation"),
             events_dropped: registry
-                .metric("events_dropped", "Accepted events that were given up without a destination to tell"),
+                .metric("events_dropped", "Asynchronous events discarded without a destination to notify"),
             delivery_retries: registry
-                .metric("delivery_retries", "Messages for destinations that have to be sent again"),
-            delivery_failures: registry.metric("delivery_failures", "Messages for destinations that were given up"),
+                .metric("delivery_retries", "Deliveries to function destinations that failed and will be retried"),
+            delivery_failures: registry
+                .metric("delivery_failures", "Deliveries to function destinations that failed permanently"),
             records_truncated: registry
-                .metric("records_truncated", "Invocation records that lack a payload because of its size"),
+                .metric("records_truncated", "Invocation records from which an oversized payload was omitted"),
         }
     }
 
-    pub fn looped(&self, function: &str) {
+    pub fn record_loop(&self, function: &str) {
         self.loops.get_or_create(&FunctionLabel { function: function.to_owned() }).inc();
     }
 
-    pub fn throttled(&self, function: &str) {
+    pub fn record_throttle(&self, function: &str) {
         self.throttles.get_or_create(&FunctionLabel { function: function.to_owned() }).inc();
     }
 
-    /// Drops the series of a deleted function.
+    /// Removes the metric series of a deleted function.
     pub fn forget(&self, function: &str) {
         let label = FunctionLabel { function: function.to_owned() };
         self.throttles.remove(&label);

@@ -1,15 +1,16 @@
-//! Shares a node's slots for events among functions.
+//! Shares a node's concurrency slots for asynchronous events fairly among functions.
 
 use crate::queue::EventId;
 use std::collections::BTreeMap;
 
-/// Functions without a slot may exceed the capacity up to this multiple, which bounds the payloads in memory.
+/// Functions without a slot may push the total up to this multiple of the capacity. The cap bounds the payloads held in
+/// memory.
 const OVERCOMMIT: usize = 4;
 
-/// The events that this node works on.
+/// Tracks the concurrency slots of the asynchronous events that this node is processing.
 pub(crate) struct Slots {
     capacity: usize,
-    /// The name of each event's function.
+    /// Maps each event that holds a slot to the name of its function.
     taken: BTreeMap<EventId, String>,
 }
 
@@ -18,14 +19,15 @@ impl Slots {
         Slots { capacity, taken: BTreeMap::new() }
     }
 
-    /// Whether no function can get a slot.
+    /// Returns whether the overcommit limit is reached, so that no function can get a slot.
     pub fn is_full(&self) -> bool {
         self.taken.len() >= self.capacity.saturating_mul(OVERCOMMIT)
     }
 
-    /// Takes a slot, unless the event has one or its function already holds as many as are free. So a slow function
-    /// leaves half of the slots to the others (Choudhury and Hahne, "Dynamic queue length thresholds", 1998).
-    /// Seven slow functions still use up 64 slots, so a function's first slot does not need a free one.
+    /// Takes a slot for an event. Fails if the event already has one, or if its function holds at least as many slots
+    /// as are free. A slow function thus leaves half of the slots to others (Choudhury and Hahne, "Dynamic queue length
+    /// thresholds", 1998). Seven slow functions can still fill 64 slots, so a function gets its first slot even if none
+    /// is free.
     pub fn take(&mut self, event: &EventId, function: &str) -> bool {
         let held = self.taken.values().filter(|holder| *holder == function).count();
         let free = self.capacity.saturating_sub(self.taken.len());

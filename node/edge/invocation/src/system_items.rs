@@ -1,7 +1,7 @@
-//! Reads and writes items of system tables, over the [`Door`].
+//! Reads and writes items of system tables through the [`PartitionClient`].
 
 use stator_catalog::SystemTable;
-use stator_cluster::{ChangeError, Consistency, Deadline, Door, Tables, known_system_table, system_table};
+use stator_cluster::{ChangeError, Consistency, Deadline, PartitionClient, Tables, known_system_table, system_table};
 use stator_expression::{Condition, RangeCondition};
 use stator_item::{
     IndexNumber, Item, Key, KeyPart, TableId, Token, Value,
@@ -14,35 +14,35 @@ use stator_partition::{
 };
 use std::sync::Arc;
 
-/// Most bytes of items that one page reads.
+/// Maximum total size of the items in one page.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// Access to the system tables.
+/// A client for reading and writing items of system tables.
 #[derive(Clone)]
 pub(crate) struct SystemItems {
-    pub door: Arc<dyn Door>,
+    pub partition_client: Arc<dyn PartitionClient>,
     pub tables: Arc<dyn Tables>,
 }
 
-/// Selects the items of a page, among those of one hash key.
+/// Options for reading one page of the items that share a hash key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Asking {
+pub(crate) struct PageOptions {
     pub range: Option<RangeCondition>,
     pub after: Option<Position>,
-    /// Begins with the last item.
+    /// Whether to read in descending order of range keys.
     pub backward: bool,
     pub items_max: u64,
 }
 
-/// Items of one hash key, in the order of their range keys.
+/// A page of items that share a hash key, ordered by range key.
 pub(crate) struct ItemPage {
     pub items: Vec<Item>,
-    /// The place where the page stopped; `None` at the end.
+    /// The position at which the page stopped, or `None` if no items remain.
     pub stopped: Option<Position>,
 }
 
 impl SystemItems {
-    /// The table, created if it does not exist.
+    /// Returns the id of a system table, creating the table if it does not exist.
     pub async fn table(&self, table: SystemTable, deadline: Deadline) -> Result<TableId, LambdaError> {
         system_table(&*self.tables, table, deadline).await.map_err(|error| match error {
             ChangeError::Refused(refusal) => refusal.into(),
@@ -50,8 +50,8 @@ impl SystemItems {
         })
     }
 
-    /// The table, if it exists.
-    pub fn known(&self, table: SystemTable) -> Option<TableId> {
+    /// Returns the id of a system table, if the table exists.
+    pub fn existing_table(&self, table: SystemTable) -> Option<TableId> {
         known_system_table(&*self.tables, table)
     }
 
@@ -59,7 +59,7 @@ impl SystemItems {
         self.put_if(table, key, item, None, deadline).await.map(drop)
     }
 
-    /// Puts the item if the condition holds for the stored one. `false` if it does not.
+    /// Writes the item if the condition holds for the stored item. Returns `false` if the condition fails.
     pub async fn put_if(
         &self,
         table: TableId,
@@ -80,7 +80,7 @@ impl SystemItems {
         }
     }
 
-    /// Reads the item strongly.
+    /// Reads an item with strong consistency.
     pub async fn get(
         &self,
         table: TableId,
@@ -88,11 +88,11 @@ impl SystemItems {
         deadline: Deadline,
     ) -> Result<Option<Item>, Refusal> {
         let get = Get { key: key(hash, range), projection: None };
-        let got = self.ask(table, hash, get, Consistency::Strong, deadline).await?;
-        got.item.map(|item| decode(&item)).transpose()
+        let response = self.ask(table, hash, get, Consistency::Strong, deadline).await?;
+        response.item.map(|item| decode(&item)).transpose()
     }
 
-    /// Deletes the item if the condition holds. `false` if it does not.
+    /// Deletes the item if the condition holds. Returns `false` if the condition fails.
     pub async fn delete(
         &self,
         table: TableId,
@@ -109,7 +109,8 @@ impl SystemItems {
         }
     }
 
-    /// A page of the items of a hash key. With `Eventual` this node's own replica may answer.
+    /// Reads a page of the items with a hash key. With `Eventual` consistency, this node's own replica may serve the
+    /// read.
     pub async fn query(
         &self,
         table: TableId,
@@ -119,16 +120,16 @@ impl SystemItems {
         consistency: Consistency,
         deadline: Deadline,
     ) -> Result<ItemPage, Refusal> {
-        let asking = Asking { range, after, backward: false, items_max };
-        self.page(table, hash, asking, consistency, deadline).await
+        let options = PageOptions { range, after, backward: false, items_max };
+        self.page(table, hash, options, consistency, deadline).await
     }
 
-    /// A page of the items of a hash key, from either end.
+    /// Reads a page of the items with a hash key, in forward or backward order.
     pub async fn page(
         &self,
         table: TableId,
         hash: &str,
-        Asking { range, after, backward, items_max }: Asking,
+        PageOptions { range, after, backward, items_max }: PageOptions,
         consistency: Consistency,
         deadline: Deadline,
     ) -> Result<ItemPage, Refusal> {
@@ -149,7 +150,7 @@ impl SystemItems {
         Ok(ItemPage { items, stopped: page.stopped })
     }
 
-    /// The token of a hash key's items.
+    /// Returns the token that determines which partition holds the items with this hash key.
     pub fn token(hash: &str) -> Token {
         Token::of(&KeyPart::String(hash.to_owned()))
     }
@@ -162,7 +163,7 @@ impl SystemItems {
         consistency: Consistency,
         deadline: Deadline,
     ) -> Result<A::Answer, Refusal> {
-        self.door.ask((table, SystemItems::token(hash)), command, consistency, deadline).await
+        self.partition_client.ask((table, SystemItems::token(hash)), command, consistency, deadline).await
     }
 }
 
@@ -171,15 +172,15 @@ fn key(hash: &str, range: &str) -> Key {
 }
 
 fn decode(item: &[u8]) -> Result<Item, Refusal> {
-    decode_item(item).map_err(|error| Refusal::Unavailable(format!("an item of the cluster's own: {error}")))
+    decode_item(item).map_err(|error| Refusal::Unavailable(format!("cannot decode an item of a system table: {error}")))
 }
 
-/// A text attribute.
+/// Returns the value of a string attribute.
 pub(crate) fn text<'i>(item: &'i Item, name: &str) -> Option<&'i str> {
     if let Some(Value::String(text)) = item.get(name) { Some(text) } else { None }
 }
 
-/// A number attribute that is whole and not negative.
+/// Returns the value of a number attribute if it is a non-negative integer.
 pub(crate) fn number(item: &Item, name: &str) -> Option<u64> {
     if let Some(Value::Number(number)) = item.get(name) { number.to_i64()?.try_into().ok() } else { None }
 }

@@ -1,14 +1,15 @@
-//! Objects as files in a folder, which several machines may share: a key is a path below it.
+//! An object store that keeps objects as files in a folder, which several machines may share. A key is a path relative
+//! to that folder.
 //!
-//! No symbolic link below the folder is followed or listed. Keys that are no path (`a//b`, `a/`, `..`) cannot be written, nor can `a` and
-//! `a/b` be both there.
+//! Symbolic links inside the folder are never followed or listed. Keys that are not valid file paths (`a//b`, `a/`,
+//! `..`) cannot be written, and the keys `a` and `a/b` cannot both exist.
 
 mod files;
 mod listing;
 
-use crate::{Hiding, check_bucket_name};
+use crate::{PrefixFilter, check_bucket_name};
 use bytes::Bytes;
-use files::{Folder, Taken};
+use files::{Folder, IfExists};
 use stator_environment::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objects};
 use std::{
     ops::Range,
@@ -18,11 +19,13 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-const CALL_MAX: Duration = Duration::from_secs(120);
-/// A network's file system that hangs keeps a thread for each call: it gets no more than these.
-const CALLS_MAX: usize = 16;
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum number of concurrent file system calls. Bounds the number of threads that a hung network file system can
+/// block.
+const CONCURRENT_CALLS_MAX: usize = 16;
 
-/// The folder has to exist: one that has vanished, as with its mount, is not begun anew.
+/// An object store in an existing folder. A missing folder is never recreated, because its file system may have been
+/// unmounted.
 pub struct FolderObjects {
     folder: Arc<Folder>,
     calls: Arc<Semaphore>,
@@ -30,10 +33,10 @@ pub struct FolderObjects {
 
 impl FolderObjects {
     pub fn new(path: PathBuf) -> FolderObjects {
-        FolderObjects { folder: Arc::new(Folder::new(path)), calls: Arc::new(Semaphore::new(CALLS_MAX)) }
+        FolderObjects { folder: Arc::new(Folder::new(path)), calls: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
     }
 
-    /// Does `work` off the tasks' threads.
+    /// Runs `work` on a blocking thread, subject to the concurrency limit and the timeout.
     fn call<T: Send + 'static>(
         &self,
         key: &str,
@@ -41,16 +44,19 @@ impl FolderObjects {
     ) -> ObjectCall<'_, T> {
         let (folder, key) = (self.folder.clone(), key.to_owned());
         let done = async move {
-            let turn = self.calls.clone().acquire_owned().await.ok()?;
+            let permit = self.calls.clone().acquire_owned().await.ok()?;
             let working = tokio::task::spawn_blocking(move || {
-                let _turn = turn;
+                let _permit = permit;
                 work(&folder, &key)
             });
             working.await.ok()
         };
         Box::pin(async move {
-            tokio::time::timeout(CALL_MAX, done).await.ok().flatten().unwrap_or_else(|| {
-                Err(ObjectError::Unavailable(format!("the folder {} does not answer", self.location())))
+            tokio::time::timeout(CALL_TIMEOUT, done).await.ok().flatten().unwrap_or_else(|| {
+                Err(ObjectError::Unavailable(format!(
+                    "file access in the folder {} timed out or was aborted",
+                    self.location()
+                )))
             })
         })
     }
@@ -58,11 +64,11 @@ impl FolderObjects {
 
 impl Objects for FolderObjects {
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, String> {
-        self.call(key, move |folder, key| folder.write(key, &bytes, Taken::Replace))
+        self.call(key, move |folder, key| folder.write(key, &bytes, IfExists::Replace))
     }
 
     fn create<'a>(&'a self, key: &'a str, bytes: Bytes) -> ObjectCall<'a, ()> {
-        self.call(key, move |folder, key| folder.write(key, &bytes, Taken::Refuse).map(drop))
+        self.call(key, move |folder, key| folder.write(key, &bytes, IfExists::Fail).map(drop))
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
@@ -84,7 +90,8 @@ impl Objects for FolderObjects {
     }
 }
 
-/// Each folder in one is a bucket, also a symbolic link to a folder. A bucket has no owner to be asked for, and no KMS.
+/// Exposes each subfolder of a folder as a bucket, including symbolic links to folders. These buckets have no owner to
+/// check and do not support KMS encryption.
 pub struct FolderBuckets {
     path: PathBuf,
     archive: Option<PathBuf>,
@@ -92,13 +99,15 @@ pub struct FolderBuckets {
 }
 
 impl FolderBuckets {
-    /// `archive`: a folder that no bucket shows, wherever it lies.
+    /// Serves the subfolders of `path` as buckets. The `archive` folder is hidden from every bucket, wherever it is
+    /// located.
     pub fn new(path: PathBuf, archive: Option<PathBuf>) -> FolderBuckets {
-        FolderBuckets { path, archive, calls: Arc::new(Semaphore::new(CALLS_MAX)) }
+        FolderBuckets { path, archive, calls: Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX)) }
     }
 
-    /// Where the archive is in this bucket; empty if the bucket is in the archive.
-    fn hidden(&self, bucket: &Path) -> Option<String> {
+    /// Returns the archive's path relative to `bucket`, an empty string if the bucket is inside the archive, or `None`
+    /// if the two do not overlap.
+    fn hidden_prefix(&self, bucket: &Path) -> Option<String> {
         let (archive, bucket) = (real_path(self.archive.as_ref()?), real_path(bucket));
         if bucket.starts_with(&archive) {
             return Some(String::new());
@@ -107,7 +116,7 @@ impl FolderBuckets {
     }
 }
 
-/// The path without symbolic links, as far as it exists.
+/// Returns the absolute form of `path`, with symbolic links resolved in the part of it that exists.
 pub fn real_path(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let real = |above: &Path| {
@@ -122,14 +131,14 @@ impl Buckets for FolderBuckets {
     fn open(&self, bucket: &Bucket) -> Result<Arc<dyn Objects>, ObjectError> {
         check_bucket_name(&bucket.name)?;
         if bucket.kms.is_some() {
-            let reason = format!("the bucket {} is a folder, which cannot encrypt with KMS", bucket.name);
+            let reason = format!("the bucket {} is a folder, which does not support KMS encryption", bucket.name);
             return Err(ObjectError::Denied(reason));
         }
         let path = self.path.join(&bucket.name);
-        let hidden = self.hidden(&path);
+        let hidden = self.hidden_prefix(&path);
         let objects = Arc::new(FolderObjects { folder: Arc::new(Folder::new(path)), calls: self.calls.clone() });
         Ok(match hidden {
-            Some(folder) => Arc::new(Hiding::new(objects, &folder)),
+            Some(folder) => Arc::new(PrefixFilter::new(objects, &folder)),
             None => objects,
         })
     }

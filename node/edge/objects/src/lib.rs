@@ -1,12 +1,13 @@
-//! Object stores: `environment::Objects` and `environment::Buckets` over a folder, over a server with S3's API, and in memory.
+//! Implementations of `environment::Objects` and `environment::Buckets` for a folder, an S3-compatible server and
+//! memory.
 //!
-//! Knows nothing of what is in an object.
+//! This crate treats the contents of objects as opaque.
 
 mod bucket_name;
 #[cfg(feature = "system")]
 mod folder;
-mod hiding;
 mod memory;
+mod prefix_filter;
 #[cfg(feature = "system")]
 mod s3;
 #[cfg(test)]
@@ -15,10 +16,10 @@ mod tests;
 pub use bucket_name::check_bucket_name;
 #[cfg(feature = "system")]
 pub use folder::{FolderBuckets, FolderObjects, real_path};
-pub use hiding::Hiding;
 pub use memory::{MemoryBuckets, MemoryObjects};
+pub use prefix_filter::PrefixFilter;
 #[cfg(feature = "system")]
-pub use s3::{S3, S3Buckets, S3Objects, S3Place};
+pub use s3::{S3, S3Buckets, S3Location, S3Objects};
 
-/// The longest key, as in S3.
+/// Maximum length of an object key in bytes, as in S3.
 pub const KEY_BYTES_MAX: usize = 1_024;

@@ -1,4 +1,4 @@
-//! Objects in memory, for tests and the simulation. Every call ends at once, and nothing depends on time or chance.
+//! An in-memory object store for tests and the simulation. All calls complete immediately and are deterministic.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-/// One store. A call has its effect when it is first polled.
+/// An in-memory object store. A call takes effect when its future is first polled.
 pub struct MemoryObjects {
     name: String,
     state: Mutex<State>,
@@ -20,7 +20,7 @@ pub struct MemoryObjects {
 
 #[derive(Default)]
 struct State {
-    /// With the number of the write that made each, which is its etag.
+    /// Maps each key to the object's contents and the sequence number of its last write, which serves as the ETag.
     objects: BTreeMap<String, (Bytes, u64)>,
     writes: u64,
 }
@@ -38,12 +38,12 @@ fn etag_of(write: u64) -> String {
 }
 
 impl MemoryObjects {
-    /// An empty one; messages call it `memory://NAME`.
+    /// Creates an empty store, which appears as `memory://NAME` in messages.
     pub fn new(name: &str) -> MemoryObjects {
         MemoryObjects { name: name.to_owned(), state: Mutex::default() }
     }
 
-    /// All that it holds now.
+    /// Returns a copy of all stored objects, by key.
     pub fn contents(&self) -> BTreeMap<String, Bytes> {
         self.state.lock().objects.iter().map(|(key, (bytes, _))| (key.clone(), bytes.clone())).collect()
     }
@@ -108,15 +108,16 @@ impl Objects for MemoryObjects {
     }
 }
 
-/// Buckets that anybody may own. One that was not made is refused by `open` already.
+/// In-memory buckets, which accept any expected owner. Unlike in other stores, `open` itself fails if the bucket does
+/// not exist.
 #[derive(Default)]
 pub struct MemoryBuckets {
     buckets: Mutex<BTreeMap<String, Arc<MemoryObjects>>>,
 }
 
 impl MemoryBuckets {
-    /// The bucket of this name, made if it is missing.
-    pub fn make(&self, name: &str) -> Arc<MemoryObjects> {
+    /// Returns the bucket with this name, creating it if it does not exist.
+    pub fn get_or_create(&self, name: &str) -> Arc<MemoryObjects> {
         self.buckets.lock().entry(name.to_owned()).or_insert_with(|| Arc::new(MemoryObjects::new(name))).clone()
     }
 }

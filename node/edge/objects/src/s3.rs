@@ -1,13 +1,14 @@
-//! Objects at a server with S3's API.
+//! An object store on an S3-compatible server.
 //!
-//! `object_store` finds credentials and signs. The four requests are written here, as its own paths cannot name every key of a client's
-//! bucket: one with `//` fails a whole listing there.
+//! The `object_store` crate only resolves credentials and signs requests. The put, get, list and delete requests are
+//! built here, because that crate's path type cannot represent every key in a client's bucket. For example, a single
+//! key containing `//` makes its whole listing fail.
 
 mod client;
 mod listing;
 mod request;
 
-use crate::{Hiding, check_bucket_name};
+use crate::{PrefixFilter, check_bucket_name};
 use bytes::Bytes;
 use http::{Method, StatusCode};
 use object_store::{
@@ -21,9 +22,9 @@ use stator_environment::{Bucket, Buckets, Object, ObjectCall, ObjectError, Objec
 use std::{fmt, ops::Range, str::FromStr, sync::Arc, time::Duration};
 use url::Url;
 
-/// A server, and how this process proves itself there.
+/// An S3-compatible server and the credentials that this process uses for it.
 pub struct S3 {
-    /// Without a slash at its end. `None`: AWS.
+    /// The server's URL without a trailing slash, or `None` for AWS.
     endpoint: Option<String>,
     region: String,
     credentials: AwsCredentialProvider,
@@ -31,19 +32,20 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// Asks nobody yet. Region and credentials are those of AWS's variables; else credentials are of a web identity, the container or the
-    /// instance. An error says what is wrong with the settings.
+    /// Creates a client without contacting the server. The region and credentials come from the AWS environment
+    /// variables. If these hold no credentials, a web identity or the container's or instance's role is used. The error
+    /// describes the invalid setting.
     pub fn new(endpoint: Option<&str>, tls: rustls::ClientConfig) -> Result<Arc<S3>, String> {
         let builder = AmazonS3Builder::from_env();
         let endpoint = endpoint.map(S3::check_endpoint).transpose()?;
         let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_else(|| "us-east-1".to_owned());
         if !is_region(&region) {
-            return Err(format!("AWS_REGION: {region:?} is no region"));
+            return Err(format!("AWS_REGION: {region:?} is not a valid region name"));
         }
         let connector = client::Connector::new(tls);
         let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(10), ..Default::default() };
         let builder = builder.with_bucket_name("any").with_http_connector(connector.clone()).with_retry(retry);
-        let store = builder.build().map_err(|error| format!("AWS's variables: {error}"))?;
+        let store = builder.build().map_err(|error| format!("invalid AWS environment variables: {error}"))?;
         Ok(Arc::new(S3 {
             endpoint,
             region,
@@ -52,7 +54,7 @@ impl S3 {
         }))
     }
 
-    /// The address of a server as it is used, if it is one.
+    /// Validates an endpoint URL and returns it in normalized form, without a trailing slash.
     pub fn check_endpoint(text: &str) -> Result<String, String> {
         let is_plain = |url: &Url| {
             matches!(url.scheme(), "http" | "https")
@@ -60,14 +62,14 @@ impl S3 {
                 && (url.password(), url.query(), url.fragment()) == (None, None, None)
         };
         let url = Url::parse(text).ok().filter(is_plain);
-        let url = url.ok_or("the address of an S3 server is https://HOST[:PORT] or http://HOST[:PORT]")?;
+        let url = url.ok_or("an S3 endpoint must have the form https://HOST[:PORT] or http://HOST[:PORT]")?;
         Ok(url.as_str().trim_end_matches('/').to_owned())
     }
 
-    /// The objects in a folder of a bucket, under keys that leave the folder out.
-    pub fn objects(self: &Arc<S3>, place: &S3Place) -> S3Objects {
-        let prefix = if place.folder.is_empty() { String::new() } else { format!("{}/", place.folder) };
-        let bucket = Bucket { name: place.bucket.clone(), ..Bucket::default() };
+    /// Returns the object store at `location`. Its keys are relative to that location's prefix.
+    pub fn objects(self: &Arc<S3>, location: &S3Location) -> S3Objects {
+        let prefix = if location.folder.is_empty() { String::new() } else { format!("{}/", location.folder) };
+        let bucket = Bucket { name: location.bucket.clone(), ..Bucket::default() };
         S3Objects { server: self.clone(), bucket, prefix, region: Mutex::new(self.region.clone()) }
     }
 }
@@ -76,18 +78,18 @@ fn is_region(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
-/// `s3://bucket` or `s3://bucket/folder`.
+/// A location in S3: `s3://bucket` or `s3://bucket/folder`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct S3Place {
+pub struct S3Location {
     bucket: String,
-    /// Without a slash at either end.
+    /// The key prefix, without a leading or trailing slash.
     folder: String,
 }
 
-impl S3Place {
-    /// The whole bucket, and the prefix in it.
-    pub fn split(self) -> (S3Place, String) {
-        (S3Place { folder: String::new(), ..self }, self.folder)
+impl S3Location {
+    /// Splits the location into the location of the whole bucket and the key prefix.
+    pub fn split(self) -> (S3Location, String) {
+        (S3Location { folder: String::new(), ..self }, self.folder)
     }
 
     pub fn bucket(&self) -> &str {
@@ -95,34 +97,39 @@ impl S3Place {
     }
 }
 
-impl FromStr for S3Place {
+impl FromStr for S3Location {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<S3Place, String> {
-        let path = text.strip_prefix("s3://").ok_or("a place in S3 is s3://BUCKET or s3://BUCKET/PREFIX")?;
+    fn from_str(text: &str) -> Result<S3Location, String> {
+        let path =
+            text.strip_prefix("s3://").ok_or("an S3 location must have the form s3://BUCKET or s3://BUCKET/PREFIX")?;
         let (bucket, folder) = path.split_once('/').unwrap_or((path, ""));
         check_bucket_name(bucket).map_err(|error| error.to_string())?;
         let folder = folder.trim_end_matches('/');
         if folder.len() > 512 || (!folder.is_empty() && folder.split('/').any(|name| matches!(name, "" | "." | ".."))) {
-            return Err("a prefix has at most 512 bytes, and no part that is empty, `.` or `..`".to_owned());
+            return Err(
+                "an S3 prefix must be at most 512 bytes long and must not contain an empty, `.` or `..` path segment"
+                    .to_owned(),
+            );
         }
-        Ok(S3Place { bucket: bucket.to_owned(), folder: folder.to_owned() })
+        Ok(S3Location { bucket: bucket.to_owned(), folder: folder.to_owned() })
     }
 }
 
-impl fmt::Display for S3Place {
+impl fmt::Display for S3Location {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(format!("s3://{}/{}", self.bucket, self.folder).trim_end_matches('/'))
     }
 }
 
-/// A bucket, or a folder in one. Keys with a part `.` or `..` are denied: servers and proxies differ in what they make of them.
+/// An object store in an S3 bucket, or under a prefix in one. Keys with a `.` or `..` segment are denied, because
+/// servers and proxies interpret them differently.
 pub struct S3Objects {
     server: Arc<S3>,
     bucket: Bucket,
-    /// Empty, or ends in `/`.
+    /// The prefix that is prepended to every key. Either empty or ending in `/`.
     prefix: String,
-    /// The server's, until it says that the bucket is in another.
+    /// The bucket's region. Starts as the configured region, and is updated if the server reports a different one.
     region: Mutex<String>,
 }
 
@@ -156,9 +163,9 @@ impl Objects for S3Objects {
             let reply = self.send(&request).await?;
             match reply.status {
                 status if status.is_success() => Ok(()),
-                // What is there may be of an attempt whose reply was lost.
+                // After a retry, the existing object may come from our own earlier attempt, whose response was lost.
                 StatusCode::PRECONDITION_FAILED
-                    if reply.is_repeated && self.get(key, 0..bytes.len() as u64 + 1, None).await? == bytes =>
+                    if reply.was_retried && self.get(key, 0..bytes.len() as u64 + 1, None).await? == bytes =>
                 {
                     Ok(())
                 }
@@ -170,15 +177,15 @@ impl Objects for S3Objects {
 
     fn get<'a>(&'a self, key: &'a str, range: Range<u64>, etag: Option<&'a str>) -> ObjectCall<'a, Bytes> {
         Box::pin(async move {
-            // Servers read these numbers as signed ones, and no range can be empty.
+            // Servers parse range offsets as signed integers, and an HTTP range cannot be empty.
             let (start, end) = (range.start.min(1 << 62), range.end.min(1 << 62));
-            let mut request = Request { wanted: Some(start..end.max(start)), ..Request::new(Method::GET, key) };
+            let mut request = Request { range: Some(start..end.max(start)), ..Request::new(Method::GET, key) };
             request.headers.push(("range", format!("bytes={start}-{}", end.saturating_sub(1).max(start))));
             request.headers.extend(etag.map(|etag| ("if-match", format!("\"{etag}\""))));
             let reply = self.send(&request).await?;
-            let is_another = etag.is_some_and(|etag| ![etag, ""].contains(&reply.etag().as_str()));
+            let etag_differs = etag.is_some_and(|etag| ![etag, ""].contains(&reply.etag().as_str()));
             match reply.status {
-                StatusCode::OK | StatusCode::PARTIAL_CONTENT if !is_another => Ok(reply.body),
+                StatusCode::OK | StatusCode::PARTIAL_CONTENT if !etag_differs => Ok(reply.body),
                 StatusCode::OK | StatusCode::PARTIAL_CONTENT | StatusCode::PRECONDITION_FAILED => {
                     Err(ObjectError::Changed(self.name_of(key)))
                 }
@@ -207,15 +214,15 @@ impl Objects for S3Objects {
     }
 }
 
-/// The buckets of a server, with the rights of this process.
+/// The buckets of an S3 server, accessed with this process's credentials.
 pub struct S3Buckets {
     server: Arc<S3>,
-    archive: Option<S3Place>,
+    archive: Option<S3Location>,
 }
 
 impl S3Buckets {
-    /// `archive`: what its bucket does not show.
-    pub fn new(server: Arc<S3>, archive: Option<S3Place>) -> S3Buckets {
+    /// Creates the bucket provider. The objects under `archive` are hidden from clients.
+    pub fn new(server: Arc<S3>, archive: Option<S3Location>) -> S3Buckets {
         S3Buckets { server, archive }
     }
 }
@@ -226,7 +233,7 @@ impl Buckets for S3Buckets {
         let (server, region) = (self.server.clone(), Mutex::new(self.server.region.clone()));
         let objects = Arc::new(S3Objects { server, bucket: bucket.clone(), prefix: String::new(), region });
         Ok(match self.archive.as_ref().filter(|archive| archive.bucket.eq_ignore_ascii_case(&bucket.name)) {
-            Some(archive) => Arc::new(Hiding::new(objects, &archive.folder)),
+            Some(archive) => Arc::new(PrefixFilter::new(objects, &archive.folder)),
             None => objects,
         })
     }

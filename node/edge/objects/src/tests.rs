@@ -1,4 +1,4 @@
-//! What the trait promises, of each store; and what only folders can get wrong.
+//! Tests every object store against the `Objects` contract, plus the cases that are specific to folder stores.
 
 use crate::*;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ async fn keys(objects: &dyn Objects, prefix: &str, after: Option<&str>) -> Vec<S
     }
 }
 
-async fn reads_and_writes(objects: &dyn Objects) {
+async fn check_reads_and_writes(objects: &dyn Objects) {
     assert!(matches!(objects.get("x/y", ALL, None).await, Err(ObjectError::NotFound(_))));
     objects.create("x/y", "first".into()).await.expect("free");
     assert!(matches!(objects.create("x/y", "other".into()).await, Err(ObjectError::AlreadyExists(_))));
@@ -35,12 +35,12 @@ async fn reads_and_writes(objects: &dyn Objects) {
     objects.put("x/y", Bytes::new()).await.expect("emptied");
     assert_eq!(objects.get("x/y", ALL, None).await.expect("read"), "");
     for key in ["x", "x/y/z", "x/y", "x/y"] {
-        objects.delete(key).await.expect("also if it is not there");
+        objects.delete(key).await.expect("delete should succeed even if the object is missing");
     }
     assert!(keys(objects, "", None).await.is_empty());
 }
 
-async fn lists(objects: &dyn Objects, more: &[&str]) {
+async fn check_listing(objects: &dyn Objects, more: &[&str]) {
     let mut all =
         vec!["a.b", "a/b", "a/c/d", "a/c-d", "a0", "a-/x", "data/1", "data2/x", "data.bak", "é +%25&<", "z/z/z"];
     all.extend(more);
@@ -49,9 +49,9 @@ async fn lists(objects: &dyn Objects, more: &[&str]) {
         objects.put(key, Bytes::from(key.to_string())).await.expect("written");
         assert_eq!(objects.get(key, ALL, None).await.expect("read"), *key);
     }
-    let places = ["", "a", "a/", "a/c", "a/c/", "a/c/d", "a//", "../", "b", "data", "data/", "z/z/z/z", "é +"];
-    for prefix in places {
-        for after in places.into_iter().map(Some).chain([None]) {
+    let prefixes = ["", "a", "a/", "a/c", "a/c/", "a/c/d", "a//", "../", "b", "data", "data/", "z/z/z/z", "é +"];
+    for prefix in prefixes {
+        for after in prefixes.into_iter().map(Some).chain([None]) {
             let expected = all.iter().filter(|key| key.starts_with(prefix) && Some(**key) > after);
             assert_eq!(keys(objects, prefix, after).await, expected.copied().collect::<Vec<_>>(), "{prefix} {after:?}");
         }
@@ -62,29 +62,29 @@ async fn lists(objects: &dyn Objects, more: &[&str]) {
 }
 
 #[tokio::test]
-async fn memory_keeps_the_contract() {
+async fn memory_store_satisfies_object_store_contract() {
     let objects = MemoryObjects::new("test");
-    reads_and_writes(&objects).await;
-    lists(&objects, &["a//b", "data/"]).await;
+    check_reads_and_writes(&objects).await;
+    check_listing(&objects, &["a//b", "data/"]).await;
 }
 
 #[tokio::test]
-async fn what_is_hidden_is_neither_listed_nor_reached() {
+async fn objects_under_hidden_prefix_are_not_listed_or_accessible() {
     let objects = Arc::new(MemoryObjects::new("test"));
     let hidden = (0..2_500).map(|number| format!("b/c/{number}")).chain(["b/c/é".to_owned(), "b//c/1".to_owned()]);
     for key in hidden.chain(["b/c0", "b/cd/1", "c"].map(str::to_owned)) {
         objects.put(&key, Bytes::new()).await.expect("written");
     }
-    let hiding = Hiding::new(objects.clone(), "b/c");
-    assert_eq!(keys(&hiding, "", None).await, ["b/c0", "b/cd/1", "c"]);
-    assert!(keys(&hiding, "b/c/", None).await.is_empty());
+    let filter = PrefixFilter::new(objects.clone(), "b/c");
+    assert_eq!(keys(&filter, "", None).await, ["b/c0", "b/cd/1", "c"]);
+    assert!(keys(&filter, "b/c/", None).await.is_empty());
     for key in ["b/c/1", "/b/c/1", "b//c/1", "b/c"] {
-        assert!(matches!(hiding.get(key, ALL, None).await, Err(ObjectError::Denied(_))), "{key}");
-        assert!(matches!(hiding.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
-        assert!(matches!(hiding.create(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
-        assert!(matches!(hiding.delete(key).await, Err(ObjectError::Denied(_))), "{key}");
+        assert!(matches!(filter.get(key, ALL, None).await, Err(ObjectError::Denied(_))), "{key}");
+        assert!(matches!(filter.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
+        assert!(matches!(filter.create(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
+        assert!(matches!(filter.delete(key).await, Err(ObjectError::Denied(_))), "{key}");
     }
-    assert!(keys(&Hiding::new(objects, ""), "", None).await.is_empty());
+    assert!(keys(&PrefixFilter::new(objects, ""), "", None).await.is_empty());
 }
 
 fn named(name: &str) -> Bucket {
@@ -92,14 +92,14 @@ fn named(name: &str) -> Bucket {
 }
 
 #[test]
-fn only_names_are_buckets() {
+fn open_rejects_invalid_bucket_names() {
     let buckets = MemoryBuckets::default();
     for name in ["", "ab", "..", "a/b", "a..b", ".ab", "ab-", "a b", "a?b", "x@y.z", "point-s3alias"] {
-        buckets.make(name);
+        buckets.get_or_create(name);
         assert!(matches!(buckets.open(&named(name)), Err(ObjectError::NoSuchBucket(_))), "{name}");
     }
     assert!(buckets.open(&named("my.Bucket-1")).is_err());
-    buckets.make("my.Bucket-1");
+    buckets.get_or_create("my.Bucket-1");
     assert!(buckets.open(&named("my.Bucket-1")).is_ok());
 }
 
@@ -113,68 +113,69 @@ mod system {
     };
 
     fn folder() -> (tempfile::TempDir, FolderObjects) {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("create a temp directory");
         let objects = FolderObjects::new(directory.path().to_owned());
         (directory, objects)
     }
 
     #[tokio::test]
-    async fn a_folder_keeps_the_contract_and_is_left_empty() {
+    async fn folder_store_satisfies_contract_and_removes_empty_subfolders() {
         let (directory, objects) = folder();
-        reads_and_writes(&objects).await;
-        lists(&objects, &[]).await;
+        check_reads_and_writes(&objects).await;
+        check_listing(&objects, &[]).await;
         assert_eq!(fs::read_dir(directory.path()).expect("there").count(), 0);
         drop(directory);
         assert!(matches!(objects.put("a", Bytes::new()).await, Err(ObjectError::NoSuchBucket(_))));
         assert!(matches!(objects.list("", None).await, Err(ObjectError::NoSuchBucket(_))));
     }
 
-    /// For any server: `STATOR_TEST_S3=http://127.0.0.1:5000`, with AWS's variables and an empty bucket `contract`.
+    /// To run this test against an S3 server, set `STATOR_TEST_S3=http://127.0.0.1:5000` and the AWS environment
+    /// variables, and create an empty bucket named `contract`.
     #[tokio::test]
-    #[ignore = "needs a server"]
-    #[allow(deprecated, reason = "ring is the provider of the whole program")]
-    async fn s3_keeps_the_contract() {
+    #[ignore = "requires an S3 server"]
+    #[allow(deprecated, reason = "the whole program uses ring as its crypto provider")]
+    async fn s3_store_satisfies_object_store_contract() {
         let tls = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let tls = tls
             .with_safe_default_protocol_versions()
-            .expect("ring has them")
+            .expect("ring should support the default TLS versions")
             .with_root_certificates(rustls::RootCertStore::empty());
-        let endpoint = std::env::var("STATOR_TEST_S3").expect("it is named");
-        let server = S3::new(Some(&endpoint), tls.with_no_client_auth()).expect("right settings");
-        for place in ["s3://contract", "s3://contract/a folder/"] {
-            let objects = server.objects(&place.parse().expect("a place"));
-            reads_and_writes(&objects).await;
-            lists(&objects, &["a//b", "data/"]).await;
+        let endpoint = std::env::var("STATOR_TEST_S3").expect("STATOR_TEST_S3 should be set");
+        let server = S3::new(Some(&endpoint), tls.with_no_client_auth()).expect("the S3 settings should be valid");
+        for location in ["s3://contract", "s3://contract/a folder/"] {
+            let objects = server.objects(&location.parse().expect("parse the S3 location"));
+            check_reads_and_writes(&objects).await;
+            check_listing(&objects, &["a//b", "data/"]).await;
             for key in ["../other/x", "a/./b", ""] {
                 assert!(matches!(objects.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
             }
         }
-        let missing = S3Buckets::new(server, None).open(&named("missing")).expect("nobody is asked");
+        let missing = S3Buckets::new(server, None).open(&named("missing")).expect("open should not contact the server");
         assert!(matches!(missing.list("", None).await, Err(ObjectError::NoSuchBucket(_))));
         assert!(matches!(missing.get("a", ALL, None).await, Err(ObjectError::NoSuchBucket(_))));
     }
 
     #[tokio::test]
-    async fn no_key_leaves_a_folder() {
+    async fn keys_cannot_escape_folder_through_symlinks_or_paths() {
         let ((directory, objects), (outside, _)) = (folder(), folder());
         fs::write(outside.path().join("secret"), "x").expect("written");
         symlink(outside.path(), directory.path().join("link")).expect("linked");
         symlink(outside.path().join("secret"), directory.path().join("file")).expect("linked");
-        let climbing = format!("../{}/secret", outside.path().file_name().expect("a name").display());
+        let traversal = format!("../{}/secret", outside.path().file_name().expect("get the file name").display());
         let absolute = outside.path().join("secret").display().to_string();
-        for key in ["link/secret", &climbing, &absolute, "a//b", "a/", "", "a\0"] {
+        for key in ["link/secret", &traversal, &absolute, "a//b", "a/", "", "a\0"] {
             assert!(matches!(objects.get(key, ALL, None).await, Err(ObjectError::NotFound(_))), "{key}");
             assert!(matches!(objects.put(key, Bytes::new()).await, Err(ObjectError::Denied(_))), "{key}");
-            objects.delete(key).await.expect("there is none");
+            objects.delete(key).await.expect("deleting a missing object should succeed");
             assert!(keys(&objects, key, None).await.is_empty(), "{key}");
         }
         assert!(matches!(objects.get("file", ALL, None).await, Err(ObjectError::NotFound(_))));
-        objects.put("file", Bytes::new()).await.expect("in place of the link");
-        assert_eq!(fs::read(outside.path().join("secret")).expect("still there"), b"x");
+        objects.put("file", Bytes::new()).await.expect("put should replace the symlink");
+        assert_eq!(fs::read(outside.path().join("secret")).expect("the symlink's target should still exist"), b"x");
     }
 
     #[tokio::test]
-    async fn of_writers_at_once_one_creates_and_none_loses_its_folder() {
+    async fn concurrent_puts_and_deletes_succeed_and_exactly_one_create_wins() {
         let (_directory, objects) = folder();
         let objects = Arc::new(objects);
         let writer = |number: usize| {
@@ -189,13 +190,13 @@ mod system {
         };
         let mut winners = 0;
         for writer in (0..4).map(writer).collect::<Vec<_>>() {
-            winners += usize::from(writer.await.expect("it ends"));
+            winners += usize::from(writer.await.expect("the writer task should not panic"));
         }
         assert_eq!(winners, 1);
     }
 
     #[tokio::test]
-    async fn what_a_crash_has_left_is_not_listed_and_goes_when_it_is_old() {
+    async fn leftover_temp_files_are_not_listed_and_are_removed_when_old() {
         let (directory, objects) = folder();
         let [old, young] = ["old", "young"].map(|name| directory.path().join(format!(".stator+writing-{name}")));
         File::create(&young).expect("made");
@@ -206,7 +207,7 @@ mod system {
     }
 
     #[tokio::test]
-    async fn a_large_folder_is_paged_and_shows_what_is_written_meanwhile() {
+    async fn paginated_listing_of_large_folder_includes_later_writes() {
         let (directory, objects) = folder();
         let mut all: Vec<String> = (0..2_500).map(|number| format!("{number:04}")).collect();
         all.iter().for_each(|name| drop(File::create(directory.path().join(name)).expect("made")));
@@ -219,14 +220,14 @@ mod system {
     }
 
     #[tokio::test]
-    async fn no_bucket_shows_the_archive() {
+    async fn backup_archive_folder_is_hidden_from_all_buckets() {
         let (directory, objects) = folder();
         for key in ["one/kept/inner/file", "one/open"] {
             objects.put(key, Bytes::new()).await.expect("written");
         }
         symlink(directory.path().join("one/kept/inner"), directory.path().join("two")).expect("linked");
         let buckets = FolderBuckets::new(directory.path().to_owned(), Some(directory.path().join("one/kept")));
-        let [one, two] = ["one", "two"].map(|name| buckets.open(&named(name)).expect("a name"));
+        let [one, two] = ["one", "two"].map(|name| buckets.open(&named(name)).expect("open the bucket"));
         assert_eq!(keys(&*one, "", None).await, ["open"]);
         assert!(matches!(one.get("kept/inner/file", ALL, None).await, Err(ObjectError::Denied(_))));
         assert!(matches!(two.get("file", ALL, None).await, Err(ObjectError::Denied(_))));

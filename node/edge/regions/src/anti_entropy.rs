@@ -19,19 +19,21 @@ pub use repair::resolve;
 
 use stator_cluster::ChangeError;
 
-/// Why a pass cannot continue now. The texts are shown to operators.
+/// The reason why an anti-entropy pass cannot continue now. The messages are shown to operators.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
     #[error("{0}")]
     NotReady(String),
     #[error("region {region} {reason}")]
     Region { region: String, reason: String },
-    #[error("region {0} has not delivered its writes to all other regions yet: see `stator regions list` there")]
+    #[error(
+        "region {0} has not yet replicated its writes to all other regions. Run `stator regions list` in that region"
+    )]
     Backlog(String),
     #[error("items change too fast to be compared or repaired")]
     Contended,
-    #[error("another node has continued or replaced the pass")]
+    #[error("another node has continued or replaced this anti-entropy pass")]
     Superseded,
-    #[error("the catalog cannot save the pass: {0}")]
+    #[error("cannot save the anti-entropy pass in the catalog: {0}")]
     Catalog(#[from] ChangeError),
 }

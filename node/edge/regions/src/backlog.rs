@@ -1,4 +1,4 @@
-//! What linked regions lack of what was written here.
+//! The replication backlog: local writes that linked regions have not received yet.
 
 use futures::{StreamExt, stream};
 use stator_cluster::{Consistency, Deadline, Node};
@@ -6,38 +6,39 @@ use stator_item::RegionId;
 use stator_partition::regions::{RegionFeedStatus, ShowRegionFeeds};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Partitions that are asked at once.
-const ASKED_MAX: usize = 32;
+/// Maximum number of partitions that are queried concurrently.
+const CONCURRENT_QUERIES_MAX: usize = 32;
 
-/// What one region lacks. Partitions save how far a region has come once a second, so it may have more.
+/// The replication backlog of one remote region. It may be overestimated, because partitions save their progress only
+/// once a second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Backlog {
-    /// Tables that this region exchanges with it.
+    /// Number of tables that are replicated between the local and the remote region.
     pub tables: u64,
-    /// Change records; what it gets by a copy is not counted.
+    /// Number of change records not yet delivered. Items that are sent in a full copy are not counted.
     pub changes: u64,
-    /// When the first of them was made, in milliseconds since 1970.
-    pub from_ms: Option<u64>,
-    /// Partitions that do not answer, or send it a copy of everything: it may lack more.
+    /// The time of the oldest undelivered change, in milliseconds since 1970.
+    pub oldest_pending_ms: Option<u64>,
+    /// Number of partitions whose backlog is unknown, because they did not respond or are sending a full copy.
     pub unknown_partitions: u64,
 }
 
-/// The backlog of each region that has replicas of tables.
+/// Returns the replication backlog of each remote region that has a replica of a local table.
 pub async fn backlogs(node: &Arc<Node>, deadline: Deadline) -> BTreeMap<RegionId, Backlog> {
     let catalog = node.catalog();
     let Some(own) = catalog.regions().own() else { return BTreeMap::new() };
     let mut backlogs: BTreeMap<RegionId, Backlog> = BTreeMap::new();
-    let mut asked = Vec::new();
+    let mut queries = Vec::new();
     for (table, global) in catalog.regions().tables() {
         let partners: Vec<RegionId> = global.partners(own).collect();
         partners.iter().for_each(|region| backlogs.entry(*region).or_default().tables += 1);
         let partitions = catalog.routing().partitions(table).filter(|_| !partners.is_empty());
-        asked.extend(partitions.map(|partition| (table, partition.tokens.first, partners.clone())));
+        queries.extend(partitions.map(|partition| (table, partition.tokens.first, partners.clone())));
     }
-    let answers = stream::iter(asked).map(|(table, token, partners)| async move {
-        (partners, node.door().ask((table, token), ShowRegionFeeds, Consistency::Strong, deadline).await)
+    let answers = stream::iter(queries).map(|(table, token, partners)| async move {
+        (partners, node.partition_client().ask((table, token), ShowRegionFeeds, Consistency::Strong, deadline).await)
     });
-    let mut answers = answers.buffer_unordered(ASKED_MAX);
+    let mut answers = answers.buffer_unordered(CONCURRENT_QUERIES_MAX);
     while let Some((partners, answer)) = answers.next().await {
         let feeds = answer.unwrap_or_default();
         for region in partners {
@@ -50,12 +51,12 @@ pub async fn backlogs(node: &Arc<Node>, deadline: Deadline) -> BTreeMap<RegionId
 
 impl Backlog {
     fn add(&mut self, feed: Option<&RegionFeedStatus>) {
-        let Some(feed) = feed.filter(|feed| feed.is_filled) else {
+        let Some(feed) = feed.filter(|feed| feed.is_backfilled) else {
             self.unknown_partitions += 1;
             return;
         };
         self.changes += feed.last_change.0.saturating_sub(feed.cursor.0);
-        self.from_ms = [self.from_ms, feed.lacks_from_ms].into_iter().flatten().min();
+        self.oldest_pending_ms = [self.oldest_pending_ms, feed.oldest_pending_ms].into_iter().flatten().min();
     }
 }
 
@@ -66,15 +67,15 @@ mod tests {
 
     #[test]
     fn backlogs_of_partitions_add_up() {
-        let feed = |is_filled, cursor, lacks_from_ms| {
+        let feed = |is_backfilled, cursor, oldest_pending_ms| {
             let (cursor, last_change) = (SequenceNumber(cursor), SequenceNumber(9));
-            RegionFeedStatus { region: RegionId(1), is_filled, cursor, last_change, lacks_from_ms }
+            RegionFeedStatus { region: RegionId(1), is_backfilled, cursor, last_change, oldest_pending_ms }
         };
         let mut backlog = Backlog::default();
         for feed in [None, Some(feed(true, 9, None)), Some(feed(true, 5, Some(70))), Some(feed(true, 8, Some(60)))] {
             backlog.add(feed.as_ref());
         }
         backlog.add(Some(&feed(false, 1, Some(10))));
-        assert_eq!(backlog, Backlog { tables: 0, changes: 5, from_ms: Some(60), unknown_partitions: 2 });
+        assert_eq!(backlog, Backlog { tables: 0, changes: 5, oldest_pending_ms: Some(60), unknown_partitions: 2 });
     }
 }

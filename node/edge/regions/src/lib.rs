@@ -1,16 +1,16 @@
-//! Global tables between clusters: what linked regions tell each other, and how this one answers.
+//! Global tables across clusters: the messages between linked regions, and their handlers.
 //!
-//! A linked region may use this service and nothing else. Every message may come again, late, or in another order: items are merged by
-//! their versions, and what is known of a table's replicas by theirs.
+//! A linked region may use only this service. Any message may be duplicated, delayed or reordered. This is safe because
+//! items and a table's replica metadata are both merged by version.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 pub mod anti_entropy;
 mod backlog;
 mod conflicts;
+mod handshake;
 mod keys;
 mod links;
-mod meeting;
 mod merge;
 mod messages;
 mod metrics;
@@ -22,11 +22,11 @@ mod sharing;
 mod split_tables;
 
 pub use backlog::{Backlog, backlogs};
-pub use conflicts::{Conflict, ConflictQuery, SeenConflicts};
-pub use links::{Links, Met};
+pub use conflicts::{ClusterConflicts, Conflict, ConflictQuery};
+pub use links::{HandshakeResult, Links};
 pub use messages::{Answer, Message, SharedTable};
 pub use policies::{Access, Principal, ReplicaAccess, copy_policy};
 pub use replica_health::REPLICATION_CONSUMER;
-pub use requests::{ClientEdge, ClientReply, ClientRequest};
+pub use requests::{ClientReply, ClientRequest, ForwardedRequestHandler};
 pub use service::RegionService;
-pub use sharing::{ShareError, learn, share, share_with_all};
+pub use sharing::{ShareError, merge_remote_view, share, share_with_all};

@@ -1,4 +1,4 @@
-//! Items that another region has written come to the partitions that hold them.
+//! Routes items that another region has written to the local partitions that own them.
 
 use crate::{conflicts::Conflict, messages::Answer, service::RegionService};
 use futures::future::join_all;
@@ -8,32 +8,33 @@ use stator_item::{RegionId, TableId, Token};
 use stator_mutants::Mutant;
 use stator_partition::{
     Refusal,
-    regions::{ItemVersion, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, Merged, Watermark},
+    regions::{ItemVersion, MERGE_BYTES_MAX, MERGE_ITEMS_MAX, Merge, MergeReply, Watermark},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// How long the partitions may take. The sender waits a little longer.
-const MERGE_MAX: Duration = Duration::from_secs(5);
-/// Senders of other releases recognize the refusal by this text, so it must not change.
+/// Timeout for the local partitions to merge the items replicated from another region. The sending region's timeout is
+/// slightly longer.
+const MERGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Refusal message for a missing replica. Senders on other releases match on this text, so it must not change.
 pub(crate) const NO_REPLICA: &str = "the global table has no replica here, or none in the sender's region";
 
-/// Items of one partition, with their places in the message.
+/// A batch of items for one partition, with their indexes in the incoming message.
 #[derive(Default)]
-struct Part {
+struct PartitionBatch {
     items: Vec<ItemVersion>,
-    places: Vec<u32>,
+    indexes: Vec<u32>,
     bytes: usize,
 }
 
-impl Part {
-    fn has_room(&self, item: &ItemVersion) -> bool {
+impl PartitionBatch {
+    fn has_space_for(&self, item: &ItemVersion) -> bool {
         self.items.is_empty() || self.items.len() < MERGE_ITEMS_MAX && self.bytes + bytes(item) <= MERGE_BYTES_MAX
     }
 
-    fn push(&mut self, place: u32, item: ItemVersion) {
+    fn push(&mut self, index: u32, item: ItemVersion) {
         self.bytes += bytes(&item);
         self.items.push(item);
-        self.places.push(place);
+        self.indexes.push(index);
     }
 }
 
@@ -48,20 +49,22 @@ fn bytes(item: &ItemVersion) -> usize {
 impl RegionService {
     pub(crate) async fn merge(&self, from: RegionId, group: u128, items: Vec<ItemVersion>) -> Answer {
         let Some(table) = self.table_of(group, from) else { return no_replica() };
-        let deadline = self.node.deadline(MERGE_MAX);
-        let parts = self.divide(table.id, items);
+        let deadline = self.node.deadline(MERGE_TIMEOUT);
+        let parts = self.split_by_partition(table.id, items);
         let merges = parts.iter().map(|(token, part)| self.merge_part((&table, *token), part, deadline));
         let outcomes = join_all(merges).await;
         let has_advanced = outcomes.iter().any(Result::is_ok);
         let mut busy = Vec::new();
         for ((_, part), outcome) in parts.iter().zip(outcomes) {
             match outcome {
-                Ok(places) => busy.extend(places),
-                // The other parts may have filled its queue, and would again if all came again.
+                Ok(indexes) => busy.extend(indexes),
+                // Have the sending region retry only this batch of items. The message's other batches may have filled
+                // the partition's queue, and would fill it again if the whole message were retried.
                 Err(Refusal::Overloaded) if has_advanced && !stator_mutants::is(Mutant::MergeAllOrNothing) => {
-                    busy.extend(&part.places)
+                    busy.extend(&part.indexes)
                 }
-                // What was merged already may come again.
+                // The sending region retries the whole message. This is safe, because merging a replicated item is
+                // idempotent.
                 Err(refusal) => return Answer::Refused(refusal.to_string()),
             }
         }
@@ -70,24 +73,24 @@ impl RegionService {
 
     pub(crate) async fn watermark(&self, from: RegionId, group: u128, tokens: TokenRange, up_to_ms: u64) -> Answer {
         let Some(table) = self.table_of(group, from) else { return no_replica() };
-        let (watermark, deadline) = (Watermark { region: from, tokens, up_to_ms }, self.node.deadline(MERGE_MAX));
+        let (watermark, deadline) = (Watermark { region: from, tokens, up_to_ms }, self.node.deadline(MERGE_TIMEOUT));
         let catalog = self.node.catalog();
-        let concerned =
+        let overlapping =
             catalog.routing().partitions(table.id).filter(|partition| partition.tokens.intersection(&tokens).is_some());
-        let told = concerned.map(|partition| {
-            self.door.ask((table.id, partition.tokens.first), watermark, Consistency::Strong, deadline)
+        let calls = overlapping.map(|partition| {
+            self.partition_client.ask((table.id, partition.tokens.first), watermark, Consistency::Strong, deadline)
         });
-        match join_all(told).await.into_iter().collect::<Result<(), Refusal>>() {
+        match join_all(calls).await.into_iter().collect::<Result<(), Refusal>>() {
             Ok(()) => Answer::Done,
             Err(refusal) => Answer::Refused(refusal.to_string()),
         }
     }
 
-    /// The table of a group, if it has replicas here and in that region.
+    /// Returns the local table of the global table `group`, if both the local region and `region` have a replica.
     fn table_of(&self, group: u128, region: RegionId) -> Option<Arc<TableDescription>> {
         let catalog = self.node.catalog();
         let own = catalog.regions().own()?;
-        // One that is deleted first brings what it has written.
+        // A replica that is being deleted still counts, because it first delivers its remaining writes.
         let has_replica = |global: &GlobalTable, region: RegionId| {
             global.replicas.get(&region).is_some_and(|replica| replica.status != ReplicaStatus::Gone)
         };
@@ -98,43 +101,44 @@ impl RegionService {
         catalog.table_by_id(id).cloned()
     }
 
-    /// Has each partition take its items, in commands that are not too large.
-    fn divide(&self, table: TableId, items: Vec<ItemVersion>) -> Vec<(Token, Part)> {
-        let mut open: BTreeMap<Token, Part> = BTreeMap::new();
+    /// Groups items by partition, in batches that each fit in one command.
+    fn split_by_partition(&self, table: TableId, items: Vec<ItemVersion>) -> Vec<(Token, PartitionBatch)> {
+        let mut open: BTreeMap<Token, PartitionBatch> = BTreeMap::new();
         let mut full = Vec::new();
-        for (place, item) in (0..).zip(items) {
+        for (index, item) in (0..).zip(items) {
             let token = item.key.token();
-            let first = self.door.partition_tokens(table, token).map_or(token, |tokens| tokens.first);
+            let first = self.partition_client.partition_tokens(table, token).map_or(token, |tokens| tokens.first);
             let part = open.entry(first).or_default();
-            if !part.has_room(&item) {
+            if !part.has_space_for(&item) {
                 full.push((first, std::mem::take(part)));
             }
-            part.push(place, item);
+            part.push(index, item);
         }
         full.extend(open);
         full
     }
 
-    /// Returns the places of items that are to come again.
+    /// Merges one batch of replicated items into its partition. Returns the message indexes of the items that the
+    /// sending region must retry.
     async fn merge_part(
         &self,
         (table, token): (&TableDescription, Token),
-        part: &Part,
+        part: &PartitionBatch,
         deadline: Deadline,
     ) -> Result<Vec<u32>, Refusal> {
         let merge = Merge { items: part.items.clone() };
-        let merged = self.door.ask((table.id, token), merge, Consistency::Strong, deadline).await?;
-        let Merged { busy, conflicts } = merged;
+        let merged = self.partition_client.ask((table.id, token), merge, Consistency::Strong, deadline).await?;
+        let MergeReply { busy, conflicts } = merged;
         for conflict in conflicts {
             let Some(item) = part.items.get(conflict.item as usize) else { continue };
-            let (lost, standing) = (item.version, conflict.standing);
+            let (lost, winner) = (item.version, conflict.winner);
             let conflict =
-                Conflict { table: table.id, key: item.key.clone(), lost, standing, lost_item: item.item.clone() };
-            self.conflicts.note(&table.name, conflict, self.node.environment().clock.wall_ms());
+                Conflict { table: table.id, key: item.key.clone(), lost, winner, lost_item: item.item.clone() };
+            self.conflicts.record(&table.name, conflict, self.node.environment().clock.wall_ms());
         }
         if stator_mutants::is(Mutant::MisnumberBusyItems) {
             return Ok(busy);
         }
-        Ok(busy.into_iter().filter_map(|place| part.places.get(place as usize).copied()).collect())
+        Ok(busy.into_iter().filter_map(|index| part.indexes.get(index as usize).copied()).collect())
     }
 }

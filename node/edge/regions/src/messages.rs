@@ -1,5 +1,5 @@
-//! What regions tell each other. Clusters are upgraded apart, so every message is a record with a version of its own, and who does not know
-//! one refuses it: the sender tries again later.
+//! The messages between regions. Clusters are upgraded independently, so every message is a versioned record. A
+//! receiver refuses a message that it does not know, and the sender retries later.
 
 use crate::{
     policies::ReplicaAccess,
@@ -10,18 +10,21 @@ use stator_catalog::{AccessKey, GlobalTable, LinkedRegion, TableDescription, Tok
 use stator_format::first_version;
 use stator_partition::regions::ItemVersion;
 
-/// What another region is told. New ones go to the end.
+/// A request to another region. Add new variants at the end, because variants are encoded by position.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// Items of the global table with that `group`, as they are in the sender's region.
+    /// Replicates items of the global table `group`, in their current state in the sender's region.
     Merge { group: u128, items: Vec<ItemVersion> },
-    /// What the sender's region wrote among these tokens is there, if its version is lower than that time, in milliseconds since 1970.
+    /// Announces that all of the sender region's writes to `tokens` with a version below `up_to_ms` (milliseconds
+    /// since 1970) have been delivered.
     Watermark { group: u128, tokens: TokenRange, up_to_ms: u64 },
-    /// What the sender knows of a global table.
+    /// The sender's view of a global table's replicas and settings.
     Share(Box<SharedTable>),
-    /// The sender's region, and all that it is linked with: the receiver links with them, too. If its own is missing, it was unlinked.
-    Meet(Vec<LinkedRegion>),
-    /// The access keys of the sender's region, which is to get the receiver's. Refused unless the link was agreed on with keys.
+    /// The sender's region and all regions linked with it. The receiver links with them too. If the receiver's region
+    /// is missing from the list, the sender has unlinked it.
+    Handshake(Vec<LinkedRegion>),
+    /// Sends the sender's access keys and requests the receiver's. Refused unless the regions were linked with key
+    /// copying enabled.
     CopyKeys(Vec<AccessKey>),
     /// A client's request that is signed for the receiver's region.
     Request(Box<ClientRequest>),
@@ -35,29 +38,30 @@ pub enum Message {
     ListFormerReplicas,
 }
 
-/// A global table as one region knows it.
+/// One region's view of a global table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct SharedTable {
-    /// In the sender's region.
+    /// The description of the table in the sender's region.
     #[serde(with = "stator_format::versioned")]
     pub description: TableDescription,
     pub global: GlobalTable,
 }
 
-/// What another region answers.
+/// Another region's response to a [`Message`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Answer {
     Done,
-    /// The numbers of items that are to be sent again: transactions are under way on them, or their partition has no room now.
+    /// The replicated items were merged, except those at the indexes in `busy`. The sender must retry these, because a
+    /// transaction has locked them or their partition is overloaded.
     Merged {
         busy: Vec<u32>,
     },
-    /// What the receiver knows of the table by now; `None`: it has no such table.
+    /// The receiver's updated view of the global table, or `None` if the receiver has no such table.
     Shared(Option<GlobalTable>),
-    /// The receiver cannot do it; says why.
+    /// The receiver refused the request. Holds the reason.
     Refused(String),
-    /// The receiver's clock, in milliseconds since 1970.
-    Met {
+    /// The response to a handshake. Holds the receiver's wall clock time, in milliseconds since 1970.
+    Handshake {
         now_ms: u64,
     },
     /// The receiver's access keys.
@@ -66,8 +70,8 @@ pub enum Answer {
     AntiEntropy(Box<crate::anti_entropy::Response>),
     /// The replica's policy denies the request. Holds the error message for the client.
     Denied(String),
-    /// The group and the name of each table.
+    /// The global table id and the name of each table whose replica in the requesting region was deleted.
     FormerReplicas(Vec<(u128, String)>),
 }
 
-first_version!(1, Message => "message of a region", Answer => "answer of a region");
+first_version!(1, Message => "cross-region message", Answer => "cross-region response");

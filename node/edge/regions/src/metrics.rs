@@ -1,6 +1,6 @@
-//! What an operator sees of linked regions, by their names, as this node has met them.
+//! This node's metrics for linked regions, labelled by region name.
 
-use crate::links::Met;
+use crate::links::HandshakeResult;
 use parking_lot::Mutex;
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -28,8 +28,8 @@ pub(crate) struct Metrics {
     forwarded_requests: Family<RegionLabel, Counter>,
     forwarded_requests_failed: Family<RegionLabel, Counter>,
     pub failing_replicas: Gauge,
-    /// The names under which something was noted.
-    shown: Mutex<BTreeSet<String>>,
+    /// The region names that currently have metric series.
+    labelled_regions: Mutex<BTreeSet<String>>,
 }
 
 impl Metrics {
@@ -37,27 +37,31 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("stator_regions");
         let buckets = || Histogram::new(exponential_buckets(0.000_5, 2.0, 14));
         Metrics {
-            up: registry.metric("up", "1: the region answers this node; 0: it does not"),
+            up: registry.metric("up", "1 if the region responds to this node, otherwise 0"),
             call_seconds: registry.metric_of(
                 "call_seconds",
-                "From a question to the region's answer",
+                "Round-trip time of a handshake with the region, in seconds",
                 Family::<RegionLabel, Histogram>::new_with_constructor(buckets),
             ),
             clock_ahead_seconds: registry
-                .metric("clock_ahead_seconds", "By how much the region's clock is ahead of this node's"),
-            forwarded_requests: registry
-                .metric("forwarded_requests", "Requests that the region answered, as clients had signed them for it"),
-            forwarded_requests_failed: registry
-                .metric("forwarded_requests_failed", "Such requests to which it gave no answer"),
+                .metric("clock_ahead_seconds", "How far the region's clock is ahead of this node's clock, in seconds"),
+            forwarded_requests: registry.metric(
+                "forwarded_requests",
+                "Client requests that were signed for the region, forwarded to it and answered",
+            ),
+            forwarded_requests_failed: registry.metric(
+                "forwarded_requests_failed",
+                "Client requests that were forwarded to the region and got no response",
+            ),
             failing_replicas: registry
                 .metric("failing_replicas", "Replicas in other regions that do not accept this node's writes"),
-            shown: Mutex::default(),
+            labelled_regions: Mutex::default(),
         }
     }
 
-    /// Leaves out regions that are not linked any more.
-    pub fn keep(&self, catalog: &Catalog) {
-        self.shown.lock().retain(|region| {
+    /// Removes the metric series of regions that are no longer linked.
+    pub fn remove_unlinked(&self, catalog: &Catalog) {
+        self.labelled_regions.lock().retain(|region| {
             let is_linked = catalog.regions().named(region).is_some();
             if !is_linked {
                 let label = RegionLabel { region: region.clone() };
@@ -71,20 +75,20 @@ impl Metrics {
         });
     }
 
-    /// Counts a client's request that was signed for the region.
-    pub fn forwarded(&self, region: &str, is_answered: bool) {
+    /// Counts a client request that was forwarded to the region.
+    pub fn record_forwarded(&self, region: &str, is_answered: bool) {
         let requests = if is_answered { &self.forwarded_requests } else { &self.forwarded_requests_failed };
         requests.get_or_create(&RegionLabel { region: region.to_owned() }).inc();
     }
 
-    /// Notes how a meeting went; `None`: there was no answer.
-    pub fn note(&self, region: &str, met: Option<&Met>) {
+    /// Records the result of a handshake with a region. `None` means that the handshake failed.
+    pub fn record_handshake(&self, region: &str, handshake: Option<&HandshakeResult>) {
         let label = RegionLabel { region: region.to_owned() };
-        self.up.get_or_create(&label).set(met.is_some().into());
-        if let Some(met) = met {
-            self.call_seconds.get_or_create(&label).observe(met.took.as_secs_f64());
-            self.clock_ahead_seconds.get_or_create(&label).set(met.clock_ahead_ms as f64 / 1_000.0);
+        self.up.get_or_create(&label).set(handshake.is_some().into());
+        if let Some(handshake) = handshake {
+            self.call_seconds.get_or_create(&label).observe(handshake.round_trip.as_secs_f64());
+            self.clock_ahead_seconds.get_or_create(&label).set(handshake.clock_ahead_ms as f64 / 1_000.0);
         }
-        self.shown.lock().insert(label.region);
+        self.labelled_regions.lock().insert(label.region);
     }
 }

@@ -1,4 +1,4 @@
-//! Resource-based policies across regions, so that `ReplicaUpdates` is no way around a `Deny`.
+//! Enforces resource-based policies across regions, so that `ReplicaUpdates` cannot bypass a `Deny`.
 //!
 //! A new replica starts with a copy of its source's policy. A request to change or delete another region's replica is
 //! checked against the policy of that replica.
@@ -6,7 +6,7 @@
 use crate::{
     links::Links,
     messages::{Answer, Message},
-    sharing::{REFRESH_MAX, ShareError, call, catalog_unavailable, unexpected},
+    sharing::{REFRESH_TIMEOUT, ShareError, call, catalog_unavailable, unexpected},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{Catalog, Change, ExpectedPolicy, ResourcePolicyChange, global_table};
@@ -15,10 +15,10 @@ use stator_item::{RegionId, TableId};
 use stator_policy::{Caller, Policy, Request};
 use std::{net::IpAddr, time::Duration};
 
-/// Timeout for another region's decision. A client waits meanwhile.
-const AUTHORIZE_MAX: Duration = Duration::from_secs(3);
+/// Timeout for another region's authorization decision. A client is waiting for the result.
+const AUTHORIZE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for storing a copied policy.
-const CHANGE_MAX: Duration = Duration::from_secs(4);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A client's request for the replica in another region. That region trusts this one to have verified the signature.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -28,9 +28,9 @@ pub struct ReplicaAccess {
     /// IAM actions without the service's prefix, such as `DeleteTable`. The policy must deny none of them.
     pub actions: Vec<String>,
     pub principal: Principal,
-    /// `aws:SourceIp`, if it is known.
+    /// The client's IP address (`aws:SourceIp`), if it is known.
     pub address: Option<IpAddr>,
-    /// `aws:SecureTransport`.
+    /// The value of the `aws:SecureTransport` condition key.
     pub is_secure: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct ReplicaAccess {
 pub enum Principal {
     /// The id of an access key. Each region decides for itself whether that is its root key.
     AccessKey(String),
-    /// A function.
+    /// The role session of a Lambda function.
     Session { role_arn: String, name: String },
 }
 
@@ -47,16 +47,17 @@ pub enum Principal {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Access {
     Allowed,
-    /// Holds the error message for the client.
+    /// The policy denies the request. Holds the error message for the client.
     Denied(String),
-    /// The region gave no decision, for this reason. It may be down, or run a release that cannot decide.
+    /// The region returned no decision. Holds the reason, for example that the region is down or runs a release without
+    /// this check.
     Unknown(String),
 }
 
 impl Links {
     /// Asks `region` whether the policy of its replica allows a request.
     pub async fn authorize(&self, region: RegionId, access: ReplicaAccess) -> Access {
-        match self.ask(region, &Message::Authorize(Box::new(access)), AUTHORIZE_MAX).await {
+        match self.ask(region, &Message::Authorize(Box::new(access)), AUTHORIZE_TIMEOUT).await {
             Ok(Answer::Done) => Access::Allowed,
             Ok(Answer::Denied(message)) => Access::Denied(message),
             Ok(other) => Access::Unknown(unexpected(other).to_string()),
@@ -65,9 +66,9 @@ impl Links {
     }
 }
 
-/// Answers [`Message::Authorize`].
+/// Handles [`Message::Authorize`] by evaluating the local replica's policy.
 pub(crate) async fn authorize(node: &Node, access: &ReplicaAccess) -> Answer {
-    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
+    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_TIMEOUT)).await else { return catalog_unavailable() };
     let Some(identity) = catalog.identity() else { return catalog_unavailable() };
     let table = global_table::table_of(&catalog, access.group).and_then(|(table, _)| catalog.table_by_id(table));
     let Some((table, stored)) = table.and_then(|table| Some((table, catalog.resource_policies().get(table.id, None)?)))
@@ -102,7 +103,7 @@ fn caller(catalog: &Catalog, account: &str, principal: &Principal) -> Caller {
     }
 }
 
-/// Gives the table's policy, if it has one, to the replica that is being created in region `to`.
+/// Copies the table's policy, if it has one, to the replica that is being created in region `to`.
 ///
 /// Fails if that region has not created its table yet, or runs a release that cannot copy policies.
 pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<(), ShareError> {
@@ -117,16 +118,16 @@ pub async fn copy_policy(node: &Node, to: RegionId, table: TableId) -> Result<()
     }
 }
 
-/// Answers [`Message::CopyPolicy`]. A replica that already serves requests stays as it is. Until then a copy replaces
-/// an earlier one, because the source's policy may change while the replica is filled.
-pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &str) -> Answer {
-    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_MAX)).await else { return catalog_unavailable() };
+/// Handles [`Message::CopyPolicy`]. A replica that already serves requests keeps its policy. Until then each copy
+/// replaces the previous one, because the source's policy may change during the backfill.
+pub(crate) async fn store_copied_policy(node: &Node, from: RegionId, group: u128, document: &str) -> Answer {
+    let Some(catalog) = node.fresh_catalog(node.deadline(REFRESH_TIMEOUT)).await else { return catalog_unavailable() };
     let table = global_table::table_of(&catalog, group).and_then(|(table, _)| catalog.table_by_id(table));
     let (Some(table), Some(source), Some(identity)) = (table, catalog.regions().with_id(from), catalog.identity())
     else {
-        return Answer::Refused("it has no such table".to_owned());
+        return Answer::Refused("the table does not exist in the remote region".to_owned());
     };
-    if !global_table::is_being_filled(&catalog, table.id) {
+    if !global_table::is_backfilling(&catalog, table.id) {
         return Answer::Done;
     }
     let document = document.replace(&format!(":dynamodb:{}:", source.name), &format!(":dynamodb:{}:", identity.region));
@@ -137,11 +138,12 @@ pub(crate) async fn adopt(node: &Node, from: RegionId, group: u128, document: &s
     if current.is_some_and(|current| *current.document == *document) {
         return Answer::Done;
     }
-    // The condition keeps a delayed change from replacing a policy that a client has put after the activation.
+    // Make the change conditional, so that if it is delayed it cannot overwrite a policy that a client set after the
+    // replica became active.
     let expected = current.map_or(ExpectedPolicy::Nothing, |current| ExpectedPolicy::Revision(current.revision));
     let (expected, document) = (Some(expected), Some(document.into()));
     let change = ResourcePolicyChange { table: table.name.clone(), stream: None, expected, document };
-    match node.change(Change::ResourcePolicy(Box::new(change)), node.deadline(CHANGE_MAX)).await {
+    match node.change(Change::ResourcePolicy(Box::new(change)), node.deadline(CHANGE_TIMEOUT)).await {
         Ok(_) => Answer::Done,
         Err(error) => Answer::Refused(error.to_string()),
     }

@@ -1,7 +1,7 @@
 //! Finds `ACTIVE` and `CREATING` replicas that do not accept this region's writes, for `stator status` and the log.
 //!
-//! Every node looks at the errors of its own senders. A table without writes sends nothing, so the catalog's leader
-//! also probes each `ACTIVE` replica with an empty batch, which regions of every release understand.
+//! Every node checks the errors of its own replication senders. A table without writes sends nothing, so the catalog
+//! leader also probes each `ACTIVE` replica with an empty batch, which every release understands.
 
 use crate::{
     links::Links,
@@ -15,15 +15,15 @@ use stator_environment::RegionError;
 use stator_item::{RegionId, TableId};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// The name of the consumer that sends a partition's writes to other regions. Its units are region ids.
+/// The name of the change log consumer that replicates a partition's writes to other regions. It has one unit of work
+/// per region id.
 pub const REPLICATION_CONSUMER: &str = "regions";
-/// The fix for a replica that its region does not know. Follows a mention of that region.
-pub(crate) const MISSING_REPLICA_ADVICE: &str = "It was probably rolled back to an older disk. If it has a table of \
-    the same name, save the items that you need and delete that table. Then delete the replica and create it again \
-    with `aws dynamodb update-table --replica-updates`. See docs/global-tables.md#a-replica-does-not-accept-writes";
+/// Advice for a replica that is missing in its region. The preceding sentence must name that region.
+pub(crate) const MISSING_REPLICA_ADVICE: &str = "That region was probably rolled back to an older disk. If it has a table of the same name, save the items that you need and delete that table. Then delete the replica and create it again with `aws dynamodb update-table --replica-updates`. See docs/global-tables.md#a-replica-does-not-accept-writes";
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// Shorter failures are not reported, because elections and restarts in the other region cause them.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum duration of a failure before it is reported. Elections and restarts in the other region cause shorter
+/// failures.
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const CONCURRENT_PROBES_MAX: usize = 8;
@@ -34,12 +34,13 @@ const ERROR_CHARS_MAX: usize = 300;
 struct ReplicaKey {
     table: TableId,
     region: RegionId,
-    /// `TableReplica::version`, so that a replica that is created again starts without a failure.
+    /// The replica's `TableReplica::version`. It is part of the key so that a re-created replica does not inherit a
+    /// failure.
     version: u64,
 }
 
 struct Failure {
-    /// On the elapsed clock.
+    /// The monotonic time at which the failure started.
     since: Duration,
     error: String,
     is_reported: bool,
@@ -50,7 +51,8 @@ struct Failure {
 pub(crate) struct ReplicaFailures(BTreeMap<ReplicaKey, Failure>);
 
 impl ReplicaFailures {
-    /// Records the errors of one check. Returns the replicas that are reported from now on, with their errors.
+    /// Records the errors of one check. Returns the replicas whose failure has just lasted long enough to be reported,
+    /// with their errors.
     fn update(&mut self, errors: BTreeMap<ReplicaKey, String>, now: Duration) -> Vec<(ReplicaKey, String)> {
         let (before, mut newly_reported) = (std::mem::take(&mut self.0), Vec::new());
         for (key, error) in errors {
@@ -76,13 +78,14 @@ impl Links {
         let links = self.clone();
         self.node().run("replica health", async move {
             loop {
-                links.node().environment().sleep(CHECK_EVERY).await;
+                links.node().environment().sleep(CHECK_INTERVAL).await;
                 links.check_replicas().await;
             }
         });
     }
 
-    /// One line for each replica that keeps failing, as `problem: advice`. Other nodes may know of others.
+    /// Returns one `problem: advice` line for each replica that keeps failing. Other nodes may see other failing
+    /// replicas.
     pub fn replica_warnings(&self, catalog: &Catalog) -> Vec<String> {
         let failures = self.replica_failures.lock();
         failures.reported().filter_map(|(key, error)| warning(catalog, key, error)).collect()
@@ -107,7 +110,8 @@ impl Links {
         self.metrics.failing_replicas.set(failures.reported().count() as i64);
     }
 
-    /// The key of a replica that should accept writes now. An unreachable region has one warning for all its tables.
+    /// Returns the key of a replica that should accept writes now. Returns `None` for an unreachable region, which gets
+    /// a single warning for all its tables.
     fn expected_replica(&self, catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
         let is_reachable = !self.unreachable.lock().contains_key(&catalog.regions().with_id(region)?.name);
         receiving_replica(catalog, table, region).filter(|_| is_reachable)
@@ -116,13 +120,13 @@ impl Links {
     fn active_replicas(&self, catalog: &Catalog) -> Vec<ReplicaKey> {
         let mut keys = Vec::new();
         for (table, global) in catalog.regions().tables() {
-            let active = global.replicas.keys().filter(|region| global.is(**region, &ReplicaStatus::Active));
+            let active = global.replicas.keys().filter(|region| global.has_status(**region, &ReplicaStatus::Active));
             keys.extend(active.filter_map(|region| self.expected_replica(catalog, table, *region)));
         }
         keys
     }
 
-    /// The latest errors of the senders of the partitions that this node leads.
+    /// Returns the latest replication errors of the partitions that this node leads.
     fn sender_errors(&self, catalog: &Catalog) -> BTreeMap<ReplicaKey, String> {
         let mut errors = BTreeMap::new();
         for partition in self.node().replicas() {
@@ -136,7 +140,7 @@ impl Links {
         errors
     }
 
-    /// Sends an empty batch. Returns the reason if the region refuses it.
+    /// Probes a replica with an empty batch of items. Returns the reason if the region refuses the batch.
     async fn probe(&self, catalog: &Catalog, key: ReplicaKey) -> Option<(ReplicaKey, String)> {
         let (global, description) = (catalog.regions().table(key.table)?, catalog.table_by_id(key.table)?);
         let empty = Message::Merge { group: global.group, items: Vec::new() };
@@ -145,35 +149,36 @@ impl Links {
             Ok(_) | Err(_) => return None,
         };
         if reason == NO_REPLICA {
-            // A region that was offline may only have missed the creation of this region's replica. Tell it now, so
-            // that the next probe succeeds and nobody is advised to delete its table. The next check retries an error.
+            // A region that was offline may refuse the probe only because it missed the creation of the local replica.
+            // Send that region the table's metadata now, so that the next probe succeeds and the operator is not
+            // advised to delete the table there. On error, the next check retries.
             let _ = share(self.node(), key.region, description, GlobalTable::clone(global)).await;
         }
         Some((key, reason))
     }
 }
 
-/// `None` while this region's own replica is being filled, because other regions may not know it yet.
+/// Returns the key of the replica in `region` if it is active or being created. Returns `None` while the local replica
+/// is backfilling, because other regions may not know of it yet.
 fn receiving_replica(catalog: &Catalog, table: TableId, region: RegionId) -> Option<ReplicaKey> {
     let replica = catalog.regions().table(table)?.replicas.get(&region)?;
     let is_receiving = matches!(replica.status, ReplicaStatus::Active | ReplicaStatus::Creating)
-        && !global_table::is_being_filled(catalog, table);
+        && !global_table::is_backfilling(catalog, table);
     is_receiving.then_some(ReplicaKey { table, region, version: replica.version })
 }
 
-/// `None` if the replica has been deleted since the failure.
+/// Returns the warning for a failing replica, or `None` if the replica has been deleted since the failure.
 fn warning(catalog: &Catalog, key: ReplicaKey, error: &str) -> Option<String> {
     let (table, region) = (catalog.table_by_id(key.table)?, catalog.regions().with_id(key.region)?);
     let is_current = receiving_replica(catalog, key.table, key.region) == Some(key);
-    let is_creating = catalog.regions().table(key.table)?.is(key.region, &ReplicaStatus::Creating);
+    let is_creating = catalog.regions().table(key.table)?.has_status(key.region, &ReplicaStatus::Creating);
     let text = if is_creating { creating_warning_text } else { warning_text };
     is_current.then(|| text(&table.name, &region.name, error))
 }
 
 fn creating_warning_text(table: &str, region: &str, error: &str) -> String {
     format!(
-        "the new replica of table {table} in region {region} gets no items: {error}. If the table has a policy and \
-         that region runs an older release, upgrade it. Otherwise run `stator status` there"
+        "the new replica of table {table} in region {region} is not receiving items: {error}. If the table has a policy and that region runs an older release, upgrade it. Otherwise run `stator status` there"
     )
 }
 
@@ -182,7 +187,7 @@ fn warning_text(table: &str, region: &str, error: &str) -> String {
     if error.contains(NO_REPLICA) {
         format!("{problem}: that region has no replica of the table. {MISSING_REPLICA_ADVICE}")
     } else {
-        format!("{problem}: {error}. The writes wait here. Run `stator status` in that region")
+        format!("{problem}: {error}. The writes are queued in this region. Run `stator status` in that region")
     }
 }
 
@@ -192,31 +197,36 @@ mod tests {
 
     const KEY: ReplicaKey = ReplicaKey { table: TableId(1), region: RegionId(2), version: 1 };
 
-    /// Returns how many replicas are newly reported, and how many in all.
+    /// Simulates one check. Returns the number of newly reported replicas and the total number of reported replicas.
     fn check(failures: &mut ReplicaFailures, failing: &[ReplicaKey], seconds: u64) -> (usize, usize) {
         let errors = failing.iter().map(|key| (*key, "refused".to_owned())).collect();
         (failures.update(errors, Duration::from_secs(seconds)).len(), failures.reported().count())
     }
 
     #[test]
-    fn lasting_failure_is_logged_once_and_reported_until_a_check_succeeds() {
+    fn persistent_replica_failure_is_logged_once_and_reported_until_a_health_check_succeeds() {
         let mut failures = ReplicaFailures::default();
         let counts = [0, 10, 15, 20].map(|seconds| check(&mut failures, &[KEY], seconds));
         assert_eq!(counts, [(0, 0), (0, 0), (1, 1), (0, 1)]);
         assert_eq!(check(&mut failures, &[], 25), (0, 0));
-        assert_eq!(check(&mut failures, &[KEY], 30), (0, 0), "a new failure waits again");
+        assert_eq!(
+            check(&mut failures, &[KEY], 30),
+            (0, 0),
+            "a new failure should not be reported before the delay has passed"
+        );
     }
 
     #[test]
-    fn replica_that_is_created_again_does_not_inherit_the_failure() {
+    fn recreated_replica_does_not_inherit_the_failure_of_the_deleted_replica() {
         let mut failures = ReplicaFailures::default();
         check(&mut failures, &[KEY], 0);
         assert_eq!(check(&mut failures, &[ReplicaKey { version: 3, ..KEY }], 60), (0, 0));
     }
 
     #[test]
-    fn warning_advises_to_create_the_replica_again_only_if_it_is_missing() {
-        let missing = warning_text("orders", "eu-west-1", &format!("the region refuses the items: {NO_REPLICA}"));
+    fn warning_advises_recreating_the_replica_only_if_it_is_missing() {
+        let missing =
+            warning_text("orders", "eu-west-1", &format!("the remote region rejected the items: {NO_REPLICA}"));
         assert!(missing.starts_with("the replica of table orders in region eu-west-1 does not accept writes: "));
         assert!(missing.ends_with(MISSING_REPLICA_ADVICE));
         let other = warning_text("orders", "eu-west-1", "the disk is full");

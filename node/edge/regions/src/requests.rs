@@ -1,7 +1,8 @@
-//! Requests of clients that are signed for another region: taken there over the link, and answered there as if they had come to that region.
+//! Forwards client requests that are signed for another region. That region serves them as if the client had sent them
+//! directly.
 //!
-//! Guarantee: a region gets such a request as the client signed it, and serves it for that signature alone. So a linked cluster can do no more
-//! by it than a client can.
+//! The target region receives the request exactly as the client signed it, and authorizes it by that signature alone.
+//! Forwarding therefore gives a linked cluster no more access than a client has.
 
 use crate::{
     links::Links,
@@ -13,27 +14,28 @@ use stator_catalog::{LinkedRegion, Secret};
 use stator_environment::BoxFuture;
 use std::{net::IpAddr, time::Duration};
 
-/// Longest time from a client's request to the other region's reply.
-const FORWARD_MAX: Duration = Duration::from_secs(10);
-/// Requests on their way at once; further ones wait. Half of the calls that a connection takes: the others are for what regions tell each other.
+/// Timeout for forwarding a client request and receiving the other region's reply.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of concurrently forwarded requests. Further requests wait. This is half of a connection's concurrent
+/// calls, which leaves the rest for other messages between regions.
 pub(crate) const FORWARDED_MAX: usize = 8;
 
-/// An HTTP request as it came to another region, signature included.
+/// A client's HTTP request as the forwarding region received it, including its signature.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ClientRequest {
     pub method: String,
     /// Path and query.
     pub target: String,
     pub headers: Secret<Headers>,
-    /// As it was sent: compressed, if it was.
+    /// The body as the client sent it, possibly compressed.
     pub body: Secret<Bytes>,
-    /// Where the client is; `None`: unknown.
+    /// The client's IP address, if it is known.
     pub address: Option<IpAddr>,
-    /// Whether nobody could read the request on its way to the other region.
+    /// Whether the client's connection to the forwarding region was secure against eavesdropping.
     pub is_secure: bool,
 }
 
-/// The HTTP reply to it.
+/// The HTTP reply to a forwarded client request.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ClientReply {
     pub status: u16,
@@ -41,31 +43,32 @@ pub struct ClientReply {
     pub body: Secret<Bytes>,
 }
 
-/// Names and values.
+/// HTTP headers as pairs of name and value.
 pub type Headers = Vec<(String, Bytes)>;
 
-/// The HTTP edge of a region.
-pub trait ClientEdge: Send + Sync + 'static {
-    /// Answers a request as if it had come from the client itself: its signature is verified. An error says why the request is none for this
-    /// region.
+/// Serves the client requests that other regions forward to this region.
+pub trait ForwardedRequestHandler: Send + Sync + 'static {
+    /// Serves a request as if it had come directly from the client, including signature verification. The error
+    /// explains why the request is not meant for this region.
     fn answer_client(&self, request: ClientRequest) -> BoxFuture<'_, Result<ClientReply, String>>;
 }
 
 impl Links {
-    /// Has a region answer a request. An error says why there is no reply; the request may have been carried out all the same.
+    /// Forwards a client request to a region and returns the reply. After an error, the request may still have been
+    /// executed.
     pub async fn forward(&self, region: &LinkedRegion, request: ClientRequest) -> Result<ClientReply, String> {
         let message = Message::Request(Box::new(request));
-        let asked = async {
-            let _place = self.forwarded.acquire().await.map_err(|error| error.to_string())?;
-            match self.ask(region.id, &message, FORWARD_MAX).await.map_err(|error| error.to_string())? {
+        let call = async {
+            let _permit = self.forward_permits.acquire().await.map_err(|error| error.to_string())?;
+            match self.ask(region.id, &message, FORWARD_TIMEOUT).await.map_err(|error| error.to_string())? {
                 Answer::Reply(reply) => Ok(*reply),
                 Answer::Refused(reason) => Err(reason),
-                other => Err(format!("it answers {other:?}")),
+                other => Err(format!("unexpected response from the region: {other:?}")),
             }
         };
-        let reply = self.node().environment().timeout(FORWARD_MAX, asked).await;
-        let reply = reply.unwrap_or_else(|| Err("no answer in time".to_owned()));
-        self.metrics.forwarded(&region.name, reply.is_ok());
+        let reply = self.node().environment().timeout(FORWARD_TIMEOUT, call).await;
+        let reply = reply.unwrap_or_else(|| Err("the request timed out".to_owned()));
+        self.metrics.record_forwarded(&region.name, reply.is_ok());
         reply
     }
 }

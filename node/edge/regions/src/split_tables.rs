@@ -1,4 +1,4 @@
-//! Finds split tables, for `stator status` and the log.
+//! Finds tables that have split off from a global table, for `stator status` and the log.
 //!
 //! A table is *split* if it was created or restored under the name of a deleted replica while other regions still have
 //! the global table. Clients then write to two unrelated tables with one name.
@@ -16,17 +16,19 @@ use std::{
     time::Duration,
 };
 
-const CHECK_EVERY: Duration = Duration::from_secs(5);
-const ANSWER_MAX: Duration = Duration::from_secs(3);
-/// A split is reported for this long after the table's creation. It may be intended, so the warning has to end.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after its creation a split table is reported, in milliseconds. The warning expires because the split may be
+/// intentional.
 const SPLIT_WARNING_MS: u64 = 24 * 60 * 60 * 1_000;
 const ROLLBACK_PAGE: &str = "docs/global-tables.md#roll-a-global-table-back";
 
-/// The tables of this region that are split from a table of each linked region, as of that region's last answer.
+/// For each linked region, the local tables that have split off from one of its global tables, as of that region's last
+/// response.
 pub(crate) type SplitTables = BTreeMap<RegionId, BTreeSet<TableId>>;
 
 impl Links {
-    /// One line for each split table, as `problem: advice`.
+    /// Returns one `problem: advice` line for each table that has split off from a global table.
     pub fn warnings(&self, catalog: &Catalog) -> Vec<String> {
         let mut warnings = Vec::new();
         for (region, tables) in self.split_tables.lock().iter() {
@@ -37,10 +39,10 @@ impl Links {
         warnings
     }
 
-    /// Looks for split tables for as long as the node runs.
+    /// Periodically checks for tables that have split off from a global table, for as long as the node runs.
     pub(crate) async fn watch_split_tables(self: Arc<Links>) {
         loop {
-            self.node().environment().sleep(CHECK_EVERY).await;
+            self.node().environment().sleep(CHECK_INTERVAL).await;
             let (catalog, now_ms) = (self.node().catalog(), self.node().environment().clock.wall_ms());
             if global_table::has_former_replicas(&catalog) && catalog.tables().any(|table| is_recent(table, now_ms)) {
                 join_all(catalog.regions().linked().map(|region| self.find_split_tables(region, now_ms))).await;
@@ -51,7 +53,7 @@ impl Links {
     }
 
     async fn find_split_tables(&self, region: &LinkedRegion, now_ms: u64) {
-        let answer = self.ask(region.id, &Message::ListFormerReplicas, ANSWER_MAX).await;
+        let answer = self.ask(region.id, &Message::ListFormerReplicas, RESPONSE_TIMEOUT).await;
         let Ok(Answer::FormerReplicas(former)) = answer else { return };
         let catalog = self.node().catalog();
         let split = former.iter().filter_map(|(group, name)| {
@@ -79,13 +81,14 @@ fn split_warning(table: &TableDescription, region: &LinkedRegion) -> String {
     )
 }
 
-/// Answers [`Message::ListFormerReplicas`].
+/// Handles [`Message::ListFormerReplicas`] by listing the tables whose replica in region `from` was deleted.
 pub(crate) fn list_former_replicas(catalog: &Catalog, from: RegionId) -> Answer {
-    // This region may not have heard yet that a deletion is complete.
+    // Include replicas that are still being deleted, because this region may not have learned yet that the deletion is
+    // complete.
     let former = catalog
         .regions()
         .tables()
-        .filter(|(_, global)| global.is(from, &ReplicaStatus::Gone) || global.is_deleting(from));
+        .filter(|(_, global)| global.has_status(from, &ReplicaStatus::Gone) || global.is_deleting(from));
     let named = former.filter_map(|(table, global)| Some((global.group, catalog.table_by_id(table)?.name.clone())));
     Answer::FormerReplicas(named.collect())
 }

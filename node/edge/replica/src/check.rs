@@ -1,10 +1,10 @@
-//! Checks the stored rows of a partition, while no replica of it runs.
+//! Offline consistency checks of a partition's stored rows. No replica of the partition may be running.
 
 use crate::{
-    machine::decode_applied,
     rows::{ViewedRows, range},
     shared::damaged,
     snapshot::{Source, state_ranges},
+    state_machine::decode_applied,
 };
 use stator_consensus::{Applied, Digest};
 use stator_environment::{DiskError, Family, Rows};
@@ -12,27 +12,29 @@ use stator_item::{PartitionId, TableId};
 use stator_partition::{PartitionState, check, keys};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The stored state of a partition.
+/// The result of checking a partition's stored state.
 #[derive(Clone, PartialEq, Debug)]
-pub enum Stored {
+pub enum PartitionCheck {
     Nothing,
-    /// A snapshot was only partly installed: the group's leader will send another.
+    /// A snapshot was only partly installed. The group's leader will send another.
     Installing,
-    Whole {
+    Complete {
         table: Option<String>,
         digest: Digest,
-        checked: check::Checked,
+        checked: check::CheckReport,
     },
 }
 
-/// Reads all stored rows of the partition. An error means damage, unless it is one of the disk.
-pub fn check_stored(rows: &Arc<dyn Rows>, partition: PartitionId) -> Result<Stored, DiskError> {
+/// Reads and checks all stored rows of the partition. Any error other than an I/O error means that the data is corrupt.
+pub fn check_stored(rows: &Arc<dyn Rows>, partition: PartitionId) -> Result<PartitionCheck, DiskError> {
     if rows.get(Family::State, &keys::installing_key(partition))?.is_some() {
-        return Ok(Stored::Installing);
+        return Ok(PartitionCheck::Installing);
     }
     let view = rows.view()?;
     let viewed = ViewedRows(view.clone());
-    let Some(state) = PartitionState::load(partition, &viewed).map_err(damaged)? else { return Ok(Stored::Nothing) };
+    let Some(state) = PartitionState::load(partition, &viewed).map_err(damaged)? else {
+        return Ok(PartitionCheck::Nothing);
+    };
     let applied = match rows.get(Family::State, &keys::applied_key(partition))? {
         Some(stored) => decode_applied(&stored)?,
         None => Applied::default(),
@@ -42,10 +44,10 @@ pub fn check_stored(rows: &Arc<dyn Rows>, partition: PartitionId) -> Result<Stor
     let source = Source { view, applied, ranges: items.chain(state_ranges(partition)).collect() };
     let mut checked = check::check(&state, &viewed).map_err(damaged)?;
     if source.applied.position.is_none() {
-        checked.find(|| "it has a state, and no row says how far that has come".to_owned());
+        checked.add_finding(|| "the partition has stored state but no applied log position".to_owned());
     }
     let table = state.description().map(|table| table.name.clone());
-    Ok(Stored::Whole { table, digest: Digest::of(&source)?, checked })
+    Ok(PartitionCheck::Complete { table, digest: Digest::of(&source)?, checked })
 }
 
 /// The result of comparing a global index with its table.
@@ -53,18 +55,18 @@ pub fn check_stored(rows: &Arc<dyn Rows>, partition: PartitionId) -> Result<Stor
 pub struct StoredIndex {
     pub table: String,
     pub index: String,
-    pub compared: check::Compared,
+    pub compared: check::IndexComparison,
 }
 
-/// Compares every global index with its table, as far as partitions of both are stored here.
+/// Compares every global index with its table, for the partitions of both that are stored on this node.
 pub fn check_stored_indexes(rows: &Arc<dyn Rows>) -> Result<Vec<StoredIndex>, DiskError> {
     let viewed = ViewedRows(rows.view()?);
-    // States can be large, so only those of one index and its table are in memory at once.
+    // Partition states can be large, so load only those of one index and its table at a time.
     let mut by_index: BTreeMap<TableId, (String, String)> = BTreeMap::new();
     let mut by_table: BTreeMap<TableId, Vec<PartitionId>> = BTreeMap::new();
     let mut table_of: BTreeMap<TableId, TableId> = BTreeMap::new();
     for partition in stored_partitions(&**rows)? {
-        let Some(state) = load_whole(rows, &viewed, partition)? else { continue };
+        let Some(state) = load_complete(rows, &viewed, partition)? else { continue };
         by_table.entry(state.table()).or_default().push(partition);
         let Some(table) = state.description().filter(|table| table.id == state.table()) else { continue };
         for index in table.global_indexes.iter().filter(|index| state.feeds().any(|fed| fed == index.id)) {
@@ -75,13 +77,13 @@ pub fn check_stored_indexes(rows: &Arc<dyn Rows>) -> Result<Vec<StoredIndex>, Di
     let load = |owner: &TableId| -> Result<Vec<PartitionState>, DiskError> {
         let partitions = by_table.get(owner).into_iter().flatten();
         let states =
-            partitions.map(|partition| load_whole(rows, &viewed, *partition)).collect::<Result<Vec<_>, _>>()?;
+            partitions.map(|partition| load_complete(rows, &viewed, *partition)).collect::<Result<Vec<_>, _>>()?;
         Ok(states.into_iter().flatten().collect())
     };
     let mut found = Vec::new();
     for (id, (table, index)) in by_index {
         let (sources, receivers) = (table_of.get(&id).map(load).transpose()?.unwrap_or_default(), load(&id)?);
-        let stored = |state| check::Stored { state, rows: &viewed };
+        let stored = |state| check::StoredPartition { state, rows: &viewed };
         let sources: Vec<_> = sources.iter().map(stored).collect();
         let receivers: Vec<_> = receivers.iter().map(stored).collect();
         let compared = check::compare_index(id, &sources, &receivers).map_err(damaged)?;
@@ -90,8 +92,8 @@ pub fn check_stored_indexes(rows: &Arc<dyn Rows>) -> Result<Vec<StoredIndex>, Di
     Ok(found)
 }
 
-/// `None` if no state is stored, or only a part of a snapshot.
-fn load_whole(
+/// Loads a partition's state. Returns `None` if no state is stored or a snapshot is only partly installed.
+fn load_complete(
     rows: &Arc<dyn Rows>,
     viewed: &ViewedRows,
     partition: PartitionId,
@@ -102,7 +104,7 @@ fn load_whole(
     PartitionState::load(partition, viewed).map_err(damaged)
 }
 
-/// The partitions that have stored rows.
+/// Returns the partitions that have stored rows, excluding the catalog.
 pub fn stored_partitions(rows: &dyn Rows) -> Result<Vec<PartitionId>, DiskError> {
     let view = rows.view()?;
     let (mut found, mut start) = (Vec::new(), Some(0_u64));

@@ -1,4 +1,5 @@
-//! Bounds the effects that all leaders of a node have evaluated and not yet applied. See `docs/design/memory.md`.
+//! Limits the memory of pending writes (command effects) that a node's leaders have evaluated but not yet applied. See
+//! `docs/design/memory.md`.
 
 use crate::shared::Shared;
 use parking_lot::Mutex;
@@ -6,24 +7,26 @@ use stator_catalog::SystemTable;
 use stator_partition::{Command, Refusal, effects::Effects, transactions::TransactionId};
 use std::sync::Arc;
 
-/// Effects up to this size are not counted, so ordinary writes are never refused and touch no shared state.
+/// A command's pending writes (effects) up to this size do not count against the memory budget, so ordinary writes are
+/// never refused and touch no shared state.
 const SMALL_BYTES_MAX: usize = 32 << 10;
-/// Effects up to this size may use the whole budget. Larger ones leave a quarter of it.
+/// A command's pending writes (effects) up to this size may use the whole memory budget. Larger ones may use only three
+/// quarters of the budget.
 const MEDIUM_BYTES_MAX: usize = 1 << 20;
 
-/// The large effects in flight on one node.
+/// Tracks the memory that large, not yet applied writes (command effects) use on one node.
 #[derive(Default)]
 pub struct EffectsMemory(Mutex<Usage>);
 
 #[derive(Default)]
 struct Usage {
     bytes: usize,
-    /// The transaction of the last reservation that found the budget unused. Its other `Prepare` commands are admitted
-    /// too, because otherwise a transaction that is larger than the budget would be refused on every retry.
+    /// The transaction that last made a reservation while the budget was unused. Its other `Prepare` commands are
+    /// always admitted, because otherwise a transaction that is larger than the budget would be refused on every retry.
     first_transaction: Option<TransactionId>,
 }
 
-/// Counts one command's effects until it is dropped.
+/// Memory reserved for one command's pending writes (effects). Dropping the reservation releases the memory.
 pub(crate) struct Reservation {
     memory: Arc<EffectsMemory>,
     bytes: usize,
@@ -35,7 +38,7 @@ impl Drop for Reservation {
     }
 }
 
-/// Reserves memory for a command's effects. Returns `None` if they are too small to count.
+/// Reserves memory for a command's pending writes (effects). Returns `None` if they are too small to count.
 ///
 /// # Errors
 /// `Overloaded` if a client's write does not fit. Other commands are counted even beyond the budget.

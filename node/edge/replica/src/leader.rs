@@ -1,27 +1,32 @@
-//! The leader's task, one for each replica. It owns the overlay and handles one event after the other.
+//! The leader task, one per replica. It handles events sequentially and owns the overlay, which holds the writes that
+//! are evaluated but not yet applied.
 //!
-//! Commands are evaluated one after the other against applied rows under the overlay. The commands of a batch are packed into one entry,
-//! and up to `entries_in_flight_max` entries are in flight at once. A reply goes out when everything it was evaluated on is applied.
-//! A lost proposal is not repaired: the evaluation ends, its replies become "try again", and a new one begins on applied state.
+//! Commands are evaluated in order against the applied rows plus the overlay. The commands of a batch are packed into
+//! one log entry, and up to `entries_in_flight_max` entries are in flight at once. A reply is sent once all entries
+//! that it depends on are applied. A lost proposal is not retried: the evaluation ends, its pending replies become
+//! retryable errors, and a new evaluation starts from the applied state.
 //!
-//! Each batch has a time slice. When it is over, writes to large items move to the next batch, so that small writes do
-//! not wait for all of them.
+//! Each batch has a time slice. When the slice is used up, writes to large items move to the next batch, so that small
+//! writes do not wait for all of them.
 //!
-//! Guarantees: nothing is evaluated before an entry of the own term is applied. The reply to a command without effects is a strong read:
-//! it goes out only if the lease, or a quorum asked after the command arrived, says that this replica still led.
+//! Guarantees: no command is evaluated before an entry of the leader's own term is applied. The reply to a command that
+//! writes nothing is a strong read. It is sent only if the lease, or a quorum contacted after the command arrived,
+//! confirms that this replica was still the leader.
 
 mod batch;
 mod evaluation;
 
-use crate::{mailbox::Waiting, shared::Shared};
+use crate::{mailbox::QueuedCommand, shared::Shared};
 use batch::Batch;
-use evaluation::{Answer, Evaluation, Turn};
+use evaluation::{Evaluation, EvaluationOutcome, PendingReply};
 use futures::{StreamExt, stream::FuturesUnordered};
 use stator_consensus::{Activity, Group, Leadership, ProposeError};
-use stator_environment::{Age, BoxFuture, Family, Reach};
+use stator_environment::{AgeClock, BoxFuture, Family, MaxReadTier};
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
-use stator_partition::{Command, CommandId, RaiseMark, Refusal, effects::EntryNumber, transactions::ForgetRequests};
+use stator_partition::{
+    AdvanceLowWaterMark, Command, CommandId, Refusal, effects::EntryNumber, transactions::ForgetRequests,
+};
 use std::{
     sync::{
         Arc,
@@ -31,54 +36,64 @@ use std::{
 };
 use tokio::sync::{mpsc, watch};
 
-/// Commands taken from the mailbox at once.
-const COMMANDS_AT_ONCE: usize = 256;
-/// At most this many commands have their rows read ahead. At the limit the leader takes no new ones from the mailbox.
+/// Maximum number of commands received from the mailbox at once.
+const BATCH_COMMANDS_MAX: usize = 256;
+/// Maximum number of commands whose rows are being prefetched. At the limit, the leader stops receiving from the
+/// mailbox.
 const READ_AHEAD_MAX: usize = 256;
-/// How long a quorum may take to confirm leadership for a reply without a lease.
-const CONFIRM_MAX: Duration = Duration::from_secs(1);
+/// Timeout for confirming leadership with a quorum when there is no lease.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Leader {
     shared: Arc<Shared>,
     group: Group,
-    /// Tells the state machine that notices of applied entries are wanted.
+    /// Set while this replica evaluates commands, so that the state machine records a notice for each applied entry.
     leads: Arc<AtomicBool>,
-    mailbox: mpsc::Receiver<Waiting>,
+    mailbox: mpsc::Receiver<QueuedCommand>,
     leadership: watch::Receiver<Leadership>,
     evaluation: Option<Evaluation>,
-    /// The highest entry number given out, in the term. A number is never used twice: an entry that was given up may still be
-    /// committed, and what was evaluated on its successor must not take it for the other.
-    numbered: (u64, EntryNumber),
+    /// The term, and the highest entry number assigned in it. Numbers are never reused: an abandoned entry may still be
+    /// committed, and must not be mistaken for a new entry with the same number.
+    last_assigned: (u64, EntryNumber),
     /// Entries that are proposed and not yet applied, each with the time of its proposal.
     proposals: FuturesUnordered<BoxFuture<'static, (Duration, Result<(), ProposeError>)>>,
     /// Commands for the next entry.
-    batch: Batch<Waiting>,
-    /// The clock by which remembered ids grow old. It begins when the replica first leads: by then the node has compared its clock.
-    age: Option<Age>,
-    /// Commands whose rows are being read from disk. They join the batch afterwards, and do not hold other commands up meanwhile.
-    reading_ahead: FuturesUnordered<BoxFuture<'static, Waiting>>,
-    /// Commands that came while the group was quiescent, and the call that wakes it: until then the leader cannot propose.
-    waking: Option<(Vec<Waiting>, BoxFuture<'static, bool>)>,
+    batch: Batch<QueuedCommand>,
+    /// The clock for expiring remembered command ids. It starts when the replica first leads, because by then the node
+    /// has compared its clock with other nodes.
+    age: Option<AgeClock>,
+    /// Commands whose rows are being prefetched from disk. They rejoin the batch afterwards, and do not block other
+    /// commands meanwhile.
+    reading_ahead: FuturesUnordered<BoxFuture<'static, QueuedCommand>>,
+    /// Commands that arrived while the group was quiescent, and the future that wakes the group. The leader cannot
+    /// propose until the future completes.
+    waking: Option<(Vec<QueuedCommand>, BoxFuture<'static, bool>)>,
     /// Replies that wait for a quorum to confirm the leadership under which they were evaluated.
-    unconfirmed: FuturesUnordered<BoxFuture<'static, (Box<Answer>, bool)>>,
-    /// Set only after a command and for request tokens, so that quiet partitions, of which there may be thousands, have no timers.
-    next_mark: Option<Duration>,
+    unconfirmed: FuturesUnordered<BoxFuture<'static, (Box<PendingReply>, bool)>>,
+    /// When to next advance the low-water mark. Set only after a command or while request tokens exist, so that idle
+    /// partitions, of which there may be thousands, have no timers.
+    next_cleanup: Option<Duration>,
 }
 
 enum Event {
     Leadership,
     Applied,
     Proposal(Duration, Result<(), ProposeError>),
-    Confirmed(Box<Answer>, bool),
+    Confirmed(Box<PendingReply>, bool),
     Commands,
     BatchDue,
     Woken(bool),
-    Mark,
+    Cleanup,
     Closed,
 }
 
 impl Leader {
-    pub fn new(shared: Arc<Shared>, group: Group, leads: Arc<AtomicBool>, mailbox: mpsc::Receiver<Waiting>) -> Leader {
+    pub fn new(
+        shared: Arc<Shared>,
+        group: Group,
+        leads: Arc<AtomicBool>,
+        mailbox: mpsc::Receiver<QueuedCommand>,
+    ) -> Leader {
         let leadership = group.leadership();
         Leader {
             shared,
@@ -87,29 +102,29 @@ impl Leader {
             mailbox,
             leadership,
             evaluation: None,
-            numbered: (0, EntryNumber(0)),
+            last_assigned: (0, EntryNumber(0)),
             proposals: FuturesUnordered::new(),
             batch: Batch::default(),
             age: None,
             reading_ahead: FuturesUnordered::new(),
             waking: None,
             unconfirmed: FuturesUnordered::new(),
-            next_mark: None,
+            next_cleanup: None,
         }
     }
 
-    /// Runs until every sender of the mailbox is gone.
+    /// Runs the event loop until all senders of the mailbox are dropped.
     pub async fn run(mut self) {
         let mut progress = self.shared.progress.subscribe();
         loop {
             let now = self.shared.environment.clock.elapsed();
-            self.settle(now);
+            self.reconcile(now);
             if self.evaluation.is_some() && !self.shared.request_tokens.is_empty() {
-                self.plan_mark();
+                self.schedule_cleanup();
             }
-            let takes = self.takes_commands();
-            let takes_new = takes && self.reading_ahead.len() < READ_AHEAD_MAX;
-            let until_mark = self.next_mark.map_or(Duration::MAX, |at| at.saturating_sub(now));
+            let accepts = self.accepts_commands();
+            let accepts_new = accepts && self.reading_ahead.len() < READ_AHEAD_MAX;
+            let until_cleanup = self.next_cleanup.map_or(Duration::MAX, |at| at.saturating_sub(now));
             let until_flush = self.batch.time_left(now);
             let event = tokio::select! {
                 biased;
@@ -117,19 +132,20 @@ impl Leader {
                 Some((proposed, outcome)) = self.proposals.next() => Event::Proposal(proposed, outcome),
                 Some((answer, confirmed)) = self.unconfirmed.next() => Event::Confirmed(answer, confirmed),
                 woken = wait_for(&mut self.waking) => Event::Woken(woken),
-                // Only a leader that waits for the first entry of its term has to watch what is applied.
+                // Only a leader that is waiting for the first entry of its term needs to watch the applied log
+                // position.
                 changed = progress.changed(), if self.evaluation.is_none() && self.leadership.borrow().leads =>
                     if changed.is_ok() { Event::Applied } else { Event::Closed },
-                Some(waiting) = self.reading_ahead.next(), if takes => {
-                    self.batch.commands().push(waiting);
+                Some(queued) = self.reading_ahead.next(), if accepts => {
+                    self.batch.commands().push(queued);
                     Event::Commands
                 }
-                count = self.mailbox.recv_many(self.batch.commands(), COMMANDS_AT_ONCE), if takes_new =>
+                count = self.mailbox.recv_many(self.batch.commands(), BATCH_COMMANDS_MAX), if accepts_new =>
                     if count == 0 { Event::Closed } else { Event::Commands },
                 () = self.shared.environment.sleep(until_flush.unwrap_or_default()), if until_flush.is_some() =>
                     Event::BatchDue,
                 () = self.shared.flushes.notified(), if until_flush.is_some() => Event::BatchDue,
-                () = self.shared.environment.sleep(until_mark), if self.next_mark.is_some() => Event::Mark,
+                () = self.shared.environment.sleep(until_cleanup), if self.next_cleanup.is_some() => Event::Cleanup,
             };
             match event {
                 Event::Leadership | Event::Applied => {}
@@ -146,9 +162,9 @@ impl Leader {
                 }
                 Event::BatchDue => self.flush(),
                 Event::Woken(woken) => self.on_woken(woken),
-                Event::Mark => {
-                    self.next_mark = None;
-                    self.raise_mark();
+                Event::Cleanup => {
+                    self.next_cleanup = None;
+                    self.advance_low_water_mark();
                 }
                 Event::Closed => {
                     self.end_evaluation("the replica is closed");
@@ -158,32 +174,34 @@ impl Leader {
         }
     }
 
-    /// Restores what must hold before the next event: `evaluation` is there if and only if this replica may evaluate.
-    fn settle(&mut self, now: Duration) {
+    /// Starts or ends the evaluation, so that `evaluation` is `Some` exactly when this replica may evaluate commands.
+    /// Also flushes the batch if it is due.
+    fn reconcile(&mut self, now: Duration) {
         let leadership = *self.leadership.borrow();
         if self.evaluation.as_ref().is_some_and(|evaluation| !leadership.leads || evaluation.term() != leadership.term)
         {
             self.end_evaluation("leadership was lost");
         }
-        let begun =
+        let has_applied_own_term =
             self.shared.progress.borrow().term == leadership.term || stator_mutants::is(Mutant::EvaluateBeforeOwnTerm);
-        // Entries in flight from the last evaluation could void those of a new one. So the new one begins when all are applied or refused.
-        if self.evaluation.is_none() && leadership.leads && begun && self.proposals.is_empty() {
+        // Log entries proposed before evaluation restarted could invalidate newly evaluated entries, so wait until all
+        // are applied or rejected.
+        if self.evaluation.is_none() && leadership.leads && has_applied_own_term && self.proposals.is_empty() {
             self.leads.store(true, Ordering::Release);
-            self.age.get_or_insert_with(|| Age::new(self.shared.environment.clock.clone()));
+            self.age.get_or_insert_with(|| AgeClock::new(self.shared.environment.clock.clone()));
             self.shared.take_notices();
             let state = self.shared.state.read();
-            if self.numbered.0 != leadership.term {
-                self.numbered = (leadership.term, state.last_entry());
+            if self.last_assigned.0 != leadership.term {
+                self.last_assigned = (leadership.term, state.last_entry());
             }
-            self.evaluation = Some(Evaluation::new(leadership.term, &state, self.numbered.1));
-            // An entry that was given up may still be applied.
-            self.shared.watchers.begin(leadership.term, self.numbered.1);
+            self.evaluation = Some(Evaluation::new(leadership.term, &state, self.last_assigned.1));
+            // Use the highest assigned entry number, because an abandoned entry may still be applied.
+            self.shared.watchers.start(leadership.term, self.last_assigned.1);
             self.shared.metering.lead(state.tokens(), now);
             self.shared.metrics.leaders.inc();
         }
         if self.evaluation.is_some()
-            && let Some(table) = self.shared.limiting_table()
+            && let Some(table) = self.shared.enforced_table()
         {
             self.shared.metering.set_rates(&table, now);
         }
@@ -191,7 +209,7 @@ impl Leader {
             return;
         }
         let is_due = match &self.evaluation {
-            // Another replica leads: flushing refuses the commands.
+            // This replica is not the leader, so flushing the batch refuses its commands.
             None => !leadership.leads,
             Some(evaluation) => evaluation.is_idle() && self.batch.set_deadline(now),
         };
@@ -204,13 +222,14 @@ impl Leader {
         let Some(evaluation) = self.evaluation.take() else { return };
         self.leads.store(false, Ordering::Release);
         self.shared.watchers.end();
-        // The next evaluation may be another replica's, which knows nothing of the capacity that was saved up here. So it is given up.
+        // Discard the accumulated burst capacity, because the next leader may be another replica, which does not know
+        // how much has accumulated.
         self.shared.metering.leave(self.shared.environment.clock.elapsed());
-        self.numbered.1 = evaluation.last_number();
+        self.last_assigned.1 = evaluation.last_number();
         self.shared.metrics.leaders.dec();
-        self.shared.metrics.evaluations_begun_anew.inc();
+        self.shared.metrics.evaluation_restarts.inc();
         evaluation.abandon(reason);
-        // These replies were evaluated on effects that are now dropped.
+        // These replies depend on uncommitted writes that have just been discarded.
         self.unconfirmed.clear();
     }
 
@@ -218,11 +237,11 @@ impl Leader {
         self.evaluation.is_some() && self.group.activity() == Activity::Quiescent
     }
 
-    /// Wakes the group; the commands wait for it.
+    /// Starts waking the quiescent group. The batched commands wait until it is awake.
     fn wake(&mut self) {
         let commands = self.batch.take();
         let group = self.group.clone();
-        let woken = Box::pin(async move { group.read_index(CONFIRM_MAX).await.is_ok() });
+        let woken = Box::pin(async move { group.read_index(CONFIRM_TIMEOUT).await.is_ok() });
         self.waking = Some((commands, woken));
     }
 
@@ -231,13 +250,14 @@ impl Leader {
         if woken {
             return self.on_commands(commands);
         }
-        for waiting in commands {
-            waiting.answer(Err(Refusal::Unavailable("its group could not be woken".to_owned())));
+        for queued in commands {
+            queued.answer(Err(Refusal::Unavailable("the quiescent Raft group could not be woken".to_owned())));
         }
     }
 
-    /// A replica that does not lead takes commands only to refuse them; one that is about to lead lets them wait.
-    fn takes_commands(&self) -> bool {
+    /// Returns whether to receive from the mailbox. A follower receives commands only to refuse them. A newly elected
+    /// leader leaves them queued until it can evaluate.
+    fn accepts_commands(&self) -> bool {
         if self.waking.is_some() {
             return false;
         }
@@ -252,28 +272,28 @@ impl Leader {
         self.on_commands(commands);
     }
 
-    fn plan_mark(&mut self) {
-        let Leader { next_mark, shared, .. } = self;
-        next_mark.get_or_insert_with(|| shared.environment.clock.elapsed() + shared.settings.mark_every);
+    fn schedule_cleanup(&mut self) {
+        let Leader { next_cleanup, shared, .. } = self;
+        next_cleanup.get_or_insert_with(|| shared.environment.clock.elapsed() + shared.settings.cleanup_interval);
     }
 
-    fn on_commands(&mut self, commands: Vec<Waiting>) {
-        self.plan_mark();
+    fn on_commands(&mut self, commands: Vec<QueuedCommand>) {
+        self.schedule_cleanup();
         let leader = self.leadership.borrow().leader.map(|(_, node)| node);
         let slice_end = self.shared.environment.clock.elapsed() + self.shared.settings.batch_time_slice;
-        for (index, waiting) in commands.into_iter().enumerate() {
+        for (index, queued) in commands.into_iter().enumerate() {
             let Some(evaluation) = &mut self.evaluation else {
-                waiting.answer(Err(Refusal::NotLeader { leader }));
+                queued.answer(Err(Refusal::NotLeader { leader }));
                 continue;
             };
             // Never defer the first command, so that every batch makes progress.
-            match evaluation.evaluate(&self.shared, waiting, if index == 0 { Duration::MAX } else { slice_end }) {
-                Turn::Taken => {}
-                Turn::NeedsLease(answer) => self.confirm(answer),
-                Turn::NeedsRows(waiting) => self.read_ahead(*waiting),
-                Turn::Deferred(waiting) => {
+            match evaluation.evaluate(&self.shared, queued, if index == 0 { Duration::MAX } else { slice_end }) {
+                EvaluationOutcome::Handled => {}
+                EvaluationOutcome::NeedsLease(answer) => self.confirm(answer),
+                EvaluationOutcome::NeedsRows(queued) => self.read_ahead(*queued),
+                EvaluationOutcome::Deferred(queued) => {
                     self.shared.metrics.commands_deferred.inc();
-                    self.batch.commands().push(*waiting);
+                    self.batch.commands().push(*queued);
                 }
             }
             if self.evaluation.as_ref().is_some_and(Evaluation::is_entry_full) {
@@ -281,29 +301,30 @@ impl Leader {
             }
         }
         self.propose();
-        // Without an entry in flight, only a timer can start the batch of the deferred commands.
+        // If no log entry is in flight, no completion will trigger the next batch, so the deferred commands need a
+        // timer.
         if !self.batch.is_empty() && self.evaluation.as_ref().is_some_and(Evaluation::is_idle) {
             self.batch.set_deadline(self.shared.environment.clock.elapsed());
         }
     }
 
-    /// Reads a command's rows into the cache, and then evaluates it again. Evaluation itself reads the rows anew, so it never sees a
-    /// stale one.
-    fn read_ahead(&mut self, mut waiting: Waiting) {
-        self.shared.metrics.commands_read_ahead.inc();
+    /// Prefetches a command's rows into the cache, and then requeues the command. Evaluation reads the rows again, so
+    /// it never sees a stale row.
+    fn read_ahead(&mut self, mut queued: QueuedCommand) {
+        self.shared.metrics.commands_prefetched.inc();
         let shared = self.shared.clone();
         self.reading_ahead.push(Box::pin(async move {
-            let keys = waiting.request.command.rows_needed(&shared.state.read());
+            let keys = queued.request.command.rows_needed(&shared.state.read());
             let rows = shared.rows.clone();
-            // Evaluation meets the same error again and handles it.
+            // Ignore read errors here. Evaluation will hit the same error and handle it.
             let read = move || keys.iter().for_each(|key| drop(rows.get(Family::Items, key)));
             shared.environment.blocking(read).await;
-            waiting.reach = Reach::Disk;
-            waiting
+            queued.read_tier = MaxReadTier::Disk;
+            queued
         }));
     }
 
-    /// Proposes the packed effects as one entry.
+    /// Proposes the writes of the evaluated commands as one Raft log entry.
     fn propose(&mut self) {
         let Some(payload) = self.evaluation.as_mut().and_then(Evaluation::close_entry) else { return };
         self.shared.watchers.announce();
@@ -316,9 +337,9 @@ impl Leader {
     fn on_proposal(&mut self, outcome: Result<(), ProposeError>) {
         let notices = self.shared.take_notices();
         if let Some(evaluation) = &mut self.evaluation {
-            let is_sound = evaluation.on_applied(&notices);
-            if !is_sound {
-                self.end_evaluation("an entry had no effect");
+            let is_valid = evaluation.on_applied(&notices);
+            if !is_valid {
+                self.end_evaluation("a proposed log entry was applied without effect");
             }
         }
         if let Err(error) = outcome {
@@ -327,8 +348,9 @@ impl Leader {
         }
     }
 
-    /// Sends the reply to a command without effects: now if the lease allows it, else when a quorum has confirmed the leadership.
-    fn confirm(&mut self, answer: Box<Answer>) {
+    /// Confirms leadership before replying to a command that writes nothing: immediately if the lease is valid,
+    /// otherwise with a quorum.
+    fn confirm(&mut self, answer: Box<PendingReply>) {
         let lease = self.group.lease().filter(|_| self.shared.settings.lease_reads);
         let term = self.evaluation.as_ref().map(Evaluation::term);
         if lease.is_some_and(|lease| Some(lease.term) == term) || stator_mutants::is(Mutant::RefuseWithoutLease) {
@@ -339,50 +361,52 @@ impl Leader {
         self.shared.metrics.reads_by_quorum.inc();
         let group = self.group.clone();
         self.unconfirmed.push(Box::pin(async move {
-            let confirmed = group.read_index(CONFIRM_MAX).await.is_ok();
+            let confirmed = group.read_index(CONFIRM_TIMEOUT).await.is_ok();
             (answer, confirmed)
         }));
     }
 
-    fn on_confirmed(&mut self, answer: Answer, confirmed: bool) {
+    fn on_confirmed(&mut self, answer: PendingReply, confirmed: bool) {
         match &mut self.evaluation {
-            Some(evaluation) if confirmed => evaluation.hold(answer),
+            Some(evaluation) if confirmed => evaluation.reply_when_applied(answer),
             _ => answer.unavailable("leadership could not be confirmed"),
         }
     }
 
-    /// Forgets old command ids, so that their number stays bounded. Commands born below the mark are refused. So the mark must not follow
-    /// a clock that was set far forward: nothing could be written until that time has come.
-    fn raise_mark(&mut self) {
-        let lowest_birth_ms = self.evaluation.as_mut().and_then(Evaluation::take_lowest_birth_ms);
-        let now_ms = self.age.as_ref().map_or(0, Age::now_ms).min(lowest_birth_ms.unwrap_or(u64::MAX));
-        let (mark_due, requests_due) = {
+    /// Drops old command ids and request tokens to bound their number. Commands that started before the low-water mark
+    /// are refused, so the mark must not follow a clock that jumped far forward: that would block all writes until real
+    /// time caught up.
+    fn advance_low_water_mark(&mut self) {
+        let lowest_start_ms = self.evaluation.as_mut().and_then(Evaluation::take_lowest_start_ms);
+        let now_ms = self.age.as_ref().map_or(0, AgeClock::now_ms).min(lowest_start_ms.unwrap_or(u64::MAX));
+        let (due_mark, requests_due) = {
             let state = self.shared.state.read();
             let clock = &self.shared.environment.clock;
             let expiry_ms = self.shared.request_tokens.expiry_time_ms(clock.wall_ms(), clock.elapsed());
-            (state.mark_due(now_ms), state.requests_due(expiry_ms))
+            (state.low_water_mark_due(now_ms), state.requests_due(expiry_ms))
         };
-        // Ids are not worth waking a quiescent group. Request tokens are, as other partitions need their room.
+        // Wake a quiescent group only to expire request tokens, because other partitions need that memory. Old command
+        // ids can wait.
         if self.is_quiescent() {
             if requests_due.is_some() && self.waking.is_none() {
                 self.wake();
             }
             return;
         }
-        let mark = mark_due.map(|birth_ms| Command::RaiseMark(RaiseMark { birth_ms }));
+        let mark = due_mark.map(|start_ms| Command::AdvanceLowWaterMark(AdvanceLowWaterMark { start_ms }));
         let requests = requests_due.map(|before_ms| Command::ForgetRequests(ForgetRequests { before_ms }));
         for command in mark.iter().chain(&requests) {
             let Some(evaluation) = &mut self.evaluation else { return };
             let id = CommandId(self.shared.environment.random.next_u128());
-            let birth = Timestamp { wall_ms: now_ms, counter: 0, node: 0 };
-            evaluation.evaluate_own(&self.shared, id, birth, command);
+            let start_ts = Timestamp { wall_ms: now_ms, counter: 0, node: 0 };
+            evaluation.evaluate_own(&self.shared, id, start_ts, command);
             self.propose();
         }
     }
 }
 
-/// Waits until the group is woken. Never ends if it is not being woken.
-async fn wait_for(waking: &mut Option<(Vec<Waiting>, BoxFuture<'static, bool>)>) -> bool {
+/// Waits until the group is awake, and returns whether waking succeeded. Never completes if no wake-up is in progress.
+async fn wait_for(waking: &mut Option<(Vec<QueuedCommand>, BoxFuture<'static, bool>)>) -> bool {
     match waking {
         Some((_, woken)) => woken.await,
         None => std::future::pending().await,

@@ -1,19 +1,18 @@
-//! Drives one replica of a partition: mailbox, evaluate, pack, propose, apply, answer; snapshots and leases.
+//! Runs one replica of a partition. It queues and evaluates commands, proposes the resulting writes (effects) to Raft,
+//! applies committed entries and sends replies. It also handles snapshots and leases.
 //!
-//! Not here: DynamoDB JSON, other partitions, routing.
+//! This crate knows nothing about DynamoDB JSON, other partitions or routing.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod backlogs;
 mod check;
 mod effects_memory;
-mod handover;
+mod expiry_pass;
 mod leader;
-mod machine;
 mod mailbox;
 mod metering;
 mod metrics;
-mod pass;
 mod read;
 mod region_clocks;
 mod replica;
@@ -23,23 +22,25 @@ mod rows;
 mod settings;
 mod shared;
 mod snapshot;
+mod state_machine;
 #[cfg(test)]
 mod testing;
+mod transfer_gate;
 mod waiting_read;
 mod watchers;
 
 pub use backlogs::{Backlog, Backlogs};
-pub use check::{Stored, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
+pub use check::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
 pub use effects_memory::EffectsMemory;
-pub use handover::{HandoverGate, HandoverGuard};
-pub use metering::{CapacityRequest, ConsumedHalves, Meters, Throttling};
+pub use expiry_pass::ExpiryPass;
+pub use metering::{CapacityRequest, ConsumedHalfUnits, Meters, Throttling};
 pub use metrics::Metrics;
-pub use pass::Pass;
 pub use region_clocks::RegionClocks;
-pub use replica::{Lent, Parts, Replica, remove, stored_description};
+pub use replica::{CacheLease, Replica, ReplicaDeps, remove, stored_description};
 pub use request::{Consistency, Request};
 pub use rows::{StoredState, stored_state};
 pub use settings::Settings;
-pub use shared::Feeding;
-pub use stator_consensus::LENT_FOR;
-pub use watchers::{Holds, News, Watcher};
+pub use shared::ChangeFeedStatus;
+pub use stator_consensus::CACHE_LEASE_DURATION;
+pub use transfer_gate::{LeadershipTransferGate, LeadershipTransferGuard};
+pub use watchers::{Invalidation, WaitPolicy, Watcher};

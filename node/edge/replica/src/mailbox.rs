@@ -1,19 +1,20 @@
-//! The queue of commands before the leader's task. Bounded and in order.
+//! Entries of the mailbox, the bounded FIFO queue of commands for the leader task.
 
 use crate::request::Request;
-use stator_environment::Reach;
+use stator_environment::MaxReadTier;
 use stator_partition::{Refusal, Reply};
 use tokio::sync::oneshot;
 
 /// A command, and the channel for its reply.
-pub(crate) struct Waiting {
+pub(crate) struct QueuedCommand {
     pub request: Request,
     pub reply_to: oneshot::Sender<Result<Reply, Refusal>>,
-    /// [`Reach::Disk`] once its rows were read ahead. If they have left the cache again, evaluation reads them from disk.
-    pub reach: Reach,
+    /// Where evaluation may read rows from. Set to [`MaxReadTier::Disk`] after prefetching, in case the rows have been
+    /// evicted from the cache again.
+    pub read_tier: MaxReadTier,
 }
 
-impl Waiting {
+impl QueuedCommand {
     /// Sends the reply, unless the caller has stopped waiting.
     pub fn answer(self, reply: Result<Reply, Refusal>) {
         let _ = self.reply_to.send(reply);

@@ -1,14 +1,15 @@
-//! Capacity on this node: counts what clients consume, and throttles requests above the capacity of their table.
+//! Counts the capacity that clients consume on this node, and throttles requests that exceed their table's capacity.
 //!
-//! The leader decides for its partition. It admits a command before it carries it out, and charges it when its cost is known. A write is
-//! charged after its evaluation and before its effects are packed. So a throttled write has no effect, and at most one command exceeds the
-//! capacity. Reads are charged when they were answered.
+//! Each leader throttles its own partition. It admits a command before executing it, and charges it once the cost is
+//! known. A write is charged after evaluation and before its effects are packed. So a throttled write has no effect,
+//! and at most one command exceeds the capacity. Reads are charged after they are executed.
 //!
-//! A request over several partitions pays nothing until it can no longer be throttled. Otherwise its first commands
-//! would use up the capacity that its last ones need, at every retry. So a `Prepare` is charged at the commit, and
-//! reads are admitted once (see `stator_partition::admission`).
+//! A request that spans several partitions is not charged until it can no longer be throttled. Otherwise, on every
+//! retry, its first commands would use up the capacity that its last ones need. So a `Prepare` is charged at the
+//! commit, and reads are admitted once (see `stator_partition::admission`).
 //!
-//! A repeated attempt is always admitted: the first one may have had its effect, and "throttled" means that nothing was done.
+//! A retried command is always admitted, because its first attempt may have taken effect, and a throttling error
+//! implies that nothing was done.
 
 use crate::{
     metrics::Metrics,
@@ -22,7 +23,7 @@ use stator_partition::{
     Command, Refusal, Reply, Throttle, Throttled,
     capacity::{CapacityKind, Cost, Units},
     evaluate::Attempt,
-    throttle::{Loan, Pool},
+    throttle::{CapacityGrant, Pool},
     transactions::TransactionId,
 };
 use std::{
@@ -35,32 +36,32 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// What a node does about requests beyond a table's capacity.
+/// How a node handles requests that exceed a table's capacity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Throttling {
-    /// Only counts what is consumed.
+    /// Counts the consumed capacity, but never throttles.
     #[default]
     Count,
-    /// Refuses them, as DynamoDB does.
+    /// Throttles requests that exceed the capacity, as DynamoDB does.
     Enforce,
 }
 
-/// Asks other nodes for capacity for a pool of a table or index that is empty here.
+/// A request to other nodes for spare capacity, because a capacity pool of a table or index is empty on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CapacityRequest {
     pub rows: TableId,
     pub pool: Pool,
-    pub wanted: Loan,
+    pub wanted: CapacityGrant,
 }
 
-/// The capacity of a table or index that clients have consumed on one node since its start, in half units.
+/// The capacity of a table or index that clients have consumed on one node since it started, in half capacity units.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ConsumedHalves {
+pub struct ConsumedHalfUnits {
     pub read: u64,
     pub write: u64,
 }
 
-/// The capacity of a table or index on this node.
+/// The consumption counters and the throttle of one table or index on this node.
 struct Meter {
     read_halves: AtomicU64,
     write_halves: AtomicU64,
@@ -73,8 +74,8 @@ impl Meter {
         Meter { read_halves: AtomicU64::new(0), write_halves: AtomicU64::new(0), throttle }
     }
 
-    fn count(&self, way: CapacityKind, units: Units) {
-        let halves = match way {
+    fn count(&self, kind: CapacityKind, units: Units) {
+        let halves = match kind {
             CapacityKind::Read => &self.read_halves,
             CapacityKind::Write => &self.write_halves,
         };
@@ -82,12 +83,12 @@ impl Meter {
     }
 }
 
-/// The capacities of all tables and indexes on this node.
+/// The capacity meters of all tables and indexes on this node.
 pub struct Meters {
     throttling: Throttling,
     metrics: Arc<Metrics>,
     meters: RwLock<BTreeMap<TableId, Arc<Meter>>>,
-    /// Rises whenever a request is throttled.
+    /// Incremented whenever a request is throttled.
     refused: watch::Sender<u64>,
 }
 
@@ -97,7 +98,7 @@ impl Meters {
         Arc::new(Meters { throttling, metrics, meters, refused: watch::Sender::new(0) })
     }
 
-    /// Whether requests above a table's capacity are refused.
+    /// Returns whether requests that exceed a table's capacity are throttled.
     pub fn enforces(&self) -> bool {
         self.throttling == Throttling::Enforce
     }
@@ -109,67 +110,76 @@ impl Meters {
         self.meters.write().entry(rows).or_insert_with(|| Arc::new(Meter::new(rows))).clone()
     }
 
-    /// Removes deleted tables and indexes.
-    pub fn retain(&self, is_there: impl Fn(TableId) -> bool) {
-        if self.meters.read().keys().all(|rows| is_there(*rows)) {
+    /// Removes the meters of deleted tables and indexes.
+    pub fn retain(&self, exists: impl Fn(TableId) -> bool) {
+        if self.meters.read().keys().all(|rows| exists(*rows)) {
             return;
         }
-        self.meters.write().retain(|rows, _| is_there(*rows));
+        self.meters.write().retain(|rows, _| exists(*rows));
     }
 
-    /// The consumed capacity of each table and index on this node.
-    pub fn consumed(&self) -> BTreeMap<TableId, ConsumedHalves> {
+    /// Returns the capacity consumed on this node by each table and index.
+    pub fn consumed(&self) -> BTreeMap<TableId, ConsumedHalfUnits> {
         let meters = self.meters.read();
-        let of = |meter: &Meter| ConsumedHalves {
+        let of = |meter: &Meter| ConsumedHalfUnits {
             read: meter.read_halves.load(Ordering::Relaxed),
             write: meter.write_halves.load(Ordering::Relaxed),
         };
         meters.iter().map(|(rows, meter)| (*rows, of(meter))).collect()
     }
 
-    /// Changes whenever a request is throttled.
+    /// Returns a receiver that is notified whenever a request is throttled.
     pub fn refused(&self) -> watch::Receiver<u64> {
         self.refused.subscribe()
     }
 
-    /// Requests for the pools that have throttled since the last call, at most `at_most`. The others come when they throttle again.
+    /// Returns up to `at_most` capacity requests, for the pools that have throttled since the last call. The remaining
+    /// pools are returned once they throttle again.
     pub fn take_requests(&self, at_most: usize) -> Vec<CapacityRequest> {
         let meters: Vec<_> = self.meters.read().iter().map(|(rows, meter)| (*rows, meter.clone())).collect();
         let of = |(rows, meter): (TableId, Arc<Meter>)| {
-            let wanting = meter.throttle.lock().take_wanting();
-            wanting.into_iter().map(move |(pool, wanted)| CapacityRequest { rows, pool, wanted })
+            let demand = meter.throttle.lock().take_shortfalls();
+            demand.into_iter().map(move |(pool, wanted)| CapacityRequest { rows, pool, wanted })
         };
         meters.into_iter().flat_map(of).take(at_most).collect()
     }
 
-    /// Takes capacity that partitions here do not use out of a pool, for another node. It is not put back if the answer is lost.
-    pub fn lend(&self, table: &TableDescription, request: CapacityRequest, now: Duration) -> Loan {
-        let Some(meter) = self.meters.read().get(&request.rows).cloned() else { return Loan::default() };
-        meter.throttle.lock().lend(table, request.pool, request.wanted, now)
+    /// Removes unused capacity from a local pool and grants it to another node. The capacity is not restored if the
+    /// response is lost.
+    pub fn grant_capacity(&self, table: &TableDescription, request: CapacityRequest, now: Duration) -> CapacityGrant {
+        let Some(meter) = self.meters.read().get(&request.rows).cloned() else { return CapacityGrant::default() };
+        meter.throttle.lock().grant(table, request.pool, request.wanted, now)
     }
 
-    /// A partition of one of the table's global indexes has no capacity left for the time `full_for`. Until then, writes of the table that
-    /// change this partition are throttled here.
-    pub fn note_full(&self, (table, index): (TableId, TableId), tokens: TokenRange, full_for: Duration, now: Duration) {
+    /// Records that a partition of a global index has no capacity left for the duration `full_for`. Until then, this
+    /// node throttles table writes that would change that index partition.
+    pub fn record_index_full(
+        &self,
+        (table, index): (TableId, TableId),
+        tokens: TokenRange,
+        full_for: Duration,
+        now: Duration,
+    ) {
         if self.enforces() && !full_for.is_zero() {
-            self.meter(table).throttle.lock().note_full(index, tokens, now + full_for, now);
+            self.meter(table).throttle.lock().record_full(index, tokens, now + full_for, now);
         }
     }
 
-    /// Adds capacity of another node to a pool.
-    pub fn borrow(&self, rows: TableId, pool: Pool, loan: Loan) {
-        self.meter(rows).throttle.lock().borrow(pool, loan);
+    /// Adds capacity granted by another node to a pool.
+    pub fn receive_grant(&self, rows: TableId, pool: Pool, grant: CapacityGrant) {
+        self.meter(rows).throttle.lock().accept_grant(pool, grant);
     }
 }
 
-/// The capacity of one partition.
+/// Throttles the commands of one partition, and charges them for the capacity that they consume.
 pub(crate) struct Metering {
     partition: PartitionId,
     meters: Arc<Meters>,
     meter: Arc<Meter>,
-    /// The version of the table's description from which this leader last set the pools' rates.
+    /// The version of the table description from which this leader last set the refill rates of the capacity pools.
     rates_version: Mutex<Option<u64>>,
-    /// The cost of each transaction that this leader has prepared, until its `Finish`. Bounded, as each has intents.
+    /// The capacity cost of each transaction that this leader has prepared, kept until the transaction's `Finish`. The
+    /// map is bounded, because each of these transactions holds intents.
     prepared: Mutex<BTreeMap<TransactionId, Cost>>,
 }
 
@@ -183,14 +193,15 @@ impl Metering {
         self.meters.enforces()
     }
 
-    /// The partition is led on this node from now on.
+    /// Registers that this node now leads the partition.
     pub fn lead(&self, tokens: TokenRange, now: Duration) {
         if self.enforces() {
             self.meter.throttle.lock().lead(self.partition, tokens, now);
         }
     }
 
-    /// Sets the pools' rates, unless this leader has already done so for this version of the description.
+    /// Sets the refill rates of the capacity pools, unless this leader has already done so for this version of the
+    /// table.
     pub fn set_rates(&self, table: &TableDescription, now: Duration) {
         let previous = self.rates_version.lock().replace(table.version);
         if previous != Some(table.version) {
@@ -204,26 +215,27 @@ impl Metering {
         self.meter.throttle.lock().leave(self.partition, now);
     }
 
-    /// Whether the command may be carried out. `table` is the partition's table as its log describes it, if its capacity is enforced.
+    /// Fails if the command must be throttled. `table` is the applied table description, or `None` if the table's
+    /// capacity is not enforced.
     pub fn admit(
         &self,
         request: &Request,
         table: Option<&TableDescription>,
         now: Duration,
     ) -> Result<(), Box<Throttled>> {
-        let Some((way, table)) = request.command.capacity_kind().zip(table) else { return Ok(()) };
+        let Some((kind, table)) = request.command.capacity_kind().zip(table) else { return Ok(()) };
         if request.attempt == Attempt::Repeated {
             return Ok(());
         }
         let admitted = match &*request.command {
-            Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, way, now),
-            _ => self.meter.throttle.lock().admit(self.partition, table, way, now),
+            Command::AdmittedRead(_) => self.meter.throttle.lock().admit_to_partition(self.partition, table, kind, now),
+            _ => self.meter.throttle.lock().admit(self.partition, table, kind, now),
         };
         admitted.map_err(|throttled| self.refuse(throttled))
     }
 
-    /// Takes the capacity that the command consumed. Refused if a global index has none left for the write: then nothing is taken, and the
-    /// write must not have its effects.
+    /// Charges the capacity that the command consumed. Fails if a global index has no capacity for the write. In that
+    /// case nothing is charged, and the caller must discard the evaluated write.
     pub fn charge(
         &self,
         request: &Request,
@@ -240,7 +252,7 @@ impl Metering {
                 self.consume(CapacityKind::Write, &cost, table, now);
             }
         }
-        let Some(way) = request.command.capacity_kind() else { return Ok(()) };
+        let Some(kind) = request.command.capacity_kind() else { return Ok(()) };
         let cost = Cost::of(&request.command, outcome, request.consistency == Consistency::Strong);
         if let Some(table) = table {
             if request.attempt == Attempt::First {
@@ -257,23 +269,29 @@ impl Metering {
                 return Ok(());
             }
         }
-        self.consume(way, &cost, table, now);
+        self.consume(kind, &cost, table, now);
         Ok(())
     }
 
-    /// Counts the cost and, if the table's capacity is enforced, takes it from the buckets.
-    fn consume(&self, way: CapacityKind, cost: &Cost, table: Option<&TableDescription>, now: Duration) {
+    /// Counts the cost and, if the table's capacity is enforced, deducts it from the token buckets.
+    fn consume(&self, kind: CapacityKind, cost: &Cost, table: Option<&TableDescription>, now: Duration) {
         if let Some(table) = table {
-            self.meter.throttle.lock().charge(self.partition, table, (way, cost), now);
+            self.meter.throttle.lock().charge(self.partition, table, (kind, cost), now);
         }
-        self.meter.count(way, cost.own);
+        self.meter.count(kind, cost.own);
         for entry in &cost.entries {
             self.meters.meter(entry.index).count(CapacityKind::Write, entry.units);
         }
     }
 
-    /// Takes the capacity that a delivery consumed in a partition of a global index. The answer says for how long the partition is full.
-    pub fn receive(&self, outcome: &mut Result<Reply, Refusal>, table: Option<&TableDescription>, now: Duration) {
+    /// Charges a global index partition for a delivery of changes, and records in the reply how long the partition will
+    /// be out of capacity.
+    pub fn charge_delivery(
+        &self,
+        outcome: &mut Result<Reply, Refusal>,
+        table: Option<&TableDescription>,
+        now: Duration,
+    ) {
         if let (Ok(Reply::Delivered(delivered)), Some(table)) = (outcome, table) {
             delivered.full_for = self.meter.throttle.lock().receive(self.partition, table, delivered.units, now);
         }

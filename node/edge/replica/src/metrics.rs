@@ -10,32 +10,33 @@ use stator_environment::Register;
 use stator_partition::Throttled;
 use std::collections::BTreeSet;
 
-/// The capacity that was exceeded. Only tables and indexes with throttled requests get a series.
+/// Labels that identify the exceeded capacity. Only tables and indexes with throttled requests get a time series.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, EncodeLabelSet)]
 struct ThrottledLabels {
     table: String,
-    /// Empty for the table itself.
+    /// The index name, or an empty string for the table itself.
     index: String,
-    /// As in `ThrottlingReasons`.
+    /// The reason, as reported in DynamoDB's `ThrottlingReasons`.
     reason: &'static str,
 }
 
-/// Counters of all replicas of a node together: thousands of partitions must not become thousands of series.
+/// Metrics aggregated over all replicas of a node, so that thousands of partitions do not create thousands of time
+/// series.
 pub struct Metrics {
     commands_evaluated: Counter,
     commands_refused_overload: Counter,
     entries_applied: Counter,
-    entries_without_effect: Counter,
-    pub(crate) evaluations_begun_anew: Counter,
+    noop_entries: Counter,
+    pub(crate) evaluation_restarts: Counter,
     commands_per_entry: Histogram,
     pub(crate) reads_under_lease: Counter,
     pub(crate) reads_by_quorum: Counter,
-    pub(crate) commands_read_ahead: Counter,
+    pub(crate) commands_prefetched: Counter,
     pub(crate) commands_deferred: Counter,
     pub(crate) reads_from_disk: Counter,
     pub(crate) leaders: Gauge,
     throttled: Family<ThrottledLabels, Counter>,
-    /// The labels of `throttled`, as the family itself cannot list them.
+    /// The label sets in use in `throttled`, tracked separately because a metric family cannot list them.
     throttled_labels: Mutex<BTreeSet<ThrottledLabels>>,
 }
 
@@ -44,27 +45,32 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("stator_replica");
         Metrics {
             commands_evaluated: registry.metric("commands_evaluated", "Commands evaluated by leaders on this node"),
-            commands_refused_overload: registry
-                .metric("commands_refused_overload", "Commands refused because a partition's mailbox was full"),
-            entries_applied: registry.metric("entries_applied", "Log entries applied with effect"),
-            entries_without_effect: registry.metric(
-                "entries_without_effect",
-                "Log entries applied without effect: evaluated in another term, or on top of an entry that was lost",
+            commands_refused_overload: registry.metric(
+                "commands_refused_overload",
+                "Commands refused because a partition's mailbox was full or a memory limit was reached",
             ),
-            evaluations_begun_anew: registry
-                .metric("evaluations_begun_anew", "Times a leader dropped its effects in flight after a lost proposal"),
+            entries_applied: registry.metric("entries_applied", "Log entries that were applied and took effect"),
+            noop_entries: registry.metric(
+                "noop_entries",
+                "Log entries applied as no-ops because they were evaluated in another term or depended on a lost entry",
+            ),
+            evaluation_restarts: registry.metric(
+                "evaluation_restarts",
+                "Times a leader discarded its in-flight writes, such as after a lost proposal or lost leadership",
+            ),
             commands_per_entry: registry.metric_of(
                 "commands_per_entry",
                 "Commands packed into one log entry",
                 Histogram::new([1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0]),
             ),
-            reads_under_lease: registry.metric("reads_under_lease", "Strong reads answered under the lease"),
-            reads_by_quorum: registry.metric("reads_by_quorum", "Strong reads that had to ask a quorum"),
-            commands_read_ahead: registry
-                .metric("commands_read_ahead", "Commands whose turn waited until their rows were read from disk"),
+            reads_under_lease: registry.metric("reads_under_lease", "Strong reads served under the leader's lease"),
+            reads_by_quorum: registry
+                .metric("reads_by_quorum", "Strong reads that had to confirm leadership with a quorum"),
+            commands_prefetched: registry
+                .metric("commands_prefetched", "Commands that were delayed while their rows were prefetched from disk"),
             commands_deferred: registry
                 .metric("commands_deferred", "Times that a write to a large item was moved to the next batch"),
-            reads_from_disk: registry.metric("reads_from_disk", "Reads that found not all of their rows in memory"),
+            reads_from_disk: registry.metric("reads_from_disk", "Reads that needed at least one row from disk"),
             leaders: registry.metric("leaders", "Partitions that this node leads and serves"),
             throttled: registry.metric(
                 "commands_throttled",
@@ -79,7 +85,7 @@ impl Metrics {
             self.entries_applied.inc();
             self.commands_per_entry.observe(commands as f64);
         } else {
-            self.entries_without_effect.inc();
+            self.noop_entries.inc();
         }
     }
 
@@ -97,10 +103,10 @@ impl Metrics {
         self.throttled_labels.lock().insert(labels);
     }
 
-    /// Drops the series of deleted tables, so that their number stays bounded.
-    pub fn retain_tables(&self, is_there: impl Fn(&str) -> bool) {
+    /// Removes the time series of deleted tables, so that the number of series stays bounded.
+    pub fn retain_tables(&self, exists: impl Fn(&str) -> bool) {
         self.throttled_labels.lock().retain(|labels| {
-            let stays = is_there(&labels.table);
+            let stays = exists(&labels.table);
             if !stays {
                 self.throttled.remove(labels);
             }
@@ -131,21 +137,21 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_gone_leaves_no_series() {
+    fn metric_series_of_a_deleted_table_are_removed() {
         let mut registry = Registry::default();
         let metrics = Metrics::new(&mut registry);
-        let told = || {
+        let series_count = || {
             let mut text = String::new();
-            encode(&mut text, &registry).expect("text takes it");
+            encode(&mut text, &registry).expect("writing to a String cannot fail");
             text.lines().filter(|line| line.starts_with("stator_replica_commands_throttled_total{")).count()
         };
         for table in ["orders", "orders", "gone"] {
             metrics.throttled(&throttled(table));
         }
-        assert_eq!(told(), 2);
+        assert_eq!(series_count(), 2);
         metrics.retain_tables(|table| table == "orders");
-        assert_eq!(told(), 1);
+        assert_eq!(series_count(), 1);
         metrics.throttled(&throttled("gone"));
-        assert_eq!(told(), 2, "a table of that name again");
+        assert_eq!(series_count(), 2, "a recreated table must get a new series");
     }
 }

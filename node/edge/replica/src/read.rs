@@ -1,76 +1,81 @@
-//! Reads: strong ones on the leader, under its lease or after asking a quorum; eventual ones on any replica that has caught up.
+//! Serves reads. Strong reads run on the leader, under its lease or after a quorum check. Eventually consistent reads
+//! run on any replica that has caught up.
 
 use crate::{
     request::{Consistency, Request},
-    rows::{LiveRows, ViewedRows, is_beyond_reach},
+    rows::{LiveRows, ViewedRows, is_not_in_memory},
     shared::Shared,
 };
 use stator_consensus::{ConsensusError, Group, Leadership};
-use stator_environment::Reach;
+use stator_environment::MaxReadTier;
 use stator_mutants::Mutant;
 use stator_partition::{Command, PartitionState, ReadState, Refusal, Reply, command::Answer, rows::ReadError};
 use std::{sync::Arc, time::Duration};
 
-/// Answers from the applied rows of one moment during this call. Rows that are not in memory are read on a thread for blocking work.
+/// Reads the applied rows as of one point in time during this call. Rows that are not in memory are read on a blocking
+/// thread.
 async fn read_now(shared: &Arc<Shared>, request: &Request) -> Result<Reply, Refusal> {
-    let mut reply = read_within(shared, request, Reach::Memory);
-    if reply.as_ref().is_err_and(is_beyond_reach) {
+    let mut reply = read_within(shared, request, MaxReadTier::Memory);
+    if reply.as_ref().is_err_and(is_not_in_memory) {
         shared.metrics.reads_from_disk.inc();
         let reader = (shared.clone(), request.clone());
-        let read = shared.environment.blocking(move || read_within(&reader.0, &reader.1, Reach::Disk)).await;
-        reply = read.unwrap_or_else(|| Ok(unavailable("its rows were not read to the end")));
+        let read = shared.environment.blocking(move || read_within(&reader.0, &reader.1, MaxReadTier::Disk)).await;
+        reply = read.unwrap_or_else(|| Ok(unavailable("the disk read did not complete")));
     }
     reply.unwrap_or_else(|error| {
-        // Rows that were dropped under the read look like damage.
+        // Rows that were deleted during the read look like corruption, so first check whether the replica is still
+        // usable.
         if let Some(reason) = shared.unusable() {
             return unavailable(reason);
         }
         shared.fail(&error);
-        unavailable("its rows cannot be read")
+        unavailable("the partition's rows cannot be read")
     })
 }
 
-fn read_within(shared: &Shared, request: &Request, reach: Reach) -> Answer {
+fn read_within(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> Answer {
     let live = match &*request.command {
-        Command::Get(get) => read_live(shared, request, |state, rows| Some(get.read_live(state, rows)), reach)?,
-        Command::Load(load) => read_live(shared, request, |state, rows| load.read_live(state, rows), reach)?,
+        Command::Get(get) => read_live(shared, request, |state, rows| Some(get.read_live(state, rows)), read_tier)?,
+        Command::Load(load) => read_live(shared, request, |state, rows| load.read_live(state, rows), read_tier)?,
         _ => None,
     };
-    live.map_or_else(|| read_viewed(shared, request, reach), Ok)
+    live.map_or_else(|| read_viewed(shared, request, read_tier), Ok)
 }
 
-/// Reads one item without a view of the rows, which would cost more than the read itself. `None` if the partition's state changed
-/// meanwhile, or the command reads more than one.
+/// Reads one item without taking a snapshot view of the rows, which would cost more than the read itself. Returns
+/// `None` if the partition's state changed during the read, or if the command reads more than one item.
 fn read_live(
     shared: &Shared,
     request: &Request,
     read: impl FnOnce(&ReadState, &LiveRows<'_>) -> Option<Answer>,
-    reach: Reach,
+    read_tier: MaxReadTier,
 ) -> Result<Option<Result<Reply, Refusal>>, ReadError> {
     let state = match state_for(shared, request, &shared.state.read()) {
         Ok(state) => state,
         Err(refusal) => return Ok(Some(Err(refusal))),
     };
-    let Some(reply) = read(&state, &LiveRows { rows: &*shared.rows, reach }) else { return Ok(None) };
+    let Some(reply) = read(&state, &LiveRows { rows: &*shared.rows, read_tier }) else { return Ok(None) };
     let reply = reply?;
     if let Some(reason) = shared.unusable() {
         return Ok(Some(unavailable(reason)));
     }
-    // Apply holds the lock while it writes rows. So if this read has seen rows of an entry, it waits here for that entry's state.
+    // The state machine holds the state lock while it writes rows. So if this read saw an entry's rows, it waits here
+    // until that entry's state is visible.
     Ok(state.is_current(&shared.state.read()).then_some(reply))
 }
 
-/// Takes the state and a view of the rows together, under the lock that apply holds while it writes. Reads the rows without the lock.
-fn read_viewed(shared: &Shared, request: &Request, reach: Reach) -> Answer {
+/// Takes the state and a view of the rows atomically under the state lock, and then reads the rows without the lock.
+fn read_viewed(shared: &Shared, request: &Request, read_tier: MaxReadTier) -> Answer {
     let (state, view) = {
         let state = shared.state.read();
         match state_for(shared, request, &state) {
-            Ok(state) => (state, shared.rows.view_within(reach)),
+            Ok(state) => (state, shared.rows.view_within(read_tier)),
             Err(refusal) => return Ok(Err(refusal)),
         }
     };
     let rows = ViewedRows(view.map_err(|error| ReadError::Rows(Box::new(error)))?);
-    // Checked after the view was taken, as the rows may have been dropped before that, for good or for a snapshot.
+    // Check after taking the view, because the rows may have been deleted just before, to remove the replica or install
+    // a snapshot.
     match shared.unusable() {
         Some(reason) => Ok(unavailable(reason)),
         None => request.command.read(&state, &rows),
@@ -90,13 +95,13 @@ fn state_for(shared: &Shared, request: &Request, state: &PartitionState) -> Resu
     }
     Ok(match request.consistency {
         Consistency::Strong => state.for_strong_read(&request.command),
-        // Eventual reads see rows as they are applied, and ignore intents.
+        // Eventually consistent reads see the applied rows and ignore intents.
         Consistency::Eventual => state.for_reads(),
     })
 }
 
-/// Sees every write that was acknowledged before the call. The lease is checked after the request arrived and before rows are read: if
-/// another leader had acknowledged a write by then, this lease would be over.
+/// Serves a strong read, which sees every write acknowledged before the call. The lease is checked after the request
+/// arrives and before rows are read. If another leader had acknowledged a write by then, this lease would have expired.
 pub(crate) async fn strong(
     shared: &Arc<Shared>,
     group: &Group,
@@ -118,7 +123,7 @@ pub(crate) async fn strong(
     }
     shared.metrics.reads_by_quorum.inc();
     let left = time_left(shared, request)?;
-    // Boxed, as it is rare: else the future of every request would be larger by its eight kilobytes.
+    // Boxed, because this path is rare and would add eight kilobytes to the future of every request.
     match Box::pin(group.read_index(left)).await {
         Ok(_) => read_now(shared, request).await,
         Err(ConsensusError::NotLeader { leader }) => Err(Refusal::NotLeader { leader: leader.map(|(_, node)| node) }),
@@ -127,27 +132,27 @@ pub(crate) async fn strong(
     }
 }
 
-/// Sees some earlier state, of a replica that has caught up and is in contact with its group.
+/// Serves an eventually consistent read, if this replica has caught up and is in contact with its Raft group.
 pub(crate) async fn eventual(
     shared: &Arc<Shared>,
     group: &Group,
     request: &Request,
     leadership: Leadership,
 ) -> Result<Reply, Refusal> {
-    let mut is_cut_off = group.is_cut_off();
+    let mut is_cut_off = group.is_isolated();
     if is_cut_off {
         // Boxed, because this is rare and its future is large.
         let confirmed = Box::pin(group.confirm_leadership(time_left(shared, request)?)).await;
         if leadership.leads && confirmed.is_err() {
-            return unavailable("no majority confirms its leadership");
+            return unavailable("the leader could not confirm its leadership with a majority");
         }
-        is_cut_off = group.is_cut_off();
+        is_cut_off = group.is_isolated();
     }
     if leadership.leader.is_none() || !group.knows_leader() || is_cut_off {
-        return Err(Refusal::Unavailable("it does not hear its leader".to_owned()));
+        return Err(Refusal::Unavailable("the replica has no contact with its leader".to_owned()));
     }
     if !group.has_caught_up() && !stator_mutants::is(Mutant::ReadBeforeCaughtUp) {
-        return unavailable("it has not caught up with its leader");
+        return unavailable("the replica has not caught up with its leader");
     }
     read_now(shared, request).await
 }

@@ -1,32 +1,34 @@
-//! What the clocks of linked regions show, as far as this node has heard: writes of global tables are stamped by what most of them say.
+//! Tracks the clocks of linked regions as last reported to this node. Writes to global tables get their timestamps from
+//! the majority of these clocks.
 
 use parking_lot::RwLock;
 use stator_environment::{Clock, agreed_ms};
 use stator_item::RegionId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// Of each region its time in milliseconds since 1970, and this node's elapsed clock then. So it runs on while the region is away, and
-/// whatever the wall clock does here.
+/// Each region's last reported Unix time in milliseconds, with this node's monotonic time at that moment. The estimate
+/// keeps advancing while a region is unreachable, and does not depend on the local wall clock.
 #[derive(Default)]
 pub struct RegionClocks(RwLock<BTreeMap<RegionId, (u64, Duration)>>);
 
 impl RegionClocks {
-    /// The region's clock showed no more than that when this node's elapsed clock showed `at`.
-    pub fn note(&self, region: RegionId, wall_ms: u64, at: Duration) {
+    /// Records that the region's clock showed at most `wall_ms` when this node's monotonic clock showed `at`.
+    pub fn record(&self, region: RegionId, wall_ms: u64, at: Duration) {
         self.0.write().insert(region, (wall_ms, at));
     }
 
-    /// Forgets regions that are not linked any more.
+    /// Removes the clocks of regions that are no longer linked.
     pub fn retain(&self, is_linked: impl Fn(RegionId) -> bool) {
         self.0.write().retain(|region, _| is_linked(*region));
     }
 
-    /// The latest time that more than half of the known clocks have reached, this node's among them. `None`: no other one is known.
+    /// Returns the latest time that a majority of the known clocks, including this node's, have reached. Returns `None`
+    /// if no other region's clock is known.
     pub(crate) fn agreed_ms(&self, own: &dyn Clock) -> Option<u64> {
         let others = Some(self.0.read()).filter(|others| !others.is_empty())?;
         let now = own.elapsed();
-        let shown = others.values().map(|(ms, at)| ms.saturating_add(now.saturating_sub(*at).as_millis() as u64));
-        agreed_ms(shown.chain([own.wall_ms()]).collect(), others.len() + 1)
+        let estimates = others.values().map(|(ms, at)| ms.saturating_add(now.saturating_sub(*at).as_millis() as u64));
+        agreed_ms(estimates.chain([own.wall_ms()]).collect(), others.len() + 1)
     }
 }
 
@@ -36,15 +38,15 @@ mod tests {
     use crate::testing::{SECOND, environment, region, sleep};
 
     #[tokio::test(start_paused = true)]
-    async fn the_agreed_time_is_that_of_most_clocks_as_they_run_on() {
+    async fn cross_region_time_follows_the_majority_of_region_clocks_as_time_passes() {
         let (clocks, own) = (RegionClocks::default(), environment().clock);
-        let note = |number, ahead_ms| {
-            clocks.note(region(number), own.wall_ms().saturating_add_signed(ahead_ms), own.elapsed())
+        let record = |number, ahead_ms| {
+            clocks.record(region(number), own.wall_ms().saturating_add_signed(ahead_ms), own.elapsed())
         };
         let ahead_ms = || clocks.agreed_ms(&*own).map(|ms| ms as i64 - own.wall_ms() as i64);
         assert_eq!(ahead_ms(), None);
-        for (number, noted_ms, agreed_ms) in [(1, 700, 0), (2, 500, 500), (1, -300, 0), (2, -900, -300)] {
-            note(number, noted_ms);
+        for (number, reported_ms, agreed_ms) in [(1, 700, 0), (2, 500, 500), (1, -300, 0), (2, -900, -300)] {
+            record(number, reported_ms);
             sleep(SECOND).await;
             assert_eq!(ahead_ms(), Some(agreed_ms));
         }

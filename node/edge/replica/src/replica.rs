@@ -1,34 +1,34 @@
-//! One replica of one partition, from its opening to its end.
+//! The public interface and lifecycle of one replica of a partition.
 
 use crate::{
     backlogs::Backlogs,
     effects_memory::EffectsMemory,
-    handover::HandoverGate,
+    expiry_pass::ExpiryPass,
     leader::Leader,
-    machine::Machine,
-    mailbox::Waiting,
+    mailbox::QueuedCommand,
     metering::Meters,
     metrics::Metrics,
-    pass::Pass,
     read,
     region_clocks::RegionClocks,
     request::{Consistency, Request},
     rows::ViewedRows,
     settings::Settings,
-    shared::{Feeding, Shared, damaged, every_range},
+    shared::{ChangeFeedStatus, Shared, damaged, every_range},
     snapshot::remove_data,
+    state_machine::PartitionStateMachine,
+    transfer_gate::LeadershipTransferGate,
     waiting_read,
-    watchers::{Holds, Watcher},
+    watchers::{WaitPolicy, Watcher},
 };
 use parking_lot::Mutex;
 use stator_catalog::{PartitionDescription, TokenRange};
 use stator_consensus::{CLOCK_RATIO, ConsensusError, Digest, Group, Groups, Leadership, StateMachine};
-use stator_environment::{DiskError, Environment, Reach, Rows};
+use stator_environment::{DiskError, Environment, MaxReadTier, Rows};
 use stator_item::{PartitionId, ReplicaId, TableId, Timestamp};
 use stator_partition::{
     Ask, Attempt, Command, CommandId, EntryNumber, PartitionState, Refusal, Reply,
     expiry::{self, Window},
-    transactions::Place,
+    transactions::ItemLocation,
 };
 use std::{
     sync::{
@@ -39,16 +39,16 @@ use std::{
 };
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-/// How long a command that the node itself sends may take.
-const ASK_MAX: Duration = Duration::from_secs(5);
-/// How long waking a group may take for a cache.
-const WAKE_MAX: Duration = Duration::from_secs(1);
-/// Room in a mailbox that is reserved for decisions of transactions and for finishing them.
-const ENDS_RESERVED: usize = 256;
+/// Timeout of a command that the node itself issues.
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for waking a quiescent Raft group when a cache subscribes to the partition's invalidations.
+const WAKE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Mailbox slots reserved for commands that decide or finish transactions.
+const TRANSACTION_END_SLOTS: usize = 256;
 
-/// The parts that all replicas of a node share.
+/// The dependencies that all replicas of a node share.
 #[derive(Clone)]
-pub struct Parts {
+pub struct ReplicaDeps {
     pub groups: Arc<Groups>,
     pub rows: Arc<dyn Rows>,
     pub environment: Environment,
@@ -56,54 +56,56 @@ pub struct Parts {
     pub metrics: Arc<Metrics>,
     pub meters: Arc<Meters>,
     pub region_clocks: Arc<RegionClocks>,
-    /// Notified when a replica of this node proposes an entry, so that the others flush their batches, too: one sync serves all.
+    /// Notified when a replica on this node proposes an entry. The other replicas then flush their batches, so that all
+    /// share one disk sync.
     pub flushes: Arc<Notify>,
-    /// How many request tokens the replicas hold.
+    /// The total number of request tokens held by the node's replicas.
     pub request_tokens: Arc<AtomicUsize>,
     pub effects_memory: Arc<EffectsMemory>,
-    /// Set to the reason when the node must stop, as rows cannot be read or written any more.
+    /// Set to the reason when the node must stop because rows can no longer be read or written.
     pub failure: Arc<watch::Sender<Option<String>>>,
 }
 
-/// Whether a cache may answer reads of a partition.
+/// The outcome of a request for a cache lease, which allows a cache to serve reads of a partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lent {
-    Yes,
-    /// The lease ends too soon.
+pub enum CacheLease {
+    Granted,
+    /// The leader's own lease expires too soon. The cache may try again.
     NotNow,
-    /// The cache is not told of the partition any more.
-    Ended,
+    /// The cache no longer receives invalidations for the partition.
+    WatchEnded,
 }
 
-/// A replica that runs.
+/// A running replica of a partition.
 pub struct Replica {
     shared: Arc<Shared>,
     group: Group,
     leadership: watch::Receiver<Leadership>,
-    /// `None` once it is closed.
-    mailbox: Mutex<Option<mpsc::Sender<Waiting>>>,
-    /// The backlogs of the consumers of its changes, while it leads.
+    /// The leader task's command queue, or `None` once the replica is closed.
+    mailbox: Mutex<Option<mpsc::Sender<QueuedCommand>>>,
+    /// The backlogs of the partition's change consumers, tracked while this replica leads.
     pub backlogs: Backlogs,
-    /// Delays planned transfers of its leadership while functions are being called.
-    pub handover: HandoverGate,
+    /// Delays planned leadership transfers while function invocations are running.
+    pub transfer_gate: LeadershipTransferGate,
 }
 
 impl Replica {
-    /// Opens the replica over the state that this node has. Without any, the replica gets everything from the group's leader.
+    /// Opens the replica from the state stored on this node. If there is none, the replica gets all its data from the
+    /// group's leader.
     pub async fn open(
-        parts: &Parts,
+        deps: &ReplicaDeps,
         description: PartitionDescription,
         replica: ReplicaId,
     ) -> Result<Replica, ConsensusError> {
         let partition = description.id;
-        let shared = Arc::new(Shared::open(description, replica, parts)?);
+        let shared = Arc::new(Shared::open(description, replica, deps)?);
         let leads = Arc::new(AtomicBool::new(false));
-        let machine = Machine { shared: shared.clone(), leads: leads.clone() };
-        let group = parts.groups.open(partition, replica, Arc::new(machine)).await?;
-        shared.watchers.inherit(&parts.environment, group.lent());
-        let (sender, mailbox) = mpsc::channel(parts.settings.mailbox_commands_max + ENDS_RESERVED);
+        let machine = PartitionStateMachine { shared: shared.clone(), leads: leads.clone() };
+        let group = deps.groups.open(partition, replica, Arc::new(machine)).await?;
+        shared.watchers.inherit(&deps.environment, group.cache_lease_remaining());
+        let (sender, mailbox) = mpsc::channel(deps.settings.mailbox_commands_max + TRANSACTION_END_SLOTS);
         let leader = Leader::new(shared.clone(), group.clone(), leads, mailbox);
-        parts.environment.tasks.spawn("leader", Box::pin(leader.run()));
+        deps.environment.tasks.spawn("leader", Box::pin(leader.run()));
         let leadership = group.leadership();
         let mailbox = Mutex::new(Some(sender));
         Ok(Replica {
@@ -112,36 +114,36 @@ impl Replica {
             leadership,
             mailbox,
             backlogs: Backlogs::default(),
-            handover: HandoverGate::default(),
+            transfer_gate: LeadershipTransferGate::default(),
         })
     }
 
-    /// The replica's Raft group, for changes of members and leaders.
+    /// Returns the replica's Raft group, for membership changes and leadership transfers.
     pub fn group(&self) -> &Group {
         &self.group
     }
 
-    /// News for the consumers of the partition's change log.
-    pub fn feeding(&self) -> watch::Receiver<Feeding> {
-        self.shared.feeding.subscribe()
+    /// Subscribes to status updates for the consumers of the partition's change log.
+    pub fn feed_status(&self) -> watch::Receiver<ChangeFeedStatus> {
+        self.shared.feed_status.subscribe()
     }
 
-    /// The partition as the catalog had it when the replica was opened. Its members may have changed since.
+    /// Returns the partition's description from when the replica was opened. The Raft members may have changed since.
     pub fn description(&self) -> &PartitionDescription {
         self.shared.description()
     }
 
-    /// The id of the table or global index whose rows the partition has.
+    /// Returns the id of the table or global index that the partition belongs to.
     pub fn table_id(&self) -> TableId {
         self.description().table
     }
 
-    /// A place in the partition, by which commands find it.
-    pub fn place(&self) -> Place {
-        Place { table: self.table_id(), token: self.description().tokens.first }
+    /// Returns a table id and token that route commands to this partition.
+    pub fn location(&self) -> ItemLocation {
+        ItemLocation { table: self.table_id(), token: self.description().tokens.first }
     }
 
-    /// The tokens that the partition holds.
+    /// Returns the partition's token range.
     pub fn tokens(&self) -> TokenRange {
         self.shared.state.read().tokens()
     }
@@ -150,14 +152,14 @@ impl Replica {
         *self.leadership.borrow()
     }
 
-    /// Carries a command out and waits for its reply, until the request's deadline.
+    /// Executes a command and waits for its reply until the request's deadline.
     pub async fn submit(&self, request: Request) -> Result<Reply, Refusal> {
         if let Some(reason) = self.shared.unusable() {
             return Err(Refusal::Unavailable(reason.to_owned()));
         }
         let leadership = self.leadership();
         if !leadership.leads {
-            self.group.seek();
+            self.group.search_for_leader();
         }
         if request.command.is_write() {
             return self.write(request, leadership).await;
@@ -173,11 +175,11 @@ impl Replica {
 
     async fn read(&self, request: Request, leadership: Leadership) -> Result<Reply, Refusal> {
         let shared = &self.shared;
-        let table = shared.limiting_table();
+        let table = shared.enforced_table();
         if leadership.leads {
             let now = shared.environment.clock.elapsed();
             shared.metering.admit(&request, table.as_deref(), now).map_err(Refusal::Throttled)?;
-        } else if shared.is_for_leader(&request)
+        } else if shared.requires_leader(&request)
             && let Some((_, leader)) = leadership.leader
         {
             return Err(Refusal::NotLeader { leader: Some(leader) });
@@ -189,7 +191,7 @@ impl Replica {
         let now = shared.environment.clock.elapsed();
         shared.metering.charge(&request, &outcome, table.as_deref(), now).map_err(Refusal::Throttled)?;
         if request.consistency == Consistency::Strong {
-            shared.watchers.settled(&shared.environment, Holds::Everything).await;
+            shared.watchers.wait_for_caches(&shared.environment, WaitPolicy::WritesAndReads).await;
         }
         outcome
     }
@@ -204,12 +206,12 @@ impl Replica {
         {
             let mailbox = self.mailbox.lock();
             let Some(mailbox) = mailbox.as_ref() else { return Err(closed()) };
-            // Reserved, so that an overloaded partition can still finish its transactions.
-            if mailbox.capacity() <= ENDS_RESERVED && !request.command.ends_transaction() {
+            // Keep the last slots free, so that an overloaded partition can still finish its transactions.
+            if mailbox.capacity() <= TRANSACTION_END_SLOTS && !request.command.ends_transaction() {
                 self.shared.metrics.overloaded();
                 return Err(Refusal::Overloaded);
             }
-            if let Err(error) = mailbox.try_send(Waiting { request, reply_to, reach: Reach::Memory }) {
+            if let Err(error) = mailbox.try_send(QueuedCommand { request, reply_to, read_tier: MaxReadTier::Memory }) {
                 self.shared.metrics.overloaded();
                 return Err(match error {
                     mpsc::error::TrySendError::Full(_) => Refusal::Overloaded,
@@ -219,98 +221,105 @@ impl Replica {
         }
         match environment.timeout(left, reply).await {
             Some(Ok(reply)) => {
-                self.shared.watchers.settled(environment, Holds::Writes).await;
+                self.shared.watchers.wait_for_caches(environment, WaitPolicy::Writes).await;
                 reply
             }
-            Some(Err(_)) => Err(Refusal::Unavailable("the leader began anew".to_owned())),
+            Some(Err(_)) => {
+                Err(Refusal::Unavailable("the leader discarded the command while restarting its evaluation".to_owned()))
+            }
             None => Err(Refusal::DeadlinePassed),
         }
     }
 
-    /// Has the replica carry out a command that the node itself sends. Refused unless it leads.
+    /// Executes a command that the node itself issues. Fails unless this replica is the leader.
     pub async fn ask<A: Ask>(&self, command: A) -> Result<A::Answer, Refusal> {
         let environment = &self.shared.environment;
         let request = Request {
             id: CommandId(environment.random.next_u128()),
-            birth: Timestamp { wall_ms: environment.clock.wall_ms(), counter: 0, node: 0 },
+            start_ts: Timestamp { wall_ms: environment.clock.wall_ms(), counter: 0, node: 0 },
             attempt: Attempt::First,
-            // The caller has chosen this very replica, so its command cannot be routed by an old epoch.
+            // Skip the epoch check. The caller chose this replica directly, so stale routing is impossible.
             epoch: u64::MAX,
-            deadline: environment.clock.elapsed() + ASK_MAX,
+            deadline: environment.clock.elapsed() + ASK_TIMEOUT,
             consistency: Consistency::Strong,
             command: Arc::new(command.into()),
         };
-        A::answered(self.submit(request).await)
+        A::parse_outcome(self.submit(request).await)
     }
 
-    /// Has this replica tell a cache which items are written, while it leads. Returns the entry at or after which an item must have been read
-    /// to be kept. `None`: it does not lead.
-    pub async fn watch(&self, watcher: &Arc<Watcher>, holds: Holds) -> Option<EntryNumber> {
+    /// Subscribes a cache to invalidations for as long as this replica leads. Returns the log entry number from which
+    /// read results may be cached, or `None` if this replica is not the leader.
+    pub async fn watch(&self, watcher: &Arc<Watcher>, wait_policy: WaitPolicy) -> Option<EntryNumber> {
         let leadership = self.leadership();
         // A quiescent group has no lease.
         if leadership.leads && self.group.lease().is_none() {
-            self.group.read_index(WAKE_MAX).await.ok()?;
+            self.group.read_index(WAKE_TIMEOUT).await.ok()?;
         }
-        self.shared.watchers.add(watcher, holds)
+        self.shared.watchers.add(watcher, wait_policy)
     }
 
-    /// The cache answers no more reads of this partition.
+    /// Unsubscribes a cache that no longer serves reads of this partition.
     pub fn unwatch(&self, watcher: &Arc<Watcher>) {
         self.shared.watchers.remove(watcher);
     }
 
-    /// Lets the cache answer reads of this partition for `time`.
-    pub fn lend(&self, watcher: &Arc<Watcher>, time: Duration) -> Lent {
+    /// Tries to grant a cache lease, which allows the cache to serve reads of this partition for `time`.
+    pub fn grant_cache_lease(&self, watcher: &Arc<Watcher>, time: Duration) -> CacheLease {
         let now = self.shared.environment.clock.elapsed();
-        match self.group.lend_lease(time) {
-            Some(lease) if self.shared.watchers.lend(watcher, lease.term, now + CLOCK_RATIO * time) => Lent::Yes,
-            None if self.leadership().leads => Lent::NotNow,
-            Some(_) | None => Lent::Ended,
+        match self.group.grant_cache_lease(time) {
+            Some(lease) if self.shared.watchers.grant_lease(watcher, lease.term, now + CLOCK_RATIO * time) => {
+                CacheLease::Granted
+            }
+            None if self.leadership().leads => CacheLease::NotNow,
+            Some(_) | None => CacheLease::WatchEnded,
         }
     }
 
-    /// Reads the partition's state as applied here, which is a little old on a follower. `None` if the state cannot be used now.
-    pub fn applied<T>(&self, look: impl FnOnce(&PartitionState) -> T) -> Option<T> {
-        self.shared.unusable().is_none().then(|| look(&self.shared.state.read()))
+    /// Calls `inspect` with the locally applied state, which may be slightly stale on a follower. Returns `None` if the
+    /// state is unusable now.
+    pub fn applied<T>(&self, inspect: impl FnOnce(&PartitionState) -> T) -> Option<T> {
+        self.shared.unusable().is_none().then(|| inspect(&self.shared.state.read()))
     }
 
-    /// Whether any item here may have expired. Reads no rows.
-    pub fn may_be_due(&self, window: Window) -> bool {
+    /// Returns whether any item of the partition may have expired, without reading rows.
+    pub fn may_have_expired_items(&self, window: Window) -> bool {
         let no_expiry_before_s = self.shared.no_expiry_before_s.load(Ordering::Acquire);
         no_expiry_before_s <= window.last_s
             && self.shared.unusable().is_none()
             && self.shared.state.read().has_expiries()
     }
 
-    /// Begins a pass over about `at_most` expired items. `None` if the state cannot be used now. Blocks on the disk.
-    pub fn due(&self, window: Window, at_most: usize) -> Option<Pass> {
+    /// Starts a scan for about `at_most` expired items. Returns `None` if the state is unusable now. Blocks on disk
+    /// I/O.
+    pub fn start_expiry_pass(&self, window: Window, at_most: usize) -> Option<ExpiryPass> {
         let shared = &self.shared;
         let (table, tokens, view, mut pass) = {
-            // Items applied after this set the partition's next second of expiry themselves.
+            // Writes applied after this point lower the partition's earliest TTL expiry time as they are applied, so
+            // the scan need not see them.
             let state = shared.state.read();
-            let pass = Pass::begin(window, shared.no_expiry_before_s.clone());
+            let pass = ExpiryPass::start(window, shared.no_expiry_before_s.clone());
             (state.table(), state.tokens(), shared.rows.view(), pass)
         };
         let view = view.inspect_err(|error| shared.fail(error)).ok()?;
         if shared.unusable().is_some() {
             return None;
         }
-        let found = expiry::due(table, tokens, pass.to_look_at(), at_most, &ViewedRows(view));
-        pass.found(found.inspect_err(|error| shared.fail(error)).ok()?);
+        let found = expiry::due(table, tokens, pass.scan_window(), at_most, &ViewedRows(view));
+        pass.set_result(found.inspect_err(|error| shared.fail(error)).ok()?);
         Some(pass)
     }
 
-    /// The digest of its state. Reads all rows, and blocks on the disk for as long as a snapshot takes.
+    /// Computes a digest of the replica's state. Reads all rows, so it blocks for as long as a snapshot would.
     pub fn digest(&self) -> Result<Digest, DiskError> {
-        let machine = Machine { shared: self.shared.clone(), leads: Arc::default() };
+        let machine = PartitionStateMachine { shared: self.shared.clone(), leads: Arc::default() };
         Digest::of(&*machine.snapshot()?)
     }
 
-    /// Stops the replica. Waiting commands are answered "try again"; its data and log stay.
+    /// Stops the replica. Pending commands fail with a retryable error. The data and the log are kept.
     pub async fn close(&self) {
         self.shared.set_closed();
         drop(self.mailbox.lock().take());
-        self.shared.feeding.send_modify(|told| told.closed = true);
+        self.shared.feed_status.send_modify(|status| status.closed = true);
         self.group.close().await;
     }
 }
@@ -319,14 +328,15 @@ fn closed() -> Refusal {
     Refusal::Unavailable("the replica is closed".to_owned())
 }
 
-/// Removes all rows of a partition from this node, durably. No replica of it may run here.
+/// Durably removes all rows of a partition from this node. No replica of the partition may be running on this node.
 pub fn remove(rows: &dyn Rows, description: &PartitionDescription) -> Result<(), DiskError> {
     let mut ranges = every_range(description);
     ranges.push((stator_environment::Family::State, crate::rows::own_range(description.id)));
     remove_data(rows, ranges)
 }
 
-/// The description of a stored partition, without its members; `None` if it has no state here.
+/// Returns the description of a stored partition without its Raft members, or `None` if this node has no state for the
+/// partition.
 pub fn stored_description(rows: &dyn Rows, partition: PartitionId) -> Result<Option<PartitionDescription>, DiskError> {
     let view = ViewedRows(rows.view()?);
     let state = PartitionState::load(partition, &view).map_err(damaged)?;

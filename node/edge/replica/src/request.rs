@@ -1,35 +1,35 @@
-//! A command, and the conditions under which a replica may carry it out.
+//! A command, and the conditions under which a replica may execute it.
 
 use stator_item::Timestamp;
 use stator_partition::{Command, CommandId, evaluate::Attempt};
 use std::{sync::Arc, time::Duration};
 
-/// What a read must see.
+/// The consistency that a read requires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Consistency {
-    /// Everything that was acknowledged before it began: answered by the leader, under its lease.
+    /// The read sees every write acknowledged before it started. The leader serves it under its lease.
     Strong,
-    /// Some earlier state, from any replica that has caught up. A replica that is cut off from its group stops
-    /// answering within five seconds: a follower needs contact with its leader, and a leader with a majority.
+    /// The read may see stale data, from any replica that has caught up. An isolated replica stops serving reads within
+    /// five seconds: a follower needs contact with its leader, and a leader with a majority.
     Eventual,
 }
 
 /// A command for one partition.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The same in every attempt.
+    /// Identifies the command. All attempts use the same id.
     pub id: CommandId,
-    /// When the first attempt was made; ids born below the partition's mark are refused.
-    pub birth: Timestamp,
-    /// Whether an earlier attempt may have had its effect.
+    /// The time of the first attempt. Commands that started before the partition's low-water mark are refused.
+    pub start_ts: Timestamp,
+    /// Whether this is a retry, in which case an earlier attempt may have taken effect.
     pub attempt: Attempt,
-    /// The epoch of the partition that the sender knows. Refused if it is older than the epoch in the partition's log. It may be newer, as
-    /// a change of replicas raises only the catalog's.
+    /// The partition's epoch as known to the sender. The request is refused if this is older than the epoch in the
+    /// partition's log. It may be newer, because a membership change increments only the catalog's epoch.
     pub epoch: u64,
-    /// On this node's elapsed clock.
+    /// The request's deadline, on this node's monotonic clock.
     pub deadline: Duration,
-    /// Writes are always strong.
+    /// The consistency of a read. Writes are always strongly consistent.
     pub consistency: Consistency,
-    /// Shared by all attempts.
+    /// The command to execute, shared by all attempts.
     pub command: Arc<Command>,
 }

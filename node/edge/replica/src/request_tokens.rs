@@ -1,8 +1,8 @@
-//! Counts the request tokens that the replicas of a node hold in memory, and says when they may expire. Each is kept
-//! for ten minutes, and SDKs send one with every transaction.
+//! Counts the request tokens that a node's replicas hold in memory, and decides when they may expire. Each token is
+//! kept for ten minutes, and SDKs send one with every transaction.
 //!
-//! A token that expires early lets a retry be applied twice. So it expires only when ten minutes have passed on the
-//! wall clock, and this replica has held it for ten minutes on the monotonic clock.
+//! If a token expires early, a retried transaction can be applied twice. So a token expires only when ten minutes have
+//! passed on the wall clock, and this replica has also held it for ten minutes on the monotonic clock.
 
 use parking_lot::Mutex;
 use stator_partition::{
@@ -20,22 +20,25 @@ use std::{
 };
 
 const LIFETIME: Duration = Duration::from_millis(REQUEST_AGE_MS_MAX);
-/// Tokens that arrive within this time share a [`Hold`], so a replica has about 120 holds at most.
+/// Request tokens that arrive within this time share one expiry delay ([`Hold`]), so a replica tracks about 120 delays
+/// at most.
 const HOLD_INTERVAL: Duration = Duration::from_secs(5);
-/// The memory that one token takes, about.
+/// Approximate memory per request token, in bytes.
 const TOKEN_BYTES: usize = 300;
 
-/// Keeps the tokens that were decided at or after a time of the wall clock, until a time of the monotonic clock.
+/// Keeps request tokens until the monotonic time `until`, if their transactions were decided at or after the wall-clock
+/// time `decided_ms`.
 struct Hold {
     decided_ms: u64,
     until: Duration,
 }
 
-/// One replica's part of the node's count.
+/// One replica's share of the node's request token count, and the minimum retention times ([`Hold`]) of that replica's
+/// tokens.
 pub(crate) struct RequestTokens {
     own: AtomicUsize,
     of_node: Arc<AtomicUsize>,
-    /// In the order of `until`.
+    /// The minimum retention times of request tokens, ordered by `until`.
     holds: Mutex<VecDeque<Hold>>,
 }
 
@@ -44,7 +47,8 @@ impl RequestTokens {
         RequestTokens { own: AtomicUsize::new(0), of_node, holds: Mutex::default() }
     }
 
-    /// Starts the lifetime of the tokens in an entry. Followers do so too, so that a new leader need not start over.
+    /// Starts the lifetime of the tokens in an entry. Followers do this too, so that a new leader need not restart the
+    /// lifetime.
     pub fn hold_tokens_of(&self, entry: &Entry, now: impl FnOnce() -> Duration) {
         let decided = entry.effects.iter().flat_map(|effects| &effects.parts).filter_map(|part| match part {
             PartChange::Transactions(TransactionChange::Remember { request, .. }) => Some(request.decided_ms),
@@ -55,8 +59,8 @@ impl RequestTokens {
         }
     }
 
-    /// Starts the lifetime of all tokens, after a restart or a snapshot. Their age is unknown then, because downtime
-    /// cannot be told from a jump of the wall clock.
+    /// Restarts the lifetime of all tokens after a restart or a snapshot. Their age is unknown then, because downtime
+    /// cannot be distinguished from a jump of the wall clock.
     pub fn hold_all(&self, now: Duration) {
         if !self.is_empty() {
             self.hold(0, now);
@@ -74,7 +78,8 @@ impl RequestTokens {
         }
     }
 
-    /// The time by which tokens expire, in milliseconds since 1970: `wall_ms`, or less if a held token would expire.
+    /// Returns the Unix time in milliseconds to use for expiring request tokens: `wall_ms`, or earlier if that would
+    /// expire a token that this replica has not yet kept long enough.
     pub fn expiry_time_ms(&self, wall_ms: u64, now: Duration) -> u64 {
         let holds = self.holds.lock();
         let active = holds.iter().filter(|hold| hold.until > now);
@@ -84,7 +89,7 @@ impl RequestTokens {
     pub fn set(&self, count: usize) {
         let before = self.own.swap(count, Ordering::Relaxed);
         if count != before {
-            // Atomic additions wrap around, so this subtracts, too.
+            // Atomic addition wraps around, so this also works when the count decreases.
             self.of_node.fetch_add(count.wrapping_sub(before), Ordering::Relaxed);
         }
     }

@@ -1,7 +1,7 @@
-//! Implements the rows that `partition` reads and writes.
+//! Implements the row access traits of the `partition` crate on top of the node's storage.
 
 use bytes::Bytes;
-use stator_environment::{DiskError, KeyRange, Reach, Rows, RowsView, WriteBatch, disk};
+use stator_environment::{DiskError, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch, disk};
 use stator_item::{Bounds, PartitionId, ReplicaId};
 use stator_partition::{
     keys,
@@ -9,25 +9,25 @@ use stator_partition::{
 };
 use std::sync::Arc;
 
-/// Applied rows, one at a time, as they are at the moment of each read.
+/// Reads applied rows one at a time without a snapshot, so each read sees the latest value.
 pub(crate) struct LiveRows<'a> {
     pub rows: &'a dyn Rows,
-    pub reach: Reach,
+    pub read_tier: MaxReadTier,
 }
 
 impl ReadRow for LiveRows<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
-        self.rows.get_within(self.reach, disk::Family::Items, key).map_err(unreadable)
+        self.rows.get_within(self.read_tier, disk::Family::Items, key).map_err(unreadable)
     }
 }
 
-/// Whether a read that was limited to memory met a row that is only on disk.
-pub(crate) fn is_beyond_reach(error: &ReadError) -> bool {
+/// Returns whether a memory-only read failed because a row is only on disk.
+pub(crate) fn is_not_in_memory(error: &ReadError) -> bool {
     let ReadError::Rows(source) = error else { return false };
     matches!(source.downcast_ref(), Some(DiskError::NotInMemory))
 }
 
-/// Applied rows as they stood when the view was taken.
+/// Reads applied rows from a point-in-time view.
 pub(crate) struct ViewedRows(pub Arc<dyn RowsView>);
 
 impl ReadRow for ViewedRows {
@@ -73,22 +73,23 @@ pub(crate) fn add_to(batch: &mut WriteBatch, writes: RowWrites) {
     }
 }
 
-/// Writes which replica owns the partition's rows. In the batch of the state's first row, so that no state is without an owner.
+/// Records which replica owns the partition's rows. Use the batch that writes the first state row, so that stored state
+/// always has an owner.
 pub(crate) fn put_owner(batch: &mut WriteBatch, partition: PartitionId, replica: ReplicaId) {
     batch.put(disk::Family::State, keys::owner_key(partition), replica.0.to_be_bytes().to_vec());
 }
 
-/// Whose state of a partition is stored here.
+/// Indicates which replica, if any, owns the partition state stored on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StoredState {
     Nothing,
-    /// The state of the replica in question.
+    /// The state belongs to the given replica.
     Own,
-    /// The state of another, former replica of the partition.
-    Others,
+    /// The state belongs to a former replica of the partition.
+    OtherReplica,
 }
 
-/// Whose state of the partition is stored here.
+/// Returns whether this node stores state for the partition, and whether that state belongs to `replica`.
 pub fn stored_state(rows: &dyn Rows, partition: PartitionId, replica: ReplicaId) -> Result<StoredState, DiskError> {
     let row = |key: Bytes| rows.get(disk::Family::State, &key);
     if row(keys::applied_key(partition))?.is_none() && row(keys::installing_key(partition))?.is_none() {
@@ -96,10 +97,11 @@ pub fn stored_state(rows: &dyn Rows, partition: PartitionId, replica: ReplicaId)
     }
     let owner = row(keys::owner_key(partition))?;
     let is_own = owner.is_none_or(|owner| owner[..] == replica.0.to_be_bytes());
-    Ok(if is_own { StoredState::Own } else { StoredState::Others })
+    Ok(if is_own { StoredState::Own } else { StoredState::OtherReplica })
 }
 
-/// The rows that a replica keeps for itself: its applied position, a snapshot's mark, its id.
+/// Returns the key range of a replica's local metadata: its applied log position, snapshot installation marker and
+/// replica id.
 pub(crate) fn own_range(partition: PartitionId) -> KeyRange {
     let end = keys::state_bounds(partition).0;
     KeyRange { start: Bytes::copy_from_slice(&partition.0.to_be_bytes()), end: Some(end.into()) }

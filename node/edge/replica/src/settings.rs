@@ -1,35 +1,33 @@
-//! The numbers of this crate, with their bounds.
+//! Limits and tuning parameters of replicas.
 
 use crate::metering::Throttling;
 use std::time::Duration;
 
-/// How replicas behave. A node may differ from another.
+/// The settings of a node's replicas. They may differ between nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// Commands that wait in one partition's mailbox; the next one is refused as overload.
+    /// Maximum number of commands queued in one partition's mailbox. Further commands are refused as `Overloaded`.
     pub mailbox_commands_max: usize,
-    /// Entries of one partition that are proposed and not yet applied.
+    /// Maximum number of entries per partition that are proposed but not yet applied.
     pub entries_in_flight_max: usize,
-    /// While entries are in flight, another one is proposed only when this many commands wait. Large entries make a busy node fast;
-    /// several entries in flight hide a slow network.
+    /// Minimum number of queued commands for proposing another entry while entries are in flight. Larger entries
+    /// improve throughput on a busy node, whereas more entries in flight hide network latency.
     pub commands_ahead_min: usize,
-    /// An entry is closed when its effects reach this size. The last effect may exceed it.
-    pub entry_bytes_target: usize,
     /// When a batch has been evaluated for this long, its remaining writes to large items move to the next batch.
     pub batch_time_slice: Duration,
-    /// How long a lost proposal's companions may stay unresolved before evaluation begins anew.
-    pub settle_max: Duration,
-    /// How often a leader looks whether remembered ids can be forgotten.
-    pub mark_every: Duration,
-    /// Memory for the request tokens of all replicas of the node. Above it, leaders here throttle transactions that bring a new one.
+    /// How often a leader checks for expired command ids and request tokens.
+    pub cleanup_interval: Duration,
+    /// Memory limit in bytes for the request tokens of all replicas on the node. Above it, leaders throttle
+    /// transactions with a new token.
     pub request_tokens_bytes_max: usize,
-    /// Memory for the effects in flight of all leaders of the node. Above it, they refuse large writes as overload.
+    /// Memory limit in bytes for the evaluated but not yet applied writes (effects) of all leaders on the node. Above
+    /// the limit, large writes are refused as `Overloaded`.
     pub effects_bytes_max: usize,
-    /// Bytes of stream records that one partition may keep; above zero. At the quota, leaders here throttle its writes.
+    /// Maximum bytes of stream records per partition, greater than zero. At this quota, the leader throttles writes.
     pub stream_quota_bytes: u64,
-    /// Whether strong reads may rely on the lease. `false`: they always ask a quorum.
+    /// Whether strong reads may rely on the leader's lease. If `false`, they always confirm leadership with a quorum.
     pub lease_reads: bool,
-    /// What the node does about requests beyond a table's capacity. Should be the same on all nodes.
+    /// How the node handles requests that exceed a table's capacity. This should be the same on all nodes.
     pub throttling: Throttling,
 }
 
@@ -39,10 +37,8 @@ impl Default for Settings {
             mailbox_commands_max: 4_096,
             entries_in_flight_max: 4,
             commands_ahead_min: 64,
-            entry_bytes_target: 512 << 10,
             batch_time_slice: Duration::from_millis(50),
-            settle_max: Duration::from_secs(2),
-            mark_every: Duration::from_secs(5),
+            cleanup_interval: Duration::from_secs(5),
             request_tokens_bytes_max: 256 << 20,
             effects_bytes_max: 256 << 20,
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,

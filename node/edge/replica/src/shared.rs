@@ -1,11 +1,11 @@
-//! Shared by the tasks of one replica: its applied state, and notices of applied entries.
+//! Data shared by the tasks of one replica: its applied state, and notices of applied entries.
 //!
-//! Guarantees: the state and the rows change together under the state's lock. So a task that holds the lock for reading sees both at the
-//! same applied position. Only [`machine`](crate::machine) writes here.
+//! Guarantees: the state and the rows change together under the state lock, so a task that holds the read lock sees
+//! both at the same applied position. Only the Raft state machine modifies them.
 
 use crate::{
-    effects_memory::EffectsMemory, metering::Metering, metrics::Metrics, region_clocks::RegionClocks, replica::Parts,
-    request::Request, request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings,
+    effects_memory::EffectsMemory, metering::Metering, metrics::Metrics, region_clocks::RegionClocks,
+    replica::ReplicaDeps, request::Request, request_tokens::RequestTokens, rows, rows::ViewedRows, settings::Settings,
     snapshot::state_ranges, watchers::Watchers,
 };
 use bytes::Bytes;
@@ -27,34 +27,35 @@ use std::sync::{
 };
 use tokio::sync::{Notify, watch};
 
-/// Says that an entry was applied here.
+/// Notifies the leader task that an entry was applied on this replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Notice {
-    /// The term it was evaluated in, and the number it would have.
+pub(crate) struct AppliedNotice {
+    /// The term in which the entry was evaluated, which may differ from the term in which it was committed.
     pub term: u64,
     pub number: EntryNumber,
     pub had_effect: bool,
 }
 
-/// The position of the replica's state.
+/// The log position up to which the replica has applied entries.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Progress {
     pub position: Option<LogPosition>,
-    /// The term of the last entry; a leader evaluates and answers strong reads only once it is its own.
+    /// The term of the last applied entry. A leader evaluates commands and serves strong reads only once this is its
+    /// own term.
     pub term: u64,
 }
 
-/// The indexes and other regions that a partition feeds, and how far its change log has come.
+/// The latest sequence number of a partition's change log, and the indexes and regions that consume that log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Feeding {
+pub struct ChangeFeedStatus {
     pub indexes: Vec<TableId>,
-    /// Each with the number of its last copy.
+    /// The regions that receive the partition's changes, each with the number of the latest full copy to that region.
     pub regions: Vec<(RegionId, u64)>,
-    /// 0 where nobody reads it.
+    /// The sequence number of the last change, or 0 if the change log has no consumers.
     pub last_change: SequenceNumber,
-    /// The time of the latest cut for the archive, in milliseconds since 1970.
-    pub cut_ms: u64,
-    /// The replica was closed: no further news will come.
+    /// The Unix time in milliseconds of the latest archive barrier, which marks a consistent point in time for backups.
+    pub barrier_ms: u64,
+    /// Whether the replica was closed, so that no further updates will come.
     pub closed: bool,
 }
 
@@ -71,78 +72,82 @@ pub(crate) struct Shared {
     description: PartitionDescription,
     pub state: RwLock<PartitionState>,
     pub progress: watch::Sender<Progress>,
-    pub feeding: watch::Sender<Feeding>,
-    /// No item expires here before this second since 1970; 0 if that is not known. Without it a leader would read rows of thousands of idle
-    /// partitions again and again.
+    pub feed_status: watch::Sender<ChangeFeedStatus>,
+    /// No item of the partition expires before this Unix time in seconds, or 0 if unknown. This saves leaders from
+    /// repeatedly scanning thousands of idle partitions.
     pub no_expiry_before_s: Arc<AtomicU64>,
-    /// Reads of streams that wait for a record.
+    /// The number of stream reads that are waiting for a record.
     pub waiting_reads: AtomicUsize,
-    /// Caches that are told of writes, while this replica leads.
+    /// The caches that receive invalidations while this replica leads.
     pub watchers: Watchers,
     membership: Mutex<Bytes>,
-    notices: Mutex<Vec<Notice>>,
-    /// Set when the rows cannot be read any more: the node stops.
+    notices: Mutex<Vec<AppliedNotice>>,
+    /// Set to the reason when rows can no longer be read, which stops the node.
     failure: Arc<watch::Sender<Option<String>>>,
-    /// A snapshot is being installed, or was only partly installed: the replica answers nothing.
+    /// Set while a snapshot is being installed or is only partly installed. The replica then serves no requests.
     installing: AtomicBool,
-    /// The rows could not be written, so the state in memory must not be served.
+    /// Set after a disk error, because the in-memory state may no longer match the rows and must not be served.
     broken: AtomicBool,
-    /// Set before the rows may be dropped. Readers look at it after they have read.
+    /// Set before the rows may be deleted. Readers check this flag after reading.
     closed: AtomicBool,
     pub request_tokens: RequestTokens,
     pub effects_memory: Arc<EffectsMemory>,
 }
 
 impl Shared {
-    /// Loads the stored state of the partition, or begins with an empty one.
-    pub fn open(description: PartitionDescription, replica: ReplicaId, parts: &Parts) -> Result<Shared, DiskError> {
+    /// Loads the stored state of the partition, or starts with an empty state.
+    pub fn open(
+        description: PartitionDescription,
+        replica: ReplicaId,
+        deps: &ReplicaDeps,
+    ) -> Result<Shared, DiskError> {
         let fresh = PartitionState::new(description.id, description.table, description.tokens);
         let shared = Shared {
             partition: description.id,
             replica,
-            rows: parts.rows.clone(),
-            environment: parts.environment.clone(),
-            settings: parts.settings.clone(),
-            metrics: parts.metrics.clone(),
-            metering: Metering::new(parts.meters.clone(), description.id, description.table),
-            region_clocks: parts.region_clocks.clone(),
-            flushes: parts.flushes.clone(),
+            rows: deps.rows.clone(),
+            environment: deps.environment.clone(),
+            settings: deps.settings.clone(),
+            metrics: deps.metrics.clone(),
+            metering: Metering::new(deps.meters.clone(), description.id, description.table),
+            region_clocks: deps.region_clocks.clone(),
+            flushes: deps.flushes.clone(),
             description,
             state: RwLock::new(fresh),
             progress: watch::Sender::new(Progress::default()),
-            feeding: watch::Sender::new(Feeding::default()),
+            feed_status: watch::Sender::new(ChangeFeedStatus::default()),
             no_expiry_before_s: Arc::default(),
             waiting_reads: AtomicUsize::new(0),
             watchers: Watchers::default(),
             membership: Mutex::new(Bytes::new()),
             notices: Mutex::new(Vec::new()),
-            failure: parts.failure.clone(),
+            failure: deps.failure.clone(),
             installing: AtomicBool::new(false),
             broken: AtomicBool::new(false),
             closed: AtomicBool::new(false),
-            request_tokens: RequestTokens::new(parts.request_tokens.clone()),
-            effects_memory: parts.effects_memory.clone(),
+            request_tokens: RequestTokens::new(deps.request_tokens.clone()),
+            effects_memory: deps.effects_memory.clone(),
         };
         shared.reload()?;
         Ok(shared)
     }
 
-    /// The partition as the catalog had it when the replica was opened.
+    /// Returns the partition's description from when the replica was opened.
     pub fn description(&self) -> &PartitionDescription {
         &self.description
     }
 
-    /// Reads the state from its rows, as after a restart or a snapshot.
+    /// Loads the in-memory state from the stored rows, after a restart or a snapshot installation.
     pub fn reload(&self) -> Result<(), DiskError> {
-        let marked = self.rows.get(Family::State, &keys::installing_key(self.partition))?.is_some();
-        if marked {
+        let is_partly_installed = self.rows.get(Family::State, &keys::installing_key(self.partition))?.is_some();
+        if is_partly_installed {
             self.set_installing();
             return Ok(());
         }
         let view = ViewedRows(self.rows.view()?);
         let loaded = PartitionState::load(self.partition, &view).map_err(damaged)?;
         let applied = match self.rows.get(Family::State, &keys::applied_key(self.partition))? {
-            Some(stored) => crate::machine::decode_applied(&stored)?,
+            Some(stored) => crate::state_machine::decode_applied(&stored)?,
             None => Applied::default(),
         };
         let mut state = self.state.write();
@@ -150,7 +155,7 @@ impl Shared {
             *state = loaded;
         }
         self.no_expiry_before_s.store(0, Ordering::Release);
-        self.tell_feeding(&state);
+        self.publish_feed_status(&state);
         self.request_tokens.set(state.requests_count());
         self.request_tokens.hold_all(self.environment.clock.elapsed());
         self.set_applied(applied);
@@ -159,7 +164,7 @@ impl Shared {
     }
 
     pub fn applied(&self) -> Applied {
-        // A replica whose snapshot broke off has no state: the leader will send another.
+        // A replica with a partly installed snapshot has no state. The leader will send another snapshot.
         if self.is_installing() {
             return Applied::default();
         }
@@ -172,37 +177,38 @@ impl Shared {
         self.progress.send_replace(Progress { position: applied.position, term });
     }
 
-    /// Tells consumers about new changes, and about the indexes and regions that the partition feeds.
-    pub fn tell_feeding(&self, state: &PartitionState) {
-        self.feeding.send_if_modified(|told| {
+    /// Notifies the change log's consumers if its latest sequence number, or the set of indexes and regions that
+    /// consume it, has changed.
+    pub fn publish_feed_status(&self, state: &PartitionState) {
+        self.feed_status.send_if_modified(|status| {
             let is_read = state.is_feeding()
                 || state.has_streams()
                 || state.regions().next().is_some()
                 || !state.archive().chains.is_empty();
             let last_change = if is_read { state.last_change() } else { SequenceNumber(0) };
-            let same = told.last_change == last_change
-                && told.cut_ms == state.archive().cut_ms
-                && told.indexes.iter().copied().eq(state.feeds())
-                && told.regions.iter().copied().eq(state.regions());
+            let same = status.last_change == last_change
+                && status.barrier_ms == state.archive().barrier_ms
+                && status.indexes.iter().copied().eq(state.feeds())
+                && status.regions.iter().copied().eq(state.regions());
             if !same {
-                told.last_change = last_change;
-                told.cut_ms = state.archive().cut_ms;
-                told.indexes = state.feeds().collect();
-                told.regions = state.regions().collect();
+                status.last_change = last_change;
+                status.barrier_ms = state.archive().barrier_ms;
+                status.indexes = state.feeds().collect();
+                status.regions = state.regions().collect();
             }
             !same
         });
     }
 
-    /// The table, as applied, if its capacity is enforced. That of system tables is not.
-    pub fn limiting_table(&self) -> Option<Arc<TableDescription>> {
+    /// Returns the applied table description if the table's capacity is enforced. System tables are never throttled.
+    pub fn enforced_table(&self) -> Option<Arc<TableDescription>> {
         let table = if self.metering.enforces() { self.state.read().description().cloned() } else { None };
         table.filter(|table| !SystemTable::is_name(&table.name))
     }
 
-    /// Whether only the leader may answer a read, even an eventual one, as it has to count the consumed capacity. Not for repeated
-    /// attempts: the leader did not answer the first one.
-    pub fn is_for_leader(&self, request: &Request) -> bool {
+    /// Returns whether a read, even an eventually consistent one, must go to the leader so that its capacity is charged
+    /// there. Retries are exempt, because the leader did not answer the first attempt.
+    pub fn requires_leader(&self, request: &Request) -> bool {
         self.metering.enforces() && request.attempt == Attempt::First && request.command.capacity_kind().is_some()
     }
 
@@ -214,7 +220,7 @@ impl Shared {
         self.installing.store(true, Ordering::Release);
     }
 
-    /// The disk cannot be read: the replica answers no more, and the node stops.
+    /// Handles a disk read error: the replica stops serving requests, and the node shuts down.
     pub fn fail(&self, error: &dyn std::error::Error) {
         if !self.broken.swap(true, Ordering::AcqRel) {
             tracing::error!(partition = %self.partition, %error, "the partition's rows cannot be read; the node must stop");
@@ -230,53 +236,54 @@ impl Shared {
         self.closed.store(!stator_mutants::is(stator_mutants::Mutant::ReadDroppedRows), Ordering::SeqCst);
     }
 
-    /// Why this state cannot be used now. `None`: it can.
+    /// Returns the reason why the replica's state cannot be used now, or `None` if it is usable.
     pub fn unusable(&self) -> Option<&'static str> {
         if self.broken.load(Ordering::Acquire) {
-            Some("its disk failed")
+            Some("the replica's disk has failed")
         } else if self.closed.load(Ordering::SeqCst) {
-            Some("it is closed")
+            Some("the replica is closed")
         } else if self.is_installing() {
-            Some("it receives a snapshot")
+            Some("the replica is installing a snapshot")
         } else {
             None
         }
     }
 
-    /// Keeps notices of applied entries for the leader's task. There are at most as many as entries in flight; a follower keeps none.
-    pub fn notify(&self, news: Vec<Notice>, wanted: bool) {
+    /// Queues notices of applied entries for the leader task. The queue is bounded by the number of entries in flight,
+    /// and is empty on a follower.
+    pub fn notify(&self, applied: Vec<AppliedNotice>, wanted: bool) {
         let mut notices = self.notices.lock();
         if wanted {
-            notices.extend(news);
+            notices.extend(applied);
         } else {
             notices.clear();
         }
     }
 
-    pub fn take_notices(&self) -> Vec<Notice> {
+    pub fn take_notices(&self) -> Vec<AppliedNotice> {
         std::mem::take(&mut *self.notices.lock())
     }
 
-    /// The ranges of rows that a snapshot consists of.
+    /// Returns the key ranges that make up a snapshot.
     pub fn snapshot_ranges(&self) -> Vec<(Family, KeyRange)> {
         let items = self.state.read().items_bounds();
         let items = items.iter().map(|bounds| (Family::Items, rows::range(bounds)));
         items.chain(state_ranges(self.partition)).collect()
     }
 
-    /// Every range in which the partition can have rows, also if its table is not known.
+    /// Returns all key ranges in which the partition can have rows, even if its table description is unknown.
     pub fn every_range(&self) -> Vec<(Family, KeyRange)> {
         every_range(&self.description)
     }
 }
 
-/// Every range in which a partition can have rows.
+/// Returns all key ranges in which a partition can have rows.
 pub(crate) fn every_range(description: &PartitionDescription) -> Vec<(Family, KeyRange)> {
     let items = every_items_bounds(description.table, description.tokens);
     items.iter().map(|bounds| (Family::Items, rows::range(bounds))).chain(state_ranges(description.id)).collect()
 }
 
-/// Turns unreadable rows into an error of the disk, so that the node stops instead of continuing without them.
+/// Converts a row read error into a `DiskError`, so that the node stops instead of continuing without the rows.
 pub(crate) fn damaged(error: ReadError) -> DiskError {
     match error {
         ReadError::Rows(source) => match source.downcast::<DiskError>() {

@@ -1,7 +1,8 @@
-//! A partition's whole state, read and written piece by piece.
+//! Reads and installs snapshots of a partition's complete state, in chunks.
 //!
-//! Guarantees: a snapshot shows the state at one moment. Its installation is atomic: a durable mark is written first, and a replica with a
-//! mark answers nothing, also after a restart, until a snapshot is installed completely.
+//! Guarantees: a snapshot shows the state at one point in time. Installation is atomic: a durable marker is written
+//! first, and a replica with this marker serves no requests, even after a restart, until a snapshot is completely
+//! installed.
 
 use crate::{rows, shared::Shared};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -10,10 +11,11 @@ use stator_environment::{Direction, DiskError, Family, KeyRange, Rows, RowsView,
 use stator_partition::keys;
 use std::{ops::ControlFlow, sync::Arc};
 
-/// First byte of every piece; another is refused.
-const PIECE_VERSION: u8 = 1;
+/// Format version, stored as the first byte of every snapshot chunk. Chunks of other versions are rejected.
+const CHUNK_VERSION: u8 = 1;
 
-/// A pinned state. Its cursor: number of the range (1 byte), then the last key that was sent.
+/// A point-in-time view of a partition that is sent as a snapshot. Its cursor is the index of the key range (1 byte),
+/// followed by the last key sent.
 pub(crate) struct Source {
     pub view: Arc<dyn RowsView>,
     pub applied: Applied,
@@ -30,8 +32,8 @@ impl SnapshotSource for Source {
             Some(mut cursor) if !cursor.is_empty() => (usize::from(cursor.get_u8()), Some(cursor)),
             _ => (0, None),
         };
-        let mut piece = BytesMut::with_capacity(bytes_max + 4_096);
-        piece.put_u8(PIECE_VERSION);
+        let mut chunk = BytesMut::with_capacity(bytes_max + 4_096);
+        chunk.put_u8(CHUNK_VERSION);
         let mut resume = after;
         for (number, (family, range)) in self.ranges.iter().enumerate().skip(first) {
             let start = resume.take().map_or_else(|| range.start.clone(), |last| keys_after(&last));
@@ -41,8 +43,8 @@ impl SnapshotSource for Source {
                 &KeyRange { start, end: range.end.clone() },
                 Direction::Forward,
                 &mut |key, value| {
-                    put_row(&mut piece, *family, key, value);
-                    if piece.len() < bytes_max {
+                    put_row(&mut chunk, *family, key, value);
+                    if chunk.len() < bytes_max {
                         return ControlFlow::Continue(());
                     }
                     stopped_at = Some(Bytes::copy_from_slice(key));
@@ -53,19 +55,19 @@ impl SnapshotSource for Source {
                 let mut cursor = BytesMut::with_capacity(1 + key.len());
                 cursor.put_u8(number as u8);
                 cursor.put_slice(&key);
-                let ends_early = stator_mutants::is(stator_mutants::Mutant::SnapshotWithoutTail);
-                return Ok((piece.freeze(), (!ends_early).then(|| cursor.freeze())));
+                let ends_early = stator_mutants::is(stator_mutants::Mutant::TruncateSnapshot);
+                return Ok((chunk.freeze(), (!ends_early).then(|| cursor.freeze())));
             }
         }
-        Ok((piece.freeze(), None))
+        Ok((chunk.freeze(), None))
     }
 
-    fn empty_piece(&self) -> Bytes {
-        Bytes::from_static(&[PIECE_VERSION])
+    fn empty_chunk(&self) -> Bytes {
+        Bytes::from_static(&[CHUNK_VERSION])
     }
 }
 
-/// The smallest key above `key`.
+/// Returns the smallest key greater than `key`.
 fn keys_after(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
@@ -73,38 +75,38 @@ fn keys_after(key: &[u8]) -> Bytes {
     next.into()
 }
 
-fn put_row(piece: &mut BytesMut, family: Family, key: &[u8], value: &[u8]) {
-    piece.put_u8(match family {
+fn put_row(chunk: &mut BytesMut, family: Family, key: &[u8], value: &[u8]) {
+    chunk.put_u8(match family {
         Family::Items => 0,
         Family::Changes => 1,
         Family::State => 2,
     });
     for part in [key, value] {
-        piece.put_u32(part.len() as u32);
-        piece.put_slice(part);
+        chunk.put_u32(part.len() as u32);
+        chunk.put_slice(part);
     }
 }
 
-/// Takes a piece apart into writes.
-fn read_piece(mut piece: Bytes) -> Result<WriteBatch, DiskError> {
-    let damaged = || DiskError::Damaged("a piece of a snapshot is unreadable".to_owned());
+/// Decodes a snapshot chunk into a batch of writes.
+fn decode_chunk(mut chunk: Bytes) -> Result<WriteBatch, DiskError> {
+    let damaged = || DiskError::Damaged("a snapshot chunk cannot be decoded".to_owned());
     let mut batch = WriteBatch::default();
-    if piece.try_get_u8() != Ok(PIECE_VERSION) {
+    if chunk.try_get_u8() != Ok(CHUNK_VERSION) {
         return Err(damaged());
     }
-    while piece.has_remaining() {
-        let family = match piece.get_u8() {
+    while chunk.has_remaining() {
+        let family = match chunk.get_u8() {
             0 => Family::Items,
             1 => Family::Changes,
             2 => Family::State,
             _ => return Err(damaged()),
         };
         let mut part = || {
-            let length = piece.try_get_u32().map_err(|_| damaged())? as usize;
-            if length > piece.len() {
+            let length = chunk.try_get_u32().map_err(|_| damaged())? as usize;
+            if length > chunk.len() {
                 return Err(damaged());
             }
-            Ok(piece.split_to(length))
+            Ok(chunk.split_to(length))
         };
         let (key, value) = (part()?, part()?);
         batch.put(family, key, value);
@@ -118,7 +120,7 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    /// Writes the durable mark and removes the old state.
+    /// Starts an installation: writes the durable marker and deletes the old state.
     pub fn begin(shared: Arc<Shared>) -> Result<Sink, DiskError> {
         shared.set_installing();
         clear(&*shared.rows, &shared)?;
@@ -126,12 +128,12 @@ impl Sink {
     }
 }
 
-/// Marks the replica, durably, then removes its state.
+/// Durably writes the installation marker, and then deletes the replica's state.
 fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
-    let mut mark = WriteBatch::default();
-    mark.put(Family::State, keys::installing_key(shared.partition), Bytes::from_static(&[PIECE_VERSION]));
-    rows::put_owner(&mut mark, shared.partition, shared.replica);
-    disk.write(mark)?;
+    let mut marker = WriteBatch::default();
+    marker.put(Family::State, keys::installing_key(shared.partition), Bytes::from_static(&[CHUNK_VERSION]));
+    rows::put_owner(&mut marker, shared.partition, shared.replica);
+    disk.write(marker)?;
     disk.flush()?;
     let mut batch = WriteBatch::default();
     for (family, range) in shared.every_range() {
@@ -142,23 +144,28 @@ fn clear(disk: &dyn Rows, shared: &Shared) -> Result<(), DiskError> {
 }
 
 impl SnapshotSink for Sink {
-    fn chunk(&mut self, piece: Bytes) -> Result<(), DiskError> {
-        self.shared.rows.write(read_piece(piece)?)
+    fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError> {
+        self.shared.rows.write(decode_chunk(chunk)?)
     }
 
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
         let disk = &self.shared.rows;
         let mut batch = WriteBatch::default();
-        batch.put(Family::State, keys::applied_key(self.shared.partition), crate::machine::encode_applied(&applied));
+        batch.put(
+            Family::State,
+            keys::applied_key(self.shared.partition),
+            crate::state_machine::encode_applied(&applied),
+        );
         batch.delete(Family::State, keys::installing_key(self.shared.partition));
-        // One batch: as batches become durable in order, the state after a crash either is complete or has the mark.
+        // Use one write batch. Batches become durable in order, so after a crash the state is either complete or still
+        // marked as partly installed.
         disk.write(batch)?;
         disk.flush()?;
         self.shared.reload()
     }
 }
 
-/// Removes the rows in these ranges, durably. No task may read or write them any more.
+/// Durably deletes the rows in these ranges. No task may still be reading or writing them.
 pub fn remove_data(shared_rows: &dyn Rows, ranges: Vec<(Family, KeyRange)>) -> Result<(), DiskError> {
     let mut batch = WriteBatch::default();
     for (family, range) in ranges {
@@ -168,7 +175,7 @@ pub fn remove_data(shared_rows: &dyn Rows, ranges: Vec<(Family, KeyRange)>) -> R
     shared_rows.flush()
 }
 
-/// The ranges of a partition's state, without the rows that a replica keeps for itself.
+/// Returns the key ranges of a partition's change log and state, excluding the replica's local metadata.
 pub(crate) fn state_ranges(partition: stator_item::PartitionId) -> [(Family, KeyRange); 2] {
     [
         (Family::Changes, rows::range(&keys::changes_bounds(partition))),

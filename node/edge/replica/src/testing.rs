@@ -1,4 +1,4 @@
-//! Tables and commands for tests, and replicas to try them on: with their Raft groups, or as a state alone.
+//! Test fixtures: tables, commands, and replicas with or without a Raft group.
 
 mod groups;
 mod node;
@@ -21,7 +21,7 @@ use stator_partition::{
     Refusal, Reply,
     items::{Get, Put, WriteOptions},
     regions::Replicate,
-    transactions::{Place, Prepare, RequestToken, TransactOne, TransactionId, TransactionWrite},
+    transactions::{ItemLocation, Prepare, RequestToken, TransactOne, TransactionId, TransactionWrite},
 };
 use std::{collections::BTreeMap, time::Duration};
 pub(crate) use tokio::time::sleep;
@@ -35,10 +35,13 @@ pub(crate) const STREAM: StreamLabel = StreamLabel(500);
 pub(crate) const MS: Duration = Duration::from_millis(1);
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// What a future comes to, and how long that takes.
+/// Awaits a future, and returns its output and the time it took.
 pub(crate) async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
-    let begun = tokio::time::Instant::now();
-    (tokio::time::timeout(60 * SECOND, future).await.expect("it ends"), begun.elapsed())
+    let started = tokio::time::Instant::now();
+    (
+        tokio::time::timeout(60 * SECOND, future).await.expect("the future should complete within 60 seconds"),
+        started.elapsed(),
+    )
 }
 
 #[track_caller]
@@ -46,7 +49,7 @@ pub(crate) fn assert_unavailable(outcome: Outcome) {
     assert!(matches!(outcome, Err(Refusal::Unavailable(_))), "{outcome:?}");
 }
 
-/// The table's only partition.
+/// Returns the test table's only partition.
 pub(crate) fn partition() -> PartitionDescription {
     partition_of(TABLE, PARTITION.0, TokenRange::ALL)
 }
@@ -59,7 +62,7 @@ pub(crate) fn attribute(name: &str) -> KeyAttribute {
     KeyAttribute { name: name.to_owned(), key_type: KeyType::String }
 }
 
-/// Its keys are the strings `a` and `r`.
+/// Returns the test table, with the string partition key `a` and the string sort key `r`.
 pub(crate) fn table() -> TableDescription {
     TableDescription {
         id: TABLE,
@@ -84,7 +87,7 @@ pub(crate) fn table() -> TableDescription {
     }
 }
 
-/// The table with the first so many of [`INDEXES`], each by `i`.
+/// Returns the test table with the first `count` of [`INDEXES`], each keyed by the attribute `i`.
 pub(crate) fn indexed(count: usize) -> TableDescription {
     let index = |id: &TableId| GlobalIndex {
         id: *id,
@@ -105,7 +108,7 @@ pub(crate) fn streamed(table: TableDescription) -> TableDescription {
     TableDescription { streams: vec![stream], ..table }
 }
 
-/// Its items expire in the second `n`.
+/// Enables TTL on the table, with `n` as the expiry attribute.
 pub(crate) fn expiring(table: TableDescription) -> TableDescription {
     let time_to_live = TimeToLive { attribute: "n".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
     TableDescription { time_to_live: Some(time_to_live), ..table }
@@ -115,7 +118,7 @@ pub(crate) fn region(number: u32) -> RegionId {
     RegionId(1 << 31 | number)
 }
 
-/// The table lies in region 0 and in so many others.
+/// Returns a command that replicates the table from region 0 to `others` other regions.
 pub(crate) fn replicate(others: u32) -> Replicate {
     Replicate { version: others.into(), region: region(0), to: (1..=others).map(region).collect(), lost: [].into() }
 }
@@ -128,7 +131,7 @@ pub(crate) fn item_key(name: &str) -> Vec<u8> {
     row_key(TABLE, IndexNumber::ITEMS, &key(name))
 }
 
-/// An item whose `n` is that number, and whose `v` has so many bytes.
+/// Returns a put of an item whose attribute `n` is `number`, and whose attribute `v` is `bytes` long.
 pub(crate) fn large(name: &str, number: u64, bytes: usize) -> Put {
     let texts = [("a", name.to_owned()), ("r", "r".to_owned()), ("i", name.to_owned()), ("v", "v".repeat(bytes))];
     let mut item: Item = texts.into_iter().map(|(name, text)| (name.to_owned(), Value::String(text))).collect();
@@ -140,7 +143,7 @@ pub(crate) fn put(name: &str, number: u64) -> Put {
     large(name, number, 0)
 }
 
-/// A put that is refused with [`EXISTS`] if the item is there.
+/// Returns a conditional put that fails with [`EXISTS`] if the item exists.
 pub(crate) fn insert(name: &str, number: u64) -> Put {
     let condition = Some(Condition::test(Test::NotExists(Path::attribute("a"))));
     Put { options: WriteOptions { condition, ..WriteOptions::default() }, ..put(name, number) }
@@ -152,11 +155,11 @@ pub(crate) fn get(name: &str) -> Get {
     Get { key: key(name), projection: None }
 }
 
-/// The `n` of an encoded item.
+/// Returns the attribute `n` of an encoded item.
 pub(crate) fn number_of(item: &[u8]) -> i64 {
-    match row::decode_item(item).expect("an item").get("n") {
-        Some(Value::Number(number)) => number.to_i64().expect("a small number"),
-        other => panic!("{other:?} is no number"),
+    match row::decode_item(item).expect("the item should decode").get("n") {
+        Some(Value::Number(number)) => number.to_i64().expect("`n` should fit in an i64"),
+        other => panic!("{other:?} is not a number"),
     }
 }
 
@@ -165,10 +168,10 @@ pub(crate) fn token(token: &str, payload: u128) -> Option<RequestToken> {
 }
 
 pub(crate) fn transact(put: Put, request: Option<RequestToken>) -> TransactOne {
-    TransactOne { writes: vec![TransactionWrite::Put(put)], request, elsewhere: None }
+    TransactOne { writes: vec![TransactionWrite::Put(put)], request, others: None }
 }
 
 pub(crate) fn prepare(put: Put, request: Option<RequestToken>) -> Prepare {
-    let home = Place { table: TABLE, token: put.key.token() };
+    let home = ItemLocation { table: TABLE, token: put.key.token() };
     Prepare { transaction: TransactionId::default(), home, writes: vec![TransactionWrite::Put(put)], request }
 }

@@ -1,7 +1,7 @@
-//! Reads of a stream that wait for a first record, so that consumers do not have to poll.
+//! Long-polling stream reads, which wait for the first record so that consumers need not poll repeatedly.
 //!
-//! Guarantees: at most [`WAITING_MAX`] reads wait at one replica, none beyond its deadline. Their answers are strong reads, made after the
-//! record was applied.
+//! Guarantees: at most [`WAITING_MAX`] reads wait on one replica, and none waits beyond its deadline. Each reply comes
+//! from a strong read made after the record was applied.
 
 use crate::{read, request::Request, shared::Shared};
 use stator_consensus::{Group, Leadership};
@@ -11,27 +11,27 @@ use std::{
     time::Duration,
 };
 
-/// Reads that wait at one replica. Further ones are answered at once.
+/// Maximum number of stream reads waiting on one replica. Further reads return immediately.
 const WAITING_MAX: usize = 1_024;
 
-/// Counts one waiting read until it is dropped.
-struct Place<'a>(&'a Shared);
+/// Counts one waiting stream read until it is dropped.
+struct WaitSlot<'a>(&'a Shared);
 
-impl<'a> Place<'a> {
-    fn take(shared: &'a Shared) -> Option<Place<'a>> {
-        let place = Place(shared);
+impl<'a> WaitSlot<'a> {
+    fn acquire(shared: &'a Shared) -> Option<WaitSlot<'a>> {
+        let slot = WaitSlot(shared);
         let before = shared.waiting_reads.fetch_add(1, Ordering::Relaxed);
-        (before < WAITING_MAX).then_some(place)
+        (before < WAITING_MAX).then_some(slot)
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for WaitSlot<'_> {
     fn drop(&mut self) {
         self.0.waiting_reads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Reads again with every change until there is a record, the shard ends, or the wait is over.
+/// Repeats a stream read after every change, until there is a record, the shard ends, or the wait time is over.
 pub(crate) async fn read(
     shared: &Arc<Shared>,
     group: &Group,
@@ -39,17 +39,18 @@ pub(crate) async fn read(
     wait: Duration,
     leadership: impl Fn() -> Leadership,
 ) -> Result<Reply, Refusal> {
-    let place = Place::take(shared);
+    let slot = WaitSlot::acquire(shared);
     let environment = &shared.environment;
     let until = (environment.clock.elapsed() + wait).min(request.deadline);
-    let mut changes = shared.feeding.subscribe();
+    let mut changes = shared.feed_status.subscribe();
     loop {
-        // Before the rows are read, so that a record applied meanwhile wakes this read again.
+        // Mark the change log status as seen before reading rows, so that a stream record applied during the read
+        // triggers another read.
         changes.borrow_and_update();
         let reply = read::strong(shared, group, request, leadership()).await?;
         let is_empty = matches!(&reply, Reply::ShardRecords(read) if read.records.is_empty() && read.next.is_some());
         let left = until.saturating_sub(environment.clock.elapsed());
-        if !is_empty || place.is_none() || left.is_zero() {
+        if !is_empty || slot.is_none() || left.is_zero() {
             return Ok(reply);
         }
         if !matches!(environment.timeout(left, changes.changed()).await, Some(Ok(()))) {

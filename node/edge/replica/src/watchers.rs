@@ -1,8 +1,9 @@
-//! Caches on other nodes that hold items of a partition: its leader tells each which items are written, when the write is evaluated, and
-//! replies wait until all of them know.
+//! Tracks the caches that hold items of a partition. When the leader evaluates a write, it sends each cache an
+//! invalidation, and replies wait until the caches have confirmed it.
 //!
-//! A cache may answer reads for as long as it is lent a part of the leader's lease. Guarantees: whoever was told that a write had its effect
-//! finds the item's former value in no cache. A cache that is silent delays replies only until what it was lent has ended.
+//! A cache may serve reads while it holds a cache lease, which is a part of the leader's lease. Guarantees: once a
+//! write is acknowledged, no cache that replies wait for serves the item's old value. An unresponsive cache delays
+//! replies only until its lease expires.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -20,62 +21,67 @@ use std::{
 };
 use tokio::sync::watch;
 
-/// Bytes of news that a cache has not confirmed. Beyond that it is not told of the partition any more.
+/// Maximum bytes of unconfirmed invalidations per cache. A cache that exceeds this loses its subscription to the
+/// partition.
 const UNCONFIRMED_BYTES_MAX: usize = 4 << 20;
-/// What one of the news takes beside its keys.
-const NEWS_BYTES: usize = 64;
+/// Estimated memory overhead in bytes of an invalidation, and of each of its keys.
+const OVERHEAD_BYTES: usize = 64;
 
-/// Says that items of a partition are written in the entry of that number.
+/// Notifies a cache that a log entry writes these items of a partition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct News {
+pub struct Invalidation {
     pub partition: PartitionId,
     pub entry: EntryNumber,
     pub row_keys: Vec<Vec<u8>>,
 }
 
-impl News {
+impl Invalidation {
     fn bytes(&self) -> usize {
-        NEWS_BYTES + self.row_keys.iter().map(|row_key| NEWS_BYTES + row_key.len()).sum::<usize>()
+        OVERHEAD_BYTES + self.row_keys.iter().map(|row_key| OVERHEAD_BYTES + row_key.len()).sum::<usize>()
     }
 }
 
-/// Which replies of a partition wait until a cache knows of all writes before.
+/// Selects which of a partition's replies wait until a cache has confirmed all earlier invalidations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub enum Holds {
-    Nothing,
+pub enum WaitPolicy {
+    Never,
     Writes,
-    /// Strong reads, too: nobody reads what a cache does not know of.
-    Everything,
+    /// Replies to writes and to strong reads wait, so that no client reads a value before the cache has dropped the old
+    /// one.
+    WritesAndReads,
 }
 
-/// A cache on some node, which all partitions that are led here tell the same way: in order, until it confirms.
+/// The queue of invalidations for one cache, shared by all partitions that this node leads. Invalidations are resent in
+/// order until the cache confirms them.
 pub struct Watcher {
     unconfirmed: Mutex<Unconfirmed>,
-    /// The number of the last news that the cache may be sent.
-    told: watch::Sender<u64>,
+    /// The sequence number of the last invalidation that is ready to be sent to the cache.
+    announced: watch::Sender<u64>,
     confirmed: watch::Sender<u64>,
 }
 
 #[derive(Default)]
 struct Unconfirmed {
-    news: VecDeque<(u64, News)>,
+    invalidations: VecDeque<(u64, Invalidation)>,
     bytes: usize,
     last: u64,
 }
 
 impl Default for Watcher {
     fn default() -> Watcher {
-        let (told, confirmed) = (watch::Sender::new(0), watch::Sender::new(0));
-        Watcher { unconfirmed: Mutex::default(), told, confirmed }
+        let (announced, confirmed) = (watch::Sender::new(0), watch::Sender::new(0));
+        Watcher { unconfirmed: Mutex::default(), announced, confirmed }
     }
 }
 
 impl Watcher {
-    /// The cache has taken in all news up to that number.
+    /// Records that the cache has applied all invalidations up to the sequence number `number`.
     pub fn confirm(&self, number: u64) {
         let mut unconfirmed = self.unconfirmed.lock();
-        while let Some((_, news)) = unconfirmed.news.pop_front_if(|(told, _)| *told <= number) {
-            unconfirmed.bytes -= news.bytes();
+        while let Some((_, invalidation)) =
+            unconfirmed.invalidations.pop_front_if(|(announced, _)| *announced <= number)
+        {
+            unconfirmed.bytes -= invalidation.bytes();
         }
         drop(unconfirmed);
         self.confirmed.send_if_modified(|confirmed| {
@@ -85,84 +91,86 @@ impl Watcher {
         });
     }
 
-    /// Waits until there are unconfirmed news.
-    pub async fn has_news(&self) {
+    /// Waits until there are unconfirmed invalidations.
+    pub async fn wait_for_invalidations(&self) {
         let confirmed = *self.confirmed.borrow();
-        // The sender is here, so it is not gone.
-        let _ = self.told.subscribe().wait_for(|told| *told > confirmed).await;
+        // This cannot fail, because `self` owns the sender.
+        let _ = self.announced.subscribe().wait_for(|announced| *announced > confirmed).await;
     }
 
-    /// All news that are not confirmed, and the number of the last one.
-    pub fn news(&self) -> (Vec<News>, u64) {
+    /// Returns all unconfirmed invalidations, and the sequence number of the last one.
+    pub fn invalidations(&self) -> (Vec<Invalidation>, u64) {
         let unconfirmed = self.unconfirmed.lock();
-        (unconfirmed.news.iter().map(|(_, news)| news.clone()).collect(), unconfirmed.last)
+        (unconfirmed.invalidations.iter().map(|(_, invalidation)| invalidation.clone()).collect(), unconfirmed.last)
     }
 
-    /// `None`: it has too many already.
-    fn push(&self, news: News) -> Option<u64> {
+    /// Queues an invalidation and returns its sequence number, or `None` if the queue is full.
+    fn push(&self, invalidation: Invalidation) -> Option<u64> {
         let mut unconfirmed = self.unconfirmed.lock();
-        let bytes = news.bytes();
+        let bytes = invalidation.bytes();
         if unconfirmed.bytes + bytes > UNCONFIRMED_BYTES_MAX {
             return None;
         }
         unconfirmed.last += 1;
         unconfirmed.bytes += bytes;
         let number = unconfirmed.last;
-        unconfirmed.news.push_back((number, news));
+        unconfirmed.invalidations.push_back((number, invalidation));
         Some(number)
     }
 
     fn announce(&self) {
         let last = self.unconfirmed.lock().last;
-        self.told.send_if_modified(|told| std::mem::replace(told, last) != last);
+        self.announced.send_if_modified(|announced| std::mem::replace(announced, last) != last);
     }
 
     fn has_confirmed(&self, number: u64) -> bool {
-        *self.confirmed.borrow() >= number || stator_mutants::is(Mutant::AcknowledgeUnconfirmed)
+        *self.confirmed.borrow() >= number || stator_mutants::is(Mutant::AcknowledgeBeforeInvalidation)
     }
 }
 
-/// One cache that a partition tells.
-struct Watched {
+/// One cache's subscription to a partition's invalidations.
+struct Subscription {
     watcher: Arc<Watcher>,
-    holds: Holds,
-    /// The number of the last news about this partition; `None`: its lease is not renewed, because it has missed
-    /// news or the table is being deleted.
+    wait_policy: WaitPolicy,
+    /// The sequence number of this partition's last invalidation. `None` if the cache lease must not be renewed,
+    /// because the cache has missed an invalidation or the table is being deleted.
     last: Option<u64>,
-    /// Until when it may answer reads, on the elapsed clock.
-    lent_until: Duration,
+    /// The end of the cache lease, on the monotonic clock.
+    leased_until: Duration,
 }
 
-/// The caches that hold items of one partition, while it is led here.
+/// The caches that watch one partition while this node leads it.
 #[derive(Default)]
 pub(crate) struct Watchers {
     is_watched: AtomicBool,
-    /// Until when caches may answer reads that watched before the replica was opened, on the elapsed clock.
+    /// The end of any cache leases granted before the replica was opened, on the monotonic clock.
     inherited_until: OnceLock<Duration>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// The term in which commands are evaluated; `None`: none are now.
+    /// The Raft term in which this replica is evaluating commands as the leader, or `None` if it is not.
     term: Option<u64>,
-    /// The term that the caches below know.
+    /// The term in which the caches in `watched` subscribed.
     watched_term: u64,
-    /// The last entry with effects.
+    /// The number of the last log entry that contains writes.
     last_entry: EntryNumber,
-    watched: Vec<Watched>,
+    watched: Vec<Subscription>,
 }
 
 impl Watchers {
-    /// Caches of which nothing is known any more may answer reads for so long. They cannot be told, so replies wait until that is over.
-    pub fn inherit(&self, environment: &Environment, lent: Duration) {
-        if !lent.is_zero() {
-            self.inherited_until.get_or_init(|| environment.clock.elapsed() + lent);
+    /// Records that cache leases from before a restart may last for another `remaining`. Those caches cannot be sent
+    /// invalidations, so replies wait until then.
+    pub fn inherit(&self, environment: &Environment, remaining: Duration) {
+        if !remaining.is_zero() {
+            self.inherited_until.get_or_init(|| environment.clock.elapsed() + remaining);
         }
     }
 
-    /// A new evaluation begins. Caches that watched another term are told no more: what they were lent ended with its lease.
-    pub fn begin(&self, term: u64, last_entry: EntryNumber) {
+    /// Records that the leader starts evaluating commands. Drops the cache subscriptions of other terms, whose cache
+    /// leases ended with that term's leader lease.
+    pub fn start(&self, term: u64, last_entry: EntryNumber) {
         let mut state = self.state.lock();
         state.last_entry = last_entry;
         state.term = Some(term);
@@ -172,48 +180,55 @@ impl Watchers {
         }
     }
 
-    /// The evaluation ended.
+    /// Records that the leader has stopped evaluating commands. No cache can subscribe until evaluation starts again.
     pub fn end(&self) {
         self.state.lock().term = None;
     }
 
-    /// Has the partition tell a cache from now on. Returns the entry at or after which an item must have been read to be kept; `None`: the
-    /// partition is not led here.
-    pub fn add(&self, watcher: &Arc<Watcher>, holds: Holds) -> Option<EntryNumber> {
+    /// Subscribes a cache to the partition's invalidations. Returns the log entry number from which read results may be
+    /// cached, or `None` if this node does not lead the partition.
+    pub fn add(&self, watcher: &Arc<Watcher>, wait_policy: WaitPolicy) -> Option<EntryNumber> {
         let mut state = self.state.lock();
         state.term?;
         state.watched.retain(|watched| !Arc::ptr_eq(&watched.watcher, watcher));
-        state.watched.push(Watched { watcher: watcher.clone(), holds, last: Some(0), lent_until: Duration::ZERO });
+        state.watched.push(Subscription {
+            watcher: watcher.clone(),
+            wait_policy,
+            last: Some(0),
+            leased_until: Duration::ZERO,
+        });
         self.is_watched.store(true, Ordering::Release);
         Some(state.last_entry)
     }
 
-    /// The cache answers no more reads of this partition.
+    /// Unsubscribes a cache that no longer serves reads of this partition.
     pub fn remove(&self, watcher: &Arc<Watcher>) {
         let mut state = self.state.lock();
         state.watched.retain(|watched| !Arc::ptr_eq(&watched.watcher, watcher));
         self.is_watched.store(!state.watched.is_empty(), Ordering::Release);
     }
 
-    /// Notes that the cache may answer reads until then. `false`: it is not told of this partition in that term.
-    pub fn lend(&self, watcher: &Arc<Watcher>, term: u64, until: Duration) -> bool {
+    /// Records a cache lease that lasts until `until`. Returns `false` if the cache has no valid subscription in
+    /// `term`.
+    pub fn grant_lease(&self, watcher: &Arc<Watcher>, term: u64, until: Duration) -> bool {
         let mut state = self.state.lock();
         if state.watched_term != term {
             return false;
         }
-        let of = |watched: &&mut Watched| Arc::ptr_eq(&watched.watcher, watcher) && watched.last.is_some();
-        state.watched.iter_mut().find(of).map(|watched| watched.lent_until = until).is_some()
+        let of = |watched: &&mut Subscription| Arc::ptr_eq(&watched.watcher, watcher) && watched.last.is_some();
+        state.watched.iter_mut().find(of).map(|watched| watched.leased_until = until).is_some()
     }
 
-    /// Tells the caches what a command has written. Called in the order of entries, before the effects can be in any entry.
-    pub fn tell(&self, partition: PartitionId, entry: EntryNumber, effects: &Effects) {
+    /// Queues cache invalidations for the items that a command writes. Must be called in log order, before the writes
+    /// are added to a log entry.
+    pub fn invalidate(&self, partition: PartitionId, entry: EntryNumber, effects: &Effects) {
         let mut state = self.state.lock();
         state.last_entry = entry;
         if state.watched.is_empty() {
             return;
         }
         if matches!(effects.state, Some(StateChange::Close)) {
-            // The table's name can be reused after the reply, which therefore waits for the leases of the caches.
+            // The table's name can be reused after the reply, so the reply must wait for all cache leases to expire.
             state.watched.iter_mut().for_each(|watched| watched.last = None);
             return;
         }
@@ -222,22 +237,23 @@ impl Watchers {
             return;
         }
         for watched in state.watched.iter_mut().filter(|watched| watched.last.is_some()) {
-            watched.last = watched.watcher.push(News { partition, entry, row_keys: row_keys.clone() });
+            watched.last = watched.watcher.push(Invalidation { partition, entry, row_keys: row_keys.clone() });
             if watched.last.is_none() {
-                tracing::info!(%partition, "a cache does not keep up with the writes, and is not told of them any more");
+                tracing::info!(%partition, "a cache cannot keep up with the partition's writes; ending its watch");
             }
         }
     }
 
-    /// Has the caches hear what they were told.
+    /// Wakes the caches' pending polls, so that the queued invalidations are sent.
     pub fn announce(&self) {
         if self.is_watched.load(Ordering::Acquire) {
             self.state.lock().watched.iter().for_each(|watched| watched.watcher.announce());
         }
     }
 
-    /// Waits until all caches with at least these promises know what they were told so far, or what they were lent has ended.
-    pub async fn settled(&self, environment: &Environment, holds: Holds) {
+    /// Waits until every cache whose wait policy is at least `wait_policy` has confirmed the invalidations queued so
+    /// far, or its lease has expired.
+    pub async fn wait_for_caches(&self, environment: &Environment, wait_policy: WaitPolicy) {
         if let Some(left) = self.inherited_until.get().and_then(|until| until.checked_sub(environment.clock.elapsed()))
         {
             environment.sleep(left).await;
@@ -245,18 +261,19 @@ impl Watchers {
         if !self.is_watched.load(Ordering::Acquire) {
             return;
         }
-        let told: Vec<(Arc<Watcher>, Option<u64>, Duration)> = {
+        let pending: Vec<(Arc<Watcher>, Option<u64>, Duration)> = {
             let state = self.state.lock();
-            let held = state.watched.iter().filter(|watched| watched.holds >= holds);
-            held.map(|watched| (watched.watcher.clone(), watched.last, watched.lent_until)).collect()
+            let held = state.watched.iter().filter(|watched| watched.wait_policy >= wait_policy);
+            held.map(|watched| (watched.watcher.clone(), watched.last, watched.leased_until)).collect()
         };
-        for (watcher, last, lent_until) in told {
-            // Without news to confirm, wait only for the present lease: a later one belongs to a new, empty watch.
-            let until_max = if last.is_some() { Duration::MAX } else { lent_until };
-            // Nobody confirms what could not be told.
+        for (watcher, last, leased_until) in pending {
+            // If the cache's subscription has ended, wait only for the current cache lease. A later lease belongs to a
+            // new subscription, which starts with no cached items.
+            let until_max = if last.is_some() { Duration::MAX } else { leased_until };
+            // An invalidation that was never queued cannot be confirmed, so only the lease's expiry ends the wait.
             let last = last.unwrap_or(u64::MAX);
             while !watcher.has_confirmed(last) {
-                let left = self.lent_to(&watcher).min(until_max).saturating_sub(environment.clock.elapsed());
+                let left = self.lease_end(&watcher).min(until_max).saturating_sub(environment.clock.elapsed());
                 if left.is_zero() {
                     break;
                 }
@@ -266,10 +283,10 @@ impl Watchers {
         }
     }
 
-    fn lent_to(&self, watcher: &Arc<Watcher>) -> Duration {
+    fn lease_end(&self, watcher: &Arc<Watcher>) -> Duration {
         let state = self.state.lock();
         let mut watched = state.watched.iter().filter(|watched| Arc::ptr_eq(&watched.watcher, watcher));
-        watched.next().map_or(Duration::ZERO, |watched| watched.lent_until)
+        watched.next().map_or(Duration::ZERO, |watched| watched.leased_until)
     }
 }
 

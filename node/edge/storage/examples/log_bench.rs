@@ -1,4 +1,4 @@
-//! How fast the Raft log is here: 1, 16 and 256 appenders, each waiting for its own entry to be durable.
+//! Benchmarks the Raft log with 1, 16 and 256 concurrent appenders. Each waits until its entry is durable.
 //!
 //!     cargo run --release -p stator-storage --example log_bench -- DIRECTORY [SECONDS]
 
@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 512;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
-    let directory = PathBuf::from(arguments.next().ok_or("give a directory")?);
+    let directory = PathBuf::from(arguments.next().ok_or("usage: log_bench DIRECTORY [SECONDS]")?);
     let seconds = arguments.next().map_or(Ok(3), |seconds| seconds.parse())?;
     for appenders in [1, 16, 256] {
         let directory = directory.join(format!("log-{appenders}"));
@@ -61,7 +61,7 @@ fn append_until(log: &FileLog, replica: ReplicaId, end: Instant) -> Vec<Duration
         index += 1;
         let start = Instant::now();
         let (sender, done) = sync_channel(1);
-        // The receiver waits below, in this very loop.
+        // The send cannot fail, because this loop waits on the receiver right below.
         log.append(replica, vec![(index, entry.clone())], Box::new(move |result| drop(sender.send(result))));
         if !matches!(done.recv(), Ok(Ok(()))) {
             break;

@@ -1,4 +1,4 @@
-//! The data directory of a node: its layout, its format version, and the lock that keeps a second process out.
+//! A node's data directory: its layout, its format version, and the lock that prevents use by a second process.
 
 use crate::raft_log::has_segments;
 use rustix::fs::{FlockOperation, flock};
@@ -9,41 +9,39 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The layout that this program writes, and the newest that it reads.
+/// The directory format version that this program writes, and the newest one that it can read.
 const FORMAT_VERSION: u32 = 1;
 const FORMAT_PREFIX: &str = "stator data directory, format ";
 const LOCK: &str = "lock";
 const RAFT_LOG: &str = "raft-log";
 const ROWS: &str = "rows";
 
-/// Why a directory cannot be used. Each text says what to do.
+/// The reason why a data directory cannot be used. The messages tell the operator what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
     #[error(
-        "{path} is in use by another stator process{by}: stop it, or give this one a directory of its own with --data"
+        "{path} is in use by another stator process{by}: stop that process, or choose a different directory with --data"
     )]
     InUse { path: String, by: String },
     #[error(
-        "{path} has data format {found}, this program reads up to {FORMAT_VERSION}: start the newer stator that wrote it"
+        "{path} has data format {found}, but this program only supports up to {FORMAT_VERSION}: start the newer stator that wrote it"
     )]
     Newer { path: String, found: u32 },
-    #[error("{path} holds files, but no data of stator: give an empty or a new directory with --data")]
+    #[error("{path} is not empty and is not a stator data directory: specify an empty or new directory with --data")]
     NotOurs { path: String },
-    #[error("{path} is a file: give a directory with --data")]
+    #[error("{path} is a file: specify a directory with --data")]
     File { path: String },
-    #[error(
-        "{path} is damaged: {reason}. Remove this node from the cluster and let it join anew with an empty directory"
-    )]
+    #[error("{path} is damaged: {reason}. Remove this node from the cluster and let it rejoin with an empty directory")]
     Damaged { path: String, reason: String },
-    #[error("{path} cannot be written: {reason}. Give the user who runs stator the right to write there")]
+    #[error("{path} cannot be written: {reason}. Grant write permission to the user that runs stator")]
     NotWritable { path: String, reason: String },
-    #[error("the disk of {path} is full: free some space, then start again")]
+    #[error("the disk that holds {path} is full: free some space, then start the node again")]
     Full { path: String },
-    #[error("{action} in {path} failed: {reason}")]
+    #[error("failed to {action} in {path}: {reason}")]
     Failed { path: String, action: &'static str, reason: String },
 }
 
-/// A locked data directory. Nobody else can open it while this lives.
+/// A locked data directory. No other process can open the directory until this value is dropped.
 #[derive(Debug)]
 pub struct DataDirectory {
     path: PathBuf,
@@ -52,23 +50,23 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Refuses a directory that another process has open, and changes nothing there.
+    /// Fails if another process has locked the directory. Does not modify the directory.
     pub fn check_free(path: &Path) -> Result<(), DirectoryError> {
         match OpenOptions::new().read(true).write(true).open(path.join(LOCK)) {
-            Ok(file) => take(path, &file),
-            // Whatever else is wrong is told when the directory is opened.
+            Ok(file) => try_lock(path, &file),
+            // Any other problem is reported later, when the directory is opened.
             Err(_) => Ok(()),
         }
     }
 
-    /// Locks the directory and checks its format; makes it if it is missing.
+    /// Locks the directory and checks its format version. Creates the directory if it does not exist.
     pub fn open(path: &Path) -> Result<DataDirectory, DirectoryError> {
         let failed = |action| move |error: io::Error| classify(path, action, &error);
         if path.is_file() {
             return Err(DirectoryError::File { path: show(path) });
         }
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed("create the directory"))?;
-        // A directory with somebody else's files gets none of ours.
+        // Check the format before creating the lock file, so that nothing is added to an unrelated directory.
         if !path.join(LOCK).exists() {
             check_format(path)?;
         }
@@ -80,10 +78,11 @@ impl DataDirectory {
             DirBuilder::new().recursive(true).mode(0o700).create(part).map_err(failed("create a directory"))?;
         }
         if is_new {
-            sync_ancestors(path).map_err(failed("sync the directories above"))?;
+            sync_ancestors(path).map_err(failed("sync the parent directories"))?;
             write_format(path).map_err(failed("write the format version"))?;
         }
-        // At every start: the one before may have ended between making a name and syncing it.
+        // Sync at every start, because the previous process may have crashed between creating a file and syncing its
+        // directory entry.
         File::open(path).and_then(|directory| directory.sync_all()).map_err(failed("sync the directory"))?;
         directory.check_log()?;
         Ok(directory)
@@ -93,7 +92,7 @@ impl DataDirectory {
         &self.path
     }
 
-    /// Whether it was empty when it was opened.
+    /// Returns whether the directory was empty when it was opened.
     pub fn is_new(&self) -> bool {
         self.is_new
     }
@@ -106,7 +105,8 @@ impl DataDirectory {
         self.path.join(ROWS)
     }
 
-    /// The log is opened before the rows: rows without any log have lost it, and with it the votes of this node.
+    /// Fails if the directory has rows but no Raft log. The log is always created first, so it must have been lost,
+    /// together with this node's votes.
     fn check_log(&self) -> Result<(), DirectoryError> {
         let failed = |error: io::Error| classify(&self.path, "list the files", &error);
         if self.rows_path().join("CURRENT").try_exists().map_err(failed)?
@@ -118,13 +118,13 @@ impl DataDirectory {
     }
 }
 
-/// Syncs the names that lead to a new directory: all of them, as a start that was killed may have made some.
+/// Syncs all ancestors of a new directory, because an earlier start that was killed may have created any of them.
 fn sync_ancestors(path: &Path) -> io::Result<()> {
     let path = path.canonicalize()?;
     let device = path.metadata()?.dev();
-    for above in path.ancestors().skip(1) {
-        // No start has made a mount point, or a directory that it may not read.
-        match File::open(above) {
+    for ancestor in path.ancestors().skip(1) {
+        // Stop at another file system or an unreadable directory, because an earlier start cannot have created those.
+        match File::open(ancestor) {
             Ok(directory) if directory.metadata()?.dev() == device => directory.sync_all()?,
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
             _ => break,
@@ -137,19 +137,19 @@ fn lock(path: &Path) -> Result<File, DirectoryError> {
     let failed = |error: io::Error| classify(path, "lock the directory", &error);
     let mut options = OpenOptions::new();
     let mut file = options.read(true).write(true).create(true).mode(0o600).open(path.join(LOCK)).map_err(failed)?;
-    take(path, &file)?;
-    // Also tells a read-only or full disk before anything else is touched.
+    try_lock(path, &file)?;
+    // Writing the process ID also detects a read-only or full disk before anything else is modified.
     file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())).map_err(failed)?;
     Ok(file)
 }
 
-/// Nobody else can take the lock while the file is open.
-fn take(path: &Path, mut file: &File) -> Result<(), DirectoryError> {
+/// Takes an exclusive lock on `file`, which is held until the file is closed.
+fn try_lock(path: &Path, mut file: &File) -> Result<(), DirectoryError> {
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => Ok(()),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
-            // Only to name it; without a readable number the error says less.
+            // The holder's process ID is only needed for the error message, so ignore read errors.
             let _ = Read::by_ref(&mut file).take(20).read_to_string(&mut holder);
             let by = if holder.is_empty() { holder } else { format!(" ({})", holder.trim()) };
             Err(DirectoryError::InUse { path: show(path), by })
@@ -158,7 +158,7 @@ fn take(path: &Path, mut file: &File) -> Result<(), DirectoryError> {
     }
 }
 
-/// Whether the directory is new; if it is neither that nor a data directory that this program reads, an error.
+/// Returns whether the directory is new. Fails if it is neither new nor a data directory in a supported format.
 fn check_format(path: &Path) -> Result<bool, DirectoryError> {
     match read_format(path)? {
         Some(found) if found > FORMAT_VERSION => Err(DirectoryError::Newer { path: show(path), found }),
@@ -181,8 +181,8 @@ fn read_format(path: &Path) -> Result<Option<u32>, DirectoryError> {
     }
 }
 
-/// What a start that was cut short may have left, and what file systems bring along, does not make a directory foreign.
-/// The format version is written before any data, so data without it have lost it.
+/// Checks that a directory without a `format` file is new. Leftovers of an interrupted first start and `lost+found` are
+/// allowed. Log or row data means that the directory is damaged, because the `format` file is written before any data.
 fn check_new(path: &Path) -> Result<(), DirectoryError> {
     let failed = |error: io::Error| classify(path, "list the files", &error);
     for entry in fs::read_dir(path).map_err(failed)? {
@@ -201,7 +201,7 @@ fn check_new(path: &Path) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// Whole or not at all.
+/// Writes the `format` file atomically.
 fn write_format(path: &Path) -> io::Result<()> {
     let new = path.join("format.new");
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
@@ -230,26 +230,26 @@ mod tests {
     use super::*;
 
     fn error(path: &Path) -> String {
-        DataDirectory::open(path).expect_err("it must not open").to_string()
+        DataDirectory::open(path).expect_err("opening the directory should fail").to_string()
     }
 
     #[test]
-    fn makes_its_layout_once_and_for_its_owner_only() {
-        let parent = tempfile::tempdir().expect("a directory");
+    fn open_creates_layout_once_with_owner_only_permissions() {
+        let parent = tempfile::tempdir().expect("create a temp directory");
         let path = parent.path().join("a/b");
         let first = DataDirectory::open(&path).expect("new");
         assert!(first.is_new() && first.log_path().is_dir() && first.rows_path().is_dir());
-        assert_eq!(fs::metadata(&path).expect("it is there").permissions().mode() & 0o777, 0o700);
+        assert_eq!(fs::metadata(&path).expect("read the metadata").permissions().mode() & 0o777, 0o700);
         drop(first);
         assert!(!DataDirectory::open(&path).expect("again").is_new());
     }
 
     #[test]
-    fn refuses_with_a_reason() {
-        let parent = tempfile::tempdir().expect("a directory");
+    fn open_rejects_unusable_directory_with_specific_error() {
+        let parent = tempfile::tempdir().expect("create a temp directory");
         let path = parent.path().join("data");
-        DataDirectory::check_free(&path).expect("nobody has it");
-        assert!(!path.exists(), "looking changes nothing");
+        DataDirectory::check_free(&path).expect("the directory should not be locked");
+        assert!(!path.exists(), "check_free should not create the directory");
         let open = DataDirectory::open(&path).expect("new");
         assert!(matches!(DataDirectory::check_free(&path), Err(DirectoryError::InUse { .. })));
         let in_use = error(&path);
@@ -269,15 +269,19 @@ mod tests {
         let foreign = parent.path().join("foreign");
         fs::create_dir(&foreign).expect("create");
         fs::write(foreign.join("photo.jpg"), "x").expect("write");
-        assert!(error(&foreign).contains("no data of stator"));
-        assert_eq!(fs::read_dir(&foreign).expect("readable").count(), 1, "it is left as it was");
+        assert!(error(&foreign).contains("not a stator data directory"));
+        assert_eq!(
+            fs::read_dir(&foreign).expect("readable").count(),
+            1,
+            "an unrelated directory should not be modified"
+        );
         let file = parent.path().join("file");
         fs::write(&file, "x").expect("write");
         assert!(error(&file).contains("is a file"));
     }
 
     #[test]
-    fn what_a_start_left_is_no_data_and_what_a_node_wrote_must_be_whole() {
+    fn open_accepts_leftovers_of_first_start_and_rejects_incomplete_data() {
         let format = format!("{FORMAT_PREFIX}{FORMAT_VERSION}\n");
         let (segment, current) = ("raft-log/00000001.log", "rows/CURRENT");
         for (files, expected) in [
@@ -288,9 +292,9 @@ mod tests {
             (&["format", "raft-log/prepared", current], "the Raft log is missing"),
             (&[segment], "`format` is missing"),
             (&["lock", current], "`format` is missing"),
-            (&["lock", "photo.jpg"], "no data of stator"),
+            (&["lock", "photo.jpg"], "not a stator data directory"),
         ] {
-            let directory = tempfile::tempdir().expect("a directory");
+            let directory = tempfile::tempdir().expect("create a temp directory");
             for file in files {
                 let (folder, name) = file.split_once('/').unwrap_or(("", file));
                 fs::create_dir_all(directory.path().join(folder)).expect("create");
@@ -299,44 +303,44 @@ mod tests {
                 }
             }
             let opened = DataDirectory::open(directory.path());
-            let said = opened.map_or_else(|error| error.to_string(), |open| format!("new: {}", open.is_new()));
-            assert!(said.contains(expected), "{files:?}: {said}");
+            let outcome = opened.map_or_else(|error| error.to_string(), |open| format!("new: {}", open.is_new()));
+            assert!(outcome.contains(expected), "{files:?}: {outcome}");
         }
     }
 
     #[test]
-    fn a_directory_that_is_there_is_closed_to_others_and_names_only_its_holder() {
-        let directory = tempfile::tempdir().expect("a directory");
+    fn open_of_existing_directory_restricts_permissions_and_replaces_stale_pid() {
+        let directory = tempfile::tempdir().expect("create a temp directory");
         let path = directory.path();
-        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("opened to all");
+        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("make the directory world-readable");
         fs::write(path.join(LOCK), "1234567890123\n").expect("write");
-        let _open = DataDirectory::open(path).expect("its holder is gone");
-        assert_eq!(fs::metadata(path).expect("it is there").permissions().mode() & 0o777, 0o700);
+        let _open = DataDirectory::open(path).expect("a stale lock file should not prevent opening");
+        assert_eq!(fs::metadata(path).expect("read the metadata").permissions().mode() & 0o777, 0o700);
         for _ in 0..2 {
             assert!(error(path).contains(&format!("({})", std::process::id())), "{}", error(path));
         }
     }
 
     #[test]
-    fn a_format_that_cannot_be_read_is_damage() {
+    fn unparsable_format_file_is_reported_as_damaged() {
         for text in ["", "1", FORMAT_PREFIX] {
-            let directory = tempfile::tempdir().expect("a directory");
+            let directory = tempfile::tempdir().expect("create a temp directory");
             fs::write(directory.path().join("format"), text).expect("write");
             assert!(matches!(DataDirectory::open(directory.path()), Err(DirectoryError::Damaged { .. })), "{text}");
         }
     }
 
     #[test]
-    fn a_full_disk_and_a_lack_of_rights_are_told_apart() {
+    fn classify_distinguishes_full_disk_from_missing_permission() {
         use io::ErrorKind::*;
-        let told = |kind: io::ErrorKind| classify(Path::new("data"), "write", &kind.into());
+        let error_for = |kind: io::ErrorKind| classify(Path::new("data"), "write", &kind.into());
         assert!(matches!(
-            [StorageFull, QuotaExceeded].map(told),
+            [StorageFull, QuotaExceeded].map(error_for),
             [DirectoryError::Full { .. }, DirectoryError::Full { .. }]
         ));
         for kind in [PermissionDenied, ReadOnlyFilesystem] {
-            assert!(matches!(told(kind), DirectoryError::NotWritable { .. }), "{kind}");
+            assert!(matches!(error_for(kind), DirectoryError::NotWritable { .. }), "{kind}");
         }
-        assert!(matches!(told(TimedOut), DirectoryError::Failed { .. }));
+        assert!(matches!(error_for(TimedOut), DirectoryError::Failed { .. }));
     }
 }

@@ -1,9 +1,9 @@
-//! How what the operating system says becomes a [`DiskError`].
+//! Converts I/O errors to [`DiskError`].
 
 use stator_environment::DiskError;
 use std::{io, path::Path};
 
-/// `action` says what was tried, as a verb phrase.
+/// Converts an I/O error. `action` is a verb phrase for the failed operation, such as "sync the Raft log".
 pub(crate) fn io_error(action: &'static str, error: &io::Error) -> DiskError {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::Full { action },
@@ -11,7 +11,7 @@ pub(crate) fn io_error(action: &'static str, error: &io::Error) -> DiskError {
     }
 }
 
-/// As [`io_error`], for what is done to one file: the reason names it.
+/// Converts an I/O error like [`io_error`], and adds the file's path to the message.
 pub(crate) fn file_error(action: &'static str, path: &Path, error: &io::Error) -> DiskError {
     match io_error(action, error) {
         DiskError::Failed { action, reason } => {

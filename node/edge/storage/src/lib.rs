@@ -1,7 +1,7 @@
-//! What a node keeps on its disk: rows in RocksDB, and the Raft log of all its replicas.
+//! A node's persistent storage: rows in RocksDB, and one Raft log for all its replicas.
 //!
-//! [`DataDirectory`] is opened first, then [`FileLog`] and [`RocksRows`] inside it. [`memory`] has the same two without a
-//! disk, with crashes on demand, for the simulation and for tests.
+//! Open the [`DataDirectory`] first, then [`FileLog`] and [`RocksRows`] inside it. The [`memory`] module has in-memory
+//! versions of both, with simulated crashes, for the simulation and for tests.
 
 mod directory;
 mod error;

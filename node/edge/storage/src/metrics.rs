@@ -1,4 +1,4 @@
-//! What the Raft log tells about itself.
+//! Prometheus metrics of the Raft log.
 
 use prometheus_client::{
     metrics::{
@@ -9,7 +9,7 @@ use prometheus_client::{
 };
 use stator_environment::Register;
 
-/// Figures of the Raft log. Clones share them.
+/// The Raft log's metrics. Clones share the same underlying values.
 #[derive(Clone, Debug)]
 pub struct LogMetrics {
     pub(crate) sync_seconds: Histogram,
@@ -19,7 +19,7 @@ pub struct LogMetrics {
     pub(crate) size_bytes: Gauge,
 }
 
-/// Figures that nobody reads.
+/// Creates metrics that are not exported anywhere.
 impl Default for LogMetrics {
     fn default() -> LogMetrics {
         LogMetrics::new(&mut Registry::default())
@@ -32,21 +32,21 @@ impl LogMetrics {
         LogMetrics {
             sync_seconds: registry.metric_of(
                 "log_sync_seconds",
-                "How long the disk took to make a batch of the Raft log durable",
+                "Time taken to sync a batch of Raft log writes to disk, in seconds",
                 Histogram::new(exponential_buckets(0.000_05, 2.0, 18)),
             ),
             batch_bytes: registry.metric_of(
                 "log_batch_bytes",
-                "Size of the batches of the Raft log",
+                "Size of each batch of Raft log writes, in bytes",
                 Histogram::new(exponential_buckets(64.0, 4.0, 10)),
             ),
             batch_entries: registry.metric_of(
                 "log_batch_entries",
-                "Entries in a batch of the Raft log",
+                "Number of entries in each batch of Raft log writes",
                 Histogram::new(exponential_buckets(1.0, 4.0, 8)),
             ),
-            segments: registry.metric("log_segments", "Segment files of the Raft log"),
-            size_bytes: registry.metric("log_size_bytes", "Bytes of the Raft log on disk"),
+            segments: registry.metric("log_segments", "Number of Raft log segment files"),
+            size_bytes: registry.metric("log_size_bytes", "Size of the Raft log on disk, in bytes"),
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Rows in RocksDB, without its log: the Raft log is the redo log, and the applied index is a row beside the others.
+//! Rows stored in RocksDB, with its write-ahead log disabled. The Raft log serves as the redo log, and the applied
+//! index is stored as an ordinary row.
 //!
-//! Flushes are atomic over all families, so what a crash leaves is a prefix of the batches. A block is checked when it is
-//! read from disk; a changed one is `Damaged`.
+//! Flushes are atomic across all column families, so a crash preserves a prefix of the write batches. Block checksums
+//! are verified on every read from disk, and a mismatch is reported as `Damaged`.
 
 mod error;
 mod metrics;
@@ -18,21 +19,21 @@ use options::Budget;
 use prometheus_client::registry::Registry;
 use rocksdb::{ColumnFamily, DB, FlushOptions, Range, ReadOptions, ReadTier, Snapshot, WriteOptions};
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, Reach, Rows, RowsView, WriteBatch,
+    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
     disk::{Visit, Write},
 };
 use std::{path::Path, sync::Arc};
 
 pub(crate) const FAMILIES: [Family; 3] = [Family::Items, Family::Changes, Family::State];
 
-/// Stands for the end of a range that goes to the last key. No key begins with these bytes: all keys begin with an id that
-/// is given out by counting, or with a short name.
+/// The upper bound used for ranges without an end. No real key starts with these bytes, because every key starts with a
+/// sequentially assigned ID or a short name.
 const LAST_KEY: [u8; 32] = [0xff; 32];
 
-/// Room for the largest flush, two segments of the log and a compaction.
+/// Default amount of disk space to keep free: enough for the largest flush, two log segments and a compaction.
 const RESERVE_BYTES: u64 = 1 << 30;
 
-/// [`Rows`] in a RocksDB directory.
+/// An implementation of [`Rows`] backed by RocksDB.
 pub struct RocksRows {
     database: Arc<Database>,
 }
@@ -46,22 +47,22 @@ struct Database {
     unlogged: WriteOptions,
 }
 
-/// Memory that rows take.
+/// RocksDB's memory usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RowsMemory {
-    /// Block cache, write buffers included.
+    /// Size of the block cache, including the write buffers.
     pub cache_bytes: u64,
-    /// Rows that wait for a flush.
+    /// Size of the write buffers (memtables), which hold unflushed rows.
     pub write_buffer_bytes: u64,
 }
 
 impl RocksRows {
-    /// Opens the rows in `directory`, or begins new ones there. Dropping the last handle or view flushes them.
+    /// Opens the database in `directory`, or creates a new one. Dropping the last handle or view flushes it.
     pub fn open(directory: &Path, settings: &Settings) -> Result<RocksRows, DiskError> {
         let budget = Budget::new(settings);
         let families = FAMILIES.map(|family| (name(family), options::family(&budget, settings, family)));
         let db = DB::open_cf_with_opts(&options::database(&budget, settings), directory, families);
-        let db = db.map_err(|error| rocksdb_error("open the rows", &error))?;
+        let db = db.map_err(|error| rocksdb_error("open the RocksDB database", &error))?;
         let mut durable = ReadOptions::default();
         durable.set_read_tier(ReadTier::Persisted);
         let mut unlogged = WriteOptions::default();
@@ -72,13 +73,13 @@ impl RocksRows {
                 budget,
                 reserve_bytes: settings.reserve_bytes,
                 durable,
-                in_memory: read_options(Reach::Memory),
+                in_memory: read_options(MaxReadTier::Memory),
                 unlogged,
             }),
         })
     }
 
-    /// Memory in use now.
+    /// Returns the current memory usage.
     pub fn memory(&self) -> RowsMemory {
         let budget = &self.database.budget;
         RowsMemory {
@@ -87,18 +88,18 @@ impl RocksRows {
         }
     }
 
-    /// Shows the figures of these rows for as long as they are open.
+    /// Registers RocksDB's metrics, which are exported for as long as the database is open.
     pub fn register(&self, registry: &mut Registry) {
-        let figures: Arc<dyn RowsFigures> = Arc::clone(&self.database) as Arc<dyn RowsFigures>;
+        let stats: Arc<dyn RowsStats> = Arc::clone(&self.database) as Arc<dyn RowsStats>;
         let registry = registry.sub_registry_with_prefix("stator_storage");
-        registry.register_collector(Box::new(RowsCollector(Arc::downgrade(&figures))));
+        registry.register_collector(Box::new(RowsCollector(Arc::downgrade(&stats))));
     }
 }
 
 impl Database {
     fn family(&self, family: Family) -> Result<&ColumnFamily, DiskError> {
         let handle = self.db.cf_handle(name(family));
-        handle.ok_or_else(|| DiskError::Damaged(format!("the rows have no family {}", name(family))))
+        handle.ok_or_else(|| DiskError::Damaged(format!("the RocksDB column family {} is missing", name(family))))
     }
 
     fn get(&self, family: Family, key: &[u8], options: Option<&ReadOptions>) -> Result<Option<Bytes>, DiskError> {
@@ -113,8 +114,8 @@ impl Database {
 }
 
 impl Rows for RocksRows {
-    fn get_within(&self, reach: Reach, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        let options = (reach == Reach::Memory).then_some(&self.database.in_memory);
+    fn get_within(&self, tier: MaxReadTier, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
+        let options = (tier == MaxReadTier::Memory).then_some(&self.database.in_memory);
         self.database.get(family, key, options)
     }
 
@@ -122,8 +123,8 @@ impl Rows for RocksRows {
         self.database.get(family, key, Some(&self.database.durable))
     }
 
-    fn view_within(&self, reach: Reach) -> Result<Arc<dyn RowsView>, DiskError> {
-        Ok(Arc::new(RocksView::new(Arc::clone(&self.database), reach)))
+    fn view_within(&self, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError> {
+        Ok(Arc::new(RocksView::new(Arc::clone(&self.database), tier)))
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError> {
@@ -132,7 +133,7 @@ impl Rows for RocksRows {
         for write in &batch.writes {
             match write {
                 Write::Put { family, key, value } => {
-                    debug_assert!(!key.starts_with(&LAST_KEY), "a key lies behind the last possible one");
+                    debug_assert!(!key.starts_with(&LAST_KEY), "keys must sort before LAST_KEY");
                     changes.put_cf(database.family(*family)?, key, value);
                 }
                 Write::Delete { family, key } => changes.delete_cf(database.family(*family)?, key),
@@ -153,7 +154,7 @@ impl Rows for RocksRows {
     }
 
     fn is_nearly_full(&self) -> bool {
-        // Some file systems tell no sizes.
+        // Some file systems do not report their size.
         let Some(disk) = rustix::fs::statvfs(self.database.db.path()).ok().filter(|disk| disk.f_blocks > 0) else {
             return false;
         };
@@ -171,35 +172,35 @@ impl Rows for RocksRows {
     }
 }
 
-/// Rows as they stood when it was made.
+/// A point-in-time view of the rows, backed by a RocksDB snapshot.
 struct RocksView {
-    reach: Reach,
-    /// Bears the snapshot. Before it in the order of dropping, as nothing may read from a snapshot that was released.
+    tier: MaxReadTier,
+    /// Read options that refer to `snapshot`. Declared first so that they are dropped before the snapshot is released.
     options: ReadOptions,
-    /// Released before `database` is dropped, as fields are dropped in their order.
+    /// Must be released before `database` is dropped. Fields are dropped in declaration order.
     snapshot: Snapshot<'static>,
     database: Arc<Database>,
 }
 
-fn read_options(reach: Reach) -> ReadOptions {
+fn read_options(tier: MaxReadTier) -> ReadOptions {
     let mut options = ReadOptions::default();
-    if reach == Reach::Memory {
+    if tier == MaxReadTier::Memory {
         options.set_read_tier(ReadTier::BlockCache);
     }
     options
 }
 
 impl RocksView {
-    fn new(database: Arc<Database>, reach: Reach) -> RocksView {
+    fn new(database: Arc<Database>, tier: MaxReadTier) -> RocksView {
         let borrowed: *const DB = &database.db;
-        // SAFETY: the snapshot borrows the `DB` for as long as the view lives and no longer: the view holds the `Arc`, whose
-        // content neither moves nor is mutably borrowed nor dropped before the view's last field is. No borrow leaves
-        // the view, as `snapshot` is private and never lent.
+        // SAFETY: the snapshot borrows the `DB` only for the lifetime of the view. The view holds the `Arc`, whose
+        // contents are not moved, mutably borrowed or dropped before the view's last field is dropped. The borrow
+        // cannot escape, because `snapshot` is private and no reference to it is handed out.
         #[allow(unsafe_code)]
         let snapshot: Snapshot<'static> = unsafe { &*borrowed }.snapshot();
-        let mut options = read_options(reach);
+        let mut options = read_options(tier);
         options.set_snapshot(&snapshot);
-        RocksView { reach, options, snapshot, database }
+        RocksView { tier, options, snapshot, database }
     }
 }
 
@@ -212,7 +213,7 @@ impl RowsView for RocksView {
         if is_empty(range) {
             return Ok(());
         }
-        let mut options = read_options(self.reach);
+        let mut options = read_options(self.tier);
         options.set_snapshot(&self.snapshot);
         options.set_iterate_lower_bound(&range.start[..]);
         if let Some(end) = &range.end {
@@ -236,33 +237,37 @@ impl RowsView for RocksView {
     }
 }
 
-/// Name, help and value of each figure that is read on demand.
-pub(crate) type Figures = Vec<(&'static str, &'static str, u64)>;
+/// The name, help text and current value of each RocksDB gauge.
+pub(crate) type Stats = Vec<(&'static str, &'static str, u64)>;
 
-pub(crate) trait RowsFigures: Send + Sync {
-    fn figures(&self) -> Figures;
+pub(crate) trait RowsStats: Send + Sync {
+    fn stats(&self) -> Stats;
 }
 
-impl RowsFigures for Database {
-    fn figures(&self) -> Figures {
+impl RowsStats for Database {
+    fn stats(&self) -> Stats {
         let property = |name: &str| self.db.property_int_value(name).ok().flatten().unwrap_or(0);
         let sum = |name: &str| {
             let families = FAMILIES.iter().filter_map(|family| self.db.cf_handle(crate::rows::name(*family)));
             families.filter_map(|handle| self.db.property_int_value_cf(handle, name).ok().flatten()).sum()
         };
         vec![
-            ("rows_cache_bytes", "Block cache in use, write buffers included", self.budget.cache.get_usage() as u64),
-            ("rows_write_buffer_bytes", "Rows that wait for a flush", self.budget.write_buffers.get_usage() as u64),
-            ("rows_table_bytes", "Size of all table files", sum("rocksdb.live-sst-files-size")),
+            ("rows_cache_bytes", "Block cache usage, including write buffers", self.budget.cache.get_usage() as u64),
+            (
+                "rows_write_buffer_bytes",
+                "Size of unflushed write buffers",
+                self.budget.write_buffers.get_usage() as u64,
+            ),
+            ("rows_table_bytes", "Total size of RocksDB's SST files", sum("rocksdb.live-sst-files-size")),
             (
                 "rows_compaction_pending_bytes",
-                "Work left to compaction",
+                "Estimated bytes that pending RocksDB compactions must rewrite",
                 sum("rocksdb.estimate-pending-compaction-bytes"),
             ),
-            ("rows_stalled", "1 while writes of rows are stopped", property("rocksdb.is-write-stopped")),
+            ("rows_stalled", "1 while RocksDB has stopped writes, otherwise 0", property("rocksdb.is-write-stopped")),
             (
                 "rows_delayed_bytes_per_second",
-                "The rate to which writes of rows are slowed down, 0 if they are not",
+                "Rate to which RocksDB throttles writes, or 0 if writes are not throttled",
                 property("rocksdb.actual-delayed-write-rate"),
             ),
         ]

@@ -1,43 +1,44 @@
-//! What an operator may choose about storage, and how the memory is shared out.
+//! Storage settings, and the division of the memory budget among the caches.
 
 use std::path::Path;
 
-/// When an append is acknowledged.
+/// Determines when a Raft log append is acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Durability {
-    /// When the disk has it (fdatasync).
+    /// Acknowledges an append once it is on disk (`fdatasync`).
     #[default]
     Strict,
-    /// When the operating system has it: a crash of the machine may lose acknowledged writes. Votes are synced all the
-    /// same, or a node could vote twice.
+    /// Acknowledges an append once it is in the page cache, so a machine crash may lose acknowledged writes. Votes are
+    /// still synced, because a node could otherwise vote twice.
     Relaxed,
 }
 
 /// Settings of a node's storage.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {
-    /// The storage's share of the node's memory, in bytes. A thirty-second (at most 64 MiB) keeps the latest log
-    /// entries. The rest is the block cache, which includes the write buffers (a quarter of the share, at most 512
-    /// MiB).
+    /// Memory budget for storage, in bytes. 1/32 of it (at most 64 MiB) caches recent log entries. The rest is the
+    /// block cache, which includes the write buffers (a quarter of the budget, at most 512 MiB).
     pub memory_bytes: u64,
     pub durability: Durability,
-    /// Size of a log segment's file, which is reserved on disk when the segment is begun. Default 64 MB.
+    /// Size of a Raft log segment file, which is preallocated on disk. Default 64 MiB.
     pub segment_bytes: u64,
     /// Threads that flush and compact rows in the background. Default 2.
     pub background_threads: u32,
-    /// Most table files that are open at once; the others are opened again when they are read. Default 512.
+    /// Maximum number of open SST files. Other SST files are reopened when they are read. Default 512.
     pub table_files_max: usize,
-    /// With less free space than this the disk is nearly full. `None`: 1 GB, or a quarter of a smaller disk.
+    /// Free space below which the disk counts as nearly full. `None` means 1 GiB or a quarter of the disk, whichever is
+    /// less.
     pub reserve_bytes: Option<u64>,
-    /// Size of a table file and of a write buffer on a small disk: see [`Settings::for_disk`]. `None`: no such limit.
+    /// Size of SST files and write buffers on a small disk, as set by [`Settings::for_disk`]. `None` uses the normal
+    /// sizes.
     pub small_file_bytes: Option<u64>,
 }
 
 const MIB: u64 = 1 << 20;
-/// Below this size, files of the usual 64 MiB are too large a part of a disk.
+/// Disks below this size get smaller files, because the usual 64 MiB would be too large a share of the disk.
 const SMALL_DISK_BYTES: u64 = 8 << 30;
-/// A file takes this fraction of a small disk. The default reserve then holds 16 to 32 files: enough for a compaction
-/// (about 12), a flush and two log segments.
+/// On a small disk, the file size is the disk size divided by this number. The default free space reserve then holds 16
+/// to 32 files, which is enough for a compaction (about 12), a flush and two log segments.
 const FILES_PER_SMALL_DISK: u64 = 128;
 
 impl Default for Settings {
@@ -63,7 +64,7 @@ impl Settings {
         self.for_disk_bytes(disk.map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize)))
     }
 
-    /// `disk_bytes` is 0 if the size is unknown.
+    /// Scales the file sizes down for a disk of `disk_bytes` bytes. A size of 0 means unknown and changes nothing.
     pub(crate) fn for_disk_bytes(self, disk_bytes: u64) -> Settings {
         if disk_bytes == 0 || disk_bytes >= SMALL_DISK_BYTES {
             return self;
@@ -72,17 +73,18 @@ impl Settings {
         Settings { segment_bytes: self.segment_bytes.min(file_bytes), small_file_bytes: Some(file_bytes), ..self }
     }
 
-    /// Blocks of table files, their indexes and filters, and the write buffers, together.
+    /// Returns the block cache size in bytes. It covers data, index and filter blocks, and the write buffers.
     pub fn cache_bytes(&self) -> usize {
         bytes(self.memory_bytes).saturating_sub(self.recent_entries_bytes()).max(bytes(8 * MIB))
     }
 
-    /// Rows that wait for a flush.
+    /// Returns the memory budget in bytes for write buffers (memtables), which hold unflushed rows.
     pub fn write_buffer_bytes(&self) -> usize {
         bytes((self.memory_bytes / 4).clamp(2 * MIB, 512 * MIB))
     }
 
-    /// Log entries that are kept in memory after they were written: followers and apply read them right away.
+    /// Returns the cache size in bytes for recently written log entries, which replication and the state machine read
+    /// right away.
     pub fn recent_entries_bytes(&self) -> usize {
         bytes((self.memory_bytes / 32).clamp(MIB, 64 * MIB))
     }

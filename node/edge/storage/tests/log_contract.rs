@@ -1,12 +1,12 @@
-//! One test for both Raft logs: random calls and restarts, and the same answers from both.
+//! Property test: the on-disk and in-memory Raft logs return the same results after random calls and restarts.
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use stator_environment::{DiskError, Done, RaftLog};
+use stator_environment::{DiskError, DoneCallback, RaftLog};
 use stator_item::ReplicaId;
 use stator_storage::{
     FileLog, LogMetrics, Settings,
-    memory::{MemoryLog, Syncing},
+    memory::{MemoryLog, SyncMode},
 };
 use std::sync::mpsc::channel;
 
@@ -23,9 +23,9 @@ enum LogStep {
         bytes: usize,
     },
     Vote(u8),
-    /// So many from the end.
+    /// Removes this many entries from the end of the log.
     Truncate(u64),
-    /// So far above what is purged, beyond the end too.
+    /// Advances the purged index by this many entries, possibly past the end of the log.
     Purge(u64),
     Remove,
     Reopen,
@@ -40,7 +40,7 @@ fn log_step() -> impl Strategy<Value = (u64, LogStep)> {
         1 => Just(LogStep::Remove),
         1 => Just(LogStep::Reopen),
     ];
-    // The first replica is quiet, so that it is left behind in old segments.
+    // Replica 0 is rarely chosen, so that its data stays behind in old segments.
     (prop_oneof![1 => Just(0), 6 => 1..REPLICAS], step)
 }
 
@@ -49,7 +49,8 @@ fn run(log: &dyn RaftLog, replica: ReplicaId, step: &LogStep, serial: u8) {
     let purged = state.purged.as_ref().map_or(0, |(index, _)| *index);
     let last = state.last.unwrap_or(purged);
     let (sender, result) = channel();
-    let done: Done = Box::new(move |result: Result<(), DiskError>| sender.send(result).expect("the test waits"));
+    let done: DoneCallback =
+        Box::new(move |result: Result<(), DiskError>| sender.send(result).expect("send to the test thread"));
     match step {
         LogStep::Append { count, bytes } => {
             let entries =
@@ -62,7 +63,7 @@ fn run(log: &dyn RaftLog, replica: ReplicaId, step: &LogStep, serial: u8) {
         LogStep::Purge(ahead) => return log.purge(replica, purged + ahead, Bytes::from(vec![serial; 9])),
         LogStep::Reopen => return,
     }
-    result.recv().expect("done is called").expect("the disk is well");
+    result.recv().expect("done should be called").expect("the call should succeed");
 }
 
 fn check_same(real: &dyn RaftLog, model: &dyn RaftLog) {
@@ -82,11 +83,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn both_logs_answer_alike(steps in proptest::collection::vec(log_step(), 1..120)) {
-        let directory = tempfile::tempdir().expect("a directory");
-        let open = || FileLog::open(directory.path(), &settings(), LogMetrics::default()).expect("it opens");
+    fn file_log_and_memory_log_return_same_results(steps in proptest::collection::vec(log_step(), 1..120)) {
+        let directory = tempfile::tempdir().expect("create a temp directory");
+        let open = || FileLog::open(directory.path(), &settings(), LogMetrics::default()).expect("open the log");
         let mut real = open();
-        let model = MemoryLog::new(Syncing::AtOnce);
+        let model = MemoryLog::new(SyncMode::Immediate);
         for (serial, (replica, step)) in steps.iter().enumerate() {
             if matches!(step, LogStep::Reopen) {
                 drop(real);
@@ -103,8 +104,8 @@ proptest! {
 }
 
 #[test]
-fn a_memory_log_loses_what_was_not_synced_and_may_keep_a_prefix() {
-    let log = MemoryLog::new(Syncing::OnDemand(Box::new(|| {})));
+fn memory_log_crash_keeps_synced_writes_and_a_chosen_prefix_of_unsynced_writes() {
+    let log = MemoryLog::new(SyncMode::OnDemand(Box::new(|| {})));
     let append = |index: u64| log.append(ReplicaId(1), vec![(index, Bytes::new())], Box::new(|_| {}));
     (1..=3).for_each(append);
     log.sync(2);
@@ -119,13 +120,13 @@ fn a_memory_log_loses_what_was_not_synced_and_may_keep_a_prefix() {
 }
 
 #[test]
-fn a_memory_log_keeps_nothing_behind_what_failed() {
-    let log = MemoryLog::new(Syncing::OnDemand(Box::new(|| {})));
+fn memory_log_crash_discards_calls_queued_after_a_failed_call() {
+    let log = MemoryLog::new(SyncMode::OnDemand(Box::new(|| {})));
     let append = |index: u64| log.append(ReplicaId(1), vec![(index, Bytes::new())], Box::new(|_| {}));
     (1..=3).for_each(append);
     log.sync(1);
     log.fail(DiskError::Full { action: "append" });
     log.sync(1);
     log.crash(|lost| lost);
-    assert_eq!(log.state(ReplicaId(1)).last, Some(1), "the second entry failed, and the third waited behind it");
+    assert_eq!(log.state(ReplicaId(1)).last, Some(1), "entry 3 should be lost, because the write of entry 2 failed");
 }

@@ -1,88 +1,92 @@
-//! Finishes decided transactions. Every step may be repeated, by the coordinator or the sweep.
+//! Finishes decided transactions. Every step is idempotent, so the coordinator or transaction recovery may repeat it.
 
 use crate::parts::parts;
 use futures::future::join_all;
-use stator_cluster::{Deadline, Door};
+use stator_cluster::{Deadline, PartitionClient};
 use stator_environment::Environment;
 use stator_item::Timestamp;
 use stator_partition::{
     Ask, Command, Refusal,
-    transactions::{Finish, Finished, Forget, Place, TransactionId},
+    transactions::{Finish, FinishResult, Forget, ItemLocation, TransactionId},
 };
 use std::time::Duration;
 
-/// Between two attempts with an overloaded partition.
-const RETRY_AFTER: Duration = Duration::from_millis(10);
+/// Delay between two attempts to send a command to an overloaded partition.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Sends a command of a transaction. Repeats it until the deadline while the partition is overloaded.
+/// Sends a transaction's command, and retries until the deadline while the partition is overloaded.
 pub(crate) async fn ask<A: Ask>(
-    door: &dyn Door,
+    client: &dyn PartitionClient,
     environment: &Environment,
-    (place, birth): (Place, Timestamp),
+    (location, start_ts): (ItemLocation, Timestamp),
     command: A,
     deadline: Deadline,
 ) -> Result<A::Answer, Refusal> {
     let command: Command = command.into();
     loop {
-        let outcome = door.submit_born(place.table, place.token, command.clone(), birth, deadline).await;
+        let outcome =
+            client.submit_with_start_ts(location.table, location.token, command.clone(), start_ts, deadline).await;
         if outcome != Err(Refusal::Overloaded) {
-            return A::answered(outcome);
+            return A::parse_outcome(outcome);
         }
-        if environment.clock.elapsed() + RETRY_AFTER >= deadline.0 {
+        if environment.clock.elapsed() + RETRY_DELAY >= deadline.0 {
             return Err(Refusal::DeadlinePassed);
         }
-        environment.sleep(RETRY_AFTER).await;
+        environment.sleep(RETRY_DELAY).await;
     }
 }
 
-/// Has all participants apply their parts, or drop them if the transaction has no commit timestamp. After an error some may not have.
+/// Makes all participants apply their intents, or drop them if there is no commit timestamp. After an error, some
+/// participants may be unfinished.
 pub(crate) async fn finish_all(
-    door: &dyn Door,
+    client: &dyn PartitionClient,
     environment: &Environment,
     (transaction, committed): (TransactionId, Option<Timestamp>),
-    participants: &[Place],
+    participants: &[ItemLocation],
     deadline: Deadline,
 ) -> Result<(), Refusal> {
-    let parts = parts(door, participants.iter().map(|place| (*place, ())));
-    // The partitions are not known. So each place gets a command of its own, which finds its partition or learns that the table is deleted.
-    let places = match parts {
-        Ok(parts) => parts.into_iter().map(|part| part.place).collect(),
+    let parts = parts(client, participants.iter().map(|location| (*location, ())));
+    // If the routing is unknown, send one command per location. Each either finds its partition or learns that the
+    // table was deleted.
+    let locations = match parts {
+        Ok(parts) => parts.into_iter().map(|part| part.location).collect(),
         Err(_) => participants.to_vec(),
     };
     let finish = Finish { transaction, committed };
-    let each = places.into_iter().map(|place| finish_one(door, environment, place, finish, deadline));
+    let each = locations.into_iter().map(|location| finish_one(client, environment, location, finish, deadline));
     join_all(each).await.into_iter().collect()
 }
 
-/// Has one participant apply or drop its part.
+/// Makes one participant apply or drop its intents.
 pub(crate) async fn finish_one(
-    door: &dyn Door,
+    client: &dyn PartitionClient,
     environment: &Environment,
-    place: Place,
+    location: ItemLocation,
     finish: Finish,
     deadline: Deadline,
 ) -> Result<(), Refusal> {
-    let at = (place, finish.transaction.birth);
+    let at = (location, finish.transaction.start_ts);
     loop {
-        match ask(door, environment, at, finish, deadline).await {
-            Ok(Finished { is_more: true }) => {}
-            // The items were deleted with their table.
-            Ok(Finished { is_more: false }) | Err(Refusal::NoSuchTable) => return Ok(()),
+        match ask(client, environment, at, finish, deadline).await {
+            Ok(FinishResult { has_more: true }) => {}
+            // `NoSuchTable` counts as finished, because the intents were deleted with their table.
+            Ok(FinishResult { has_more: false }) | Err(Refusal::NoSuchTable) => return Ok(()),
             Err(refusal) => return Err(refusal),
         }
     }
 }
 
-/// Has a partition forget these commits, as every participant has applied its part.
+/// Drops the commit records of these transactions from the partition that decided them. All participants must have
+/// finished.
 pub(crate) async fn forget(
-    door: &dyn Door,
+    client: &dyn PartitionClient,
     environment: &Environment,
-    home: Place,
+    home: ItemLocation,
     transactions: Vec<TransactionId>,
     deadline: Deadline,
 ) {
-    let Some(birth) = transactions.iter().map(|transaction| transaction.birth).max() else { return };
-    if let Err(refusal) = ask(door, environment, (home, birth), Forget { transactions }, deadline).await {
-        tracing::debug!(%refusal, "finished transactions could not be forgotten; their partition's leader will do it");
+    let Some(start_ts) = transactions.iter().map(|transaction| transaction.start_ts).max() else { return };
+    if let Err(refusal) = ask(client, environment, (home, start_ts), Forget { transactions }, deadline).await {
+        tracing::debug!(%refusal, "could not drop the commit records of finished transactions; the partition's leader will do it later");
     }
 }

@@ -1,15 +1,16 @@
-//! Transactions over partitions: their coordinator, and the sweep that finishes transactions whose coordinator is gone.
+//! Multi-partition transactions: the coordinator, and the recovery task that finishes transactions whose coordinator
+//! has failed.
 //!
-//! Guarantees: only the coordinator commits a transaction, once, when all other participants have prepared. The sweep can only abort, and
-//! only if there is no decision. A commit is forgotten when every participant has finished. So after a crash at any step the sweep brings
-//! the transaction to the same end everywhere.
+//! Guarantees: only the coordinator commits a transaction, once, after all other participants have prepared. Recovery
+//! can only decide to abort, and only if there is no decision yet. A commit record is dropped only after every
+//! participant has finished. So after a crash at any step, recovery brings all participants to the same outcome.
 
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 mod claiming;
 mod coordinator;
 mod finishing;
-mod forgetting;
+mod forget_queue;
 mod parts;
 mod recovery;
 mod settings;
@@ -17,6 +18,6 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use coordinator::{Coordinator, Transacted};
+pub use coordinator::{Coordinator, WriteOutcome};
 pub use recovery::Recovery;
 pub use settings::Settings;

@@ -1,83 +1,86 @@
 //! Groups the items of a transaction by partition.
 
 use stator_catalog::TokenRange;
-use stator_cluster::Door;
+use stator_cluster::PartitionClient;
 use stator_item::{TableId, Token};
 use stator_partition::{
     Refusal,
-    transactions::{Place, TRANSACTION_BYTES_MAX, TransactionWrite},
+    transactions::{ItemLocation, TRANSACTION_BYTES_MAX, TransactionWrite},
 };
 use std::collections::BTreeMap;
 
-/// The most bytes of expressions in a command with several writes. With its items, which take about 16 MiB at worst,
-/// the command fits a message between nodes (24 MiB). So does any single write.
+/// Maximum bytes of expressions in a command with several writes. Together with its items (about 16 MiB at worst), such
+/// a command fits in one message between nodes (24 MiB), as does any single write.
 const EXPRESSION_BYTES_MAX: usize = 4 << 20;
 
 /// The items of a transaction that belong to one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Part<T> {
-    /// The place of its first item, by which commands find the partition.
-    pub place: Place,
-    /// The positions of its items in the request.
-    pub at: Vec<usize>,
+    /// The location of the first item, which routes commands to the partition.
+    pub location: ItemLocation,
+    /// The position of each item in the request.
+    pub positions: Vec<usize>,
     pub items: Vec<T>,
 }
 
-/// Sorts items by partition. The first part holds the first item.
-pub(crate) fn parts<T>(door: &dyn Door, items: impl IntoIterator<Item = (Place, T)>) -> Result<Vec<Part<T>>, Refusal> {
+/// Groups items by partition. The first part contains the first item.
+pub(crate) fn parts<T>(
+    client: &dyn PartitionClient,
+    items: impl IntoIterator<Item = (ItemLocation, T)>,
+) -> Result<Vec<Part<T>>, Refusal> {
     let mut parts: Vec<Part<T>> = Vec::new();
     let mut known: BTreeMap<(TableId, Token), usize> = BTreeMap::new();
-    for (at, (place, item)) in items.into_iter().enumerate() {
-        let TokenRange { first, .. } = door
-            .partition_tokens(place.table, place.token)
-            .ok_or_else(|| Refusal::Unavailable("where the table lies is not known yet".to_owned()))?;
-        let part = *known.entry((place.table, first)).or_insert(parts.len());
+    for (at, (location, item)) in items.into_iter().enumerate() {
+        let TokenRange { first, .. } = client
+            .partition_tokens(location.table, location.token)
+            .ok_or_else(|| Refusal::Unavailable("the table's partitions are not known yet".to_owned()))?;
+        let part = *known.entry((location.table, first)).or_insert(parts.len());
         if part == parts.len() {
-            parts.push(Part { place, at: Vec::new(), items: Vec::new() });
+            parts.push(Part { location, positions: Vec::new(), items: Vec::new() });
         }
-        parts[part].at.push(at);
+        parts[part].positions.push(at);
         parts[part].items.push(item);
     }
     Ok(parts)
 }
 
 impl Part<TransactionWrite> {
-    /// Whether all writes can be sent to another node in one command.
+    /// Returns whether all writes fit in one command to another node.
     pub fn fits_one_message(&self) -> bool {
         let bytes: usize = self.items.iter().map(TransactionWrite::expression_bytes).sum();
         self.items.len() == 1 || bytes <= EXPRESSION_BYTES_MAX
     }
 
-    /// Splits the part so that each piece can be sent in one message, prepared in one entry and answered in one
-    /// message. The size of a request does not bound that: it leaves out expressions, and the stored items that the
-    /// request updates or returns may be large.
-    pub fn pieces(self) -> Vec<Part<TransactionWrite>> {
-        let mut pieces: Vec<Part<TransactionWrite>> = Vec::new();
+    /// Splits the part into chunks that each fit in one request message, one log entry and one reply message. The
+    /// request size limit does not guarantee this, because it excludes expressions and the stored items that the
+    /// request updates or returns.
+    pub fn into_chunks(self) -> Vec<Part<TransactionWrite>> {
+        let mut chunks: Vec<Part<TransactionWrite>> = Vec::new();
         let (mut bytes, mut expression_bytes) = (0, 0);
-        for (at, write) in self.at.into_iter().zip(self.items) {
+        for (at, write) in self.positions.into_iter().zip(self.items) {
             let (of_write, of_expressions) = (write.outcome_bytes_max() as u64, write.expression_bytes());
             bytes += of_write;
             expression_bytes += of_expressions;
-            match pieces
+            match chunks
                 .last_mut()
                 .filter(|_| bytes <= TRANSACTION_BYTES_MAX && expression_bytes <= EXPRESSION_BYTES_MAX)
             {
-                Some(piece) => {
-                    piece.at.push(at);
-                    piece.items.push(write);
+                Some(chunk) => {
+                    chunk.positions.push(at);
+                    chunk.items.push(write);
                 }
                 None => {
-                    let place = Place { table: self.place.table, token: write.key().token() };
-                    pieces.push(Part { place, at: vec![at], items: vec![write] });
+                    let location = ItemLocation { table: self.location.table, token: write.key().token() };
+                    chunks.push(Part { location, positions: vec![at], items: vec![write] });
                     (bytes, expression_bytes) = (of_write, of_expressions);
                 }
             }
         }
-        pieces
+        chunks
     }
 }
 
-/// Puts the results of all parts into the order of the request.
+/// Merges the results of all parts into request order.
 pub(crate) fn in_order<T>(parts: Vec<(Vec<usize>, Vec<T>)>) -> Vec<T> {
     let mut placed: Vec<(usize, T)> =
         parts.into_iter().flat_map(|(at, outcomes)| at.into_iter().zip(outcomes)).collect();
@@ -95,9 +98,10 @@ mod tests {
     };
 
     #[test]
-    fn pieces_hold_what_may_become_of_their_items() {
+    fn transaction_writes_are_split_into_commands_by_their_largest_possible_result_size() {
         let key = |number: usize| Key { hash: KeyPart::String(number.to_string()), range: None };
-        let options = |shown| WriteOptions { old_item_on_failure: shown, ..WriteOptions::default() };
+        let options =
+            |returns_old_item| WriteOptions { old_item_on_failure: returns_old_item, ..WriteOptions::default() };
         let update =
             |number| TransactionWrite::Update(UpdateItem { key: key(number), update: None, options: options(false) });
         let put = |number| {
@@ -114,12 +118,12 @@ mod tests {
             (all(&check), &[10, 10, 5]),
         ];
         for (items, expected) in writes {
-            let place = Place { table: TableId(1), token: items[0].key().token() };
-            let pieces = Part { place, at: (0..25).collect(), items: items.clone() }.pieces();
-            assert_eq!(pieces.iter().map(|piece| piece.items.len()).collect::<Vec<_>>(), expected);
-            assert_eq!(pieces[0].place, place);
-            assert!(pieces.iter().all(|piece| piece.place.token == piece.items[0].key().token()));
-            assert_eq!(in_order(pieces.into_iter().map(|piece| (piece.at, piece.items)).collect()), items);
+            let location = ItemLocation { table: TableId(1), token: items[0].key().token() };
+            let chunks = Part { location, positions: (0..25).collect(), items: items.clone() }.into_chunks();
+            assert_eq!(chunks.iter().map(|chunk| chunk.items.len()).collect::<Vec<_>>(), expected);
+            assert_eq!(chunks[0].location, location);
+            assert!(chunks.iter().all(|chunk| chunk.location.token == chunk.items[0].key().token()));
+            assert_eq!(in_order(chunks.into_iter().map(|chunk| (chunk.positions, chunk.items)).collect()), items);
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads several items as of one moment: reads all of them twice, and items that did not change in between existed together.
+//! Reads several items atomically. All items are read twice, and if none changed in between, they form a consistent
+//! snapshot.
 
 use crate::{
     coordinator::Coordinator,
@@ -10,48 +11,48 @@ use stator_mutants::Mutant;
 use stator_partition::{
     Ask, Command, Refusal,
     admission::{AdmittedRead, CheckCapacity},
-    items::{Get, Got},
-    transactions::{CancellationReason, PlacedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGot},
+    items::{Get, GetReply},
+    transactions::{CancellationReason, LocatedGet, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult},
 };
 
-/// How often items that change meanwhile are read again before the transaction is cancelled.
+/// Maximum number of attempts to read a consistent snapshot before the transaction is cancelled.
 const TRIES_MAX: usize = 4;
 
 type Reserve<'a> = &'a (dyn Fn(usize) -> Result<(), Refusal> + Sync);
 
-/// What one round of commands reads.
+/// The data that one round of commands reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Round {
     Items,
-    /// The items, after all partitions have admitted the transaction.
+    /// Reads the items, after all partitions have passed the capacity check.
     AdmittedItems,
     Versions,
 }
 
 impl Coordinator {
-    /// Reads items as of one moment. Cancelled if a write on one of them is in progress.
-    pub async fn get(&self, gets: Vec<PlacedGet>, deadline: Deadline) -> Result<Vec<Got>, Refusal> {
+    /// Reads the items as of one point in time. The transaction is cancelled if one of them is being written.
+    pub async fn get(&self, gets: Vec<LocatedGet>, deadline: Deadline) -> Result<Vec<GetReply>, Refusal> {
         self.get_within(gets, &|_| Ok(()), deadline).await
     }
 
-    /// As [`get`](Coordinator::get), within a memory limit. `reserve` is called with the bytes of each partition's
-    /// items as they arrive. If it fails, the items are dropped and its error is returned.
+    /// Like [`get`](Coordinator::get), but with a memory limit. `reserve` is called with the size in bytes of each
+    /// partition's items as they arrive. If it fails, the items are dropped and its error is returned.
     pub async fn get_within(
         &self,
-        gets: Vec<PlacedGet>,
+        gets: Vec<LocatedGet>,
         reserve: Reserve<'_>,
         deadline: Deadline,
-    ) -> Result<Vec<Got>, Refusal> {
-        let parts = parts(&*self.door, gets.into_iter().map(|get| (get.place, get.get)))?;
+    ) -> Result<Vec<GetReply>, Refusal> {
+        let parts = parts(&*self.partition_client, gets.into_iter().map(|get| (get.location, get.get)))?;
         let round = self.admit_reads(&parts, deadline).await?;
         let mut changed = Vec::new();
         for _ in 0..TRIES_MAX {
             let first = self.read(&parts, round, reserve, deadline).await?;
-            // At the moment between the two rounds each item was as both rounds read it. Items of a single partition were read at one
-            // moment already.
+            // If both rounds see the same versions, all items had these values between the rounds. A single partition
+            // needs no second round, because it reads its items atomically.
             let second = match parts.len() {
                 0 | 1 => None,
-                _ if stator_mutants::is(Mutant::ReadOnce) => None,
+                _ if stator_mutants::is(Mutant::SkipReadValidation) => None,
                 _ => Some(self.read(&parts, Round::Versions, reserve, deadline).await?),
             };
             changed = match second {
@@ -59,7 +60,7 @@ impl Coordinator {
                 None => vec![false; first.len()],
             };
             if !changed.contains(&true) {
-                let got: Vec<Got> = first.into_iter().map(|got| got.got).collect();
+                let got: Vec<GetReply> = first.into_iter().map(|got| got.got).collect();
                 let bytes: u64 = got.iter().map(|got| got.read_bytes).sum();
                 return if bytes > TRANSACTION_BYTES_MAX { Err(Refusal::TransactionTooLarge) } else { Ok(got) };
             }
@@ -67,18 +68,19 @@ impl Coordinator {
         Err(conflicts(&changed))
     }
 
-    /// Where capacity is enforced, checks it in all partitions before any of them is charged, and returns the round
-    /// that reads the items. Fails only if a partition throttles the check; the reads report other errors.
+    /// If capacity is enforced, checks that all partitions have read capacity before any is charged. Returns the
+    /// `Round` variant with which to read the items. Fails only if a partition throttles the check, because the reads
+    /// report any other errors.
     async fn admit_reads(&self, parts: &[Part<Get>], deadline: Deadline) -> Result<Round, Refusal> {
         let [first, _, ..] = parts else { return Ok(Round::Items) };
-        if self.door.admitting_node(first.place.table, first.place.token).is_none() {
+        if self.partition_client.admitting_node(first.location.table, first.location.token).is_none() {
             return Ok(Round::Items);
         }
         let mut checks = Vec::with_capacity(parts.len());
-        for Part { place, .. } in parts {
-            checks.push(self.door.submit(
-                place.table,
-                place.token,
+        for Part { location, .. } in parts {
+            checks.push(self.partition_client.submit(
+                location.table,
+                location.token,
                 CheckCapacity.into(),
                 Consistency::Strong,
                 deadline,
@@ -100,15 +102,21 @@ impl Coordinator {
         round: Round,
         reserve: Reserve<'_>,
         deadline: Deadline,
-    ) -> Result<Vec<TransactGot>, Refusal> {
+    ) -> Result<Vec<TransactGetResult>, Refusal> {
         let each = parts.iter().map(|part| async move {
             let get = TransactGet { gets: part.items.clone(), versions_only: round == Round::Versions };
             let command: Command = match round {
                 Round::AdmittedItems => AdmittedRead::TransactGet(get).into(),
                 Round::Items | Round::Versions => get.into(),
             };
-            let outcome = self.door.submit(part.place.table, part.place.token, command, Consistency::Strong, deadline);
-            let got = TransactGet::answered(outcome.await)?;
+            let outcome = self.partition_client.submit(
+                part.location.table,
+                part.location.token,
+                command,
+                Consistency::Strong,
+                deadline,
+            );
+            let got = TransactGet::parse_outcome(outcome.await)?;
             reserve(got.iter().flatten().filter_map(|one| one.got.item.as_ref()).map(|item| item.len()).sum())?;
             Ok::<_, Refusal>(got)
         });
@@ -118,7 +126,7 @@ impl Coordinator {
         }
         let mut got = Vec::with_capacity(parts.len());
         for (part, outcome) in parts.iter().zip(outcomes) {
-            got.push((part.at.clone(), outcome?));
+            got.push((part.positions.clone(), outcome?));
         }
         let got = in_order(got);
         let conflicting: Vec<bool> = got.iter().map(Option::is_none).collect();
@@ -126,7 +134,8 @@ impl Coordinator {
     }
 }
 
-/// The cancellation for items whose partitions throttled the read. `None` if there is another error, too.
+/// Returns a cancellation that marks the items of throttled partitions, or `None` if nothing was throttled or another
+/// error occurred.
 fn throttled<T>(parts: &[Part<Get>], outcomes: &[Result<T, Refusal>]) -> Option<Refusal> {
     let mut is_throttled = false;
     let mut reasons = Vec::with_capacity(parts.len());
@@ -137,7 +146,7 @@ fn throttled<T>(parts: &[Part<Get>], outcomes: &[Result<T, Refusal>]) -> Option<
             Err(_) => return None,
         };
         is_throttled |= reason.is_some();
-        reasons.push((part.at.clone(), vec![reason; part.items.len()]));
+        reasons.push((part.positions.clone(), vec![reason; part.items.len()]));
     }
     is_throttled.then(|| Refusal::Cancelled(in_order(reasons)))
 }

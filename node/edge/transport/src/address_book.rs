@@ -1,7 +1,8 @@
 //! The addresses of the other nodes.
 //!
-//! An address that comes with a start counter wins over one without, and over one of an earlier start. So a stale copy
-//! of the catalog cannot overwrite the address that a node has announced itself.
+//! A node's start counter increases each time the node starts. An address with a start counter takes precedence over an
+//! address without one, and over an address from an earlier start of the node. A stale copy of the catalog therefore
+//! cannot overwrite the address that a node has announced itself.
 
 use crate::peer::Peer;
 use parking_lot::RwLock;
@@ -13,7 +14,7 @@ pub(crate) struct AddressBook(RwLock<BTreeMap<NodeId, Entry>>);
 
 struct Entry {
     peer: Arc<Peer>,
-    /// The start counter of the process that has the address, if that is known.
+    /// The start counter of the process that listens at the address, if it is known.
     start: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Connections to other nodes: TCP, TLS, HTTP/2.
+//! Opens connections to other nodes: HTTP/2 over TLS over TCP.
 
 use crate::lane::{HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, REGION_KEEP_ALIVE_TIMEOUT, WINDOW_BYTES};
 use hyper_util::rt::TokioIo;
@@ -11,18 +11,19 @@ use tokio::{
 };
 use tonic::transport::{Channel, Endpoint};
 
-/// What the other side of a connection has to prove: that it bears this name.
-pub(crate) struct Demand(pub Arc<ClientConfig>, pub ServerName<'static>);
+/// The TLS client configuration for a connection, and the name that the server's certificate must have.
+pub(crate) struct TlsTarget(pub Arc<ClientConfig>, pub ServerName<'static>);
 
-/// A connection to HOST:PORT that ends for good when it ends: it is never opened again by itself.
-pub(crate) async fn dial(Demand(config, name): Demand, address: &str) -> io::Result<Channel> {
+/// Opens a connection to `address` (HOST:PORT). The returned channel never reconnects after the connection closes.
+pub(crate) async fn dial(TlsTarget(config, name): TlsTarget, address: &str) -> io::Result<Channel> {
     let stream = connect(address).await?;
     channel(tokio_rustls::TlsConnector::from(config).connect(name, stream).await?, KEEP_ALIVE_TIMEOUT).await
 }
 
-/// The same to a node that may not know this one's authority. TLS says so only after the handshake, and what is written meanwhile would have
-/// that lost: so the other side speaks first.
-pub(crate) async fn dial_foreign(Demand(config, name): Demand, address: &str) -> io::Result<Channel> {
+/// Opens a connection to a node of another region, which may not trust this node's CA. TLS reports that rejection only
+/// after the handshake, and writing in the meantime would lose the alert. So this function waits for the server to send
+/// data first.
+pub(crate) async fn dial_region(TlsTarget(config, name): TlsTarget, address: &str) -> io::Result<Channel> {
     let stream = tokio_rustls::TlsConnector::from(config).connect(name, connect(address).await?).await?;
     let mut stream = BufReader::new(stream);
     if stream.fill_buf().await?.is_empty() {
@@ -33,8 +34,8 @@ pub(crate) async fn dial_foreign(Demand(config, name): Demand, address: &str) ->
 
 async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut failure = None;
-    for found in lookup_host(address).await? {
-        match TcpStream::connect(found).await {
+    for resolved in lookup_host(address).await? {
+        match TcpStream::connect(resolved).await {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
                 return Ok(stream);
@@ -42,7 +43,7 @@ async fn connect(address: &str) -> io::Result<TcpStream> {
             Err(error) => failure = Some(error),
         }
     }
-    Err(failure.unwrap_or_else(|| io::Error::other("the name has no address")))
+    Err(failure.unwrap_or_else(|| io::Error::other("the host name does not resolve to any address")))
 }
 
 async fn channel(
@@ -52,9 +53,9 @@ async fn channel(
     let mut stream = Some(TokioIo::new(stream));
     let connector = tower::service_fn(move |_: tonic::codegen::http::Uri| {
         let stream = stream.take();
-        async move { stream.ok_or_else(|| io::Error::other("the connection has ended")) }
+        async move { stream.ok_or_else(|| io::Error::other("the connection was closed")) }
     });
-    // The name is of no consequence: the connection stands already.
+    // The URI is a placeholder, because the connection is already established.
     Endpoint::from_static("http://node.stator")
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(keep_alive_timeout)

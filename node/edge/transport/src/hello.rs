@@ -1,78 +1,82 @@
-//! Who speaks: what each side of a link tells first, and whether to believe it.
+//! The link handshake: the hello message that each side sends first, and its validation.
 //!
-//! Guarantees: a link stands only between two nodes of one cluster, each the one that the other means. Which process
-//! may speak for a node is decided in `processes.rs`.
+//! A link is established only between two nodes of the same cluster, and only if each is the node that the other
+//! expects. The `processes` module decides which process may act as a node.
 
-use crate::{authority::node_name, lane::Lane, regions::Region, security::bears_name};
+use crate::{authority::node_name, lane::Lane, regions::Region, security::has_name};
 use rustls_pki_types::CertificateDer;
 use stator_item::NodeId;
 use stator_proto::link::{Hello, Incarnation};
 use std::{net::IpAddr, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// The lane of a hello that is only a probe. Older releases refuse it without recording the sender.
+/// The lane number that marks a hello message as a discovery probe and not the start of a link. Older releases refuse a
+/// probe without recording the sender.
 pub(crate) const PROBE_LANE: u32 = 0;
-/// The format of frames that this program writes and reads.
+/// The version of the frame format that this release writes and reads.
 const FORMAT_VERSION: u32 = 1;
 
-/// Who a node is.
+/// The identity of a node and of its current process.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The cluster's id: 1 to 40 of a-z, 0-9 and inner hyphens.
+    /// The cluster id: 1 to 40 lowercase letters, digits and hyphens, with no hyphen at the start or end.
     pub cluster: String,
     pub node: NodeId,
-    /// A durable counter of the node's starts: higher at each.
+    /// A durable counter that increases every time the node starts.
     pub start: u64,
-    /// Random, different for each process, and durable like `start`.
+    /// A random id of this process. It is stored durably, like `start`.
     pub process: u64,
-    /// The latest processes that ran on this data directory before, the oldest first.
+    /// The most recent earlier processes that ran on this data directory, oldest first.
     pub history: Vec<Incarnation>,
     /// `host:port` at which other nodes reach this one; empty if it does not listen.
     pub address: String,
 }
 
-/// Why a node is not spoken with.
+/// The reason why the link handshake with another node was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Mistrust {
+pub(crate) enum HandshakeError {
     #[error("{0}")]
-    Stranger(&'static str),
+    Unauthenticated(&'static str),
     #[error("{0}")]
-    Misdirected(String),
+    Mismatch(String),
     #[error("node {node} has an outdated data directory: node {witness} has seen a later state of that node")]
     Stale { node: NodeId, witness: NodeId },
-    /// Temporary: the other process may have died without closing its connections.
+    /// Another process is connected as the same node. This may be temporary, because that process may have died without
+    /// closing its connections.
     #[error("another process is running as node {0}")]
     InUse(NodeId),
     #[error("node {0} was removed from the cluster")]
     Removed(NodeId),
 }
 
-/// How the other side of a connection is known before it says anything.
+/// The identity of a connection's peer as established by TLS, before any message is read.
 #[derive(Clone, Debug)]
 pub(crate) enum Caller {
-    /// It was called, and TLS has verified the name that was demanded of it.
-    Known,
-    /// It has no certificate, and comes from this address.
-    Stranger(Option<IpAddr>),
-    /// It holds the key of this certificate, which an authority of the cluster signed. The token is cancelled when that is forgotten.
-    Proven(CertificateDer<'static>, CancellationToken),
-    /// The same for a certificate of a linked region.
+    /// A node that this node dialed. TLS has verified that its certificate has the expected name.
+    Dialed,
+    /// A client without a certificate, with its IP address.
+    Unauthenticated(Option<IpAddr>),
+    /// A node with a certificate signed by a CA of this cluster. The token is cancelled when that CA stops being
+    /// trusted.
+    ClusterNode(CertificateDer<'static>, CancellationToken),
+    /// A node with a certificate signed by a CA of a linked region. The token is cancelled when that CA stops being
+    /// trusted.
     Region(Arc<Region>, CancellationToken),
 }
 
-/// This node's side of a link.
-pub(crate) struct Introduction<'a> {
+/// This node's side of the link handshake. It builds outgoing hello messages and checks incoming ones.
+pub(crate) struct LocalHandshake<'a> {
     pub identity: &'a Identity,
     pub generation: u64,
 }
 
-impl Introduction<'_> {
-    /// What to tell `to` first.
+impl LocalHandshake<'_> {
+    /// Returns the hello message that opens a link to node `to`.
     pub fn hello(&self, to: NodeId, lane: Lane) -> Hello {
         Hello { to_node_id: to.0, lane: lane as u32, ..self.probe() }
     }
 
-    /// The hello of a probe, or of the answer to one.
+    /// Returns the hello message for a probe, or for the response to a probe.
     pub fn probe(&self) -> Hello {
         Hello {
             format_version: FORMAT_VERSION,
@@ -88,33 +92,41 @@ impl Introduction<'_> {
         }
     }
 
-    /// Whether a hello comes from where it says and means this node.
-    pub fn check(&self, hello: &Hello, caller: &Caller) -> Result<(), Mistrust> {
+    /// Checks that a hello matches the caller's certificate and is addressed to this node and cluster.
+    pub fn check(&self, hello: &Hello, caller: &Caller) -> Result<(), HandshakeError> {
         let own = self.identity;
         let node = NodeId(hello.node_id);
         match caller {
-            Caller::Known => {}
-            Caller::Stranger(_) | Caller::Region(..) => {
-                return Err(Mistrust::Stranger("only a node with a certificate of the cluster is served"));
+            Caller::Dialed => {}
+            Caller::Unauthenticated(_) | Caller::Region(..) => {
+                return Err(HandshakeError::Unauthenticated("the caller must present a certificate of this cluster"));
             }
-            Caller::Proven(certificate, _) if bears_name(certificate, &node_name(&own.cluster, node)) => {}
-            Caller::Proven(..) => return Err(Mistrust::Stranger("the certificate is that of another node")),
+            Caller::ClusterNode(certificate, _) if has_name(certificate, &node_name(&own.cluster, node)) => {}
+            Caller::ClusterNode(..) => {
+                return Err(HandshakeError::Unauthenticated("the certificate belongs to a different node"));
+            }
         }
         if hello.format_version != FORMAT_VERSION {
             let theirs = hello.format_version;
-            return Err(Mistrust::Misdirected(format!("format {theirs} of messages is unknown here")));
+            return Err(HandshakeError::Mismatch(format!("message format {theirs} is not supported by this release")));
         }
         if hello.cluster_id != own.cluster {
-            return Err(Mistrust::Misdirected(format!("this is cluster {}, not {}", own.cluster, hello.cluster_id)));
+            return Err(HandshakeError::Mismatch(format!(
+                "the receiver belongs to cluster {}, not to cluster {}",
+                own.cluster, hello.cluster_id
+            )));
         }
         if hello.to_node_id != own.node.0 && hello.lane != PROBE_LANE {
-            return Err(Mistrust::Misdirected(format!("this is node {}, not {}", own.node, hello.to_node_id)));
+            return Err(HandshakeError::Mismatch(format!(
+                "the receiver is node {}, not node {}",
+                own.node, hello.to_node_id
+            )));
         }
         if node == own.node && hello.lane == PROBE_LANE {
-            return Err(Mistrust::InUse(node));
+            return Err(HandshakeError::InUse(node));
         }
         if node == own.node {
-            return Err(Mistrust::Misdirected(format!("this is node {node} itself")));
+            return Err(HandshakeError::Mismatch(format!("the sender and the receiver are both node {node}")));
         }
         Ok(())
     }

@@ -1,70 +1,76 @@
-//! Joining: how a node without a certificate gets one.
+//! The join protocol, by which a new node obtains its certificate.
 
 use crate::{
-    dial::{Demand, dial},
+    dial::{TlsTarget, dial},
     error::TransportError,
     hello::Caller,
-    lane::CONNECT_MAX,
+    lane::CONNECT_TIMEOUT,
     secret::{Fingerprint, JoinSecret},
-    security::{certificates, client_of},
+    security::{certificates, pinned_client_config},
 };
 use rustls_pki_types::ServerName;
 use stator_environment::{BoxFuture, Environment};
 use stator_proto::{
     join::{JoinReply, JoinRequest, join_client::JoinClient, join_server},
-    region::{MeetReply, MeetRequest},
+    region::{LinkRegionReply, LinkRegionRequest},
 };
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-/// A request and its reply are small, except for the list of nodes.
+/// Size limits of a join request and its reply. Both are small, except for the reply's list of nodes.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// Why a node may not join, or a cluster not be linked.
+/// The reason why a node may not join, or why a cluster may not be linked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Refusal {
-    /// The token is not right.
+    /// The token is invalid.
     WrongToken,
-    /// The cluster cannot take this node or cluster; a sentence says why.
-    Impossible(String),
-    /// Not now, or not by this node.
-    Later(String),
+    /// The cluster cannot accept this node or cluster. Holds the reason.
+    Rejected(String),
+    /// The request may succeed later or through another node. Holds the reason.
+    Unavailable(String),
 }
 
 impl Refusal {
-    /// `secret`: which kind of secret was shown.
+    /// Converts the refusal into a gRPC status. `secret` names the kind of secret that was presented: "join" or
+    /// "region".
     pub(crate) fn status(self, secret: &str) -> Status {
         match self {
             Refusal::WrongToken => {
                 Status::permission_denied(format!("the {secret} secret is not (or no longer) valid"))
             }
-            Refusal::Impossible(reason) => Status::failed_precondition(reason),
-            Refusal::Later(reason) => Status::unavailable(reason),
+            Refusal::Rejected(reason) => Status::failed_precondition(reason),
+            Refusal::Unavailable(reason) => Status::unavailable(reason),
         }
     }
 }
 
-/// Decides who joins, and makes it a node; and which clusters are linked with this one.
+/// Decides which nodes may join this cluster and which clusters may link with it, and adds them.
 pub trait Admission: Send + Sync + 'static {
     /// Checks the request's token, gives the node its id, and signs its certificate.
     fn admit(&self, request: JoinRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<JoinReply, Refusal>>;
 
-    /// Checks the request's token, and links the clusters.
-    fn meet(&self, request: MeetRequest, from: Option<IpAddr>) -> BoxFuture<'static, Result<MeetReply, Refusal>>;
+    /// Checks the request's token, and links the calling cluster with this one.
+    fn admit_region(
+        &self,
+        request: LinkRegionRequest,
+        from: Option<IpAddr>,
+    ) -> BoxFuture<'static, Result<LinkRegionReply, Refusal>>;
 
-    /// Is told of who wanted to speak as a node of the cluster, and was refused.
-    fn refused(&self, _reason: &str, _from: Option<IpAddr>) {}
+    /// Called when a connection that claimed to be a node of this cluster was refused.
+    fn on_refused(&self, _reason: &str, _from: Option<IpAddr>) {}
 }
 
-/// Where a call without a certificate comes from.
-pub(crate) fn stranger_address<T>(request: &Request<T>) -> Option<IpAddr> {
-    if let Some(Caller::Stranger(address)) = request.extensions().get() { *address } else { None }
+/// Returns the source address of a request from a client without a certificate.
+pub(crate) fn unauthenticated_address<T>(request: &Request<T>) -> Option<IpAddr> {
+    if let Some(Caller::Unauthenticated(address)) = request.extensions().get() { *address } else { None }
 }
 
-/// Asks the node at HOST:PORT to be let into its cluster, for at most `deadline`. Sets the request's token from the secret.
+/// Asks the node at `address` (HOST:PORT) to add this node to its cluster, and waits up to `deadline`. The request's
+/// token is set from the secret.
 ///
-/// The token is sent only to a node with a certificate of the secret's authority.
+/// The token is sent only to a node whose certificate was signed by the CA that the secret identifies.
 pub async fn join(
     environment: &Environment,
     address: &str,
@@ -73,60 +79,62 @@ pub async fn join(
     deadline: Duration,
 ) -> Result<JoinReply, TransportError> {
     request.token = secret.token.clone();
-    let question =
+    let rpc =
         |channel| async { JoinClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX).join(request).await };
-    let reply = ask(environment, (address, secret), deadline, question).await?;
-    check_authority(&reply.ca_pem, address, secret)?;
+    let reply = call_unauthenticated(environment, (address, secret), deadline, rpc).await?;
+    check_ca(&reply.ca_pem, address, secret)?;
     Ok(reply)
 }
 
-/// Asks a node of the secret's authority, as a stranger.
-pub(crate) async fn ask<R, F: Future<Output = Result<Response<R>, Status>>>(
+/// Makes one call, without a client certificate, to a node whose certificate was signed by the CA that the secret
+/// identifies.
+pub(crate) async fn call_unauthenticated<R, F: Future<Output = Result<Response<R>, Status>>>(
     environment: &Environment,
     (address, secret): (&str, &JoinSecret),
     deadline: Duration,
-    question: impl FnOnce(Channel) -> F,
+    rpc: impl FnOnce(Channel) -> F,
 ) -> Result<R, TransportError> {
-    let any_name = ServerName::try_from("node.stator").expect("a constant that is a name");
-    let demand = Demand(client_of(vec![secret.fingerprint], None)?, any_name);
+    let any_name = ServerName::try_from("node.stator").expect("the constant is a valid DNS name");
+    let target = TlsTarget(pinned_client_config(vec![secret.fingerprint], None)?, any_name);
     let unreachable = |reason: String| TransportError::JoinUnreachable { address: address.to_owned(), reason };
     let attempt = async {
-        let dialled = environment.timeout(CONNECT_MAX, dial(demand, address)).await;
+        let dialled = environment.timeout(CONNECT_TIMEOUT, dial(target, address)).await;
         let channel = dialled
-            .ok_or_else(|| unreachable("no connection in time".to_owned()))?
-            .map_err(|error| failed(address, &error))?;
-        question(channel).await.map(Response::into_inner).map_err(|status| refused(address, &status))
+            .ok_or_else(|| unreachable("the connection attempt timed out".to_owned()))?
+            .map_err(|error| connect_error(address, &error))?;
+        rpc(channel).await.map(Response::into_inner).map_err(|status| status_error(address, &status))
     };
     let outcome = environment.timeout(deadline, attempt).await;
-    outcome.ok_or_else(|| unreachable("no answer in time".to_owned()))?
+    outcome.ok_or_else(|| unreachable("the request timed out".to_owned()))?
 }
 
-/// Whether the node told of the authority that it has proven; there may be a second one that is to replace it.
-pub(crate) fn check_authority(ca_pem: &str, address: &str, secret: &JoinSecret) -> Result<(), TransportError> {
-    if certificates(ca_pem)?.iter().any(|told| Fingerprint::of(told) == secret.fingerprint) {
+/// Checks that `ca_pem` contains the CA that the secret identifies. During a CA rotation it may also contain a second
+/// CA.
+pub(crate) fn check_ca(ca_pem: &str, address: &str, secret: &JoinSecret) -> Result<(), TransportError> {
+    if certificates(ca_pem)?.iter().any(|ca| Fingerprint::of(ca) == secret.fingerprint) {
         return Ok(());
     }
-    let reason = "the node gave out the certificate of another authority".to_owned();
+    let reason = "the node returned a CA certificate that does not match the secret".to_owned();
     Err(TransportError::SecretWrong { address: address.to_owned(), reason })
 }
 
-fn failed(address: &str, error: &std::io::Error) -> TransportError {
+fn connect_error(address: &str, error: &std::io::Error) -> TransportError {
     let address = address.to_owned();
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        // Our own words, of a certificate that is not the authority's.
+        // This error comes from our own verifier, when the certificate was not signed by the expected CA.
         Some(rustls::Error::General(reason)) => {
             TransportError::SecretWrong { address, reason: format!("{reason} than the secret") }
         }
-        // Whoever answers speaks no TLS, such as the port for clients.
+        // The server does not speak TLS. It may be the client port, for example.
         Some(rustls::Error::InvalidMessage(_)) => {
-            let reason = "nodes do not join there: give the address that the node shows for other nodes".to_owned();
+            let reason = "the address is not a peer port, so nodes do not join there. Use the address that the node prints for other nodes".to_owned();
             TransportError::JoinRefused { address, reason }
         }
         _ => TransportError::JoinUnreachable { address, reason: error.to_string() },
     }
 }
 
-fn refused(address: &str, status: &Status) -> TransportError {
+fn status_error(address: &str, status: &Status) -> TransportError {
     let (address, reason) = (address.to_owned(), status.message().to_owned());
     match status.code() {
         Code::PermissionDenied => TransportError::SecretWrong { address, reason },
@@ -135,20 +143,20 @@ fn refused(address: &str, status: &Status) -> TransportError {
     }
 }
 
-/// The gRPC service.
-pub(crate) struct Joiner {
+/// Implements the gRPC `Join` service.
+pub(crate) struct JoinService {
     admission: Arc<dyn Admission>,
 }
 
-/// The service as it is added to the server.
-pub(crate) fn service(admission: Arc<dyn Admission>) -> join_server::JoinServer<Joiner> {
-    join_server::JoinServer::new(Joiner { admission }).max_decoding_message_size(REQUEST_BYTES_MAX)
+/// Returns the `Join` service with its message size limit, ready to be added to the server.
+pub(crate) fn service(admission: Arc<dyn Admission>) -> join_server::JoinServer<JoinService> {
+    join_server::JoinServer::new(JoinService { admission }).max_decoding_message_size(REQUEST_BYTES_MAX)
 }
 
 #[tonic::async_trait]
-impl join_server::Join for Joiner {
+impl join_server::Join for JoinService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
-        let from = stranger_address(&request);
+        let from = unauthenticated_address(&request);
         let admitted = self.admission.admit(request.into_inner(), from).await;
         admitted.map(Response::new).map_err(|refusal| refusal.status("join"))
     }

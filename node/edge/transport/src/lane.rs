@@ -1,17 +1,17 @@
-//! Lanes: messages of unlike urgency travel on streams of their own, and the bounds that hold for each.
+//! Lanes and their limits. Messages of different urgency use separate streams, called lanes.
 
 use stator_environment::Service;
 use std::time::Duration;
 
-/// A stream between two nodes.
+/// A traffic class between two nodes. Each lane has its own stream.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Lane {
-    /// Raft and the catalog: late messages cost leaderships.
+    /// Raft and catalog messages. Delays can cause leader changes.
     Urgent = 1,
-    /// Commands of clients.
+    /// Client commands that are forwarded to another node.
     Forward = 2,
-    /// Chunks of snapshots.
+    /// Large messages, such as snapshot chunks.
     Bulk = 3,
 }
 
@@ -19,7 +19,7 @@ impl Lane {
     /// All lanes.
     pub const ALL: [Lane; 3] = [Lane::Urgent, Lane::Forward, Lane::Bulk];
 
-    /// The lane of a service's messages.
+    /// Returns the lane that carries a service's messages.
     pub fn of(service: Service) -> Lane {
         match service {
             Service::Raft | Service::Catalog => Lane::Urgent,
@@ -28,7 +28,7 @@ impl Lane {
         }
     }
 
-    /// As metrics and logs call it.
+    /// Returns the lane's name in metrics and logs.
     pub fn name(self) -> &'static str {
         match self {
             Lane::Urgent => "urgent",
@@ -37,8 +37,8 @@ impl Lane {
         }
     }
 
-    /// The lane with this number on the wire.
-    pub(crate) fn numbered(number: u32) -> Option<Lane> {
+    /// Returns the lane that has this number in the wire format.
+    pub(crate) fn from_number(number: u32) -> Option<Lane> {
         Lane::ALL.into_iter().find(|lane| *lane as u32 == number)
     }
 
@@ -47,29 +47,30 @@ impl Lane {
     }
 }
 
-/// In the order of their numbers.
+/// All services, ordered by their number in the wire format.
 pub(crate) const SERVICES: [Service; 6] =
     [Service::Raft, Service::Forward, Service::Catalog, Service::Snapshot, Service::Caches, Service::Conflicts];
 
-/// The service with this number on the wire.
-pub(crate) fn service_numbered(number: u32) -> Option<Service> {
+/// Returns the service that has this number in the wire format.
+pub(crate) fn service_from_number(number: u32) -> Option<Service> {
     SERVICES.into_iter().find(|service| *service as u32 == number)
 }
 
-/// Bounds of each link, and so of a node's memory.
+/// Per-link limits, which bound the memory that the transport uses.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Calls that wait for an answer; more are overload.
+    /// Maximum number of calls awaiting a response. Further calls fail as overloaded.
     pub calls_max: usize,
-    /// Bodies that wait to be sent. One body may always wait, however large.
+    /// Maximum total bytes of bodies queued for sending. An empty queue accepts one body of any size.
     pub queue_bytes_max: usize,
-    /// A batch takes no further frame beyond this.
+    /// Size in bytes at which a batch stops accepting further frames.
     pub batch_bytes_max: usize,
-    /// The largest body of a call or an answer.
+    /// Maximum size in bytes of a request or response body.
     pub body_bytes_max: usize,
-    /// Handlers at work for one link, but for the bulk lane. Further messages wait in the socket, then at the caller.
+    /// Maximum number of concurrent handlers per link, except on the bulk lane. Further requests wait in the socket,
+    /// and then at the caller.
     pub handlers_max: usize,
-    /// The same for the bulk lane, whose messages are large.
+    /// Maximum number of concurrent handlers per link on the bulk lane, whose messages are large.
     pub bulk_handlers_max: usize,
 }
 
@@ -94,21 +95,21 @@ impl Limits {
         }
     }
 
-    /// The largest message on the wire: a batch that was one byte short of full when the largest body came.
+    /// Returns the maximum size of a gRPC message in bytes: an almost full batch plus a body of the maximum size.
     pub(crate) fn message_bytes_max(&self) -> usize {
         self.batch_bytes_max + self.body_bytes_max + (64 << 10)
     }
 }
 
-/// How long a link may take to stand: TCP, TLS, both hellos.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// A ping on every connection, this often.
+/// Timeout for establishing a link, including TCP, TLS and both hello messages.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between HTTP/2 pings on every connection.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection whose ping is not answered for this long is dead.
+/// A connection is considered dead if a ping is not acknowledged within this time.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The same between regions. Their links can be slow, and a ping waits behind the data that was sent before it.
+/// Ping timeout between regions. It is longer because those links can be slow, and a ping queues behind earlier data.
 pub(crate) const REGION_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// What HTTP/2 lets travel unacknowledged on one link: more than a batch, or large ones would stutter.
+/// The HTTP/2 flow control window of one link. It is larger than a batch, so that large batches do not stall.
 pub(crate) const WINDOW_BYTES: u32 = 4 << 20;
-/// Large HTTP/2 frames: fewer headers and fewer turns of the loop for a batch.
+/// The maximum HTTP/2 frame size. Large frames need fewer headers and fewer event loop iterations per batch.
 pub(crate) const HTTP_FRAME_BYTES: u32 = 256 << 10;

@@ -1,15 +1,14 @@
 //! Messages between the nodes of a cluster, over gRPC.
 //!
-//! [`TonicNetwork`] implements the seam `Network`: one stream for each pair of nodes and [`Lane`], opened by the caller
-//! when it first calls; all frames that wait go out as one batch. Both sides prove themselves by
-//! certificates of the cluster's [`Authority`], and a stranger reaches nothing but joining ([`join()`], [`Admission`]) and the first
-//! meeting of two clusters ([`meet()`]). Linked clusters are spoken with through the seam `Regions`.
+//! [`TonicNetwork`] implements the `Network` trait. There is one stream for each pair of nodes and [`Lane`], which the
+//! caller opens on its first call. All queued frames are sent as one batch. Both sides authenticate with certificates
+//! from the cluster's CA. A client without a certificate can only join the cluster ([`join()`], [`Admission`]) or link
+//! its own cluster with this one. Linked clusters are called through the `Regions` trait.
 //!
-//! *Invariant: nothing here knows what a message is for.* Protobuf stops here, the messages of joining apart.
+//! *Invariant: this crate does not interpret message bodies.* Protobuf types do not leave this crate, except for the
+//! messages used for joining.
 
 mod address_book;
-mod answer;
-mod authorities;
 mod authority;
 mod dial;
 mod error;
@@ -17,6 +16,7 @@ mod hello;
 mod join;
 mod lane;
 mod link;
+mod link_service;
 mod listen;
 mod metrics;
 mod network;
@@ -29,23 +29,24 @@ mod regions;
 mod secret;
 mod security;
 mod services;
-mod strangers;
+mod trust_store;
+mod unauthenticated;
 
-pub use authority::{Authority, NodeKey};
+pub use authority::{CertificateAuthority, NodeKey};
 pub use error::TransportError;
 pub use hello::Identity;
 pub use join::{Admission, Refusal, join};
 pub use lane::{Lane, Limits};
 pub use network::TonicNetwork;
-pub use regions::meet;
+pub use regions::link_region;
 pub use secret::{Fingerprint, JoinSecret};
 pub use security::Credentials;
 pub use stator_proto::{
     join::{JoinReply, JoinRequest, JoinedNode},
     link::Incarnation,
-    region::{Cluster, MeetReply, MeetRequest},
+    region::{Cluster, LinkRegionReply, LinkRegionRequest},
 };
-pub use strangers::STRANGERS_MAX;
+pub use unauthenticated::UNAUTHENTICATED_PEERS_MAX;
 
 #[cfg(test)]
 mod tests;

@@ -1,16 +1,17 @@
-//! The caller's side of one stream: opened once, and when it ends it is over for good; the next one begins anew.
+//! The client side of a link, which is one stream to another node. A closed link is never reopened. A new link replaces
+//! it.
 //!
-//! Guarantees: nothing is sent before both sides have proven who they are; a call ends by its deadline at the latest, and
-//! at once when the link ends.
+//! No request is sent before both sides are authenticated. A call ends at its deadline at the latest, and immediately
+//! if the link closes.
 
 use crate::{
     dial::dial,
     hello::Caller,
-    lane::{CONNECT_MAX, Lane},
-    network::{Local, Message},
-    pending::{End, Failure, NotEntered, Pending},
+    lane::{CONNECT_TIMEOUT, Lane},
+    network::{LocalNode, Message},
+    pending::{Failure, LinkEnd, PendingCalls, RegisterError},
     processes::Session,
-    queue::{Batches, NotQueued, Queue, QueueBounds, Waiting, queue},
+    queue::{Batches, PushError, Queue, QueueBounds, QueuedFrame, queue},
 };
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future, stream};
@@ -23,18 +24,20 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, Streaming};
 
-/// Copying it costs less than the least buffer that it would keep.
+/// Bodies below this size are always copied, because a copy costs less than keeping even the smallest receive buffer
+/// alive.
 const SMALL_BODY_BYTES: usize = 4 << 10;
 
 pub(crate) struct Link {
     queue: Queue,
-    pending: Arc<Pending>,
+    pending: Arc<PendingCalls>,
     stop: CancellationToken,
 }
 
 impl Link {
-    /// Begins to open a link. Calls may be made at once: they wait until it stands.
-    pub fn start(local: &Arc<Local>, to: NodeId, address: &str, lane: Lane) -> Link {
+    /// Starts opening a link in the background. Calls may be made immediately, and are queued until the link is
+    /// established.
+    pub fn start(local: &Arc<LocalNode>, to: NodeId, address: &str, lane: Lane) -> Link {
         let limits = &local.limits;
         let bounds = QueueBounds {
             frames_max: limits.calls_max,
@@ -43,9 +46,9 @@ impl Link {
         };
         let clock = local.environment.clock.clone();
         let (queue, batches) = queue(bounds, clock, local.metrics.lane(lane).clone());
-        let pending = Arc::new(Pending::default());
+        let pending = Arc::new(PendingCalls::default());
         let stop = local.stop.child_token();
-        let run = Run {
+        let run = LinkTask {
             local: local.clone(),
             to,
             lane,
@@ -57,45 +60,46 @@ impl Link {
         Link { queue, pending, stop }
     }
 
-    /// How it ended, if it has.
-    pub fn ended(&self) -> Option<End> {
+    /// Returns why and when the link closed, or `None` if it has not closed.
+    pub fn ended(&self) -> Option<LinkEnd> {
         self.pending.ended()
     }
 
-    /// Ends it: all its calls fail.
+    /// Closes the link, which fails all its pending calls.
     pub fn stop(&self) {
         self.stop.cancel();
     }
 
     /// Sends a message and waits for the answer.
-    pub async fn call(&self, local: &Local, message: Message) -> Result<Bytes, NetworkError> {
+    pub async fn call(&self, local: &LocalNode, message: Message) -> Result<Bytes, NetworkError> {
         let Message { to, service, body, deadline } = message;
         let metrics = local.metrics.lane(Lane::of(service));
-        let begun = local.environment.clock.elapsed();
-        let (call, answer) = match self.pending.enter(local.limits.calls_max) {
+        let started_at = local.environment.clock.elapsed();
+        let (call, answer) = match self.pending.register(local.limits.calls_max) {
             Ok(entered) => entered,
-            Err(NotEntered::Ended(end)) => return Err(NetworkError::NotSent(to, end.reason)),
-            Err(NotEntered::Full) => {
+            Err(RegisterError::Ended(end)) => return Err(NetworkError::NotSent(to, end.reason)),
+            Err(RegisterError::Full) => {
                 metrics.overloads.inc();
                 return Err(NetworkError::Overloaded(to));
             }
         };
         metrics.calls.inc();
-        let mut entry = Entry { pending: &self.pending, calls: &metrics.calls, call, settled: false };
-        // The time that is left is filled in when the frame is sent.
+        let mut guard = CallGuard { pending: &self.pending, calls: &metrics.calls, call, is_completed: false };
+        // `deadline_ms` is set to the remaining time when the frame is sent.
         let frame = Frame { call, kind: Kind::Request as i32, service: service as u32, deadline_ms: 0, body };
-        let queued = self.queue.try_push(Waiting { frame, due: Some(begun + deadline) });
-        // A queue is closed just before its calls are told the reason: that answer is worth the wait.
+        let queued = self.queue.try_push(QueuedFrame { frame, due: Some(started_at + deadline) });
+        // If the queue is closed, still wait for the result. The queue closes just before pending calls are failed with
+        // the actual reason.
         match queued {
-            Err(NotQueued::Full) => {
+            Err(PushError::Full) => {
                 metrics.overloads.inc();
                 Err(NetworkError::Overloaded(to))
             }
-            Ok(()) | Err(NotQueued::Closed) => match local.environment.timeout(deadline, answer).await {
-                Some(settled) => {
-                    entry.settled = true;
-                    metrics.call_seconds.observe((local.environment.clock.elapsed() - begun).as_secs_f64());
-                    match settled {
+            Ok(()) | Err(PushError::Closed) => match local.environment.timeout(deadline, answer).await {
+                Some(result) => {
+                    guard.is_completed = true;
+                    metrics.call_seconds.observe((local.environment.clock.elapsed() - started_at).as_secs_f64());
+                    match result {
                         Ok(Ok(body)) => Ok(body),
                         Ok(Err(Failure::Refused(reason))) => Err(NetworkError::Refused(to, reason)),
                         Ok(Err(Failure::Lost(reason))) => Err(NetworkError::Unreachable(to, reason)),
@@ -112,43 +116,43 @@ impl Link {
     }
 }
 
-/// A call in the list of those that wait. Leaves it when the caller stops waiting, for whatever reason.
-struct Entry<'a> {
-    pending: &'a Pending,
+/// Guard for a pending call. Dropping it unregisters the call, however the caller stopped waiting.
+struct CallGuard<'a> {
+    pending: &'a PendingCalls,
     calls: &'a Gauge,
     call: u64,
-    settled: bool,
+    is_completed: bool,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         self.calls.dec();
-        if !self.settled {
-            self.pending.give_up(self.call);
+        if !self.is_completed {
+            self.pending.cancel(self.call);
         }
     }
 }
 
-/// The task of a link.
-struct Run {
-    local: Arc<Local>,
+/// The background task that opens a link and receives its responses.
+struct LinkTask {
+    local: Arc<LocalNode>,
     to: NodeId,
     lane: Lane,
     address: String,
-    pending: Arc<Pending>,
+    pending: Arc<PendingCalls>,
     stop: CancellationToken,
 }
 
-impl Run {
+impl LinkTask {
     async fn run(self, batches: Batches) {
         let clock = self.local.environment.clock.clone();
         let opened = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Err("the link was given up".to_owned()),
-            opened = self.local.environment.timeout(CONNECT_MAX, self.open(batches)) =>
-                opened.unwrap_or_else(|| Err("no connection in time".to_owned())),
+            () = self.stop.cancelled() => Err("the link was closed by this node".to_owned()),
+            opened = self.local.environment.timeout(CONNECT_TIMEOUT, self.open(batches)) =>
+                opened.unwrap_or_else(|| Err("the connection attempt timed out".to_owned())),
         };
-        let (reason, stood) = match opened {
+        let (reason, uptime) = match opened {
             Ok((incoming, session)) => {
                 let since = clock.elapsed();
                 self.local.metrics.lane(self.lane).connects.inc();
@@ -160,14 +164,14 @@ impl Run {
         };
         self.local.metrics.lane(self.lane).disconnects.inc();
         tracing::debug!(node = %self.to, lane = self.lane.name(), reason, "link ended");
-        self.pending.end(End { reason, at: clock.elapsed(), stood });
+        self.pending.end(LinkEnd { reason, at: clock.elapsed(), uptime });
     }
 
-    /// Connects, lets both sides prove themselves, and begins to send.
+    /// Connects, performs the handshake in both directions, and starts sending the queued batches.
     async fn open(&self, batches: Batches) -> Result<(Streaming<Batch>, Session), String> {
-        let demand = self.local.demand(self.to)?;
-        let channel = dial(demand, &self.address).await.map_err(|error| chain(&error))?;
-        let hello = self.local.introduction().hello(self.to, self.lane);
+        let target = self.local.tls_target(self.to)?;
+        let channel = dial(target, &self.address).await.map_err(|error| error_chain(&error))?;
+        let hello = self.local.handshake().hello(self.to, self.lane);
         let (open_gate, gate) = oneshot::channel::<Batches>();
         let hello = Batch { hello: Some(hello), ..Batch::default() };
         let behind_gate = gate.map(|batches| stream::iter(batches.ok()).flatten()).flatten_stream();
@@ -175,51 +179,51 @@ impl Run {
         let outgoing = stream::once(future::ready(hello)).chain(behind_gate.map(move |batch| local.stamp(batch)));
 
         let mut client = LinkClient::new(channel).max_decoding_message_size(self.local.limits.message_bytes_max());
-        let mut incoming = client.open(outgoing).await.map_err(|status| self.refused(status))?.into_inner();
-        let first = incoming.message().await.map_err(|status| self.refused(status))?;
-        let theirs = first.and_then(|batch| batch.hello).ok_or("the node did not say who it is")?;
+        let mut incoming = client.open(outgoing).await.map_err(|status| self.handle_status(status))?.into_inner();
+        let first = incoming.message().await.map_err(|status| self.handle_status(status))?;
+        let theirs = first.and_then(|batch| batch.hello).ok_or("the node did not send a hello message")?;
         if theirs.node_id != self.to.0 {
-            return Err(format!("node {} answers at {}", theirs.node_id, self.address));
+            return Err(format!("a different node (node {}) is listening at {}", theirs.node_id, self.address));
         }
-        let session = self.local.trust(&theirs, &Caller::Known).map_err(|mistrust| mistrust.to_string())?;
-        open_gate.send(batches).map_err(|_| "the stream ended while it was opened".to_owned())?;
+        let session = self.local.trust(&theirs, &Caller::Dialed).map_err(|error| error.to_string())?;
+        open_gate.send(batches).map_err(|_| "the stream closed during the handshake".to_owned())?;
         Ok((incoming, session))
     }
 
-    /// Hands answers to their callers until the link ends; returns the reason.
+    /// Delivers responses to their callers until the link closes. Returns the reason why it closed.
     async fn receive(&self, mut incoming: Streaming<Batch>, session: Session) -> String {
         let metrics = self.local.metrics.lane(self.lane);
         loop {
             let received = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return "the link was given up".to_owned(),
-                () = session.trusted.cancelled() => return "the node has restarted or was removed".to_owned(),
+                () = self.stop.cancelled() => return "the link was closed by this node".to_owned(),
+                () = session.revoked.cancelled() => return "the node has restarted or was removed".to_owned(),
                 received = incoming.message() => received,
             };
             match received {
                 Ok(Some(mut batch)) => {
-                    session.heard(batch.generation, self.local.environment.clock.elapsed());
-                    let bytes = own_bodies(&mut batch.frames);
+                    session.record_batch(batch.generation, self.local.environment.clock.elapsed());
+                    let bytes = detach_small_bodies(&mut batch.frames);
                     metrics.received_bytes.inc_by(bytes as u64);
                     metrics.received_frames.inc_by(batch.frames.len() as u64);
-                    self.pending.settle(batch.frames);
+                    self.pending.complete(batch.frames);
                 }
-                Ok(None) => return "the node ended the link".to_owned(),
-                Err(status) => return self.refused(status),
+                Ok(None) => return "the remote node closed the link".to_owned(),
+                Err(status) => return self.handle_status(status),
             }
         }
     }
 
-    /// Why the other side said no, in words. Takes notice if it is this node that should not run.
-    fn refused(&self, status: Status) -> String {
-        self.local.note_refusal(&status);
-        chain(&status)
+    /// Returns the text of the peer's error status. Also records the status if it means that this node must stop.
+    fn handle_status(&self, status: Status) -> String {
+        self.local.record_refusal(&status);
+        error_chain(&status)
     }
 }
 
-/// Bodies that are small, or small in a large batch, are copied out of the buffer in which they came, or one that is kept
-/// would keep all of it. Returns the bodies' bytes.
-pub(crate) fn own_bodies(frames: &mut [Frame]) -> usize {
+/// Copies small bodies, and bodies that are a small part of their batch, out of the receive buffer. Otherwise one
+/// retained body would keep the whole buffer alive. Returns the total size of the bodies in bytes.
+pub(crate) fn detach_small_bodies(frames: &mut [Frame]) -> usize {
     let bytes: usize = frames.iter().map(|frame| frame.body.len()).sum();
     for frame in frames {
         if frame.body.len() < (bytes / 4).max(SMALL_BODY_BYTES) {
@@ -229,8 +233,8 @@ pub(crate) fn own_bodies(frames: &mut [Frame]) -> usize {
     bytes
 }
 
-/// An error with its causes, in one line.
-pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+/// Formats an error and its causes as one line.
+pub(crate) fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = match error.downcast_ref::<Status>() {
         Some(status) => status.message().to_owned(),
         None => error.to_string(),

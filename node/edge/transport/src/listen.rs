@@ -1,13 +1,13 @@
-//! Connections from other nodes: accepted, proven, handed to the gRPC server.
+//! Accepts incoming connections, performs the TLS handshake, and passes them to the gRPC server.
 //!
-//! Guarantees: every connection is accepted; one that does not finish its TLS handshake, or never proves to be a node's,
-//! ends by itself, and sooner if there are too many such [`Strangers`].
+//! Every connection is accepted. A connection that does not finish the handshake, or presents no certificate, is closed
+//! after a timeout. It is closed earlier if there are too many unauthenticated connections.
 
 use crate::{
     hello::Caller,
-    lane::CONNECT_MAX,
-    network::Local,
-    strangers::{Place, Strangers},
+    lane::CONNECT_TIMEOUT,
+    network::LocalNode,
+    unauthenticated::{ConnectionSlot, UnauthenticatedConnections},
 };
 use futures::{
     FutureExt, Stream,
@@ -29,43 +29,48 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tonic::transport::server::Connected;
 
-/// Long enough to join.
-const STRANGER_LIFE: Duration = Duration::from_secs(60);
-/// For the last answers to who is believed no more, such as the one to a region's farewell. Nothing new of a region is handled meanwhile.
-const PARTING: Duration = Duration::from_secs(1);
-/// After an error of the socket, such as too many open files.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Maximum lifetime of an unauthenticated connection. It is long enough to join the cluster.
+const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(60);
+/// How long a connection stays open after its CA stops being trusted, so that final responses are delivered, such as
+/// the response to an unlink request. New requests from a region are refused during this time.
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
+/// Delay before accepting again after a socket error, such as too many open files.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// An accepted connection.
 pub(crate) struct Connection {
     io: Box<TlsStream<TcpStream>>,
     caller: Caller,
-    /// Ends when a stranger has to leave, or the caller is believed no more.
-    stay: Option<Fuse<BoxFuture<'static, ()>>>,
+    /// Completes when the connection must close, because it is unauthenticated and was evicted or timed out, or because
+    /// its CA is no longer trusted.
+    close_signal: Option<Fuse<BoxFuture<'static, ()>>>,
 }
 
-/// The queues of proven connections, one for each gRPC server.
+/// The queues of connections that have completed the TLS handshake, one for each gRPC server.
 #[derive(Clone)]
-struct Ready {
+struct AcceptQueues {
     regions: mpsc::Sender<Connection>,
     others: mpsc::Sender<Connection>,
 }
 
-/// Accepts until the node stops. Connections of linked regions come out of the first stream, all others out of the
-/// second.
+/// Accepts connections until the node stops. The first stream yields the connections from linked regions, and the
+/// second yields all others.
 pub(crate) fn accept(
-    local: &Arc<Local>,
+    local: &Arc<LocalNode>,
     listener: TcpListener,
 ) -> [impl Stream<Item = io::Result<Connection>> + use<>; 2] {
     let ((regions, of_regions), (others, of_others)) = (mpsc::channel(64), mpsc::channel(64));
-    local.environment.tasks.spawn("accept", Box::pin(accept_all(local.clone(), listener, Ready { regions, others })));
+    local
+        .environment
+        .tasks
+        .spawn("accept", Box::pin(accept_all(local.clone(), listener, AcceptQueues { regions, others })));
     [of_regions, of_others].map(|receiver| {
         stream::unfold(receiver, |mut receiver| async { receiver.recv().await.map(|next| (Ok(next), receiver)) })
     })
 }
 
-async fn accept_all(local: Arc<Local>, listener: TcpListener, ready: Ready) {
-    let strangers = Arc::new(Strangers::default());
+async fn accept_all(local: Arc<LocalNode>, listener: TcpListener, queues: AcceptQueues) {
+    let unauthenticated = Arc::new(UnauthenticatedConnections::default());
     loop {
         let accepted = tokio::select! {
             biased;
@@ -74,57 +79,61 @@ async fn accept_all(local: Arc<Local>, listener: TcpListener, ready: Ready) {
         };
         match accepted {
             Ok((stream, from)) => {
-                let prove = prove(local.clone(), stream, strangers.enter(from.ip()), ready.clone());
-                local.environment.tasks.spawn("handshake", Box::pin(prove));
+                let tls_handshake =
+                    tls_handshake(local.clone(), stream, unauthenticated.register(from.ip()), queues.clone());
+                local.environment.tasks.spawn("handshake", Box::pin(tls_handshake));
             }
             Err(error) => {
-                tracing::warn!("accept a connection of a node: {error}");
-                local.environment.sleep(ACCEPT_PAUSE).await;
+                tracing::warn!("failed to accept a peer connection: {error}");
+                local.environment.sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// The TLS handshake of one connection. Who has shown a certificate needs no stranger's place any more.
-async fn prove(local: Arc<Local>, stream: TcpStream, place: Place, ready: Ready) {
+/// Performs the TLS handshake of one connection. A client that presents a certificate releases its slot among the
+/// unauthenticated connections.
+async fn tls_handshake(local: Arc<LocalNode>, stream: TcpStream, slot: ConnectionSlot, queues: AcceptQueues) {
     if stream.set_nodelay(true).is_err() {
-        return; // it has ended already
+        return; // The connection is already closed.
     }
     let address = stream.peer_addr().ok().map(|address| address.ip());
     let handshake = TlsAcceptor::from(local.tls.read().server.clone()).accept(stream);
-    let proven = tokio::select! {
+    let result = tokio::select! {
         biased;
-        () = place.lost() => return,
-        // No caller waits longer.
-        proven = local.environment.timeout(CONNECT_MAX, handshake) => proven,
+        () = slot.wait_for_eviction() => return,
+        // Clients use the same timeout, so waiting longer is pointless.
+        result = local.environment.timeout(CONNECT_TIMEOUT, handshake) => result,
     };
-    let Some(Ok(stream)) = proven else { return };
+    let Some(Ok(stream)) = result else { return };
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    // TLS says only that somebody known has signed it.
-    let Some(caller) = certificate.map_or(Some(Caller::Stranger(address)), |shown| local.callers.of(shown)) else {
+    // TLS has only verified that some trusted CA signed the certificate. Find out which cluster that CA belongs to.
+    let Some(caller) =
+        certificate.map_or(Some(Caller::Unauthenticated(address)), |presented| local.callers.identify(presented))
+    else {
         return;
     };
-    let stay = match &caller {
-        Caller::Stranger(_) => {
+    let close_signal = match &caller {
+        Caller::Unauthenticated(_) => {
             let environment = local.environment.clone();
-            let leave = async move {
-                environment.timeout(STRANGER_LIFE, place.lost()).await;
+            let close = async move {
+                environment.timeout(UNAUTHENTICATED_LIFETIME, slot.wait_for_eviction()).await;
             };
-            Some(leave.boxed().fuse())
+            Some(close.boxed().fuse())
         }
-        Caller::Proven(_, forgotten) | Caller::Region(_, forgotten) => {
-            let (environment, forgotten) = (local.environment.clone(), forgotten.clone());
-            let leave = async move {
-                forgotten.cancelled().await;
-                environment.sleep(PARTING).await;
+        Caller::ClusterNode(_, revoked) | Caller::Region(_, revoked) => {
+            let (environment, revoked) = (local.environment.clone(), revoked.clone());
+            let close = async move {
+                revoked.cancelled().await;
+                environment.sleep(CLOSE_GRACE_PERIOD).await;
             };
-            Some(leave.boxed().fuse())
+            Some(close.boxed().fuse())
         }
-        Caller::Known => None,
+        Caller::Dialed => None,
     };
-    let ready = if matches!(caller, Caller::Region(..)) { ready.regions } else { ready.others };
-    // Nobody takes it any more if the node is stopping.
-    let _ = ready.send(Connection { io: Box::new(stream), caller, stay }).await;
+    let queues = if matches!(caller, Caller::Region(..)) { queues.regions } else { queues.others };
+    // Sending fails only if the node is stopping.
+    let _ = queues.send(Connection { io: Box::new(stream), caller, close_signal }).await;
 }
 
 impl Connected for Connection {
@@ -141,8 +150,8 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let Some(stay) = &mut self.stay
-            && (stay.is_terminated() || stay.poll_unpin(context).is_ready())
+        if let Some(close_signal) = &mut self.close_signal
+            && (close_signal.is_terminated() || close_signal.poll_unpin(context).is_ready())
         {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }

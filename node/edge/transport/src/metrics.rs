@@ -1,4 +1,4 @@
-//! What an operator sees of the links, per lane.
+//! Metrics of the links between nodes, per lane.
 
 use crate::lane::Lane;
 use prometheus_client::{
@@ -18,7 +18,7 @@ struct LaneLabel {
     lane: &'static str,
 }
 
-/// One lane's metrics; a clone counts into the same.
+/// The metrics of one lane. Clones share the same values.
 #[derive(Clone)]
 pub(crate) struct LaneMetrics {
     pub sent_bytes: Counter,
@@ -37,7 +37,7 @@ pub(crate) struct LaneMetrics {
 /// The metrics of all lanes.
 pub(crate) struct Metrics {
     lanes: [LaneMetrics; 3],
-    /// Nodes that were not who they should be.
+    /// Counts links that were refused because the peer failed the identity checks.
     pub refused_peers: Counter,
     pub refused_region_calls: Counter,
 }
@@ -49,25 +49,26 @@ impl Metrics {
             let family: Family<LaneLabel, Counter> = registry.metric(name, help);
             Lane::ALL.map(|lane| family.get_or_create_owned(&LaneLabel { lane: lane.name() }))
         };
-        let sent_bytes = counters("sent_bytes", "Bodies sent to other nodes");
-        let received_bytes = counters("received_bytes", "Bodies received from other nodes");
-        let sent_frames = counters("sent_frames", "Calls and answers sent");
-        let received_frames = counters("received_frames", "Calls and answers received");
-        let sent_batches = counters("sent_batches", "Batches in which the sent frames travelled");
-        let timeouts = counters("call_timeouts", "Calls without an answer within their deadline");
-        let overloads = counters("call_overloads", "Calls not sent because too many were waiting");
+        let sent_bytes = counters("sent_bytes", "Bytes of message bodies sent to other nodes");
+        let received_bytes = counters("received_bytes", "Bytes of message bodies received from other nodes");
+        let sent_frames = counters("sent_frames", "Requests and responses sent to other nodes");
+        let received_frames = counters("received_frames", "Requests and responses received from other nodes");
+        let sent_batches = counters("sent_batches", "Batches of frames sent to other nodes");
+        let timeouts = counters("call_timeouts", "Calls that got no response before their deadline");
+        let overloads =
+            counters("call_overloads", "Calls that were not sent because too many calls or bytes were pending");
         let connects = counters("connects", "Links that were opened to other nodes");
-        let disconnects = counters("disconnects", "Links to other nodes that ended or could not be opened");
-        let calls: Family<LaneLabel, Gauge> = registry.metric("calls", "Calls that wait for their answer");
+        let disconnects = counters("disconnects", "Links to other nodes that closed or could not be opened");
+        let calls: Family<LaneLabel, Gauge> = registry.metric("calls", "Calls currently awaiting a response");
         let call_seconds = registry.metric_of(
             "call_seconds",
-            "From a call to its answer",
+            "Time from starting a call to receiving its response, in seconds",
             Family::<LaneLabel, Histogram>::new_with_constructor(|| {
                 Histogram::new(exponential_buckets(0.000_05, 2.0, 18))
             }),
         );
         let refused_peers =
-            registry.metric("refused_peers", "Links refused because the other side was not who it should be");
+            registry.metric("refused_peers", "Links refused because the peer failed the identity checks");
         let refused_region_calls = registry
             .metric("refused_region_calls", "Calls refused because they may come from a copy of a linked region");
 

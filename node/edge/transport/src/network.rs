@@ -1,22 +1,22 @@
-//! The seam `Network` over gRPC.
+//! The gRPC implementation of the `Network` trait.
 
 use crate::{
     address_book::AddressBook,
-    answer::Answerer,
     authority::{check_cluster_id, node_name},
-    dial::Demand,
+    dial::TlsTarget,
     error::TransportError,
-    hello::{Caller, Identity, Introduction, Mistrust},
+    hello::{Caller, HandshakeError, Identity, LocalHandshake},
     join::{self, Admission},
     lane::{
         HTTP_FRAME_BYTES, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, Lane, Limits, REGION_KEEP_ALIVE_TIMEOUT, SERVICES,
         WINDOW_BYTES,
     },
+    link_service::LinkService,
     listen::accept,
     metrics::Metrics,
     processes::{Processes, Session},
-    regions::{self, Callers},
-    security::{Credentials, Tls, mutual},
+    regions::{self, CallerVerifier},
+    security::{Credentials, Tls, mutual_tls},
     services::Services,
 };
 use bytes::Bytes;
@@ -44,36 +44,37 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-/// A node's connection to all others.
+/// A node's gRPC connections to all other nodes and to linked regions.
 pub struct TonicNetwork {
-    pub(crate) local: Arc<Local>,
+    pub(crate) local: Arc<LocalNode>,
     servers: Mutex<Vec<Task>>,
 }
 
-/// What all parts know of this node.
-pub(crate) struct Local {
+/// The state of this node that all parts of the transport share.
+pub(crate) struct LocalNode {
     pub identity: Identity,
-    /// The latest durable generation of this process.
+    /// The latest durable value of this process's generation, a counter by which other nodes detect a copied or
+    /// rolled-back data directory.
     generation: AtomicU64,
     pub addresses: AddressBook,
     pub links_are_suspended: AtomicBool,
     pub environment: Environment,
-    /// Of new connections.
+    /// The TLS configuration for new connections.
     pub tls: RwLock<Tls>,
-    pub callers: Arc<Callers>,
-    /// Answers other regions.
+    pub callers: Arc<CallerVerifier>,
+    /// The handler for messages from other regions.
     pub region_handler: RwLock<Option<Arc<dyn RegionHandler>>>,
     pub limits: Limits,
     pub metrics: Metrics,
     handlers: RwLock<[Option<Arc<dyn Handler>>; SERVICES.len()]>,
     processes: Processes,
-    pub outcast: watch::Sender<Option<String>>,
-    /// Whether the reason in `outcast` is an outdated data directory.
+    pub fatal_refusal: watch::Sender<Option<String>>,
+    /// Whether another node refused this node because its data directory is outdated.
     is_stale: AtomicBool,
     pub stop: CancellationToken,
 }
 
-/// A call, as the network takes it.
+/// An outgoing call to a node.
 pub(crate) struct Message {
     pub to: NodeId,
     pub service: Service,
@@ -82,7 +83,8 @@ pub(crate) struct Message {
 }
 
 impl TonicNetwork {
-    /// A network with the usual limits. It speaks at once, and listens after [`TonicNetwork::listen`].
+    /// Creates a network with the default limits. It can make calls immediately, and accepts calls after
+    /// [`TonicNetwork::listen`].
     pub fn new(
         identity: Identity,
         environment: Environment,
@@ -92,7 +94,7 @@ impl TonicNetwork {
         TonicNetwork::with_limits(identity, environment, credentials, registry, Limits::default())
     }
 
-    /// A network with limits of its own.
+    /// Creates a network with custom limits.
     pub fn with_limits(
         identity: Identity,
         environment: Environment,
@@ -101,31 +103,31 @@ impl TonicNetwork {
         limits: Limits,
     ) -> Result<TonicNetwork, TransportError> {
         check_cluster_id(&identity.cluster)?;
-        let callers = Arc::new(Callers::new(credentials.clone())?);
-        let local = Local {
+        let callers = Arc::new(CallerVerifier::new(credentials.clone())?);
+        let local = LocalNode {
             processes: Processes::new(identity.node),
             identity,
             generation: AtomicU64::new(0),
             addresses: AddressBook::default(),
             links_are_suspended: AtomicBool::new(false),
             environment,
-            tls: RwLock::new(mutual(&credentials, callers.clone())?),
+            tls: RwLock::new(mutual_tls(&credentials, callers.clone())?),
             callers,
             region_handler: RwLock::default(),
             limits,
             metrics: Metrics::new(registry),
             handlers: RwLock::default(),
             is_stale: AtomicBool::new(false),
-            outcast: watch::Sender::new(None),
+            fatal_refusal: watch::Sender::new(None),
             stop: CancellationToken::new(),
         };
         Ok(TonicNetwork { local: Arc::new(local), servers: Mutex::default() })
     }
 
-    /// Shows and believes other certificates from now on. What is under way on connections of before is finished, unless their other side
-    /// is believed no more.
+    /// Switches to a new certificate and a new set of trusted CAs. Calls in progress on existing connections complete,
+    /// unless the peer's CA is no longer trusted.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
-        let tls = mutual(&credentials, self.local.callers.clone())?;
+        let tls = mutual_tls(&credentials, self.local.callers.clone())?;
         self.local.callers.renew(credentials)?;
         *self.local.tls.write() = tls;
         for peer in self.local.addresses.peers() {
@@ -134,13 +136,13 @@ impl TonicNetwork {
         Ok(())
     }
 
-    /// Answers other nodes, those that want to join, and other regions, until [`TonicNetwork::stop`].
+    /// Serves other nodes, joining nodes and other regions on `listener` until [`TonicNetwork::stop`] is called.
     pub fn listen(&self, listener: TcpListener, admission: Arc<dyn Admission>) {
         let message_bytes_max = self.local.limits.message_bytes_max();
-        let links = LinkServer::new(Answerer { local: self.local.clone(), admission: admission.clone() })
+        let links = LinkServer::new(LinkService { local: self.local.clone(), admission: admission.clone() })
             .max_decoding_message_size(message_bytes_max);
-        let [regions, meetings] = regions::services(&self.local, &admission);
-        let services = Services { links, regions, meetings, joins: join::service(admission) };
+        let [regions, region_linking] = regions::services(&self.local, &admission);
+        let services = Services { links, regions, region_linking, joins: join::service(admission) };
         let timeouts = [REGION_KEEP_ALIVE_TIMEOUT, KEEP_ALIVE_TIMEOUT];
         for (incoming, keep_alive_timeout) in accept(&self.local, listener).into_iter().zip(timeouts) {
             let server = tonic::transport::Server::builder()
@@ -153,44 +155,46 @@ impl TonicNetwork {
             let (services, stop) = (services.clone(), self.local.stop.clone().cancelled_owned());
             let serve = async move {
                 if let Err(error) = server.serve_with_incoming_shutdown(services, incoming, stop).await {
-                    tracing::error!("the server for other nodes ended: {error}");
+                    tracing::error!("the peer server stopped with an error: {error}");
                 }
             };
             self.servers.lock().push(self.local.environment.tasks.spawn("serve nodes", Box::pin(serve)));
         }
     }
 
-    /// No further call is taken either way; waits, at most `deadline`, until the handlers at work have answered.
+    /// Stops making and accepting calls, and waits up to `deadline` for running handlers to respond.
     pub async fn stop(&self, deadline: Duration) {
         self.local.stop.cancel();
         let servers = std::mem::take(&mut *self.servers.lock());
         let ended = async {
             for server in servers {
-                server.ended().await;
+                server.join().await;
             }
         };
-        // Who is not done by then loses its answers with the process.
+        // The responses of handlers that are still running after the deadline are lost when the process exits.
         let _ = self.local.environment.timeout(deadline, ended).await;
     }
 
-    /// The node was removed: it is not spoken with again, whatever certificate it shows.
+    /// Permanently refuses all communication with a removed node, whatever certificate it presents.
     pub fn forget(&self, node: NodeId) {
         self.local.processes.remove(node);
         self.local.addresses.remove(node);
     }
 
-    /// Processes of `node` with a lower start counter, whose data directory is an old copy, are refused from now on.
-    /// Each is remembered without this as soon as it is heard; this tells what the cluster knows from before.
+    /// Refuses processes of `node` whose start counter is below `start_min`, because they run on an outdated data
+    /// directory. The transport records the counters that it sees itself. This call adds the counter that the cluster
+    /// recorded earlier.
     pub fn require_start(&self, node: NodeId, start_min: u64) {
         self.local.processes.require_start(node, start_min);
     }
 
-    /// Sets the address that `node` has had since the start with this counter, unless that of a later start is known.
+    /// Sets the address that `node` announced at start counter `start`, unless an address from a later start is known.
     pub fn set_address(&self, node: NodeId, address: &str, start: u64) {
         self.local.addresses.set(node, address, Some(start));
     }
 
-    /// The latest incarnation that was heard of each other node. Store them for [`TonicNetwork::restore_incarnation`].
+    /// Returns the latest known incarnation (process) of each other node. Persist them for
+    /// [`TonicNetwork::restore_incarnation`].
     pub fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         self.local.processes.incarnations()
     }
@@ -200,12 +204,14 @@ impl TonicNetwork {
         self.local.processes.restore(node, incarnation);
     }
 
-    /// Waits until a new process of another node has been accepted since the last call. For one caller at a time.
+    /// Waits until a new process of another node has been accepted since the last call. Only one task may wait at a
+    /// time.
     pub async fn new_incarnation(&self) {
         self.local.processes.accepted.notified().await;
     }
 
-    /// Announces a generation of this process, which must be durable: other nodes refuse a directory that lacks it.
+    /// Sets the generation that this process announces. The generation must already be durable, because other nodes
+    /// refuse a data directory with an older one.
     pub fn set_generation(&self, generation: u64) {
         self.local.generation.store(generation, Ordering::SeqCst);
     }
@@ -215,13 +221,13 @@ impl TonicNetwork {
         self.local.is_stale.load(Ordering::SeqCst)
     }
 
-    /// Waits until another node says that this one must not run: its data directory is outdated, or it was
-    /// removed from the cluster. Returns that node's words.
-    pub async fn outcast(&self) -> String {
-        let mut told = self.local.outcast.subscribe();
-        match told.wait_for(Option::is_some).await {
+    /// Waits until another node refuses this node for good, because its data directory is outdated or it was removed
+    /// from the cluster. Returns the other node's error message.
+    pub async fn wait_for_fatal_refusal(&self) -> String {
+        let mut receiver = self.local.fatal_refusal.subscribe();
+        match receiver.wait_for(Option::is_some).await {
             Ok(reason) => reason.clone().unwrap_or_default(),
-            // The sender lives in `self`.
+            // This cannot happen, because `self` owns the channel's sender.
             Err(_) => std::future::pending().await,
         }
     }
@@ -244,17 +250,18 @@ impl Network for TonicNetwork {
         let local = self.local.clone();
         let message = Message { to, service, body, deadline };
         if to == local.identity.node {
-            return Box::pin(answer_self(local, message));
+            return Box::pin(call_self(local, message));
         }
         let bytes_max = local.limits.body_bytes_max;
         if message.body.len() > bytes_max {
-            let reason = format!("the message has {} bytes, more than {bytes_max}", message.body.len());
+            let reason =
+                format!("the message has {} bytes, which exceeds the limit of {bytes_max}", message.body.len());
             return Box::pin(std::future::ready(Err(NetworkError::Refused(to, reason))));
         }
         let peer = local.addresses.peer(to);
         Box::pin(async move {
             let not_sent = |reason: String| NetworkError::NotSent(to, reason);
-            let peer = peer.ok_or_else(|| not_sent("its address is not known here".to_owned()))?;
+            let peer = peer.ok_or_else(|| not_sent("the node's address is unknown".to_owned()))?;
             let link = peer.link(&local, Lane::of(service)).map_err(not_sent)?;
             link.call(&local, message).await
         })
@@ -264,62 +271,63 @@ impl Network for TonicNetwork {
         self.local.handlers.write()[slot(service)] = Some(handler);
     }
 
-    fn introduce(&self, node: NodeId, address: &str) {
+    fn register_peer(&self, node: NodeId, address: &str) {
         self.local.addresses.set(node, address, None);
     }
 }
 
-impl Local {
-    pub fn introduction(&self) -> Introduction<'_> {
-        Introduction { identity: &self.identity, generation: self.generation.load(Ordering::SeqCst) }
+impl LocalNode {
+    pub fn handshake(&self) -> LocalHandshake<'_> {
+        LocalHandshake { identity: &self.identity, generation: self.generation.load(Ordering::SeqCst) }
     }
 
-    /// This process, as linked regions know it.
+    /// Returns the node id and process id by which linked regions identify this process.
     pub fn process(&self) -> NodeProcess {
         NodeProcess { node_id: self.identity.node.0, process_id: self.identity.process }
     }
 
-    /// The latest process that was heard of each other node.
+    /// Returns the latest known process of each other node.
     pub fn peer_processes(&self) -> Vec<NodeProcess> {
-        let heard = self.processes.incarnations().into_iter();
-        heard.map(|(node, latest)| NodeProcess { node_id: node.0, process_id: latest.process_id }).collect()
+        let incarnations = self.processes.incarnations().into_iter();
+        incarnations.map(|(node, latest)| NodeProcess { node_id: node.0, process_id: latest.process_id }).collect()
     }
 
-    /// What a connection to `node` has to prove.
-    pub fn demand(&self, node: NodeId) -> Result<Demand, String> {
+    /// Returns the TLS configuration and the expected certificate name for a connection to `node`.
+    pub fn tls_target(&self, node: NodeId) -> Result<TlsTarget, String> {
         let name = ServerName::try_from(node_name(&self.identity.cluster, node)).map_err(|error| error.to_string())?;
-        Ok(Demand(self.tls.read().client.clone(), name))
+        Ok(TlsTarget(self.tls.read().client.clone(), name))
     }
 
     /// Authenticates the sender of `hello` and opens a session with it.
-    pub fn trust(&self, hello: &Hello, caller: &Caller) -> Result<Session, Mistrust> {
-        self.introduction().check(hello, caller)?;
+    pub fn trust(&self, hello: &Hello, caller: &Caller) -> Result<Session, HandshakeError> {
+        self.handshake().check(hello, caller)?;
         self.processes.accept(hello, self.environment.clock.elapsed())
     }
 
-    /// Whether [`Local::trust`] would succeed now. Records nothing.
-    pub fn would_trust(&self, hello: &Hello, caller: &Caller) -> Result<(), Mistrust> {
-        self.introduction().check(hello, caller)?;
+    /// Checks whether [`LocalNode::trust`] would succeed now, without recording anything.
+    pub fn would_trust(&self, hello: &Hello, caller: &Caller) -> Result<(), HandshakeError> {
+        self.handshake().check(hello, caller)?;
         self.processes.check(hello, self.environment.clock.elapsed())
     }
 
-    /// Records the address in a trusted hello. Older releases send none.
+    /// Records the sender's address from an authenticated hello. Older releases send no address.
     pub fn learn_address(&self, hello: &Hello) {
         if !hello.address.is_empty() {
             self.addresses.set(NodeId(hello.node_id), &hello.address, Some(hello.start_counter));
         }
     }
 
-    /// Adds this process's generation to an outgoing batch.
+    /// Adds this process's generation counter to an outgoing batch, so that the receiver can later detect a rolled-back
+    /// data directory.
     pub fn stamp(&self, batch: Batch) -> Batch {
         Batch { generation: self.generation.load(Ordering::SeqCst), ..batch }
     }
 
-    /// Records another node's refusal if it means that this node must not run.
-    pub fn note_refusal(&self, status: &Status) {
+    /// Records another node's refusal if it means that this node must stop.
+    pub fn record_refusal(&self, status: &Status) {
         if matches!(status.code(), Code::AlreadyExists | Code::NotFound) {
             self.is_stale.store(status.code() == Code::AlreadyExists, Ordering::SeqCst);
-            self.outcast.send_replace(Some(status.message().to_owned()));
+            self.fatal_refusal.send_replace(Some(status.message().to_owned()));
         }
     }
 
@@ -332,20 +340,23 @@ fn slot(service: Service) -> usize {
     service as usize - 1
 }
 
-/// A call to the own node: the handler runs as its own task here too, so that a deadline never cuts it in half.
-async fn answer_self(local: Arc<Local>, message: Message) -> Result<Bytes, NetworkError> {
+/// Handles a call from this node to itself. The handler runs in its own task, as for remote calls, so that a timeout
+/// never cancels it midway.
+async fn call_self(local: Arc<LocalNode>, message: Message) -> Result<Bytes, NetworkError> {
     let Message { to, service, body, deadline } = message;
     let handler = local.handler(service);
-    let handler = handler.ok_or_else(|| NetworkError::Refused(to, format!("nothing answers {service:?} here yet")))?;
+    let handler = handler.ok_or_else(|| {
+        NetworkError::Refused(to, format!("no handler is registered for the {service:?} service yet"))
+    })?;
     let (sender, answer) = oneshot::channel();
     let work = async move {
-        // A caller whose deadline has passed does not mind.
+        // Sending fails only if the caller has stopped waiting.
         let _ = sender.send(handler.handle(to, body).await);
     };
     local.environment.tasks.spawn("answer", Box::pin(work));
     match local.environment.timeout(deadline, answer).await {
         Some(Ok(outcome)) => outcome.map_err(|reason| NetworkError::Refused(to, reason)),
-        Some(Err(_)) => Err(NetworkError::Unreachable(to, "the handler ended without an answer".to_owned())),
+        Some(Err(_)) => Err(NetworkError::Unreachable(to, "the handler exited without a response".to_owned())),
         None => Err(NetworkError::TimedOut(to)),
     }
 }

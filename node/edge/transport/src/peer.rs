@@ -1,14 +1,15 @@
-//! Another node at one address: its links, and when to try again after one has ended.
+//! The links to one other node at one address, and the backoff for reconnecting.
 
-use crate::{lane::Lane, link::Link, network::Local};
+use crate::{lane::Lane, link::Link, network::LocalNode};
 use parking_lot::Mutex;
 use stator_item::NodeId;
 use std::{sync::Arc, time::Duration};
 
-/// A link that stood this long has proven the address: when it ends, the next is opened at once.
-const STEADY: Duration = Duration::from_secs(1);
-const RETRY_MIN: Duration = Duration::from_millis(25);
-const RETRY_MAX: Duration = Duration::from_millis(500);
+/// A link that stayed open this long counts as stable. When a stable link closes, the next one is opened without
+/// backoff.
+const STABLE_UPTIME: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(25);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
 
 pub(crate) struct Peer {
     node: NodeId,
@@ -16,7 +17,7 @@ pub(crate) struct Peer {
     lanes: [Mutex<Slot>; 3],
 }
 
-/// One lane's link. Without one, the next call opens it, but not before `retry_at`.
+/// The link of one lane. If there is none, the first call at or after `retry_at` opens one.
 #[derive(Default)]
 struct Slot {
     link: Option<Arc<Link>>,
@@ -30,13 +31,15 @@ impl Peer {
         Peer { node, address: address.to_owned(), lanes: Default::default() }
     }
 
-    /// The lane's link, opened if need be; or why there is none for the moment.
-    pub fn link(&self, local: &Arc<Local>, lane: Lane) -> Result<Arc<Link>, String> {
+    /// Returns the lane's link, and opens one if necessary. During the backoff, returns the reason why the last link
+    /// closed.
+    pub fn link(&self, local: &Arc<LocalNode>, lane: Lane) -> Result<Arc<Link>, String> {
         let mut slot = self.lanes[lane.index()].lock();
         if let Some(link) = &slot.link {
             let Some(end) = link.ended() else { return Ok(link.clone()) };
-            slot.failures = if end.stood.is_some_and(|stood| stood >= STEADY) { 0 } else { slot.failures + 1 };
-            slot.retry_at = end.at + retry_after(slot.failures, local.environment.random.next_u64());
+            slot.failures =
+                if end.uptime.is_some_and(|uptime| uptime >= STABLE_UPTIME) { 0 } else { slot.failures + 1 };
+            slot.retry_at = end.at + retry_delay(slot.failures, local.environment.random.next_u64());
             slot.reason = end.reason;
             slot.link = None;
         }
@@ -48,14 +51,14 @@ impl Peer {
         Ok(link)
     }
 
-    /// The next calls open new links. A link ends by itself with the last call that it has.
+    /// Makes later calls open new links. Each old link closes after its last pending call completes.
     pub fn renew(&self) {
         for lane in &self.lanes {
             lane.lock().link = None;
         }
     }
 
-    /// Ends all links.
+    /// Closes all links to this peer.
     pub fn stop(&self) {
         for lane in &self.lanes {
             if let Some(link) = &lane.lock().link {
@@ -65,12 +68,12 @@ impl Peer {
     }
 }
 
-/// Twice as long after each failure, up to a bound low enough for a restarted node to be found soon; a fourth of it is
-/// left to chance, so that not all nodes call it at once.
-pub(crate) fn retry_after(failures: u32, chance: u64) -> Duration {
+/// Returns the delay before reconnecting. It doubles with each failure, up to a limit that is low enough to find a
+/// restarted node quickly. Up to 25% of jitter keeps the nodes from all reconnecting at once.
+pub(crate) fn retry_delay(failures: u32, random: u64) -> Duration {
     let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
-    let full = RETRY_MIN.saturating_mul(1 << doublings.min(10)).min(RETRY_MAX);
-    full.mul_f64(0.75 + 0.25 * (chance as f64 / u64::MAX as f64))
+    let full = RETRY_DELAY_MIN.saturating_mul(1 << doublings.min(10)).min(RETRY_DELAY_MAX);
+    full.mul_f64(0.75 + 0.25 * (random as f64 / u64::MAX as f64))
 }
 
 #[cfg(test)]
@@ -78,11 +81,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retries_slow_down_to_a_bound() {
-        assert_eq!(retry_after(0, 7), Duration::ZERO);
-        assert_eq!(retry_after(1, u64::MAX), RETRY_MIN);
-        assert_eq!(retry_after(2, u64::MAX), RETRY_MIN * 2);
-        assert_eq!(retry_after(u32::MAX, u64::MAX), RETRY_MAX);
-        assert_eq!(retry_after(u32::MAX, 0), RETRY_MAX.mul_f64(0.75));
+    fn retry_delay_doubles_up_to_the_limit() {
+        assert_eq!(retry_delay(0, 7), Duration::ZERO);
+        assert_eq!(retry_delay(1, u64::MAX), RETRY_DELAY_MIN);
+        assert_eq!(retry_delay(2, u64::MAX), RETRY_DELAY_MIN * 2);
+        assert_eq!(retry_delay(u32::MAX, u64::MAX), RETRY_DELAY_MAX);
+        assert_eq!(retry_delay(u32::MAX, 0), RETRY_DELAY_MAX.mul_f64(0.75));
     }
 }

@@ -1,6 +1,6 @@
-//! Calls of one link that wait for their answer.
+//! The calls on one link that are awaiting a response.
 //!
-//! Guarantees: every call is settled exactly once: by its answer, by its caller giving up, or by the end of the link.
+//! Every call completes exactly once: when its response arrives, when the caller cancels it, or when the link closes.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -8,54 +8,54 @@ use stator_proto::link::{Frame, frame::Kind};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::oneshot;
 
-/// Why a call of a link has no answer.
+/// The reason why a call on a link failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
-    /// The receiver says no.
+    /// The receiver refused the request.
     Refused(String),
-    /// The link ended.
+    /// The link closed after its handshake, so the request may have arrived.
     Lost(String),
-    /// The link ended before its handshake was complete, and no call is sent before that.
+    /// The link closed before its handshake was complete, so the request was never sent.
     NotSent(String),
 }
 
-/// How a link ended.
+/// Why and when a link closed.
 #[derive(Clone, Debug)]
-pub(crate) struct End {
+pub(crate) struct LinkEnd {
     pub reason: String,
-    /// On the node's elapsed clock.
+    /// The monotonic time at which the link closed.
     pub at: Duration,
-    /// For how long both sides had known each other; `None` if it never came so far.
-    pub stood: Option<Duration>,
+    /// How long the link was open after its handshake. `None` if the handshake never completed.
+    pub uptime: Option<Duration>,
 }
 
-/// Why a call was not entered.
-pub(crate) enum NotEntered {
+/// The reason why a call could not be registered.
+pub(crate) enum RegisterError {
     Full,
-    Ended(End),
+    Ended(LinkEnd),
 }
 
-type Answer = oneshot::Receiver<Result<Bytes, Failure>>;
+type ResponseReceiver = oneshot::Receiver<Result<Bytes, Failure>>;
 
 #[derive(Default)]
-pub(crate) struct Pending(Mutex<State>);
+pub(crate) struct PendingCalls(Mutex<State>);
 
 #[derive(Default)]
 struct State {
     last: u64,
     calls: BTreeMap<u64, oneshot::Sender<Result<Bytes, Failure>>>,
-    end: Option<End>,
+    end: Option<LinkEnd>,
 }
 
-impl Pending {
-    /// Enters a new call and names it.
-    pub fn enter(&self, calls_max: usize) -> Result<(u64, Answer), NotEntered> {
+impl PendingCalls {
+    /// Registers a new call. Returns its id and the receiver for its response.
+    pub fn register(&self, calls_max: usize) -> Result<(u64, ResponseReceiver), RegisterError> {
         let mut state = self.0.lock();
         if let Some(end) = &state.end {
-            return Err(NotEntered::Ended(end.clone()));
+            return Err(RegisterError::Ended(end.clone()));
         }
         if state.calls.len() >= calls_max {
-            return Err(NotEntered::Full);
+            return Err(RegisterError::Full);
         }
         state.last += 1;
         let call = state.last;
@@ -64,39 +64,41 @@ impl Pending {
         Ok((call, answer))
     }
 
-    /// The caller gives up.
-    pub fn give_up(&self, call: u64) {
+    /// Unregisters a call whose caller has stopped waiting.
+    pub fn cancel(&self, call: u64) {
         self.0.lock().calls.remove(&call);
     }
 
-    /// Hands each answer to its caller. One for a call that was given up is dropped.
-    pub fn settle(&self, frames: Vec<Frame>) {
+    /// Delivers each response to its caller. Responses to cancelled calls are dropped.
+    pub fn complete(&self, frames: Vec<Frame>) {
         let mut state = self.0.lock();
         for frame in frames {
             let Some(caller) = state.calls.remove(&frame.call) else { continue };
             let outcome = match frame.kind() {
                 Kind::Answer => Ok(frame.body),
                 Kind::Refusal => Err(Failure::Refused(String::from_utf8_lossy(&frame.body).into_owned())),
-                Kind::Request | Kind::Unspecified => Err(Failure::Refused("an answer of unknown kind".to_owned())),
+                Kind::Request | Kind::Unspecified => {
+                    Err(Failure::Refused("the response frame has an unexpected kind".to_owned()))
+                }
             };
-            // A caller that has just been dropped does not mind.
+            // Sending fails only if the caller has just stopped waiting.
             let _ = caller.send(outcome);
         }
     }
 
-    /// The link is over: so are all its calls, and there will be no more.
-    pub fn end(&self, end: End) {
+    /// Marks the link as closed, fails all pending calls, and rejects new calls.
+    pub fn end(&self, end: LinkEnd) {
         let mut state = self.0.lock();
         let reason = end.reason.clone();
-        let failure = if end.stood.is_some() { Failure::Lost(reason) } else { Failure::NotSent(reason) };
+        let failure = if end.uptime.is_some() { Failure::Lost(reason) } else { Failure::NotSent(reason) };
         for caller in std::mem::take(&mut state.calls).into_values() {
             let _ = caller.send(Err(failure.clone()));
         }
         state.end = Some(end);
     }
 
-    /// How the link ended, if it has.
-    pub fn ended(&self) -> Option<End> {
+    /// Returns why and when the link closed, or `None` if it has not closed.
+    pub fn ended(&self) -> Option<LinkEnd> {
         self.0.lock().end.clone()
     }
 }

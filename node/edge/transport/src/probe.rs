@@ -5,10 +5,10 @@
 //! Such a node catches up through its own probes, by recording the running processes that answer them.
 
 use crate::{
-    dial::{Demand, dial},
+    dial::{TlsTarget, dial},
     hello::Caller,
-    lane::CONNECT_MAX,
-    network::{Local, TonicNetwork},
+    lane::CONNECT_TIMEOUT,
+    network::{LocalNode, TonicNetwork},
 };
 use futures::{future::join_all, stream};
 use rustls_pki_types::ServerName;
@@ -16,44 +16,46 @@ use stator_proto::link::{Batch, link_client::LinkClient};
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 use tonic::{Code, Status};
 
-/// The status with which a node says that another process of the caller's node is still connected.
+/// The gRPC status code that means that another process is still connected under the caller's node id.
 pub(crate) const IN_USE: Code = Code::Aborted;
-/// How long a start waits for that process to go. Connections of a dead one time out within three seconds.
-const IN_USE_WAIT_MAX: Duration = Duration::from_secs(30);
-const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// Most addresses that one round probes.
+/// How long a starting node waits for another process with its node id to disconnect. The connections of a dead process
+/// time out within three seconds.
+const IN_USE_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Maximum number of addresses that one discovery round probes.
 const ADDRESSES_MAX: usize = 1_000;
 
 impl TonicNetwork {
-    /// Refuses links of other nodes until [`TonicNetwork::verify_start`] has succeeded. Probes are still answered.
+    /// Refuses incoming links until [`TonicNetwork::verify_start`] has succeeded. Probes are still answered.
     pub fn suspend_links(&self) {
         self.local.links_are_suspended.store(true, Ordering::SeqCst);
     }
 
-    /// Probes until no reachable node objects to this process. Unreachable nodes delay it by two seconds.
+    /// Probes the other nodes until no reachable node rejects this process. Unreachable nodes add a delay of two
+    /// seconds.
     ///
-    /// The error is a node's objection: see also [`TonicNetwork::is_stale`].
+    /// The error is the rejecting node's message. See also [`TonicNetwork::is_stale`].
     pub async fn verify_start(&self, seeds: &[String]) -> Result<(), String> {
         let environment = &self.local.environment;
-        let until = environment.clock.elapsed() + IN_USE_WAIT_MAX;
+        let until = environment.clock.elapsed() + IN_USE_TIMEOUT;
         loop {
             let in_use = self.discover(seeds).await;
-            if let Some(reason) = self.local.outcast.borrow().clone() {
+            if let Some(reason) = self.local.fatal_refusal.borrow().clone() {
                 return Err(reason);
             }
             match in_use {
                 None => break,
                 Some(reason) if environment.clock.elapsed() >= until => return Err(reason),
-                Some(reason) => tracing::warn!("{reason}, or has only just died; waiting"),
+                Some(reason) => tracing::warn!("{reason}, or has just died. Waiting for it to disconnect"),
             }
-            environment.sleep(RETRY_AFTER).await;
+            environment.sleep(RETRY_DELAY).await;
         }
         self.local.links_are_suspended.store(false, Ordering::SeqCst);
         Ok(())
     }
 
-    /// Probes the seeds (`host:port`), all known addresses, and the addresses that the answers name. Records the
-    /// address of each node that answers. Returns a node's objection if another process is running as this node.
+    /// Probes the seeds (`host:port`), all known addresses, and the addresses in the responses. Records the address of
+    /// each node that responds. Returns a node's error message if another process is running under this node's id.
     pub async fn discover(&self, seeds: &[String]) -> Option<String> {
         let local = &self.local;
         let mut probed = BTreeSet::from([local.identity.address.clone()]);
@@ -61,37 +63,38 @@ impl TonicNetwork {
         let mut in_use = None;
         loop {
             next.retain(|address| probed.len() < ADDRESSES_MAX && probed.insert(address.clone()));
-            if next.is_empty() || local.outcast.borrow().is_some() {
+            if next.is_empty() || local.fatal_refusal.borrow().is_some() {
                 return in_use;
             }
-            let probes = next.iter().map(|address| local.environment.timeout(CONNECT_MAX, probe(local, address)));
+            let probes = next.iter().map(|address| local.environment.timeout(CONNECT_TIMEOUT, probe(local, address)));
             let answers = join_all(probes).await;
             next.clear();
             for answer in answers.into_iter().flatten() {
                 match answer {
                     Ok(addresses) => next.extend(addresses),
                     Err(status) if status.code() == IN_USE => in_use = Some(status.message().to_owned()),
-                    Err(status) => local.note_refusal(&status),
+                    Err(status) => local.record_refusal(&status),
                 }
             }
         }
     }
 }
 
-/// Returns the addresses that the node at `address` knows.
-async fn probe(local: &Local, address: &str) -> Result<Vec<String>, Status> {
-    let any_name = ServerName::try_from("node.stator").expect("a constant that is a name");
-    let demand = Demand(local.tls.read().any_node.clone(), any_name);
-    let channel = dial(demand, address).await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let request = Batch { hello: Some(local.introduction().probe()), ..Batch::default() };
+/// Probes the node at `address`, and returns the peer addresses that it knows.
+async fn probe(local: &LocalNode, address: &str) -> Result<Vec<String>, Status> {
+    let any_name = ServerName::try_from("node.stator").expect("the constant is a valid DNS name");
+    let target = TlsTarget(local.tls.read().any_node.clone(), any_name);
+    let channel = dial(target, address).await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let request = Batch { hello: Some(local.handshake().probe()), ..Batch::default() };
     let mut answers = LinkClient::new(channel).open(stream::iter([request])).await?.into_inner();
     let answer = answers.message().await?.unwrap_or_default();
     if let Some(hello) = &answer.hello {
-        // Record a running process now, because a copy of its directory may be the first to open a link.
+        // Record a running process now. Otherwise a process on a copy of its data directory could open a link first and
+        // be accepted.
         let trusted = if answer.verified {
-            local.trust(hello, &Caller::Known).map(drop)
+            local.trust(hello, &Caller::Dialed).map(drop)
         } else {
-            local.would_trust(hello, &Caller::Known)
+            local.would_trust(hello, &Caller::Dialed)
         };
         if trusted.is_ok() {
             local.learn_address(hello);

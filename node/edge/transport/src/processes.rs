@@ -1,17 +1,17 @@
-//! Decides which process may speak for another node.
+//! Decides which process is accepted as a given node.
 //!
 //! Raft is safe only if a node never forgets a vote or a log entry, so a process on a copied or rolled-back data
-//! directory must be kept out. Each process is an [`Incarnation`] of its node, and this node remembers the latest one
-//! that it has heard. A new process is accepted only if
+//! directory must be refused. Each process is an [`Incarnation`] of its node, and this node remembers the latest one
+//! that it has seen. A new process is accepted only if
 //!
-//! - its history contains that incarnation, at the generation last heard or a later one (as a PostgreSQL standby
+//! - its history contains that incarnation, at the last seen generation or a later one (as a PostgreSQL standby
 //!   checks the timeline history of a new primary), and
 //! - that incarnation is no longer connected.
 //!
 //! A crash cannot break the first condition, because a node makes each incarnation and generation durable before it
 //! sends them. Restarting a rolled-back directory cannot repair it either, because process ids are random.
 
-use crate::hello::Mistrust;
+use crate::hello::HandshakeError;
 use parking_lot::Mutex;
 use stator_item::NodeId;
 use stator_proto::link::{Hello, Incarnation};
@@ -20,46 +20,46 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 /// A process that has sent nothing for this long counts as dead even if a link to it is still open.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The latest process of each other node.
 pub(crate) struct Processes {
     own: NodeId,
-    nodes: Mutex<BTreeMap<NodeId, Heard>>,
+    nodes: Mutex<BTreeMap<NodeId, NodeState>>,
     /// Notified when a new process was accepted.
     pub accepted: Notify,
 }
 
 #[derive(Default)]
-struct Heard {
-    /// The start counter that the catalog has.
+struct NodeState {
+    /// The lowest accepted start counter, as recorded in the catalog.
     start_min: u64,
     process: Option<Arc<Mutex<Process>>>,
     removed: bool,
     /// Cancelled when the process is superseded or its node removed.
-    trusted: CancellationToken,
+    revoked: CancellationToken,
 }
 
 struct Process {
     incarnation: Incarnation,
     open_links: usize,
-    /// On the elapsed clock.
-    heard_at: Duration,
+    /// The monotonic time of the last message from the process.
+    last_seen_at: Duration,
 }
 
 /// One open link with an accepted process.
 pub(crate) struct Session {
     process: Arc<Mutex<Process>>,
     /// Cancelled when the link must be closed.
-    pub trusted: CancellationToken,
+    pub revoked: CancellationToken,
 }
 
 impl Session {
-    /// Records a batch that has arrived at `now`, on the elapsed clock.
-    pub fn heard(&self, generation: u64, now: Duration) {
+    /// Records the generation and the monotonic arrival time of a batch from the process.
+    pub fn record_batch(&self, generation: u64, now: Duration) {
         let mut process = self.process.lock();
         process.incarnation.generation = process.incarnation.generation.max(generation);
-        process.heard_at = now;
+        process.last_seen_at = now;
     }
 }
 
@@ -74,82 +74,85 @@ impl Processes {
         Processes { own, nodes: Mutex::default(), accepted: Notify::new() }
     }
 
-    /// Whether [`Processes::accept`] would succeed now. Records nothing.
-    pub fn check(&self, hello: &Hello, now: Duration) -> Result<(), Mistrust> {
+    /// Checks whether [`Processes::accept`] would succeed now, without recording anything.
+    pub fn check(&self, hello: &Hello, now: Duration) -> Result<(), HandshakeError> {
         let nodes = self.nodes.lock();
-        nodes.get(&NodeId(hello.node_id)).map_or(Ok(()), |heard| heard.check(hello, self.own, now))
+        nodes.get(&NodeId(hello.node_id)).map_or(Ok(()), |state| state.check(hello, self.own, now))
     }
 
-    /// Opens a session with the sender of an authenticated hello, and closes those of its predecessor.
-    pub fn accept(&self, hello: &Hello, now: Duration) -> Result<Session, Mistrust> {
+    /// Opens a session with the sender of an authenticated hello, and closes the sessions of that node's previous
+    /// process.
+    pub fn accept(&self, hello: &Hello, now: Duration) -> Result<Session, HandshakeError> {
         let mut nodes = self.nodes.lock();
-        let heard = nodes.entry(NodeId(hello.node_id)).or_default();
-        heard.check(hello, self.own, now)?;
-        let process = match heard.process.clone().filter(|known| known.lock().is_sender_of(hello)) {
+        let state = nodes.entry(NodeId(hello.node_id)).or_default();
+        state.check(hello, self.own, now)?;
+        let process = match state.process.clone().filter(|known| known.lock().is_sender_of(hello)) {
             Some(known) => known,
             None => {
                 let Hello { start_counter, process_id, generation, .. } = *hello;
                 self.accepted.notify_one();
-                heard.replace(Incarnation { start_counter, process_id, generation })
+                state.replace(Incarnation { start_counter, process_id, generation })
             }
         };
         process.lock().open_links += 1;
-        let session = Session { process, trusted: heard.trusted.clone() };
-        session.heard(hello.generation, now);
+        let session = Session { process, revoked: state.revoked.clone() };
+        session.record_batch(hello.generation, now);
         Ok(session)
     }
 
-    /// Restores an incarnation that an earlier process of this node has heard.
+    /// Restores the latest incarnation of `node` that this node saw before it restarted.
     pub fn restore(&self, node: NodeId, incarnation: Incarnation) {
         self.nodes.lock().entry(node).or_default().replace(incarnation);
     }
 
-    /// The latest incarnation of each node that was heard and not removed.
+    /// Returns the latest known incarnation of each node that has not been removed.
     pub fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         let nodes = self.nodes.lock();
-        let members = nodes.iter().filter(|(_, heard)| !heard.removed);
-        members.filter_map(|(node, heard)| Some((*node, heard.process.as_ref()?.lock().incarnation))).collect()
+        let members = nodes.iter().filter(|(_, state)| !state.removed);
+        members.filter_map(|(node, state)| Some((*node, state.process.as_ref()?.lock().incarnation))).collect()
     }
 
-    /// No process of `node` with a lower start counter is spoken with from now on.
+    /// Refuses all processes of `node` whose start counter is below `start_min`.
     pub fn require_start(&self, node: NodeId, start_min: u64) {
         let mut nodes = self.nodes.lock();
-        let heard = nodes.entry(node).or_default();
-        heard.start_min = heard.start_min.max(start_min);
-        if heard.process.as_ref().is_some_and(|known| known.lock().incarnation.start_counter < start_min) {
-            heard.trusted.cancel();
+        let state = nodes.entry(node).or_default();
+        state.start_min = state.start_min.max(start_min);
+        if state.process.as_ref().is_some_and(|known| known.lock().incarnation.start_counter < start_min) {
+            state.revoked.cancel();
         }
     }
 
-    /// The node is not spoken with ever again: ids are never given out twice.
+    /// Refuses the node permanently. This is safe because node ids are never reused.
     pub fn remove(&self, node: NodeId) {
         let mut nodes = self.nodes.lock();
-        let heard = nodes.entry(node).or_default();
-        heard.removed = true;
-        heard.trusted.cancel();
+        let state = nodes.entry(node).or_default();
+        state.removed = true;
+        state.revoked.cancel();
     }
 }
 
-impl Heard {
-    fn check(&self, hello: &Hello, witness: NodeId, now: Duration) -> Result<(), Mistrust> {
+impl NodeState {
+    fn check(&self, hello: &Hello, witness: NodeId, now: Duration) -> Result<(), HandshakeError> {
         let node = NodeId(hello.node_id);
         if self.removed {
-            return Err(Mistrust::Removed(node));
+            return Err(HandshakeError::Removed(node));
         }
         if hello.start_counter < self.start_min {
-            return Err(Mistrust::Stale { node, witness });
+            return Err(HandshakeError::Stale { node, witness });
         }
         match self.process.as_ref().map(|known| known.lock()) {
             Some(known) if known.is_sender_of(hello) => Ok(()),
-            Some(known) if !descends_from(hello, &known.incarnation) => Err(Mistrust::Stale { node, witness }),
-            Some(known) if known.open_links > 0 && now < known.heard_at + SILENCE_MAX => Err(Mistrust::InUse(node)),
+            Some(known) if !descends_from(hello, &known.incarnation) => Err(HandshakeError::Stale { node, witness }),
+            Some(known) if known.open_links > 0 && now < known.last_seen_at + IDLE_TIMEOUT => {
+                Err(HandshakeError::InUse(node))
+            }
             _ => Ok(()),
         }
     }
 
     fn replace(&mut self, incarnation: Incarnation) -> Arc<Mutex<Process>> {
-        std::mem::take(&mut self.trusted).cancel();
-        let process = Process { incarnation, open_links: 0, heard_at: Duration::ZERO };
+        std::mem::take(&mut self.revoked).cancel();
+        let process = Process { incarnation, open_links: 0, last_seen_at: Duration::ZERO };
         self.process.insert(Arc::new(Mutex::new(process))).clone()
     }
 }
@@ -160,9 +163,11 @@ impl Process {
     }
 }
 
-/// Whether the sender's data directory has everything that `known` had written. The history lacks starts that were
-/// long ago or by an older release; then only the start counter decides. But only this release has generations, and it
-/// always leaves a history, so a sender without one is a copy from before the upgrade or was downgraded.
+/// Returns whether the sender's data directory contains everything that the process `known` had written.
+///
+/// The history omits very old starts and starts by an older release. For those, only the start counter is compared. A
+/// release that has generations always writes a history. So if `known` has a generation, a sender without a history is
+/// a copy from before the upgrade, or was downgraded.
 fn descends_from(hello: &Hello, known: &Incarnation) -> bool {
     let recorded = hello.history.iter().find(|earlier| earlier.start_counter == known.start_counter);
     hello.start_counter > known.start_counter
@@ -175,35 +180,37 @@ mod tests {
     use super::*;
 
     const NODE: NodeId = NodeId(2);
-    const STALE: Result<(), Mistrust> = Err(Mistrust::Stale { node: NODE, witness: NodeId(1) });
+    const STALE: Result<(), HandshakeError> = Err(HandshakeError::Stale { node: NODE, witness: NodeId(1) });
     const NOW: Duration = Duration::from_secs(100);
 
-    /// From start counter, process id and generation of each incarnation; the last one is the sender.
+    /// Builds a hello from the start counter, process id and generation of each incarnation. The last incarnation is
+    /// the sender.
     fn hello(incarnations: &[(u64, u64, u64)]) -> Hello {
         let all = incarnations.iter();
         let mut history: Vec<_> = all
             .map(|&(start_counter, process_id, generation)| Incarnation { start_counter, process_id, generation })
             .collect();
-        let Incarnation { start_counter, process_id, generation } = history.pop().expect("there is a sender");
+        let Incarnation { start_counter, process_id, generation } =
+            history.pop().expect("the list should contain at least the sender");
         Hello { node_id: NODE.0, start_counter, process_id, generation, history, ..Hello::default() }
     }
 
-    /// Has heard start 5 up to generation 7, and has restarted since.
+    /// Returns the state of a node that saw its peer with start counter 5 and generation 7, and then restarted.
     fn restarted_witness() -> Processes {
         let before = Processes::new(NodeId(1));
-        before.accept(&hello(&[(5, 50, 0)]), NOW).expect("the first one").heard(7, NOW);
+        before.accept(&hello(&[(5, 50, 0)]), NOW).expect("the first process should be accepted").record_batch(7, NOW);
         let after = Processes::new(NodeId(1));
         before.incarnations().into_iter().for_each(|(node, incarnation)| after.restore(node, incarnation));
         after
     }
 
     #[test]
-    fn a_process_on_an_intact_directory_is_accepted() {
+    fn process_on_intact_data_directory_is_accepted() {
         for (incarnations, case) in [
-            (&[(5, 50, 6)][..], "the same process, with a hello that a later batch overtook"),
+            (&[(5, 50, 6)][..], "the same process, whose hello arrives after a later batch"),
             (&[(5, 50, 7), (6, 60, 0)], "a restart"),
             (&[(5, 50, 8), (6, 60, 0)], "a crash before the last generation was sent"),
-            (&[(5, 50, 7), (7, 70, 0), (8, 80, 0)], "restarts that the witness missed"),
+            (&[(5, 50, 7), (7, 70, 0), (8, 80, 0)], "restarts that the checking node missed"),
             (&[(900, 9, 0), (901, 10, 0)], "more restarts than the history holds"),
         ] {
             assert_eq!(restarted_witness().check(&hello(incarnations), NOW), Ok(()), "{case}");
@@ -211,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_on_a_rolled_back_directory_is_refused_however_often_it_starts() {
+    fn process_on_rolled_back_data_directory_is_refused_even_after_restarts() {
         for (incarnations, case) in [
             (&[(4, 41, 0)][..], "a copy from two starts ago"),
             (&[(4, 40, 3), (5, 51, 0)], "a copy from before the last start"),
@@ -223,31 +230,43 @@ mod tests {
     }
 
     #[test]
-    fn a_process_without_history_is_accepted_only_until_its_node_was_upgraded() {
+    fn process_that_sends_no_start_history_is_refused_once_its_node_has_run_a_newer_release() {
         let (processes, without_history) = (Processes::new(NodeId(1)), hello(&[(6, 60, 0)]));
         drop(processes.accept(&hello(&[(5, 50, 0)]), NOW));
-        assert_eq!(processes.check(&without_history, NOW), Ok(()), "a restart or upgrade of the previous release");
-        assert_eq!(restarted_witness().check(&without_history, NOW), STALE, "a copy from before the upgrade");
+        assert_eq!(
+            processes.check(&without_history, NOW),
+            Ok(()),
+            "a restart or upgrade from the previous release should be accepted"
+        );
+        assert_eq!(
+            restarted_witness().check(&without_history, NOW),
+            STALE,
+            "a copy from before the upgrade should be refused"
+        );
     }
 
     #[test]
-    fn a_fresh_copy_waits_while_the_original_is_connected_and_then_becomes_stale() {
+    fn copied_data_directory_is_refused_as_in_use_and_as_stale_once_the_original_advances() {
         let (processes, copy) = (Processes::new(NodeId(1)), hello(&[(5, 50, 7), (6, 61, 0)]));
-        let original = processes.accept(&hello(&[(5, 50, 7)]), NOW).expect("the first one");
-        assert_eq!(processes.accept(&copy, NOW).map(drop), Err(Mistrust::InUse(NODE)));
-        original.heard(8, NOW);
-        assert!(!original.trusted.is_cancelled());
+        let original = processes.accept(&hello(&[(5, 50, 7)]), NOW).expect("the first process should be accepted");
+        assert_eq!(processes.accept(&copy, NOW).map(drop), Err(HandshakeError::InUse(NODE)));
+        original.record_batch(8, NOW);
+        assert!(!original.revoked.is_cancelled());
         drop(original);
         assert_eq!(processes.check(&copy, NOW), STALE);
     }
 
     #[test]
-    fn a_restart_is_accepted_once_the_links_of_its_predecessor_are_closed_or_silent() {
+    fn restart_is_accepted_once_links_of_previous_process_are_closed_or_idle() {
         let (processes, restart) = (Processes::new(NodeId(1)), hello(&[(5, 50, 7), (6, 60, 0)]));
         drop(processes.accept(&hello(&[(5, 50, 7)]), NOW));
         assert_eq!(processes.check(&restart, NOW), Ok(()));
-        let half_open = processes.accept(&hello(&[(5, 50, 7)]), NOW).expect("a check records nothing");
-        let session = processes.accept(&restart, NOW + SILENCE_MAX).expect("the machine lost power");
-        assert!(half_open.trusted.is_cancelled() && !session.trusted.is_cancelled());
+        let half_open = processes
+            .accept(&hello(&[(5, 50, 7)]), NOW)
+            .expect("the old process should still be accepted, because a check records nothing");
+        let session = processes
+            .accept(&restart, NOW + IDLE_TIMEOUT)
+            .expect("the restart should be accepted once the old link is idle, as after a power loss");
+        assert!(half_open.revoked.is_cancelled() && !session.revoked.is_cancelled());
     }
 }

@@ -1,10 +1,10 @@
-//! Frames that wait to be sent on one link.
+//! The send queue of one link.
 //!
-//! Guarantees: bounded in count and bytes; order is kept; everything that waits goes out as one batch, up to its greatest
-//! size; a call whose deadline passes while it waits is not sent.
+//! The queue is bounded in frames and bytes, and preserves order. All queued frames are sent as one batch, up to the
+//! maximum batch size. A request whose deadline passes in the queue is not sent.
 //!
-//! A batch costs more than its frames: two flushes, two system calls, four tasks woken. So before one is taken, every task that is
-//! ready has its turn once, and may add to it. Where nothing else is ready that costs a microsecond.
+//! Each batch has a fixed cost of two flushes, two system calls and four task wakeups. So the queue yields once before
+//! it builds a batch, which lets other ready tasks add frames. If no other task is ready, yielding costs a microsecond.
 
 use crate::metrics::LaneMetrics;
 use futures::Stream;
@@ -21,49 +21,49 @@ use std::{
 };
 use tokio::sync::mpsc;
 
-/// What a frame costs beside its body, about.
+/// Approximate size of a frame in bytes, excluding its body.
 const FRAME_OVERHEAD_BYTES: usize = 32;
 
-/// A frame, and for a call the moment on the node's elapsed clock when it becomes useless.
-pub(crate) struct Waiting {
+/// A queued frame. For a request, `due` is its deadline on the monotonic clock.
+pub(crate) struct QueuedFrame {
     pub frame: Frame,
     pub due: Option<Duration>,
 }
 
-/// Why a frame was not taken.
+/// The reason why a frame could not be queued.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NotQueued {
+pub(crate) enum PushError {
     Full,
     Closed,
 }
 
-/// The end into which frames are put.
+/// The producer side of a link's send queue.
 #[derive(Clone)]
 pub(crate) struct Queue {
-    sender: mpsc::Sender<Waiting>,
+    sender: mpsc::Sender<QueuedFrame>,
     bytes: Arc<AtomicUsize>,
     bytes_max: usize,
 }
 
-/// The end from which batches are sent.
+/// The consumer side of a link's send queue: a stream of batches.
 pub(crate) struct Batches {
-    receiver: mpsc::Receiver<Waiting>,
+    receiver: mpsc::Receiver<QueuedFrame>,
     bytes: Arc<AtomicUsize>,
     batch_bytes_max: usize,
     clock: Arc<dyn Clock>,
     metrics: LaneMetrics,
-    /// Frames wait, and the other tasks have been let go first.
+    /// Whether the stream has already yielded to other tasks for the next batch.
     has_yielded: bool,
 }
 
-/// The bounds of a queue.
+/// The size limits of a send queue.
 pub(crate) struct QueueBounds {
     pub frames_max: usize,
     pub bytes_max: usize,
     pub batch_bytes_max: usize,
 }
 
-/// A new queue.
+/// Creates a send queue, and returns its producer and consumer sides.
 pub(crate) fn queue(bounds: QueueBounds, clock: Arc<dyn Clock>, metrics: LaneMetrics) -> (Queue, Batches) {
     let (sender, receiver) = mpsc::channel(bounds.frames_max.max(1));
     let bytes = Arc::new(AtomicUsize::new(0));
@@ -72,17 +72,17 @@ pub(crate) fn queue(bounds: QueueBounds, clock: Arc<dyn Clock>, metrics: LaneMet
 }
 
 impl Queue {
-    /// Puts a frame in, or says at once that there is no room.
-    pub fn try_push(&self, waiting: Waiting) -> Result<(), NotQueued> {
-        let length = waiting.frame.body.len();
+    /// Queues a frame, or fails immediately if the queue is full or closed.
+    pub fn try_push(&self, queued: QueuedFrame) -> Result<(), PushError> {
+        let length = queued.frame.body.len();
         let before = self.bytes.fetch_add(length, Ordering::Relaxed);
-        // A body that is larger than the bound passes when it is alone, or it could never be sent.
+        // An empty queue accepts a body above the byte limit, which otherwise could never be sent.
         let outcome = if before > 0 && before + length > self.bytes_max {
-            Err(NotQueued::Full)
+            Err(PushError::Full)
         } else {
-            self.sender.try_send(waiting).map_err(|error| match error {
-                mpsc::error::TrySendError::Full(_) => NotQueued::Full,
-                mpsc::error::TrySendError::Closed(_) => NotQueued::Closed,
+            self.sender.try_send(queued).map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => PushError::Full,
+                mpsc::error::TrySendError::Closed(_) => PushError::Closed,
             })
         };
         if outcome.is_err() {
@@ -91,26 +91,26 @@ impl Queue {
         outcome
     }
 
-    /// Puts a frame in as soon as there is room; drops it if the link has ended.
+    /// Waits for free space and queues a frame. Drops the frame if the link has closed.
     pub async fn push(&self, frame: Frame) {
         let length = frame.body.len();
         self.bytes.fetch_add(length, Ordering::Relaxed);
-        if self.sender.send(Waiting { frame, due: None }).await.is_err() {
+        if self.sender.send(QueuedFrame { frame, due: None }).await.is_err() {
             self.bytes.fetch_sub(length, Ordering::Relaxed);
         }
     }
 }
 
 impl Batches {
-    /// The frame as it goes out, unless its time is over.
-    fn stamp(&self, waiting: Waiting, now: Duration) -> Option<Frame> {
-        let mut frame = waiting.frame;
-        if let Some(due) = waiting.due {
+    /// Sets the frame's remaining time and returns the frame. Returns `None` if its deadline has passed.
+    fn stamp(&self, queued: QueuedFrame, now: Duration) -> Option<Frame> {
+        let mut frame = queued.frame;
+        if let Some(due) = queued.due {
             let left = due.saturating_sub(now);
             if left.is_zero() {
                 return None;
             }
-            // Rounded up, as zero would say that the time is over.
+            // Round up, because zero would mean that the deadline has passed.
             frame.deadline_ms = left.as_micros().div_ceil(1000) as u64;
         }
         Some(frame)
@@ -130,18 +130,18 @@ impl Stream for Batches {
         let (mut frames, mut batch_bytes, mut body_bytes) = (Vec::new(), 0, 0);
         let mut now = None;
         while batch_bytes < self.batch_bytes_max {
-            let waiting = match self.receiver.poll_recv(context) {
-                Poll::Ready(Some(waiting)) => waiting,
+            let queued = match self.receiver.poll_recv(context) {
+                Poll::Ready(Some(queued)) => queued,
                 _ if !frames.is_empty() => break,
                 none => {
                     ready!(none);
                     return Poll::Ready(None);
                 }
             };
-            let length = waiting.frame.body.len();
+            let length = queued.frame.body.len();
             self.bytes.fetch_sub(length, Ordering::Relaxed);
             let now = *now.get_or_insert_with(|| self.clock.elapsed());
-            if let Some(frame) = self.stamp(waiting, now) {
+            if let Some(frame) = self.stamp(queued, now) {
                 frames.push(frame);
                 body_bytes += length;
                 batch_bytes += length + FRAME_OVERHEAD_BYTES;

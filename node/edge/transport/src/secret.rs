@@ -1,16 +1,16 @@
-//! What an operator carries from a node of the cluster to one that shall join, or to a cluster that shall be linked: a token, which proves
-//! who comes to the cluster, and the fingerprint of the cluster's authority, which proves the cluster to who comes.
+//! The secret that an operator gives to a joining node, or to a cluster that is to be linked. Its token authenticates
+//! the caller to the cluster, and its CA fingerprint authenticates the cluster to the caller.
 
 use crate::error::TransportError;
 use sha2::{Digest, Sha256};
 use std::{fmt, str::FromStr};
 
-/// The SHA-256 of an authority's certificate (DER). Shown as 64 hexadecimal digits.
+/// The SHA-256 hash of a DER-encoded CA certificate. Displayed as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// Of a certificate in DER.
+    /// Computes the fingerprint of a DER-encoded certificate.
     pub(crate) fn of(certificate_der: &[u8]) -> Fingerprint {
         Fingerprint(Sha256::digest(certificate_der).into())
     }
@@ -22,7 +22,7 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// TOKEN.FINGERPRINT. Shown only by [`JoinSecret::reveal`].
+/// A join secret or region secret, written as TOKEN.FINGERPRINT. Only [`JoinSecret::reveal`] exposes the token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinSecret {
     pub(crate) token: String,
@@ -30,12 +30,13 @@ pub struct JoinSecret {
 }
 
 impl JoinSecret {
-    /// `token`: what the cluster's [`Admission`](crate::Admission) accepts, for a node or for a cluster.
+    /// Creates a secret. `token` is a token that the cluster's [`Admission`](crate::Admission) accepts from a node or
+    /// from another cluster.
     pub fn new(token: String, fingerprint: Fingerprint) -> JoinSecret {
         JoinSecret { token, fingerprint }
     }
 
-    /// The text to hand over.
+    /// Returns the secret as text, including its token.
     pub fn reveal(&self) -> String {
         format!("{}.{}", self.token, self.fingerprint)
     }
@@ -52,7 +53,10 @@ impl FromStr for JoinSecret {
 
     fn from_str(text: &str) -> Result<JoinSecret, TransportError> {
         let malformed = |reason: &str| TransportError::SecretMalformed(reason.to_owned());
-        let (token, fingerprint) = text.trim().rsplit_once('.').ok_or_else(|| malformed("the point is missing"))?;
+        let (token, fingerprint) = text
+            .trim()
+            .rsplit_once('.')
+            .ok_or_else(|| malformed("the dot between token and fingerprint is missing"))?;
         if token.is_empty() {
             return Err(malformed("the token is missing"));
         }

@@ -1,6 +1,6 @@
-//! The gRPC services of one listener. Few, so no router is needed.
+//! Dispatches requests to the gRPC services of one listener. There are too few services to need a router.
 
-use crate::{answer::Answerer, hello::Caller, join::Joiner, regions::RegionAnswerer};
+use crate::{hello::Caller, join::JoinService, link_service::LinkService, regions::RegionRpcService};
 use stator_proto::{join::join_server::JoinServer, link::link_server::LinkServer, region::region_server::RegionServer};
 use std::{
     convert::Infallible,
@@ -16,12 +16,12 @@ use tonic::{
 
 #[derive(Clone)]
 pub(crate) struct Services {
-    pub links: LinkServer<Answerer>,
-    pub joins: JoinServer<Joiner>,
-    /// For linked regions.
-    pub regions: RegionServer<RegionAnswerer>,
-    /// The same for everybody else, who may send little.
-    pub meetings: RegionServer<RegionAnswerer>,
+    pub links: LinkServer<LinkService>,
+    pub joins: JoinServer<JoinService>,
+    /// The `Region` service for linked regions.
+    pub regions: RegionServer<RegionRpcService>,
+    /// The `Region` service for all other callers, with a small message size limit.
+    pub region_linking: RegionServer<RegionRpcService>,
 }
 
 impl Service<http::Request<Body>> for Services {
@@ -35,19 +35,19 @@ impl Service<http::Request<Body>> for Services {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let service = request.uri().path().split('/').nth(1);
-        let is_for_regions = service == Some(RegionServer::<RegionAnswerer>::NAME);
+        let is_for_regions = service == Some(RegionServer::<RegionRpcService>::NAME);
         if let Some(Caller::Region(..)) = request.extensions().get() {
             if is_for_regions {
                 return self.regions.call(request);
             }
-            let refusal = Status::permission_denied("a linked region may use the service for regions only");
+            let refusal = Status::permission_denied("a linked region may call only the Region service");
             Box::pin(ready(Ok(refusal.into_http())))
         } else if is_for_regions {
-            self.meetings.call(request)
-        } else if service == Some(JoinServer::<Joiner>::NAME) {
+            self.region_linking.call(request)
+        } else if service == Some(JoinServer::<JoinService>::NAME) {
             self.joins.call(request)
         } else {
-            // Refuses every method that is not its own.
+            // The `Link` service rejects unknown methods, so it also serves as the fallback.
             self.links.call(request)
         }
     }

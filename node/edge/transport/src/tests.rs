@@ -1,16 +1,16 @@
-//! Nodes over real sockets of 127.0.0.1.
+//! Transport tests that run nodes over real sockets on 127.0.0.1.
 
+mod authentication;
 mod calls;
 mod faults;
 mod joining;
 mod probing;
-mod proof;
 mod regions;
 mod renewal;
 
 use crate::{
-    Admission, Authority, Cluster, Credentials, Identity, JoinReply, JoinRequest, Limits, MeetReply, MeetRequest,
-    NodeKey, Refusal, TonicNetwork,
+    Admission, CertificateAuthority, Cluster, Credentials, Identity, JoinReply, JoinRequest, Limits, LinkRegionReply,
+    LinkRegionRequest, NodeKey, Refusal, TonicNetwork,
 };
 use bytes::Bytes;
 use prometheus_client::registry::Registry;
@@ -23,11 +23,11 @@ use std::{
 use tokio::{net::TcpListener, sync::Semaphore};
 
 const CLUSTER: &str = "c1";
-/// Whom the nodes of tests trust, unless a test says otherwise.
-static AUTHORITY: LazyLock<Authority> = LazyLock::new(authority);
-const AMPLE: Duration = Duration::from_secs(20);
-/// In which calls that must fail by themselves are made.
-const SHORT: Duration = Duration::from_millis(200);
+/// The CA that test nodes trust by default.
+static AUTHORITY: LazyLock<CertificateAuthority> = LazyLock::new(authority);
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for calls that are expected to time out or fail.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Waits until `condition` holds.
 async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
@@ -36,16 +36,16 @@ async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    assert!(tokio::time::timeout(AMPLE, waiting).await.is_ok(), "never came: {what}");
+    assert!(tokio::time::timeout(LONG_TIMEOUT, waiting).await.is_ok(), "timed out waiting for {what}");
 }
 
-/// How a node of a test is started.
+/// The configuration of a test node.
 #[derive(Clone)]
 struct Spec {
     cluster: &'static str,
     node: u64,
     start: u64,
-    /// Whether its hellos have its address.
+    /// Whether the node includes its address in its hello messages.
     announces: bool,
     credentials: Credentials,
     limits: Limits,
@@ -78,24 +78,24 @@ impl Spec {
         let environment = Environment::system();
         let (credentials, limits) = (self.credentials.clone(), self.limits.clone());
         let network = TonicNetwork::with_limits(identity, environment, credentials, &mut Registry::default(), limits);
-        Arc::new(network.expect("the specification is valid"))
+        Arc::new(network.expect("the test node's configuration should be valid"))
     }
 
-    /// Listens on a port of its own, and echoes on every service but the catalog.
+    /// Starts the node on a free port, with an echo handler for the Raft, forward and snapshot services.
     async fn start(&self) -> Node {
         self.start_at("127.0.0.1:0").await
     }
 
     async fn start_at(&self, address: &str) -> Node {
         let mut listener = None;
-        // A connection of another test may have the port for a moment.
+        // Retry, because a connection of another test may be using the port for a moment.
         eventually("a free port", async || {
             listener = TcpListener::bind(address).await.ok();
             listener.is_some()
         })
         .await;
-        let listener = listener.expect("it is bound");
-        let address = listener.local_addr().expect("it is bound").to_string();
+        let listener = listener.expect("the listener should be bound");
+        let address = listener.local_addr().expect("the listener should have a local address").to_string();
         let network = if self.announces { self.network_at(&address) } else { self.network() };
         for service in [Service::Raft, Service::Forward, Service::Snapshot] {
             network.serve(service, Arc::new(Echo));
@@ -113,23 +113,23 @@ struct Node {
 
 impl Node {
     fn introduce(&self, other: &Node) {
-        self.network.introduce(other.id, &other.address);
+        self.network.register_peer(other.id, &other.address);
     }
 
     async fn call(&self, to: u64, body: &str) -> Result<Bytes, NetworkError> {
-        self.call_for(to, body, AMPLE).await
+        self.call_for(to, body, LONG_TIMEOUT).await
     }
 
     async fn call_for(&self, to: u64, body: &str, deadline: Duration) -> Result<Bytes, NetworkError> {
         self.network.call(NodeId(to), Service::Forward, Bytes::copy_from_slice(body.as_bytes()), deadline).await
     }
 
-    /// Calls until an answer comes.
-    async fn reach(&self, to: u64) {
-        eventually("an answer", async || self.call_for(to, "are you there", SHORT).await.is_ok()).await;
+    /// Calls node `to` repeatedly until a call succeeds.
+    async fn wait_until_reachable(&self, to: u64) {
+        eventually("a successful call", async || self.call_for(to, "are you there", SHORT_TIMEOUT).await.is_ok()).await;
     }
 
-    /// The reason why `to` is unreachable.
+    /// Asserts that a call to node `to` fails as unreachable, and returns the reason.
     async fn unreachable(&self, to: u64) -> String {
         match self.call(to, "are you there").await {
             Err(NetworkError::Unreachable(node, reason) | NetworkError::NotSent(node, reason))
@@ -137,12 +137,12 @@ impl Node {
             {
                 reason
             }
-            other => panic!("not unreachable: {other:?}"),
+            other => panic!("expected the node to be unreachable, got {other:?}"),
         }
     }
 }
 
-/// Two nodes that know each other.
+/// Starts two nodes that know each other's address.
 async fn pair(one: Spec, two: Spec) -> (Node, Node) {
     let (one, two) = (one.start().await, two.start().await);
     one.introduce(&two);
@@ -150,7 +150,7 @@ async fn pair(one: Spec, two: Spec) -> (Node, Node) {
     (one, two)
 }
 
-/// Answers with the message.
+/// A handler that responds with the request body.
 struct Echo;
 
 impl Handler for Echo {
@@ -159,19 +159,19 @@ impl Handler for Echo {
     }
 }
 
-/// Answers with the message as soon as it is let; counts what it has begun.
+/// An echo handler that blocks until it is opened, and counts the requests that it has started.
 struct Gate {
-    begun: Arc<std::sync::atomic::AtomicUsize>,
+    started: Arc<std::sync::atomic::AtomicUsize>,
     open: Arc<Semaphore>,
 }
 
 impl Gate {
     fn closed() -> Arc<Gate> {
-        Arc::new(Gate { begun: Arc::default(), open: Arc::new(Semaphore::new(0)) })
+        Arc::new(Gate { started: Arc::default(), open: Arc::new(Semaphore::new(0)) })
     }
 
-    fn begun(&self) -> usize {
-        self.begun.load(std::sync::atomic::Ordering::SeqCst)
+    fn started(&self) -> usize {
+        self.started.load(std::sync::atomic::Ordering::SeqCst)
     }
 
     fn open(&self) {
@@ -181,7 +181,7 @@ impl Gate {
 
 impl Handler for Gate {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        self.begun.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
+        self.started.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         let open = self.open.clone();
         Box::pin(async move {
             let _permit = open.acquire().await.map_err(|error| error.to_string())?;
@@ -190,7 +190,7 @@ impl Handler for Gate {
     }
 }
 
-/// Admits who knows the word.
+/// An admission policy that accepts any request with the token "open sesame".
 struct TokenOnly;
 
 impl Admission for TokenOnly {
@@ -202,12 +202,12 @@ impl Admission for TokenOnly {
         Box::pin(async move {
             match &*request.zone {
                 _ if request.token != "open sesame" => Err(Refusal::WrongToken),
-                "full" => Err(Refusal::Impossible("the zone is full".to_owned())),
-                "busy" => Err(Refusal::Later("no leader yet".to_owned())),
+                "full" => Err(Refusal::Rejected("the zone is full".to_owned())),
+                "busy" => Err(Refusal::Unavailable("no leader yet".to_owned())),
                 _ => Ok(JoinReply {
                     cluster_id: CLUSTER.to_owned(),
                     node_id: 7,
-                    // What a test wants back as the authority's certificate.
+                    // Tests pass the CA certificate to return in the request's `version` field.
                     ca_pem: request.version,
                     ..JoinReply::default()
                 }),
@@ -215,32 +215,32 @@ impl Admission for TokenOnly {
         })
     }
 
-    fn meet(
+    fn admit_region(
         &self,
-        request: MeetRequest,
+        request: LinkRegionRequest,
         _: Option<std::net::IpAddr>,
-    ) -> BoxFuture<'static, Result<MeetReply, Refusal>> {
+    ) -> BoxFuture<'static, Result<LinkRegionReply, Refusal>> {
         Box::pin(async move {
             match &*request.account_id {
                 _ if request.token != "open sesame" => Err(Refusal::WrongToken),
-                "other" => Err(Refusal::Impossible("the accounts differ".to_owned())),
-                // What a test wants back as the authority's certificate.
+                "other" => Err(Refusal::Rejected("the accounts differ".to_owned())),
+                // Tests pass the CA certificate to return in the request's `account_id` field.
                 _ => {
-                    let asked = Cluster { ca_pem: request.account_id, ..Cluster::default() };
-                    Ok(MeetReply { clusters: vec![asked], ..MeetReply::default() })
+                    let cluster = Cluster { ca_pem: request.account_id, ..Cluster::default() };
+                    Ok(LinkRegionReply { clusters: vec![cluster], ..LinkRegionReply::default() })
                 }
             }
         })
     }
 }
 
-fn authority() -> Authority {
-    Authority::create(CLUSTER).expect("the cluster's id is allowed")
+fn authority() -> CertificateAuthority {
+    CertificateAuthority::create(CLUSTER).expect("the cluster id should be valid")
 }
 
-/// The credentials of a node whom `authority` knows.
-fn credentials(authority: &Authority, node: u64) -> Credentials {
-    let key = NodeKey::generate().expect("the key is made");
-    let certificate_pem = authority.sign(NodeId(node), &key.public_key).expect("the key is one of P-256");
+/// Returns new credentials for a node, signed by the given CA.
+fn credentials(authority: &CertificateAuthority, node: u64) -> Credentials {
+    let key = NodeKey::generate().expect("key generation should succeed");
+    let certificate_pem = authority.sign(NodeId(node), &key.public_key).expect("the CA should sign a P-256 key");
     Credentials { ca_pem: authority.certificate_pem().to_owned(), certificate_pem, key_pem: key.key_pem }
 }

@@ -1,6 +1,6 @@
-//! Unfinished work that the catalog's leader drives.
+//! Lists the unfinished background work that the catalog leader drives.
 //!
-//! Work that depends on a backfill or a copy is listed as waiting, because the partitions' leaders track those.
+//! Work that depends on a backfill or a table copy is listed as waiting, because the partition leaders track those.
 
 use super::describe;
 use stator_catalog::{
@@ -30,7 +30,7 @@ fn work(kind: WorkKind, unit: u64, name: String) -> PendingWork {
     PendingWork::new(WorkId::new(kind, unit.into()), name)
 }
 
-/// Whether a replica of the table is being added or removed.
+/// Returns whether a regional replica of the global table is being added or removed.
 fn are_replicas_changing(global: &GlobalTable) -> bool {
     global.replicas.values().any(|replica| {
         matches!(
@@ -40,7 +40,8 @@ fn are_replicas_changing(global: &GlobalTable) -> bool {
     })
 }
 
-/// The work in this cluster that a change of replicas waits for. None if it may wait for work in another region.
+/// Returns the kinds of work in this cluster that adding or removing a regional replica waits for. Empty if the change
+/// may wait for work in another region.
 fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [WorkKind] {
     let Some(own) = catalog.regions().own() else { return &[] };
     let is_any_leaving = global
@@ -49,14 +50,15 @@ fn replica_dependencies(catalog: &Catalog, global: &GlobalTable) -> &'static [Wo
         .any(|replica| matches!(replica.status, ReplicaStatus::Deleting { .. } | ReplicaStatus::Disassociating));
     if global.is_deleting(own) {
         &[WorkKind::RegionCopy, WorkKind::RegionFeed]
-    } else if global.is(own, &ReplicaStatus::Active) && !is_any_leaving {
+    } else if global.has_status(own, &ReplicaStatus::Active) && !is_any_leaving {
         &[WorkKind::RegionCopy]
     } else {
         &[]
     }
 }
 
-/// The work that may keep a table in this status. A restore may itself wait for the copy of its source.
+/// Returns the kinds of work that may keep a table in this status. A restore may itself wait for the base snapshot of
+/// its source table.
 fn status_dependencies(status: TableStatus) -> &'static [WorkKind] {
     match status {
         TableStatus::Creating => &[WorkKind::Restore, WorkKind::Import, WorkKind::ArchiveCopy],
@@ -65,9 +67,9 @@ fn status_dependencies(status: TableStatus) -> &'static [WorkKind] {
     }
 }
 
-/// Whether the partitions are still copying their items for the chain.
+/// Returns whether the table's partitions are still writing the base snapshot of this backup chain.
 fn is_copying(catalog: &Catalog, table: TableId, chain: ChainId) -> bool {
-    catalog.archive.chain(table, chain).is_some_and(|chain| chain.is_written() && !chain.is_copied())
+    catalog.archive.chain(table, chain).is_some_and(|chain| chain.is_active() && !chain.has_base_snapshot())
 }
 
 fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<PendingWork>) {
@@ -75,7 +77,7 @@ fn table_changes(catalog: &Catalog, table: &TableDescription, pending: &mut Vec<
     if table.status != TableStatus::Active {
         let (name, is_waiting) = match table.status {
             TableStatus::Creating => ("creation", is_loading(catalog, table.id)),
-            TableStatus::Deleting => ("deletion", catalog.archive.is_writing(table.id)),
+            TableStatus::Deleting => ("deletion", catalog.archive.has_active_chain(table.id)),
             _ => ("update", false),
         };
         let change = change(name).at((name, table.version)).waiting_if(is_waiting);
@@ -119,7 +121,7 @@ fn anti_entropy(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
 }
 
 fn backups(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
-    for chain in catalog.archive.chains.values().filter(|chain| chain.is_written() && !chain.is_copied()) {
+    for chain in catalog.archive.chains.values().filter(|chain| chain.is_active() && !chain.has_base_snapshot()) {
         let name = format!("copy of table {} to the archive", chain.table_name);
         let copy = work(WorkKind::ArchiveCopy, chain.id.0, name).depends_on(&[WorkKind::ArchiveCopy]);
         pending.push(copy.waiting_if(chain.state == ChainState::Open));
@@ -132,7 +134,7 @@ fn backups(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
         };
         let name = format!("{name} {} of table {}", backup.id, backup.table.name);
         let work = PendingWork::new(WorkId::of_job(WorkKind::Backup, backup.id), name);
-        pending.push(work.at(backup.moment.is_some()).waiting_if(is_waiting));
+        pending.push(work.at(backup.point_in_time.is_some()).waiting_if(is_waiting));
     }
 }
 
@@ -164,7 +166,8 @@ fn exports_and_imports(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     }
 }
 
-/// Moves have no position in the catalog. The placement controller reports the progress of their snapshots.
+/// Lists the planned replica moves. The catalog does not record their progress, so the placement controller reports how
+/// much of each snapshot has been sent.
 fn replica_moves(catalog: &Catalog, pending: &mut Vec<PendingWork>) {
     for (id, _) in catalog.plans() {
         let name = match catalog.partition(id).filter(|_| id != PartitionId::CATALOG) {
@@ -182,7 +185,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn waiting_table_is_stalled_unless_its_dependency_runs() {
+    fn table_creation_or_deletion_is_reported_as_stalled_unless_the_job_it_waits_for_runs() {
         let cases = [
             (TableStatus::Creating, WorkKind::Import, WorkState::Waiting),
             (TableStatus::Creating, WorkKind::Backup, WorkState::Stalled),

@@ -1,4 +1,4 @@
-//! Metrics of unfinished work. Each has exactly one series for each kind of work.
+//! Metrics of unfinished background work. Each metric has exactly one series per kind of work.
 
 use prometheus_client::{
     collector::Collector,

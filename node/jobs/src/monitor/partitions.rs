@@ -8,13 +8,13 @@ use stator_cluster::{
 };
 use stator_consumers::{EXPIRY_CONSUMER, function_name};
 use stator_item::TableId;
-use stator_partition::{PartitionState, archive::CopyProgress, cursors};
+use stator_partition::{PartitionState, archive::BaseSnapshotProgress, cursors};
 use stator_replica::Replica;
 use std::{collections::BTreeMap, time::Duration};
 
 pub(super) fn pending(node: &Node, catalog: &Catalog) -> Vec<PendingWork> {
     let mut mappings: BTreeMap<TableId, Vec<&Mapping>> = BTreeMap::new();
-    for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_begun()) {
+    for mapping in catalog.mappings().iter().filter(|mapping| mapping.has_started()) {
         mappings.entry(mapping.table).or_default().push(mapping);
     }
     let now_ms = node.environment().clock.wall_ms();
@@ -39,7 +39,8 @@ pub(super) fn pending(node: &Node, catalog: &Catalog) -> Vec<PendingWork> {
     pending
 }
 
-/// Expired items are rows, so this relies on the count of the last expiry pass. The pass also reports its progress.
+/// Returns the pending deletion of a partition's expired items. Finding them would require reading rows, so this uses
+/// the backlog from the last TTL scan. That scan also reports its own progress.
 fn expired_items(replica: &Replica, catalog: &Catalog, now_ms: u64) -> Option<PendingWork> {
     let (_, backlog) = replica.backlogs.of(EXPIRY_CONSUMER).pop()?;
     // If the clock was set back, the items are no longer expired.
@@ -49,7 +50,7 @@ fn expired_items(replica: &Replica, catalog: &Catalog, now_ms: u64) -> Option<Pe
     Some(PendingWork::new(id, name).with_age(Duration::from_millis(age_ms)))
 }
 
-/// Collects the work of one partition. Allocates nothing if there is none.
+/// Collects the unfinished work of one partition. Allocates nothing if there is none.
 struct Scan<'a> {
     catalog: &'a Catalog,
     state: &'a PartitionState,
@@ -61,13 +62,14 @@ impl Scan<'_> {
         PendingWork::new(WorkId::in_partition(kind, self.state.partition(), unit), name)
     }
 
-    /// The work of a consumer of the change log, unless it has processed all records.
+    /// Returns the pending work of a change log consumer, or `None` if the consumer has processed all records.
     fn log(&self, kind: WorkKind, unit: u128, processed: u64, name: impl FnOnce() -> String) -> Option<PendingWork> {
         let last = self.state.last_change().0;
         (processed < last).then(|| self.work(kind, unit, name()).in_log(processed, last))
     }
 
-    /// Only the oldest transaction is tracked: one that never ends soon becomes the oldest.
+    /// Adds the partition's oldest unfinished transaction. Tracking only the oldest is enough, because a stuck
+    /// transaction soon becomes the oldest.
     fn transactions(&mut self) {
         let oldest = self.state.unfinished_transactions().map(|unfinished| unfinished.transaction()).min();
         if let Some(oldest) = oldest {
@@ -87,7 +89,7 @@ impl Scan<'_> {
     }
 
     fn indexes(&mut self, table: &TableDescription) {
-        for index in table.global_indexes.iter().filter(|index| index.is_fed()) {
+        for index in table.global_indexes.iter().filter(|index| index.is_maintained()) {
             let Some(cursor) = cursors::index(self.state, index.id) else { continue };
             let unit = u128::from(index.id.0);
             let name = |work: &str| format!("{work} of index {}/{}", table.name, index.name);
@@ -123,7 +125,7 @@ impl Scan<'_> {
             let unit = u128::from(id.0);
             let name = |work: &str| format!("{work} of table {} to the archive", table.name);
             self.pending.extend(self.log(WorkKind::ArchiveLog, unit, cursor.log.up_to.0, || name("upload of changes")));
-            if let CopyProgress::UpTo(row_key) = &cursor.copy {
+            if let BaseSnapshotProgress::UpTo(row_key) = &cursor.base_snapshot {
                 self.pending.push(self.work(WorkKind::ArchiveCopy, unit, name("copy")).at(row_key));
             }
         }

@@ -1,6 +1,6 @@
-//! `stator regions verify`, `differences` and `resolve` as the node answers them, and their part of the status.
+//! Server side of `stator regions verify`, `differences` and `resolve`, and the anti-entropy section of the status.
 
-use super::{Administration, CHANGE_MAX, conflicts::key_json, refused};
+use super::{Administration, CATALOG_TIMEOUT, change_error_status, conflicts::key_json};
 use crate::show;
 use stator_catalog::{
     Catalog, Outcome, TableDescription,
@@ -14,26 +14,29 @@ use stator_proto::admin::{
 use std::{path::Path, sync::Arc};
 use tonic::{Request, Response, Status};
 
-/// A scheduled pass may start between reading the next number and using it.
+/// Maximum attempts to start an anti-entropy pass. Retries are needed because a scheduled pass may take the next pass
+/// number first.
 const START_ATTEMPTS_MAX: usize = 5;
 
 pub(super) struct AntiEntropy(pub Arc<Administration>);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
-/// A global table as the catalog's leader knows it.
-struct Found {
+/// A global table and its anti-entropy passes, read from an up-to-date catalog.
+struct GlobalTableView {
     catalog: Arc<Catalog>,
     table: Arc<TableDescription>,
     passes: Arc<TablePasses>,
 }
 
 impl AntiEntropy {
-    async fn find(&self, name: &str) -> Result<Found, Status> {
+    async fn find(&self, name: &str) -> Result<GlobalTableView, Status> {
         let node = &self.0.node;
-        let catalog = node.fresh_catalog(node.deadline(CHANGE_MAX)).await;
-        let catalog = catalog.ok_or_else(|| super::unavailable(node, "the catalog has no leader now".to_owned()))?;
-        let table = catalog.table(name).ok_or_else(|| Status::not_found(format!("there is no table {name}")))?.clone();
+        let catalog = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await;
+        let catalog =
+            catalog.ok_or_else(|| super::unavailable(node, "the catalog currently has no leader".to_owned()))?;
+        let table =
+            catalog.table(name).ok_or_else(|| Status::not_found(format!("table {name} does not exist")))?.clone();
         if !is_replicated(&catalog, table.id) {
             return Err(Status::failed_precondition(format!("{name} has no replica in another region")));
         }
@@ -43,33 +46,36 @@ impl AntiEntropy {
             ));
         }
         let passes = catalog.anti_entropy.tables.get(&table.id).cloned().unwrap_or_default();
-        Ok(Found { catalog, table, passes })
+        Ok(GlobalTableView { catalog, table, passes })
     }
 }
 
 #[tonic::async_trait]
 impl anti_entropy_server::AntiEntropy for AntiEntropy {
-    async fn start_verification(&self, request: Request<StartVerificationRequest>) -> Answer<StartVerificationReply> {
+    async fn start_verification(
+        &self,
+        request: Request<StartVerificationRequest>,
+    ) -> RpcResult<StartVerificationReply> {
         let (request, node) = (request.into_inner(), &self.0.node);
         for _ in 0..START_ATTEMPTS_MAX {
-            let Found { table, passes, .. } = self.find(&request.table).await?;
+            let GlobalTableView { table, passes, .. } = self.find(&request.table).await?;
             let number = passes.next_number();
             let start = PassChange::Start { number, resolution: resolution(request.resolution()) };
-            let outcome = node.change(start.of(table.id), node.deadline(CHANGE_MAX)).await;
-            if outcome.map_err(|error| refused(&error))? != Outcome::Unchanged {
+            let outcome = node.change(start.of(table.id), node.deadline(CATALOG_TIMEOUT)).await;
+            if outcome.map_err(|error| change_error_status(&error))? != Outcome::Unchanged {
                 return Ok(Response::new(StartVerificationReply { pass: number }));
             }
         }
-        Err(Status::aborted("other passes over the table keep starting: try again"))
+        Err(Status::aborted("other anti-entropy passes keep starting on this table: try again"))
     }
 
-    async fn describe_verification(&self, request: Request<TableRequest>) -> Answer<Verification> {
-        let Found { table, passes, .. } = self.find(&request.into_inner().table).await?;
+    async fn describe_verification(&self, request: Request<TableRequest>) -> RpcResult<Verification> {
+        let GlobalTableView { table, passes, .. } = self.find(&request.into_inner().table).await?;
         Ok(Response::new(verification(&table.name, &passes, self.0.environment.clock.wall_ms())))
     }
 
-    async fn list_differences(&self, request: Request<TableRequest>) -> Answer<ListDifferencesReply> {
-        let Found { catalog, table, passes } = self.find(&request.into_inner().table).await?;
+    async fn list_differences(&self, request: Request<TableRequest>) -> RpcResult<ListDifferencesReply> {
+        let GlobalTableView { catalog, table, passes } = self.find(&request.into_inner().table).await?;
         let name = |region: &RegionId| {
             let replica = catalog.regions().table(table.id).and_then(|global| global.replicas.get(region));
             replica.map_or_else(|| region.to_string(), |replica| replica.region.clone())
@@ -90,11 +96,11 @@ impl anti_entropy_server::AntiEntropy for AntiEntropy {
     async fn resolve_differences(
         &self,
         request: Request<ResolveDifferencesRequest>,
-    ) -> Answer<ResolveDifferencesReply> {
+    ) -> RpcResult<ResolveDifferencesReply> {
         let request = request.into_inner();
         let chosen =
             resolution(request.resolution()).ok_or_else(|| Status::invalid_argument("choose keep or delete"))?;
-        let Found { table, passes, .. } = self.find(&request.table).await?;
+        let GlobalTableView { table, passes, .. } = self.find(&request.table).await?;
         let mut items: Vec<_> = passes.undecided().into_values().cloned().collect();
         if let Some(id) = request.ids.iter().find(|id| !items.iter().any(|item| id_text(item.id) == **id)) {
             let name = &table.name;
@@ -128,11 +134,11 @@ fn id_text(id: u64) -> String {
 }
 
 fn verification(table: &str, passes: &TablePasses, now_ms: u64) -> Verification {
-    let shown = |pass: &Pass, share_done| calls::Pass {
+    let pass_to_proto = |pass: &Pass, fraction_done| calls::Pass {
         number: pass.number,
         started_ms: pass.started_ms,
         watermark_ms: pass.watermark_ms,
-        share_done,
+        fraction_done,
         compared: pass.counts.compared,
         too_new: pass.counts.too_new,
         repaired: pass.counts.repaired,
@@ -145,14 +151,14 @@ fn verification(table: &str, passes: &TablePasses, now_ms: u64) -> Verification 
     };
     Verification {
         table: table.to_owned(),
-        running: passes.running.as_ref().map(|pass| shown(pass, pass.share_done())),
-        finished: passes.finished.as_ref().map(|pass| shown(pass, 1.0)),
+        running: passes.running.as_ref().map(|pass| pass_to_proto(pass, pass.fraction_done())),
+        finished: passes.finished.as_ref().map(|pass| pass_to_proto(pass, 1.0)),
         undecided: passes.undecided_count(),
         stalled_ms: passes.stalled_ms(now_ms),
     }
 }
 
-/// The passes over every global table.
+/// Returns the state of the anti-entropy passes of every global table.
 pub(super) fn verifications(catalog: &Catalog, now_ms: u64) -> Vec<Verification> {
     let tables = catalog.anti_entropy.tables.iter();
     tables
@@ -160,16 +166,15 @@ pub(super) fn verifications(catalog: &Catalog, now_ms: u64) -> Vec<Verification>
         .collect()
 }
 
-/// The findings that need an operator, as `stator status` shows them.
+/// Returns a `stator status` warning for each table with differences that an operator must resolve.
 pub(super) fn warnings(verifications: &[Verification], data: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
     for Verification { table, undecided, .. } in verifications {
         if *undecided > 0 {
-            let (count, lists) =
+            let (count, list_command) =
                 (show::count(*undecided), show::command(&format!("regions differences {table}"), data));
             warnings.push(format!(
-                "table {table} differs between regions in {count} of its items: {lists} lists them for you to keep or \
-                 delete"
+                "table {table} differs between regions in {count} of its items: list them with {list_command}, then keep or delete each one"
             ));
         }
     }

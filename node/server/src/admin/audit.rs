@@ -1,32 +1,32 @@
-//! Every call over the socket is recorded, by its name. Of its request only what is listed here is told, and no text of an error, as
-//! either may hold a secret.
+//! Records every admin socket call in the audit log. Only the request fields listed here are logged, and never an error
+//! message, because other fields and error messages may contain secrets.
 
 use super::{join_secrets, remote::read};
-use crate::audit::Recorded;
+use crate::audit::AuditGuard;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use prost::Message;
 use serde_json::{Value, json};
-use stator_audit::{Audit, Event, Identity, shortened};
+use stator_audit::{Audit, Event, Identity, truncate_text};
 use stator_catalog::Catalog;
 use stator_cluster::Node;
 use stator_gateway::ADMIN_REQUEST_BYTES_MAX;
 use stator_proto::{
     admin as calls,
-    backups::{self, restore_table_request::Moment},
+    backups::{self, restore_table_request::RestorePoint},
 };
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tonic::{Code, Status, body::Body};
 use tower::{Service, ServiceExt};
 
-const REQUEST_WAIT_MAX: Duration = Duration::from_secs(10);
+const REQUEST_BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// `responseElements`, as an extension of a reply.
+/// A response extension that carries the `responseElements` of the audit event.
 #[derive(Clone)]
-pub(super) struct Made(pub Value);
+pub(super) struct ResponseElements(pub Value);
 
-/// Answers a call if its token was `checked` with success.
-pub(super) async fn answer(
+/// Serves a call if its token check (`checked`) succeeded, and records the call in the audit log either way.
+pub(super) async fn serve_audited(
     (node, audit): (Arc<Node>, Arc<Audit>),
     server: impl Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
     checked: Result<(), Status>,
@@ -35,30 +35,32 @@ pub(super) async fn answer(
     let (head, body) = call.into_parts();
     let name = head.uri.path().rsplit('/').next().unwrap_or_default();
     if let Err(refusal) = checked {
-        let (identity, error_code) = (Identity::Stranger(None), Some(format!("{:?}", refusal.code())));
-        audit.record(Event { identity, error_code, ..Event::own(name, Value::Null) });
+        let (identity, error_code) = (Identity::Unauthenticated(None), Some(format!("{:?}", refusal.code())));
+        audit.record(Event { identity, error_code, ..Event::internal(name, Value::Null) });
         return Err(refusal);
     }
-    let body = tokio::time::timeout(REQUEST_WAIT_MAX, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
-    let body = body.map_err(|_| Status::deadline_exceeded("the request did not come in time"))?;
+    let body = tokio::time::timeout(REQUEST_BODY_TIMEOUT, Limited::new(body, ADMIN_REQUEST_BYTES_MAX).collect()).await;
+    let body = body.map_err(|_| Status::deadline_exceeded("timed out reading the request"))?;
     let body = body.map_err(Status::from_error)?.to_bytes();
-    let event = Event { identity: Identity::Operator, ..Event::own(name, parameters(&node.catalog(), name, &body)) };
-    let mut recorded = Recorded::begin(&audit, event);
+    let event =
+        Event { identity: Identity::Operator, ..Event::internal(name, parameters(&node.catalog(), name, &body)) };
+    let mut recorded = AuditGuard::begin(&audit, event);
     let Ok(mut reply) = server.oneshot(Request::from_parts(head, Body::new(Full::new(body)))).await;
-    recorded.event.response = reply.extensions_mut().remove().map_or(Value::Null, |Made(made)| made);
+    recorded.event.response =
+        reply.extensions_mut().remove().map_or(Value::Null, |ResponseElements(elements)| elements);
     let code = Status::from_header_map(reply.headers()).map(|status| status.code());
     recorded.end(code.filter(|code| *code != Code::Ok).map(|code| format!("{code:?}")));
     Ok(reply)
 }
 
 pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
-    fn of<M: Message + Default>(body: &[u8], told: impl FnOnce(M) -> Value) -> Value {
-        read(body).map_or(Value::Null, told)
+    fn of<M: Message + Default>(body: &[u8], to_json: impl FnOnce(M) -> Value) -> Value {
+        read(body).map_or(Value::Null, to_json)
     }
-    // Only ids that there are: a secret may have been given in the place of its id.
+    // Log only ids that exist, because the caller may have passed a secret instead of its id.
     let key = |id: String| json!({ "accessKeyId": catalog.access_keys().get(&id).map(|key| &key.id) });
-    let secret = |id: String| json!({ "id": join_secrets::named(catalog, &id).as_ref().map(join_secrets::id) });
-    let mut told = match name {
+    let secret = |id: String| json!({ "id": join_secrets::find(catalog, &id).as_ref().map(join_secrets::id) });
+    let mut fields = match name {
         "CreateKey" => of(body, |call: calls::CreateKeyRequest| json!({ "description": call.description })),
         "DisableKey" => of(body, |call: calls::DisableKeyRequest| key(call.access_key_id)),
         "DeleteKey" => of(body, |call: calls::DeleteKeyRequest| key(call.access_key_id)),
@@ -77,8 +79,8 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         }
         "RemoveRegion" => of(body, |call: calls::RemoveRegionRequest| json!({ "region": call.name })),
         "AccelerateTable" => of(body, |call: calls::AccelerateTableRequest| {
-            let promise = call.promise.map(|_| call.promise().as_str_name());
-            json!({ "tableName": call.table, "promise": promise, "forHttp": call.for_http })
+            let consistency = call.consistency.map(|_| call.consistency().as_str_name());
+            json!({ "tableName": call.table, "consistency": consistency, "forHttp": call.for_http })
         }),
         "ListConflicts" => of(body, |call: calls::ListConflictsRequest| json!({ "tableName": call.table })),
         "StartVerification" => of(body, start_verification),
@@ -88,7 +90,7 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "ResolveDifferences" => of(body, resolve_differences),
         "BeginExport" => of(body, |call: calls::BeginExportRequest| json!({ "tableName": call.table })),
         "ReadExport" => {
-            of(body, |call| json!({ "tableName": super::export::of(&call).ok().map(|of| of.request.table) }))
+            of(body, |call| json!({ "tableName": super::export::decode_export(&call).ok().map(|of| of.request.table) }))
         }
         "Insights" => of(body, |call: calls::InsightsRequest| json!({ "tableName": call.table })),
         "Tail" => of(body, |call: calls::TailRequest| json!({ "tableName": call.table })),
@@ -99,20 +101,20 @@ pub(super) fn parameters(catalog: &Catalog, name: &str, body: &[u8]) -> Value {
         "DeleteBackup" => of(body, |call: backups::BackupRequest| json!({ "backupId": call.id })),
         "ScheduleBackups" => of(
             body,
-            |call: backups::ScheduleBackupsRequest| json!({ "tableName": call.table, "everyMs": call.every_ms, "keepMs": call.keep_ms }),
+            |call: backups::ScheduleBackupsRequest| json!({ "tableName": call.table, "intervalMs": call.interval_ms, "keepMs": call.keep_ms }),
         ),
         "RestoreTable" => of(body, restore),
         "CancelRestore" => of(body, |call: backups::CancelRestoreRequest| json!({ "targetTableName": call.target })),
-        "BeginDrill" => of(body, |call: backups::BeginDrillRequest| json!({ "tableName": call.table })),
-        "EndDrill" => of(body, |call: backups::EndDrillRequest| json!({ "tableName": call.table })),
+        "BeginDrill" => of(body, |call: backups::StartTestRestoreRequest| json!({ "tableName": call.table })),
+        "EndDrill" => of(body, |call: backups::EndTestRestoreRequest| json!({ "tableName": call.table })),
         _ => Value::Null,
     };
-    for member in told.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
+    for member in fields.as_object_mut().into_iter().flat_map(|members| members.values_mut()) {
         if let Value::String(text) = member {
-            text.truncate(shortened(text).len());
+            text.truncate(truncate_text(text).len());
         }
     }
-    told
+    fields
 }
 
 fn start_verification(call: calls::StartVerificationRequest) -> Value {
@@ -125,9 +127,9 @@ fn resolve_differences(call: calls::ResolveDifferencesRequest) -> Value {
 }
 
 fn restore(call: backups::RestoreTableRequest) -> Value {
-    let (backup, at_ms) = match call.moment {
-        Some(Moment::Backup(id)) => (Some(id), None),
-        Some(Moment::AtMs(at_ms)) => (None, Some(at_ms)),
+    let (backup, at_ms) = match call.restore_point {
+        Some(RestorePoint::Backup(id)) => (Some(id), None),
+        Some(RestorePoint::AtMs(at_ms)) => (None, Some(at_ms)),
         None => (None, None),
     };
     json!({

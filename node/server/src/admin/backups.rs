@@ -1,10 +1,10 @@
-//! `stator backup`, `stator restore` and `stator archive`, as the node answers them.
+//! Server side of `stator backup`, `stator restore` and `stator archive`.
 
 mod clocks;
 pub(super) mod health;
 mod restores;
 
-use super::{Administration, CHANGE_MAX, refused};
+use super::{Administration, CATALOG_TIMEOUT, change_error_status};
 use crate::show;
 use futures::{StreamExt, stream};
 use stator_api::error_table::BackupError;
@@ -13,126 +13,136 @@ use stator_catalog::{
     Catalog, JobId, TableDescription,
     archive::{ArchiveChange, ArchiveRefusal, BACKUPS_MAX, Backup, BackupChange, BackupKind, BackupState, DAY_MS},
 };
-use stator_partition::archive::{CopyProgress, ShowArchive};
+use stator_partition::archive::{BaseSnapshotProgress, ShowArchive};
 use stator_proto::backups::{
-    self as calls, BackupRequest, BeginDrillRequest, CancelRestoreRequest, CompareDrillRequest, Comparison,
-    CreateBackupRequest, DescribeRestoreRequest, Empty, EndDrillRequest, ListBackupsReply, ListBackupsRequest,
-    Progress, Restore, RestoreTableRequest, Schedule, ScheduleBackupsRequest, Skew, Window, backup, backups_server,
+    self as calls, BackupRequest, CancelRestoreRequest, CompareTestRestoreRequest, Comparison, CreateBackupRequest,
+    DescribeRestoreRequest, Empty, EndTestRestoreRequest, ListBackupsReply, ListBackupsRequest, Progress, Restore,
+    RestoreTableRequest, Schedule, ScheduleBackupsRequest, Skew, StartTestRestoreRequest, Window, backup,
+    backups_server,
 };
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Tables whose windows are asked for at once.
-const WINDOWS_AT_ONCE: usize = 16;
-/// One schedule leaves room for the backups of others.
+/// Maximum number of tables whose recovery windows are fetched concurrently.
+const CONCURRENT_WINDOWS_MAX: usize = 16;
+/// Maximum number of backups that one schedule may keep, so that it cannot use up the cluster's limit.
 const SCHEDULED_MAX: u64 = BACKUPS_MAX as u64 / 5;
 
-/// Of a new schedule that says nothing else.
-const EVERY_AND_KEEP_MS: (u64, u64) = (DAY_MS, 30 * DAY_MS);
+/// Default interval and retention of a new backup schedule, in milliseconds.
+const DEFAULT_SCHEDULE_MS: (u64, u64) = (DAY_MS, 30 * DAY_MS);
 
-/// Why a restore was given up that has not failed.
+/// The failure reason of a cancelled restore. The catalog stores this text and it is compared later, so never edit it.
 const CANCELLED: &str = "an operator has cancelled it";
 
 pub(super) struct Backups(pub Arc<Administration>);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl backups_server::Backups for Backups {
-    async fn create_backup(&self, request: Request<CreateBackupRequest>) -> Answer<calls::Backup> {
+    async fn create_backup(&self, request: Request<CreateBackupRequest>) -> RpcResult<calls::Backup> {
         let CreateBackupRequest { table, name } = request.into_inner();
-        let backup = self.0.archive.create_backup(checked(&table)?, checked(&name)?).await.map_err(failed)?;
-        Ok(Response::new(shown(&self.0.node.catalog(), &backup)))
+        let backup = self
+            .0
+            .archive
+            .create_backup(validate_name(&table)?, validate_name(&name)?)
+            .await
+            .map_err(archive_error_status)?;
+        Ok(Response::new(backup_to_proto(&self.0.node.catalog(), &backup)))
     }
 
-    async fn describe_backup(&self, request: Request<BackupRequest>) -> Answer<calls::Backup> {
+    async fn describe_backup(&self, request: Request<BackupRequest>) -> RpcResult<calls::Backup> {
         let catalog = self.catalog().await;
         let backup = backup_named(&catalog, &request.into_inner().id)?;
-        let mut shown = shown(&catalog, backup);
+        let mut reply = backup_to_proto(&catalog, backup);
         if backup.state == BackupState::Creating {
-            (shown.progress, shown.trouble) =
-                tokio::join!(self.copied(&catalog, backup), health::backup_trouble(&self.0));
+            (reply.progress, reply.last_error) =
+                tokio::join!(self.snapshot_progress(&catalog, backup), health::backup_blockers(&self.0));
         }
-        Ok(Response::new(shown))
+        Ok(Response::new(reply))
     }
 
-    async fn delete_backup(&self, request: Request<BackupRequest>) -> Answer<calls::Backup> {
+    async fn delete_backup(&self, request: Request<BackupRequest>) -> RpcResult<calls::Backup> {
         let catalog = self.catalog().await;
         let backup = backup_named(&catalog, &request.into_inner().id)?;
-        // Clients cannot delete that of a deleted table. An operator has to: while it is there, a lost archive cannot be replaced.
+        // Clients cannot delete the system backup of a deleted table. An operator must be able to, because a lost
+        // archive cannot be replaced while that backup exists.
         let is_guarded = backup.kind == BackupKind::System && backup.state == BackupState::Available;
         let change = if is_guarded { BackupChange::Expire { now_ms: u64::MAX } } else { BackupChange::Delete };
         self.0.change(ArchiveChange::Backup(backup.id, change).into()).await?;
         if self.0.node.catalog().archive.backup(backup.id).is_some() {
             return Err(Status::failed_precondition(ArchiveRefusal::BackupInUse.to_string()));
         }
-        Ok(Response::new(shown(&catalog, backup)))
+        Ok(Response::new(backup_to_proto(&catalog, backup)))
     }
 
-    async fn list_backups(&self, request: Request<ListBackupsRequest>) -> Answer<ListBackupsReply> {
-        let (catalog, wanted) = (self.catalog().await, request.into_inner().table);
+    async fn list_backups(&self, request: Request<ListBackupsRequest>) -> RpcResult<ListBackupsReply> {
+        let (catalog, table_filter) = (self.catalog().await, request.into_inner().table);
         let (inventory, now_ms) = (&catalog.archive, self.0.environment.clock.wall_ms());
-        let is_wanted = |table: &str| wanted.as_ref().is_none_or(|wanted| wanted == table);
+        let matches_filter = |table: &str| table_filter.as_ref().is_none_or(|table_filter| table_filter == table);
         let backups = inventory.backups.values().filter(|one| one.state != BackupState::Deleted);
-        let backups = backups.filter(|one| is_wanted(&one.table.name)).map(|one| shown(&catalog, one)).collect();
-        let schedules = inventory.schedules.iter().filter(|(table, _)| is_wanted(table)).map(|(table, one)| Schedule {
-            table: table.clone(),
-            every_ms: one.every_ms,
-            keep_ms: one.keep_ms,
-            late_ms: inventory.late_ms(table, now_ms),
-        });
+        let backups =
+            backups.filter(|one| matches_filter(&one.table.name)).map(|one| backup_to_proto(&catalog, one)).collect();
+        let schedules =
+            inventory.schedules.iter().filter(|(table, _)| matches_filter(table)).map(|(table, one)| Schedule {
+                table: table.clone(),
+                interval_ms: one.interval_ms,
+                keep_ms: one.retention_ms,
+                overdue_ms: inventory.overdue_ms(table, now_ms),
+            });
         let schedules = schedules.collect();
         let tables = inventory.recovery_days.keys().filter_map(|table| catalog.table_by_id(*table));
-        let windows: Vec<_> = tables.filter(|table| is_wanted(&table.name)).map(|table| self.window(table)).collect();
-        let windows: Vec<_> = stream::iter(windows).buffered(WINDOWS_AT_ONCE).collect().await;
+        let windows: Vec<_> =
+            tables.filter(|table| matches_filter(&table.name)).map(|table| self.window(table)).collect();
+        let windows: Vec<_> = stream::iter(windows).buffered(CONCURRENT_WINDOWS_MAX).collect().await;
         Ok(Response::new(ListBackupsReply { backups, windows: windows.into_iter().flatten().collect(), schedules }))
     }
 
-    async fn schedule_backups(&self, request: Request<ScheduleBackupsRequest>) -> Answer<Schedule> {
-        let ScheduleBackupsRequest { table, every_ms, keep_ms } = request.into_inner();
-        checked(&table)?;
-        let before = self.catalog().await.archive.schedules.get(&table).map(|one| (one.every_ms, one.keep_ms));
-        let kept = before.unwrap_or(EVERY_AND_KEEP_MS);
-        let (every_ms, keep_ms) = (every_ms.unwrap_or(kept.0), keep_ms.unwrap_or(kept.1));
-        match keep_ms.checked_div(every_ms) {
+    async fn schedule_backups(&self, request: Request<ScheduleBackupsRequest>) -> RpcResult<Schedule> {
+        let ScheduleBackupsRequest { table, interval_ms, keep_ms } = request.into_inner();
+        validate_name(&table)?;
+        let before = self.catalog().await.archive.schedules.get(&table).map(|one| (one.interval_ms, one.retention_ms));
+        let kept = before.unwrap_or(DEFAULT_SCHEDULE_MS);
+        let (interval_ms, keep_ms) = (interval_ms.unwrap_or(kept.0), keep_ms.unwrap_or(kept.1));
+        match keep_ms.checked_div(interval_ms) {
             None if before.is_some() => {}
-            None => return Err(Status::not_found(format!("the table {table} has no schedule"))),
-            Some(1..=SCHEDULED_MAX) => self.0.archive.check().await.map_err(failed)?,
-            Some(count) => return Err(Status::invalid_argument(schedule_advice(every_ms, keep_ms, count))),
+            None => return Err(Status::not_found(format!("table {table} has no backup schedule"))),
+            Some(1..=SCHEDULED_MAX) => self.0.archive.check().await.map_err(archive_error_status)?,
+            Some(count) => return Err(Status::invalid_argument(schedule_advice(interval_ms, keep_ms, count))),
         }
-        let every_and_keep_ms = (every_ms > 0).then_some((every_ms, keep_ms));
-        self.0.change(ArchiveChange::Schedule { table: table.clone(), every_and_keep_ms }.into()).await?;
-        Ok(Response::new(Schedule { table, every_ms, keep_ms, late_ms: 0 }))
+        let interval_and_retention_ms = (interval_ms > 0).then_some((interval_ms, keep_ms));
+        self.0.change(ArchiveChange::Schedule { table: table.clone(), interval_and_retention_ms }.into()).await?;
+        Ok(Response::new(Schedule { table, interval_ms, keep_ms, overdue_ms: 0 }))
     }
 
-    async fn restore_table(&self, request: Request<RestoreTableRequest>) -> Answer<Restore> {
+    async fn restore_table(&self, request: Request<RestoreTableRequest>) -> RpcResult<Restore> {
         self.restore(request.into_inner()).await.map(Response::new)
     }
 
-    async fn describe_restore(&self, request: Request<DescribeRestoreRequest>) -> Answer<Restore> {
-        Ok(Response::new(self.restore_of(request.into_inner().table_id).await))
+    async fn describe_restore(&self, request: Request<DescribeRestoreRequest>) -> RpcResult<Restore> {
+        Ok(Response::new(self.restore_status(request.into_inner().table_id).await))
     }
 
-    async fn cancel_restore(&self, request: Request<CancelRestoreRequest>) -> Answer<Empty> {
+    async fn cancel_restore(&self, request: Request<CancelRestoreRequest>) -> RpcResult<Empty> {
         self.cancel(&request.into_inner().target).await.map(|()| Response::new(Empty {}))
     }
 
-    async fn begin_drill(&self, request: Request<BeginDrillRequest>) -> Answer<Restore> {
-        self.drill(request.into_inner()).await.map(Response::new)
+    async fn begin_drill(&self, request: Request<StartTestRestoreRequest>) -> RpcResult<Restore> {
+        self.start_test_restore(request.into_inner()).await.map(Response::new)
     }
 
-    async fn compare_drill(&self, request: Request<CompareDrillRequest>) -> Answer<Comparison> {
+    async fn compare_drill(&self, request: Request<CompareTestRestoreRequest>) -> RpcResult<Comparison> {
         self.compare(request.into_inner()).await.map(Response::new)
     }
 
-    async fn end_drill(&self, request: Request<EndDrillRequest>) -> Answer<Empty> {
-        self.delete_drilled(&request.into_inner().table).await.map(|()| Response::new(Empty {}))
+    async fn end_drill(&self, request: Request<EndTestRestoreRequest>) -> RpcResult<Empty> {
+        self.delete_test_restore_table(&request.into_inner().table).await.map(|()| Response::new(Empty {}))
     }
 }
 
 impl Backups {
     async fn catalog(&self) -> Arc<Catalog> {
-        self.0.node.newest_catalog(self.0.node.deadline(CHANGE_MAX)).await
+        self.0.node.newest_catalog(self.0.node.deadline(CATALOG_TIMEOUT)).await
     }
 
     async fn window(&self, table: &TableDescription) -> Option<Window> {
@@ -144,16 +154,17 @@ impl Backups {
         Some(Window { table: table.name.clone(), days: window.days.into(), earliest_ms, latest_ms, skews })
     }
 
-    /// How far a backup's copy is. Items are spread evenly over the tokens, so the last key of each partition tells its share.
-    async fn copied(&self, catalog: &Catalog, backup: &Backup) -> Option<Progress> {
+    /// Estimates the progress of a backup's base snapshot. Items are spread evenly over the token range, so the last
+    /// key copied from a partition gives the fraction that is done.
+    async fn snapshot_progress(&self, catalog: &Catalog, backup: &Backup) -> Option<Progress> {
         let statuses = self.0.archive.ask_all(backup.table.id, &ShowArchive).await.ok()?;
         let (mut copied, mut all, mut bytes) = (0.0, 0.0, 0);
         for (partition, status) in catalog.routing().partitions(backup.table.id).zip(statuses) {
             let (cursor, first, last) =
                 (status.chains.get(&backup.chain)?, partition.tokens.first.0, partition.tokens.last.0);
-            let token = match &cursor.copy {
-                CopyProgress::UpTo(key) => key.first_chunk().map_or(first, |token| u64::from_be_bytes(*token)),
-                CopyProgress::Done { .. } => last,
+            let token = match &cursor.base_snapshot {
+                BaseSnapshotProgress::UpTo(key) => key.first_chunk().map_or(first, |token| u64::from_be_bytes(*token)),
+                BaseSnapshotProgress::Done { .. } => last,
             };
             copied += status.items as f64 * token.saturating_sub(first) as f64 / (last - first).max(1) as f64;
             all += status.items as f64;
@@ -164,29 +175,28 @@ impl Backups {
     }
 }
 
-/// Why a schedule that would keep `count` backups is refused.
-fn schedule_advice(every_ms: u64, keep_ms: u64, count: u64) -> String {
-    let (every, keep) = (show::duration(every_ms), show::duration(keep_ms));
+/// Returns the error message for a schedule that would keep `count` backups, which is either none or too many.
+fn schedule_advice(interval_ms: u64, keep_ms: u64, count: u64) -> String {
+    let (every, keep) = (show::duration(interval_ms), show::duration(keep_ms));
     if count == 0 {
         return format!("--keep ({keep}) must be at least as long as --every ({every})");
     }
     format!(
-        "a backup every {every}, each kept for {keep}, makes {} backups, and a schedule may keep at most {}. Raise \
-         --every or lower --keep. To restore any second, enable point-in-time recovery instead",
+        "a backup every {every}, each kept for {keep}, adds up to {} backups, but a schedule may keep at most {}. Raise --every or lower --keep. To restore to any point in time, enable point-in-time recovery instead",
         show::count(count),
         show::count(SCHEDULED_MAX)
     )
 }
 
-fn shown(catalog: &Catalog, backup: &Backup) -> calls::Backup {
+fn backup_to_proto(catalog: &Catalog, backup: &Backup) -> calls::Backup {
     let (status, failure) = match &backup.state {
         BackupState::Creating => (backup::Status::Creating, String::new()),
         BackupState::Available => (backup::Status::Available, String::new()),
         BackupState::Failed(reason) => (backup::Status::Failed, reason.clone()),
-        BackupState::Deleted => (backup::Status::Failed, "it was deleted".to_owned()),
+        BackupState::Deleted => (backup::Status::Failed, "the backup was deleted".to_owned()),
     };
     let key = catalog.archive.chain(backup.table.id, backup.chain).and_then(|chain| chain.key.as_ref());
-    let moment = backup.moment.unwrap_or_default();
+    let point_in_time = backup.point_in_time.unwrap_or_default();
     calls::Backup {
         id: backup.id.to_string(),
         table: backup.table.name.clone(),
@@ -194,13 +204,13 @@ fn shown(catalog: &Catalog, backup: &Backup) -> calls::Backup {
         kind: kind_name(backup.kind).to_owned(),
         status: status.into(),
         failure,
-        at_ms: backup.moment.map(|moment| moment.at_ms),
-        items: moment.items,
-        bytes: moment.bytes,
+        at_ms: backup.point_in_time.map(|point_in_time| point_in_time.at_ms),
+        items: point_in_time.items,
+        bytes: point_in_time.bytes,
         expires_ms: backup.expires_ms,
         key_id: key.map(|key| key.key_id.clone()).unwrap_or_default(),
         progress: None,
-        trouble: String::new(),
+        last_error: String::new(),
     }
 }
 
@@ -213,12 +223,13 @@ pub fn kind_name(kind: BackupKind) -> &'static str {
 }
 
 fn backup_named<'a>(catalog: &'a Catalog, id: &str) -> Result<&'a Arc<Backup>, Status> {
-    let missing = || Status::not_found(format!("there is no backup {id}: `stator backup list` shows their ids"));
+    let missing =
+        || Status::not_found(format!("backup {id} does not exist: `stator backup list` shows the backup ids"));
     id.parse::<JobId>().ok().and_then(|id| catalog.archive.backup(id)).ok_or_else(missing)
 }
 
-/// The name of a table or a backup, as DynamoDB takes them.
-fn checked(name: &str) -> Result<&str, Status> {
+/// Checks that `name` is a valid DynamoDB table or backup name, and returns it.
+fn validate_name(name: &str) -> Result<&str, Status> {
     if (3..=255).contains(&name.len())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
     {
@@ -227,9 +238,9 @@ fn checked(name: &str) -> Result<&str, Status> {
     Err(Status::invalid_argument(format!("{name:?} is not a valid name: use 3 to 255 letters, digits, _, . or -")))
 }
 
-fn failed(error: ArchiveError) -> Status {
+fn archive_error_status(error: ArchiveError) -> Status {
     match &error {
-        ArchiveError::Catalog(error) => refused(error),
+        ArchiveError::Catalog(error) => change_error_status(error),
         ArchiveError::NotYet(_) | ArchiveError::Partition(_) => Status::unavailable(error.to_string()),
         ArchiveError::ClockSkew { from_ms, until_ms } => Status::out_of_range(format!(
             "{}. --ignore-clock-skew restores it anyway, possibly without some writes",

@@ -1,45 +1,46 @@
-//! The keys of a table or global index that are asked for most, gathered from every node that lives.
+//! Contributor Insights: collects the most accessed keys of a table or global index from all live nodes.
 
 use super::Administration;
 use futures::future::join_all;
 use stator_catalog::{KeyAttribute, TableDescription};
 use stator_item::{KeyPart, TableId, json::write_value_json};
-use stator_partition::insights::{self, AskedKey, List};
+use stator_partition::insights::{self, AccessedKey, List};
 use stator_proto::admin::{Contributor, InsightsReply, InsightsRequest, contributor};
 use tonic::Status;
 
 pub(super) async fn insights_of(admin: &Administration, request: InsightsRequest) -> Result<InsightsReply, Status> {
-    let catalog = admin.node.newest_catalog(admin.node.deadline(super::CHANGE_MAX)).await;
+    let catalog = admin.node.newest_catalog(admin.node.deadline(super::CATALOG_TIMEOUT)).await;
     let table = catalog
         .table(&request.table)
-        .ok_or_else(|| Status::not_found(format!("there is no table {}", request.table)))?;
-    let of = Resource::of(table, &request.index)?;
-    if catalog.insights(of.table_id).and_then(|insights| insights.mode).is_none() {
+        .ok_or_else(|| Status::not_found(format!("table {} does not exist", request.table)))?;
+    let resource = Resource::of(table, &request.index)?;
+    if catalog.insights(resource.table_id).and_then(|insights| insights.mode).is_none() {
         return Err(Status::failed_precondition(format!(
             "{} does not have Contributor Insights enabled: call UpdateContributorInsights first",
-            of.name
+            resource.name
         )));
     }
-    let asked =
-        catalog.joined_nodes().map(|node| async { (node.id, admin.node.insights_of(node.id, of.table_id).await) });
-    let (mut told, mut silent_nodes) = (Vec::new(), Vec::new());
-    for (node, answer) in join_all(asked).await {
+    let requests = catalog
+        .joined_nodes()
+        .map(|node| async { (node.id, admin.node.insights_of(node.id, resource.table_id).await) });
+    let (mut reported, mut unresponsive_nodes) = (Vec::new(), Vec::new());
+    for (node, answer) in join_all(requests).await {
         match answer {
-            Some(contributors) => told.extend(contributors),
-            None => silent_nodes.push(node.0),
+            Some(contributors) => reported.extend(contributors),
+            None => unresponsive_nodes.push(node.0),
         }
     }
-    let top = insights::top(told, usize::try_from(request.most).unwrap_or(usize::MAX));
+    let top = insights::top(reported, usize::try_from(request.limit).unwrap_or(usize::MAX));
     let contributors = top.iter().map(|found| Contributor {
         list: list(found.list).into(),
-        key: shown(&found.key, &of),
+        key: key_json(&found.key, &resource),
         requests: found.counted.requests,
-        too_many_by: found.counted.too_many_by,
+        max_overcount: found.counted.max_error,
     });
-    Ok(InsightsReply { contributors: contributors.collect(), silent_nodes })
+    Ok(InsightsReply { contributors: contributors.collect(), unresponsive_nodes })
 }
 
-/// Of what insights are asked for.
+/// The table or global index that an insights request refers to.
 struct Resource<'t> {
     table_id: TableId,
     name: String,
@@ -48,7 +49,7 @@ struct Resource<'t> {
 }
 
 impl Resource<'_> {
-    /// The table or, by its name, one of its global indexes.
+    /// Resolves the global index named `index`, or the table itself if `index` is empty.
     fn of<'t>(table: &'t TableDescription, index: &str) -> Result<Resource<'t>, Status> {
         if index.is_empty() {
             let (hash, range) = (vec![&table.key.hash], table.key.range.iter().collect());
@@ -76,11 +77,11 @@ fn list(list: List) -> contributor::List {
     }
 }
 
-/// A key as DynamoDB JSON.
-fn shown(key: &AskedKey, of: &Resource<'_>) -> String {
-    let attributes = of.hash.iter().copied().zip(&key.hash).chain(of.range.iter().copied().zip(&key.range));
-    let shown: Vec<String> = attributes.map(attribute).collect();
-    format!("{{{}}}", shown.join(","))
+/// Formats a key as DynamoDB JSON.
+fn key_json(key: &AccessedKey, resource: &Resource<'_>) -> String {
+    let attributes = resource.hash.iter().copied().zip(&key.hash).chain(resource.range.iter().copied().zip(&key.range));
+    let members: Vec<String> = attributes.map(attribute).collect();
+    format!("{{{}}}", members.join(","))
 }
 
 fn attribute((attribute, part): (&KeyAttribute, &KeyPart)) -> String {

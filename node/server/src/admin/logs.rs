@@ -1,15 +1,15 @@
-//! What a function has printed.
+//! Serves the log output of functions to `stator logs`.
 
 use super::Administration;
 use stator_invocation::log_group;
-use stator_logs::{LogsError, Wire};
+use stator_logs::{LogsError, LogsWireError};
 use stator_proto::admin::{FindLogsReply, FindLogsRequest, LogEvent};
 use tonic::Status;
 
-/// Of a function that is gone, too, for as long as its log is kept.
+/// Returns a function's log events. This also works for a deleted function while its log is retained.
 pub(super) async fn logs_of(admin: &Administration, request: FindLogsRequest) -> Result<FindLogsReply, Status> {
     let FindLogsRequest { function, filter, start_ms, next_token } = request;
-    let catalog = admin.node.newest_catalog(admin.node.deadline(super::CHANGE_MAX)).await;
+    let catalog = admin.node.newest_catalog(admin.node.deadline(super::CATALOG_TIMEOUT)).await;
     let known = catalog.functions().get(&function);
     let version = known.and_then(|known| known.version(None)).map(|version| &**version);
     let group = log_group(&function, version);
@@ -24,14 +24,14 @@ pub(super) async fn logs_of(admin: &Administration, request: FindLogsRequest) ->
             });
             Ok(FindLogsReply { events: events.collect(), next_token: found.next_token.unwrap_or_default() })
         }
-        // It has not printed anything yet.
+        // The function exists but has not logged anything yet.
         Err(LogsError::ResourceNotFound(_)) if known.is_some() => Ok(FindLogsReply::default()),
         Err(LogsError::ResourceNotFound(_)) => {
-            Err(Status::not_found(format!("there is no function {function}, and no log of one")))
+            Err(Status::not_found(format!("no function or function log named {function} exists")))
         }
-        Err(error) => Err(match Wire::from(error) {
-            Wire { status: 500.., message, .. } => super::unavailable(&admin.node, message),
-            Wire { message, .. } => Status::invalid_argument(message),
+        Err(error) => Err(match LogsWireError::from(error) {
+            LogsWireError { status: 500.., message, .. } => super::unavailable(&admin.node, message),
+            LogsWireError { message, .. } => Status::invalid_argument(message),
         }),
     }
 }

@@ -1,4 +1,5 @@
-//! `stator recover`, as the node answers it. It needs nothing but the node, so one that waits for a majority answers it, too.
+//! Server side of `stator recover`. It depends only on the `Node`, so it also works while startup is waiting for a
+//! majority.
 
 use stator_catalog::recovery::{self, recoveries};
 use stator_cluster::{
@@ -10,28 +11,29 @@ use stator_proto::admin::{RecoverReply, RecoverRequest, Recovery, recovery::Loss
 use std::{collections::BTreeSet, sync::Arc};
 use tonic::{Request, Response, Status};
 
-pub(super) struct Rescue(pub Arc<Node>);
+pub(super) struct RecoveryService(pub Arc<Node>);
 
 #[tonic::async_trait]
-impl rescue_server::Rescue for Rescue {
+impl rescue_server::Rescue for RecoveryService {
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<RecoverReply>, Status> {
         let lost: BTreeSet<NodeId> = request.into_inner().lost.into_iter().map(NodeId).collect();
-        let (node, former) = (self.0.clone(), recoveries(&self.0.catalog()).iter().cloned().map(told).collect());
-        // A task of its own, so that it does not break off with the caller's connection.
+        let (node, previous) =
+            (self.0.clone(), recoveries(&self.0.catalog()).iter().cloned().map(recovery_to_proto).collect());
+        // Run the recovery in its own task, so that it continues if the caller disconnects.
         let recovery = tokio::spawn(async move {
-            match Plan::make(&node).await {
+            match Plan::compute(&node).await {
                 Err(RecoveryError::NotNeeded) if lost.is_empty() => Ok(None),
                 plan if lost.is_empty() => Ok(Some(plan?.record)),
-                plan => plan?.carry_out(&node, &lost).await.map(Some),
+                plan => plan?.execute(&node, &lost).await.map(Some),
             }
         });
         let recovery = recovery.await.map_err(|error| Status::internal(error.to_string()))?;
         let recovery = recovery.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        Ok(Response::new(RecoverReply { recovery: recovery.map(told), former }))
+        Ok(Response::new(RecoverReply { recovery: recovery.map(recovery_to_proto), previous }))
     }
 }
 
-fn told(recovery::Recovery { at_ms, lost, of_catalog, losses }: recovery::Recovery) -> Recovery {
+fn recovery_to_proto(recovery::Recovery { at_ms, lost, of_catalog, losses }: recovery::Recovery) -> Recovery {
     let losses =
         losses.into_iter().map(|(table, recovery::Loss { restarted, written_ms, emptied, indexes, is_global })| Loss {
             table,

@@ -1,4 +1,5 @@
-//! Calls that come through the clients' port. They tell nobody more of a table than its policies let the API tell him.
+//! Admin calls served on the client port. They reveal no more about a table than its resource policies allow through
+//! the DynamoDB API.
 
 use super::Administration;
 use prost::Message;
@@ -10,8 +11,8 @@ use stator_proto::admin::{InsightsRequest, StatusReply, TailReply, TailRequest, 
 use std::{collections::BTreeSet, sync::Arc};
 use tonic::{Code, Request, Response, Status};
 
-/// Before each message: that it is not compressed, and its length.
-const FRAME_HEAD_BYTES: usize = 5;
+/// Size of a gRPC frame header: a one-byte compression flag (always 0) and a four-byte length.
+const FRAME_HEADER_BYTES: usize = 5;
 
 pub struct RemoteCalls(pub Arc<Administration>);
 
@@ -35,12 +36,13 @@ impl Administrator for RemoteCalls {
                 AdminOperation::Tail => Ok(tail(&self.0, read(body)?, rights).await?.iter().flat_map(frame).collect()),
                 AdminOperation::Insights => {
                     let request: InsightsRequest = read(body)?;
-                    // First, as it brings the newest catalog, and with it the policy of a new table.
+                    // Make the call before checking permissions, because it refreshes the catalog and thus loads the
+                    // policy of a new table.
                     let insights = self.0.insights(Request::new(request.clone())).await;
                     let index = Some(&*request.index).filter(|index| !index.is_empty());
                     rights.check_table("DescribeContributorInsights", &request.table, index)?;
-                    check_reading(rights, &request.table, None)?;
-                    check_reading(rights, &request.table, index)?;
+                    check_read_access(rights, &request.table, None)?;
+                    check_read_access(rights, &request.table, index)?;
                     reply(insights)
                 }
             }
@@ -53,15 +55,16 @@ impl Administrator for RemoteCalls {
 }
 
 async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) -> Result<Vec<TailReply>, ApiError> {
-    let following = admin.tail_of(request).await.map_err(refusal)?;
-    let (catalog, place) = (admin.node.catalog(), following.tail.place());
-    let (table, _) = catalog.stream_of(place.table, place.stream, 0).ok_or_else(ApiError::no_such_table)?;
+    let session = admin.open_tail(request).await.map_err(status_to_api_error)?;
+    let (catalog, position) = (admin.node.catalog(), session.tail.position());
+    let (table, _) = catalog.stream_of(position.table, position.stream, 0).ok_or_else(ApiError::no_such_table)?;
     for action in ["DescribeStream", "GetShardIterator", "GetRecords"] {
-        rights.check_stream(action, table, place.stream)?;
+        rights.check_stream(action, table, position.stream)?;
     }
-    check_reading(rights, &table.name, None)?;
-    let replies = following.some_replies().await.map_err(refusal)?;
-    // A call is over before a reader gives up, so a table that does not answer would pass for a quiet one.
+    check_read_access(rights, &table.name, None)?;
+    let replies = session.long_poll().await.map_err(status_to_api_error)?;
+    // A long poll for stream records returns before its partition reads time out, so without this check an unavailable
+    // table would look idle.
     match NoMajority::of(&admin.node, |group| group.table == table.id) {
         Some(missing) if replies.iter().all(|reply| reply.records.is_empty()) => {
             Err(ApiError::Unavailable(missing.to_string()))
@@ -70,13 +73,15 @@ async fn tail(admin: &Administration, request: TailRequest, rights: Rights<'_>) 
     }
 }
 
-/// Policies cannot name these calls, so who is denied one way to read items is denied them, too.
-fn check_reading(rights: Rights<'_>, table: &str, index: Option<&str>) -> Result<(), ApiError> {
+/// Requires permission for every DynamoDB read action. Policies cannot name admin calls, so a caller who is denied any
+/// read action is also denied the admin calls that reveal items.
+fn check_read_access(rights: Rights<'_>, table: &str, index: Option<&str>) -> Result<(), ApiError> {
     let actions = ["GetItem", "BatchGetItem", "Query", "Scan", "PartiQLSelect"];
     actions.into_iter().try_for_each(|action| rights.check_table(action, table, index))
 }
 
-/// Without the tables that the caller may not have described. Their partitions count for the verdict, and stay without sizes.
+/// Removes the tables for which the caller is denied `DescribeTable`. Their partitions stay, with zeroed sizes, because
+/// the cluster's health depends on them.
 fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
     let denied = status.tables.extract_if(.., |table| rights.check_table("DescribeTable", &table.name, None).is_err());
     let denied: BTreeSet<String> = denied.map(|table| table.name).collect();
@@ -88,10 +93,10 @@ fn without_denied(mut status: StatusReply, rights: Rights<'_>) -> StatusReply {
     status
 }
 
-/// The message in a request's one frame.
+/// Decodes the message from a request body that consists of one gRPC frame.
 pub(super) fn read<M: Message + Default>(body: &[u8]) -> Result<M, ApiError> {
     let message = body
-        .split_first_chunk::<FRAME_HEAD_BYTES>()
+        .split_first_chunk::<FRAME_HEADER_BYTES>()
         .and_then(|([_, length @ ..], rest)| M::decode(rest.get(..u32::from_be_bytes(*length) as usize)?).ok());
     message.ok_or(ApiError::Serialization(None))
 }
@@ -102,10 +107,10 @@ fn frame(message: &impl Message) -> Vec<u8> {
 }
 
 fn reply(outcome: Result<Response<impl Message>, Status>) -> Result<Vec<u8>, ApiError> {
-    outcome.map(|reply| frame(reply.get_ref())).map_err(refusal)
+    outcome.map(|reply| frame(reply.get_ref())).map_err(status_to_api_error)
 }
 
-fn refusal(status: Status) -> ApiError {
+fn status_to_api_error(status: Status) -> ApiError {
     let text = status.message().to_owned();
     match status.code() {
         Code::NotFound => ApiError::ResourceNotFound(text),

@@ -1,6 +1,6 @@
-//! The Unix socket: served by the node, mode 0600 in a directory of mode 0700, to callers with the token.
+//! The admin Unix socket. It has mode 0600 in a directory of mode 0700, and callers must also present the admin token.
 
-use super::{Administration, Token, audit, backups::Backups, recovery::Rescue};
+use super::{Administration, Token, audit, backups::Backups, recovery::RecoveryService};
 use crate::error::ServerError;
 use futures::{FutureExt, TryFutureExt, future, stream};
 use http::{Request, Response};
@@ -27,17 +27,17 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Status, body::Body};
 use tower::service_fn;
 
-/// Its name in the data directory.
+/// File name of the admin socket in the data directory.
 const SOCKET: &str = "admin.sock";
-/// Longest path that a Unix socket can have on Linux (108 bytes with the zero at its end).
+/// Maximum length of a Unix socket path on Linux (108 bytes including the terminating NUL).
 const PATH_BYTES_MAX: usize = 107;
 
-/// Where the socket of a data directory is.
+/// Returns the path of the admin socket in the data directory `data`. Fails if the path is too long for a socket.
 pub fn socket_path(data: &Path) -> Result<PathBuf, ServerError> {
     let path = data.join(SOCKET);
     if path.as_os_str().len() > PATH_BYTES_MAX {
         return Err(ServerError::Usage(format!(
-            "{} is too long for a data directory, as there is a socket in it: give a path of at most {} bytes with --data",
+            "the data directory path {} is too long for the admin socket inside it: pass a path of at most {} bytes to --data",
             data.display(),
             PATH_BYTES_MAX - SOCKET.len() - 1
         )));
@@ -49,7 +49,7 @@ fn is_for(service: &str, call: &Request<Body>) -> bool {
     call.uri().path().split('/').nth(1) == Some(service)
 }
 
-/// Served until it is closed.
+/// The admin socket, which serves calls until it is closed.
 pub struct Socket {
     path: PathBuf,
     stopping: CancellationToken,
@@ -58,51 +58,53 @@ pub struct Socket {
 
 impl Socket {
     pub fn serve(path: PathBuf, administration: Arc<Administration>) -> Result<Socket, ServerError> {
-        let token = Token::make(&path, &*administration.environment.random)?;
+        let token = Token::generate(&path, &*administration.environment.random)?;
         let stopping = administration.stopping.clone();
         let (node, audit) = (administration.node.clone(), administration.audit.clone());
         let backups = BackupsServer::new(Backups(administration.clone()));
         let anti_entropy = AntiEntropyServer::new(super::anti_entropy::AntiEntropy(administration.clone()));
-        let (admin, rescue) = (AdminServer::from_arc(administration), RescueServer::new(Rescue(node.clone())));
+        let (admin, rescue) = (AdminServer::from_arc(administration), RescueServer::new(RecoveryService(node.clone())));
         Socket::listen(path, stopping, move |call| match token.check(call.headers()) {
             checked if is_for(rescue_server::SERVICE_NAME, &call) => {
-                Box::pin(audit::answer((node.clone(), audit.clone()), rescue.clone(), checked, call))
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), rescue.clone(), checked, call))
             }
             checked if is_for(backups_server::SERVICE_NAME, &call) => {
-                Box::pin(audit::answer((node.clone(), audit.clone()), backups.clone(), checked, call))
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), backups.clone(), checked, call))
             }
             checked if is_for(anti_entropy_server::SERVICE_NAME, &call) => {
-                Box::pin(audit::answer((node.clone(), audit.clone()), anti_entropy.clone(), checked, call))
+                Box::pin(audit::serve_audited((node.clone(), audit.clone()), anti_entropy.clone(), checked, call))
             }
-            checked => Box::pin(audit::answer((node.clone(), audit.clone()), admin.clone(), checked, call)),
+            checked => Box::pin(audit::serve_audited((node.clone(), audit.clone()), admin.clone(), checked, call)),
         })
     }
 
-    /// Answers every call but a recovery with the reason why the node does not serve, until it has `started`.
-    pub fn refuse(
+    /// Serves the admin socket during startup, until `started` is cancelled. Recovery calls work, and all other calls
+    /// fail with the text from `reason`.
+    pub fn serve_during_startup(
         path: PathBuf,
         (node, audit): (Arc<Node>, Arc<Audit>),
         started: CancellationToken,
         reason: impl Fn() -> String + Clone + Send + 'static,
     ) -> Result<(), ServerError> {
-        let token = Token::make(&path, &*node.environment().random)?;
-        let rescue = RescueServer::new(Rescue(node.clone()));
+        let token = Token::generate(&path, &*node.environment().random)?;
+        let rescue = RescueServer::new(RecoveryService(node.clone()));
         let socket = Socket::listen(path, started, move |call| match token.check(call.headers()) {
             Ok(()) if !is_for(rescue_server::SERVICE_NAME, &call) => {
                 Box::pin(future::ready(Err(Status::unavailable(reason()))))
             }
-            checked => Box::pin(audit::answer((node.clone(), audit.clone()), rescue.clone(), checked, call)),
+            checked => Box::pin(audit::serve_audited((node.clone(), audit.clone()), rescue.clone(), checked, call)),
         });
         socket.map(drop)
     }
 
-    /// The directory's lock is held: a socket that lies there is left over from a process that is gone, or from the start.
+    /// Binds the socket and serves it. An existing socket file is safe to remove: this process holds the directory
+    /// lock, so the file is left from a dead process or from this node's startup phase.
     fn listen(
         path: PathBuf,
         stopping: CancellationToken,
         answer: impl Fn(Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Status>> + Clone + Send + 'static,
     ) -> Result<Socket, ServerError> {
-        let failed = || ServerError::io(format!("listen for administration on {}", path.display()));
+        let failed = || ServerError::io(format!("cannot listen on the admin socket {}", path.display()));
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed()(error)),
             _ => {}
@@ -118,17 +120,17 @@ impl Socket {
         let serving = tokio::spawn(async move {
             let server = tonic::transport::Server::builder();
             if let Err(error) = server.serve_with_incoming_shutdown(service, incoming, stopped).await {
-                tracing::error!(%error, "administration ended");
+                tracing::error!(%error, "the admin server failed");
             }
         });
         Ok(Socket { path, stopping, serving })
     }
 
-    /// Answers what is under way, then goes.
+    /// Finishes the calls in progress, then removes the socket file.
     pub async fn close(self) {
         self.stopping.cancel();
         let _ = self.serving.await;
-        // A left-over is removed by the next start.
+        // Ignore errors, because the next start removes a leftover socket file.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster's state, gathered from the catalog and from what each node that lives says of itself.
+//! Builds the cluster status from the catalog and from the report of each live node.
 
 use super::{
     Administration, anti_entropy, backups,
@@ -7,58 +7,57 @@ use super::{
 };
 use crate::{health, show};
 use futures::future::join_all;
-use stator_accelerator::Figures;
+use stator_accelerator::AcceleratorStats;
 use stator_catalog::{
-    Accelerated, Authorities, Catalog, PartitionDescription, Role, TableDescription, decommission::is_leaving,
+    AcceleratorView, Catalog, PartitionDescription, Role, TableDescription, TrustedAuthorities,
+    decommission::is_leaving,
 };
 use stator_cluster::{Impairments, ReplicaReport, Report};
 use stator_item::{NodeId, PartitionId, TableId};
-use stator_proto::admin::{
-    AnsweredFromMemory, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica,
-};
+use stator_proto::admin::{CacheStats, Node, Partition, Replica, StatusReply, StatusRequest, Storage, Table, replica};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-/// A node that is silent for longer counts as gone for people. One that starts or has just joined may need some seconds until it hears
-/// the others.
-pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long a node may be unresponsive before operators see it as down. A node that has just started or joined may need
+/// a few seconds to reach its peers.
+pub const NODE_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one moment showed.
-struct Seen {
+/// The liveness and reports of all nodes at one point in time.
+struct ClusterSnapshot {
     alive: BTreeSet<NodeId>,
-    heard_ago: BTreeMap<NodeId, Duration>,
+    last_seen_ago: BTreeMap<NodeId, Duration>,
     reports: BTreeMap<NodeId, Report>,
-    /// By partition: each replica's node and report.
+    /// For each partition, the node and report of each replica.
     replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>>,
 }
 
-fn from_memory(Figures { hits, misses, entries, bytes, age_ms }: Figures) -> AnsweredFromMemory {
-    AnsweredFromMemory { hits, misses, entries, bytes, age_ms }
+fn cache_stats_to_proto(AcceleratorStats { hits, misses, entries, bytes, age_ms }: AcceleratorStats) -> CacheStats {
+    CacheStats { hits, misses, entries, bytes, age_ms }
 }
 
 impl Administration {
     pub(super) async fn report(&self, request: StatusRequest) -> StatusReply {
         let catalog = self.node.catalog();
-        let (seen, of_nodes) = tokio::join!(self.look(&catalog), cluster_health(self, true));
-        let of_archive = backups::health::warnings(self, &catalog, &of_nodes);
-        let (streams, unfinished) = (of_nodes.streams(&catalog), of_nodes.work());
+        let (snapshot, node_health) = tokio::join!(self.collect_snapshot(&catalog), cluster_health(self, true));
+        let archive_warnings = backups::health::warnings(self, &catalog, &node_health);
+        let (streams, unfinished) = (node_health.streams(&catalog), node_health.work());
         let table = |description: &TableDescription, partitions: &[Partition]| Table {
             stream_bytes: streams.by_table.get(&description.id).copied().unwrap_or(0),
-            ..seen.table(&catalog, description, partitions)
+            ..snapshot.table(&catalog, description, partitions)
         };
-        let answering = seen.reports.keys().copied().collect();
+        let answering = snapshot.reports.keys().copied().collect();
         let cluster = catalog.identity();
-        let own = seen.reports.get(&self.node.id());
-        let catalog_group = seen.reports_of(PartitionId::CATALOG).find(|(_, report)| report.leads);
+        let own = snapshot.reports.get(&self.node.id());
+        let catalog_group = snapshot.reports_of(PartitionId::CATALOG).find(|(_, report)| report.leads);
         let partitions: Vec<Partition> = catalog
             .partitions()
             .filter(|partition| partition.id != PartitionId::CATALOG)
-            .map(|partition| seen.partition(&catalog, partition))
+            .map(|partition| snapshot.partition(&catalog, partition))
             .collect();
         let verifications = anti_entropy::verifications(&catalog, self.environment.clock.wall_ms());
-        let of_regions = anti_entropy::warnings(&verifications, &self.data);
+        let region_warnings = anti_entropy::warnings(&verifications, &self.data);
         StatusReply {
             cluster_id: cluster.map(|cluster| crate::identity::cluster_name(cluster.cluster_id)).unwrap_or_default(),
             region: cluster.map(|cluster| cluster.region.clone()).unwrap_or_default(),
@@ -70,14 +69,14 @@ impl Administration {
             catalog_applied_index: catalog_group.map_or(0, |(_, report)| report.applied_index),
             catalog_replicas: catalog
                 .partition(PartitionId::CATALOG)
-                .map_or_else(Vec::new, |group| seen.replicas(group)),
+                .map_or_else(Vec::new, |group| snapshot.replicas(group)),
             uptime_seconds: self.environment.clock.elapsed().saturating_sub(self.started).as_secs(),
-            nodes: catalog.joined_nodes().map(|node| seen.node(&catalog, node, &self.node.impairments)).collect(),
+            nodes: catalog.joined_nodes().map(|node| snapshot.node(&catalog, node, &self.node.impairments)).collect(),
             tables: catalog.tables().map(|description| table(description, &partitions)).collect(),
             warnings: [
-                of_regions,
-                of_archive,
-                of_nodes.warnings(&answering),
+                region_warnings,
+                archive_warnings,
+                node_health.warnings(&answering),
                 streams.warnings(),
                 self.warnings(&catalog),
                 work::warnings(&unfinished),
@@ -86,37 +85,40 @@ impl Administration {
             streams: Some(streams.all),
             work: work::encode(&unfinished),
             verifications,
-            archive: backups::health::place(&self.archive, &catalog),
+            archive: backups::health::archive_location(&self.archive, &catalog),
             failing_functions: health::failing_functions(&catalog),
-            without_majority: of_nodes.without_majority(self.node.id()).into_iter().collect(),
+            without_majority: node_health.without_majority(self.node.id()).into_iter().collect(),
             storage: Some(self.storage(own)),
-            from_memory: Some(from_memory(self.accelerator.figures())),
+            cache: Some(cache_stats_to_proto(self.accelerator.stats())),
             partitions: if request.without_partitions { Vec::new() } else { partitions },
         }
     }
 
-    async fn look(&self, catalog: &Catalog) -> Seen {
+    async fn collect_snapshot(&self, catalog: &Catalog) -> ClusterSnapshot {
         let alive = self.node.alive();
-        let asked = catalog.joined_nodes().filter(|node| alive.contains(&node.id)).map(|node| async {
+        let requests = catalog.joined_nodes().filter(|node| alive.contains(&node.id)).map(|node| async {
             let id = node.id;
             self.node.report_of(id).await.map(|report| (id, report))
         });
-        let reports: BTreeMap<NodeId, Report> = join_all(asked).await.into_iter().flatten().collect();
+        let reports: BTreeMap<NodeId, Report> = join_all(requests).await.into_iter().flatten().collect();
         let mut replicas: BTreeMap<PartitionId, Vec<(NodeId, ReplicaReport)>> = BTreeMap::new();
         for (node, report) in &reports {
             for replica in &report.replicas {
                 replicas.entry(replica.partition).or_default().push((*node, replica.clone()));
             }
         }
-        Seen { alive, heard_ago: self.node.heard_ago(), reports, replicas }
+        ClusterSnapshot { alive, last_seen_ago: self.node.last_seen_ago(), reports, replicas }
     }
 
-    /// Problems that every node sees alike, because they show in the catalog. Those of single nodes are in `health.rs`.
+    /// Returns the warnings that are derived from the catalog and are therefore the same on every node. Node-local
+    /// problems come from the health reports.
     fn warnings(&self, catalog: &Catalog) -> Vec<String> {
         let mut warnings = Vec::new();
-        if Authorities::of(catalog).renewal().is_some() {
-            let shows = show::command("authority", &self.data);
-            warnings.push(format!("the certificate authority is being replaced: {shows} shows for whom that waits"));
+        if TrustedAuthorities::of(catalog).rotation().is_some() {
+            let ca_command = show::command("ca", &self.data);
+            warnings.push(format!(
+                "the certificate authority is being rotated: {ca_command} shows which nodes and regions are pending"
+            ));
         }
         warnings.extend(self.links.warnings(catalog));
         warnings.extend(failed_replicas(catalog));
@@ -136,7 +138,7 @@ impl Administration {
     }
 }
 
-impl Seen {
+impl ClusterSnapshot {
     fn reports_of(&self, partition: PartitionId) -> impl Iterator<Item = &(NodeId, ReplicaReport)> {
         self.replicas.get(&partition).into_iter().flatten()
     }
@@ -151,11 +153,11 @@ impl Seen {
             zone: node.info.zone.clone(),
             version: node.info.version.clone(),
             alive: self.alive.contains(&node.id) && report.is_some(),
-            heard_ms_ago: self.heard_ago.get(&node.id).map_or(0, |ago| ago.as_millis() as u64),
+            last_seen_ms_ago: self.last_seen_ago.get(&node.id).map_or(0, |ago| ago.as_millis() as u64),
             replicas: replicas.len() as u64,
             leaders: replicas.iter().filter(|replica| replica.leads).count() as u64,
             start_counter: node.info.start_counter,
-            accelerator: !Accelerated(catalog).stores(node.id),
+            accelerator: !AcceleratorView(catalog).is_storage_node(node.id),
             impairments: impairments.of(node.id).into_iter().map(|impairment| impairment.name().to_owned()).collect(),
             leaving: is_leaving(catalog, node.id),
         }
@@ -164,7 +166,7 @@ impl Seen {
     fn partition(&self, catalog: &Catalog, partition: &PartitionDescription) -> Partition {
         let reports: Vec<_> = self.reports_of(partition.id).collect();
         let leader = leader(&reports);
-        let most = leader.or(reports.first().copied());
+        let best_report = leader.or(reports.first().copied());
         Partition {
             id: partition.id.0,
             table_id: partition.table.0,
@@ -173,25 +175,25 @@ impl Seen {
             last_token: partition.tokens.last.0,
             epoch: partition.epoch,
             leader: leader.map_or(0, |(node, _)| node.0),
-            items: most.map_or(0, |(_, report)| report.items),
-            bytes: most.map_or(0, |(_, report)| report.bytes),
-            asleep: most.is_some_and(|(_, report)| report.asleep),
+            items: best_report.map_or(0, |(_, report)| report.items),
+            bytes: best_report.map_or(0, |(_, report)| report.bytes),
+            quiescent: best_report.is_some_and(|(_, report)| report.quiescent),
             replicas: self.replicas(partition),
         }
     }
 
     fn table(&self, catalog: &Catalog, description: &TableDescription, partitions: &[Partition]) -> Table {
         let sources = catalog.routing().partitions(description.id);
-        let mut told = table(description, partitions);
+        let mut summary = table(description, partitions);
         for partition in sources {
             let reports: Vec<_> = self.reports_of(partition.id).collect();
             let Some((_, report)) = leader(&reports) else { continue };
             for (consumer, lag_ms) in &report.lags_ms {
-                let longest_ms = told.lags_ms.entry(consumer.clone()).or_default();
+                let longest_ms = summary.lags_ms.entry(consumer.clone()).or_default();
                 *longest_ms = (*longest_ms).max(*lag_ms);
             }
         }
-        told
+        summary
     }
 
     fn replicas(&self, partition: &PartitionDescription) -> Vec<Replica> {
@@ -220,7 +222,7 @@ impl Seen {
     }
 }
 
-/// `TABLE`, or `TABLE/INDEX` of what lies under a global index's id.
+/// Returns `TABLE`, or `TABLE/INDEX` if `table_id` belongs to a global index.
 fn table_name(catalog: &Catalog, table_id: TableId) -> String {
     let Some(table) = catalog.owning_table(table_id) else { return String::new() };
     match table.global_index_by_id(table_id) {
@@ -229,7 +231,7 @@ fn table_name(catalog: &Catalog, table_id: TableId) -> String {
     }
 }
 
-/// Two may claim it for a moment; the higher term is right.
+/// Returns the leader's report. If two replicas briefly both claim leadership, the one with the higher term wins.
 fn leader<'a>(reports: &[&'a (NodeId, ReplicaReport)]) -> Option<&'a (NodeId, ReplicaReport)> {
     reports.iter().copied().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
 }

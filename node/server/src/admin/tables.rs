@@ -1,59 +1,70 @@
-//! What the accelerator does for which table.
+//! Admin calls that list and change the accelerator settings of tables.
 
-use super::{Administration, CHANGE_MAX};
-use stator_catalog::{Accelerated, Acceleration, AcceleratorChange, Catalog, Change, Promise, SystemTable};
+use super::{Administration, CATALOG_TIMEOUT};
+use stator_catalog::{
+    Acceleration, AcceleratorChange, AcceleratorView, Catalog, Change, ConsistencyLevel, SystemTable,
+};
 use stator_proto::admin::{
     self, AccelerateTableReply, AccelerateTableRequest, AcceleratedTable, ClearAttributeListsReply,
 };
 use tonic::Status;
 
 pub(super) fn list(catalog: &Catalog) -> Vec<AcceleratedTable> {
-    catalog.table_names(None).filter_map(|name| one(catalog, name)).collect()
+    catalog.table_names(None).filter_map(|name| describe(catalog, name)).collect()
 }
 
-fn one(catalog: &Catalog, name: &str) -> Option<AcceleratedTable> {
+fn describe(catalog: &Catalog, name: &str) -> Option<AcceleratedTable> {
     let table = catalog.table(name)?;
-    let Acceleration { promise, is_for_http } = Accelerated(catalog).table(table.id);
-    Some(AcceleratedTable { name: table.name.clone(), promise: shown(promise).into(), for_http: is_for_http })
+    let Acceleration { consistency, is_for_http } = AcceleratorView(catalog).table(table.id);
+    Some(AcceleratedTable {
+        name: table.name.clone(),
+        consistency: consistency_to_proto(consistency).into(),
+        for_http: is_for_http,
+    })
 }
 
 pub(super) async fn accelerate(
     administration: &Administration,
     request: AccelerateTableRequest,
 ) -> Result<AccelerateTableReply, Status> {
-    let missing = || Status::not_found(format!("there is no table {}", request.table));
-    let before = one(&administration.node.catalog(), &request.table).ok_or_else(missing)?;
-    let promise = match request.promise.map_or(before.promise(), |_| request.promise()) {
-        admin::Promise::Fresh => Promise::Fresh,
-        admin::Promise::Bounded => Promise::Bounded,
-        admin::Promise::Strong => Promise::Strong,
-        admin::Promise::Dax => Promise::Dax,
+    let missing = || Status::not_found(format!("table {} does not exist", request.table));
+    let before = describe(&administration.node.catalog(), &request.table).ok_or_else(missing)?;
+    let consistency = match request.consistency.map_or(before.consistency(), |_| request.consistency()) {
+        admin::ConsistencyLevel::Fresh => ConsistencyLevel::Fresh,
+        admin::ConsistencyLevel::Bounded => ConsistencyLevel::Bounded,
+        admin::ConsistencyLevel::Strong => ConsistencyLevel::Strong,
+        admin::ConsistencyLevel::Dax => ConsistencyLevel::Dax,
     };
-    let acceleration = Acceleration { promise, is_for_http: request.for_http.unwrap_or(before.for_http) };
+    let acceleration = Acceleration { consistency, is_for_http: request.for_http.unwrap_or(before.for_http) };
     let change = AcceleratorChange::Accelerate { table: request.table.clone(), acceleration };
     administration.change(Change::Accelerator(change)).await?;
-    Ok(AccelerateTableReply { table: one(&administration.node.catalog(), &request.table) })
+    Ok(AccelerateTableReply { table: describe(&administration.node.catalog(), &request.table) })
 }
 
 pub(super) async fn clear_attribute_lists(administration: &Administration) -> Result<ClearAttributeListsReply, Status> {
     let node = &administration.node;
-    let catalog = node.fresh_catalog(node.deadline(CHANGE_MAX)).await;
+    let catalog = node.fresh_catalog(node.deadline(CATALOG_TIMEOUT)).await;
     let catalog = catalog.ok_or_else(|| Status::unavailable("the catalog has no leader: see `stator status`"))?;
     let Some(id) = catalog.system_table(SystemTable::AttributeLists).map(|table| table.id) else {
         return Ok(ClearAttributeListsReply { had_lists: false });
     };
     administration.change(Change::Accelerator(AcceleratorChange::ClearAttributeLists(id))).await?;
-    if !node.catalog_becomes(|catalog: &Catalog| catalog.table_by_id(id).is_none(), node.deadline(CHANGE_MAX)).await {
-        return Err(Status::unavailable("the lists are still being deleted: run the command again to wait for that"));
+    if !node
+        .wait_for_catalog(|catalog: &Catalog| catalog.table_by_id(id).is_none(), node.deadline(CATALOG_TIMEOUT))
+        .await
+    {
+        return Err(Status::unavailable(
+            "the attribute lists are still being deleted: run the command again to wait for the deletion",
+        ));
     }
     Ok(ClearAttributeListsReply { had_lists: true })
 }
 
-fn shown(promise: Promise) -> admin::Promise {
-    match promise {
-        Promise::Fresh => admin::Promise::Fresh,
-        Promise::Bounded => admin::Promise::Bounded,
-        Promise::Strong => admin::Promise::Strong,
-        Promise::Dax => admin::Promise::Dax,
+fn consistency_to_proto(consistency: ConsistencyLevel) -> admin::ConsistencyLevel {
+    match consistency {
+        ConsistencyLevel::Fresh => admin::ConsistencyLevel::Fresh,
+        ConsistencyLevel::Bounded => admin::ConsistencyLevel::Bounded,
+        ConsistencyLevel::Strong => admin::ConsistencyLevel::Strong,
+        ConsistencyLevel::Dax => admin::ConsistencyLevel::Dax,
     }
 }

@@ -1,13 +1,13 @@
-//! Unfinished background work in health reports and in the status.
+//! Converts unfinished background work to and from its form in health reports and the cluster status.
 
 use crate::show;
 use stator_cluster::progress::{WorkKind, WorkReport, WorkState, merge};
 use stator_proto::admin::{BackgroundWork, background_work::State};
 use std::{collections::BTreeSet, time::Duration};
 
-/// Most entries in a node's report, and in the status. Stalled work comes first.
+/// Maximum number of work entries in a node's report and in the status. Stalled work comes first.
 const ENTRIES_MAX: usize = 100;
-/// Most warnings that name stalled work.
+/// Maximum number of individual warnings about stalled work.
 const WARNINGS_MAX: usize = 10;
 
 pub(super) fn encode(reports: &[WorkReport]) -> Vec<BackgroundWork> {
@@ -29,7 +29,7 @@ pub(super) fn encode(reports: &[WorkReport]) -> Vec<BackgroundWork> {
     entries.collect()
 }
 
-/// Merges the entries of all nodes. Kinds that only a newer release knows are left out.
+/// Decodes and merges the work entries of all nodes. Skips kinds that only a newer release knows.
 pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> Vec<WorkReport> {
     merge(entries.filter_map(|entry| {
         let state = match entry.state() {
@@ -48,7 +48,8 @@ pub(super) fn decode<'a>(entries: impl Iterator<Item = &'a BackgroundWork>) -> V
     }))
 }
 
-/// The kinds of which no node runs any work, given the entries of each node. None if a node's list may be truncated.
+/// Returns the kinds of work that no node is running, given each node's entries. The set is empty if any node's list
+/// may be truncated.
 pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) -> BTreeSet<WorkKind> {
     let mut idle = BTreeSet::from(WorkKind::ALL);
     for entries in nodes {
@@ -62,7 +63,8 @@ pub(super) fn idle_kinds<'a>(nodes: impl Iterator<Item = &'a [BackgroundWork]>) 
     idle
 }
 
-/// The warnings give the limit instead of the current time, so that they are the same on every node and at every call.
+/// Returns warnings about stalled work. They state the stall limit rather than the elapsed time, so that the text is
+/// the same on every node and in every call.
 pub(super) fn warnings(reports: &[WorkReport]) -> Vec<String> {
     let mut stalled: Vec<&WorkReport> = reports.iter().filter(|report| report.state == WorkState::Stalled).collect();
     stalled.sort_by_key(|report| (report.kind, report.name.clone()));
@@ -98,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_is_idle_only_if_no_node_may_run_it() {
+    fn background_work_is_considered_idle_only_if_no_node_could_be_running_it() {
         let is_idle = |reports: &[WorkReport]| {
             let nodes = [Vec::new(), encode(reports)];
             idle_kinds(nodes.iter().map(Vec::as_slice)).contains(&WorkKind::IndexBackfill)
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_and_warnings_are_bounded() {
+    fn status_lists_a_limited_number_of_background_work_entries_and_warnings() {
         let many: Vec<WorkReport> = (0..500).map(|number| report(&format!("t{number}"), WorkState::Stalled)).collect();
         assert_eq!((encode(&many).len(), warnings(&many).len()), (ENTRIES_MAX, WARNINGS_MAX + 1));
     }

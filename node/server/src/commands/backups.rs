@@ -1,9 +1,9 @@
-//! `stator backup`; and the way in for `stator restore` and `stator archive`.
+//! The `stator backup` command, and the entry point of `stator restore` and `stator archive`.
 
 mod files;
 mod restore;
 
-use super::connection::{Channel, change_failed, socket_channel, told};
+use super::connection::{Channel, call_failed, change_failed, socket_channel};
 use super::meter::Meter;
 use crate::{
     error::ServerError,
@@ -21,8 +21,8 @@ use stator_proto::backups::{
 };
 use std::time::Duration;
 
-/// The node may have to read thousands of manifests.
-const ANSWER_MAX: Duration = Duration::from_secs(600);
+/// Timeout of a backup call. It is long because the node may have to read thousands of manifests.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
 type Client = BackupsClient<Channel>;
@@ -34,16 +34,18 @@ pub async fn run(command: BackupsCommand) -> Result<(), ServerError> {
         BackupsCommand::Archive(command) => match command {
             ArchiveCommand::List { files, json } => files::list(&files, json).await,
             ArchiveCommand::Verify { files, archive_key_file } => files::verify(&files, archive_key_file).await,
-            ArchiveCommand::Restore { place, table, chain, restore } => {
-                restore::run(Some(place), table, chain, restore).await
+            ArchiveCommand::Restore { location, table, chain, restore } => {
+                restore::run(Some(location), table, chain, restore).await
             }
-            ArchiveCommand::Drill { table, backup, target } => restore::drill(table, backup, &target).await,
+            ArchiveCommand::TestRestore { table, backup, target } => {
+                restore::test_restore(table, backup, &target).await
+            }
         },
     }
 }
 
 async fn connect(target: &Target) -> Result<Client, ServerError> {
-    Ok(BackupsClient::new(socket_channel(target, ANSWER_MAX).await?).max_decoding_message_size(REPLY_BYTES_MAX))
+    Ok(BackupsClient::new(socket_channel(target, CALL_TIMEOUT).await?).max_decoding_message_size(REPLY_BYTES_MAX))
 }
 
 async fn backup(command: BackupCommand, mut node: Client) -> Result<(), ServerError> {
@@ -57,22 +59,22 @@ async fn backup(command: BackupCommand, mut node: Client) -> Result<(), ServerEr
             }
         }
         BackupCommand::List { table, json } => {
-            let listed = node.list_backups(ListBackupsRequest { table }).await.map_err(told)?.into_inner();
+            let listed = node.list_backups(ListBackupsRequest { table }).await.map_err(call_failed)?.into_inner();
             if json { show::line(&as_json(&listed).to_string()) } else { list(&listed) }
         }
         BackupCommand::Delete { backup } => {
             let backup = node.delete_backup(BackupRequest { id: backup }).await.map_err(change_failed)?.into_inner();
-            show::line(&format!("backup {} of table {} is deleted", backup.id, backup.table));
+            show::line(&format!("deleted backup {} of table {}", backup.id, backup.table));
         }
         BackupCommand::Schedule { table, every, keep, off } => {
             let ms = |given: Option<Duration>| given.map(|given| given.as_millis() as u64);
-            let every_ms = if off { Some(0) } else { ms(every) };
-            let request = ScheduleBackupsRequest { table: table.clone(), every_ms, keep_ms: ms(keep) };
-            let Schedule { every_ms, keep_ms, .. } =
+            let interval_ms = if off { Some(0) } else { ms(every) };
+            let request = ScheduleBackupsRequest { table: table.clone(), interval_ms, keep_ms: ms(keep) };
+            let Schedule { interval_ms, keep_ms, .. } =
                 node.schedule_backups(request).await.map_err(change_failed)?.into_inner();
-            let (every, keep) = (show::duration(every_ms), show::duration(keep_ms));
+            let (every, keep) = (show::duration(interval_ms), show::duration(keep_ms));
             show::line(&match off {
-                true => format!("{table} has no schedule any more"),
+                true => format!("removed the backup schedule of {table}"),
                 false => format!("{table} is backed up every {every}, and each backup is kept for {keep}"),
             });
         }
@@ -84,15 +86,16 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
     let mut meter = Meter::default();
     loop {
         let backup = node.describe_backup(BackupRequest { id: id.clone() }).await;
-        let backup =
-            backup.map_err(|status| lost(&status, "`stator backup list` shows how the backup ends"))?.into_inner();
+        let backup = backup
+            .map_err(|status| poll_failed(&status, "`stator backup list` shows the backup's outcome"))?
+            .into_inner();
         match backup.status() {
-            Status::Creating => meter.show_and_wait("items", backup.progress, &backup.trouble).await,
+            Status::Creating => meter.show_and_wait("items", backup.progress, &backup.last_error).await,
             Status::Failed => {
-                return Err(ServerError::Administration(format!("the backup has failed: {}", backup.failure)));
+                return Err(ServerError::Administration(format!("the backup failed: {}", backup.failure)));
             }
             Status::Available => {
-                let (items, at) = (show::counted(backup.items, "items"), show::moment(backup.at_ms()));
+                let (items, at) = (show::counted(backup.items, "items"), show::timestamp(backup.at_ms()));
                 meter.line(&format!("the backup is available: {items} of {}, as of {at}", backup.table));
                 return Ok(());
             }
@@ -100,12 +103,13 @@ async fn follow(node: &mut Client, id: String) -> Result<(), ServerError> {
     }
 }
 
-/// The cluster does the work, whoever watches.
-fn lost(status: &tonic::Status, then: &str) -> ServerError {
-    ServerError::Administration(format!("{}. What was begun goes on without this command: {then}", status.message()))
+/// Returns the error for a failed progress poll. It explains that the cluster continues the operation without this
+/// command.
+fn poll_failed(status: &tonic::Status, advice: &str) -> ServerError {
+    ServerError::Administration(format!("{}. The operation continues in the background: {advice}", status.message()))
 }
 
-fn key(key_id: &str) -> String {
+fn key_label(key_id: &str) -> String {
     if key_id.is_empty() { "none" } else { key_id }.to_owned()
 }
 
@@ -113,17 +117,20 @@ fn list(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) {
     let date = |ms: Option<u64>| ms.map_or("-".to_owned(), show::date);
     let row = |one: &Backup| {
         let names = [&one.id, &one.table, &one.name, &one.kind, one.status().as_str_name()].map(str::to_owned);
-        let figures = [date(one.at_ms), show::count(one.items), Size(one.bytes).to_string(), date(one.expires_ms)];
-        names.into_iter().chain(figures).chain([key(&one.key_id)]).collect()
+        let details = [date(one.at_ms), show::count(one.items), Size(one.bytes).to_string(), date(one.expires_ms)];
+        names.into_iter().chain(details).chain([key_label(&one.key_id)]).collect()
     };
-    let heads = ["BACKUP", "TABLE", "NAME", "KIND", "STATUS", "AS OF", "ITEMS", "SIZE", "EXPIRES", "KEY"];
-    show::table(&heads, backups.iter().map(row).collect());
+    let headers = ["BACKUP", "TABLE", "NAME", "KIND", "STATUS", "AS OF", "ITEMS", "SIZE", "EXPIRES", "KEY"];
+    show::table(&headers, backups.iter().map(row).collect());
     let failed = backups.iter().filter(|one| one.status() == Status::Failed);
-    let failed = failed.map(|one| format!("backup {} has failed: {}", one.id, one.failure));
+    let failed = failed.map(|one| format!("backup {} failed: {}", one.id, one.failure));
     let schedules = schedules.iter().map(|one| {
-        let (every, keep) = (show::duration(one.every_ms), show::duration(one.keep_ms));
-        let due =
-            if one.late_ms > 0 { format!("; one is due since {}", show::duration(one.late_ms)) } else { String::new() };
+        let (every, keep) = (show::duration(one.interval_ms), show::duration(one.keep_ms));
+        let due = if one.overdue_ms > 0 {
+            format!("; the next backup is {} overdue", show::duration(one.overdue_ms))
+        } else {
+            String::new()
+        };
         format!("{} is backed up every {every}, and each backup is kept for {keep}{due}", one.table)
     });
     let lines: Vec<String> = failed.chain(windows.iter().map(window)).chain(schedules).collect();
@@ -133,21 +140,24 @@ fn list(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) {
 }
 
 fn window(one: &Window) -> String {
-    // Dates are shown in seconds, and what is shown must lie inside the window.
+    // Round up to a whole second, so that the printed time is inside the recovery window.
     let from_ms = one.earliest_ms.next_multiple_of(1_000);
     let archived = match one.latest_ms < from_ms {
-        true => "nothing of that is archived yet".to_owned(),
+        true => "none of this period is archived yet".to_owned(),
         false => format!("archived until {}", show::date(one.latest_ms)),
     };
     let (table, from, days) = (&one.table, show::date(from_ms), show::counted(one.days.into(), "days"));
     let skews = one.skews.iter().map(|skew| {
         format!(
             "\n  except between {} and {}, when a clock was wrong",
-            show::moment(skew.from_ms),
-            show::moment(skew.until_ms)
+            show::timestamp(skew.from_ms),
+            show::timestamp(skew.until_ms)
         )
     });
-    format!("{table} can be restored to any time from {from} on, for {days}; {archived}{}", String::from_iter(skews))
+    format!(
+        "{table} can be restored to any time since {from} (retention: {days}); {archived}{}",
+        String::from_iter(skews)
+    )
 }
 
 fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) -> serde_json::Value {
@@ -166,9 +176,11 @@ fn as_json(ListBackupsReply { backups, windows, schedules }: &ListBackupsReply) 
             "skews": Vec::from_iter(skews),
         })
     });
-    let schedules = schedules.iter().map(
-        |one| json!({ "table": one.table, "every_ms": one.every_ms, "keep_ms": one.keep_ms, "late_ms": one.late_ms }),
-    );
+    let schedules = schedules.iter().map(|one| {
+        json!({
+            "table": one.table, "interval_ms": one.interval_ms, "keep_ms": one.keep_ms, "overdue_ms": one.overdue_ms,
+        })
+    });
     json!({ "backups": Vec::from_iter(backups), "windows": Vec::from_iter(windows), "schedules": Vec::from_iter(schedules) })
 }
 
@@ -177,11 +189,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_claims_no_second_that_is_not_archived() {
-        let said = |latest_ms| {
+    fn printed_recovery_window_does_not_show_unarchived_time_as_archived() {
+        let text_for = |latest_ms| {
             window(&Window { table: "orders".to_owned(), days: 35, earliest_ms: 1_001, latest_ms, skews: Vec::new() })
         };
-        assert!(said(1_999).ends_with("nothing of that is archived yet"));
-        assert!(said(2_000).ends_with(&format!("archived until {}", show::date(2_000))));
+        assert!(text_for(1_999).ends_with("none of this period is archived yet"));
+        assert!(text_for(2_000).ends_with(&format!("archived until {}", show::date(2_000))));
     }
 }

@@ -1,7 +1,7 @@
-//! `stator check`: a stopped node's data, read to the last row and held against what must be true of it. With `--digests` a
-//! running node's replicas are read instead, to be compared with those of other nodes.
+//! `stator check`: reads all data of a stopped node and checks its invariants. With `--digests`, prints the digests of
+//! a running node's replicas instead, for comparison with other nodes.
 
-use super::connection::{connect, told};
+use super::connection::{call_failed, connect};
 use crate::{
     error::ServerError,
     settings::{Target, data_directory, size::Size},
@@ -14,9 +14,9 @@ use stator_catalog::Catalog;
 use stator_consensus::{Digest, LogPosition, check_log};
 use stator_environment::{DiskError, RaftLog, Rows};
 use stator_item::{PartitionId, ReplicaId};
-use stator_partition::{check::Compared, codec};
+use stator_partition::{check::IndexComparison, codec};
 use stator_proto::admin::DigestsRequest;
-use stator_replica::{Stored, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
+use stator_replica::{PartitionCheck, StoredIndex, check_stored, check_stored_indexes, stored_partitions};
 use stator_storage::{DataDirectory, DirectoryError, FileLog, LogMetrics, RocksRows, Settings};
 use std::{
     collections::BTreeMap,
@@ -27,18 +27,19 @@ use std::{
 
 #[derive(Args, Debug)]
 pub struct CheckArgs {
-    /// The data directory of a node [default: that of `stator dev`]
+    /// Data directory of the node [default: the directory of `stator dev`]
     #[arg(env = "STATOR_DATA", value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Ask the node that runs there for the digests of its replicas; those of one partition are equal at the same index
+    /// Print the replica digests of the running node. Replicas of a partition have equal digests at the same applied
+    /// index
     #[arg(long)]
     digests: bool,
-    /// For programs
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// What the check found out about a node.
+/// The results of checking a node's data.
 #[derive(Default)]
 struct Report {
     partitions: Vec<Value>,
@@ -46,18 +47,18 @@ struct Report {
     notes: Vec<String>,
 }
 
-/// Success: nothing is wrong. Exit code 3: something is, and it was told.
+/// Runs `stator check`. The exit code is 0 if the data is valid, and 3 if problems were found and printed.
 pub fn run(arguments: &CheckArgs) -> Result<ExitCode, ServerError> {
     if arguments.digests {
-        return super::ask(digests(arguments)).map(|()| ExitCode::SUCCESS);
+        return super::run_client(digests(arguments)).map(|()| ExitCode::SUCCESS);
     }
     let data = data_directory(arguments.data.clone())?;
     if !data.join("rows").exists() {
-        return Err(ServerError::Usage(format!("{} is no data directory of a node", data.display())));
+        return Err(ServerError::Usage(format!("{} is not a node's data directory", data.display())));
     }
     let mut report = Report::default();
-    // What cannot be read is the most important finding of all.
-    if let Err(error) = look(&data, &mut report)? {
+    // Report unreadable data as a finding rather than as a failure of the command.
+    if let Err(error) = check_directory(&data, &mut report)? {
         report.findings.push(error.to_string());
     }
     if arguments.json {
@@ -69,11 +70,11 @@ pub fn run(arguments: &CheckArgs) -> Result<ExitCode, ServerError> {
     Ok(if report.findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(3) })
 }
 
-/// Opens as a start does, so a torn tail of the log is cut off as it would be then.
-fn look(data: &Path, report: &mut Report) -> Result<Result<(), DiskError>, ServerError> {
+/// Opens and checks the data directory. As at node startup, opening truncates a torn tail of the Raft log.
+fn check_directory(data: &Path, report: &mut Report) -> Result<Result<(), DiskError>, ServerError> {
     let directory = DataDirectory::open(data).map_err(|error| match error {
         DirectoryError::InUse { path, by } => ServerError::Administration(format!(
-            "{path} is in use by a node{by}: stop it first, or have it tell `--digests` of its replicas while it runs"
+            "{path} is in use by a node{by}: stop the node first, or use `--digests` to get its replica digests while it runs"
         )),
         error => error.into(),
     })?;
@@ -86,42 +87,46 @@ fn look(data: &Path, report: &mut Report) -> Result<Result<(), DiskError>, Serve
         Ok(rows) => Arc::new(rows),
         Err(error) => return Ok(Err(error)),
     };
-    Ok(look_at(&rows, &log, report))
+    Ok(check_rows_and_log(&rows, &log, report))
 }
 
-fn look_at(rows: &Arc<dyn Rows>, log: &FileLog, report: &mut Report) -> Result<(), DiskError> {
+fn check_rows_and_log(rows: &Arc<dyn Rows>, log: &FileLog, report: &mut Report) -> Result<(), DiskError> {
     let mut applied: BTreeMap<PartitionId, LogPosition> = BTreeMap::new();
     let catalog = stator_cluster::stored_catalog(&**rows)?;
     if let Some((catalog, digest)) = &catalog {
         applied.extend(digest.position.map(|position| (PartitionId::CATALOG, position)));
-        report.partitions.push(described(PartitionId::CATALOG, Some("the catalog"), digest));
+        report.partitions.push(partition_json(PartitionId::CATALOG, Some("the catalog"), digest));
         report.notes.push(format!("catalog: {}", show::counted(catalog.tables().count() as u64, "tables")));
     }
     for partition in stored_partitions(&**rows)? {
         match check_stored(rows, partition)? {
-            Stored::Nothing => report.notes.push(format!("partition {partition}: rows of its own, and no state")),
-            Stored::Installing => {
-                report.notes.push(format!("partition {partition}: a snapshot was not installed to its end"))
+            PartitionCheck::Nothing => {
+                report.notes.push(format!("partition {partition}: has rows but no stored state"))
             }
-            Stored::Whole { table, digest, checked } => {
+            PartitionCheck::Installing => {
+                report.notes.push(format!("partition {partition}: a snapshot is only partially installed"))
+            }
+            PartitionCheck::Complete { table, digest, checked } => {
                 applied.extend(digest.position.map(|position| (partition, position)));
-                let mut value = described(partition, table.as_deref(), &digest);
+                let mut value = partition_json(partition, table.as_deref(), &digest);
                 value["items"] = checked.items.into();
                 value["index_entries"] = checked.index_entries.into();
                 value["expiries"] = checked.expiries.into();
                 value["changes"] = checked.changes.into();
                 report.partitions.push(value);
-                let told = checked.findings.len() as u64;
+                let listed = checked.findings.len() as u64;
                 report
                     .findings
                     .extend(checked.findings.iter().map(|finding| format!("partition {partition}: {finding}")));
-                if checked.findings_count > told {
-                    report.findings.push(format!("partition {partition}: and {} more", checked.findings_count - told));
+                if checked.findings_count > listed {
+                    report
+                        .findings
+                        .push(format!("partition {partition}: and {} more", checked.findings_count - listed));
                 }
             }
         }
     }
-    look_at_indexes(rows, report)?;
+    check_global_indexes(rows, report)?;
     for replica in log.replicas() {
         let partition = catalog.as_ref().and_then(|(catalog, _)| partition_of(catalog, replica));
         let is_catalog = partition == Some(PartitionId::CATALOG);
@@ -137,36 +142,37 @@ fn look_at(rows: &Arc<dyn Rows>, log: &FileLog, report: &mut Report) -> Result<(
     Ok(())
 }
 
-/// Every global index against its table, as far as both lie here.
-fn look_at_indexes(rows: &Arc<dyn Rows>, report: &mut Report) -> Result<(), DiskError> {
+/// Checks every global index against its table, for the partitions that are stored on this node.
+fn check_global_indexes(rows: &Arc<dyn Rows>, report: &mut Report) -> Result<(), DiskError> {
     for StoredIndex { table, index, compared } in check_stored_indexes(rows)? {
-        let Compared { checked, left_out } = compared;
+        let IndexComparison { report: checked, skipped_pairs } = compared;
         let mut note = format!(
             "index {index} of table {table}: {} and {} compared",
             show::counted(checked.items, "items"),
             show::counted(checked.index_entries, "entries")
         );
-        if left_out > 0 {
-            note += &format!("; {left_out} pairs of partitions not, as one is behind the other");
+        if skipped_pairs > 0 {
+            note += &format!("; {skipped_pairs} pairs of partitions skipped because one lags behind the other");
         }
         report.notes.push(note);
         report.findings.extend(checked.findings.iter().map(|finding| format!("table {table}: {finding}")));
-        let told = checked.findings.len() as u64;
-        if checked.findings_count > told {
-            report.findings.push(format!("table {table}: and {} more", checked.findings_count - told));
+        let listed = checked.findings.len() as u64;
+        if checked.findings_count > listed {
+            report.findings.push(format!("table {table}: and {} more", checked.findings_count - listed));
         }
     }
     Ok(())
 }
 
-/// By this node's copy of the catalog, which may be old: a replica that it does not know is checked by itself.
+/// Looks up a replica's partition in this node's copy of the catalog. The copy may be stale, so the log of an unknown
+/// replica is checked without its partition.
 fn partition_of(catalog: &Catalog, replica: ReplicaId) -> Option<PartitionId> {
     let mut partitions = catalog.partitions();
     let partition = partitions.find(|partition| partition.members.iter().any(|member| member.replica == replica));
     partition.map(|partition| partition.id)
 }
 
-fn described(partition: PartitionId, table: Option<&str>, digest: &Digest) -> Value {
+fn partition_json(partition: PartitionId, table: Option<&str>, digest: &Digest) -> Value {
     json!({
         "partition": partition.0, "table": table, "applied_index": digest.position.map(|position| position.index),
         "bytes": digest.bytes, "hash": format!("{:032x}", digest.hash),
@@ -174,7 +180,7 @@ fn described(partition: PartitionId, table: Option<&str>, digest: &Digest) -> Va
 }
 
 fn print(report: &Report) {
-    let heads = ["PARTITION", "TABLE", "APPLIED", "ITEMS", "INDEX ENTRIES", "EXPIRIES", "CHANGES", "SIZE", "HASH"];
+    let headers = ["PARTITION", "TABLE", "APPLIED", "ITEMS", "INDEX ENTRIES", "EXPIRIES", "CHANGES", "SIZE", "HASH"];
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
         Value::Null => String::new(),
@@ -187,17 +193,17 @@ fn print(report: &Report) {
         row.push(text(&partition["hash"]));
         row
     });
-    show::table(&heads, rows.collect());
+    show::table(&headers, rows.collect());
     report.notes.iter().for_each(|note| show::line(note));
-    report.findings.iter().for_each(|finding| show::line(&format!("WRONG: {finding}")));
+    report.findings.iter().for_each(|finding| show::line(&format!("PROBLEM: {finding}")));
     if report.findings.is_empty() {
-        show::line("nothing is wrong");
+        show::line("no problems found");
     }
 }
 
 async fn digests(arguments: &CheckArgs) -> Result<(), ServerError> {
     let target = Target { data: arguments.data.clone() };
-    let replicas = connect(&target).await?.digests(DigestsRequest {}).await.map_err(told)?.into_inner().replicas;
+    let replicas = connect(&target).await?.digests(DigestsRequest {}).await.map_err(call_failed)?.into_inner().replicas;
     if arguments.json {
         let replicas: Vec<Value> = replicas
             .iter()

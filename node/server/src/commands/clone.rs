@@ -1,4 +1,5 @@
-//! `stator clone`: creates the data directory of a new one-node cluster from that of a node of another cluster.
+//! `stator clone`: creates the data directory of a new single-node cluster from the data directory of a node in another
+//! cluster.
 //!
 //! The command copies the Raft log and the rows, and runs a node on the copy without a network and without background
 //! jobs. It writes the identity file last, so `stator start` refuses the result of an interrupted run.
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use prometheus_client::registry::Registry;
 use rustix::{fs::Mode, process::umask};
 use stator_catalog::{Catalog, NodeInfo, clone::NewIdentity};
-use stator_cluster::{Node, NodeParts, clone};
+use stator_cluster::{Node, NodeDeps, clone};
 use stator_environment::{BoxFuture, Environment, Handler, Network, NetworkError, Rows, Service};
 use stator_format::CLUSTER_FORMAT;
 use stator_item::NodeId;
@@ -30,8 +31,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::{oneshot, watch};
 
 const THREADS: usize = 2;
-/// How long the node may take to start once it is the only voter of all groups.
-const START_MAX: Duration = Duration::from_secs(120);
+/// How long the node may take to start once it is the only voter of every Raft group.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError> {
     umask(Mode::RWXG | Mode::RWXO);
@@ -39,11 +40,14 @@ pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError
     let Some(Identity { directory, starts, member: Some(original @ Membership { state: State::Joined, .. }) }) =
         IdentityFile::of(from).load()?
     else {
-        return Err(ServerError::Usage(format!("--from {}: this is no data directory of a node", from.display())));
+        return Err(ServerError::Usage(format!("--from {}: not a node's data directory", from.display())));
     };
     let target = DataDirectory::open(to)?;
     if !target.is_new() {
-        return Err(ServerError::Usage(format!("--to {}: it holds data. Give an empty directory", to.display())));
+        return Err(ServerError::Usage(format!(
+            "--to {}: the directory already contains data. Specify an empty directory",
+            to.display()
+        )));
     }
     let cluster = Environment::system().random.next_u128();
     let member = Membership { cluster, contacts: BTreeMap::new(), ..original };
@@ -60,20 +64,20 @@ pub fn run(CloneSettings { from, to }: &CloneSettings) -> Result<(), ServerError
     Ok(())
 }
 
-/// Runs the copied node until it is a cluster of its own. Returns the catalog of the original.
+/// Runs the copied node until it has become an independent cluster. Returns the original cluster's catalog.
 async fn convert(
     target: &DataDirectory,
     identity: &Identity,
     member: &Membership,
 ) -> Result<Arc<Catalog>, ServerError> {
     let credentials = CredentialFiles::of(target.path());
-    credentials.found(&member.cluster_name(), member.node())?;
-    let new_identity = NewIdentity { cluster_id: member.cluster, authority: credentials.authority()? };
+    credentials.bootstrap(&member.cluster_name(), member.node())?;
+    let new_identity = NewIdentity { cluster_id: member.cluster, authority: credentials.read_ca()? };
     let mut registry = Registry::default();
     let parts = open(target, identity, member, &mut registry)?;
     let (rows, mut failure) = (parts.rows.clone(), parts.failure.subscribe());
     let work = async {
-        let node = start_alone(parts, &mut registry).await?;
+        let node = start_as_sole_voter(parts, &mut registry).await?;
         let original = clone::reset_identity(&node, new_identity).await?;
         node.close().await;
         Ok::<_, ServerError>(original)
@@ -83,9 +87,10 @@ async fn convert(
         reason = failed(&mut failure) => return Err(ServerError::Stopped(reason)),
         original = work => original?,
     };
-    // The next start must not see the original's catalog, not even until it has replayed its log.
+    // Flush the rows, so that the next start never sees the original cluster's catalog, even before it has replayed its
+    // log.
     tokio::task::block_in_place(|| Rows::flush(&*rows))?;
-    credentials.hand_over()?;
+    credentials.remove_ca_key()?;
     Ok(original)
 }
 
@@ -94,7 +99,7 @@ fn open(
     identity: &Identity,
     member: &Membership,
     registry: &mut Registry,
-) -> Result<NodeParts, ServerError> {
+) -> Result<NodeDeps, ServerError> {
     let (environment, storage) = (Environment::system(), stator_storage::Settings::default().for_disk(target.path()));
     let log = FileLog::open(&target.log_path(), &storage, LogMetrics::new(registry))?;
     let rows = RocksRows::open(&target.rows_path(), &storage)?;
@@ -116,13 +121,13 @@ fn open(
         ..NodeInfo::default()
     };
     let settings = AllSettings::default();
-    Ok(NodeParts {
+    Ok(NodeDeps {
         node: member.node(),
         start,
-        founder: None,
+        bootstrap_identity: None,
         contacts: Vec::new(),
         environment,
-        network: Arc::new(Isolated(network.clone())),
+        network: Arc::new(IsolatedNetwork(network.clone())),
         regions: network,
         rows: Arc::new(rows),
         log: Arc::new(log),
@@ -133,15 +138,15 @@ fn open(
     })
 }
 
-async fn start_alone(parts: NodeParts, registry: &mut Registry) -> Result<Arc<Node>, ServerError> {
+async fn start_as_sole_voter(parts: NodeDeps, registry: &mut Registry) -> Result<Arc<Node>, ServerError> {
     let (send_node, waiting_node) = oneshot::channel::<Arc<Node>>();
     let (send_done, done) = oneshot::channel();
     let take_over = async {
-        // If the start fails before there is a node, its error is the one to report.
+        // If startup fails before it creates the node, let the startup error be reported instead.
         if let Ok(node) = waiting_node.await {
             clone::take_over_groups(&node).await?;
-            let late = ServerError::Stopped("the catalog of the copy has elected no leader".to_owned());
-            tokio::time::timeout(START_MAX, done).await.map(drop).map_err(|_| late)?;
+            let late = ServerError::Stopped("the catalog of the copy did not elect a leader in time".to_owned());
+            tokio::time::timeout(START_TIMEOUT, done).await.map(drop).map_err(|_| late)?;
         }
         Ok::<_, ServerError>(())
     };
@@ -154,9 +159,9 @@ async fn start_alone(parts: NodeParts, registry: &mut Registry) -> Result<Arc<No
 }
 
 /// A network that never learns an address, so the copy cannot even connect to the original's nodes.
-struct Isolated(Arc<TonicNetwork>);
+struct IsolatedNetwork(Arc<TonicNetwork>);
 
-impl Network for Isolated {
+impl Network for IsolatedNetwork {
     fn call(
         &self,
         to: NodeId,
@@ -171,5 +176,5 @@ impl Network for Isolated {
         Network::serve(&*self.0, service, handler);
     }
 
-    fn introduce(&self, _node: NodeId, _address: &str) {}
+    fn register_peer(&self, _node: NodeId, _address: &str) {}
 }

@@ -2,7 +2,7 @@
 
 use super::{serving_runtime, temporary::TemporaryDirectory};
 use crate::{
-    assembly::{self, NodeSettings, Running},
+    assembly::{self, NodeSettings, RunningNode},
     error::ServerError,
     logging,
     objects::ObjectStores,
@@ -14,9 +14,9 @@ use stator_gateway::Authentication;
 use std::time::Duration;
 
 const THREADS: usize = 2;
-/// A developer's disk does not want 64 MB for an empty table.
+/// A small Raft log segment size, so that an empty table does not take 64 MB of a developer's disk.
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// Who tries a restore does not wait a minute for it.
+/// A short archive interval, so that a developer who tries a restore does not have to wait a minute.
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn run(settings: DevSettings) -> Result<(), ServerError> {
@@ -25,12 +25,11 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
     for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
         if !address.ip().is_loopback() {
             return Err(ServerError::Usage(format!(
-                "{flag} {address}: `stator dev` serves anybody and therefore listens on loopback only, such as 127.0.0.1; on \
-                 other addresses use `stator start`"
+                "{flag} {address}: `stator dev` does not authenticate clients, so it listens only on loopback addresses such as 127.0.0.1; for other addresses, use `stator start`"
             )));
         }
     }
-    let temporary = settings.ephemeral.then(|| TemporaryDirectory::make("dev")).transpose()?;
+    let temporary = settings.ephemeral.then(|| TemporaryDirectory::create("dev")).transpose()?;
     let data = match &temporary {
         Some(temporary) => temporary.path().to_owned(),
         None => data_directory(settings.data)?,
@@ -44,9 +43,9 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         metrics_listen: None,
         peers: None,
         zone: String::new(),
-        stores_nothing: false,
+        is_accelerator: false,
         format: CLUSTER_FORMAT,
-        place: settings.place,
+        arn: settings.arn,
         audit: settings.audit,
         memory: settings.memory,
         storage: stator_storage::Settings { segment_bytes: SEGMENT_BYTES, ..Default::default() },
@@ -62,18 +61,18 @@ pub fn run(settings: DevSettings) -> Result<(), ServerError> {
         allowed_hosts: settings.allow_host,
         localnodes: false,
         tls: None,
-        functions: settings.functions.hiding(&stores.secrets),
+        functions: settings.functions.with_hidden_paths(&stores.secrets),
         stores,
     };
-    // The runtime ends before the temporary directory does.
+    // The runtime is dropped before the temporary directory is deleted.
     serving_runtime(THREADS)?.block_on(assembly::run(node_settings, |running| greet(running, settings.ephemeral)))
 }
 
-fn greet(running: &Running, is_ephemeral: bool) {
-    let place = if is_ephemeral { "no data is kept".to_owned() } else { running.data() };
+fn greet(running: &RunningNode, is_ephemeral: bool) {
+    let data_note = if is_ephemeral { "data is deleted on exit".to_owned() } else { running.data() };
     show::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| show::accelerator(url));
-    logging::announce(&format!("Ctrl-C stops it; {place}"));
-    logging::announce("\nPaste this into another terminal, and every AWS tool there uses it:\n");
-    logging::announce(&show::access(&running.endpoint_url, &running.region, "any", "any"));
+    logging::announce(&format!("Press Ctrl-C to stop; {data_note}"));
+    logging::announce("\nPaste this into another terminal to point AWS tools at this node:\n");
+    logging::announce(&show::aws_env_commands(&running.endpoint_url, &running.region, "any", "any"));
 }

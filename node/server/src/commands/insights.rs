@@ -1,6 +1,6 @@
-//! `stator insights TABLE`: which keys are asked for most.
+//! `stator insights TABLE`: shows the most accessed and most throttled keys.
 
-use super::connection::{reach, told};
+use super::connection::{call_failed, connect_any};
 use crate::{error::ServerError, settings::AnyTarget, show};
 use serde_json::json;
 use stator_proto::admin::{InsightsReply, InsightsRequest, contributor::List};
@@ -16,11 +16,11 @@ pub async fn run(
     target: AnyTarget,
     table: String,
     index: Option<String>,
-    most: u64,
+    top: u64,
     is_json: bool,
 ) -> Result<(), ServerError> {
-    let request = InsightsRequest { table, index: index.unwrap_or_default(), most };
-    let reply = reach(&target).await?.insights(request).await.map_err(told)?.into_inner();
+    let request = InsightsRequest { table, index: index.unwrap_or_default(), limit: top };
+    let reply = connect_any(&target).await?.insights(request).await.map_err(call_failed)?.into_inner();
     if is_json {
         show::line(&as_json(&reply));
     } else {
@@ -29,17 +29,18 @@ pub async fn run(
     Ok(())
 }
 
-/// Each list's keys with their counts.
+/// Returns the keys in the given Contributor Insights ranking, each with its request count and the maximum error of
+/// that count.
 fn keys(reply: &InsightsReply, list: List) -> Vec<(&str, u64, u64)> {
     let of_list = reply.contributors.iter().filter(|found| found.list() == list);
-    of_list.map(|found| (found.key.as_str(), found.requests, found.too_many_by)).collect()
+    of_list.map(|found| (found.key.as_str(), found.requests, found.max_overcount)).collect()
 }
 
 fn print(reply: &InsightsReply) {
-    for node in &reply.silent_nodes {
-        show::line(&format!("WARNING: node {node} does not answer: what it counted is missing"));
+    for node in &reply.unresponsive_nodes {
+        show::line(&format!("WARNING: node {node} does not answer, so its request counts are missing"));
     }
-    show::line("requests of this hour and the one before");
+    show::line("request counts for the current and the previous hour");
     for (list, title) in LISTS {
         let keys = keys(reply, list);
         if keys.is_empty() {
@@ -47,8 +48,8 @@ fn print(reply: &InsightsReply) {
         }
         show::line("");
         show::line(title);
-        let row = |(key, requests, too_many_by): (&str, u64, u64)| {
-            vec![show::count(requests.saturating_sub(too_many_by)), show::count(requests), key.to_owned()]
+        let row = |(key, requests, max_overcount): (&str, u64, u64)| {
+            vec![show::count(requests.saturating_sub(max_overcount)), show::count(requests), key.to_owned()]
         };
         show::table(&["AT LEAST", "AT MOST", "KEY"], keys.into_iter().map(row).collect());
     }
@@ -56,13 +57,13 @@ fn print(reply: &InsightsReply) {
 
 fn as_json(reply: &InsightsReply) -> String {
     let lists = LISTS.map(|(list, _)| {
-        let keys = keys(reply, list).into_iter().map(|(key, requests, too_many_by)| {
+        let keys = keys(reply, list).into_iter().map(|(key, requests, max_overcount)| {
             let key: serde_json::Value = serde_json::from_str(key).unwrap_or_else(|_| key.into());
-            json!({"key": key, "requests": requests, "too_many_by": too_many_by})
+            json!({"key": key, "requests": requests, "max_overcount": max_overcount})
         });
         (list.as_str_name().to_lowercase(), keys.collect::<serde_json::Value>())
     });
-    let mut shown: serde_json::Map<String, serde_json::Value> = lists.into_iter().collect();
-    shown.insert("silent_nodes".to_owned(), json!(reply.silent_nodes));
-    serde_json::Value::from(shown).to_string()
+    let mut output: serde_json::Map<String, serde_json::Value> = lists.into_iter().collect();
+    output.insert("unresponsive_nodes".to_owned(), json!(reply.unresponsive_nodes));
+    serde_json::Value::from(output).to_string()
 }

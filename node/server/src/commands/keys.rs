@@ -1,6 +1,6 @@
-//! `stator keys`: who may call the API.
+//! `stator keys`: manages the access keys for the API.
 
-use super::connection::{change_failed, connect, endpoint, told};
+use super::connection::{call_failed, change_failed, connect, endpoint};
 use crate::{
     error::ServerError,
     settings::{Target, cluster::KeysCommand},
@@ -12,13 +12,14 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
     let mut admin = connect(&target).await?;
     match command {
         KeysCommand::Create { description } => {
-            // First, so that nothing stands between a new secret and the one time that it is shown.
+            // Look up the endpoint before creating the key. The secret is shown only once, so a later failure would
+            // lose it.
             let (endpoint_url, region) = endpoint(&mut admin).await?;
             let reply = admin.create_key(CreateKeyRequest { description }).await.map_err(change_failed)?.into_inner();
             let id = reply.key.map(|key| key.access_key_id).unwrap_or_default();
-            // A comment, so that a shell can be given all of it: `eval "$(stator keys create)"`.
-            show::line("# To paste into a terminal for every AWS tool there. The secret is shown only now.");
-            show::line(&show::access(&endpoint_url, &region, &id, &reply.secret_access_key));
+            // Print this line as a shell comment, so that `eval "$(stator keys create)"` works.
+            show::line("# Paste this into a terminal to configure AWS tools. The secret is shown only once.");
+            show::line(&show::aws_env_commands(&endpoint_url, &region, &id, &reply.secret_access_key));
             show::check_output().map_err(|_| {
                 ServerError::Administration(format!(
                     "the access key {id} was created, but its secret could not be written to the standard output: \
@@ -27,7 +28,7 @@ pub async fn run(command: KeysCommand, target: Target) -> Result<(), ServerError
             })?;
         }
         KeysCommand::List => {
-            let keys = admin.list_keys(ListKeysRequest {}).await.map_err(told)?.into_inner().keys;
+            let keys = admin.list_keys(ListKeysRequest {}).await.map_err(call_failed)?.into_inner().keys;
             let rows = keys.iter().map(|key| {
                 let status = if key.status() == Status::Disabled { "disabled" } else { "active" };
                 let root = if key.root { "root" } else { "" };

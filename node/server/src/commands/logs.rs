@@ -1,6 +1,6 @@
-//! `stator logs FUNCTION`: what a function has printed, and what it prints.
+//! `stator logs FUNCTION`: prints a function's log output, and optionally follows it.
 
-use super::connection::{Channel, reach, told};
+use super::connection::{Channel, call_failed, connect_any};
 use crate::{error::ServerError, settings::AnyTarget, show};
 use stator_proto::admin::{FindLogsRequest, LogEvent, admin_client::AdminClient};
 use std::{
@@ -8,64 +8,68 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// How often a log is looked at that is followed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Lines of several instances do not arrive in the order of their times: so far back it is looked for more.
-const LATE_MS: u64 = 15_000;
+/// Interval between polls for new log events with `--follow`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How far back each poll searches, because log lines from different function instances can arrive out of order.
+const LOOKBACK_MS: u64 = 15_000;
 
-/// What is asked for.
-pub struct Wanted {
+/// Options of `stator logs`.
+pub struct LogsOptions {
     pub function: String,
     pub filter: String,
     pub since: Duration,
     pub follow: bool,
 }
 
-pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
-    let mut client = reach(&target).await?;
-    let since_ms = u64::try_from(wanted.since.as_millis()).unwrap_or(u64::MAX);
+pub async fn run(target: AnyTarget, options: LogsOptions) -> Result<(), ServerError> {
+    let mut client = connect_any(&target).await?;
+    let since_ms = u64::try_from(options.since.as_millis()).unwrap_or(u64::MAX);
     let begin_ms = now_ms().saturating_sub(since_ms);
-    let mut shown = Shown { begin_ms, latest_ms: begin_ms, ids: BTreeMap::new() };
+    let mut printed = PrintedEvents { begin_ms, latest_ms: begin_ms, ids: BTreeMap::new() };
     loop {
-        show_new(&mut client, &wanted, &mut shown).await?;
-        if !wanted.follow {
+        show_new(&mut client, &options, &mut printed).await?;
+        if !options.follow {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What was shown already.
-struct Shown {
+/// Tracks the log events already printed, to avoid duplicates.
+struct PrintedEvents {
     begin_ms: u64,
     latest_ms: u64,
-    /// Events that may be found again, with their times.
+    /// Timestamps in ms of printed events that the next poll may return again, by event ID.
     ids: BTreeMap<String, u64>,
 }
 
-impl Shown {
-    /// From where on there may be something new.
+impl PrintedEvents {
+    /// Returns the start time for the next poll, in ms since the Unix epoch.
     fn start_ms(&self) -> u64 {
-        self.latest_ms.saturating_sub(LATE_MS).max(self.begin_ms)
+        self.latest_ms.saturating_sub(LOOKBACK_MS).max(self.begin_ms)
     }
 
-    /// Whether the event is new.
-    fn take(&mut self, event: &LogEvent) -> bool {
+    /// Records the event and returns `true` if it has not been printed before.
+    fn insert(&mut self, event: &LogEvent) -> bool {
         self.latest_ms = self.latest_ms.max(event.at_ms);
         self.ids.insert(event.id.clone(), event.at_ms).is_none()
     }
 }
 
-async fn show_new(client: &mut AdminClient<Channel>, wanted: &Wanted, shown: &mut Shown) -> Result<(), ServerError> {
-    let start_ms = shown.start_ms();
+async fn show_new(
+    client: &mut AdminClient<Channel>,
+    options: &LogsOptions,
+    printed: &mut PrintedEvents,
+) -> Result<(), ServerError> {
+    let start_ms = printed.start_ms();
     let mut next_token = String::new();
     loop {
-        let (function, filter) = (wanted.function.clone(), wanted.filter.clone());
+        let (function, filter) = (options.function.clone(), options.filter.clone());
         let request = FindLogsRequest { function, filter, start_ms, next_token };
-        let reply = client.find_logs(request).await.map_err(told)?.into_inner();
+        let reply = client.find_logs(request).await.map_err(call_failed)?.into_inner();
         for event in reply.events {
-            if shown.take(&event) {
-                show::line(&format!("{} {}", show::moment(event.at_ms), event.message.trim_end()));
+            if printed.insert(&event) {
+                show::line(&format!("{} {}", show::timestamp(event.at_ms), event.message.trim_end()));
             }
         }
         show::check_output()?;
@@ -74,8 +78,8 @@ async fn show_new(client: &mut AdminClient<Channel>, wanted: &Wanted, shown: &mu
             break;
         }
     }
-    let start_ms = shown.start_ms();
-    shown.ids.retain(|_, at_ms| *at_ms >= start_ms);
+    let start_ms = printed.start_ms();
+    printed.ids.retain(|_, at_ms| *at_ms >= start_ms);
     Ok(())
 }
 

@@ -1,8 +1,8 @@
-//! `stator regions`: links with other clusters.
+//! `stator regions`: manages links to the clusters of other regions.
 
 use super::{
     anti_entropy,
-    connection::{change_failed, connect, told},
+    connection::{call_failed, change_failed, connect},
 };
 use crate::{
     error::ServerError,
@@ -20,58 +20,63 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
     match command {
         RegionsCommand::Secret { expires, with_keys } => {
             let lifetime_ms = u64::try_from(expires.as_millis()).unwrap_or(u64::MAX);
-            let asked = connect(&target).await?.region_secret(RegionSecretRequest { lifetime_ms, with_keys }).await;
-            // Alone on the standard output: it can be sent straight into a file.
-            show::line(&asked.map_err(change_failed)?.into_inner().secret);
+            let response = connect(&target).await?.region_secret(RegionSecretRequest { lifetime_ms, with_keys }).await;
+            // Print only the secret on stdout, so that it can be redirected to a file.
+            show::line(&response.map_err(change_failed)?.into_inner().secret);
         }
         RegionsCommand::Add { address, secret_file, with_keys } => {
             let secret = secret::read(secret_file.as_deref(), "STATOR_REGION_SECRET")?.ok_or_else(|| {
-                let how = "the other cluster's secret is missing: `stator regions secret` prints it there; give it with --secret-file or \
-                           STATOR_REGION_SECRET";
+                let how = "the other cluster's region secret is missing: run `stator regions secret` on that cluster, and pass the output with --secret-file or STATOR_REGION_SECRET";
                 ServerError::Usage(how.to_owned())
             })?;
-            let asked = connect(&target).await?.add_region(AddRegionRequest { address, secret, with_keys }).await;
-            let AddRegionReply { regions, different_keys } = asked.map_err(change_failed)?.into_inner();
+            let response = connect(&target).await?.add_region(AddRegionRequest { address, secret, with_keys }).await;
+            let AddRegionReply { regions, different_keys } = response.map_err(change_failed)?.into_inner();
             show::line(&format!("linked with {}", regions.join(", ")));
             if with_keys {
-                show::line("each cluster knows the other's access keys now");
+                show::line("the access keys of each cluster were copied to the other");
             }
             if !different_keys.is_empty() {
                 let ids = different_keys.join(", ");
-                show::line(&format!("WARNING: not copied, as their secrets differ between the clusters: {ids}"));
+                show::line(&format!(
+                    "WARNING: these access keys were not copied, because their secrets differ between the clusters: {ids}"
+                ));
             }
         }
         RegionsCommand::List { json } => {
-            let reply = connect(&target).await?.list_regions(ListRegionsRequest {}).await.map_err(told)?.into_inner();
+            let reply =
+                connect(&target).await?.list_regions(ListRegionsRequest {}).await.map_err(call_failed)?.into_inner();
             if json { show::line(&as_json(&reply)) } else { print(&reply) }
         }
         RegionsCommand::Conflicts { table, follow, values, json } => {
             let request = ListConflictsRequest { table, with_items: values, ..ListConflictsRequest::default() };
             return conflicts(target, request, follow, json).await;
         }
-        RegionsCommand::Verify(wanted) => return anti_entropy::verify(wanted, &target).await,
+        RegionsCommand::Verify(options) => return anti_entropy::verify(options, &target).await,
         RegionsCommand::Differences { table, json } => anti_entropy::differences(table, json, &target).await?,
-        RegionsCommand::Resolve(wanted) => anti_entropy::resolve(wanted, &target).await?,
+        RegionsCommand::Resolve(options) => anti_entropy::resolve(options, &target).await?,
         RegionsCommand::Remove { name } => {
-            let asked = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
-            let reply = asked.map_err(change_failed)?.into_inner();
-            show::line(&match reply.told {
-                true => format!("{name} and this region have forgotten each other"),
+            let response = connect(&target).await?.remove_region(RemoveRegionRequest { name: name.clone() }).await;
+            let reply = response.map_err(change_failed)?.into_inner();
+            show::line(&match reply.notified {
+                true => format!("{name} and this region are now unlinked"),
                 false => format!(
-                    "{name} is forgotten here; it does not answer: have it forget this region, too, if it comes back"
+                    "{name} was unlinked here, but it does not answer: if it comes back, remove this region there too"
                 ),
             });
             if !reply.regions.is_empty() {
                 let others = reply.regions.join(", ");
-                show::line(&format!("linked still: {others}; if {name} is gone for good, remove it there, too"));
+                show::line(&format!(
+                    "still linked: {others}; if {name} is permanently gone, remove it in those regions too"
+                ));
             }
-            let keys = connect(&target).await?.list_keys(ListKeysRequest {}).await.map_err(told)?.into_inner().keys;
+            let keys =
+                connect(&target).await?.list_keys(ListKeysRequest {}).await.map_err(call_failed)?.into_inner().keys;
             let copied = keys.into_iter().filter(|key| key.description.ends_with(&format!("copied from {name}")));
             let copied: Vec<String> = copied.map(|key| key.access_key_id).collect();
             if !copied.is_empty() {
                 let ids = copied.join(", ");
                 show::line(&format!(
-                    "access keys of {name} are still good here (`stator keys delete ID` ends one): {ids}"
+                    "access keys copied from {name} are still valid here (remove them with `stator keys delete ID`): {ids}"
                 ));
             }
         }
@@ -79,10 +84,10 @@ pub async fn run(command: RegionsCommand, target: Target) -> Result<ExitCode, Se
     Ok(ExitCode::SUCCESS)
 }
 
-/// The exit status of `conflicts` if those of a node are missing.
+/// Exit status of `stator regions conflicts` if a node did not respond, so that the list is incomplete.
 const INCOMPLETE: u8 = 3;
-/// How often a node is asked for new conflicts.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Interval between polls for new conflicts with `--follow`.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 async fn conflicts(
     target: Target,
@@ -91,44 +96,44 @@ async fn conflicts(
     is_json: bool,
 ) -> Result<ExitCode, ServerError> {
     let mut admin = connect(&target).await?;
-    let mut silent = Vec::new();
+    let mut unresponsive = Vec::new();
     loop {
-        let reply = admin.list_conflicts(request.clone()).await.map_err(told)?.into_inner();
+        let reply = admin.list_conflicts(request.clone()).await.map_err(call_failed)?.into_inner();
         for conflict in &reply.conflicts {
             show::line(&conflict_line(conflict, is_json));
         }
         show::check_output()?;
-        for node in reply.silent_nodes.iter().filter(|node| !silent.contains(*node)) {
-            eprintln!("WARNING: node {node} does not answer: the conflicts that it has seen are missing");
+        for node in reply.unresponsive_nodes.iter().filter(|node| !unresponsive.contains(*node)) {
+            eprintln!("WARNING: node {node} does not answer, so the conflicts that it recorded are missing");
         }
-        (request.position, silent) = (reply.position, reply.silent_nodes);
+        (request.position, unresponsive) = (reply.position, reply.unresponsive_nodes);
         if reply.has_more {
             continue;
         }
         if !follow {
-            return Ok(if silent.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) });
+            return Ok(if unresponsive.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(INCOMPLETE) });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 fn conflict_line(conflict: &Conflict, is_json: bool) -> String {
-    let (lost, standing) = (conflict.lost.clone().unwrap_or_default(), conflict.standing.clone().unwrap_or_default());
+    let (lost, winner) = (conflict.lost.clone().unwrap_or_default(), conflict.winner.clone().unwrap_or_default());
     if is_json {
         let parsed = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| json!(text));
         let version = |version: &WrittenVersion| json!({"region": version.region, "written_ms": version.written_ms});
-        let mut line = json!({"key": parsed(&conflict.key), "lost": version(&lost), "standing": version(&standing)});
+        let mut line = json!({"key": parsed(&conflict.key), "lost": version(&lost), "winner": version(&winner)});
         if let Some(item) = &conflict.lost_item {
             line["lost"]["item"] = parsed(item);
         }
         return line.to_string();
     }
-    let later = show::duration(standing.written_ms.saturating_sub(lost.written_ms));
+    let later = show::duration(winner.written_ms.saturating_sub(lost.written_ms));
     let item = conflict.lost_item.as_ref().map(|item| format!("; lost: {item}")).unwrap_or_default();
-    let at = show::moment(standing.written_ms);
+    let at = show::timestamp(winner.written_ms);
     format!(
-        "{at} {}: what {} wrote is lost to {}, which wrote {later} later{item}",
-        conflict.key, lost.region, standing.region
+        "{at} {}: the write in {} lost to a write in {} made {later} later{item}",
+        conflict.key, lost.region, winner.region
     )
 }
 
@@ -139,18 +144,18 @@ fn print(reply: &ListRegionsReply) {
     }
     show::line("");
     let rows = reply.regions.iter().map(|region| {
-        let (state, clock) = match region.answered_us {
-            Some(us) => (format!("answers in {}", milliseconds(us)), ahead(region.clock_ahead_ms)),
+        let (state, clock) = match region.round_trip_us {
+            Some(us) => (format!("answers in {}", milliseconds(us)), format_clock_offset(region.clock_ahead_ms)),
             None => ("DOWN".to_owned(), "-".to_owned()),
         };
         let mut waiting = region.waiting_changes.to_string();
         if region.unknown_partitions > 0 {
             waiting += " or more";
         }
-        // How far a region has come is saved once a second.
+        // Hide short lags, because a region's replication position is saved only once a second.
         let lag = if region.lag_ms > 2_000 { show::duration(region.lag_ms) } else { "-".to_owned() };
         let (name, id, tables) = (region.name.clone(), region.id.clone(), region.tables.to_string());
-        vec![name, id, state, clock, tables, waiting, lag, region.contacts.join(", ")]
+        vec![name, id, state, clock, tables, waiting, lag, region.addresses.join(", ")]
     });
     show::table(&["NAME", "ID", "STATE", "CLOCK", "TABLES", "WAITING", "LAG", "CONTACTS"], rows.collect());
     for LinkedRegion { name, problem, .. } in reply.regions.iter().filter(|region| !region.problem.is_empty()) {
@@ -162,7 +167,7 @@ fn milliseconds(us: u64) -> String {
     format!("{:.1} ms", Duration::from_micros(us).as_secs_f64() * 1_000.0)
 }
 
-fn ahead(ms: i64) -> String {
+fn format_clock_offset(ms: i64) -> String {
     let side = if ms < 0 { "behind" } else { "ahead" };
     format!("{} {side}", show::duration(ms.unsigned_abs()))
 }
@@ -172,11 +177,11 @@ fn as_json(reply: &ListRegionsReply) -> String {
         json!({
             "name": region.name,
             "id": region.id,
-            "contacts": region.contacts,
+            "addresses": region.addresses,
             "linked_ms": region.linked_ms,
-            "answers": region.answered_us.is_some(),
-            "answered_us": region.answered_us,
-            "clock_ahead_ms": region.answered_us.map(|_| region.clock_ahead_ms),
+            "reachable": region.round_trip_us.is_some(),
+            "round_trip_us": region.round_trip_us,
+            "clock_ahead_ms": region.round_trip_us.map(|_| region.clock_ahead_ms),
             "problem": region.problem,
             "tables": region.tables,
             "waiting_changes": region.waiting_changes,

@@ -1,9 +1,9 @@
-//! `stator start`: a node of a cluster.
+//! `stator start`: runs a cluster node.
 
 use super::serving_runtime;
 use crate::{
     access_key::RootKey,
-    assembly::{self, Joining, NodeSettings, Peers, Running},
+    assembly::{self, JoinSettings, NodeSettings, PeerSettings, RunningNode},
     error::ServerError,
     logging,
     objects::ObjectStores,
@@ -18,22 +18,22 @@ use std::{
     time::Duration,
 };
 
-/// Where DAX clients look for their cluster by default.
+/// The default cluster address of DAX clients.
 const DAX_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8111);
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// `stores_nothing`: `stator accelerator`.
-pub fn run(mut settings: StartSettings, stores_nothing: bool) -> Result<(), ServerError> {
+/// Runs a node. `is_accelerator` is `true` for `stator accelerator`.
+pub fn run(mut settings: StartSettings, is_accelerator: bool) -> Result<(), ServerError> {
     logging::start(&settings.logs, "info")?;
     settings.parent.map(shutdown::end_with_parent).transpose()?;
-    if stores_nothing {
-        // It is there for these clients.
+    if is_accelerator {
+        // An accelerator node exists to serve DAX clients, so its DAX port is enabled by default.
         settings.accelerator.accelerator.get_or_insert(DAX_ADDRESS);
     }
     let cores = || thread::available_parallelism().map_or(2, |cores| cores.get().max(2));
     let threads = settings.threads.map_or_else(cores, usize::from);
-    let node_settings = NodeSettings { stores_nothing, ..node_settings(settings)? };
-    serving_runtime(threads)?.block_on(assembly::run(node_settings, greet))
+    let node_settings = NodeSettings { is_accelerator, ..node_settings(settings)? };
+    serving_runtime(threads)?.block_on(assembly::run(node_settings, print_startup_banner))
 }
 
 fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
@@ -44,14 +44,13 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
     for (flag, address) in [Some(("--listen", settings.listen)), accelerator].into_iter().flatten() {
         if tls.is_none() && !address.ip().is_loopback() && !settings.insecure_http {
             return Err(ServerError::Usage(format!(
-                "{flag} {address} without TLS: whoever sees the traffic reads all data, and can send signed requests again. Give \
-                 --tls-cert and --tls-key; or --insecure-http, where nobody else sees it or a proxy speaks HTTPS with clients"
+                "{flag} {address} without TLS: anyone who can see the traffic can read all data and replay signed requests. Pass --tls-cert and --tls-key, or pass --insecure-http if the network is private or a proxy terminates TLS"
             )));
         }
     }
     let join_secret = secret::read(settings.join_secret_file.as_deref(), "STATOR_JOIN_SECRET")?;
     let join_secret = join_secret.map(|text| text.parse()).transpose()?;
-    let join = settings.join.map(|address| Joining { address, secret: join_secret });
+    let join = settings.join.map(|address| JoinSettings { address, secret: join_secret });
     let memory = settings.memory.unwrap_or_else(memory_default);
     let stores = ObjectStores::new(&settings.archive, &settings.data, ARCHIVE_INTERVAL)?;
     Ok(NodeSettings {
@@ -60,11 +59,11 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         advertise: settings.advertise,
         accelerator: settings.accelerator,
         metrics_listen: settings.metrics_listen,
-        peers: Some(Peers { listen: settings.peer_listen, advertise: settings.peer_advertise, join }),
+        peers: Some(PeerSettings { listen: settings.peer_listen, advertise: settings.peer_advertise, join }),
         zone: settings.zone,
-        stores_nothing: false,
+        is_accelerator: false,
         format: settings.format,
-        place: settings.place,
+        arn: settings.arn,
         audit: settings.audit,
         memory,
         storage: stator_storage::Settings {
@@ -84,7 +83,7 @@ fn node_settings(settings: StartSettings) -> Result<NodeSettings, ServerError> {
         allowed_origins: settings.browsers.allow_origin,
         allowed_hosts: Vec::new(),
         localnodes: settings.localnodes,
-        functions: settings.functions.guarded(secrets).hiding(&stores.secrets),
+        functions: settings.functions.hardened(secrets).with_hidden_paths(&stores.secrets),
         stores,
     })
 }
@@ -93,11 +92,11 @@ fn tls(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<TlsS
     match (certificate, key) {
         (None, None) => Ok(None),
         (Some(certificate), Some(key)) => Ok(Some(TlsSettings { certificate, key })),
-        _ => Err(ServerError::Usage("--tls-cert and --tls-key go together: give both or none".to_owned())),
+        _ => Err(ServerError::Usage("--tls-cert and --tls-key must be used together: pass both or neither".to_owned())),
     }
 }
 
-fn greet(running: &Running) {
+fn print_startup_banner(running: &RunningNode) {
     show::welcome(&running.url);
     running.accelerator_url.iter().for_each(|url| show::accelerator(url));
     logging::announce(&running.data());
@@ -105,27 +104,34 @@ fn greet(running: &Running) {
         logging::announce(&format!("Other nodes join with --join {peers}"));
     }
     match &running.root_key {
-        RootKey::Shown(pair) => {
+        RootKey::Generated(pair) => {
             logging::announce(
-                "\nPaste this into another terminal, and every AWS tool there uses it. The secret is shown only now:\n",
+                "\nPaste this into another terminal to configure AWS tools. The secret is shown only once:\n",
             );
-            logging::announce(&show::access(&running.endpoint_url, &running.region, &pair.id, &pair.secret.0));
+            logging::announce(&show::aws_env_commands(
+                &running.endpoint_url,
+                &running.region,
+                &pair.id,
+                &pair.secret.0,
+            ));
             if running.endpoint_url.starts_with("https:") {
                 logging::announce(
-                    "\nIf you signed the certificate yourself, also export AWS_CA_BUNDLE with the path of its file",
+                    "\nIf the certificate is self-signed, also set AWS_CA_BUNDLE to the path of the certificate file",
                 );
             }
         }
         RootKey::Written(path) => {
             logging::announce(&format!(
-                "The root access key is in {}, as lines for a shell: take it, and delete the file",
+                "The root access key was written to {} as shell commands: copy it, then delete the file",
                 path.display()
             ));
         }
-        RootKey::Given => logging::announce("The root access key is the one that was given"),
+        RootKey::Given => logging::announce("Using the root access key from the configuration"),
         RootKey::NotNeeded => {
             let create = show::command("keys create", running.directory.path());
-            logging::announce(&format!("Clients use the access keys of the cluster: {create} makes another one"));
+            logging::announce(&format!(
+                "Clients use the cluster's existing access keys; run {create} to create another"
+            ));
         }
     }
 }

@@ -1,18 +1,20 @@
-//! `stator status`: whether the cluster is well, what to do if not, and the cluster at a glance; or all that as JSON.
+//! `stator status`: prints the cluster's health, advice on any problems, and an overview of the cluster, as text or
+//! JSON.
 
-pub mod verdict;
+pub mod health;
 mod work;
 
-use super::connection::{reach, told};
+use super::connection::{call_failed, connect_any};
 use crate::{
     error::ServerError,
     settings::{AnyTarget, size::Size, status::StatusSettings},
     show,
 };
+use health::HealthStatus;
 use serde_json::{Value, json};
 use stator_environment::Environment;
 use stator_proto::admin::{
-    ArchivePlace, Partition, Replica, StatusReply, StatusRequest, Streams, Table, replica::Role,
+    ArchiveLocation, Partition, Replica, StatusReply, StatusRequest, Streams, Table, replica::Role,
 };
 use std::{
     collections::BTreeSet,
@@ -21,24 +23,25 @@ use std::{
     time::Duration,
 };
 use tonic::Code;
-use verdict::Verdict;
 
-const WATCH_EVERY: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
-    let (mut before, clock) = (String::new(), Environment::system().clock);
+    let (mut previous_head, clock) = (String::new(), Environment::system().clock);
     loop {
-        let (verdict, status) = match ask(&settings.target).await {
-            // Who watches wants to see the node come back.
-            Err(error) if settings.watch && error.exit_code() == 1 => (Verdict::unknown(error.to_string()), None),
-            asked => asked?,
+        let (health_status, status) = match fetch_status(&settings.target).await {
+            // With `--watch`, keep polling an unreachable node so that the user sees it come back.
+            Err(error) if settings.watch && error.exit_code() == 1 => (HealthStatus::unknown(error.to_string()), None),
+            result => result?,
         };
-        let (head, now) = (verdict.to_string(), show::date(clock.wall_ms()));
+        let (head, now) = (health_status.to_string(), show::date(clock.wall_ms()));
         let is_log = settings.watch && !io::stdout().is_terminal();
         let written = match (settings.json, settings.watch) {
-            (true, _) => writeln!(io::stdout(), "{}", with_verdict(&verdict, status.as_ref(), settings.partitions)),
-            _ if is_log && head == before => Ok(()),
+            (true, _) => {
+                writeln!(io::stdout(), "{}", with_health(&health_status, status.as_ref(), settings.partitions))
+            }
+            _ if is_log && head == previous_head => Ok(()),
             _ if is_log => writeln!(io::stdout(), "{now} {head}"),
             (_, true) => writeln!(io::stdout(), "{CLEAR_SCREEN}{now} {head}"),
             (_, false) => writeln!(io::stdout(), "{head}"),
@@ -46,35 +49,36 @@ pub async fn run(settings: StatusSettings) -> Result<ExitCode, ServerError> {
         if let Some(status) = status.filter(|_| !settings.json && !is_log) {
             print(&status, settings.partitions);
         }
-        // Whoever read the output may have enough.
+        // The write can fail if the reader of a pipe has exited.
         show::record(written);
         if !settings.watch || show::check_output().is_err() {
-            return Ok(ExitCode::from(verdict.health as u8));
+            return Ok(ExitCode::from(health_status.health as u8));
         }
-        before = head;
-        tokio::time::sleep(WATCH_EVERY).await;
+        previous_head = head;
+        tokio::time::sleep(WATCH_INTERVAL).await;
     }
 }
 
-/// A node that waits for its cluster has no status, and says why.
-async fn ask(target: &AnyTarget) -> Result<(Verdict, Option<StatusReply>), ServerError> {
-    let command = |words: &str| match (target.endpoint(), &target.here.data) {
+/// Fetches the status and evaluates the cluster's health. A node that is still waiting for its cluster returns only the
+/// reason, and no status.
+async fn fetch_status(target: &AnyTarget) -> Result<(HealthStatus, Option<StatusReply>), ServerError> {
+    let command = |words: &str| match (target.endpoint(), &target.local.data) {
         (Some(url), _) => format!("`stator {words} --endpoint {url}`"),
         (None, Some(data)) => show::command(words, data),
         (None, None) => format!("`stator {words}`"),
     };
-    match reach(target).await?.status(StatusRequest { without_partitions: false }).await {
-        Ok(status) => Ok((Verdict::of(status.get_ref(), &command), Some(status.into_inner()))),
-        Err(refusal) if refusal.code() == Code::Unavailable => Ok((Verdict::starting(refusal.message()), None)),
-        Err(refusal) => Err(told(refusal)),
+    match connect_any(target).await?.status(StatusRequest { without_partitions: false }).await {
+        Ok(status) => Ok((HealthStatus::of(status.get_ref(), &command), Some(status.into_inner()))),
+        Err(refusal) if refusal.code() == Code::Unavailable => Ok((HealthStatus::starting(refusal.message()), None)),
+        Err(refusal) => Err(call_failed(refusal)),
     }
 }
 
-fn with_verdict(verdict: &Verdict, status: Option<&StatusReply>, with_partitions: bool) -> Value {
+fn with_health(health_status: &HealthStatus, status: Option<&StatusReply>, with_partitions: bool) -> Value {
     let mut all = status.map_or_else(|| json!({}), as_json);
-    all["verdict"] = json!(verdict.health.name());
-    all["summary"] = json!(verdict.summary);
-    all["warnings"] = json!(verdict.warnings);
+    all["health"] = json!(health_status.health.name());
+    all["summary"] = json!(health_status.summary);
+    all["warnings"] = json!(health_status.warnings);
     if let Some(all) = all.as_object_mut().filter(|_| !with_partitions) {
         all.remove("partitions");
     }
@@ -84,7 +88,7 @@ fn with_verdict(verdict: &Verdict, status: Option<&StatusReply>, with_partitions
 fn print(status: &StatusReply, with_partitions: bool) {
     show::line("");
     show::line(&format!(
-        "cluster {} in {}, account {}; asked node {}, version {}, up {}",
+        "cluster {} in {}, account {}; reported by node {}, version {}, up {}",
         status.cluster_id,
         status.region,
         status.account_id,
@@ -93,15 +97,15 @@ fn print(status: &StatusReply, with_partitions: bool) {
         show::duration(status.uptime_seconds * 1_000)
     ));
     show::line(&match status.catalog_leader {
-        0 => "the catalog has no leader now".to_owned(),
+        0 => "the catalog currently has no leader".to_owned(),
         leader => format!(
-            "node {leader} leads the catalog of tables and nodes; its replicas: {}",
+            "node {leader} leads the catalog of tables and nodes; catalog replicas on nodes: {}",
             nodes(&status.catalog_replicas)
         ),
     });
     if let Some(storage) = &status.storage {
         show::line(&format!(
-            "this node: log {}, rows {}, free on disk {}; cache {}, memory at most {}",
+            "this node: log {}, rows {}, free on disk {}; cache {}, memory limit {}",
             Size(storage.log_bytes),
             Size(storage.rows_bytes),
             Size(storage.free_bytes),
@@ -114,15 +118,15 @@ fn print(status: &StatusReply, with_partitions: bool) {
     if let Some(all) = status.streams.filter(|all| all.bytes > 0) {
         show::line(&streams(all));
     }
-    let from_memory = status.from_memory.unwrap_or_default();
-    let reads = from_memory.hits + from_memory.misses;
-    if let Some(percent) = (from_memory.hits * 100).checked_div(reads) {
+    let cache = status.cache.unwrap_or_default();
+    let reads = cache.hits + cache.misses;
+    if let Some(percent) = (cache.hits * 100).checked_div(reads) {
         show::line(&format!(
-            "accelerator: {percent} % of {} from memory; {} with {}, vouched for {} ms ago",
+            "accelerator: {percent} % of {} served from the cache; {} using {}, confirmed current {} ms ago",
             show::counted(reads, "reads"),
-            show::counted(from_memory.entries, "entries"),
-            Size(from_memory.bytes),
-            from_memory.age_ms
+            show::counted(cache.entries, "entries"),
+            Size(cache.bytes),
+            cache.age_ms
         ));
     }
     show::line("");
@@ -135,27 +139,29 @@ fn print(status: &StatusReply, with_partitions: bool) {
     }
 }
 
-fn archive(place: Option<&ArchivePlace>) -> String {
-    let Some(ArchivePlace { location, is_default, key_id }) = place else {
-        return "archive: none, so no backups; give all nodes the same --archive".to_owned();
+fn archive(archive_info: Option<&ArchiveLocation>) -> String {
+    let Some(ArchiveLocation { location, is_default, key_id }) = archive_info else {
+        return "archive: none, so backups are unavailable; start all nodes with the same --archive".to_owned();
     };
-    let beside = if *is_default { ", in the data directory and lost with it" } else { "" };
+    let note =
+        if *is_default { ", inside the data directory (losing the directory also loses the backups)" } else { "" };
     match key_id.as_str() {
-        "" => format!("archive: {location}{beside}; not encrypted"),
-        key_id => format!("archive: {location}{beside}; encrypted with the key {key_id}"),
+        "" => format!("archive: {location}{note}; not encrypted"),
+        key_id => format!("archive: {location}{note}; encrypted with the key {key_id}"),
     }
 }
 
-fn streams(Streams { bytes, deleted_tables_bytes, fullest_bytes, quota_bytes }: Streams) -> String {
+fn streams(Streams { bytes, deleted_tables_bytes, max_partition_bytes, quota_bytes }: Streams) -> String {
     let deleted = match deleted_tables_bytes {
         0 => String::new(),
         deleted => format!(", {} of it for deleted tables", Size(deleted)),
     };
-    let (bytes, fullest, quota) = (Size(bytes), Size(fullest_bytes), Size(quota_bytes));
+    let (bytes, fullest, quota) = (Size(bytes), Size(max_partition_bytes), Size(quota_bytes));
     format!("streams: {bytes}{deleted}; the fullest partition has {fullest} of its quota of {quota}")
 }
 
-/// With a column for each consumer that is at work for one of them, and one for streams if any has records.
+/// Prints the list of tables. It has a lag column for each change log consumer that is active on any table, and a
+/// stream column if any table has stream records.
 fn tables(tables: &[Table]) {
     let consumers: BTreeSet<&String> = tables.iter().flat_map(|table| table.lags_ms.keys()).collect();
     let has_streams = tables.iter().any(|table| table.stream_bytes > 0);
@@ -174,7 +180,7 @@ fn tables(tables: &[Table]) {
     section(&heads.collect::<Vec<_>>(), rows.collect());
 }
 
-/// A table below others, if there is something in it.
+/// Prints a blank line and a table, unless there are no rows.
 fn section(heads: &[&str], rows: Vec<Vec<String>>) {
     if !rows.is_empty() {
         show::line("");
@@ -184,14 +190,14 @@ fn section(heads: &[&str], rows: Vec<Vec<String>>) {
 
 fn nodes(replicas: &[Replica]) -> String {
     let nodes = replicas.iter().map(|replica| match replica.role() {
-        Role::Learner => format!("{} (learns)", replica.node),
+        Role::Learner => format!("{} (learner)", replica.node),
         _ => replica.node.to_string(),
     });
     nodes.collect::<Vec<_>>().join(", ")
 }
 
 fn partition(partition: &Partition) -> Vec<String> {
-    // One that does not answer may be any number of entries behind.
+    // The lag is unknown if any replica does not respond, because that replica could be arbitrarily far behind.
     let lags: Option<Vec<u64>> = partition.replicas.iter().map(|replica| replica.lag).collect();
     let lag = lags.and_then(|lags| lags.into_iter().max());
     vec![
@@ -211,7 +217,7 @@ fn as_json(status: &StatusReply) -> Value {
         json!({
             "id": node.id, "peer_address": node.address, "client_address": node.client_address, "zone": node.zone,
             "version": node.version, "alive": node.alive, "replicas": node.replicas, "leaders": node.leaders,
-            "starts": node.start_counter, "heard_ms_ago": node.heard_ms_ago,
+            "start_count": node.start_counter, "last_seen_ms_ago": node.last_seen_ms_ago,
             "accelerator": node.accelerator, "impairments": node.impairments,
         })
     });
@@ -223,11 +229,12 @@ fn as_json(status: &StatusReply) -> Value {
     });
     let partitions = status.partitions.iter().map(|partition| {
         json!({
-            "id": partition.id, "table": partition.table, "epoch": partition.epoch, "leader": some(partition.leader),
-            // As texts: not every reader of JSON has whole numbers of 64 bits.
+            "id": partition.id, "table": partition.table, "epoch": partition.epoch, "leader": non_zero(partition.leader),
+            // Partition tokens (key hashes) are encoded as strings, because not every JSON parser supports 64-bit
+            // integers.
             "first_token": format!("{:016x}", partition.first_token),
             "last_token": format!("{:016x}", partition.last_token),
-            "items": partition.items, "bytes": partition.bytes, "asleep": partition.asleep,
+            "items": partition.items, "bytes": partition.bytes, "quiescent": partition.quiescent,
             "replicas": replicas_as_json(&partition.replicas),
         })
     });
@@ -237,14 +244,14 @@ fn as_json(status: &StatusReply) -> Value {
             "reason": failing.reason().as_str_name().to_lowercase(),
         })
     });
-    let archive = status.archive.as_ref().map(|ArchivePlace { location, is_default, key_id }| {
+    let archive = status.archive.as_ref().map(|ArchiveLocation { location, is_default, key_id }| {
         json!({ "location": location, "is_default": is_default, "key_id": Some(key_id).filter(|id| !id.is_empty()) })
     });
-    let (storage, from_memory) = (status.storage.unwrap_or_default(), status.from_memory.unwrap_or_default());
+    let (storage, cache) = (status.storage.unwrap_or_default(), status.cache.unwrap_or_default());
     json!({
         "cluster_id": status.cluster_id, "region": status.region, "account_id": status.account_id,
         "node_id": status.node_id, "version": status.version, "format": status.format, "uptime_seconds": status.uptime_seconds,
-        "catalog_leader": some(status.catalog_leader), "catalog_applied_index": status.catalog_applied_index,
+        "catalog_leader": non_zero(status.catalog_leader), "catalog_applied_index": status.catalog_applied_index,
         "catalog_replicas": replicas_as_json(&status.catalog_replicas),
         "nodes": nodes.collect::<Vec<_>>(), "tables": tables.collect::<Vec<_>>(),
         "partitions": partitions.collect::<Vec<_>>(), "failing_functions": failing.collect::<Vec<_>>(),
@@ -257,15 +264,15 @@ fn as_json(status: &StatusReply) -> Value {
             "memory_max_bytes": storage.memory_max_bytes,
         },
         "accelerator": {
-            "hits": from_memory.hits, "misses": from_memory.misses, "entries": from_memory.entries,
-            "bytes": from_memory.bytes, "age_ms": from_memory.age_ms,
+            "hits": cache.hits, "misses": cache.misses, "entries": cache.entries,
+            "bytes": cache.bytes, "age_ms": cache.age_ms,
         },
     })
 }
 
-fn streams_as_json(Streams { bytes, deleted_tables_bytes, fullest_bytes, quota_bytes }: Streams) -> Value {
+fn streams_as_json(Streams { bytes, deleted_tables_bytes, max_partition_bytes, quota_bytes }: Streams) -> Value {
     json!({
-        "bytes": bytes, "deleted_tables_bytes": deleted_tables_bytes, "fullest_bytes": fullest_bytes,
+        "bytes": bytes, "deleted_tables_bytes": deleted_tables_bytes, "max_partition_bytes": max_partition_bytes,
         "quota_bytes": quota_bytes,
     })
 }
@@ -280,7 +287,7 @@ fn replicas_as_json(replicas: &[Replica]) -> Value {
     replicas.collect()
 }
 
-/// 0 stands for "none" between nodes.
-fn some(id: u64) -> Option<u64> {
+/// Converts an ID to an `Option`, because the admin protocol encodes "none" as 0.
+fn non_zero(id: u64) -> Option<u64> {
     (id != 0).then_some(id)
 }

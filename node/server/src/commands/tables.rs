@@ -1,6 +1,6 @@
-//! `stator tables`: what the accelerator does for which table.
+//! `stator tables`: shows and changes the accelerator's cache settings for each table.
 
-use super::connection::{change_failed, connect, told};
+use super::connection::{call_failed, change_failed, connect};
 use crate::{
     error::ServerError,
     settings::{Target, tables::TablesCommand},
@@ -8,20 +8,20 @@ use crate::{
 };
 use serde_json::json;
 use stator_proto::admin::{
-    AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ListTablesRequest, Promise,
+    AccelerateTableRequest, AcceleratedTable, ClearAttributeListsRequest, ConsistencyLevel, ListTablesRequest,
 };
 
 pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerError> {
     let mut admin = connect(&target).await?;
     match command {
         TablesCommand::List { json } => {
-            let tables = admin.list_tables(ListTablesRequest {}).await.map_err(told)?.into_inner().tables;
+            let tables = admin.list_tables(ListTablesRequest {}).await.map_err(call_failed)?.into_inner().tables;
             list(&tables, json);
         }
-        TablesCommand::Accelerate { table, promise, only_dax } => {
-            let for_http = (only_dax || promise.is_none()).then_some(!only_dax);
-            let promise = promise.map(|promise| Promise::from(promise).into());
-            let request = AccelerateTableRequest { table, promise, for_http };
+        TablesCommand::Accelerate { table, consistency, only_dax } => {
+            let for_http = (only_dax || consistency.is_none()).then_some(!only_dax);
+            let consistency = consistency.map(|consistency| ConsistencyLevel::from(consistency).into());
+            let request = AccelerateTableRequest { table, consistency, for_http };
             let reply = admin.accelerate_table(request).await.map_err(change_failed)?.into_inner();
             list(reply.table.as_slice(), false);
         }
@@ -37,19 +37,19 @@ pub async fn run(command: TablesCommand, target: Target) -> Result<(), ServerErr
     Ok(())
 }
 
-fn promise(table: &AcceleratedTable) -> String {
-    table.promise().as_str_name().to_lowercase()
+fn consistency_name(table: &AcceleratedTable) -> String {
+    table.consistency().as_str_name().to_lowercase()
 }
 
 fn list(tables: &[AcceleratedTable], is_json: bool) {
     if is_json {
-        let of = |table: &AcceleratedTable| json!({"name": table.name, "promise": promise(table), "for_http": table.for_http});
+        let of = |table: &AcceleratedTable| json!({"name": table.name, "consistency": consistency_name(table), "for_http": table.for_http});
         show::line(&serde_json::Value::from_iter(tables.iter().map(of)).to_string());
         return;
     }
     let row = |table: &AcceleratedTable| {
         let clients = if table.for_http { "all" } else { "DAX" };
-        vec![table.name.clone(), promise(table), clients.to_owned()]
+        vec![table.name.clone(), consistency_name(table), clients.to_owned()]
     };
-    show::table(&["TABLE", "FROM MEMORY", "FOR CLIENTS"], tables.iter().map(row).collect());
+    show::table(&["TABLE", "CACHE CONSISTENCY", "FOR CLIENTS"], tables.iter().map(row).collect());
 }

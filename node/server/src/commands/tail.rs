@@ -1,80 +1,82 @@
-//! `stator tail TABLE`: the records of a table's stream as they come, a line of JSON each.
+//! `stator tail TABLE`: prints a table's stream records as they arrive, one JSON object per line.
 
-use super::connection::{reach, told};
+use super::connection::{call_failed, connect_any};
 use crate::{error::ServerError, settings::AnyTarget, show, shutdown::Signals};
 use stator_proto::admin::{
     StreamRecord, TailRequest,
-    tail_request::{Place, Start},
+    tail_request::{Position, Start},
 };
 use std::{
     io::{self, BufWriter, Write},
     time::Duration,
 };
 
-/// The node says more often that it is there.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+/// Timeout for the next reply. The node sends heartbeats more often than this, even if the stream is idle.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is asked for.
-pub struct Wanted {
+/// Options of `stator tail`.
+pub struct TailOptions {
     pub table: String,
-    /// `latest`, `beginning`, or a resume token.
+    /// The start position: `latest`, `beginning`, or a resume token.
     pub from: String,
-    /// `None`: as many records as come.
+    /// Maximum number of records to print, or `None` for no limit.
     pub limit: Option<u64>,
 }
 
-pub async fn run(target: AnyTarget, wanted: Wanted) -> Result<(), ServerError> {
-    let mut client = reach(&target).await?;
+pub async fn run(target: AnyTarget, options: TailOptions) -> Result<(), ServerError> {
+    let mut client = connect_any(&target).await?;
     let mut signals = Signals::listen()?;
-    let place = match wanted.from.as_str() {
-        "latest" => Place::Start(Start::Latest.into()),
-        "beginning" => Place::Start(Start::Beginning.into()),
-        token => Place::ResumeToken(token.to_owned()),
+    let position = match options.from.as_str() {
+        "latest" => Position::Start(Start::Latest.into()),
+        "beginning" => Position::Start(Start::Beginning.into()),
+        token => Position::ResumeToken(token.to_owned()),
     };
-    let request = |place, shown| TailRequest {
-        table: wanted.table.clone(),
-        place: Some(place),
-        records_max: wanted.limit.map_or(0, |limit| limit.saturating_sub(shown)),
+    let request = |position, printed| TailRequest {
+        table: options.table.clone(),
+        position: Some(position),
+        records_max: options.limit.map_or(0, |limit| limit.saturating_sub(printed)),
     };
-    let mut replies = client.tail(request(place, 0)).await.map_err(told)?.into_inner();
-    let (mut shown, mut resume_token) = (0, String::new());
+    let mut replies = client.tail(request(position, 0)).await.map_err(call_failed)?.into_inner();
+    let (mut printed, mut resume_token) = (0, String::new());
     let mut call_again = false;
     let outcome = loop {
         let next = async {
             if call_again {
-                replies = client.tail(request(Place::ResumeToken(resume_token.clone()), shown)).await?.into_inner();
+                replies =
+                    client.tail(request(Position::ResumeToken(resume_token.clone()), printed)).await?.into_inner();
             }
             replies.message().await
         };
         let reply = tokio::select! {
             biased;
             () = signals.next() => break Ok(()),
-            reply = tokio::time::timeout(SILENCE_MAX, next) => reply,
+            reply = tokio::time::timeout(REPLY_TIMEOUT, next) => reply,
         };
         match reply {
             Ok(Ok(Some(reply))) => {
                 show::record(print(&reply.records));
                 match show::check_output() {
                     Ok(()) => {}
-                    // No token, because the reader may have left records unread in the pipe.
+                    // Do not print a resume token, because the program reading the pipe may have exited without reading
+                    // all records.
                     Err(error @ ServerError::OutputClosed) => return Err(error),
                     Err(error) => break Err(error),
                 }
-                shown += reply.records.len() as u64;
+                printed += reply.records.len() as u64;
                 resume_token = reply.resume_token;
-                call_again = reply.call_again && wanted.limit != Some(shown);
+                call_again = reply.call_again && options.limit != Some(printed);
             }
-            Ok(Ok(None)) if wanted.limit == Some(shown) => break Ok(()),
+            Ok(Ok(None)) if options.limit == Some(printed) => break Ok(()),
             Ok(Ok(None)) => {
-                eprintln!("the stream has ended: it was disabled, or its table deleted");
+                eprintln!("the stream has ended: it was disabled, or its table was deleted");
                 return Ok(());
             }
-            Ok(Err(status)) => break Err(told(status)),
-            Err(_) => break Err(ServerError::Administration("the node does not answer any more".to_owned())),
+            Ok(Err(status)) => break Err(call_failed(status)),
+            Err(_) => break Err(ServerError::Administration("the node stopped responding".to_owned())),
         }
     };
     if !resume_token.is_empty() {
-        eprintln!("go on with --from {resume_token}");
+        eprintln!("resume with --from {resume_token}");
     }
     outcome
 }

@@ -1,4 +1,4 @@
-//! A directory for data that is not kept.
+//! A temporary data directory.
 
 use crate::error::ServerError;
 use std::{
@@ -8,17 +8,21 @@ use std::{
     process,
 };
 
-/// Only this user's. Removed at the end, if the process comes to one.
+/// A directory that only the current user can access. Dropping this value deletes the directory; a killed process
+/// leaves it behind.
 pub struct TemporaryDirectory(PathBuf);
 
 impl TemporaryDirectory {
-    pub fn make(command: &str) -> Result<TemporaryDirectory, ServerError> {
+    pub fn create(command: &str) -> Result<TemporaryDirectory, ServerError> {
         let path = std::env::temp_dir().join(format!("stator-{command}-{}", process::id()));
-        // One that is there was left by a process of this number that was killed.
+        // An existing directory was left behind by a killed process that had the same PID.
         if path.exists() {
-            fs::remove_dir_all(&path).map_err(ServerError::io(format!("remove {}", path.display())))?;
+            fs::remove_dir_all(&path).map_err(ServerError::io(format!("cannot remove {}", path.display())))?;
         }
-        DirBuilder::new().mode(0o700).create(&path).map_err(ServerError::io(format!("create {}", path.display())))?;
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&path)
+            .map_err(ServerError::io(format!("cannot create {}", path.display())))?;
         Ok(TemporaryDirectory(path))
     }
 
@@ -29,7 +33,7 @@ impl TemporaryDirectory {
 
 impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
-        // The system's cleaning of temporary files gets what is left.
+        // Ignore errors: the system's cleanup of temporary files removes any leftovers.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

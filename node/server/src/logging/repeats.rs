@@ -1,4 +1,4 @@
-//! No warning is repeated for ever: one that comes again and again is written ever more rarely, with how many were left out.
+//! Rate-limits repeated warnings with exponential backoff, and reports how many were suppressed.
 
 use crate::settings::LogFormat;
 use parking_lot::Mutex;
@@ -14,52 +14,53 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-/// So often a warning is written as it comes.
-const FREE: u32 = 3;
-/// The pause after these. It doubles each time.
-const PAUSE_FIRST: Duration = Duration::from_secs(60);
-/// A warning that has not come for so long is news again.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
-/// Fields that tell warnings from one line of code apart. Not partitions or requests: when one of them fails, thousands do.
+/// Number of times a warning is logged before rate limiting starts.
+const INITIAL_BURST: u32 = 3;
+/// The first suppression period of a repeated warning. It doubles each time the warning is logged again.
+const INITIAL_PAUSE: Duration = Duration::from_secs(60);
+/// A warning's rate limit is reset once the warning has not occurred for this long.
+const RESET_AFTER: Duration = Duration::from_secs(3_600);
+/// Log fields that distinguish warnings from the same call site. Partition and request IDs are excluded, because when
+/// one fails, thousands do.
 const SUBJECTS: [&str; 6] = ["message", "node", "function", "mapping", "region", "table"];
-/// Most subjects of one line of code; all further ones count as one.
+/// Maximum number of distinct warnings tracked per call site. All further ones share a single rate limit.
 const SUBJECTS_MAX: usize = 32;
 
-/// Writes events as the format in it does, but for repeats.
-pub struct Sparing<F> {
+/// A log formatter that wraps another formatter and suppresses repeated warnings and errors.
+pub struct RateLimitedFormat<F> {
     format: F,
     kind: LogFormat,
-    by_line: Mutex<HashMap<tracing::callsite::Identifier, Repeats>>,
+    by_callsite: Mutex<HashMap<tracing::callsite::Identifier, Repeats>>,
 }
 
-impl<F> Sparing<F> {
-    pub fn new(format: F, kind: LogFormat) -> Sparing<F> {
-        Sparing { format, kind, by_line: Mutex::default() }
+impl<F> RateLimitedFormat<F> {
+    pub fn new(format: F, kind: LogFormat) -> RateLimitedFormat<F> {
+        RateLimitedFormat { format, kind, by_callsite: Mutex::default() }
     }
 }
 
-impl<S, N, F> FormatEvent<S, N> for Sparing<F>
+impl<S, N, F> FormatEvent<S, N> for RateLimitedFormat<F>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
     F: FormatEvent<S, N>,
 {
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        // Who debugs wants every line.
+        // Do not suppress anything at debug level, where the user wants every line.
         if *event.metadata().level() > Level::WARN || LevelFilter::current() >= LevelFilter::DEBUG {
             return self.format.format_event(context, out, event);
         }
         let (line, subject) = (event.metadata().callsite(), subject(event));
-        let left_out = self.by_line.lock().entry(line).or_default().admit(subject, Instant::now());
-        match left_out {
+        let suppressed = self.by_callsite.lock().entry(line).or_default().admit(subject, Instant::now());
+        match suppressed {
             None => Ok(()),
             Some(0) => self.format.format_event(context, out, event),
-            Some(left_out) => {
+            Some(suppressed) => {
                 let mut line = String::new();
                 self.format.format_event(context, Writer::new(&mut line), event)?;
                 match line.strip_suffix("}\n").filter(|_| self.kind == LogFormat::Json) {
-                    Some(open) => writeln!(out, "{open},\"left_out\":{left_out}}}"),
-                    None => writeln!(out, "{} left_out={left_out}", line.trim_end()),
+                    Some(open) => writeln!(out, "{open},\"suppressed\":{suppressed}}}"),
+                    None => writeln!(out, "{} suppressed={suppressed}", line.trim_end()),
                 }
             }
         }
@@ -71,39 +72,42 @@ fn subject(event: &Event<'_>) -> u64 {
     event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
         if SUBJECTS.contains(&field.name()) {
             let mut text = format!("{value:?}");
-            // A time or a count in the sentence does not make it another one.
-            text.retain(|letter| field.name() != "message" || !letter.is_ascii_digit());
+            // Ignore digits, so that messages differing only in a time or a count are treated as the same warning.
+            text.retain(|character| field.name() != "message" || !character.is_ascii_digit());
             text.hash(&mut hasher);
         }
     });
     hasher.finish()
 }
 
-/// The warnings from one line of code, by their subjects.
+/// Rate-limit state of the warnings from one call site, keyed by a hash of their distinguishing fields.
 #[derive(Default)]
 struct Repeats(HashMap<Option<u64>, Repeat>);
 
 struct Repeat {
-    came_at: Instant,
+    seen_at: Instant,
     written_at: Instant,
     written: u32,
-    left_out: u64,
+    suppressed: u64,
 }
 
 impl Repeats {
-    /// How many were left out before this one; `None`: it is left out itself.
+    /// Returns `None` if this warning is to be suppressed. Otherwise returns the number suppressed since it was last
+    /// logged.
     fn admit(&mut self, subject: u64, now: Instant) -> Option<u64> {
-        self.0.retain(|_, repeat| now - repeat.came_at < FORGOTTEN_AFTER);
+        self.0.retain(|_, repeat| now - repeat.seen_at < RESET_AFTER);
         let subject = Some(subject).filter(|_| self.0.len() < SUBJECTS_MAX || self.0.contains_key(&Some(subject)));
-        let repeat = self.0.entry(subject).or_insert(Repeat { came_at: now, written_at: now, written: 0, left_out: 0 });
-        repeat.came_at = now;
-        let pause = repeat.written.checked_sub(FREE).map(|pauses| PAUSE_FIRST * 2_u32.saturating_pow(pauses));
+        let repeat =
+            self.0.entry(subject).or_insert(Repeat { seen_at: now, written_at: now, written: 0, suppressed: 0 });
+        repeat.seen_at = now;
+        let pause =
+            repeat.written.checked_sub(INITIAL_BURST).map(|pauses| INITIAL_PAUSE * 2_u32.saturating_pow(pauses));
         if now - repeat.written_at < pause.unwrap_or_default() {
-            repeat.left_out += 1;
+            repeat.suppressed += 1;
             return None;
         }
         (repeat.written_at, repeat.written) = (now, repeat.written + 1);
-        Some(std::mem::take(&mut repeat.left_out))
+        Some(std::mem::take(&mut repeat.suppressed))
     }
 }
 
@@ -112,19 +116,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_of_every_second_is_written_thirteen_times_on_its_first_day() {
+    fn warning_repeated_every_second_is_logged_13_times_in_the_first_day() {
         let (mut repeats, began) = (Repeats::default(), Instant::now());
         let at = |second| began + Duration::from_secs(second);
         let written: Vec<u64> = (0..86_400).filter_map(|second| repeats.admit(1, at(second))).collect();
         assert_eq!((written.len(), &written[..5]), (13, &[0, 0, 0, 59, 119][..]));
-        assert_eq!(repeats.admit(2, at(86_400)), Some(0), "another subject");
-        assert_eq!(repeats.admit(1, at(86_400) + FORGOTTEN_AFTER), Some(0), "news again");
+        assert_eq!(repeats.admit(2, at(86_400)), Some(0), "a different warning has its own rate limit");
+        assert_eq!(repeats.admit(1, at(86_400) + RESET_AFTER), Some(0), "the rate limit resets after a quiet period");
     }
 
     #[test]
-    fn ever_new_subjects_fill_neither_log_nor_memory() {
+    fn many_distinct_warnings_use_bounded_log_output_and_memory() {
         let (mut repeats, now) = (Repeats::default(), Instant::now());
         let written = (0..1_000).filter_map(|subject| repeats.admit(subject, now)).count();
-        assert_eq!((written, repeats.0.len()), (SUBJECTS_MAX + FREE as usize, SUBJECTS_MAX + 1));
+        assert_eq!((written, repeats.0.len()), (SUBJECTS_MAX + INITIAL_BURST as usize, SUBJECTS_MAX + 1));
     }
 }

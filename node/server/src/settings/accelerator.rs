@@ -1,34 +1,34 @@
-//! What a node answers from memory, and where it serves clients of DynamoDB Accelerator.
+//! Settings for the node's read cache and for serving DynamoDB Accelerator (DAX) clients.
 
 use super::{address, size::Size};
 use clap::Args;
 use prometheus_client::registry::Registry;
-use stator_accelerator::{Accelerator, Settings, tell_caches};
+use stator_accelerator::{Accelerator, Settings, serve_cache_watches};
 use stator_cluster::Node;
 use stator_environment::Network;
 use std::{net::SocketAddr, sync::Arc};
 
 #[derive(Args, Debug)]
 pub struct AcceleratorSettings {
-    /// Serve clients of DynamoDB Accelerator (DAX), too; 127.0.0.1:8111 is their usual address [default: no]
+    /// Also serve DynamoDB Accelerator (DAX) clients at this address, typically 127.0.0.1:8111 [default: disabled]
     #[arg(long, env = "STATOR_ACCELERATOR", value_name = "HOST:PORT", help_heading = "Clients", value_parser = address)]
     pub accelerator: Option<SocketAddr>,
-    /// The same as those clients see it [default: as --accelerator; if that is 0.0.0.0, the address of --advertise]
+    /// Address advertised to DAX clients [default: --accelerator, with the IP of --advertise in place of 0.0.0.0]
     #[arg(long, env = "STATOR_ACCELERATOR_ADVERTISE", value_name = "IP:PORT", help_heading = "Clients")]
     pub accelerator_advertise: Option<SocketAddr>,
-    /// The part of --memory for cached items and pages [default: a sixteenth; for `stator accelerator`, all that is
-    /// left]
+    /// Share of --memory for cached items and pages [default: one sixteenth; for `stator accelerator`, all remaining
+    /// memory]
     #[arg(long, env = "STATOR_ACCELERATOR_MEMORY", value_name = "SIZE", help_heading = "Clients")]
     pub accelerator_memory: Option<Size>,
 }
 
-/// Has the node cache items in `memory_bytes` of memory, and notify other nodes of writes.
+/// Starts the node's item cache with a limit of `memory_bytes`, and starts notifying other nodes' caches of writes.
 pub fn start_cache(
     node: &Arc<Node>,
     network: Arc<dyn Network>,
     memory_bytes: u64,
     registry: &mut Registry,
 ) -> Arc<Accelerator> {
-    tell_caches(node, &*network);
+    serve_cache_watches(node, &*network);
     Accelerator::start(node, &network, Settings { memory_bytes }, registry)
 }

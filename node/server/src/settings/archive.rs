@@ -1,81 +1,85 @@
-//! Where the archive is, what encrypts it, and which buckets clients have for exports and imports.
+//! Settings for the archive's location and encryption, and for the buckets used by exports and imports.
 
 use super::{secret, time};
 use crate::error::ServerError;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use clap::Args;
-use stator_objects::{S3, S3Place};
+use stator_objects::{S3, S3Location};
 use std::{path::PathBuf, str::FromStr, time::Duration};
 use zeroize::Zeroizing;
 
 const KEY_VARIABLE: &str = "STATOR_ARCHIVE_KEY";
 
-/// What wraps the data keys of the archive.
+/// A 256-bit key that encrypts (wraps) the archive's data keys.
 pub type ArchiveKey = Zeroizing<[u8; 32]>;
 
 #[derive(Args, Debug)]
 pub struct ArchiveSettings {
     #[command(flatten)]
     pub access: ArchiveAccess,
-    /// How long a change of a table with point-in-time recovery may wait to be archived [default: 60s; dev: 5s]
+    /// Maximum delay before a change is archived, for tables with point-in-time recovery [default: 60s; dev: 5s]
     #[arg(long, env = "STATOR_ARCHIVE_INTERVAL", value_name = "TIME", help_heading = "Backups", value_parser = interval)]
     pub archive_interval: Option<Duration>,
-    /// The buckets of exports and imports: the folders in a folder, `s3://` for all that the node's credentials reach, or `none`. Give
-    /// all nodes the same [default: on one node, buckets in the data directory]
-    #[arg(long, env = "STATOR_BUCKETS", value_name = "PLACE", help_heading = "Backups")]
-    pub buckets: Option<BucketsPlace>,
+    /// Buckets for exports and imports: a directory whose subdirectories are buckets, `s3://` for all buckets that the
+    /// node's credentials can access, or `none`. Use the same value on all nodes [default: on a single node, buckets/
+    /// in the data directory]
+    #[arg(long, env = "STATOR_BUCKETS", value_name = "LOCATION", help_heading = "Backups")]
+    pub buckets: Option<BucketsLocation>,
 }
 
-/// What it takes to read an archive.
+/// The location, keys and S3 endpoint needed to read an archive.
 #[derive(Args, Clone, Debug)]
 pub struct ArchiveAccess {
-    /// Where backups are kept: a folder, or `s3://BUCKET/PREFIX`. All nodes have to reach the same [default: on one node, archive in the
-    /// data directory]
-    #[arg(long, env = "STATOR_ARCHIVE", value_name = "PLACE", help_heading = "Backups")]
-    pub archive: Option<ArchivePlace>,
-    /// A file with the key that encrypts backups, as `openssl rand -hex 32` prints it; further lines are older keys, for reading
-    /// [default: nothing is encrypted]
+    /// Where to store backups: a directory or `s3://BUCKET/PREFIX`. All nodes must use the same archive [default: on a
+    /// single node, archive/ in the data directory]
+    #[arg(long, env = "STATOR_ARCHIVE", value_name = "LOCATION", help_heading = "Backups")]
+    pub archive: Option<ArchiveLocation>,
+    /// File containing the backup encryption key, such as the output of `openssl rand -hex 32`; additional lines are
+    /// older keys, used only for reading [default: no encryption]
     #[arg(long, env = "STATOR_ARCHIVE_KEY_FILE", value_name = "FILE", help_heading = "Backups")]
     pub archive_key_file: Option<PathBuf>,
-    /// The server that `s3://` means; credentials and region come from AWS's variables [default: $AWS_ENDPOINT_URL_S3, else AWS]
+    /// S3 server for `s3://` locations; credentials and region come from the AWS environment variables [default:
+    /// $AWS_ENDPOINT_URL_S3, else AWS]
     #[arg(long, env = "STATOR_S3_ENDPOINT", value_name = "URL", help_heading = "Backups", value_parser = S3::check_endpoint)]
     pub s3_endpoint: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum ArchivePlace {
+pub enum ArchiveLocation {
     Folder(PathBuf),
-    S3(S3Place),
+    S3(S3Location),
 }
 
-impl FromStr for ArchivePlace {
+impl FromStr for ArchiveLocation {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<ArchivePlace, String> {
+    fn from_str(text: &str) -> Result<ArchiveLocation, String> {
         if text.starts_with("s3://") {
-            text.parse().map(ArchivePlace::S3)
+            text.parse().map(ArchiveLocation::S3)
         } else {
-            folder(text).map(ArchivePlace::Folder)
+            folder(text).map(ArchiveLocation::Folder)
         }
     }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum BucketsPlace {
+pub enum BucketsLocation {
     None,
     Folder(PathBuf),
     S3,
 }
 
-impl FromStr for BucketsPlace {
+impl FromStr for BucketsLocation {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<BucketsPlace, String> {
+    fn from_str(text: &str) -> Result<BucketsLocation, String> {
         match text {
-            "none" => Ok(BucketsPlace::None),
-            "s3://" => Ok(BucketsPlace::S3),
-            _ if text.starts_with("s3:") => Err("clients name their buckets themselves: give just `s3://`".to_owned()),
-            _ => folder(text).map(BucketsPlace::Folder),
+            "none" => Ok(BucketsLocation::None),
+            "s3://" => Ok(BucketsLocation::S3),
+            _ if text.starts_with("s3:") => {
+                Err("clients choose the bucket in each request: pass only `s3://`".to_owned())
+            }
+            _ => folder(text).map(BucketsLocation::Folder),
         }
     }
 }
@@ -83,29 +87,35 @@ impl FromStr for BucketsPlace {
 fn folder(text: &str) -> Result<PathBuf, String> {
     let path = text.strip_prefix("file://").filter(|path| path.starts_with('/')).unwrap_or(text);
     if path.is_empty() || path.contains("://") || path.starts_with("s3:") {
-        return Err("a place is a folder, file:///FOLDER, or begins with s3://".to_owned());
+        return Err("expected a directory, file:///DIRECTORY, or an s3:// URL".to_owned());
     }
     std::path::absolute(path).map_err(|error| error.to_string())
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
     let interval = time::duration(text)?;
-    if (1..=3_600).contains(&interval.as_secs()) { Ok(interval) } else { Err("from 1s to 1h".to_owned()) }
+    if (1..=3_600).contains(&interval.as_secs()) {
+        Ok(interval)
+    } else {
+        Err("the interval must be between 1s and 1h".to_owned())
+    }
 }
 
 impl ArchiveAccess {
-    /// The first one wraps new data keys; all are tried for reading. None: nothing is encrypted.
+    /// Returns the archive keys. The first wraps new data keys, and all are tried for reading. An empty list means no
+    /// encryption.
     pub fn keys(&self) -> Result<Vec<ArchiveKey>, ServerError> {
         let text = Zeroizing::new(secret::read(self.archive_key_file.as_deref(), KEY_VARIABLE)?.unwrap_or_default());
         let keys: Option<Vec<_>> =
             text.split([',', ' ', '\t', '\r', '\n']).filter(|word| !word.is_empty()).map(key).collect();
-        // Who has meant to give a key must not get backups in plain text.
-        let is_meant = self.archive_key_file.is_some() || std::env::var_os(KEY_VARIABLE).is_some();
-        keys.filter(|keys| !is_meant || !keys.is_empty()).ok_or_else(|| {
+        // An empty key file or variable is an error, so that a user who intended encryption does not get unencrypted
+        // backups.
+        let is_configured = self.archive_key_file.is_some() || std::env::var_os(KEY_VARIABLE).is_some();
+        keys.filter(|keys| !is_configured || !keys.is_empty()).ok_or_else(|| {
             let source =
                 self.archive_key_file.as_ref().map_or(KEY_VARIABLE.to_owned(), |file| file.display().to_string());
             ServerError::Usage(format!(
-                "{source}: a key of the archive is 32 bytes in hex or base64, such as `openssl rand -hex 32` prints"
+                "{source}: an archive key must be 32 bytes in hex or base64, such as the output of `openssl rand -hex 32`"
             ))
         })
     }
@@ -121,10 +131,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_hex_or_base64_and_a_file_without_one_is_refused() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
+    fn key_file_accepts_hex_and_base64_and_rejects_empty_or_invalid_keys() {
+        let file = tempfile::NamedTempFile::new().expect("create a temporary file");
         let read = |text: String| {
-            std::fs::write(file.path(), text).expect("written");
+            std::fs::write(file.path(), text).expect("write the file");
             let access = ArchiveAccess { archive: None, archive_key_file: Some(file.path().into()), s3_endpoint: None };
             access.keys().map(|keys| keys.iter().map(|key| key[31]).collect::<Vec<u8>>()).ok()
         };
@@ -135,14 +145,14 @@ mod tests {
     }
 
     #[test]
-    fn places_are_folders_or_in_s3() {
-        assert_eq!("file:///a/b".parse(), Ok(ArchivePlace::Folder("/a/b".into())));
+    fn archive_location_accepts_only_directories_and_s3_urls() {
+        assert_eq!("file:///a/b".parse(), Ok(ArchiveLocation::Folder("/a/b".into())));
         assert!(
-            matches!("s3://bucket/a/".parse(), Ok(ArchivePlace::S3(place)) if place.to_string() == "s3://bucket/a")
+            matches!("s3://bucket/a/".parse(), Ok(ArchiveLocation::S3(location)) if location.to_string() == "s3://bucket/a")
         );
         for wrong in ["", "s3://", "s3:/bucket", "s3://bucket//a", "s3://bucket/../a", "gs://bucket", "file://a"] {
-            assert!(wrong.parse::<ArchivePlace>().is_err(), "{wrong}");
+            assert!(wrong.parse::<ArchiveLocation>().is_err(), "{wrong}");
         }
-        assert!("s3://bucket".parse::<BucketsPlace>().is_err());
+        assert!("s3://bucket".parse::<BucketsLocation>().is_err());
     }
 }

@@ -1,4 +1,5 @@
-//! What the audit log records beside management and refusals, and what `stator audit` takes.
+//! Audit log settings, and the arguments of `stator audit`. Management operations and rejected requests are audited
+//! without any opt-in.
 
 use super::{Target, size::Size};
 use clap::{Args, Subcommand, ValueEnum};
@@ -6,16 +7,17 @@ use std::path::PathBuf;
 
 #[derive(Args, Debug)]
 pub struct AuditSettings {
-    /// While the audit log is behind or cannot be written: drop events and count them, or have requests wait and fail
+    /// What to do if the audit log is behind or unwritable: drop and count events (best-effort), or make requests wait
+    /// and fail (required)
     #[arg(long, env = "STATOR_AUDIT", default_value = "best-effort", value_name = "MODE", help_heading = "Audit log")]
     pub audit: AuditMode,
-    /// Record reads of the items of these tables, too; * for all. Give all nodes the same
+    /// Also audit item reads on these tables; * for all. Use the same value on all nodes
     #[arg(long, env = "STATOR_AUDIT_READS", value_name = "TABLE", value_delimiter = ',', help_heading = "Audit log")]
     pub audit_reads: Vec<String>,
-    /// The same of writes
+    /// Also audit item writes on these tables; * for all. Use the same value on all nodes
     #[arg(long, env = "STATOR_AUDIT_WRITES", value_name = "TABLE", value_delimiter = ',', help_heading = "Audit log")]
     pub audit_writes: Vec<String>,
-    /// Room for the audit log in the data directory; its oldest files go
+    /// Maximum size of the audit log in the data directory; the oldest files are deleted
     #[arg(long, env = "STATOR_AUDIT_SIZE", default_value = "256MiB", value_name = "SIZE", help_heading = "Audit log")]
     pub audit_size: Size,
 }
@@ -28,14 +30,15 @@ pub enum AuditMode {
 
 #[derive(Subcommand, Debug)]
 pub enum AuditCommand {
-    /// Tells whether no line of a node's audit log is missing or changed; the node may run
+    /// Check that no line of a node's audit log is missing or modified; the node may be running
     Verify {
         #[command(flatten)]
         target: Target,
-        /// A copy of the node's files instead of those in its data directory
+        /// Verify a copy of the audit files in this directory instead of those in the data directory
         #[arg(long, value_name = "DIR")]
         folder: Option<PathBuf>,
-        /// The key that has to have sealed them, as this command shows it [default: that in the data directory]
+        /// Public key that must have signed the files, as printed by this command [default: the key in the data
+        /// directory]
         #[arg(long, value_name = "HEX")]
         public_key: Option<String>,
     },

@@ -1,9 +1,9 @@
-//! What `stator backup`, `stator restore` and `stator archive` take.
+//! Arguments of `stator backup`, `stator restore` and `stator archive`.
 
 use super::{
     Target,
-    archive::{ArchiveAccess, ArchivePlace},
-    time::{duration, moment_ms},
+    archive::{ArchiveAccess, ArchiveLocation},
+    time::{duration, timestamp_ms},
 };
 use clap::{Args, Subcommand};
 use stator_objects::S3;
@@ -11,61 +11,61 @@ use std::{path::PathBuf, time::Duration};
 
 #[derive(Subcommand, Debug)]
 pub enum BackupsCommand {
-    /// Backups of tables: now, or by a schedule
+    /// Manage on-demand and scheduled table backups
     Backup {
         #[command(subcommand)]
         command: BackupCommand,
         #[command(flatten)]
         target: Target,
     },
-    /// Makes a new table of a backup, or of a table as it was at some time
+    /// Restore a backup, or a table's state at a point in time, into a new table
     Restore {
         /// The table that was backed up; it may have been deleted
         table: String,
         #[command(flatten)]
         restore: RestoreSettings,
     },
-    /// The files of backups: read without a cluster, restored into another one, tried out
+    /// Inspect backup files without a cluster, restore them into another cluster, or run a test restore
     #[command(subcommand)]
     Archive(ArchiveCommand),
 }
 
 #[derive(Subcommand, Debug)]
 pub enum BackupCommand {
-    /// Backs a table up as it is now, and prints the backup's id
+    /// Back up a table now and print the backup ID
     Create {
         table: String,
-        /// What the backup is called; several may have one name [default: as the table]
+        /// Name of the backup; need not be unique [default: the table name]
         #[arg(long)]
         name: Option<String>,
-        /// End as soon as the backup has its moment, not when it is whole
+        /// Return once the backup's point in time is fixed, without waiting for it to complete
         #[arg(long)]
         no_wait: bool,
     },
-    /// Lists backups, schedules, and the times of point-in-time recovery
+    /// List backups, schedules and point-in-time recovery windows
     List {
-        /// Only those of this table
+        /// Show only this table
         table: Option<String>,
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Deletes a backup, also the last one of a deleted table
+    /// Delete a backup, even the last backup of a deleted table
     Delete {
-        /// Its id or ARN
+        /// ID or ARN of the backup
         #[arg(value_parser = backup_id)]
         backup: String,
     },
-    /// Has a table backed up again and again, from now on; the latest backup is kept however old it gets
+    /// Back up a table periodically, starting now; the latest backup is kept regardless of its age
     Schedule {
         table: String,
-        /// How often: a number and s, m, h or d [default: as before, else 1d]
+        /// Interval between backups: a number followed by s, m, h or d [default: unchanged, or 1d for a new schedule]
         #[arg(long, value_name = "TIME", value_parser = period)]
         every: Option<Duration>,
-        /// For how long each backup is kept: 1 to 1,000 times --every [default: as before, else 30d]
+        /// How long to keep each backup: 1 to 1,000 times --every [default: unchanged, or 30d for a new schedule]
         #[arg(long, value_name = "TIME", value_parser = period)]
         keep: Option<Duration>,
-        /// End the schedule; its backups stay until they expire
+        /// Remove the schedule; existing backups are kept until they expire
         #[arg(long, conflicts_with_all = ["every", "keep"])]
         off: bool,
     },
@@ -73,22 +73,22 @@ pub enum BackupCommand {
 
 #[derive(Args, Debug)]
 pub struct RestoreSettings {
-    /// The new table's name [default: the old one's]
+    /// Name of the new table [default: the original table's name]
     #[arg(long, value_name = "NAME")]
     pub to: Option<String>,
-    /// From this backup, by id or ARN [default: the latest moment that there is]
+    /// ID or ARN of the backup to restore [default: the latest restorable point in time]
     #[arg(long, value_name = "ID", value_parser = backup_id)]
     pub backup: Option<String>,
-    /// As it was then: 2026-03-01T14:05:00Z, or so long ago as 10m
-    #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = moment_ms)]
+    /// Point in time to restore: a timestamp such as 2026-03-01T14:05:00Z, or a time ago such as 10m
+    #[arg(long, value_name = "TIME", conflicts_with = "backup", value_parser = timestamp_ms)]
     pub time: Option<u64>,
-    /// Restore a time at which a clock was wrong; the table may lack writes from before that time, or have later ones
+    /// Allow a point in time at which a clock was wrong; the table may miss earlier writes or include later ones
     #[arg(long, requires = "time")]
     pub ignore_clock_skew: bool,
-    /// End as soon as the restore has begun
+    /// Return as soon as the restore has started
     #[arg(long)]
     pub no_wait: bool,
-    /// Give up the restore into that table, which is under way, and delete what it has written
+    /// Cancel the running restore into the target table, and delete the data written so far
     #[arg(long)]
     pub cancel: bool,
     #[command(flatten)]
@@ -97,39 +97,41 @@ pub struct RestoreSettings {
 
 #[derive(Subcommand, Debug)]
 pub enum ArchiveCommand {
-    /// Lists what an archive's files can restore; needs no cluster and no key
+    /// List the backups and points in time that an archive can restore; needs no cluster or key
     List {
         #[command(flatten)]
         files: Files,
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Reads all files that a restore would, and tells which are missing or changed; needs no cluster
+    /// Read all files needed for a restore and report missing or modified ones; needs no cluster
     Verify {
         #[command(flatten)]
         files: Files,
-        /// The keys, as a node takes them; without, what is encrypted is checked by its hashes only [default: $STATOR_ARCHIVE_KEY]
+        /// File containing the archive keys; without keys, encrypted files are checked only by hash [default:
+        /// $STATOR_ARCHIVE_KEY]
         #[arg(long, env = "STATOR_ARCHIVE_KEY_FILE", value_name = "FILE")]
         archive_key_file: Option<PathBuf>,
     },
-    /// Restores a table from any cluster's archive, which is only read: by the nodes, with their keys and their way to S3
+    /// Restore a table from any cluster's archive without modifying it; the nodes read it with their own keys and S3
+    /// settings
     Restore {
-        /// A folder, or `s3://BUCKET/PREFIX`
-        place: ArchivePlace,
+        /// Archive location: a directory or `s3://BUCKET/PREFIX`
+        location: ArchiveLocation,
         /// The table that was backed up
         #[arg(long, value_name = "NAME")]
         table: String,
-        /// Only from this chain, as `stator archive list` shows it: chooses among several histories of the table
+        /// Use only this backup chain, as shown by `stator archive list`; selects one of several histories of the table
         #[arg(long, value_name = "ID")]
         chain: Option<u64>,
         #[command(flatten)]
         restore: RestoreSettings,
     },
-    /// Restores a table beside itself as TABLE.stator-drill, compares the two, and deletes that again
-    Drill {
+    /// Run a test restore: restore a table as TABLE.stator-drill, compare it with the original, then delete the copy
+    TestRestore {
         table: String,
-        /// From this backup, by id or ARN [default: the latest moment that there is]
+        /// ID or ARN of the backup to restore [default: the latest restorable point in time]
         #[arg(long, value_name = "ID", value_parser = backup_id)]
         backup: Option<String>,
         #[command(flatten)]
@@ -137,26 +139,27 @@ pub enum ArchiveCommand {
     },
 }
 
-/// An archive that the command reads itself.
+/// Selects an archive that the command reads directly, without a cluster.
 #[derive(Args, Debug)]
 pub struct Files {
-    /// A folder, or `s3://BUCKET/PREFIX` [default: archive in the data directory]
+    /// Archive location: a directory or `s3://BUCKET/PREFIX` [default: archive/ in the data directory]
     #[arg(env = "STATOR_ARCHIVE")]
-    place: Option<ArchivePlace>,
-    /// Only this table's
+    location: Option<ArchiveLocation>,
+    /// Include only this table
     #[arg(long, value_name = "NAME")]
     pub table: Option<String>,
-    /// The server that `s3://` means; credentials and region come from AWS's variables [default: $AWS_ENDPOINT_URL_S3, else AWS]
+    /// S3 server for `s3://` locations; credentials and region come from the AWS environment variables [default:
+    /// $AWS_ENDPOINT_URL_S3, else AWS]
     #[arg(long, env = "STATOR_S3_ENDPOINT", value_name = "URL", value_parser = S3::check_endpoint)]
     s3_endpoint: Option<String>,
-    /// The data directory of a node that was given no --archive [default: that of `stator dev`]
+    /// Data directory of a node started without --archive [default: the one used by `stator dev`]
     #[arg(long, env = "STATOR_DATA", value_name = "DIR")]
     pub data: Option<PathBuf>,
 }
 
 impl Files {
     pub fn access(&self, archive_key_file: Option<PathBuf>) -> ArchiveAccess {
-        ArchiveAccess { archive: self.place.clone(), archive_key_file, s3_endpoint: self.s3_endpoint.clone() }
+        ArchiveAccess { archive: self.location.clone(), archive_key_file, s3_endpoint: self.s3_endpoint.clone() }
     }
 }
 
@@ -170,6 +173,6 @@ fn period(text: &str) -> Result<Duration, String> {
     if (1..=100 * 366 * 86_400).contains(&period.as_secs()) {
         Ok(period)
     } else {
-        Err("from 1s to 100 years".to_owned())
+        Err("the duration must be between 1s and 100 years".to_owned())
     }
 }

@@ -1,4 +1,4 @@
-//! What `stator keys`, `stator nodes`, `stator recover` and `stator clone` take.
+//! Arguments of `stator keys`, `stator nodes`, `stator recover` and `stator clone`.
 
 use super::Target;
 use clap::{Args, Subcommand};
@@ -6,29 +6,30 @@ use std::path::PathBuf;
 
 #[derive(Subcommand, Debug)]
 pub enum KeysCommand {
-    /// Makes an access key and shows its secret, once
+    /// Create an access key and print its secret, which is shown only once
     Create {
-        /// What it is for, as `stator keys list` shows it
+        /// Purpose of the key, shown by `stator keys list`
         #[arg(long, default_value = "", hide_default_value = true)]
         description: String,
     },
-    /// Lists the access keys, without their secrets
+    /// List the access keys, without their secrets
     List,
-    /// Refuses requests that are signed with the key, until it is deleted
+    /// Disable an access key, so that requests signed with it are rejected until it is deleted
     Disable { access_key_id: String },
-    /// Deletes the key for good
+    /// Permanently delete an access key
     Delete { access_key_id: String },
 }
 
 #[derive(Subcommand, Debug)]
 pub enum NodesCommand {
-    /// Lists the nodes
+    /// List the nodes
     List,
-    /// Takes a node out for good, a living one when others have its replicas; refused if a majority needs it
+    /// Permanently remove a node. A live node first moves its replicas to other nodes. Fails if a majority depends on
+    /// the node
     Remove {
-        /// As `stator nodes list` shows it
+        /// Node ID, as shown by `stator nodes list`
         id: u64,
-        /// Return as soon as the node has begun to leave
+        /// Return as soon as the removal has started
         #[arg(long)]
         no_wait: bool,
     },
@@ -38,7 +39,8 @@ pub enum NodesCommand {
 pub struct RecoverSettings {
     #[command(flatten)]
     pub target: Target,
-    /// Do it: these nodes, all that do not answer, are lost for good. What only they had is lost with them
+    /// Perform the recovery, declaring these nodes permanently lost; list all unreachable nodes. Data stored only on
+    /// them is lost
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     pub lost: Vec<u64>,
 }

@@ -1,27 +1,29 @@
-//! What an operator may choose about functions.
+//! Operator settings for functions.
 
 use super::{size::Size, time::Retention};
 use clap::{Args, ValueEnum};
 use stator_functions::{RunnerSettings, SandboxMode};
 use std::{path::PathBuf, time::Duration};
 
-/// What functions may take, what runs them, and when failed events are tried again.
+/// Resource limits, interpreters, sandboxing and retry delays for functions.
 #[derive(Args, Debug)]
 pub struct FunctionSettings {
-    /// Most code of all functions and versions together; give all nodes the same [default: 75GiB, as Lambda]
+    /// Maximum total code size of all functions and versions; use the same value on all nodes [default: 75GiB, as in
+    /// Lambda]
     #[arg(long, env = "STATOR_FUNCTIONS_CODE_MAX", value_name = "SIZE", help_heading = "Functions")]
     pub functions_code_max: Option<Size>,
-    /// Seconds until an event is tried again on which its function has failed; until the next retry twice as many
+    /// Seconds before the first retry of an event whose function failed; the second retry waits twice as long
     #[arg(
         long,
-        env = "STATOR_FUNCTIONS_RETRY_WAIT",
+        alias = "functions-retry-wait",
+        env = "STATOR_FUNCTIONS_RETRY_DELAY",
         default_value = "60",
         value_name = "SECONDS",
         help_heading = "Functions",
         value_parser = clap::value_parser!(u64).range(1..=3_600)
     )]
-    pub functions_retry_wait: u64,
-    /// Days for which what functions print is kept, in log groups that they make; `forever`: until it is deleted
+    pub functions_retry_delay: u64,
+    /// Days to keep function output in automatically created log groups; `forever` keeps it until deleted
     #[arg(
         long,
         env = "STATOR_FUNCTIONS_LOG_RETENTION",
@@ -30,17 +32,17 @@ pub struct FunctionSettings {
         help_heading = "Functions"
     )]
     pub functions_log_retention: Retention,
-    /// Where this machine refuses a layer of the sandbox: run no functions, or run them without it [default: required; dev:
-    /// best-effort]
+    /// If a sandbox layer is unavailable on this machine: run no functions (required), or run them without that layer
+    /// (best-effort) [default: required; dev: best-effort]
     #[arg(long, env = "STATOR_FUNCTIONS_SANDBOX", value_name = "MODE", help_heading = "Functions")]
     pub functions_sandbox: Option<Sandbox>,
-    /// Memory that all functions running on this node may be given together [default: a quarter of the machine's]
+    /// Total memory for all functions running on this node [default: a quarter of the machine's memory]
     #[arg(long, env = "STATOR_FUNCTIONS_MEMORY", value_name = "SIZE", help_heading = "Functions")]
     pub functions_memory: Option<Size>,
-    /// The interpreter of `python3.x` [default: python3.x in PATH, else python3]
+    /// Interpreter for the `python3.x` runtimes [default: python3.x in PATH, else python3]
     #[arg(long, env = "STATOR_FUNCTIONS_PYTHON", value_name = "FILE", help_heading = "Functions")]
     pub functions_python: Option<PathBuf>,
-    /// The interpreter of `nodejs*` [default: node in PATH]
+    /// Interpreter for the `nodejs*` runtimes [default: node in PATH]
     #[arg(long, env = "STATOR_FUNCTIONS_NODE", value_name = "FILE", help_heading = "Functions")]
     pub functions_node: Option<PathBuf>,
     #[arg(skip)]
@@ -54,21 +56,21 @@ pub enum Sandbox {
 }
 
 impl FunctionSettings {
-    /// What `stator start` makes of them: a whole sandbox is required unless the operator says otherwise, and these files, which other
-    /// settings name, are kept from functions.
-    pub fn guarded(mut self, secrets: Vec<PathBuf>) -> FunctionSettings {
+    /// Applies the defaults of `stator start`: requires the full sandbox unless the operator chose otherwise, and hides
+    /// the `secrets` files from functions.
+    pub fn hardened(mut self, secrets: Vec<PathBuf>) -> FunctionSettings {
         self.functions_sandbox.get_or_insert(Sandbox::Required);
-        self.hiding(&secrets)
+        self.with_hidden_paths(&secrets)
     }
 
-    /// Keeps these files and folders from functions, too.
-    pub fn hiding(mut self, secrets: &[PathBuf]) -> FunctionSettings {
+    /// Adds files and directories to the list of paths hidden from functions.
+    pub fn with_hidden_paths(mut self, secrets: &[PathBuf]) -> FunctionSettings {
         self.secrets.extend_from_slice(secrets);
         self
     }
 
-    /// Changes the runner's defaults.
-    pub fn adjust(&self, runner: &mut RunnerSettings) {
+    /// Overrides the function runner's defaults with these settings.
+    pub fn apply_to(&self, runner: &mut RunnerSettings) {
         runner.sandbox = match self.functions_sandbox {
             None | Some(Sandbox::BestEffort) => SandboxMode::BestEffort,
             Some(Sandbox::Required) => SandboxMode::Required,
@@ -81,12 +83,12 @@ impl FunctionSettings {
         runner.secrets = self.secrets.clone();
     }
 
-    /// `is_tls`: whether clients are served HTTPS.
+    /// Returns the settings of the invocation service. `is_tls` is whether clients are served over HTTPS.
     pub fn invocation(&self, is_tls: bool) -> stator_invocation::Settings {
-        let wait = Duration::from_secs(self.functions_retry_wait);
+        let delay = Duration::from_secs(self.functions_retry_delay);
         stator_invocation::Settings {
             code_bytes_max: self.functions_code_max.map(|size| size.0),
-            retry_waits: [wait, wait * 2],
+            retry_delays: [delay, delay * 2],
             log_retention_days: self.functions_log_retention.0,
             is_tls,
             ..stator_invocation::Settings::default()

@@ -1,4 +1,4 @@
-//! What `stator join-secret` takes.
+//! Arguments of `stator join-secret`.
 
 use super::lifetime;
 use clap::{Args, Subcommand};
@@ -6,22 +6,22 @@ use std::time::Duration;
 
 #[derive(Subcommand, Debug)]
 pub enum JoinSecretCommand {
-    /// Lists the join secrets that are still good, without what is secret
+    /// List the join secrets that are still valid, without their secret values
     List,
-    /// Lets no further node join with that secret
+    /// Revoke a join secret so that no more nodes can join with it
     Revoke {
-        /// As `stator join-secret list` shows it; or the secret itself
+        /// ID shown by `stator join-secret list`, or the secret itself
         id: String,
     },
 }
 
-/// For whom a new join secret is good.
+/// Limits on the lifetime and number of uses of a new join secret.
 #[derive(Args, Debug)]
 pub struct JoinSecretSettings {
-    /// For how long nodes may join with it: a number and s, m, h or d
+    /// How long the secret is valid: a number followed by s, m, h or d
     #[arg(long, default_value = "24h", value_name = "TIME", value_parser = lifetime)]
     pub expires: Duration,
-    /// How many nodes may join with it [default: as many as come]
+    /// Maximum number of nodes that may join with the secret [default: unlimited]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub uses: Option<u64>,
 }

@@ -1,4 +1,4 @@
-//! What `stator regions` takes.
+//! Arguments of `stator regions`.
 
 use super::{anti_entropy, host_and_port, lifetime};
 use clap::Subcommand;
@@ -6,57 +6,58 @@ use std::{path::PathBuf, time::Duration};
 
 #[derive(Subcommand, Debug)]
 pub enum RegionsCommand {
-    /// Prints a new region secret, with which one other cluster may be linked with this one
+    /// Create a region secret, which lets one other cluster link to this one
     Secret {
-        /// For how long it is good: a number and s, m, h or d
+        /// How long the secret is valid: a number followed by s, m, h or d
         #[arg(long, default_value = "24h", value_name = "TIME", value_parser = lifetime)]
         expires: Duration,
-        /// Has both clusters copy each other's access keys, once; `add` has to say so, too
+        /// Copy access keys between the two clusters, once; `stator regions add` must pass this flag too
         #[arg(long)]
         with_keys: bool,
     },
-    /// Links with another cluster, both ways, and with all that are linked there
+    /// Link this cluster, in both directions, to another cluster and to all regions linked to it
     Add {
-        /// The --peer-listen of one of its nodes, or a balancer before them
+        /// The --peer-listen address of a node in the other cluster, or a load balancer in front of its nodes
         #[arg(value_name = "HOST:PORT", value_parser = host_and_port)]
         address: String,
-        /// A file with what `stator regions secret` printed there [default: what STATOR_REGION_SECRET holds]
+        /// File containing the output of `stator regions secret` from the other cluster [default:
+        /// $STATOR_REGION_SECRET]
         #[arg(long, env = "STATOR_REGION_SECRET_FILE", value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Copies the access keys of both clusters to the other one, once, if the secret was made for that
+        /// Copy access keys between the two clusters, once; the secret must have been created with this flag
         #[arg(long)]
         with_keys: bool,
     },
-    /// Lists the linked regions, and asks each whether it answers
+    /// List the linked regions and check whether each is reachable
     List {
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Shows writes to a global table that were lost to later ones of this region
+    /// Show writes from other regions to a global table that lost to later writes in this region
     Conflicts {
         table: String,
-        /// Goes on showing new ones
+        /// Keep printing new conflicts
         #[arg(long)]
         follow: bool,
-        /// Shows the items that were lost, too
+        /// Also show the item of each losing write
         #[arg(long)]
         values: bool,
-        /// For programs: one object a line
+        /// Print one JSON object per line
         #[arg(long)]
         json: bool,
     },
-    /// Compares a global table between its regions now, and repairs the differences that versions decide
+    /// Compare a global table across its regions now, and repair the differences that item versions can resolve
     Verify(anti_entropy::Verify),
-    /// Lists the items that differ between regions and wait for your choice
+    /// List the items that differ between regions and must be resolved manually
     Differences {
         table: String,
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Keeps or deletes such items in all regions
+    /// Resolve differing items by keeping or deleting them in all regions
     Resolve(anti_entropy::Resolve),
-    /// Has this cluster and that region forget each other
+    /// Unlink this cluster and another region, on both sides
     Remove { name: String },
 }

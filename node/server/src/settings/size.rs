@@ -1,4 +1,4 @@
-//! Sizes as people write them: `4GiB`, `512 MB`, `1000`.
+//! Human-readable byte sizes, such as `4GiB`, `512 MB` or `1000`.
 
 use std::{fmt, str::FromStr};
 
@@ -23,7 +23,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Size, String> {
-        let wrong = || "a size is a whole number and a unit, such as 4GiB, 512MiB or 800MB".to_owned();
+        let wrong = || "expected a whole number and a unit, such as 4GiB, 512MiB or 800MB".to_owned();
         let text = text.trim();
         let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
@@ -35,7 +35,7 @@ impl FromStr for Size {
 }
 
 impl fmt::Display for Size {
-    /// In the largest binary unit that leaves at least one before the point.
+    /// Formats the size in the largest binary unit for which the value is at least 1.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let units = [("TiB", 1u64 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
         match units.iter().find(|(_, unit)| self.0 >= *unit) {
@@ -46,8 +46,8 @@ impl fmt::Display for Size {
     }
 }
 
-/// Parses `--stream-quota`. A partition knows the size of its records only to 1 MiB, so a quota must be well above
-/// that.
+/// Parses `--stream-quota`. A partition tracks the size of its stream records only to within 1 MiB, so the quota must
+/// be well above that.
 pub fn stream_quota(text: &str) -> Result<Size, String> {
     let size: Size = text.parse()?;
     if size.0 >= 4 << 20 { Ok(size) } else { Err("the quota must be at least 4MiB".to_owned()) }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read() {
+    fn size_parses_valid_units_and_rejects_invalid_text() {
         let check = |text: &str, bytes: Option<u64>| assert_eq!(text.parse().ok(), bytes.map(Size), "{text}");
         check("4GiB", Some(4 << 30));
         check(" 512 mib ", Some(512 << 20));
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_shown() {
+    fn size_is_displayed_in_largest_binary_unit() {
         let check = |bytes: u64, text: &str| assert_eq!(Size(bytes).to_string(), text);
         check(0, "0 B");
         check(1_023, "1023 B");

@@ -1,51 +1,52 @@
-//! What `stator tables` takes.
+//! Arguments of `stator tables`.
 
 use clap::{Subcommand, ValueEnum};
 use stator_proto::admin;
 
 #[derive(Subcommand, Debug)]
 pub enum TablesCommand {
-    /// Lists the tables, and what is promised of answers from memory
+    /// List the tables and their cache consistency levels
     List {
-        /// For programs
+        /// Print JSON
         #[arg(long)]
         json: bool,
     },
-    /// Has reads of a table over HTTP answered from memory, as those of DAX clients always are; with --promise, sets only that
+    /// Serve a table's HTTP reads from the cache, as DAX reads always are; with --consistency, only set the consistency
+    /// level
     Accelerate {
         /// The table's name
         table: String,
-        /// How old an answer may be [default for a new table: fresh]
+        /// Consistency level of cached reads, which limits how stale they can be [default for a new table: fresh]
         #[arg(long)]
-        promise: Option<Promise>,
-        /// Only for DAX clients: reads over HTTP ask the partitions
+        consistency: Option<CacheConsistency>,
+        /// Use the cache only for DAX clients; HTTP reads go to the partitions
         #[arg(long)]
         only_dax: bool,
     },
-    /// Deletes the sets of attribute names that DAX clients have defined, to free their quota. Items are not changed.
+    /// Delete the attribute name lists that DAX clients have defined, to free their quota. Items are not changed.
     /// Restart all DAX clients afterwards
     ClearAttributeLists,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum, Debug)]
-pub enum Promise {
-    /// After a write was acknowledged everybody sees it, on every node
+pub enum CacheConsistency {
+    /// Reads on every node see all acknowledged writes
     Fresh,
-    /// At most 300 ms old; writes wait for nothing
+    /// Reads are at most 300 ms stale; writes do not wait for caches
     Bounded,
-    /// Strongly consistent reads are answered from memory, too
+    /// Strongly consistent reads are also served from the cache
     Strong,
-    /// Up to five minutes old, as with AWS: for tests of applications that will run there
+    /// Reads are up to five minutes stale, as in AWS DAX; for testing applications that will run on AWS
     Dax,
 }
 
-impl From<Promise> for admin::Promise {
-    fn from(promise: Promise) -> admin::Promise {
-        match promise {
-            Promise::Fresh => admin::Promise::Fresh,
-            Promise::Bounded => admin::Promise::Bounded,
-            Promise::Strong => admin::Promise::Strong,
-            Promise::Dax => admin::Promise::Dax,
+impl From<CacheConsistency> for admin::ConsistencyLevel {
+    fn from(consistency: CacheConsistency) -> admin::ConsistencyLevel {
+        match consistency {
+            CacheConsistency::Fresh => admin::ConsistencyLevel::Fresh,
+            CacheConsistency::Bounded => admin::ConsistencyLevel::Bounded,
+            CacheConsistency::Strong => admin::ConsistencyLevel::Strong,
+            CacheConsistency::Dax => admin::ConsistencyLevel::Dax,
         }
     }
 }

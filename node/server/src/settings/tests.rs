@@ -6,7 +6,7 @@ fn parse(line: &str) -> Result<Cli, String> {
 }
 
 fn start(line: &str) -> StartSettings {
-    match parse(line).expect("the line is right").command {
+    match parse(line).expect("the command line is valid").command {
         Command::Start(settings) => *settings,
         other => panic!("{other:?}"),
     }
@@ -14,34 +14,34 @@ fn start(line: &str) -> StartSettings {
 
 fn file(directory: &Path, text: &str) -> String {
     let path = directory.join("stator.toml");
-    fs::write(&path, text).expect("the directory is writable");
+    fs::write(&path, text).expect("write the settings file");
     path.display().to_string()
 }
 
 #[test]
-fn the_definition_is_sound() {
+fn cli_definition_passes_clap_assertions() {
     help::definition().debug_assert();
 }
 
-/// The texts of `-h` and `--help` of a command and of all below it.
-fn helps(command: &mut clap::Command, told: &mut Vec<(String, String, String)>) {
+/// Collects the name and the `-h` and `--help` texts of a command and all its subcommands.
+fn collect_help(command: &mut clap::Command, texts: &mut Vec<(String, String, String)>) {
     let name = command.get_bin_name().unwrap_or_default().to_owned();
-    told.push((name, command.render_help().to_string(), command.render_long_help().to_string()));
-    command.get_subcommands_mut().for_each(|command| helps(command, told));
+    texts.push((name, command.render_help().to_string(), command.render_long_help().to_string()));
+    command.get_subcommands_mut().for_each(|command| collect_help(command, texts));
 }
 
 #[test]
-fn help_fits_a_terminal() {
-    let mut told = Vec::new();
+fn help_fits_80_columns_and_short_help_fits_24_lines() {
+    let mut texts = Vec::new();
     let mut definition = help::definition();
     definition.build();
-    helps(&mut definition, &mut told);
-    for (name, short, long) in &told {
+    collect_help(&mut definition, &mut texts);
+    for (name, short, long) in &texts {
         let wide: Vec<&str> = short.lines().chain(long.lines()).filter(|line| line.chars().count() > 80).collect();
         assert!(wide.is_empty(), "{name}: {wide:#?}");
     }
     for name in ["stator dev", "stator start"] {
-        let (_, short, long) = told.iter().find(|(of, ..)| of == name).expect("it is a command");
+        let (_, short, long) = texts.iter().find(|(of, ..)| of == name).expect("the subcommand exists");
         assert!(short.lines().count() <= 24, "{short}");
         assert!(short.contains("Examples") && !short.contains("--zone") && !short.contains("--memory"), "{short}");
         assert!(long.contains("--memory") && long.contains("--throttling"), "{long}");
@@ -49,11 +49,11 @@ fn help_fits_a_terminal() {
 }
 
 #[test]
-fn each_flag_of_a_node_has_the_variable_that_help_promises() {
+fn every_node_flag_has_a_matching_environment_variable() {
     let definition = help::definition();
-    for command in ["dev", "start"].map(|name| definition.find_subcommand(name).expect("it is a command")) {
+    for command in ["dev", "start"].map(|name| definition.find_subcommand(name).expect("the subcommand exists")) {
         for argument in command.get_arguments() {
-            let flag = argument.get_long().expect("all are flags");
+            let flag = argument.get_long().expect("every argument has a long flag");
             let variable = format!("STATOR_{}", flag.to_uppercase().replace('-', "_"));
             assert_eq!(argument.get_env().and_then(|name| name.to_str()), Some(&*variable), "{flag}");
         }
@@ -61,8 +61,8 @@ fn each_flag_of_a_node_has_the_variable_that_help_promises() {
 }
 
 #[test]
-fn a_flag_beats_the_file_and_the_file_beats_the_default() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn flag_overrides_settings_file_and_file_overrides_default() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let config = file(
         directory.path(),
         "data = '/srv/a'\nlisten = '127.0.0.1:1'\nmemory = '1GiB'\npartitions = 7\ndurability = 'relaxed'\nzone = 'z'\nthrottling = 'enforce'\nttl-changes = 'unlimited'",
@@ -74,12 +74,21 @@ fn a_flag_beats_the_file_and_the_file_beats_the_default() {
     assert_eq!((settings.partitions, settings.durability), (Some(7), Durability::Relaxed));
     assert_eq!((settings.zone.as_str(), settings.capacity.throttling), ("z", Throttling::Enforce));
     assert_eq!(settings.expiry.ttl_changes, TtlChanges::Unlimited);
-    assert_eq!(settings.peer_listen.port(), 8100, "what nobody says keeps its default");
+    assert_eq!(settings.peer_listen.port(), 8100, "an unspecified setting keeps its default");
 }
 
 #[test]
-fn web_pages_are_listed_by_flags_or_in_one_text() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn settings_file_accepts_old_name_of_renamed_setting() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
+    let config = file(directory.path(), "data = 'd'\nverify-every = '1m'\nfunctions-retry-wait = 7");
+    let settings = start(&format!("stator start --config {config}"));
+    assert_eq!(settings.anti_entropy.verify_interval.as_secs(), 60);
+    assert_eq!(settings.functions.functions_retry_delay, 7);
+}
+
+#[test]
+fn allow_origin_accepts_repeated_flags_and_comma_separated_list() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let config = file(directory.path(), "data = 'd'\nallow-origin = 'https://a.example,http://b.example:80'");
     let listed = |line: String| start(&line).browsers.allow_origin;
     assert_eq!(listed(format!("stator start --config {config}")), ["https://a.example", "http://b.example:80"]);
@@ -91,44 +100,47 @@ fn web_pages_are_listed_by_flags_or_in_one_text() {
 }
 
 #[test]
-fn a_file_can_switch_something_on() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn settings_file_can_enable_boolean_flag() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let config = file(directory.path(), "ephemeral = true");
-    let Command::Dev(settings) = parse(&format!("stator dev --config {config}")).expect("right").command else {
-        panic!("not dev")
+    let Command::Dev(settings) =
+        parse(&format!("stator dev --config {config}")).expect("the command line is valid").command
+    else {
+        panic!("expected the dev subcommand")
     };
     assert!(settings.ephemeral);
 }
 
 #[test]
-fn of_a_data_directory_and_none_the_flag_counts() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn flag_wins_over_settings_file_when_one_sets_data_dir_and_the_other_ephemeral() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     for (text, flag, is_ephemeral) in [("ephemeral = true", "--data d", false), ("data = 'd'", "--ephemeral", true)] {
-        let cli = parse(&format!("stator dev {flag} --config {}", file(directory.path(), text))).expect("right");
+        let cli = parse(&format!("stator dev {flag} --config {}", file(directory.path(), text)))
+            .expect("the command line is valid");
         assert!(matches!(cli.command, Command::Dev(settings) if settings.ephemeral == is_ephemeral), "{flag}");
     }
 }
 
 #[test]
-fn what_is_wrong_in_a_file_is_named() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn settings_file_errors_name_the_file_and_the_key() {
+    let directory = tempfile::tempdir().expect("create a temporary directory");
     let check = |text: &str, words: &[&str]| {
         let config = file(directory.path(), text);
         let error = parse(&format!("stator start --config {config} --data d")).expect_err(text);
         assert!(error.contains("stator.toml") && words.iter().all(|word| error.contains(word)), "{error}");
     };
-    check("lisen = '127.0.0.1:1'", &["`lisen` is no setting", "listen"]);
-    check("config = 'x'", &["`config` is no setting"]);
+    check("lisen = '127.0.0.1:1'", &["`lisen` is not a setting", "listen"]);
+    check("config = 'x'", &["`config` is not a setting"]);
     check("memory = 'much'", &["`memory`", "much"]);
     check("partitions = 0", &["`partitions`"]);
-    check("zone = ['a']", &["`zone` must be a text"]);
+    check("zone = ['a']", &["`zone` must be a string"]);
     check("zone", &[]);
     let missing = parse("stator start --data d --config /nowhere/x.toml").expect_err("missing");
     assert!(missing.contains("/nowhere/x.toml"), "{missing}");
 }
 
 #[test]
-fn wrong_values_are_refused() {
+fn invalid_command_lines_are_rejected() {
     for line in [
         "stator start",
         "stator start --data d --memory lots",
@@ -161,18 +173,18 @@ fn wrong_values_are_refused() {
 }
 
 #[test]
-fn functions_run_as_the_operator_says() {
-    let said = |line: &str| {
+fn function_flags_are_applied_to_runner_settings() {
+    let runner_for = |line: &str| {
         let mut runner = stator_functions::RunnerSettings::new("d".into());
-        start(&format!("stator start --data d {line}")).functions.guarded(vec![]).adjust(&mut runner);
+        start(&format!("stator start --data d {line}")).functions.hardened(vec![]).apply_to(&mut runner);
         runner
     };
-    let own = said("--functions-sandbox best-effort --functions-memory 3GiB --functions-python /opt/python");
-    assert_eq!((own.sandbox, own.memory_max_mb), (stator_functions::SandboxMode::BestEffort, 3 << 10));
-    assert_eq!((own.python.as_deref(), own.node), (Some(Path::new("/opt/python")), None));
+    let custom = runner_for("--functions-sandbox best-effort --functions-memory 3GiB --functions-python /opt/python");
+    assert_eq!((custom.sandbox, custom.memory_max_mb), (stator_functions::SandboxMode::BestEffort, 3 << 10));
+    assert_eq!((custom.python.as_deref(), custom.node), (Some(Path::new("/opt/python")), None));
     let default = stator_functions::RunnerSettings::new("d".into());
     assert_eq!(
-        (said("").sandbox, said("").memory_max_mb),
+        (runner_for("").sandbox, runner_for("").memory_max_mb),
         (stator_functions::SandboxMode::Required, default.memory_max_mb)
     );
 }

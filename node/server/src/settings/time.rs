@@ -1,4 +1,4 @@
-//! Times as people write them: `10m`, `2h`; and how long logs are kept.
+//! Parsers for human-readable times such as `10m` or `2h`, and for log retention periods.
 
 use stator_logs::operation::RETENTION_DAYS;
 use std::{
@@ -7,7 +7,7 @@ use std::{
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// So long ago.
+/// A point in the past, expressed as a duration before now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ago(pub Duration);
 
@@ -21,19 +21,22 @@ impl FromStr for Ago {
     }
 }
 
-/// In milliseconds since 1970. A time without its zone is refused: a guess could be hours off.
-pub fn moment_ms(text: &str) -> Result<u64, String> {
+/// Parses an RFC 3339 timestamp, or a time ago such as `10m`, into ms since the Unix epoch. A timestamp without a zone
+/// is rejected, because a guess could be hours off.
+pub fn timestamp_ms(text: &str) -> Result<u64, String> {
     let ms = match duration(text) {
         Ok(ago) => SystemTime::UNIX_EPOCH.elapsed().ok().map(|now| now.saturating_sub(ago).as_millis() as i128),
-        Err(_) => OffsetDateTime::parse(text, &Rfc3339).ok().map(|moment| moment.unix_timestamp_nanos() / 1_000_000),
+        Err(_) => {
+            OffsetDateTime::parse(text, &Rfc3339).ok().map(|timestamp| timestamp.unix_timestamp_nanos() / 1_000_000)
+        }
     };
-    let wrong = "a time is as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00+01:00, or so long ago as 90s, 10m, 2h or 1d";
+    let wrong = "expected a timestamp such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00+01:00, or a time ago such as 90s, 10m, 2h or 1d";
     ms.and_then(|ms| u64::try_from(ms).ok()).ok_or_else(|| wrong.to_owned())
 }
 
-/// A number and its unit.
+/// Parses a duration: a whole number followed by `s`, `m`, `h` or `d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || "a time is a whole number and s, m, h or d, such as 30s, 10m or 2d".to_owned();
+    let wrong = || "expected a whole number followed by s, m, h or d, such as 30s, 10m or 2d".to_owned();
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
@@ -41,7 +44,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     number.checked_mul(*factor).map(Duration::from_secs).ok_or_else(wrong)
 }
 
-/// For how many days logs are kept; `None`: until they are deleted.
+/// Log retention in days. `None` keeps logs until they are deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention(pub Option<u32>);
 
@@ -54,7 +57,7 @@ impl FromStr for Retention {
         }
         let days = RETENTION_DAYS.into_iter().find(|days| days.to_string() == text);
         days.map(|days| Retention(Some(days)))
-            .ok_or_else(|| format!("logs are kept forever, or for days: {RETENTION_DAYS:?}"))
+            .ok_or_else(|| format!("expected `forever` or one of these numbers of days: {RETENTION_DAYS:?}"))
     }
 }
 
@@ -63,16 +66,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_has_its_zone() {
-        assert_eq!(moment_ms("1970-01-01T01:00:02.5+01:00"), Ok(2_500));
-        assert!(moment_ms("1h").is_ok_and(|earlier| Ok(earlier) < moment_ms("10m")));
+    fn timestamp_must_have_a_time_zone_or_be_relative() {
+        assert_eq!(timestamp_ms("1970-01-01T01:00:02.5+01:00"), Ok(2_500));
+        assert!(timestamp_ms("1h").is_ok_and(|earlier| Ok(earlier) < timestamp_ms("10m")));
         for wrong in ["", "2026-03-01T14:05:00", "2026-03-01", "1969-01-01T00:00:00Z", "1772373900"] {
-            assert!(moment_ms(wrong).is_err(), "{wrong}");
+            assert!(timestamp_ms(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn times_are_read() {
+    fn duration_parses_valid_units_and_rejects_invalid_text() {
         for (text, seconds) in [("0s", 0), ("90s", 90), ("10m", 600), ("2h", 7_200), ("1d", 86_400)] {
             assert_eq!(text.parse(), Ok(Ago(Duration::from_secs(seconds))), "{text}");
         }
@@ -82,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn retentions_are_those_of_the_api() {
+    fn log_retention_accepts_only_the_periods_that_cloudwatch_allows_or_forever() {
         assert_eq!("14".parse(), Ok(Retention(Some(14))));
         assert_eq!("forever".parse(), Ok(Retention(None)));
         assert!("15".parse::<Retention>().is_err());

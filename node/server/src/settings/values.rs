@@ -1,4 +1,4 @@
-//! Readers of single values. An error says what the value should look like.
+//! Parsers for individual flag values. Each error describes the expected format.
 
 use super::time;
 use std::{
@@ -9,28 +9,28 @@ use std::{
 pub fn host_and_port(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
-        _ => Err("an address is HOST:PORT, such as 127.0.0.1:8000".to_owned()),
+        _ => Err("expected HOST:PORT, such as 127.0.0.1:8000".to_owned()),
     }
 }
 
 pub fn address(text: &str) -> Result<SocketAddr, String> {
     let mut found =
-        host_and_port(text)?.to_socket_addrs().map_err(|error| format!("the host is not found: {error}"))?;
+        host_and_port(text)?.to_socket_addrs().map_err(|error| format!("cannot resolve the host: {error}"))?;
     found.next().ok_or_else(|| "the host has no address".to_owned())
 }
 
 pub fn lifetime(text: &str) -> Result<Duration, String> {
     let lifetime = time::duration(text)?;
-    if lifetime.is_zero() { Err("nobody could use it".to_owned()) } else { Ok(lifetime) }
+    if lifetime.is_zero() { Err("the lifetime must be greater than zero".to_owned()) } else { Ok(lifetime) }
 }
 
-/// As browsers send it, or `*`.
+/// Parses an origin in the form that browsers send in the `Origin` header, or `*`.
 pub fn origin(text: &str) -> Result<String, String> {
     let host = text.split_once("://").map(|(_, host)| host);
     if matches!(text, "*" | "null") || host.is_some_and(|host| !host.is_empty() && !host.contains('/')) {
         Ok(text.to_ascii_lowercase())
     } else {
-        Err("an origin is SCHEME://HOST or SCHEME://HOST:PORT, without a path, or *".to_owned())
+        Err("expected SCHEME://HOST or SCHEME://HOST:PORT, without a path, or *".to_owned())
     }
 }
 
@@ -39,7 +39,7 @@ pub fn region(text: &str) -> Result<String, String> {
     if (1..=40).contains(&text.len()) && text.bytes().all(allowed) {
         Ok(text.to_owned())
     } else {
-        Err("a region is 1 to 40 of a-z, 0-9 and hyphens".to_owned())
+        Err("a region must be 1 to 40 lowercase letters, digits or hyphens".to_owned())
     }
 }
 
@@ -47,6 +47,6 @@ pub fn account_id(text: &str) -> Result<String, String> {
     if text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit()) {
         Ok(text.to_owned())
     } else {
-        Err("an account id is twelve digits".to_owned())
+        Err("an account ID must be 12 digits".to_owned())
     }
 }

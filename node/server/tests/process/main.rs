@@ -1,4 +1,4 @@
-//! The real binary as a process: how it starts, what it says, how it ends.
+//! Tests that run the real `stator` binary and check its startup, output and exit.
 
 mod client;
 mod cluster;

@@ -1,4 +1,4 @@
-//! A `stator` process of a test: started on free ports, and killed with the test.
+//! Test helpers that run `stator` processes on free ports and kill them when the test ends.
 
 use std::{
     io::{BufRead, BufReader, Read},
@@ -7,10 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// In which everything must happen that a test waits for.
-const AMPLE: Duration = Duration::from_secs(60);
+/// Timeout for any condition that a test waits for.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A command with nothing of the caller's environment that could be a setting.
+/// Builds a `stator` command with all inherited `STATOR_` environment variables removed.
 pub fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_stator"));
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("STATOR_")) {
@@ -20,32 +20,32 @@ pub fn command(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs a command to its end.
+/// Runs a `stator` command to completion.
 pub fn run(arguments: &[&str]) -> Output {
-    command(arguments).output().expect("the binary runs")
+    command(arguments).output().expect("run stator")
 }
 
-/// Runs a command that must succeed; what it printed.
-pub fn printed(arguments: &[&str]) -> String {
+/// Runs a command, asserts that it succeeds, and returns its stdout.
+pub fn run_ok(arguments: &[&str]) -> String {
     let output = run(arguments);
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("the output is valid UTF-8")
 }
 
-/// Runs a command that must fail with this code; what it said.
-pub fn refused(arguments: &[&str], code: i32) -> String {
+/// Runs a command, asserts that it fails with the given exit code, and returns its stderr.
+pub fn run_failing(arguments: &[&str], code: i32) -> String {
     let output = run(arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {said}");
-    assert!(said.starts_with("error: ") && !said.contains("panicked"), "{said}");
-    said
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {stderr}");
+    assert!(stderr.starts_with("error: ") && !stderr.contains("panicked"), "{stderr}");
+    stderr
 }
 
-/// A node that runs.
+/// A running `stator` node process, which is killed on drop.
 pub struct Stator {
     child: Child,
     stdout: BufReader<ChildStdout>,
-    /// HOST:PORT for clients.
+    /// The node's client address, as HOST:PORT.
     pub endpoint: String,
 }
 
@@ -59,24 +59,25 @@ impl Stator {
         Stator::spawn(command(&[&ports, more].concat()))
     }
 
-    /// Waits until it says that it serves.
+    /// Spawns the command and waits until the node prints the address that it serves.
     pub fn spawn(mut command: Command) -> Stator {
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
-        let mut stdout = BufReader::new(child.stdout.take().expect("it is piped"));
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("run stator");
+        let mut stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
         let mut line = String::new();
-        stdout.read_line(&mut line).expect("readable");
+        stdout.read_line(&mut line).expect("the read succeeds");
         let address = line.split_whitespace().find_map(|word| word.split_once("://"));
         let endpoint = address.unwrap_or_else(|| panic!("no address in {line:?}")).1.to_owned();
         Stator { child, stdout, endpoint }
     }
 
-    /// Waits until the log file, to which the command's standard error output goes, says that the node serves.
+    /// Spawns the command and waits until the node reports that it is serving in `log`, the file that receives its
+    /// stderr.
     pub fn spawn_logging(mut command: Command, log: &Path) -> Stator {
-        let mut child = command.stdout(Stdio::piped()).spawn().expect("the binary runs");
-        let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
-        let (stator, deadline) = (Stator { child, stdout, endpoint: String::new() }, Instant::now() + AMPLE);
-        while !std::fs::read_to_string(log).expect("readable").contains("serves DynamoDB's API") {
-            assert!(Instant::now() < deadline, "it does not start");
+        let mut child = command.stdout(Stdio::piped()).spawn().expect("run stator");
+        let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
+        let (stator, deadline) = (Stator { child, stdout, endpoint: String::new() }, Instant::now() + WAIT_TIMEOUT);
+        while !std::fs::read_to_string(log).expect("the read succeeds").contains("serves DynamoDB's API") {
+            assert!(Instant::now() < deadline, "the node did not start in time");
             std::thread::sleep(Duration::from_millis(5));
         }
         stator
@@ -86,60 +87,63 @@ impl Stator {
         self.child.id()
     }
 
-    /// The next line with this text that it prints.
+    /// Reads the node's stdout up to the next line that contains `text`, and returns that line.
     pub fn line_with(&mut self, text: &str) -> String {
         let mut line = String::new();
         while !line.contains(text) {
             line.clear();
-            assert!(self.stdout.read_line(&mut line).expect("readable") > 0, "it never prints {text:?}");
+            assert!(
+                self.stdout.read_line(&mut line).expect("the read succeeds") > 0,
+                "the node's stdout closed without printing {text:?}"
+            );
         }
         line.trim_end().to_owned()
     }
 
     pub fn signal(&self, signal: &str) {
         let sent = Command::new("kill").args([signal, &self.child.id().to_string()]).status();
-        assert!(sent.expect("kill runs").success());
+        assert!(sent.expect("run kill").success());
     }
 
-    /// Waits for its end: its exit code, and what it still printed.
-    pub fn ended(mut self) -> (Option<i32>, String) {
-        let deadline = Instant::now() + AMPLE;
+    /// Waits for the process to exit. Returns its exit code and the unread rest of its stdout.
+    pub fn wait_for_exit(mut self) -> (Option<i32>, String) {
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let status = loop {
-            match self.child.try_wait().expect("it is our child") {
+            match self.child.try_wait().expect("wait for the child process") {
                 Some(status) => break status,
-                None => assert!(Instant::now() < deadline, "it does not end"),
+                None => assert!(Instant::now() < deadline, "the node did not exit in time"),
             }
             std::thread::sleep(Duration::from_millis(5));
         };
         let mut rest = String::new();
-        self.stdout.read_to_string(&mut rest).expect("readable");
+        self.stdout.read_to_string(&mut rest).expect("the read succeeds");
         (status.code(), rest)
     }
 
-    /// As `kill -9`.
+    /// Kills the process with SIGKILL.
     pub fn crash(mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("it is our child");
+        self.child.kill().expect("kill the node");
+        self.child.wait().expect("wait for the child process");
     }
 }
 
 impl Drop for Stator {
     fn drop(&mut self) {
-        // It may have ended already.
+        // Ignore errors, because the process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 pub fn text(path: &Path) -> &str {
-    path.to_str().expect("paths of tests are text")
+    path.to_str().expect("test paths are valid UTF-8")
 }
 
 /// Waits until `condition` holds.
-pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + AMPLE;
+pub fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !condition() {
-        assert!(Instant::now() < deadline, "never came: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {description}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -1,4 +1,4 @@
-//! Writers in every region, and readers in the home region that check the promise of the cache.
+//! Writers in every region, and readers in the home region that check the cache's consistency level.
 
 use super::{
     CrossFeature, HOME, TABLE,
@@ -6,12 +6,12 @@ use super::{
     replicas::CHANGING,
 };
 use crate::{
-    client::{CLIENT_WAIT, ask_node, done},
-    clock::right_wall_ms,
+    client::{CLIENT_TIMEOUT, ask_node, retry_until_ok},
+    clock::true_wall_ms,
 };
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
-use stator_catalog::Promise;
+use stator_catalog::ConsistencyLevel;
 use stator_item::NodeId;
 use stator_workloads::Counts;
 use std::{
@@ -20,15 +20,16 @@ use std::{
     time::Duration,
 };
 
-/// Items that exist before the first replica, and never change.
+/// Number of items that are written before the first replica is created, and never change.
 const INITIAL_ITEMS: u64 = 30;
-/// Keys that each writer overwrites all the time. It writes its other keys once, so that a lost write stays lost.
+/// Number of keys that each writer overwrites repeatedly. All other keys are written only once, so that no later write
+/// can hide a lost one.
 const HOT_KEYS: u64 = 2;
-/// Items with the same partition key.
+/// Number of items that share a partition key.
 const SORT_KEYS: u64 = 3;
-/// Keys of each other region that a transaction locks.
+/// Number of recently written keys of each other region that a transaction locks.
 const RECENT_KEYS: usize = 4;
-/// The 300 ms of the promise `bounded`, on the slowest clock of a run.
+/// Maximum staleness at the consistency level `bounded`: 300 ms, as measured by the slowest clock of a run.
 const BOUNDED_AGE: Duration = Duration::from_millis(420);
 
 /// The latest requests of the writers, so that other requests can be aimed at the same items.
@@ -36,16 +37,17 @@ const BOUNDED_AGE: Duration = Duration::from_millis(420);
 pub struct Activity {
     pub counts: Counts,
     last_value: u64,
-    /// For each region, the key of its latest write and the node that got it.
+    /// For each region, the key of its latest write and the node that received the request.
     latest: BTreeMap<usize, (Key, NodeId)>,
-    /// For each region, the last keys that it has written only once.
+    /// For each region, its most recent write-once keys.
     recent: BTreeMap<usize, VecDeque<Key>>,
-    /// The last acknowledged write of a key through a node of the home region: its cache level's number, and the time.
+    /// For each key and each node of the main (home) region, the last acknowledged write through that node: the
+    /// sequence number of the cache setting in force, and the time of the acknowledgement.
     written_through: BTreeMap<(Key, NodeId), (u64, Duration)>,
 }
 
 impl Activity {
-    fn note_recent(&mut self, region: usize, key: &Key) {
+    fn record_recent(&mut self, region: usize, key: &Key) {
         let recent = self.recent.entry(region).or_default();
         recent.push_front(key.clone());
         recent.truncate(RECENT_KEYS);
@@ -68,7 +70,7 @@ fn key_json((pk, sk): &Key) -> Json {
     json!({"pk": {"S": pk}, "sk": {"N": sk.to_string()}})
 }
 
-/// The body of a PutItem or DeleteItem.
+/// Builds the body of a PutItem or DeleteItem request.
 fn write_json(key: &Key, write: &Write) -> Json {
     let Some(value) = write.value else { return json!({"TableName": TABLE, "Key": key_json(key)}) };
     let mut item = key_json(key);
@@ -83,7 +85,7 @@ impl CrossFeature {
     pub(super) async fn write_initial_items(&self) -> Result<(), String> {
         for key in initial_keys() {
             let write = self.new_put(HOME);
-            done(self.home(), Operation::PutItem, write_json(&key, &write)).await?;
+            retry_until_ok(self.home(), Operation::PutItem, write_json(&key, &write)).await?;
             self.model.lock().send(&key, Write { acknowledged: Some(self.now()), ..write });
         }
         Ok(())
@@ -106,28 +108,28 @@ impl CrossFeature {
 
     fn any_node(&self, region: usize) -> NodeId {
         let nodes = self.regions.clusters[region].nodes();
-        nodes[self.below(nodes.len() as u64) as usize]
+        nodes[self.random_below(nodes.len() as u64) as usize]
     }
 
     async fn write(&self, region: usize, writer: &str) {
         let mut next_key = HOT_KEYS;
         while region < self.regions.clusters.len() && self.pause(if region == HOME { 120 } else { 200 }).await {
             let mut write = self.new_put(region);
-            let mut keys = vec![key(writer, self.below(HOT_KEYS))];
-            match self.below(10) {
+            let mut keys = vec![key(writer, self.random_below(HOT_KEYS))];
+            match self.random_below(10) {
                 0 => write.value = None,
                 1 | 2 if writer == "a" => keys = pair().into(),
-                // These replicate in one message, which the receiver may have to split among its partitions.
+                // These keys replicate in one message, which the receiver may have to split among its partitions.
                 1 if region != HOME => {
                     keys = (0..RECENT_KEYS as u64).map(|step| key(writer, next_key + step * SORT_KEYS)).collect();
                     next_key += RECENT_KEYS as u64 * SORT_KEYS;
-                    keys.iter().for_each(|key| self.clients.lock().note_recent(region, key));
+                    keys.iter().for_each(|key| self.clients.lock().record_recent(region, key));
                 }
                 3..=6 => {
                     (keys, next_key) = (vec![key(writer, next_key)], next_key + 1);
-                    self.clients.lock().note_recent(region, &keys[0]);
-                    let now_s = (right_wall_ms(self.now()) / 1_000) as i64;
-                    write.expires_s = (self.below(2) == 0).then(|| now_s + self.below(8) as i64);
+                    self.clients.lock().record_recent(region, &keys[0]);
+                    let now_s = (true_wall_ms(self.now()) / 1_000) as i64;
+                    write.expires_s = (self.random_below(2) == 0).then(|| now_s + self.random_below(8) as i64);
                 }
                 _ => {}
             }
@@ -146,8 +148,11 @@ impl CrossFeature {
         keys.iter().for_each(|key| self.model.lock().send(key, write.clone()));
         self.clients.lock().latest.insert(region, (keys[0].clone(), node));
         let level = self.cache_level(node).filter(|_| region == HOME);
-        let status = self.count(ask_node(cluster, node, (operation, &body), CLIENT_WAIT).await).map(|said| said.0);
-        self.home().world.note(|| format!("node {node} of region {region}: {keys:?} = {:?}: {status:?}", write.value));
+        let status =
+            self.count(ask_node(cluster, node, (operation, &body), CLIENT_TIMEOUT).await).map(|response| response.0);
+        self.home()
+            .world
+            .trace_event(|| format!("node {node} of region {region}: {keys:?} = {:?}: {status:?}", write.value));
         let may_stay_local = region == CHANGING && self.is_disassociating.load(Ordering::Relaxed);
         for key in keys {
             match status {
@@ -161,12 +166,12 @@ impl CrossFeature {
         }
     }
 
-    /// A third of the writes are transactions. They also lock the items that other regions have just written, so that
-    /// a part of a replication message is refused.
+    /// Builds the request for a write. A third of the single-key writes become transactions. Transactions also lock the
+    /// items that other regions have just written, so that part of a replication message is rejected.
     fn request(&self, keys: &[Key], write: &Write) -> (Operation, Json) {
         let (name, operation) =
             if write.value.is_some() { ("Put", Operation::PutItem) } else { ("Delete", Operation::DeleteItem) };
-        if let ([key], 1..) = (keys, self.below(3)) {
+        if let ([key], 1..) = (keys, self.random_below(3)) {
             return (operation, write_json(key, write));
         }
         let mut items: Vec<Json> = keys.iter().map(|key| json!({name: write_json(key, write)})).collect();
@@ -175,8 +180,9 @@ impl CrossFeature {
             let check = json!({"TableName": TABLE, "Key": key_json(key), "ConditionExpression": always});
             items.push(json!({"ConditionCheck": check}));
         }
-        // The partition of the first item decides, and holds no lock meanwhile.
-        let first = self.below(items.len() as u64) as usize;
+        // Vary the first item, because its partition decides the transaction's outcome and, unlike the other
+        // participants, takes no lock.
+        let first = self.random_below(items.len() as u64) as usize;
         items.rotate_left(first);
         (Operation::TransactWriteItems, json!({"TransactItems": items}))
     }
@@ -191,35 +197,36 @@ impl CrossFeature {
         answer
     }
 
-    /// Reads the items that are being written, often through the node that has the write.
+    /// Repeatedly reads and checks the items that are being written, often through the node that received the write.
     async fn read(&self) -> Result<(), String> {
         while self.pause(70).await {
-            let region = if self.below(4) == 0 { self.below(3) as usize } else { HOME };
+            let region = if self.random_below(4) == 0 { self.random_below(3) as usize } else { HOME };
             let Some((key, writer_node)) = self.clients.lock().latest.get(&region).cloned() else { continue };
-            let node = if region == HOME && self.below(3) > 0 { writer_node } else { self.any_node(HOME) };
-            let (is_strong, sent, level) = (self.below(4) == 0, self.now(), self.cache_level(node));
+            let node = if region == HOME && self.random_below(3) > 0 { writer_node } else { self.any_node(HOME) };
+            let (is_strong, sent, level) = (self.random_below(4) == 0, self.now(), self.cache_level(node));
             let own_write = self.clients.lock().written_through.get(&(key.clone(), node)).copied();
             let get = json!({"TableName": TABLE, "Key": key_json(&key), "ConsistentRead": is_strong});
-            let answer = ask_node(self.home(), node, (Operation::GetItem, &get), CLIENT_WAIT).await;
+            let answer = ask_node(self.home(), node, (Operation::GetItem, &get), CLIENT_TIMEOUT).await;
             let Some((200, answer)) = self.count(answer) else { continue };
             let level = level.filter(|level| level.acceleration.is_for_http && self.cache_level(node) == Some(*level));
-            let from = match level.map(|level| (level.acceleration.promise, level.number)) {
+            let from = match level.map(|level| (level.acceleration.consistency, level.number)) {
                 _ if is_strong => sent,
-                Some((Promise::Strong | Promise::Fresh, _)) => sent,
-                Some((Promise::Bounded, _)) => sent.saturating_sub(BOUNDED_AGE),
-                // Only writes through the same node invalidate the cache.
-                Some((Promise::Dax, number)) => own_write
+                Some((ConsistencyLevel::Strong | ConsistencyLevel::Fresh, _)) => sent,
+                Some((ConsistencyLevel::Bounded, _)) => sent.saturating_sub(BOUNDED_AGE),
+                // At the `dax` level, only writes through the same node invalidate the cache.
+                Some((ConsistencyLevel::Dax, number)) => own_write
                     .filter(|(written_at_level, _)| *written_at_level == number)
                     .map_or(Duration::ZERO, |(_, acknowledged)| acknowledged + Duration::from_nanos(1)),
                 None => Duration::ZERO,
             };
             let (found, mut model) = (number(&answer["Item"], "v"), self.model.lock());
-            self.home().world.note(|| format!("node {node} reads {key:?} since {sent:?}: {found:?}"));
-            // Writes of other regions are acknowledged there, without waiting for this region's caches.
+            self.home().world.trace_event(|| format!("node {node} reads {key:?} since {sent:?}: {found:?}"));
+            // Other regions acknowledge their writes without waiting for this region's caches.
             let from = if region == HOME || is_strong { from } else { Duration::ZERO };
-            let kind = if is_strong { "a strong" } else { "an eventual" };
+            let kind = if is_strong { "a strong" } else { "an eventually consistent" };
             let checked = model.check_item(&key, found, View::between(from, self.now()));
-            checked.map_err(|error| format!("{kind} read of node {node} at {level:?} says that {error}"))?;
+            checked
+                .map_err(|error| format!("{kind} read on node {node} at cache level {level:?} found that {error}"))?;
             if let Some(value) = found.filter(|_| is_strong) {
                 model.observe(&key, value, self.now());
             }

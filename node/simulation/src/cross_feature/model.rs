@@ -1,46 +1,47 @@
-//! The writes that clients have sent, and the states of the table that they explain.
+//! A model of the writes that clients have sent, used to check whether an observed table state is possible.
 //!
-//! Each key has one writer, which waits for each answer and never repeats a value. So the writes of a key have a known
-//! order. Only a write without an answer may take effect at any later time, or never.
+//! Each key has one writer, which waits for each response and never repeats a value. So the writes of a key have a
+//! known order. The exception is a write without a response, which may take effect at any later time, or never.
 
 use super::HOME;
-use crate::surroundings::RunSurroundings;
+use crate::client_context::RunClientContext;
 use serde_json::Value as Json;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Partition key and sort key.
 pub type Key = (String, u64);
-/// The attribute `v` of each item.
+/// The value of the attribute `v` of each item, by key.
 pub type Items = BTreeMap<Key, u64>;
 
-/// Two keys that are only written together, by transactions of the home region.
+/// Returns two keys that are only ever written together, by transactions in the main (home) region.
 pub fn pair() -> [Key; 2] {
     [("left".to_owned(), 0), ("right".to_owned(), 0)]
 }
 
-/// A put or delete that was not refused. Times are those of the simulation.
+/// A put or delete that was not rejected. All times are simulated time.
 #[derive(Clone, Debug)]
 pub struct Write {
-    /// `None`: a delete.
+    /// The value that was put, or `None` for a delete.
     pub value: Option<u64>,
-    /// The attribute of time to live, in seconds since 1970.
+    /// The value of the TTL attribute, in Unix seconds.
     pub expires_s: Option<i64>,
     pub region: usize,
     pub sent: Duration,
-    /// `None`: the outcome is unknown.
+    /// When the write was acknowledged, or `None` if its outcome is unknown.
     pub acknowledged: Option<Duration>,
-    /// When a strong read in the home region first returned it.
+    /// When a strongly consistent read in the main (home) region first returned this write.
     pub read: Option<Duration>,
 }
 
-/// The writes that a state of the table must have, and may have.
+/// Time bounds that define which writes an observed table state must include, and which it may include.
 #[derive(Clone, Copy, Debug)]
 pub struct View {
-    /// It has the writes that the home region acknowledged or returned before this time.
+    /// The state must include all writes that the main (home) region acknowledged, or returned to a reader, before this
+    /// time.
     pub from: Duration,
-    /// It has no write that was sent after this time.
+    /// The state must not include any write that was sent after this time.
     pub until: Duration,
-    /// Whether it has the acknowledged writes of the other regions, too.
+    /// Whether the state must also include the writes that other regions acknowledged.
     pub has_all_regions: bool,
 }
 
@@ -57,52 +58,54 @@ impl View {
 }
 
 pub struct Model {
-    surroundings: Arc<RunSurroundings>,
-    /// Whether a state has all items of a transaction or none.
+    context: Arc<RunClientContext>,
+    /// Whether a table state must include either all writes of a transaction or none.
     is_atomic: bool,
     writes: BTreeMap<Key, Vec<Write>>,
-    /// The periods in which time to live may have been enabled. The last may have no end.
+    /// Start and end of each period in which time to live may have been enabled. The last period may be open-ended.
     pub expiry_periods: Vec<(Duration, Option<Duration>)>,
 }
 
 impl Model {
-    pub fn new(surroundings: Arc<RunSurroundings>, is_atomic: bool) -> Model {
-        Model { surroundings, is_atomic, writes: BTreeMap::new(), expiry_periods: Vec::new() }
+    pub fn new(context: Arc<RunClientContext>, is_atomic: bool) -> Model {
+        Model { context, is_atomic, writes: BTreeMap::new(), expiry_periods: Vec::new() }
     }
 
     pub fn send(&mut self, key: &Key, write: Write) {
         self.writes.entry(key.clone()).or_default().push(write);
     }
 
-    /// The key's latest write was acknowledged.
+    /// Records that the key's latest write was acknowledged.
     pub fn acknowledge(&mut self, key: &Key, now: Duration) {
         if let Some(write) = self.writes.get_mut(key).and_then(|writes| writes.last_mut()) {
             write.acknowledged = Some(now);
         }
     }
 
-    /// The key's latest write was refused, so nobody may see it.
+    /// Forgets the key's latest write, because it was rejected and must never be visible.
     pub fn refuse(&mut self, key: &Key) {
         self.writes.get_mut(key).and_then(Vec::pop);
     }
 
-    /// A strong read in the home region has returned `value`.
+    /// Records that a strongly consistent read in the main (home) region returned `value`.
     pub fn observe(&mut self, key: &Key, value: u64, now: Duration) {
         let write = self.writes.get_mut(key).into_iter().flatten().find(|write| write.value == Some(value));
-        // Reads see a transaction from its decision on, but a torn restore has an item only once it is applied.
+        // Reads see a transaction as soon as it commits. A restore that may split transactions includes an item only
+        // once the item's write is applied, so the read proves nothing in that case.
         if let Some(write) = write.filter(|write| self.is_atomic || write.region != HOME) {
             write.read.get_or_insert(now);
         }
     }
 
-    /// The values of the puts that were sent to the home region after `since`, and acknowledged.
+    /// Returns the values of the acknowledged puts that were sent to the main (home) region after `since`.
     pub fn acknowledged_values(&self, since: Duration) -> impl Iterator<Item = u64> {
         let writes = self.writes.values().flatten();
         let acknowledged = writes.filter(move |write| write.acknowledged.is_some() && write.sent > since);
         acknowledged.filter(|write| write.region == HOME).filter_map(|write| write.value)
     }
 
-    /// Fails unless a write within `view` explains that the key has the value `found`, or no item.
+    /// Checks that some write allowed by `view` explains the key's value `found`. `None` means that the item is
+    /// missing.
     pub fn check_item(&self, key: &Key, found: Option<u64>, view: View) -> Result<(), String> {
         let writes = self.writes.get(key).map_or(&[][..], Vec::as_slice);
         let required = writes.iter().rposition(|write| view.must_have(write));
@@ -119,26 +122,27 @@ impl Model {
         Err(format!("{key:?} is {found:?}\n  view: {view:?}\n  required: {required:?}\n  found: {source:?}"))
     }
 
-    /// Checks a whole table, including the keys that it lacks.
+    /// Checks all items of a table against the model, and that no required item is missing.
     pub fn check_items(&self, items: &Items, view: View) -> Result<(), String> {
         for key in self.writes.keys().chain(items.keys()) {
             self.check_item(key, items.get(key).copied(), view)?;
         }
         match pair().map(|key| items.get(&key)) {
             [left, right] if left == right || !self.is_atomic => Ok(()),
-            halves => Err(format!("a transaction is torn: its items are {halves:?}")),
+            halves => Err(format!("a transaction is only partly applied: its two items are {halves:?}")),
         }
     }
 
-    /// Whether a clock may have passed the item's expiry while time to live was enabled, before `until`.
+    /// Returns whether the item may have expired before `until`: some clock passed its expiry time while time to live
+    /// was enabled.
     fn may_have_expired(&self, write: &Write, until: Duration) -> bool {
         let Some(expires_s) = write.expires_s else { return false };
         let mut periods = self.expiry_periods.iter().filter(|(start, _)| *start <= until);
-        periods.any(|(_, end)| self.surroundings.latest_s_at(end.map_or(until, |end| end.min(until))) >= expires_s)
+        periods.any(|(_, end)| self.context.latest_s_at(end.map_or(until, |end| end.min(until))) >= expires_s)
     }
 }
 
-/// Reads items in DynamoDB's JSON. Fails if a key occurs twice.
+/// Parses items in DynamoDB JSON. Fails if a key occurs twice.
 pub fn parse_items(items: &[Json]) -> Result<Items, String> {
     let mut parsed = Items::new();
     for item in items {

@@ -1,4 +1,4 @@
-//! Backups, restores, exports and imports of the table, each compared with the model's state at its time.
+//! Backups, restores, exports and imports of the table. Each result is compared with the model's state at that time.
 
 use super::{
     CrossFeature, TABLE, compare,
@@ -7,12 +7,12 @@ use super::{
     settings::table_arn,
 };
 use crate::{
-    client::{CLIENT_WAIT, done, end, spawn_request, until},
-    clock::right_wall_ms,
+    client::{CLIENT_TIMEOUT, await_response, retry_until, retry_until_ok, spawn_request},
+    clock::true_wall_ms,
     faults::Fault,
-    round_trip::{BUCKET, answer, ended, import},
-    strong_door::strong_gateway,
-    successors::hand_on,
+    round_trip::{BUCKET, await_job, final_response, import},
+    strong_reads::strong_gateway,
+    successors::try_rotate_leader,
     swarm::Mix,
 };
 use serde_json::{Value as Json, json};
@@ -23,16 +23,16 @@ use stator_workloads::client::GLOBAL_INDEX;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// Nodes round their time to milliseconds.
+/// Tolerance for the nodes rounding their time to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(5);
 
-/// The accuracy of the home region's clocks in this run, which decides how exact a restore to a time is.
+/// The accuracy of the home region's clocks in this run, which determines how exact a point-in-time restore is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Clocks {
-    Right,
-    /// All are ahead for a while, and then corrected.
+    Accurate,
+    /// All clocks are ahead for a while, and are then corrected.
     Corrected,
-    /// A time may occur twice, or differ from node to node. Only the latest state is restored.
+    /// Clocks may go back or differ between nodes, so only the latest state is restored.
     Ambiguous,
 }
 
@@ -40,14 +40,14 @@ impl Clocks {
     pub fn of(mix: &Mix) -> Clocks {
         let goes_back = mix.faults.iter().any(|planned| matches!(planned.fault, Fault::AllClocks(..0)));
         match (mix.is_time_steady(), mix.do_clocks_agree() && !goes_back) {
-            (true, _) => Clocks::Right,
+            (true, _) => Clocks::Accurate,
             (false, true) => Clocks::Corrected,
             (false, false) => Clocks::Ambiguous,
         }
     }
 }
 
-/// A point in time: seconds since 1970 for the request, and the writes that it has.
+/// A point in time to restore: its Unix time in seconds, and the bounds on the writes that it includes.
 type Point = (f64, View);
 
 /// The restores and exports of a run.
@@ -57,7 +57,7 @@ impl Restores<'_> {
     pub async fn restore_repeatedly(&self) -> Result<(), String> {
         for number in 0.. {
             let (target, is_last) = (format!("restored-{number}"), !self.0.pause(2_000).await);
-            let view = match self.0.below(3) {
+            let view = match self.0.random_below(3) {
                 0 => Some(self.restore_backup(&target).await?),
                 _ => self.restore_point(&target).await?,
             };
@@ -73,7 +73,7 @@ impl Restores<'_> {
     }
 
     pub async fn export_repeatedly(&self) -> Result<(), String> {
-        self.0.home().stores.buckets.make(BUCKET);
+        self.0.home().stores.buckets.get_or_create(BUCKET);
         for number in 0.. {
             if !self.0.pause(4_000).await {
                 break;
@@ -84,14 +84,15 @@ impl Restores<'_> {
         Ok(())
     }
 
-    /// Waits for `job`. Meanwhile the catalog's leader changes once when `is_halfway` holds, so that the job resumes.
-    async fn interrupted<T>(&self, job: impl Future<Output = T>, is_halfway: impl Fn(&Catalog) -> bool) -> T {
+    /// Waits for `job`. Once `is_halfway` holds, transfers the catalog's leadership, so that the job has to resume on
+    /// another node.
+    async fn with_leader_change<T>(&self, job: impl Future<Output = T>, is_halfway: impl Fn(&Catalog) -> bool) -> T {
         let interrupt = async {
             while !self.0.home().newest_catalog().is_some_and(|catalog| is_halfway(&catalog)) {
                 sleep(Duration::from_millis(10)).await;
             }
-            self.0.home().world.note(|| "the catalog gets another leader".to_owned());
-            hand_on(self.0.home(), PartitionId::CATALOG).await;
+            self.0.home().world.trace_event(|| "transferring the catalog's leadership".to_owned());
+            try_rotate_leader(self.0.home(), PartitionId::CATALOG).await;
             std::future::pending().await
         };
         tokio::select! {
@@ -101,30 +102,32 @@ impl Restores<'_> {
         }
     }
 
-    /// Notes the time and waits a little. `None`: the clocks are wrong, or the latest state is to be used instead.
+    /// Picks the current time as the point to restore, then waits briefly. Returns `None` if the caller should use the
+    /// latest state instead, either at random or because the clocks are wrong.
     async fn choose_point(&self) -> Option<Point> {
-        let are_clocks_right = || {
+        let are_clocks_accurate = || {
             let nodes = self.0.home().nodes().into_iter().filter_map(|id| self.0.home().node(id));
             let errors: Vec<u64> =
-                nodes.map(|node| node.environment().clock.wall_ms().abs_diff(right_wall_ms(self.0.now()))).collect();
+                nodes.map(|node| node.environment().clock.wall_ms().abs_diff(true_wall_ms(self.0.now()))).collect();
             errors.len() == self.0.home().nodes().len() && errors.iter().all(|error_ms| *error_ms < 100)
         };
         let error = match self.0.clocks {
-            Clocks::Right if self.0.below(3) > 0 => ROUNDING,
-            Clocks::Corrected if are_clocks_right() => Duration::from_millis(SKEW_TOLERANCE_MS) + ROUNDING,
+            Clocks::Accurate if self.0.random_below(3) > 0 => ROUNDING,
+            Clocks::Corrected if are_clocks_accurate() => Duration::from_millis(SKEW_TOLERANCE_MS) + ROUNDING,
             _ => return None,
         };
         let now = self.0.now();
         self.0.pause(1_500).await;
         let view = View::between(now.saturating_sub(error), now + error);
         // Clocks that are ahead now may be corrected during the request, before any node has noticed the skew.
-        (self.0.clocks == Clocks::Right || are_clocks_right()).then(|| (right_wall_ms(now) as f64 / 1_000.0, view))
+        (self.0.clocks == Clocks::Accurate || are_clocks_accurate()).then(|| (true_wall_ms(now) as f64 / 1_000.0, view))
     }
 
-    /// Whether a refusal of a point in time is justified.
-    fn may_refuse(&self, said: &Json) -> bool {
-        let kind = said["__type"].as_str().unwrap_or_default();
-        self.0.clocks != Clocks::Right && ["#InvalidRestoreTime", "#InvalidExportTime"].iter().any(|k| kind.contains(k))
+    /// Returns whether the response rejects the point in time, and the run's clock faults justify that.
+    fn is_justified_rejection(&self, response: &Json) -> bool {
+        let kind = response["__type"].as_str().unwrap_or_default();
+        self.0.clocks != Clocks::Accurate
+            && ["#InvalidRestoreTime", "#InvalidExportTime"].iter().any(|k| kind.contains(k))
     }
 
     async fn restore_point(&self, target: &str) -> Result<Option<View>, String> {
@@ -134,26 +137,28 @@ impl Restores<'_> {
             Some((time_s, _)) => restore["RestoreDateTime"] = json!(time_s),
             None => restore["UseLatestRestorableTime"] = json!(true),
         }
-        let said = answer(self.0.home(), Operation::RestoreTableToPointInTime, restore).await?;
-        self.0.home().world.note(|| format!("restore of {point:?}: {said}"));
-        if point.is_some() && self.may_refuse(&said) {
+        let response = final_response(self.0.home(), Operation::RestoreTableToPointInTime, restore).await?;
+        self.0.home().world.trace_event(|| format!("restore of {point:?}: {response}"));
+        if point.is_some() && self.is_justified_rejection(&response) {
             return Ok(None);
         }
-        check_begun(&said)?;
+        check_started(&response)?;
         Ok(Some(point.map_or(View::between(sent, self.0.now()), |(_, view)| view)))
     }
 
     async fn restore_backup(&self, target: &str) -> Result<View, String> {
         let sent = self.0.now();
         let backup =
-            done(self.0.home(), Operation::CreateBackup, json!({"TableName": TABLE, "BackupName": target})).await?;
+            retry_until_ok(self.0.home(), Operation::CreateBackup, json!({"TableName": TABLE, "BackupName": target}))
+                .await?;
         let arn = &backup["BackupDetails"]["BackupArn"];
-        let is_available =
-            |_, said: &Json| (said["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE").then_some(());
-        until(self.0.home(), (Operation::DescribeBackup, json!({"BackupArn": arn})), is_available).await?;
+        let is_available = |_, response: &Json| {
+            (response["BackupDescription"]["BackupDetails"]["BackupStatus"] == "AVAILABLE").then_some(())
+        };
+        retry_until(self.0.home(), (Operation::DescribeBackup, json!({"BackupArn": arn})), is_available).await?;
         let view = View::between(sent, self.0.now());
         let restore = json!({"BackupArn": arn, "TargetTableName": target});
-        check_begun(&answer(self.0.home(), Operation::RestoreTableFromBackup, restore).await?)?;
+        check_started(&final_response(self.0.home(), Operation::RestoreTableFromBackup, restore).await?)?;
         Ok(view)
     }
 
@@ -162,7 +167,8 @@ impl Restores<'_> {
         self.0.model.lock().check_items(&items, view)
     }
 
-    /// Waits for a table that is being filled, and checks that its global index is complete as soon as it is ACTIVE.
+    /// Waits until a restored or imported table is ACTIVE, checks that its global index is already complete, and
+    /// deletes the table. Returns its items.
     async fn read_and_delete(&self, table: &str) -> Result<Items, String> {
         let activated = async {
             loop {
@@ -172,32 +178,33 @@ impl Restores<'_> {
                 }
                 let restore = catalog.archive.restores.values().find(|restore| restore.table_name == table);
                 if let Some(reason) = restore.and_then(|restore| restore.failure.as_ref()) {
-                    return Err(format!("the restore fails: {reason}"));
+                    return Err(format!("the restore failed: {reason}"));
                 }
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(Duration::from_secs(300), activated).await.map_err(|_| "the table never becomes ACTIVE")??;
+        timeout(Duration::from_secs(300), activated).await.map_err(|_| "the table never became ACTIVE")??;
         let indexed = self.read_index(table).await;
         let items = read_items(self.0.home(), table).await?;
         if let Some(indexed) = indexed {
             compare((&items, "the table"), (&parse_items(&indexed)?, "its global index"))?;
         }
-        answer(self.0.home(), Operation::DeleteTable, json!({"TableName": table})).await?;
+        final_response(self.0.home(), Operation::DeleteTable, json!({"TableName": table})).await?;
         Ok(items)
     }
 
-    /// One strong Scan of the global index. `None`: it has failed.
+    /// Reads the global index with one strongly consistent Scan. Returns `None` if the scan fails or needs more than
+    /// one page.
     async fn read_index(&self, table: &str) -> Option<Vec<Json>> {
         let nodes = self.0.home().nodes().into_iter().filter_map(|id| Some((id, self.0.home().node(id)?)));
         let (id, node) = nodes.max_by_key(|(_, node)| node.catalog().revision())?;
         let scan = json!({"TableName": table, "IndexName": GLOBAL_INDEX}).to_string().into();
-        let begun = spawn_request(&self.0.home().environment(id)?, strong_gateway(&node), Operation::Scan, scan);
-        let (_, page) = end(begun, CLIENT_WAIT).await?;
+        let pending = spawn_request(&self.0.home().environment(id)?, strong_gateway(&node), Operation::Scan, scan);
+        let (_, page) = await_response(pending, CLIENT_TIMEOUT).await?;
         page["Items"].as_array().filter(|_| page["LastEvaluatedKey"].is_null()).cloned()
     }
 
-    /// Checks the files of an export, and then their import.
+    /// Exports the table and checks the exported files, then imports them and checks the imported table.
     async fn export(&self, name: &str) -> Result<(), String> {
         let (point, sent, home) = (self.choose_point().await, self.0.now(), self.0.home());
         let mut export =
@@ -205,35 +212,37 @@ impl Restores<'_> {
         if let Some((time_s, _)) = point {
             export["ExportTime"] = json!(time_s);
         }
-        let said = answer(home, Operation::ExportTableToPointInTime, export).await?;
-        if point.is_some() && self.may_refuse(&said) {
+        let response = final_response(home, Operation::ExportTableToPointInTime, export).await?;
+        if point.is_some() && self.is_justified_rejection(&response) {
             return Ok(());
         }
         let view = point.map_or(View::between(sent, self.0.now()), |(_, view)| view);
-        let arn =
-            said["ExportDescription"].get("ExportArn").ok_or_else(|| format!("the request is refused: {said}"))?;
+        let arn = response["ExportDescription"]
+            .get("ExportArn")
+            .ok_or_else(|| format!("the export was rejected: {response}"))?;
         let is_within_partition = |catalog: &Catalog| {
             let mut states = catalog.exports.in_progress().map(|export| &export.state);
             states.any(|state| matches!(state, ExportState::Data(position) if position.after.is_some()))
         };
-        let exporting = ended(home, Operation::DescribeExport, json!({"ExportArn": arn}));
-        let exported = self.interrupted(exporting, is_within_partition).await?;
-        let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("the export fails: {exported}"))?;
+        let exporting = await_job(home, Operation::DescribeExport, json!({"ExportArn": arn}));
+        let exported = self.with_leader_change(exporting, is_within_partition).await?;
+        let manifest = exported["ExportManifest"].as_str().ok_or_else(|| format!("the export failed: {exported}"))?;
         let data = manifest.replace("manifest-summary.json", "data/");
         let lines = home.stores.lines(BUCKET, [&data, ".json.gz"]);
         let items = parse_items(&lines.into_iter().map(|mut line| line["Item"].take()).collect::<Vec<_>>())?;
         self.0.model.lock().check_items(&items, view)?;
         let is_within_file = |catalog: &Catalog| catalog.imports.in_progress().any(|job| job.progress.records > 0);
-        self.interrupted(import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name), is_within_file).await?;
+        self.with_leader_change(import(home, json!({"S3Bucket": BUCKET, "S3KeyPrefix": data}), name), is_within_file)
+            .await?;
         compare((&items, "the export"), (&self.read_and_delete(name).await?, "its import"))
     }
 }
 
-/// Fails unless this request, or an earlier attempt whose answer was lost, has begun the restore.
-fn check_begun(said: &Json) -> Result<(), String> {
-    match said["__type"].as_str() {
+/// Fails unless this request started the restore, or an earlier attempt did whose response was lost.
+fn check_started(response: &Json) -> Result<(), String> {
+    match response["__type"].as_str() {
         Some(kind) if !kind.ends_with("#TableAlreadyExistsException") && !kind.ends_with("#TableInUseException") => {
-            Err(format!("a restore is refused: {said}"))
+            Err(format!("the restore request was rejected: {response}"))
         }
         _ => Ok(()),
     }

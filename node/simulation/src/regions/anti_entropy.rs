@@ -1,9 +1,10 @@
-//! Anti-entropy as a checker. Passes run all the time in every simulated cluster, and a difference that they find fails
-//! the run, even if they repair it: otherwise repairs would hide bugs in replication.
+//! Uses anti-entropy (the comparison of a global table between regions) as a checker. It runs continuously in every
+//! simulated cluster. Any difference that it finds fails the run, even if repaired, because repairs would otherwise
+//! hide replication bugs.
 
 use super::Regions;
 use crate::{
-    client::{LOOK_EVERY, LOOKS_MAX},
+    client::{POLL_INTERVAL, POLLS_MAX},
     cluster::Cluster,
     faults::heal,
 };
@@ -11,7 +12,8 @@ use stator_catalog::anti_entropy::TablePasses;
 use stator_jobs::AllSettings;
 use std::{sync::Arc, time::Duration};
 
-/// Frequent passes, with pages so small that even a small table has several. A scenario may set its own interval.
+/// Configures frequent anti-entropy passes, with pages so small that even a small table has several. Keeps the interval
+/// if a scenario has set its own.
 pub(crate) fn with_frequent_passes(mut settings: AllSettings) -> AllSettings {
     if settings.controllers.anti_entropy.interval == AllSettings::default().controllers.anti_entropy.interval {
         settings.controllers.anti_entropy.interval = Duration::from_secs(5);
@@ -25,11 +27,11 @@ pub(super) fn passes(cluster: &Cluster, table: &str) -> Option<Arc<TablePasses>>
     catalog.anti_entropy.tables.get(&catalog.table(table)?.id).cloned()
 }
 
-/// Waits until every region has completed a pass that began after this call.
+/// Waits until every region has completed an anti-entropy pass that started after this call.
 pub(crate) async fn await_passes(regions: &Regions, table: &str) -> Result<(), String> {
     let mut wanted = vec![None; regions.clusters.len()];
     let mut waiting = String::new();
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         waiting.clear();
         for (cluster, wanted) in regions.clusters.iter().zip(&mut wanted) {
             heal(cluster);
@@ -39,25 +41,25 @@ pub(crate) async fn await_passes(regions: &Regions, table: &str) -> Result<(), S
                 passes.finished.as_ref().is_some_and(|pass| pass.number >= number)
             });
             if !is_complete {
-                waiting = format!("{} never completes an anti-entropy pass: {passes:?}", cluster.place.region);
+                waiting = format!("{} never completed an anti-entropy pass: {passes:?}", cluster.site.region);
             }
         }
         if waiting.is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(waiting)
 }
 
-/// Fails if a pass has ever found a difference.
+/// Fails if any anti-entropy pass has ever found a difference.
 pub(crate) fn check_no_differences(regions: &Regions) -> Result<(), String> {
     for cluster in &regions.clusters {
         let found = &cluster.newest_catalog().unwrap_or_default().anti_entropy;
         if found.differences_total > 0 {
             return Err(format!(
                 "anti-entropy in {} found differences: {:.2000}",
-                cluster.place.region,
+                cluster.site.region,
                 format!("{found:?}")
             ));
         }

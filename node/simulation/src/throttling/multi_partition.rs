@@ -1,9 +1,9 @@
-//! Requests over twelve partitions get the throughput that the table's capacity pays for, and not much more, from a
-//! client that retries without backoff.
+//! Checks that requests spanning twelve partitions get the table's provisioned throughput, and not much more, when the
+//! client retries without backoff.
 
-use super::ANSWER_MAX;
+use super::RESPONSE_TIMEOUT;
 use crate::{
-    client::{ask_node, create},
+    client::{ask_node, create_table_from_spec},
     cluster::Cluster,
     run::runtime,
 };
@@ -16,14 +16,14 @@ use stator_replica::Throttling;
 use std::{sync::Arc, time::Duration};
 
 const TABLE: &str = "spread";
-/// Read and write units a second.
+/// Provisioned read units and write units per second.
 const UNITS: u64 = 100;
 const PARTITIONS: u64 = 12;
-/// Each item costs four units to write and one to read.
+/// Number of items per request. Each item costs four units to write and one to read.
 const ITEMS: u64 = 12;
 const ITEM_BYTES: usize = 4_000;
 const RETRY_AFTER: Duration = Duration::from_millis(30);
-/// Time after the first throttled request in which the rest of the saved capacity is used up.
+/// Time allowed after the first throttled request for using up the rest of the burst capacity.
 const WARM_UP: Duration = Duration::from_secs(5);
 const MEASURED: Duration = Duration::from_secs(15);
 
@@ -32,15 +32,15 @@ pub fn violations(seed: u64, nodes: usize) -> Vec<String> {
     runtime(seed).block_on(async {
         let mut settings = AllSettings::default();
         settings.replica.throttling = Throttling::Enforce;
-        let cluster = Cluster::calm(seed, settings);
+        let cluster = Cluster::reliable(seed, settings);
         let mut violations = measure_all(&cluster, nodes).await.unwrap_or_else(|reason| vec![reason]);
         violations.extend(cluster.world.panics());
-        cluster.dissolve();
+        cluster.shut_down();
         violations
     })
 }
 
-/// Each request with the units that it costs.
+/// Returns each request to measure, with its cost in capacity units.
 fn requests() -> [(Operation, Json, u64); 4] {
     let put = |number: u64| {
         let item = json!({"pk": {"S": number.to_string()}, "body": {"S": "x".repeat(ITEM_BYTES)}});
@@ -63,8 +63,8 @@ async fn measure_all(cluster: &Arc<Cluster>, nodes: usize) -> Result<Vec<String>
         cluster.add(1.0).await?;
     }
     let billing = BillingSpec::Provisioned { throughput: Throughput { read_units: UNITS, write_units: UNITS } };
-    create(cluster, NodeId(1), TableSpec::plain(TABLE, "pk", billing), PARTITIONS).await?;
-    // Leaders spread over the nodes meanwhile.
+    create_table_from_spec(cluster, NodeId(1), TableSpec::plain(TABLE, "pk", billing), PARTITIONS).await?;
+    // Wait until leadership is balanced across the nodes.
     tokio::time::sleep(Duration::from_secs(10)).await;
     let mut violations = Vec::new();
     for (operation, body, cost) in requests() {
@@ -85,7 +85,7 @@ async fn measure_all(cluster: &Arc<Cluster>, nodes: usize) -> Result<Vec<String>
 }
 
 async fn succeeds(cluster: &Cluster, request: (Operation, &Json)) -> bool {
-    matches!(ask_node(cluster, NodeId(1), request, ANSWER_MAX).await, Some((200, _)))
+    matches!(ask_node(cluster, NodeId(1), request, RESPONSE_TIMEOUT).await, Some((200, _)))
 }
 
 async fn count_successes(cluster: &Cluster, request: (Operation, &Json), duration: Duration) -> u64 {
@@ -93,7 +93,7 @@ async fn count_successes(cluster: &Cluster, request: (Operation, &Json), duratio
     while cluster.world.now() < end {
         if succeeds(cluster, request).await {
             count += 1;
-            // A request may take no simulated time.
+            // Sleep so that the clock advances, because a request may take no simulated time.
             tokio::time::sleep(Duration::from_millis(1)).await;
         } else {
             tokio::time::sleep(RETRY_AFTER).await;

@@ -1,17 +1,17 @@
-//! A clock that is set forward for a while stops nobody afterwards.
+//! Tests that a temporary forward clock jump does not block writes afterwards.
 
 use serde_json::json;
 use stator_api::Operation;
 use stator_catalog::{BillingSpec, TableSpec};
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
-use stator_simulation::{client::create, cluster::Cluster, run::run_calm};
+use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 
 const NODE: NodeId = NodeId(1);
 const HOUR_MS: i64 = 3_600_000;
 
-/// Writes twice a second; how often it was refused.
+/// Writes twice per second for `seconds` seconds, and returns the number of refused writes.
 async fn write(cluster: &Cluster, seconds: u64) -> usize {
     let mut refused = 0;
     for number in 0..2 * seconds {
@@ -24,19 +24,23 @@ async fn write(cluster: &Cluster, seconds: u64) -> usize {
     refused
 }
 
-async fn unfold(cluster: Arc<Cluster>) {
-    cluster.add(1.0).await.expect("a node");
+async fn scenario(cluster: Arc<Cluster>) {
+    cluster.add(1.0).await.expect("the node starts");
     let spec = TableSpec::plain("clocked", "pk", BillingSpec::OnDemand { throughput: None });
-    create(&cluster, NODE, spec, 1).await.expect("a table");
+    create_table_from_spec(&cluster, NODE, spec, 1).await.expect("the table can be created");
     assert_eq!(write(&cluster, 10).await, 0);
     cluster.jump(NODE, HOUR_MS);
     assert_eq!(write(&cluster, 20).await, 0);
-    cluster.set_clocks_right();
-    assert_eq!(write(&cluster, 20).await, 0, "what is remembered was forgotten up to a time that has not come");
+    cluster.reset_clocks();
+    assert_eq!(
+        write(&cluster, 20).await,
+        0,
+        "writes must succeed although old records were discarded up to a time that is now in the future"
+    );
     assert_eq!(cluster.world.panics(), Vec::<String>::new());
 }
 
 #[test]
-fn a_clock_that_was_an_hour_ahead_leaves_nothing_behind() {
-    run_calm(1, AllSettings::default(), unfold);
+fn writes_succeed_after_a_clock_that_was_an_hour_ahead_is_corrected() {
+    run_reliable(1, AllSettings::default(), scenario);
 }

@@ -1,11 +1,11 @@
-//! The limit on deleted tables that keep their streams.
+//! Tests the limit on the number of deleted tables whose streams are retained.
 
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{BillingSpec, StreamView, TableSpec};
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
-use stator_simulation::{client::create, cluster::Cluster, run::run_calm};
+use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ async fn request(cluster: &Cluster, operation: Operation, body: Json) {
 async fn create_and_delete(cluster: &Cluster, table: &str, has_record: bool) {
     let mut spec = TableSpec::plain(table, "pk", BillingSpec::OnDemand { throughput: None });
     spec.stream = Some(StreamView::KeysOnly);
-    create(cluster, NODE, spec, 1).await.expect("a table");
+    create_table_from_spec(cluster, NODE, spec, 1).await.expect("the table can be created");
     if has_record {
         request(cluster, Operation::PutItem, json!({"TableName": table, "Item": {"pk": {"S": "a"}}})).await;
     }
@@ -37,13 +37,16 @@ async fn await_kept(cluster: &Cluster, expected: &[&str]) {
         if kept == expected {
             return;
         }
-        assert!(Instant::now() < deadline, "{kept:?} keep their streams, not {expected:?}");
+        assert!(
+            Instant::now() < deadline,
+            "the deleted tables with retained streams are {kept:?}, expected {expected:?}"
+        );
         sleep(Duration::from_millis(250)).await;
     }
 }
 
 async fn delete_four_tables(cluster: Arc<Cluster>) {
-    cluster.add(1.0).await.expect("a node");
+    cluster.add(1.0).await.expect("the node starts");
     create_and_delete(&cluster, "oldest", true).await;
     await_kept(&cluster, &["oldest"]).await;
     create_and_delete(&cluster, "empty", false).await;
@@ -51,7 +54,11 @@ async fn delete_four_tables(cluster: Arc<Cluster>) {
 
     create_and_delete(&cluster, "newer", true).await;
     await_kept(&cluster, &["oldest", "newer"]).await;
-    assert_eq!(cluster.metric(NODE, EVICTED), Some(0.0), "no record was dropped");
+    assert_eq!(
+        cluster.metric(NODE, EVICTED),
+        Some(0.0),
+        "evicting an empty stream must not be counted, because no record was dropped"
+    );
 
     create_and_delete(&cluster, "newest", true).await;
     await_kept(&cluster, &["newer", "newest"]).await;
@@ -60,8 +67,8 @@ async fn delete_four_tables(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn deleting_tables_above_the_limit_removes_empty_streams_first_and_then_the_oldest() {
+fn streams_of_too_many_deleted_tables_are_dropped_empty_ones_first_then_oldest() {
     let mut settings = AllSettings::default();
     settings.controllers.deleted_tables_max = 2;
-    run_calm(1, settings, delete_four_tables);
+    run_reliable(1, settings, delete_four_tables);
 }

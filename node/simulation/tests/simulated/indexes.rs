@@ -1,5 +1,5 @@
-//! A global index that is filled, dropped, and deleted with its table while a node dies: each node in turn, at one step after the
-//! other. So whoever leads a partition of the table, one of the index, or the catalog dies at some time.
+//! Backfills a global index, drops it, and deletes it with its table, while killing each node in turn at successive
+//! steps. This covers the death of the leaders of the table, the index and the catalog.
 
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -7,36 +7,41 @@ use stator_api::Operation;
 use stator_environment::Service;
 use stator_item::{NodeId, PartitionId};
 use stator_jobs::AllSettings;
-use stator_simulation::{cluster::Cluster, network::Moment, run::run_calm};
+use stator_simulation::{cluster::Cluster, network::RequestPhase, run::run_reliable};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-/// Everything must be as it shall be after so many looks, a quarter of a second apart.
-const LOOKS_MAX: usize = 240;
+/// Maximum number of polls, 250 ms apart, for an expected state.
+const POLLS_MAX: usize = 240;
 const ITEMS: u32 = 24;
-/// What an item is filled with: a partition of the table has more than one page of a backfill.
+/// Padding per item, so that backfilling a table partition takes more than one page.
 const FILLER_BYTES: usize = 30_000;
-/// Of this one the index's key has another type.
-const UNFIT: u32 = 7;
+/// The number of the item whose index key has the wrong type.
+const WRONG_TYPE_ITEM: u32 = 7;
 
-/// What is done while a node dies.
+/// The operation during which a node is killed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Deed {
-    Fill,
-    Drop,
-    /// Of the table, with its index.
-    Delete,
+enum Action {
+    Backfill,
+    DropIndex,
+    /// Deletes the table together with its index.
+    DeleteTable,
 }
 
-/// Asks the nodes one after the other until one says what is wanted.
-async fn until<T>(cluster: &Cluster, operation: Operation, body: Json, wanted: impl Fn(u16, &Json) -> Option<T>) -> T {
+/// Sends the request to each node in turn until `wanted` accepts a response.
+async fn retry_until<T>(
+    cluster: &Cluster,
+    operation: Operation,
+    body: Json,
+    wanted: impl Fn(u16, &Json) -> Option<T>,
+) -> T {
     let mut last = (0, Json::Null);
-    for node in NODES.iter().cycle().take(LOOKS_MAX) {
+    for node in NODES.iter().cycle().take(POLLS_MAX) {
         if let Some(gateway) = cluster.gateway(*node) {
-            // A node that dies answers nobody.
-            let asked = gateway.ask(operation, body.to_string().into_bytes().into());
-            if let Ok((status, said)) = tokio::time::timeout(Duration::from_secs(6), asked).await {
-                last = (status, serde_json::from_slice(&said).expect("replies are JSON"));
+            // Use a timeout, because a node that is killed never responds.
+            let request = gateway.ask(operation, body.to_string().into_bytes().into());
+            if let Ok((status, reply)) = tokio::time::timeout(Duration::from_secs(6), request).await {
+                last = (status, serde_json::from_slice(&reply).expect("replies are JSON"));
                 if let Some(found) = wanted(last.0, &last.1) {
                     return found;
                 }
@@ -44,20 +49,20 @@ async fn until<T>(cluster: &Cluster, operation: Operation, body: Json, wanted: i
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    panic!("{operation:?} never says what it shall: {last:?}");
+    panic!("{operation:?} did not return the expected response; last response: {last:?}");
 }
 
-async fn done(cluster: &Cluster, operation: Operation, body: Json) {
-    until(cluster, operation, body, |status, _| (status == 200).then_some(())).await;
+async fn request_ok(cluster: &Cluster, operation: Operation, body: Json) {
+    retry_until(cluster, operation, body, |status, _| (status == 200).then_some(())).await;
 }
 
-/// Those that the catalog knows.
+/// Returns the ids of all partitions in the catalog.
 fn partitions(cluster: &Cluster) -> BTreeSet<PartitionId> {
     cluster.newest_catalog().expect("a node is up").partitions().map(|partition| partition.id).collect()
 }
 
-/// Three nodes and the table. What is returned are the partitions before there was any.
-async fn grow(cluster: &Arc<Cluster>) -> BTreeSet<PartitionId> {
+/// Starts three nodes, and creates and fills the table. Returns the partitions that existed before the table.
+async fn set_up(cluster: &Arc<Cluster>) -> BTreeSet<PartitionId> {
     for node in NODES {
         assert_eq!(cluster.add(1.0).await, Ok(node));
     }
@@ -67,49 +72,50 @@ async fn grow(cluster: &Arc<Cluster>) -> BTreeSet<PartitionId> {
         "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
         "AttributeDefinitions": [{"AttributeName": "pk", "AttributeType": "N"}],
     });
-    done(cluster, Operation::CreateTable, body).await;
+    request_ok(cluster, Operation::CreateTable, body).await;
     for number in 0..ITEMS {
-        let grade = if number == UNFIT { json!({"S": "a"}) } else { json!({"N": (number % 3).to_string()}) };
+        let grade = if number == WRONG_TYPE_ITEM { json!({"S": "a"}) } else { json!({"N": (number % 3).to_string()}) };
         let item = json!({"pk": {"N": number.to_string()}, "grade": grade, "filler": {"S": "x".repeat(FILLER_BYTES)}});
-        done(cluster, Operation::PutItem, json!({"TableName": "table", "Item": item})).await;
+        request_ok(cluster, Operation::PutItem, json!({"TableName": "table", "Item": item})).await;
     }
     let node = cluster.node(NODES[0]).expect("the node runs");
     let is_replicated = |catalog: &stator_catalog::Catalog| {
         catalog.plans().len() == 0 && catalog.partitions().all(|partition| partition.members.len() == 3)
     };
-    assert!(node.catalog_becomes(is_replicated, node.deadline(Duration::from_secs(120))).await);
+    assert!(node.wait_for_catalog(is_replicated, node.deadline(Duration::from_secs(120))).await);
     before
 }
 
-/// The statuses of the table's indexes; `None`: there is no such table.
+/// Returns the status of each of the table's indexes, or `None` if the table does not exist.
 fn indexes(cluster: &Cluster) -> Option<Vec<&'static str>> {
     let catalog = cluster.newest_catalog()?;
     let table = catalog.table("table")?;
     Some(table.global_indexes.iter().map(|index| if index.is_queryable() { "serves" } else { "does not" }).collect())
 }
 
-async fn becomes(cluster: &Cluster, expected: Option<Vec<&str>>) {
-    for _ in 0..LOOKS_MAX {
+async fn wait_for_indexes(cluster: &Cluster, expected: Option<Vec<&str>>) {
+    for _ in 0..POLLS_MAX {
         if indexes(cluster) == expected {
             return;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    panic!("the table never comes to {expected:?}: {:?}", indexes(cluster));
+    panic!("timed out waiting for the index statuses {expected:?}; they are {:?}", indexes(cluster));
 }
 
-/// Asks for the index, or for its end, and waits until that has come about. Whoever was killed may have heard of it.
+/// Creates or drops the index and waits until that is done. A killed node may already have applied the request, so
+/// errors about a repeated request count as success.
 async fn change(cluster: &Cluster, update: Json, expected: Option<Vec<&str>>) {
     let body = json!({
         "TableName": "table", "GlobalSecondaryIndexUpdates": [update],
         "AttributeDefinitions": [{"AttributeName": "grade", "AttributeType": "N"}],
     });
-    let is_heard = |status: u16, said: &Json| {
-        let message = said["message"].as_str().unwrap_or_default();
+    let is_accepted = |status: u16, reply: &Json| {
+        let message = reply["message"].as_str().unwrap_or_default();
         (status == 200 || message.contains("Duplicate index name") || message.contains("not found")).then_some(())
     };
-    until(cluster, Operation::UpdateTable, body, is_heard).await;
-    becomes(cluster, expected).await;
+    retry_until(cluster, Operation::UpdateTable, body, is_accepted).await;
+    wait_for_indexes(cluster, expected).await;
 }
 
 async fn fill(cluster: &Cluster) {
@@ -118,27 +124,28 @@ async fn fill(cluster: &Cluster) {
     change(cluster, json!({"Create": create}), Some(vec!["serves"])).await;
 }
 
-/// The index is the projection of the items, and goes on following them.
+/// Checks that the index contains all indexable items and also receives new writes.
 async fn check_filled(cluster: &Cluster) {
     let late = json!({"pk": {"N": "99"}, "grade": {"N": "5"}});
-    done(cluster, Operation::PutItem, json!({"TableName": "table", "Item": late})).await;
+    request_ok(cluster, Operation::PutItem, json!({"TableName": "table", "Item": late})).await;
     let expected: BTreeSet<String> =
-        (0..ITEMS).filter(|number| *number != UNFIT).chain([99]).map(|number| number.to_string()).collect();
-    let is_whole = |status: u16, said: &Json| {
-        let items = said["Items"].as_array().filter(|_| status == 200)?;
+        (0..ITEMS).filter(|number| *number != WRONG_TYPE_ITEM).chain([99]).map(|number| number.to_string()).collect();
+    let is_complete = |status: u16, reply: &Json| {
+        let items = reply["Items"].as_array().filter(|_| status == 200)?;
         let found: BTreeSet<String> =
             items.iter().filter_map(|item| item["pk"]["N"].as_str()).map(str::to_owned).collect();
         (items.len() == expected.len() && found == expected).then_some(())
     };
-    until(cluster, Operation::Scan, json!({"TableName": "table", "IndexName": "by_grade"}), is_whole).await;
+    retry_until(cluster, Operation::Scan, json!({"TableName": "table", "IndexName": "by_grade"}), is_complete).await;
 }
 
-/// From now on the node dies with the message of that number that it sends or gets. What is returned says whether it has.
+/// Kills `victim` at the `step`th forwarded request that it sends or receives, and restarts it three seconds later. The
+/// returned flag is set when the node is killed.
 fn kill_at(cluster: &Arc<Cluster>, victim: NodeId, step: usize) -> Arc<Mutex<bool>> {
     let (count, dead, world) = (Mutex::new(0), Arc::new(Mutex::new(false)), Arc::downgrade(cluster));
     let is_dead = dead.clone();
-    cluster.wires.watch(Some(Arc::new(move |from, to, service, moment| {
-        if (service, moment) != (Service::Forward, Moment::Arrived) || ![from, to].contains(&victim) {
+    cluster.network.observe(Some(Arc::new(move |from, to, service, moment| {
+        if (service, moment) != (Service::Forward, RequestPhase::Arrived) || ![from, to].contains(&victim) {
             return;
         }
         *count.lock() += 1;
@@ -146,7 +153,7 @@ fn kill_at(cluster: &Arc<Cluster>, victim: NodeId, step: usize) -> Arc<Mutex<boo
             return;
         }
         *is_dead.lock() = true;
-        // A process does not end in the middle of its own turn.
+        // Kill from a separate task, because a simulated process cannot be killed while its own task is running.
         let world = world.clone();
         tokio::spawn(async move {
             let Some(cluster) = world.upgrade() else { return };
@@ -158,52 +165,57 @@ fn kill_at(cluster: &Arc<Cluster>, victim: NodeId, step: usize) -> Arc<Mutex<boo
     dead
 }
 
-/// Whether the step was reached.
-async fn run(cluster: Arc<Cluster>, deed: Deed, victim: NodeId, step: usize) -> bool {
-    let without_table = grow(&cluster).await;
+/// Performs the action and kills `victim` at `step`. Returns whether that step was reached.
+async fn run(cluster: Arc<Cluster>, action: Action, victim: NodeId, step: usize) -> bool {
+    let without_table = set_up(&cluster).await;
     let without_index = partitions(&cluster);
-    if deed != Deed::Fill {
+    if action != Action::Backfill {
         fill(&cluster).await;
     }
     let dead = kill_at(&cluster, victim, step);
-    match deed {
-        Deed::Fill => fill(&cluster).await,
-        Deed::Drop => change(&cluster, json!({"Delete": {"IndexName": "by_grade"}}), Some(Vec::new())).await,
-        Deed::Delete => {
-            let is_heard = |status: u16, said: &Json| {
-                let is_gone = said["__type"].as_str().is_some_and(|kind| kind.ends_with("ResourceNotFoundException"));
+    match action {
+        Action::Backfill => fill(&cluster).await,
+        Action::DropIndex => change(&cluster, json!({"Delete": {"IndexName": "by_grade"}}), Some(Vec::new())).await,
+        Action::DeleteTable => {
+            let is_accepted = |status: u16, reply: &Json| {
+                let is_gone = reply["__type"].as_str().is_some_and(|kind| kind.ends_with("ResourceNotFoundException"));
                 (status == 200 || is_gone).then_some(())
             };
-            until(&cluster, Operation::DeleteTable, json!({"TableName": "table"}), is_heard).await;
-            becomes(&cluster, None).await;
+            retry_until(&cluster, Operation::DeleteTable, json!({"TableName": "table"}), is_accepted).await;
+            wait_for_indexes(&cluster, None).await;
         }
     }
-    cluster.wires.watch(None);
+    cluster.network.observe(None);
     let is_reached = *dead.lock();
-    match deed {
-        Deed::Fill => {}
-        Deed::Drop => assert_eq!(partitions(&cluster), without_index, "an index is gone with its partitions"),
-        Deed::Delete => assert_eq!(partitions(&cluster), without_table, "a table is gone with its partitions"),
+    match action {
+        Action::Backfill => {}
+        Action::DropIndex => {
+            assert_eq!(partitions(&cluster), without_index, "dropping an index must remove its partitions")
+        }
+        Action::DeleteTable => {
+            assert_eq!(partitions(&cluster), without_table, "deleting a table must remove its partitions")
+        }
     }
-    if deed == Deed::Drop {
-        // Another one under its name begins with nothing of it.
+    if action == Action::DropIndex {
+        // A new index with the same name must not inherit any state from the dropped one.
         fill(&cluster).await;
     }
-    if deed != Deed::Delete {
+    if action != Action::DeleteTable {
         check_filled(&cluster).await;
     }
     assert_eq!(cluster.world.panics(), Vec::<String>::new());
     is_reached
 }
 
-fn at_every_step(deed: Deed) {
-    // Filling takes some hundred messages, the others a handful.
-    let stride = if deed == Deed::Fill { 5 } else { 1 };
+fn at_every_step(action: Action) {
+    // A backfill takes on the order of a hundred messages, and the other actions only a few.
+    let stride = if action == Action::Backfill { 5 } else { 1 };
     for victim in NODES {
         for step in (1..).step_by(stride) {
-            let is_reached = run_calm(step as u64, AllSettings::default(), |cluster| run(cluster, deed, victim, step));
+            let is_reached =
+                run_reliable(step as u64, AllSettings::default(), |cluster| run(cluster, action, victim, step));
             if !is_reached {
-                assert!(step > 1, "node {victim} had no part in it");
+                assert!(step > 1, "node {victim} did not take part in the operation");
                 break;
             }
         }
@@ -211,16 +223,16 @@ fn at_every_step(deed: Deed) {
 }
 
 #[test]
-fn an_index_is_filled_whoever_dies() {
-    at_every_step(Deed::Fill);
+fn index_backfill_completes_when_any_node_is_killed() {
+    at_every_step(Action::Backfill);
 }
 
 #[test]
-fn an_index_is_dropped_whoever_dies() {
-    at_every_step(Deed::Drop);
+fn index_drop_completes_when_any_node_is_killed() {
+    at_every_step(Action::DropIndex);
 }
 
 #[test]
-fn a_table_is_deleted_with_its_index_whoever_dies() {
-    at_every_step(Deed::Delete);
+fn deleting_a_table_with_an_index_completes_when_any_node_is_killed() {
+    at_every_step(Action::DeleteTable);
 }

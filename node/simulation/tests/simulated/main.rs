@@ -1,4 +1,5 @@
-//! Whole clusters on simulated time. One program, as each would compile the product's generic code anew.
+//! Tests of whole clusters in simulated time. They share one binary, because each separate binary would compile the
+//! server's generic code again.
 
 mod clocks;
 mod cold_rows;
@@ -9,7 +10,7 @@ mod placement;
 mod progress;
 mod regions;
 mod scaling;
-mod schedules;
+mod scenarios;
 mod simulation;
 mod status;
 mod streams;

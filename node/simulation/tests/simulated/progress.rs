@@ -1,4 +1,4 @@
-//! The monitor of background work on a running node.
+//! Tests the progress monitor for background work on a running node.
 
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
@@ -8,9 +8,9 @@ use stator_item::NodeId;
 use stator_jobs::AllSettings;
 use stator_simulation::{
     cluster::Cluster,
-    drain::{drained, reports},
-    functions::{BROKEN, SOUND, arn},
-    run::run_calm,
+    drain::{await_drained, reports},
+    functions::{BROKEN, HEALTHY, arn},
+    run::run_reliable,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -36,7 +36,8 @@ fn states(cluster: &Cluster) -> Vec<(WorkKind, WorkState)> {
     reports(cluster).iter().map(|work| (work.kind, work.state)).collect()
 }
 
-/// The kinds for which the metrics name stalled work. The series of all other kinds have an empty `work` label.
+/// Returns the kinds of work that the metrics report as stalled. A kind that is not stalled has a metric series with an
+/// empty `work` label.
 fn stalled_kinds(cluster: &Cluster) -> Vec<&'static str> {
     let is_stalled = |kind: &&str| {
         let series = format!("stator_work_stalled_seconds{{kind=\"{kind}\",work=\"\"}}");
@@ -46,7 +47,7 @@ fn stalled_kinds(cluster: &Cluster) -> Vec<&'static str> {
 }
 
 async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
-    cluster.add(1.0).await.expect("a node");
+    cluster.add(1.0).await.expect("the node starts");
     let create = json!({
         "TableName": "orders", "BillingMode": "PAY_PER_REQUEST",
         "KeySchema": [{"AttributeName": "pk", "KeyType": "HASH"}],
@@ -72,13 +73,13 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
     cluster.jump(NODE, 3_600_000);
     sleep(SETTLE).await;
     assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Running)], "a clock jump is not a stall");
-    cluster.set_clocks_right();
+    cluster.reset_clocks();
     sleep(WorkKind::Mapping.stall_limit()).await;
     assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Stalled)]);
     assert!(reports(&cluster)[0].name.ends_with("from table orders to function broken"));
     assert!(reports(&cluster)[0].kind.advice().contains("stator logs"));
     assert_eq!(stalled_kinds(&cluster), ["mapping"]);
-    assert!(drained(&cluster).await.is_err());
+    assert!(await_drained(&cluster).await.is_err());
 
     let update = |function: &str, enabled: bool| MappingChange::Update {
         id: MAPPING,
@@ -86,16 +87,16 @@ async fn block_pause_and_fix_a_mapping(cluster: Arc<Cluster>) {
         enabled: Some(enabled),
     };
     change_mapping(&cluster, update(BROKEN, false)).await;
-    assert_eq!(drained(&cluster).await, Ok(()));
+    assert_eq!(await_drained(&cluster).await, Ok(()));
     assert_eq!(states(&cluster), [(WorkKind::Mapping, WorkState::Paused)]);
     assert!(stalled_kinds(&cluster).is_empty());
 
-    change_mapping(&cluster, update(SOUND, true)).await;
-    assert_eq!(drained(&cluster).await, Ok(()));
+    change_mapping(&cluster, update(HEALTHY, true)).await;
+    assert_eq!(await_drained(&cluster).await, Ok(()));
     assert!(states(&cluster).is_empty());
 }
 
 #[test]
-fn blocked_mapping_is_stalled_until_it_is_disabled_or_fixed() {
-    run_calm(1, AllSettings::default(), block_pause_and_fix_a_mapping);
+fn event_source_mapping_with_failing_function_is_reported_stalled_until_disabled_or_fixed() {
+    run_reliable(1, AllSettings::default(), block_pause_and_fix_a_mapping);
 }

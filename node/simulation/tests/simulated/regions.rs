@@ -1,11 +1,11 @@
-//! Tables in several regions.
+//! Tests global tables that are replicated across several regions.
 
-use stator_simulation::regions::play;
+use stator_simulation::regions::run;
 
 #[test]
-fn regions_become_equal_whatever_breaks() {
-    // The first three are played with all schedules.
+fn regions_converge_under_random_faults() {
+    // Seeds 1 to 3 are covered by the test that runs all scenarios.
     for seed in 4..=12 {
-        assert_eq!(play(seed).broken, Vec::<String>::new(), "seed {seed}");
+        assert_eq!(run(seed).violations, Vec::<String>::new(), "seed {seed}");
     }
 }

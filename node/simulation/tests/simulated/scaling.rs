@@ -1,20 +1,21 @@
-//! Application Auto Scaling on simulated time: capacity follows what is consumed, on whichever nodes.
+//! Tests Application Auto Scaling in simulated time: provisioned capacity follows consumption, regardless of which
+//! nodes serve the requests.
 
 use serde_json::{Value as Json, json};
 use stator_api::Operation;
 use stator_catalog::{Billing, BillingSpec, TableSpec, Throughput};
 use stator_item::{NodeId, PartitionId};
 use stator_jobs::AllSettings;
-use stator_simulation::{client::create, cluster::Cluster, run::run_calm};
+use stator_simulation::{client::create_table_from_spec, cluster::Cluster, run::run_reliable};
 use std::{sync::Arc, time::Duration};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const BEFORE: u64 = 10;
-/// Writes a second, of one unit each.
+const INITIAL_UNITS: u64 = 10;
+/// Writes per second. Each write costs one unit.
 const LOAD: u64 = 21;
 
 fn spec() -> TableSpec {
-    let throughput = Throughput { read_units: BEFORE, write_units: BEFORE };
+    let throughput = Throughput { read_units: INITIAL_UNITS, write_units: INITIAL_UNITS };
     TableSpec::plain("scaled", "pk", BillingSpec::Provisioned { throughput })
 }
 
@@ -28,99 +29,104 @@ async fn ask(cluster: &Cluster, through: NodeId, operation: Operation, body: Jso
 
 fn units(cluster: &Cluster) -> (u64, u64) {
     let catalog = cluster.newest_catalog().expect("a node is up");
-    match catalog.table("scaled").expect("the table is there").billing {
+    match catalog.table("scaled").expect("the table exists").billing {
         Billing::Provisioned { throughput, .. } => (throughput.read_units, throughput.write_units),
-        Billing::OnDemand { .. } => panic!("the table is provisioned"),
+        Billing::OnDemand { .. } => panic!("the table should use provisioned billing"),
     }
 }
 
-/// Writes for so long, through all nodes.
-async fn load(cluster: &Cluster, how_long: Duration) {
-    let began = cluster.world.now();
+/// Writes at the rate `LOAD` for the given duration, through all nodes in turn.
+async fn load(cluster: &Cluster, duration: Duration) {
+    let started = cluster.world.now();
     for number in 0.. {
-        if cluster.world.now() - began >= how_long {
+        if cluster.world.now() - started >= duration {
             return;
         }
         let item = json!({"TableName": "scaled", "Item": {"pk": {"S": (number % 100).to_string()}}});
-        let asked = cluster.world.now();
+        let sent_at = cluster.world.now();
         ask(cluster, NodeId(1 + number % 3), Operation::PutItem, item).await;
-        let took = cluster.world.now() - asked;
+        let took = cluster.world.now() - sent_at;
         tokio::time::sleep((Duration::from_secs(1) / LOAD as u32).saturating_sub(took)).await;
     }
 }
 
-/// Three nodes with the table, whose reads and writes are both scaled.
+/// Starts three nodes and creates the table, with auto scaling for both reads and writes.
 async fn prepare(cluster: &Arc<Cluster>) {
     for _ in 0..3 {
-        cluster.add(1.0).await.expect("a node");
+        cluster.add(1.0).await.expect("the node starts");
     }
-    create(cluster, NodeId(1), spec(), 3).await.expect("a table");
+    create_table_from_spec(cluster, NodeId(1), spec(), 3).await.expect("the table can be created");
     let of = |dimension: &str, more: Json| {
         let mut body = json!({
             "ServiceNamespace": "dynamodb", "ResourceId": "table/scaled",
             "ScalableDimension": format!("dynamodb:table:{dimension}CapacityUnits"),
         });
-        for (name, value) in more.as_object().expect("an object") {
+        for (name, value) in more.as_object().expect("the value is an object") {
             body[name] = value.clone();
         }
         body
     };
-    for way in ["Read", "Write"] {
+    for dimension in ["Read", "Write"] {
         let bounds = json!({"MinCapacity": 2, "MaxCapacity": 100});
-        ask(cluster, NodeId(2), Operation::RegisterScalableTarget, of(way, bounds)).await;
-        let metric = format!("DynamoDB{way}CapacityUtilization");
+        ask(cluster, NodeId(2), Operation::RegisterScalableTarget, of(dimension, bounds)).await;
+        let metric = format!("DynamoDB{dimension}CapacityUtilization");
         let configuration =
             json!({"TargetValue": 70, "PredefinedMetricSpecification": {"PredefinedMetricType": metric}});
         let policy = json!({
             "PolicyName": "p", "PolicyType": "TargetTrackingScaling",
             "TargetTrackingScalingPolicyConfiguration": configuration,
         });
-        ask(cluster, NodeId(3), Operation::PutScalingPolicy, of(way, policy)).await;
+        ask(cluster, NodeId(3), Operation::PutScalingPolicy, of(dimension, policy)).await;
     }
 }
 
-async fn unfold(cluster: Arc<Cluster>) {
+async fn scenario(cluster: Arc<Cluster>) {
     prepare(&cluster).await;
     load(&cluster, 2 * MINUTE - Duration::from_secs(10)).await;
-    assert_eq!(units(&cluster), (BEFORE, BEFORE), "two minutes in a row are not over");
+    assert_eq!(
+        units(&cluster),
+        (INITIAL_UNITS, INITIAL_UNITS),
+        "capacity must not grow before two consecutive minutes of high load"
+    );
     load(&cluster, 3 * MINUTE).await;
     let (read, write) = units(&cluster);
-    assert_eq!(read, BEFORE, "nothing is read, but not for a quarter of an hour yet");
-    assert!((27..=31).contains(&write), "{write} units for {LOAD} a second");
+    assert_eq!(read, INITIAL_UNITS, "read capacity must not shrink before 15 idle minutes");
+    assert!((27..=31).contains(&write), "{write} write units are provisioned for {LOAD} writes per second");
     load(&cluster, 5 * MINUTE).await;
-    assert_eq!(units(&cluster), (BEFORE, write), "it is enough");
+    assert_eq!(units(&cluster), (INITIAL_UNITS, write), "sufficient capacity must not change");
 
     tokio::time::sleep(8 * MINUTE).await;
-    assert_eq!(units(&cluster), (2, write), "reads have been quiet for a quarter of an hour");
+    assert_eq!(units(&cluster), (2, write), "read capacity must shrink after 15 idle minutes");
     tokio::time::sleep(10 * MINUTE).await;
     assert_eq!(units(&cluster), (2, 2));
-    let told = ask(&cluster, NodeId(1), Operation::DescribeScalingActivities, json!({"ServiceNamespace": "dynamodb"}));
-    let told = told.await;
-    let activities = told["ScalingActivities"].as_array().expect("a list");
+    let response =
+        ask(&cluster, NodeId(1), Operation::DescribeScalingActivities, json!({"ServiceNamespace": "dynamodb"}));
+    let response = response.await;
+    let activities = response["ScalingActivities"].as_array().expect("the value is a list");
     assert!(activities.len() >= 3 && activities.iter().all(|activity| activity["StatusCode"] == "Successful"));
     assert_eq!(cluster.world.panics(), Vec::<String>::new());
 }
 
 #[test]
-fn capacity_follows_what_is_consumed() {
-    run_calm(1, AllSettings::default(), unfold);
+fn auto_scaling_adjusts_provisioned_capacity_to_consumption() {
+    run_reliable(1, AllSettings::default(), scenario);
 }
 
-/// Who leads the catalog again knows nothing of the time in between.
+/// A node that becomes catalog leader again has no consumption data for the time in between.
 #[test]
-fn a_leader_that_returns_goes_by_no_samples_of_its_former_time() {
-    run_calm(1, AllSettings::default(), async |cluster| {
+fn auto_scaling_ignores_old_usage_samples_when_a_node_becomes_catalog_leader_again() {
+    run_reliable(1, AllSettings::default(), async |cluster| {
         prepare(&cluster).await;
         tokio::time::sleep(10 * MINUTE).await;
         let leads = |id: &NodeId| cluster.node(*id).is_some_and(|node| node.leads_catalog());
-        let first = cluster.nodes().into_iter().find(leads).expect("a leader");
-        let (node, other) = (cluster.node(first).expect("it leads"), NodeId(first.0 % 3 + 1));
-        assert!(node.hand_over(PartitionId::CATALOG, first, other).await);
+        let first = cluster.nodes().into_iter().find(leads).expect("the catalog has a leader");
+        let (node, other) = (cluster.node(first).expect("the node is the leader"), NodeId(first.0 % 3 + 1));
+        assert!(node.transfer_leadership(PartitionId::CATALOG, first, other).await);
         tokio::time::sleep(2 * MINUTE).await;
-        assert!(leads(&other) && node.hand_over(PartitionId::CATALOG, other, first).await);
+        assert!(leads(&other) && node.transfer_leadership(PartitionId::CATALOG, other, first).await);
         tokio::time::sleep(8 * MINUTE).await;
-        assert_eq!((leads(&first), units(&cluster)), (true, (BEFORE, BEFORE)));
+        assert_eq!((leads(&first), units(&cluster)), (true, (INITIAL_UNITS, INITIAL_UNITS)));
         tokio::time::sleep(9 * MINUTE).await;
-        assert_eq!(units(&cluster), (2, 2), "it has seen a quiet quarter of an hour");
+        assert_eq!(units(&cluster), (2, 2), "capacity must shrink once the leader has observed 15 idle minutes");
     });
 }

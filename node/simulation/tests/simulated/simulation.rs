@@ -1,5 +1,5 @@
-//! The judge itself: it repeats, and it can condemn. (`make test-seeds` runs hundreds of seeds with `stator-sim`
-//! besides.)
+//! Tests the simulation itself: it is deterministic and can detect bugs. In addition, `make test-seeds` runs hundreds
+//! of seeds with `stator-sim`.
 
 use stator_simulation::{
     run::{RunSettings, run},
@@ -9,15 +9,15 @@ use stator_simulation::{
 use std::time::Duration;
 
 fn settings() -> RunSettings {
-    RunSettings { torment: Duration::from_secs(8), keep_lines: true, ..RunSettings::default() }
+    RunSettings { fault_duration: Duration::from_secs(8), keep_trace: true, ..RunSettings::default() }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for seed in [1, 2] {
         let (one, other) = (run(seed, &settings()), run(seed, &settings()));
-        let first = one.lines.iter().zip(&other.lines).find(|(ours, theirs)| ours != theirs);
-        assert_eq!(first, None, "the runs of seed {seed} part here");
+        let first = one.trace.iter().zip(&other.trace).find(|(ours, theirs)| ours != theirs);
+        assert_eq!(first, None, "the two runs of seed {seed} diverge at this trace line");
         assert_eq!(one, other);
         assert_eq!(one.violations, Vec::<String>::new());
     }
@@ -25,12 +25,13 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn different_seeds_give_different_runs() {
-    assert_ne!(run(3, &settings()).lines, run(4, &settings()).lines);
+    assert_ne!(run(3, &settings()).trace, run(4, &settings()).trace);
 }
 
-/// These seeds draw files of 64 bytes and folds of under 1,000 bytes, with which a restore takes minutes.
+/// These seeds choose 64-byte archive files and a restore memory limit below 1,000 bytes, which would make a restore
+/// take minutes.
 #[test]
-fn cross_feature_with_the_smallest_files_gets_a_larger_fold() {
+fn cross_feature_workload_gets_more_restore_memory_when_archive_files_are_smallest() {
     for seed in [508, 1883] {
         let archive = mix(seed, &settings()).archive.expect("cross-feature uses the archive").settings;
         assert_eq!(archive.file_bytes, 64, "seed {seed}");
@@ -38,11 +39,12 @@ fn cross_feature_with_the_smallest_files_gets_a_larger_fold() {
     }
 }
 
-/// With a lease far beyond the no-vote time a deposed leader answers from the past; and the faults that show it are found.
+/// If the leader lease lasts far longer than followers refuse to vote, a deposed leader serves stale reads. The checker
+/// must catch that, and shrinking must reduce the faults.
 #[test]
-fn a_lease_that_is_too_long_is_caught() {
+fn stale_reads_from_an_overlong_leader_lease_are_detected() {
     let workloads = vec!["register"];
-    let mut settings = RunSettings { torment: Duration::from_secs(20), workloads, ..RunSettings::default() };
+    let mut settings = RunSettings { fault_duration: Duration::from_secs(20), workloads, ..RunSettings::default() };
     settings.cluster.consensus.lease_ms = 30_000;
     let caught = (1..=60)
         .map(|seed| run(seed, &settings))

@@ -1,4 +1,4 @@
-//! The reports that one node collects from the others for `stator status`.
+//! Tests the reports that one node collects from the others for `stator status`.
 
 use bytes::Bytes;
 use stator_cluster::{
@@ -7,7 +7,7 @@ use stator_cluster::{
 };
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
-use stator_simulation::{cluster::Cluster, run::run_calm};
+use stator_simulation::{cluster::Cluster, run::run_reliable};
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 
@@ -34,12 +34,12 @@ async fn wait_until(description: &str, condition: impl Fn() -> bool) {
 
 async fn collect_reports_and_kill_a_node(cluster: Arc<Cluster>) {
     for _ in 0..3 {
-        cluster.add(1.0).await.expect("a node");
+        cluster.add(1.0).await.expect("the node starts");
     }
     let node = cluster.node(FIRST).expect("the node runs");
     let address = SocketAddr::from(([10, 0, 0, 3], 8111));
     cluster.node(THIRD).expect("the node runs").accelerators.serve_at(Some(address));
-    let accelerators = || node.accelerators.told(&node.catalog());
+    let accelerators = || node.accelerators.advertised(&node.catalog());
     wait_until("all nodes are known", || node.alive().len() == 3 && accelerators() == [(THIRD, address)]).await;
 
     // The third node answers without a report, like a node that is still starting.
@@ -50,9 +50,9 @@ async fn collect_reports_and_kill_a_node(cluster: Arc<Cluster>) {
     assert!(node.report_of(THIRD).await.is_some());
 
     cluster.kill(THIRD);
-    let is_silent = || node.heard_ago().get(&THIRD).is_some_and(|ago| *ago > Duration::from_secs(5));
+    let is_silent = || node.last_seen_ago().get(&THIRD).is_some_and(|ago| *ago > Duration::from_secs(5));
     wait_until("the third node has been silent for five seconds", is_silent).await;
-    assert!(accelerators().is_empty(), "clients are not sent to a dead node");
+    assert!(accelerators().is_empty(), "clients must not be directed to a dead node");
     let expected = BTreeMap::from([(FIRST, report(FIRST, false)), (SECOND, report(SECOND, false))]);
     assert_eq!(health::gather(&node, false).await, expected);
     assert!(node.report_of(THIRD).await.is_none());
@@ -65,6 +65,6 @@ async fn collect_reports_and_kill_a_node(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn gathering_reports_reaches_all_live_nodes_and_skips_a_dead_one() {
-    run_calm(1, AllSettings::default(), collect_reports_and_kill_a_node);
+fn status_collects_reports_from_all_live_nodes_and_skips_a_dead_one() {
+    run_reliable(1, AllSettings::default(), collect_reports_and_kill_a_node);
 }

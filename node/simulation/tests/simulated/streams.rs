@@ -1,12 +1,13 @@
-//! Consumers of a stream that stop for more than a day, on simulated time: what is gone is told, and they go on with the rest.
+//! Tests stream consumers that pause for more than a day of simulated time. They get errors for trimmed records and
+//! continue with the remaining ones.
 
 use serde_json::{Value as Json, json};
 use stator_api::Operation as Api;
 use stator_catalog::{BillingSpec, StreamView, TableSpec};
 use stator_item::NodeId;
 use stator_jobs::AllSettings;
-use stator_simulation::{client::create, cluster::Cluster, functions, run::run_calm};
-use stator_workloads::{Answer, MappingShape, Operation};
+use stator_simulation::{client::create_table_from_spec, cluster::Cluster, functions, run::run_reliable};
+use stator_workloads::{Answer, MappingOptions, Operation};
 use std::{sync::Arc, time::Duration};
 
 const NODE: NodeId = NodeId(1);
@@ -26,22 +27,22 @@ async fn ask(cluster: &Cluster, operation: Api, body: Json) -> Result<Json, Stri
 
 async fn write(cluster: &Cluster, v: u64) {
     let item = json!({"TableName": TABLE, "Item": {"pk": {"S": "a"}, "v": {"N": v.to_string()}}});
-    ask(cluster, Api::PutItem, item).await.expect("it is written");
+    ask(cluster, Api::PutItem, item).await.expect("the write succeeds");
 }
 
-async fn map(cluster: &Cluster, enabled: bool) {
-    let mapping = MappingShape { enabled, batch_size: 10, parallelization: 1, bisects: false };
-    let asked = Operation::Map { table: TABLE.to_owned(), mapping };
-    let answer = functions::carry_out(cluster, NODE, &asked).await;
+async fn set_mapping(cluster: &Cluster, enabled: bool) {
+    let mapping = MappingOptions { enabled, batch_size: 10, parallelization: 1, bisects: false };
+    let operation = Operation::Map { table: TABLE.to_owned(), mapping };
+    let answer = functions::execute(cluster, NODE, &operation).await;
     assert!(matches!(answer, Some(Ok(Answer::Mapped))), "{answer:?}");
     tokio::time::sleep(Duration::from_secs(60)).await;
 }
 
-/// What the function was called with, each for the first time.
+/// Returns the values that were delivered to the function, without duplicates.
 async fn delivered(cluster: &Cluster) -> Vec<i64> {
-    let asked = Operation::Deliveries { table: TABLE.to_owned() };
-    let Some(Ok(Answer::Deliveries(deliveries))) = functions::carry_out(cluster, NODE, &asked).await else {
-        panic!("functions note what they are called with")
+    let operation = Operation::Deliveries { table: TABLE.to_owned() };
+    let Some(Ok(Answer::Deliveries(deliveries))) = functions::execute(cluster, NODE, &operation).await else {
+        panic!("the simulated function should record its deliveries")
     };
     let mut seen = Vec::new();
     for delivery in deliveries {
@@ -53,46 +54,49 @@ async fn delivered(cluster: &Cluster) -> Vec<i64> {
 }
 
 async fn shards(cluster: &Cluster, stream: &Json) -> Vec<String> {
-    let described = ask(cluster, Api::DescribeStream, json!({"StreamArn": stream})).await.expect("it is there");
-    let shards = described["StreamDescription"]["Shards"].as_array().expect("a list");
-    shards.iter().map(|shard| shard["ShardId"].as_str().expect("an id").to_owned()).collect()
+    let described = ask(cluster, Api::DescribeStream, json!({"StreamArn": stream})).await.expect("the stream exists");
+    let shards = described["StreamDescription"]["Shards"].as_array().expect("the value is a list");
+    shards.iter().map(|shard| shard["ShardId"].as_str().expect("the shard id is a string").to_owned()).collect()
 }
 
-async fn iterator(cluster: &Cluster, stream: &Json, shard: &str, place: Json) -> Result<Json, String> {
+async fn iterator(cluster: &Cluster, stream: &Json, shard: &str, position: Json) -> Result<Json, String> {
     let mut body = json!({"StreamArn": stream, "ShardId": shard});
-    body.as_object_mut().expect("an object").extend(place.as_object().expect("an object").clone());
+    body.as_object_mut().expect("an object").extend(position.as_object().expect("an object").clone());
     Ok(ask(cluster, Api::GetShardIterator, body).await?["ShardIterator"].take())
 }
 
-/// `v` of the records from a place on, with the last one's sequence number.
+/// Reads records from the shard iterator `at`. Returns their `v` attributes and the last record's sequence number.
 async fn read(cluster: &Cluster, at: &Json) -> Result<(Vec<String>, Json), String> {
     let records = ask(cluster, Api::GetRecords, json!({"ShardIterator": at})).await?["Records"].take();
-    let records = records.as_array().expect("a list");
-    let values =
-        records.iter().map(|record| record["dynamodb"]["NewImage"]["v"]["N"].as_str().expect("a number").to_owned());
+    let records = records.as_array().expect("the value is a list");
+    let values = records
+        .iter()
+        .map(|record| record["dynamodb"]["NewImage"]["v"]["N"].as_str().expect("the value is a number").to_owned());
     let last = records.last().map_or(Json::Null, |record| record["dynamodb"]["SequenceNumber"].clone());
     Ok((values.collect(), last))
 }
 
-async fn unfold(cluster: Arc<Cluster>) {
-    cluster.add(1.0).await.expect("a node");
+async fn scenario(cluster: Arc<Cluster>) {
+    cluster.add(1.0).await.expect("the node starts");
     let mut spec = TableSpec::plain(TABLE, "pk", BillingSpec::OnDemand { throughput: None });
     spec.stream = Some(StreamView::NewAndOldImages);
-    create(&cluster, NODE, spec, 1).await.expect("a table");
-    let described = ask(&cluster, Api::DescribeTable, json!({"TableName": TABLE})).await.expect("it is there");
+    create_table_from_spec(&cluster, NODE, spec, 1).await.expect("the table can be created");
+    let described = ask(&cluster, Api::DescribeTable, json!({"TableName": TABLE})).await.expect("the table exists");
     let stream = &described["Table"]["LatestStreamArn"];
 
-    map(&cluster, true).await;
+    set_mapping(&cluster, true).await;
     write(&cluster, 1).await;
-    let [first] = shards(&cluster, stream).await.try_into().expect("one shard");
-    let at = iterator(&cluster, stream, &first, json!({"ShardIteratorType": "TRIM_HORIZON"})).await.expect("a place");
-    let (values, sequence) = read(&cluster, &at).await.expect("it is read");
+    let [first] = shards(&cluster, stream).await.try_into().expect("the stream has one shard");
+    let at = iterator(&cluster, stream, &first, json!({"ShardIteratorType": "TRIM_HORIZON"}))
+        .await
+        .expect("GetShardIterator succeeds");
+    let (values, sequence) = read(&cluster, &at).await.expect("GetRecords succeeds");
     assert_eq!(values, ["1"]);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(delivered(&cluster).await, [1]);
 
-    // Both stop. Three writes are older than a day when they come back, and two are not.
-    map(&cluster, false).await;
+    // The reader and the trigger both pause. When they resume, three writes are older than a day and two are not.
+    set_mapping(&cluster, false).await;
     write(&cluster, 2).await;
     write(&cluster, 3).await;
     hours(5).await;
@@ -109,14 +113,15 @@ async fn unfold(cluster: Arc<Cluster>) {
     let listed = shards(&cluster, stream).await;
     let mut kept = Vec::new();
     for shard in &listed {
-        let at =
-            iterator(&cluster, stream, shard, json!({"ShardIteratorType": "TRIM_HORIZON"})).await.expect("a place");
-        kept.extend(read(&cluster, &at).await.expect("it is read").0);
+        let at = iterator(&cluster, stream, shard, json!({"ShardIteratorType": "TRIM_HORIZON"}))
+            .await
+            .expect("GetShardIterator succeeds");
+        kept.extend(read(&cluster, &at).await.expect("GetRecords succeeds").0);
     }
     assert_eq!(kept, ["5", "6"]);
     assert_eq!(iterator(&cluster, stream, &listed[0], after).await, Err("TrimmedDataAccessException".to_owned()));
 
-    map(&cluster, true).await;
+    set_mapping(&cluster, true).await;
     write(&cluster, 7).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(delivered(&cluster).await, [1, 5, 6, 7]);
@@ -124,6 +129,6 @@ async fn unfold(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn who_stops_for_more_than_a_day_goes_on_with_what_is_left() {
-    run_calm(1, AllSettings::default(), unfold);
+fn consumer_paused_for_over_a_day_resumes_with_the_untrimmed_records() {
+    run_reliable(1, AllSettings::default(), scenario);
 }

@@ -1,5 +1,6 @@
-//! A transaction whose coordinator, leaders of its partitions, or both are killed, at every step in turn: one whose home decides
-//! with its own writes, and one whose home has so much to write that it prepares as the others do. And one of whose tables is deleted.
+//! Kills a transaction's coordinator, a partition leader, or both, at every step in turn. The home partition, which
+//! stores the decision, either commits its own writes with the decision or has so many that it prepares like the other
+//! participants. Further tests delete one of the transaction's tables.
 
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
@@ -8,35 +9,37 @@ use stator_cluster::Tables;
 use stator_environment::Service;
 use stator_item::{KeyPart, NodeId, PartitionId, Token};
 use stator_jobs::AllSettings;
-use stator_simulation::{cluster::Cluster, replicas::differences, run::run_calm};
+use stator_simulation::{cluster::Cluster, replicas::differences, run::run_reliable};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// It has no replica of the tables, so that every command of its transactions is a message.
+/// The coordinating node. It has no replica of the tables, so every transaction command goes over the network.
 const COORDINATOR: NodeId = NodeId(4);
-/// Everything must be as it shall be within this time, simulated.
-const AMPLE: u32 = 60;
+/// Timeout for any expected event, in simulated seconds.
+const TIMEOUT_S: u32 = 60;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Victims {
     Coordinator,
-    /// The leader that a message of this step goes to: of a participant, of the home, or of where the request's token is claimed.
+    /// The leader that this step's message goes to. It leads a participant, the deciding (home) partition, or the
+    /// partition that stores the client request token.
     Participant,
     Both,
-    /// The leader of the home, whoever the message goes to.
+    /// The leader of the partition that decides the transaction (its home), regardless of where the message goes.
     Home,
 }
 
-/// What is written at home.
+/// The amount of data that the transaction writes to its deciding (home) partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Load {
-    /// It fits the entry of the decision.
+    /// The writes fit into the Raft entry that holds the decision.
     Small,
-    /// It does not: the home prepares, decides, and finishes in several entries.
+    /// The writes do not fit into one Raft entry, so the deciding (home) partition prepares, decides and finishes in
+    /// several entries.
     Large,
 }
 
 impl Load {
-    /// Items at home, under one partition key.
+    /// Returns the number of items written to the deciding (home) partition, all under one partition key.
     fn items(self) -> u32 {
         match self {
             Load::Small => 2,
@@ -44,8 +47,8 @@ impl Load {
         }
     }
 
-    /// What each of them is filled with. With an entry in each of two local indexes ten of the large ones are more than 8 MB, and
-    /// with the item elsewhere they stay below the 4 MB of a transaction.
+    /// Returns the padding of each item in the deciding (home) partition. Ten large items exceed 8 MB with their
+    /// entries in two local indexes, while the whole transaction stays below its 4 MB limit.
     fn filler(self) -> String {
         match self {
             Load::Small => String::new(),
@@ -54,13 +57,13 @@ impl Load {
     }
 }
 
-/// How a run ended.
+/// The result of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct End {
-    /// The step at which somebody was killed was reached.
+struct RunResult {
+    /// Whether the transaction reached the step at which a node was to be killed.
     is_reached: bool,
     is_acknowledged: bool,
-    has_happened: bool,
+    is_committed: bool,
 }
 
 async fn ask(cluster: &Cluster, through: NodeId, operation: Operation, body: Json) -> (u16, Json) {
@@ -69,26 +72,26 @@ async fn ask(cluster: &Cluster, through: NodeId, operation: Operation, body: Jso
     (status, serde_json::from_slice(&body).expect("replies are JSON"))
 }
 
-/// Asks until it is done, also through other nodes.
-async fn surely(cluster: &Cluster, operation: Operation, body: Json) -> Json {
+/// Retries the request through nodes 1 to 3 until it succeeds.
+async fn request_ok(cluster: &Cluster, operation: Operation, body: Json) -> Json {
     let mut last = (0, Json::Null);
-    for attempt in 0..4 * AMPLE {
+    for attempt in 0..4 * TIMEOUT_S {
         last = ask(cluster, NodeId(1 + u64::from(attempt % 3)), operation, body.clone()).await;
         if last.0 == 200 {
             return last.1;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    panic!("{operation:?} is not done after a minute: {last:?}");
+    panic!("{operation:?} did not succeed within a minute; last response: {last:?}");
 }
 
 fn key((pk, sk): (&str, u32)) -> Json {
     json!({"pk": {"S": pk}, "sk": {"N": sk.to_string()}})
 }
 
-/// It is in both local indexes.
-fn item(place: (&str, u32), n: u32) -> Json {
-    let mut item = key(place);
+/// Returns an item that has the keys of both local indexes.
+fn item(item_key: (&str, u32), n: u32) -> Json {
+    let mut item = key(item_key);
     item["n"] = json!({"N": n.to_string()});
     item["m"] = json!({"N": "0"});
     item
@@ -104,45 +107,45 @@ async fn create_table(cluster: &Cluster, name: &str) {
         "AttributeDefinitions": [attribute("pk", "S"), attribute("sk", "N"), attribute("n", "N"), attribute("m", "N")],
         "LocalSecondaryIndexes": [index("n"), index("m")],
     });
-    surely(cluster, Operation::CreateTable, body).await;
+    request_ok(cluster, Operation::CreateTable, body).await;
 }
 
-/// One more in each item, with a request token: done twice it would show.
-fn addition(places: &[(&str, u32)], load: Load) -> Json {
-    let add = |place: &(&str, u32)| {
-        let filler = if place.0 == places[0].0 { load.filler() } else { String::new() };
+/// Builds a transaction with a request token that increments each item, so that executing it twice would be visible.
+fn increment_all(item_keys: &[(&str, u32)], load: Load) -> Json {
+    let add = |item_key: &(&str, u32)| {
+        let filler = if item_key.0 == item_keys[0].0 { load.filler() } else { String::new() };
         let values = json!({":one": {"N": "1"}, ":filler": {"S": filler}});
-        json!({"Update": {"TableName": "table", "Key": key(*place), "UpdateExpression": "SET n = n + :one, filler = :filler",
+        json!({"Update": {"TableName": "table", "Key": key(*item_key), "UpdateExpression": "SET n = n + :one, filler = :filler",
             "ExpressionAttributeValues": values}})
     };
-    json!({"TransactItems": places.iter().map(add).collect::<Vec<_>>(), "ClientRequestToken": "token"})
+    json!({"TransactItems": item_keys.iter().map(add).collect::<Vec<_>>(), "ClientRequestToken": "token"})
 }
 
-/// Asks until a node says something that no other attempt can change: a client's mistake.
-async fn definitely(cluster: &Cluster, operation: Operation, body: Json) -> Json {
-    for attempt in 0..4 * AMPLE {
-        let (status, said) = ask(cluster, NodeId(1 + u64::from(attempt % 3)), operation, body.clone()).await;
+/// Retries the request until the response is final, meaning a success or a client error.
+async fn final_response(cluster: &Cluster, operation: Operation, body: Json) -> Json {
+    for attempt in 0..4 * TIMEOUT_S {
+        let (status, reply) = ask(cluster, NodeId(1 + u64::from(attempt % 3)), operation, body.clone()).await;
         if (200..500).contains(&status) {
-            return said;
+            return reply;
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     }
-    panic!("{operation:?} is not answered in a minute");
+    panic!("{operation:?} got no final response within a minute");
 }
 
-/// Who leads the partition of a key.
+/// Returns the leader of the partition that holds `pk`.
 fn leader(cluster: &Cluster, pk: &str) -> NodeId {
     let catalog = cluster.newest_catalog().expect("a node is up");
-    let table = catalog.table("table").expect("the table is there").id;
+    let table = catalog.table("table").expect("the table exists").id;
     let token = Token::of(&KeyPart::String(pk.into()));
     let leads = |id: &NodeId| cluster.node(*id).is_some_and(|node| Tables::leads(&*node, table, token));
-    cluster.nodes().into_iter().find(leads).expect("somebody leads")
+    cluster.nodes().into_iter().find(leads).expect("the partition has a leader")
 }
 
-/// Keys of the table's two partitions.
+/// Returns one key from each of the table's two partitions.
 fn keys(cluster: &Cluster, table: &str) -> [String; 2] {
     let catalog = cluster.newest_catalog().expect("a node is up");
-    let id = catalog.table(table).expect("the table is there").id;
+    let id = catalog.table(table).expect("the table exists").id;
     let of = |pk: &str| {
         let token = Token::of(&KeyPart::String(pk.into()));
         catalog.routing().partition(id, token).expect("each token has a partition").id
@@ -152,32 +155,34 @@ fn keys(cluster: &Cluster, table: &str) -> [String; 2] {
     [all[0].clone(), other.clone()]
 }
 
-async fn grow(cluster: &Arc<Cluster>, tables: &[&str]) {
+async fn set_up(cluster: &Arc<Cluster>, tables: &[&str]) {
     for number in 1..=3 {
         assert_eq!(cluster.add(1.0).await, Ok(NodeId(number)));
     }
     for table in tables {
         create_table(cluster, table).await;
     }
-    // Request tokens have their table before the coordinator is there: it shall hold nothing.
+    // Create the system table for request tokens before the coordinator joins, so that the coordinator gets no replica
+    // of it.
     let put = json!({"Put": {"TableName": "table", "Item": item(("first", 1), 1)}});
     let first = json!({"TransactItems": [put], "ClientRequestToken": "first"});
-    surely(cluster, Operation::TransactWriteItems, first).await;
+    request_ok(cluster, Operation::TransactWriteItems, first).await;
     let node = cluster.node(NodeId(1)).expect("the node runs");
     let is_replicated = |catalog: &stator_catalog::Catalog| {
         catalog.plans().len() == 0 && catalog.partitions().all(|partition| partition.members.len() == 3)
     };
-    assert!(node.catalog_becomes(is_replicated, node.deadline(Duration::from_secs(120))).await);
+    assert!(node.wait_for_catalog(is_replicated, node.deadline(Duration::from_secs(120))).await);
     assert_eq!(cluster.add(1.0).await, Ok(COORDINATOR));
 }
 
-/// Kills at a step, waits, and looks what became of the transaction. Steps are arrivals and answers of the coordinator's messages.
-async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64) -> End {
-    grow(&cluster, &["table"]).await;
+/// Kills the victims at `step`, waits, and checks the outcome of the transaction. A step is the arrival of a
+/// coordinator's message or of its response.
+async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64) -> RunResult {
+    set_up(&cluster, &["table"]).await;
     let [home, other] = keys(&cluster, "table");
-    let places: Vec<(&str, u32)> = (1..=load.items()).map(|sk| (&*home, sk)).chain([(&*other, 1)]).collect();
-    for place in &places {
-        surely(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(*place, 1)})).await;
+    let item_keys: Vec<(&str, u32)> = (1..=load.items()).map(|sk| (&*home, sk)).chain([(&*other, 1)]).collect();
+    for item_key in &item_keys {
+        request_ok(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(*item_key, 1)})).await;
     }
     let home_leader = leader(&cluster, &home);
     let killed: Arc<Mutex<BTreeSet<NodeId>>> = Arc::default();
@@ -198,7 +203,8 @@ async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64)
             Victims::Home => vec![home_leader],
         };
         killing.lock().extend(&chosen);
-        // A process does not end in the middle of its own turn; nothing else happens before.
+        // Kill from a separate task, because a simulated process cannot be killed while its own task is running.
+        // Nothing else happens in between.
         let world = world.clone();
         tokio::spawn(async move {
             if let Some(cluster) = world.upgrade() {
@@ -206,72 +212,77 @@ async fn kill_at(cluster: Arc<Cluster>, victims: Victims, load: Load, step: u64)
             }
         });
     };
-    cluster.wires.watch(Some(Arc::new(watch)));
-    let request = addition(&places, load);
+    cluster.network.observe(Some(Arc::new(watch)));
+    let request = increment_all(&item_keys, load);
     let transaction = ask(&cluster, COORDINATOR, Operation::TransactWriteItems, request.clone());
-    // Its own process may die, and nobody answers.
+    // Use a timeout, because the coordinator may be killed and never respond.
     let answered = tokio::time::timeout(Duration::from_secs(10), transaction).await;
     let is_acknowledged = answered.is_ok_and(|(status, _)| status == 200);
-    // What is still on its way, as a commit's forgetting, counts as well.
+    // Messages that follow the response, such as the one that deletes the commit record, count as steps too.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    cluster.wires.watch(None);
+    cluster.network.observe(None);
     let killed: Vec<NodeId> = killed.lock().iter().copied().collect();
     for id in &killed {
-        // It comes up by itself.
+        // The node starts in the background.
         drop(cluster.launch(*id));
     }
-    let number = number_in_all(&cluster, &places).await;
+    let number = number_in_all(&cluster, &item_keys).await;
     settle(&cluster).await;
-    assert_eq!(number_in_all(&cluster, &places).await, number, "what was read once stays so");
-    // The same request once more has its effect if it had none, and else has none. Another one under its token has none at all.
-    surely(&cluster, Operation::TransactWriteItems, request).await;
-    let others = addition(&places[1..].iter().rev().copied().collect::<Vec<_>>(), load);
-    let refused = definitely(&cluster, Operation::TransactWriteItems, others).await;
+    assert_eq!(number_in_all(&cluster, &item_keys).await, number, "a value that was read must not change afterwards");
+    // Repeating the request takes effect only if the first attempt did not. A different request with the same token
+    // never takes effect.
+    request_ok(&cluster, Operation::TransactWriteItems, request).await;
+    let others = increment_all(&item_keys[1..].iter().rev().copied().collect::<Vec<_>>(), load);
+    let refused = final_response(&cluster, Operation::TransactWriteItems, others).await;
     assert!(
         refused["__type"].as_str().is_some_and(|kind| kind.ends_with("IdempotentParameterMismatchException")),
         "{refused}"
     );
-    assert_eq!(number_in_all(&cluster, &places).await, 2, "a request counts once");
-    for place in &places {
-        surely(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(*place, 3)})).await;
+    assert_eq!(number_in_all(&cluster, &item_keys).await, 2, "a repeated request must take effect exactly once");
+    for item_key in &item_keys {
+        request_ok(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(*item_key, 3)})).await;
     }
     assert_eq!(cluster.world.panics(), Vec::<String>::new());
-    End { is_reached: !killed.is_empty(), is_acknowledged, has_happened: number == 2 }
+    RunResult { is_reached: !killed.is_empty(), is_acknowledged, is_committed: number == 2 }
 }
 
-/// The number that all of the items have.
-async fn number_in_all(cluster: &Cluster, places: &[(&str, u32)]) -> u32 {
-    let get =
-        |place: &(&str, u32)| json!({"Get": {"TableName": "table", "Key": key(*place), "ProjectionExpression": "n"}});
-    let gets: Vec<Json> = places.iter().map(get).collect();
-    let read = surely(cluster, Operation::TransactGetItems, json!({"TransactItems": gets})).await;
+/// Reads all the items in one transaction, asserts that they have the same value, and returns that value.
+async fn number_in_all(cluster: &Cluster, item_keys: &[(&str, u32)]) -> u32 {
+    let get = |item_key: &(&str, u32)| json!({"Get": {"TableName": "table", "Key": key(*item_key), "ProjectionExpression": "n"}});
+    let gets: Vec<Json> = item_keys.iter().map(get).collect();
+    let read = request_ok(cluster, Operation::TransactGetItems, json!({"TransactItems": gets})).await;
     let numbers: BTreeSet<&str> =
-        (0..places.len()).filter_map(|at| read["Responses"][at]["Item"]["n"]["N"].as_str()).collect();
-    assert_eq!(numbers.len(), 1, "half of a transaction: {read}");
-    numbers.first().and_then(|number| number.parse().ok()).expect("it is a number")
+        (0..item_keys.len()).filter_map(|at| read["Responses"][at]["Item"]["n"]["N"].as_str()).collect();
+    assert_eq!(numbers.len(), 1, "the transaction was only partly applied: {read}");
+    numbers.first().and_then(|number| number.parse().ok()).expect("the value is a number")
 }
 
-/// Waits until nothing is locked and replicas are the same.
+/// Waits until no item is locked and all replicas are identical.
 async fn settle(cluster: &Cluster) {
     let waiting = || -> Vec<(NodeId, Vec<PartitionId>)> {
         let nodes =
             cluster.nodes().into_iter().filter_map(|id| Some((id, cluster.node(id)?.unfinished_transactions())));
         nodes.filter(|(_, partitions)| !partitions.is_empty()).collect()
     };
-    for _ in 0..AMPLE {
+    for _ in 0..TIMEOUT_S {
         if waiting().is_empty() && differences(cluster).is_empty() {
             return;
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    panic!("after a minute these wait for the end of a transaction: {:?}, and {:?}", waiting(), differences(cluster));
+    panic!(
+        "the cluster did not settle within a minute; unfinished transactions: {:?}, replica differences: {:?}",
+        waiting(),
+        differences(cluster)
+    );
 }
 
-/// Kills the coordinator at a step of a transaction on two tables, and deletes one of them. What became of it is what the other has.
-async fn delete_at(cluster: Arc<Cluster>, tables: [&str; 2], step: u64) -> End {
-    grow(&cluster, &tables).await;
+/// Kills the coordinator at `step` of a transaction on two tables, and deletes one of the tables. The remaining table
+/// shows whether the transaction committed.
+async fn delete_at(cluster: Arc<Cluster>, tables: [&str; 2], step: u64) -> RunResult {
+    set_up(&cluster, &tables).await;
     for table in tables {
-        surely(&cluster, Operation::PutItem, json!({"TableName": table, "Item": item(("key", 1), 1)})).await;
+        request_ok(&cluster, Operation::PutItem, json!({"TableName": table, "Item": item(("key", 1), 1)})).await;
     }
     let (steps, reached, world) = (Mutex::new(0), Arc::new(Mutex::new(false)), Arc::downgrade(&cluster));
     let is_reached = reached.clone();
@@ -286,12 +297,12 @@ async fn delete_at(cluster: Arc<Cluster>, tables: [&str; 2], step: u64) -> End {
             tokio::spawn(async move {
                 if let Some(cluster) = world.upgrade() {
                     cluster.kill(COORDINATOR);
-                    surely(&cluster, Operation::DeleteTable, json!({"TableName": "doomed"})).await;
+                    request_ok(&cluster, Operation::DeleteTable, json!({"TableName": "doomed"})).await;
                 }
             });
         }
     };
-    cluster.wires.watch(Some(Arc::new(watch)));
+    cluster.network.observe(Some(Arc::new(watch)));
     let add = |table: &str| {
         json!({"Update": {"TableName": table, "Key": key(("key", 1)), "UpdateExpression": "SET n = n + :one",
             "ExpressionAttributeValues": {":one": {"N": "1"}}}})
@@ -301,94 +312,95 @@ async fn delete_at(cluster: Arc<Cluster>, tables: [&str; 2], step: u64) -> End {
     let answered = tokio::time::timeout(Duration::from_secs(10), transaction).await;
     let is_acknowledged = answered.is_ok_and(|(status, _)| status == 200);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    cluster.wires.watch(None);
+    cluster.network.observe(None);
     let is_reached = *reached.lock();
     if is_reached {
         drop(cluster.launch(COORDINATOR));
     }
     let is_deleted = |catalog: &stator_catalog::Catalog| catalog.table("doomed").is_none();
     let node = cluster.node(NodeId(1)).expect("the node runs");
-    assert!(!is_reached || node.catalog_becomes(is_deleted, node.deadline(Duration::from_secs(60))).await);
+    assert!(!is_reached || node.wait_for_catalog(is_deleted, node.deadline(Duration::from_secs(60))).await);
     let get = json!({"TableName": "table", "Key": key(("key", 1)), "ConsistentRead": true});
-    let number = surely(&cluster, Operation::GetItem, get.clone()).await["Item"]["n"]["N"].clone();
+    let number = request_ok(&cluster, Operation::GetItem, get.clone()).await["Item"]["n"]["N"].clone();
     settle(&cluster).await;
     assert_eq!(
-        surely(&cluster, Operation::GetItem, get).await["Item"]["n"]["N"],
+        request_ok(&cluster, Operation::GetItem, get).await["Item"]["n"]["N"],
         number,
-        "what was read once stays so"
+        "a value that was read must not change afterwards"
     );
-    surely(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(("key", 1), 3)})).await;
+    request_ok(&cluster, Operation::PutItem, json!({"TableName": "table", "Item": item(("key", 1), 3)})).await;
     assert_eq!(cluster.world.panics(), Vec::<String>::new());
-    End { is_reached, is_acknowledged, has_happened: number == "2" }
+    RunResult { is_reached, is_acknowledged, is_committed: number == "2" }
 }
 
-fn run<F: Future<Output = End>>(step: u64, at_step: impl FnOnce(Arc<Cluster>) -> F) -> End {
+fn run<F: Future<Output = RunResult>>(step: u64, at_step: impl FnOnce(Arc<Cluster>) -> F) -> RunResult {
     let mut settings = AllSettings::default();
-    settings.transactions.old_after = Duration::from_secs(2);
-    run_calm(step, settings, at_step)
+    settings.transactions.abandoned_after = Duration::from_secs(2);
+    run_reliable(step, settings, at_step)
 }
 
 fn kill_at_every_step(victims: Victims, load: Load) {
-    let (mut happened, mut did_not) = (0, 0);
+    let (mut committed, mut aborted) = (0, 0);
     for step in 1.. {
         let end = run(step, |cluster| kill_at(cluster, victims, load, step));
         assert!(
-            !end.is_acknowledged || end.has_happened,
-            "{victims:?} killed at step {step}: acknowledged and not there"
+            !end.is_acknowledged || end.is_committed,
+            "{victims:?} killed at step {step}: the transaction was acknowledged but not applied"
         );
         if !end.is_reached {
-            assert!(end.is_acknowledged, "without a kill it succeeds");
-            // The token's claim, a prepare, the decision, an end, and a commit that is forgotten, each with its answer. The large one
-            // is refused in one entry, prepares and decides at home, and ends there in at least four entries.
+            assert!(end.is_acknowledged, "the transaction must succeed if no node is killed");
+            // A small transaction sends five messages, each with a response: request token claim, prepare, decision,
+            // finish, and deletion of the commit record. A large one is first refused as a single entry, then prepares
+            // and decides at the deciding (home) partition, and finishes there in at least four entries.
             let least = if load == Load::Small { 5 } else { 5 + 2 + 4 };
-            assert!(step > 2 * least, "a transaction had {step} steps only");
+            assert!(step > 2 * least, "the transaction had only {step} steps");
             break;
         }
-        *(if end.has_happened { &mut happened } else { &mut did_not }) += 1;
+        *(if end.is_committed { &mut committed } else { &mut aborted }) += 1;
     }
     assert!(
-        happened > 0 && did_not > 0,
-        "{victims:?}: {happened} happened, {did_not} did not: all steps were the same"
+        committed > 0 && aborted > 0,
+        "{victims:?}: expected both outcomes, but {committed} runs committed and {aborted} aborted"
     );
 }
 
 #[test]
-fn a_coordinator_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_coordinator_dies() {
     kill_at_every_step(Victims::Coordinator, Load::Small);
 }
 
 #[test]
-fn a_leader_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_participant_leader_dies() {
     kill_at_every_step(Victims::Participant, Load::Small);
 }
 
 #[test]
-fn both_at_once_leave_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_coordinator_and_leader_die() {
     kill_at_every_step(Victims::Both, Load::Small);
 }
 
 #[test]
-fn a_homes_leader_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_leader_of_deciding_partition_dies() {
     kill_at_every_step(Victims::Home, Load::Small);
 }
 
 #[test]
-fn a_coordinator_of_much_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn large_transaction_is_atomic_and_releases_locks_if_coordinator_dies() {
     kill_at_every_step(Victims::Coordinator, Load::Large);
 }
 
 #[test]
-fn a_leader_of_much_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn large_transaction_is_atomic_and_releases_locks_if_participant_leader_dies() {
     kill_at_every_step(Victims::Participant, Load::Large);
 }
 
 #[test]
-fn both_of_much_at_once_leave_nothing_locked_and_nothing_half_done() {
+fn large_transaction_is_atomic_and_releases_locks_if_coordinator_and_leader_die() {
     kill_at_every_step(Victims::Both, Load::Large);
 }
 
 #[test]
-fn a_homes_leader_of_much_that_dies_leaves_nothing_locked_and_nothing_half_done() {
+fn large_transaction_is_atomic_and_releases_locks_if_leader_of_deciding_partition_dies() {
     kill_at_every_step(Victims::Home, Load::Large);
 }
 
@@ -396,22 +408,25 @@ fn delete_at_every_step(tables: [&str; 2]) {
     let mut outcomes = BTreeSet::new();
     for step in 1.. {
         let end = run(step, |cluster| delete_at(cluster, tables, step));
-        assert!(!end.is_acknowledged || end.has_happened, "deleted at step {step}: acknowledged and not there");
+        assert!(
+            !end.is_acknowledged || end.is_committed,
+            "table deleted at step {step}: the transaction was acknowledged but not applied"
+        );
         if !end.is_reached {
-            assert!(end.is_acknowledged, "without a kill it succeeds");
+            assert!(end.is_acknowledged, "the transaction must succeed if no node is killed");
             break;
         }
-        outcomes.insert(end.has_happened);
+        outcomes.insert(end.is_committed);
     }
-    assert_eq!(outcomes.len(), 2, "all steps were the same: {outcomes:?}");
+    assert_eq!(outcomes.len(), 2, "expected both commits and aborts, but all steps had the same outcome: {outcomes:?}");
 }
 
 #[test]
-fn a_home_deleted_with_its_table_leaves_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_table_of_deciding_partition_is_deleted() {
     delete_at_every_step(["doomed", "table"]);
 }
 
 #[test]
-fn a_participant_deleted_with_its_table_leaves_nothing_locked_and_nothing_half_done() {
+fn transaction_is_atomic_and_releases_locks_if_table_of_participant_is_deleted() {
     delete_at_every_step(["table", "doomed"]);
 }

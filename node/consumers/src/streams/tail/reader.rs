@@ -1,71 +1,72 @@
-//! The reader of one partition: its shards, one after the other.
+//! Reads the shards of one partition in order, for a stream tail.
 
-use super::{TailError, TailParts, TailRead};
-use stator_api::operation::streams::ReadOn;
+use super::{TailDeps, TailError, TailRead};
+use stator_api::operation::streams::NextRead;
 use stator_catalog::StreamLabel;
 use stator_changelog::{SequenceNumber, Shard, ShardId};
 use stator_cluster::{Consistency, Deadline, RECORD_WAIT_MAX};
 use stator_item::{PartitionId, TableId};
 use stator_partition::{
     Ask, Refusal,
-    streams::{FindRecord, RECORDS_MAX, ReadShard, RecordPlace, ShardRecords, ShowShards},
+    streams::{FindRecord, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards},
 };
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a partition may take to answer, also while it has no leader.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// How long to wait after an answer without news.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Shards that are asked for. No partition has as many, as old ones are dropped.
+/// Timeout for a request to a partition, including any time without a leader.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before polling again after a response without new records.
+const POLL_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of shards to list. No partition reaches it, because old shards are dropped.
 const SHARDS_MAX: u64 = 1_000;
 
 pub(super) type Reads = mpsc::Sender<Result<TailRead, TailError>>;
 
 pub(super) struct Reader {
-    pub parts: TailParts,
+    pub deps: TailDeps,
     pub table: TableId,
     pub stream: StreamLabel,
     pub partition: PartitionId,
 }
 
 impl Reader {
-    /// Runs until the partition's part of the stream has ended, or the tail is dropped.
+    /// Reads records until the partition's last shard ends or the tail is dropped.
     pub async fn run(self, next: SequenceNumber, reads: Reads) {
         tokio::select! {
             biased;
             () = reads.closed() => {}
             outcome = self.read_all(next, &reads) => {
                 if let Err(error) = outcome {
-                    // An error says that the tail is dropped.
+                    // Sending fails only if the tail was dropped.
                     let _ = reads.send(Err(error)).await;
                 }
             }
         }
     }
 
-    /// The partition, and the place after its last record.
+    /// Returns the partition's id and the position after its last record.
     pub async fn end(self) -> Result<(PartitionId, SequenceNumber), TailError> {
-        // A partition that does not know the stream yet has no record of it.
+        // A partition that has not learned of the stream yet has no records in it.
         let Some(last) = self.shards().await?.pop() else { return Ok((self.partition, SequenceNumber(0))) };
-        let find = FindRecord { stream: self.stream, shard: last.id, place: RecordPlace::End };
+        let find = FindRecord { stream: self.stream, shard: last.id, position: ShardPosition::End };
         let end = self.ask(find).await.map_err(|refusal| self.failed(refusal))?;
         Ok((self.partition, end))
     }
 
     async fn read_all(&self, mut next: SequenceNumber, reads: &Reads) -> Result<(), TailError> {
         loop {
-            match ReadOn::find(next, &self.shards().await?) {
-                ReadOn::At(shard, from) => next = self.read_shard(shard, from, reads).await?,
-                ReadOn::Trimmed => return Err(TailError::Trimmed),
-                // The partition learns of a new stream after the catalog, and of its end before the catalog. So there may be shards later.
-                ReadOn::Nowhere if self.is_enabled() => self.pause().await,
-                ReadOn::Nowhere => return Ok(()),
+            match NextRead::find(next, &self.shards().await?) {
+                NextRead::At(shard, from) => next = self.read_shard(shard, from, reads).await?,
+                NextRead::Trimmed => return Err(TailError::Trimmed),
+                // A stream is enabled in the catalog before the partition opens it, and disabled there after the
+                // partition closes it. So while the catalog shows the stream as enabled, more shards may appear.
+                NextRead::Exhausted if self.is_enabled() => self.pause().await,
+                NextRead::Exhausted => return Ok(()),
             }
         }
     }
 
-    /// Reads a shard to its end. Returns the place after the last record.
+    /// Reads a shard to its end. Returns the position after the last record.
     async fn read_shard(
         &self,
         shard: ShardId,
@@ -74,15 +75,15 @@ impl Reader {
     ) -> Result<SequenceNumber, TailError> {
         let mut is_behind = true;
         loop {
-            // Takes room in the queue before it reads many records. While it waits for new ones it holds no room, which other partitions
-            // may need, and so asks for a single record.
-            let room = if is_behind { Some(room(reads).await) } else { None };
+            // Reserve a queue slot before reading a full batch. While long-polling, hold no slot, because other
+            // partitions may need it, and request only one record.
+            let slot = if is_behind { Some(reserve_slot(reads).await) } else { None };
             let (records_max, wait) = if is_behind { (RECORDS_MAX, Duration::ZERO) } else { (1, RECORD_WAIT_MAX) };
-            let (wait_ms, began) = (wait.as_millis() as u64, self.elapsed());
+            let (wait_ms, started) = (wait.as_millis() as u64, self.elapsed());
             let read = ReadShard { stream: self.stream, shard, from: next, records_max, wait_ms };
-            let ShardRecords { records, next: behind } = match self.ask(read).await {
+            let ShardRecords { records, next: next_position } = match self.ask(read).await {
                 Ok(read) => *read,
-                // The shard was dropped meanwhile. The caller looks for the remaining ones.
+                // The shard was dropped in the meantime. The caller lists the remaining shards.
                 Err(Refusal::NoSuchShard | Refusal::Trimmed) => {
                     self.pause().await;
                     return Ok(next);
@@ -90,19 +91,19 @@ impl Reader {
                 Err(refusal) => return Err(self.failed(refusal)),
             };
             is_behind = !records.is_empty();
-            if !is_behind && behind.is_some() && self.elapsed() < began + wait {
-                // The partition answered at once, as too many reads wait there already.
+            if !is_behind && next_position.is_some() && self.elapsed() < started + wait {
+                // The partition did not long-poll because too many reads are already waiting there.
                 self.pause().await;
             }
             if let Some(last) = records.last() {
                 next = last.sequence.next();
-                let room = match room {
-                    Some(room) => room,
-                    None => self::room(reads).await,
+                let slot = match slot {
+                    Some(slot) => slot,
+                    None => self::reserve_slot(reads).await,
                 };
-                room.send(Ok(TailRead { shard, records, partition: self.partition }));
+                slot.send(Ok(TailRead { shard, records, partition: self.partition }));
             }
-            if behind.is_none() {
+            if next_position.is_none() {
                 return Ok(next);
             }
         }
@@ -113,25 +114,25 @@ impl Reader {
         self.ask(show).await.map_err(|refusal| self.failed(refusal))
     }
 
-    /// Sends a command to the partition's leader, also if that changes.
+    /// Sends a command to the partition's leader, following leader changes.
     async fn ask<A: Ask>(&self, command: A) -> Result<A::Answer, Refusal> {
-        let deadline = Deadline(self.elapsed() + ANSWER_MAX);
-        let catalog = self.parts.tables.catalog();
+        let deadline = Deadline(self.elapsed() + REQUEST_TIMEOUT);
+        let catalog = self.deps.tables.catalog();
         let token = catalog.partition(self.partition).ok_or(Refusal::NoSuchTable)?.tokens.first;
-        self.parts.door.ask((self.table, token), command, Consistency::Strong, deadline).await
+        self.deps.partition_client.ask((self.table, token), command, Consistency::Strong, deadline).await
     }
 
     fn elapsed(&self) -> Duration {
-        self.parts.environment.clock.elapsed()
+        self.deps.environment.clock.elapsed()
     }
 
     async fn pause(&self) {
-        self.parts.environment.sleep(AGAIN_AFTER).await;
+        self.deps.environment.sleep(POLL_DELAY).await;
     }
 
-    /// Whether the stream may get more records, as far as this node knows.
+    /// Returns whether the stream is enabled according to this node's copy of the catalog.
     fn is_enabled(&self) -> bool {
-        let catalog = self.parts.tables.catalog();
+        let catalog = self.deps.tables.catalog();
         catalog.stream_of(self.table, self.stream, 0).is_some_and(|(_, stream)| stream.is_enabled())
     }
 
@@ -140,10 +141,10 @@ impl Reader {
     }
 }
 
-/// Waits for room for one read. Never ends once the tail is dropped: `run` then stops the reader.
-async fn room(reads: &Reads) -> mpsc::Permit<'_, Result<TailRead, TailError>> {
+/// Reserves a queue slot for one batch. Never returns if the tail was dropped, because `run` then cancels the reader.
+async fn reserve_slot(reads: &Reads) -> mpsc::Permit<'_, Result<TailRead, TailError>> {
     match reads.reserve().await {
-        Ok(room) => room,
+        Ok(slot) => slot,
         Err(_) => std::future::pending().await,
     }
 }

@@ -1,10 +1,10 @@
 use super::*;
 use stator_catalog::{JobId, KeyAttribute, KeySchema, export::ExportRequest};
-use stator_export::Lines;
+use stator_export::LinesEncoder;
 use stator_item::{Item, KeyType, TableId, Value, row::item_encoding};
 use stator_objects::MemoryObjects;
 
-/// Items in each partition. A file takes three, so the last partition ends with a full one.
+/// The number of items in each partition. A file holds three items, so the last partition ends with a full file.
 const PARTITIONS: [u8; 3] = [4, 0, 6];
 const FILE_ITEMS: [u64; 5] = [3, 1, 0, 3, 3];
 
@@ -36,22 +36,24 @@ fn exporter(bucket: &Arc<MemoryObjects>, export: &Export, batch_items: usize) ->
     for partition in from.partition as u8..3 {
         let entries = (0..PARTITIONS[usize::from(partition)]).map(|number| entry(partition, number));
         let entries: Vec<_> = entries.filter(|entry| Some(entry.key.to_vec()) > from.after).collect();
-        batches.extend(entries.chunks(batch_items).map(|some| Batch { entries: some.to_vec(), next: Next::Batch }));
-        let next = if partition == 2 { Next::End } else { Next::Partition };
+        batches.extend(
+            entries.chunks(batch_items).map(|some| Batch { entries: some.to_vec(), next: Continuation::Batch }),
+        );
+        let next = if partition == 2 { Continuation::End } else { Continuation::Partition };
         batches.push(Batch { entries: Vec::new(), next });
     }
     let owner = Owner { region: "here".into(), account_id: "0".into() };
     let batches = futures::stream::iter(batches).map(Ok).boxed();
-    let stretch_bytes = 3 * (2 + entry(0, 0).new.unwrap().len());
-    Exporter::new(Environment::system(), bucket.clone(), owner, batches).with_file_bytes(stretch_bytes)
+    let file_bytes = 3 * (2 + entry(0, 0).new.unwrap().len());
+    Exporter::new(Environment::system(), bucket.clone(), owner, batches).with_file_bytes(file_bytes)
 }
 
-async fn step(exporter: &mut Exporter, export: &Arc<Export>) -> Result<ExportProgress, Failure> {
-    exporter.step(export, Box::new(Lines::new(export).unwrap())).await
+async fn step(exporter: &mut Exporter, export: &Arc<Export>) -> Result<ExportProgress, ExportStepError> {
+    exporter.step(export, Box::new(LinesEncoder::new(export).unwrap())).await
 }
 
 #[tokio::test]
-async fn each_step_may_be_done_again_by_another_with_other_batches() {
+async fn export_step_repeated_with_another_batch_size_gives_the_same_files() {
     let (bucket, mut export) = (Arc::new(MemoryObjects::new("lake")), export());
     let mut first = exporter(&bucket, &export, 3);
     while export.ended_ms().is_none() {
@@ -63,17 +65,17 @@ async fn each_step_may_be_done_again_by_another_with_other_batches() {
             assert!(export.files.iter().map(|file| file.items).eq(FILE_ITEMS));
         }
         assert!(Arc::make_mut(&mut export).advance(progress.clone(), 7));
-        assert!(!Arc::make_mut(&mut export).advance(progress, 8), "a step counts once");
+        assert!(!Arc::make_mut(&mut export).advance(progress, 8), "a repeated step should be ignored");
     }
     assert_eq!((export.items, bucket.contents().len()), (10, FILE_ITEMS.len() + 5));
 }
 
 #[tokio::test]
-async fn a_file_with_other_items_is_not_taken_and_one_that_was_cut_gets_no_manifest() {
+async fn export_fails_if_a_data_file_in_the_bucket_has_wrong_contents_or_was_truncated() {
     let (bucket, mut export) = (Arc::new(MemoryObjects::new("lake")), export());
     let key = manifest::data_key(&export, 0);
     bucket.put(&key, "other".into()).await.unwrap();
-    assert!(matches!(step(&mut exporter(&bucket, &export, 1), &export).await, Err(Failure::Final(_))));
+    assert!(matches!(step(&mut exporter(&bucket, &export, 1), &export).await, Err(ExportStepError::Permanent(_))));
 
     bucket.delete(&key).await.unwrap();
     let mut exporter = exporter(&bucket, &export, 1);
@@ -82,12 +84,12 @@ async fn a_file_with_other_items_is_not_taken_and_one_that_was_cut_gets_no_manif
         Arc::make_mut(&mut export).advance(progress, 7);
     }
     bucket.put(&key, "cut".into()).await.unwrap();
-    assert!(matches!(step(&mut exporter, &export).await, Err(Failure::Final(_))));
+    assert!(matches!(step(&mut exporter, &export).await, Err(ExportStepError::Permanent(_))));
     assert!(!bucket.contents().keys().any(|key| key.contains("manifest")));
 }
 
 #[tokio::test]
-async fn files_are_listed_over_several_pages_and_each_must_be_there() {
+async fn data_file_listing_is_paginated_and_fails_if_a_file_is_missing() {
     let (bucket, mut export) = (Arc::new(MemoryObjects::new("lake")), export());
     let mut etags = Vec::new();
     for number in 0..=2 * stator_environment::objects::LISTED_OBJECTS_MAX {
@@ -95,14 +97,14 @@ async fn files_are_listed_over_several_pages_and_each_must_be_there() {
         Arc::make_mut(&mut export).files.push(DataFile { items: 1, bytes: 1, md5: [0; 16] });
     }
     assert_eq!(exporter(&bucket, &export, 1).list(&export).await, Ok(etags));
-    // Another object of the same length takes the last one's place in the listing.
+    // Replace the last data file with an object of the same length under another key.
     bucket.delete(&manifest::data_key(&export, export.files.len() - 1)).await.unwrap();
     bucket.put(&manifest::data_key(&export, export.files.len()), "x".into()).await.unwrap();
-    assert!(matches!(exporter(&bucket, &export, 1).list(&export).await, Err(Failure::Final(_))));
+    assert!(matches!(exporter(&bucket, &export, 1).list(&export).await, Err(ExportStepError::Permanent(_))));
 }
 
 #[tokio::test]
-async fn a_step_tells_where_it_has_ended_and_what_it_has_stored() {
+async fn export_step_returns_where_to_resume_and_the_checksum_of_the_file_in_the_bucket() {
     let (bucket, export) = (Arc::new(MemoryObjects::new("lake")), export());
     let Ok(ExportProgress::Step(first)) = step(&mut exporter(&bucket, &export, 2), &export).await else { panic!() };
     let key = manifest::data_key(&export, 0);
@@ -110,7 +112,7 @@ async fn a_step_tells_where_it_has_ended_and_what_it_has_stored() {
     let file = |stored: &[u8]| Some(DataFile { items: 3, bytes: stored.len() as u64, md5: md5(stored) });
     let to = Some(ExportPosition { partition: 0, after: Some(vec![0, 2]) });
     assert_eq!((&first.to, first.file, first.read_bytes > 0), (&to, file(&stored), true));
-    // Another release has packed the same items otherwise: the time in the header of gzip differs.
+    // Simulate another release that compressed the same items differently, by changing the time in the gzip header.
     stored[4] ^= 1;
     bucket.put(&key, stored.clone().into()).await.unwrap();
     let adopted = ExportProgress::Step(ExportStep { file: file(&stored), ..first });
@@ -118,10 +120,10 @@ async fn a_step_tells_where_it_has_ended_and_what_it_has_stored() {
 }
 
 #[tokio::test]
-async fn items_that_cease_to_come_end_no_export() {
+async fn premature_end_of_item_stream_is_a_retryable_error() {
     let (bucket, export) = (Arc::new(MemoryObjects::new("lake")), export());
-    let some = Batch { entries: vec![entry(0, 0)], next: Next::Batch };
+    let some = Batch { entries: vec![entry(0, 0)], next: Continuation::Batch };
     let mut exporter = Exporter { batches: futures::stream::iter([Ok(some)]).boxed(), ..exporter(&bucket, &export, 1) };
-    assert!(step(&mut exporter, &export).await.is_err_and(|failure| !failure.is_lasting()));
+    assert!(step(&mut exporter, &export).await.is_err_and(|failure| !failure.is_permanent()));
     assert!(bucket.contents().into_keys().eq([manifest::started_key(&export)]));
 }

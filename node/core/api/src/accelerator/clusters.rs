@@ -1,30 +1,30 @@
-//! Clusters: all that is done with them, and how they are shown.
+//! The operations on DAX clusters, and the JSON description of a cluster.
 
 use super::{
-    DaxFault, GROUP_NAME, MAX_RESULTS, NEXT_TOKEN, Planned, Shown, TEXT, View, change, page,
+    DaxFault, DeferredReply, GROUP_NAME, MAX_RESULTS, NEXT_TOKEN, PlanOutcome, TEXT, View, change, page,
     tags::{self, TAGS},
     text, texts,
 };
 use crate::{
     error_table::ApiError,
-    reader::{Member, Members, Names, Shape, Structure},
+    reader::{Member, Members, Shape, StringRule, Structure},
 };
 use serde_json::{Value, json};
 use stator_catalog::{DaxChange, DaxCluster, DaxClusterUpdate, DaxKind, DaxResource, DaxUpdate};
 use stator_item::NodeId;
 use std::{borrow::Cow, net::SocketAddr};
 
-/// One primary and ten read replicas, DAX's quota.
+/// DAX's quota of nodes per cluster: one primary and ten read replicas.
 const NODES_MAX: i64 = 11;
 
 static NAME: Shape =
-    Shape::String(Names::Pattern { shown: "[a-zA-Z](-?[a-zA-Z0-9])*", matches: is_cluster_name, min: 1, max: 20 });
-/// Of a cluster that should be there already; if the name is none that clusters can have, it is not found.
+    Shape::String(StringRule::Pattern { regex: "[a-zA-Z](-?[a-zA-Z0-9])*", matches: is_cluster_name, min: 1, max: 20 });
+/// The name of an existing cluster. It is validated loosely, so that an invalid name is reported as not found.
 const CLUSTER_NAME: Member = Member::required("ClusterName", &GROUP_NAME);
 static FACTOR: Shape = Shape::Integer { min: Some(1), max: Some(NODES_MAX) };
 static TEXTS: Shape = Shape::List { of: &TEXT, min: 0, max: 50 };
-static ENCRYPTION_TYPE: Shape = Shape::String(Names::Enum(&["NONE", "TLS"]));
-static NETWORK_TYPE: Shape = Shape::String(Names::Enum(&["ipv4", "ipv6", "dual_stack"]));
+static ENCRYPTION_TYPE: Shape = Shape::String(StringRule::Enum(&["NONE", "TLS"]));
+static NETWORK_TYPE: Shape = Shape::String(StringRule::Enum(&["ipv4", "ipv6", "dual_stack"]));
 static SSE: Structure =
     Structure { name: "SSESpecification", members: &[Member::required("Enabled", &Shape::Boolean)] };
 
@@ -97,7 +97,7 @@ fn is_cluster_name(text: &str) -> bool {
     !is_hyphenated && text.starts_with(|first: char| first.is_ascii_alphabetic()) && text.chars().all(is_made_of)
 }
 
-pub(super) fn create(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn create(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     if view.serving.is_empty() {
         return Err(DaxFault::NoNodes);
     }
@@ -115,28 +115,28 @@ pub(super) fn create(members: Members<'_>, view: &View<'_>) -> Result<Planned, D
         topic_arn: members.text("NotificationTopicArn").filter(|arn| !arn.is_empty()).map(str::to_owned),
         network_type: members.text("NetworkType").map(str::to_owned),
         sse: members.structure("SSESpecification").and_then(|sse| sse.flag("Enabled")).unwrap_or_default(),
-        tags: tags::given(members)?,
+        tags: tags::read_tags(members)?,
     });
     let name = name(members);
-    change(DaxChange::Create { name: name.clone(), made: DaxResource::Cluster(cluster) }, Shown::Cluster(name))
+    change(
+        DaxChange::Create { name: name.clone(), resource: DaxResource::Cluster(cluster) },
+        DeferredReply::Cluster(name),
+    )
 }
 
-/// Clients have to know whether they are to speak TLS, so another answer than the nodes' own is no use to them.
+/// Rejects an encryption type that differs from the nodes' TLS setting, because clients must know whether to use TLS.
 fn check_encryption(wanted: Option<&str>, is_secure: bool) -> Result<(), DaxFault> {
     let text = match (wanted == Some("TLS"), is_secure) {
         (true, false) => {
-            "The nodes serve clients of the accelerator without TLS. Start them with --tls-cert and --tls-key, or leave \
-             ClusterEndpointEncryptionType out"
+            "The nodes serve DAX clients without TLS. Start them with --tls-cert and --tls-key, or omit ClusterEndpointEncryptionType"
         }
-        (false, true) => {
-            "The nodes serve clients of the accelerator over TLS. Set ClusterEndpointEncryptionType to TLS"
-        }
+        (false, true) => "The nodes serve DAX clients over TLS. Set ClusterEndpointEncryptionType to TLS",
         _ => return Ok(()),
     };
     Err(DaxFault::InvalidCombination(text.to_owned()))
 }
 
-pub(super) fn update(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn update(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let own = |member: &str| members.text(member).map(str::to_owned);
     let topic_arn = match members.text("NotificationTopicStatus") {
         Some("inactive") => Some(None),
@@ -150,26 +150,26 @@ pub(super) fn update(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxF
         maintenance_window: own("PreferredMaintenanceWindow"),
         topic_arn,
     };
-    changed(name(members), update)
+    plan_update(name(members), update)
 }
 
-pub(super) fn increase(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn increase(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     resize(members, view, |current, wanted| wanted > current)
 }
 
-pub(super) fn decrease(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn decrease(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = name(members);
     let current = find(&name, view)?.replication_factor;
     let removed = texts(members, "NodeIdsToRemove").unwrap_or_default();
     removed.iter().try_for_each(|node| check_node(&name, node, current))?;
     if !removed.is_empty() && removed.len() + factor(members, "NewReplicationFactor") != current {
-        let text = "NodeIdsToRemove must name as many nodes as NewReplicationFactor takes away";
+        let text = "The number of NodeIdsToRemove must equal the current replication factor minus NewReplicationFactor";
         return Err(DaxFault::InvalidCombination(text.to_owned()));
     }
     resize(members, view, |current, wanted| wanted < current)
 }
 
-fn resize(members: Members<'_>, view: &View<'_>, fits: fn(usize, usize) -> bool) -> Result<Planned, DaxFault> {
+fn resize(members: Members<'_>, view: &View<'_>, fits: fn(usize, usize) -> bool) -> Result<PlanOutcome, DaxFault> {
     let (name, wanted) = (name(members), factor(members, "NewReplicationFactor"));
     let current = find(&name, view)?.replication_factor;
     if !fits(current, wanted) {
@@ -177,23 +177,23 @@ fn resize(members: Members<'_>, view: &View<'_>, fits: fn(usize, usize) -> bool)
             format!("NewReplicationFactor is {wanted}, and the cluster's replication factor is {current} already");
         return Err(ApiError::Validation(text).into());
     }
-    changed(name, DaxClusterUpdate { replication_factor: Some(wanted), ..DaxClusterUpdate::default() })
+    plan_update(name, DaxClusterUpdate { replication_factor: Some(wanted), ..DaxClusterUpdate::default() })
 }
 
-pub(super) fn delete(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn delete(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = name(members);
-    let former = json!({ "Cluster": shown(&name, &*find(&name, view)?, "deleting", view) });
-    change(DaxChange::Delete { name, kind: DaxKind::Cluster }, Shown::Former(former))
+    let former = json!({ "Cluster": cluster_json(&name, &*find(&name, view)?, "deleting", view) });
+    change(DaxChange::Delete { name, kind: DaxKind::Cluster }, DeferredReply::Deleted(former))
 }
 
-/// Nothing has to be started again for any setting of this API, so nothing is.
-pub(super) fn reboot(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+/// Handles RebootNode without restarting anything, because no DAX setting requires a restart in Stator.
+pub(super) fn reboot(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = name(members);
     check_node(&name, members.text("NodeId").unwrap_or_default(), find(&name, view)?.replication_factor)?;
-    Ok(Planned::Reply(reply(&name, view)?))
+    Ok(PlanOutcome::Reply(reply(&name, view)?))
 }
 
-pub(super) fn describe(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn describe(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let names = match texts(members, "ClusterNames").filter(|names| !names.is_empty()) {
         Some(names) => names.iter().map(|name| name.to_ascii_lowercase()).collect(),
         None if view.resources().clusters.is_empty() && !view.serving.is_empty() => {
@@ -201,20 +201,20 @@ pub(super) fn describe(members: Members<'_>, view: &View<'_>) -> Result<Planned,
         }
         None => view.resources().clusters.keys().cloned().collect(),
     };
-    let clusters = names.iter().map(|name| Ok(shown(name, &*find(name, view)?, "available", view)));
+    let clusters = names.iter().map(|name| Ok(cluster_json(name, &*find(name, view)?, "available", view)));
     page(members, "Clusters", clusters.collect::<Result<_, DaxFault>>()?)
 }
 
 pub(super) fn reply(name: &str, view: &View<'_>) -> Result<Value, DaxFault> {
-    Ok(json!({ "Cluster": shown(name, &*find(name, view)?, "available", view) }))
+    Ok(json!({ "Cluster": cluster_json(name, &*find(name, view)?, "available", view) }))
 }
 
-fn changed(name: String, update: DaxClusterUpdate) -> Result<Planned, DaxFault> {
+fn plan_update(name: String, update: DaxClusterUpdate) -> Result<PlanOutcome, DaxFault> {
     let update = DaxUpdate::Cluster(update);
-    change(DaxChange::Update { name: name.clone(), update }, Shown::Cluster(name))
+    change(DaxChange::Update { name: name.clone(), update }, DeferredReply::Cluster(name))
 }
 
-/// Names of clusters are kept in lower case.
+/// Returns `ClusterName` in lower case, the form in which cluster names are stored.
 fn name(members: Members<'_>) -> String {
     text(members, "ClusterName").to_ascii_lowercase()
 }
@@ -223,7 +223,7 @@ fn factor(members: Members<'_>, member: &str) -> usize {
     members.unsigned(member).and_then(|factor| usize::try_from(factor).ok()).unwrap_or_default()
 }
 
-/// A cluster that was made, or the one that is built in: all nodes that serve clients of the accelerator.
+/// Looks up a cluster by name: a created one, or the built-in cluster of all nodes that serve DAX clients.
 pub(super) fn find<'a>(name: &str, view: &View<'a>) -> Result<Cow<'a, DaxCluster>, DaxFault> {
     if name == DaxKind::Cluster.built_in() && !view.serving.is_empty() {
         return Ok(Cow::Owned(DaxCluster {
@@ -238,25 +238,26 @@ pub(super) fn find<'a>(name: &str, view: &View<'a>) -> Result<Cow<'a, DaxCluster
     found.ok_or_else(|| DaxFault::not_found(DaxKind::Cluster, name))
 }
 
-/// `NAME-a` for the first node of a cluster, `NAME-aa` for the 27th.
-fn node_id(cluster: &str, place: usize) -> String {
-    let letter = char::from(b"abcdefghijklmnopqrstuvwxyz"[place % 26]);
-    format!("{cluster}-{}", letter.to_string().repeat(place / 26 + 1))
+/// Returns the id of a cluster's node: `NAME-a` for the first, `NAME-aa` for the 27th.
+fn node_id(cluster: &str, position: usize) -> String {
+    let letter = char::from(b"abcdefghijklmnopqrstuvwxyz"[position % 26]);
+    format!("{cluster}-{}", letter.to_string().repeat(position / 26 + 1))
 }
 
 fn check_node(cluster: &str, node: &str, nodes: usize) -> Result<(), DaxFault> {
-    let exists = (0..nodes).any(|place| node_id(cluster, place) == node);
+    let exists = (0..nodes).any(|position| node_id(cluster, position) == node);
     if exists { Ok(()) } else { Err(DaxFault::NodeNotFound(node.to_owned())) }
 }
 
-/// `Cluster`. Terraform waits until `Nodes` has `TotalNodes` of them, and compares that number with its configuration: so as many are shown
-/// as were asked for, and where fewer serve, one stands in several places.
-fn shown(name: &str, cluster: &DaxCluster, status: &str, view: &View<'_>) -> Value {
+/// Builds the `Cluster` object. It lists as many nodes as were requested, repeating nodes if fewer serve DAX clients.
+/// Terraform needs this: it waits until `Nodes` has `TotalNodes` entries and compares that number with its
+/// configuration.
+fn cluster_json(name: &str, cluster: &DaxCluster, status: &str, view: &View<'_>) -> Value {
     let nodes = view.serving.iter().cycle().take(cluster.replication_factor).enumerate();
-    let nodes: Vec<Value> = nodes.map(|(place, serving)| node(node_id(name, place), *serving, view)).collect();
+    let nodes: Vec<Value> = nodes.map(|(position, serving)| node(node_id(name, position), *serving, view)).collect();
     let groups = cluster.security_groups.iter();
     let groups: Vec<Value> = groups.map(|id| json!({ "SecurityGroupIdentifier": id, "Status": "active" })).collect();
-    let mut shown = json!({
+    let mut description = json!({
         "ClusterName": name,
         "ClusterArn": tags::arn(name, view.owner),
         "Description": cluster.description,
@@ -277,19 +278,19 @@ fn shown(name: &str, cluster: &DaxCluster, status: &str, view: &View<'_>) -> Val
         "ClusterEndpointEncryptionType": if view.is_secure { "TLS" } else { "NONE" },
     });
     if let Some(first) = view.serving.first() {
-        shown["ClusterDiscoveryEndpoint"] = endpoint(*first, view);
+        description["ClusterDiscoveryEndpoint"] = endpoint(*first, view);
     }
     if let Some(arn) = &cluster.topic_arn {
-        shown["NotificationConfiguration"] = json!({ "TopicArn": arn, "TopicStatus": "active" });
+        description["NotificationConfiguration"] = json!({ "TopicArn": arn, "TopicStatus": "active" });
     }
     let optional =
         [("PreferredMaintenanceWindow", &cluster.maintenance_window), ("NetworkType", &cluster.network_type)];
     for (member, value) in optional {
         if let Some(value) = value {
-            shown[member] = value.clone().into();
+            description[member] = value.clone().into();
         }
     }
-    shown
+    description
 }
 
 fn node(id: String, (node, address): (NodeId, SocketAddr), view: &View<'_>) -> Value {
@@ -306,7 +307,8 @@ fn node(id: String, (node, address): (NodeId, SocketAddr), view: &View<'_>) -> V
 
 fn endpoint((node, address): (NodeId, SocketAddr), view: &View<'_>) -> Value {
     let (scheme, port) = (if view.is_secure { "daxs" } else { "dax" }, address.port());
-    // Clients compare certificates with the host that they were given. The node's is the one of HTTPS, and so for its name there.
+    // Clients check the certificate against the host that they were given. The node uses its HTTPS certificate for DAX
+    // too, so with TLS return its HTTPS host name.
     let advertised = view.catalog.node(node).map(|node| node.info.client_address.as_str());
     let named = advertised.filter(|advertised| view.is_secure && advertised.parse::<SocketAddr>().is_err());
     let (host, authority) = match named.and_then(|named| named.rsplit_once(':')) {

@@ -1,25 +1,28 @@
-//! What the API refuses, and how it is told on the wire.
+//! Errors of the DAX management API, and their wire format.
 
-use crate::error_table::{ApiError, Wire};
+use crate::error_table::{ApiError, ErrorResponse};
 use stator_catalog::{CatalogRefusal, DaxKind, DaxRefusal};
 
-/// Why a request is not answered with a result.
+/// An error of the DAX management API.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum DaxFault {
-    /// Said in words that all services share: types, constraints, signatures.
+    /// An error common to all services, such as a wrong type, a violated constraint or a bad signature.
     #[error(transparent)]
     Shared(#[from] ApiError),
+    /// The catalog rejected the change, or the resource does not exist.
     #[error(transparent)]
     Refused(DaxRefusal),
+    /// `InvalidParameterCombinationException`, with its message.
     #[error("{0}")]
     InvalidCombination(String),
+    /// `InvalidARNFault`, with its message.
     #[error("{0}")]
     InvalidArn(String),
+    /// The cluster has no node with this id.
     #[error("node {0} does not exist")]
     NodeNotFound(String),
-    #[error(
-        "No node serves clients of the accelerator yet. Start nodes with --accelerator HOST:PORT, then create the cluster again"
-    )]
+    #[error("No node serves DAX clients yet. Start nodes with --accelerator HOST:PORT, then create the cluster again")]
+    /// A cluster cannot be created because no node serves DAX clients.
     NoNodes,
 }
 
@@ -38,10 +41,10 @@ impl From<CatalogRefusal> for DaxFault {
     }
 }
 
-impl From<DaxFault> for Wire {
-    fn from(fault: DaxFault) -> Wire {
+impl From<DaxFault> for ErrorResponse {
+    fn from(fault: DaxFault) -> ErrorResponse {
         let type_name = match &fault {
-            // Where others tell of constraints of the model as `ValidationException`.
+            // DAX uses this type for violated model constraints, where other services use `ValidationException`.
             DaxFault::Shared(ApiError::Validation(_)) => "InvalidParameterValueException",
             DaxFault::Shared(error) => return error.clone().into(),
             DaxFault::Refused(refusal) => name_of(refusal),
@@ -50,7 +53,7 @@ impl From<DaxFault> for Wire {
             DaxFault::NodeNotFound(_) => "NodeNotFoundFault",
             DaxFault::NoNodes => "InsufficientClusterCapacityFault",
         };
-        Wire::new(400, type_name, fault.to_string())
+        ErrorResponse::new(400, type_name, fault.to_string())
     }
 }
 

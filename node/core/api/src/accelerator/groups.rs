@@ -1,6 +1,8 @@
-//! Parameter groups, what is in them, and subnet groups.
+//! The operations on DAX parameter groups, their parameters, and subnet groups.
 
-use super::{DaxFault, GROUP_NAME, MAX_RESULTS, NEXT_TOKEN, Planned, Shown, TEXT, View, change, page, text, texts};
+use super::{
+    DaxFault, DeferredReply, GROUP_NAME, MAX_RESULTS, NEXT_TOKEN, PlanOutcome, TEXT, View, change, page, text, texts,
+};
 use crate::{
     error_table::ApiError,
     reader::{Member, Members, Shape, Structure},
@@ -16,7 +18,7 @@ const PARAMETER_GROUP_NAME: Member = Member::required("ParameterGroupName", &GRO
 const SUBNET_GROUP_NAME: Member = Member::required("SubnetGroupName", &GROUP_NAME);
 const DESCRIPTION: Member = Member::optional("Description", &TEXT);
 static NAMES: Shape = Shape::List { of: &GROUP_NAME, min: 0, max: 100 };
-/// At least one, and at most 20, DAX's quota.
+/// A list of subnet ids: at least 1 and at most 20, which is DAX's quota.
 static SUBNETS: Shape = Shape::List { of: &GROUP_NAME, min: 1, max: 20 };
 static NAME_VALUE: Structure = Structure {
     name: "ParameterNameValue",
@@ -68,17 +70,17 @@ pub(super) static DESCRIBE_SUBNET_GROUPS: Structure = Structure {
     members: &[Member::optional("SubnetGroupNames", &NAMES), MAX_RESULTS, NEXT_TOKEN],
 };
 
-pub(super) fn create_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn create_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = text(members, "ParameterGroupName");
-    let made = DaxResource::ParameterGroup(DaxParameterGroup {
+    let resource = DaxResource::ParameterGroup(DaxParameterGroup {
         description: text(members, "Description"),
         record_ttl_ms: DEFAULT_TTL_MS,
         query_ttl_ms: DEFAULT_TTL_MS,
     });
-    change(DaxChange::Create { name: name.clone(), made }, Shown::ParameterGroup(name))
+    change(DaxChange::Create { name: name.clone(), resource }, DeferredReply::ParameterGroup(name))
 }
 
-pub(super) fn update_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn update_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let (mut record_ttl_ms, mut query_ttl_ms) = (None, None);
     for given in members.list("ParameterNameValues").unwrap_or_default().iter().filter_map(Members::of) {
         let (name, value) = (text(given, "ParameterName"), text(given, "ParameterValue"));
@@ -86,7 +88,7 @@ pub(super) fn update_parameter_group(members: Members<'_>, _: &View<'_>) -> Resu
             RECORD_TTL => &mut record_ttl_ms,
             QUERY_TTL => &mut query_ttl_ms,
             _ => {
-                let text = format!("There is no parameter '{name}': there are {QUERY_TTL} and {RECORD_TTL}");
+                let text = format!("Unknown parameter '{name}'. Valid parameters are {QUERY_TTL} and {RECORD_TTL}");
                 return Err(ApiError::Validation(text).into());
             }
         };
@@ -96,33 +98,33 @@ pub(super) fn update_parameter_group(members: Members<'_>, _: &View<'_>) -> Resu
     }
     let name = text(members, "ParameterGroupName");
     let update = DaxUpdate::ParameterGroup { record_ttl_ms, query_ttl_ms };
-    change(DaxChange::Update { name: name.clone(), update }, Shown::ParameterGroup(name))
+    change(DaxChange::Update { name: name.clone(), update }, DeferredReply::ParameterGroup(name))
 }
 
-pub(super) fn delete_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn delete_parameter_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     delete(text(members, "ParameterGroupName"), DaxKind::ParameterGroup)
 }
 
-pub(super) fn describe_parameter_groups(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn describe_parameter_groups(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let all = view.resources().parameter_groups();
-    let chosen = chosen(all, texts(members, "ParameterGroupNames"), DaxKind::ParameterGroup)?;
-    page(members, "ParameterGroups", chosen.into_iter().map(shown_parameter_group).collect())
+    let chosen = select_groups(all, texts(members, "ParameterGroupNames"), DaxKind::ParameterGroup)?;
+    page(members, "ParameterGroups", chosen.into_iter().map(parameter_group_json).collect())
 }
 
-pub(super) fn describe_parameters(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn describe_parameters(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let (_, group) = find_parameter_group(members.text("ParameterGroupName").unwrap_or_default(), view)?;
-    // All parameters may be set by users, and none is the system's.
-    let is_asked_for = members.text("Source").is_none_or(|source| source == "user");
-    let parameters = if is_asked_for { parameters(group.record_ttl_ms, group.query_ttl_ms) } else { Vec::new() };
+    // Users can set every parameter, so no parameter has a `Source` other than "user".
+    let matches_source = members.text("Source").is_none_or(|source| source == "user");
+    let parameters = if matches_source { parameters(group.record_ttl_ms, group.query_ttl_ms) } else { Vec::new() };
     page(members, "Parameters", parameters)
 }
 
-pub(super) fn describe_default_parameters(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn describe_default_parameters(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     page(members, "Parameters", parameters(DEFAULT_TTL_MS, DEFAULT_TTL_MS))
 }
 
 pub(super) fn parameter_group_reply(name: &str, view: &View<'_>) -> Result<Value, DaxFault> {
-    Ok(json!({ "ParameterGroup": shown_parameter_group(find_parameter_group(name, view)?) }))
+    Ok(json!({ "ParameterGroup": parameter_group_json(find_parameter_group(name, view)?) }))
 }
 
 fn find_parameter_group<'a>(name: &str, view: &View<'a>) -> Result<(&'a str, &'a DaxParameterGroup), DaxFault> {
@@ -130,7 +132,7 @@ fn find_parameter_group<'a>(name: &str, view: &View<'a>) -> Result<(&'a str, &'a
     found.ok_or_else(|| DaxFault::not_found(DaxKind::ParameterGroup, name))
 }
 
-fn shown_parameter_group((name, group): (&str, &DaxParameterGroup)) -> Value {
+fn parameter_group_json((name, group): (&str, &DaxParameterGroup)) -> Value {
     json!({ "ParameterGroupName": name, "Description": group.description })
 }
 
@@ -159,48 +161,48 @@ fn parameters(record_ttl_ms: u32, query_ttl_ms: u32) -> Vec<Value> {
     ]
 }
 
-pub(super) fn create_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn create_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = text(members, "SubnetGroupName");
     let subnets = texts(members, "SubnetIds").unwrap_or_default();
-    let made = DaxResource::SubnetGroup(DaxSubnetGroup { description: text(members, "Description"), subnets });
-    change(DaxChange::Create { name: name.clone(), made }, Shown::SubnetGroup(name))
+    let resource = DaxResource::SubnetGroup(DaxSubnetGroup { description: text(members, "Description"), subnets });
+    change(DaxChange::Create { name: name.clone(), resource }, DeferredReply::SubnetGroup(name))
 }
 
-pub(super) fn update_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn update_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let name = text(members, "SubnetGroupName");
     let description = members.text("Description").map(str::to_owned);
     let update = DaxUpdate::SubnetGroup { description, subnets: texts(members, "SubnetIds") };
-    change(DaxChange::Update { name: name.clone(), update }, Shown::SubnetGroup(name))
+    change(DaxChange::Update { name: name.clone(), update }, DeferredReply::SubnetGroup(name))
 }
 
-pub(super) fn delete_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn delete_subnet_group(members: Members<'_>, _: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     delete(text(members, "SubnetGroupName"), DaxKind::SubnetGroup)
 }
 
-pub(super) fn describe_subnet_groups(members: Members<'_>, view: &View<'_>) -> Result<Planned, DaxFault> {
+pub(super) fn describe_subnet_groups(members: Members<'_>, view: &View<'_>) -> Result<PlanOutcome, DaxFault> {
     let all = view.resources().subnet_groups();
-    let chosen = chosen(all, texts(members, "SubnetGroupNames"), DaxKind::SubnetGroup)?;
-    page(members, "SubnetGroups", chosen.into_iter().map(shown_subnet_group).collect())
+    let chosen = select_groups(all, texts(members, "SubnetGroupNames"), DaxKind::SubnetGroup)?;
+    page(members, "SubnetGroups", chosen.into_iter().map(subnet_group_json).collect())
 }
 
 pub(super) fn subnet_group_reply(name: &str, view: &View<'_>) -> Result<Value, DaxFault> {
     let found = view.resources().subnet_groups().find(|(known, _)| *known == name);
     let group = found.ok_or_else(|| DaxFault::not_found(DaxKind::SubnetGroup, name))?;
-    Ok(json!({ "SubnetGroup": shown_subnet_group(group) }))
+    Ok(json!({ "SubnetGroup": subnet_group_json(group) }))
 }
 
-fn shown_subnet_group((name, group): (&str, &DaxSubnetGroup)) -> Value {
+fn subnet_group_json((name, group): (&str, &DaxSubnetGroup)) -> Value {
     let subnets: Vec<Value> = group.subnets.iter().map(|id| json!({ "SubnetIdentifier": id })).collect();
     json!({ "SubnetGroupName": name, "Description": group.description, "Subnets": subnets })
 }
 
-fn delete(name: String, kind: DaxKind) -> Result<Planned, DaxFault> {
+fn delete(name: String, kind: DaxKind) -> Result<PlanOutcome, DaxFault> {
     let reply = json!({ "DeletionMessage": format!("{name} has been deleted.") });
-    change(DaxChange::Delete { name, kind }, Shown::Former(reply))
+    change(DaxChange::Delete { name, kind }, DeferredReply::Deleted(reply))
 }
 
-/// The groups of these names, in their order; all, if none are named.
-fn chosen<'a, T>(
+/// Returns the groups listed in `names`, in that order, or all groups if no names are given.
+fn select_groups<'a, T>(
     all: impl Iterator<Item = (&'a str, &'a T)>,
     names: Option<Vec<String>>,
     kind: DaxKind,

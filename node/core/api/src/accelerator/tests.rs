@@ -1,20 +1,20 @@
-//! The API as clients see it: from body to change, from catalog to body.
+//! Tests the DAX management API from request body to catalog change to response body.
 
 use super::*;
-use crate::error_table::Wire;
+use crate::error_table::ErrorResponse;
 use serde_json::json;
 use stator_catalog::{AcceleratorChange, Change, ClusterIdentity, NodeInfo, Secret, Stamp};
 
-/// A cluster whose nodes serve clients of the accelerator.
-struct World {
+/// Test fixture: a Stator cluster whose nodes serve DAX clients.
+struct Fixture {
     catalog: Catalog,
     owner: Owner,
     serving: Vec<(NodeId, SocketAddr)>,
     is_secure: bool,
 }
 
-impl World {
-    fn of(nodes: u64) -> World {
+impl Fixture {
+    fn with_nodes(nodes: u64) -> Fixture {
         let mut catalog = Catalog::default();
         let identity = ClusterIdentity {
             cluster_id: 7,
@@ -23,10 +23,12 @@ impl World {
             authority: Secret(bytes::Bytes::from_static(b"ca")),
         };
         let node = NodeInfo { directory: 1, start_counter: 1, format: 2, zone: "b".into(), ..NodeInfo::default() };
-        catalog.step(Change::InitCluster { identity, node }, &Stamp { now_ms: 7_000 }).expect("a cluster");
+        catalog
+            .step(Change::InitCluster { identity, node }, &Stamp { now_ms: 7_000 })
+            .expect("the cluster should initialize");
         let serving = (1..=nodes).map(|node| (NodeId(node), SocketAddr::from(([10, 0, 0, node as u8], 8_111))));
         let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
-        World { catalog, owner, serving: serving.collect(), is_secure: false }
+        Fixture { catalog, owner, serving: serving.collect(), is_secure: false }
     }
 
     fn view(&self) -> View<'_> {
@@ -35,35 +37,36 @@ impl World {
     }
 
     fn answer(&mut self, operation: &str, body: &Value) -> Result<Value, DaxFault> {
-        let operation = Operation::from_target(&format!("AmazonDAXV3.{operation}")).expect("there is one");
+        let operation =
+            Operation::from_target(&format!("AmazonDAXV3.{operation}")).expect("the operation should exist");
         match operation.plan(body.to_string().as_bytes(), &self.view())? {
-            Planned::Reply(reply) => Ok(reply),
-            Planned::Change(change, shown) => {
+            PlanOutcome::Reply(reply) => Ok(reply),
+            PlanOutcome::Change(change, deferred) => {
                 let change = Change::Accelerator(AcceleratorChange::Dax(change));
                 self.catalog.step(change, &Stamp { now_ms: 7_000 })?;
-                shown.reply(&self.view())
+                deferred.reply(&self.view())
             }
         }
     }
 
-    /// The reply, or the fault's name and text.
-    fn ask(&mut self, operation: &str, body: Value) -> Result<Value, (&'static str, String)> {
+    /// Runs an operation and returns its response, or the error's type name and message.
+    fn call(&mut self, operation: &str, body: Value) -> Result<Value, (&'static str, String)> {
         self.answer(operation, &body).map_err(|fault| {
-            let wire = Wire::from(fault);
+            let wire = ErrorResponse::from(fault);
             assert_eq!(wire.status, 400);
             (wire.type_name, wire.message.unwrap_or_default())
         })
     }
 
-    fn told(&mut self, operation: &str, body: Value) -> Value {
-        self.ask(operation, body).unwrap_or_else(|(name, text)| panic!("{operation}: {name}: {text}"))
+    fn expect_ok(&mut self, operation: &str, body: Value) -> Value {
+        self.call(operation, body).unwrap_or_else(|(name, text)| panic!("{operation}: {name}: {text}"))
     }
 
-    fn refused(&mut self, operation: &str, body: Value) -> &'static str {
-        match self.ask(operation, body.clone()) {
+    fn expect_error(&mut self, operation: &str, body: Value) -> &'static str {
+        match self.call(operation, body.clone()) {
             Ok(reply) => panic!("{operation} {body}: {reply}"),
             Err((name, text)) => {
-                assert!(!text.is_empty(), "{name} says nothing");
+                assert!(!text.is_empty(), "{name} has an empty message");
                 name
             }
         }
@@ -75,17 +78,19 @@ fn cluster(extra: Value) -> Value {
         "ClusterName": "Songs", "NodeType": "dax.t3.small", "ReplicationFactor": 3,
         "IamRoleArn": "arn:aws:iam::000000000000:role/dax",
     });
-    for (name, value) in extra.as_object().expect("an object") {
+    for (name, value) in extra.as_object().expect("the extra members should be a JSON object") {
         body[name] = value.clone();
     }
     body
 }
 
 #[test]
-fn the_nodes_that_serve_are_a_cluster_until_one_is_made() {
-    let mut world = World::of(2);
-    let listed = world.told("DescribeClusters", json!({}));
-    let [stator] = listed["Clusters"].as_array().expect("a list").as_slice() else { panic!("{listed}") };
+fn describe_clusters_lists_a_default_dax_cluster_until_one_is_created() {
+    let mut fixture = Fixture::with_nodes(2);
+    let listed = fixture.expect_ok("DescribeClusters", json!({}));
+    let [stator] = listed["Clusters"].as_array().expect("Clusters should be a list").as_slice() else {
+        panic!("{listed}")
+    };
     assert_eq!((&stator["ClusterName"], &stator["Status"]), (&json!("stator"), &json!("available")));
     assert_eq!((&stator["TotalNodes"], &stator["ActiveNodes"]), (&json!(2), &json!(2)));
     let endpoint = json!({"Address": "10.0.0.1", "Port": 8_111, "URL": "dax://10.0.0.1:8111"});
@@ -98,76 +103,83 @@ fn the_nodes_that_serve_are_a_cluster_until_one_is_made() {
         })
     );
     assert_eq!(stator["ParameterGroup"]["ParameterGroupName"], "default.dax1.0");
-    world.told("CreateCluster", cluster(json!({})));
-    let listed = world.told("DescribeClusters", json!({}));
+    fixture.expect_ok("CreateCluster", cluster(json!({})));
+    let listed = fixture.expect_ok("DescribeClusters", json!({}));
     assert_eq!(listed["Clusters"][0]["ClusterName"], "songs");
     assert_eq!(listed["Clusters"].as_array().map(Vec::len), Some(1));
-    assert_eq!(world.refused("DeleteCluster", json!({"ClusterName": "stator"})), "InvalidClusterStateFault");
-    assert_eq!(World::of(0).told("DescribeClusters", json!({})), json!({"Clusters": []}));
+    assert_eq!(fixture.expect_error("DeleteCluster", json!({"ClusterName": "stator"})), "InvalidClusterStateFault");
+    assert_eq!(Fixture::with_nodes(0).expect_ok("DescribeClusters", json!({})), json!({"Clusters": []}));
 }
 
 #[test]
-fn what_was_asked_for_is_shown_again() {
-    let mut world = World::of(2);
-    world.told("CreateSubnetGroup", json!({"SubnetGroupName": "s", "SubnetIds": ["subnet-1"]}));
-    let asked = cluster(json!({
+fn describe_clusters_returns_the_settings_given_at_creation() {
+    let mut fixture = Fixture::with_nodes(2);
+    fixture.expect_ok("CreateSubnetGroup", json!({"SubnetGroupName": "s", "SubnetIds": ["subnet-1"]}));
+    let request = cluster(json!({
         "Description": "hot", "SubnetGroupName": "s", "SecurityGroupIds": ["sg-1"],
         "PreferredMaintenanceWindow": "sun:05:00-sun:09:00", "NotificationTopicArn": "arn:aws:sns:a:b:c",
         "SSESpecification": {"Enabled": true}, "NetworkType": "ipv4", "Tags": [{"Key": "team", "Value": "blue"}],
     }));
-    let made = world.told("CreateCluster", asked.clone());
-    let shown = &made["Cluster"];
-    assert_eq!(*shown, world.told("DescribeClusters", json!({"ClusterNames": ["SONGS"]}))["Clusters"][0]);
+    let created = fixture.expect_ok("CreateCluster", request.clone());
+    let description = &created["Cluster"];
+    assert_eq!(*description, fixture.expect_ok("DescribeClusters", json!({"ClusterNames": ["SONGS"]}))["Clusters"][0]);
     for same in ["Description", "NodeType", "IamRoleArn", "PreferredMaintenanceWindow", "NetworkType"] {
-        assert_eq!(shown[same], asked[same], "{same}");
+        assert_eq!(description[same], request[same], "{same}");
     }
-    assert_eq!(shown["ClusterArn"], "arn:aws:dax:us-east-1:000000000000:cache/songs");
-    assert_eq!(shown["SubnetGroup"], "s");
-    assert_eq!(shown["SecurityGroups"], json!([{"SecurityGroupIdentifier": "sg-1", "Status": "active"}]));
-    assert_eq!(shown["SSEDescription"]["Status"], "ENABLED");
-    assert_eq!(shown["NotificationConfiguration"]["TopicStatus"], "active");
-    let nodes = shown["Nodes"].as_array().expect("a list");
+    assert_eq!(description["ClusterArn"], "arn:aws:dax:us-east-1:000000000000:cache/songs");
+    assert_eq!(description["SubnetGroup"], "s");
+    assert_eq!(description["SecurityGroups"], json!([{"SecurityGroupIdentifier": "sg-1", "Status": "active"}]));
+    assert_eq!(description["SSEDescription"]["Status"], "ENABLED");
+    assert_eq!(description["NotificationConfiguration"]["TopicStatus"], "active");
+    let nodes = description["Nodes"].as_array().expect("Nodes should be a list");
     let addresses: Vec<&str> = nodes.iter().filter_map(|node| node["Endpoint"]["Address"].as_str()).collect();
-    assert_eq!((&shown["TotalNodes"], addresses), (&json!(3), vec!["10.0.0.1", "10.0.0.2", "10.0.0.1"]));
-    let tags = world.told("ListTags", json!({"ResourceName": shown["ClusterArn"]}));
+    assert_eq!((&description["TotalNodes"], addresses), (&json!(3), vec!["10.0.0.1", "10.0.0.2", "10.0.0.1"]));
+    let tags = fixture.expect_ok("ListTags", json!({"ResourceName": description["ClusterArn"]}));
     assert_eq!(tags, json!({"Tags": [{"Key": "team", "Value": "blue"}]}));
 }
 
 #[test]
-fn clusters_change_and_go() {
-    let mut world = World::of(1);
-    world.told("CreateCluster", cluster(json!({"NotificationTopicArn": "arn:aws:sns:a:b:c"})));
+fn cluster_can_be_resized_updated_rebooted_and_deleted() {
+    let mut fixture = Fixture::with_nodes(1);
+    fixture.expect_ok("CreateCluster", cluster(json!({"NotificationTopicArn": "arn:aws:sns:a:b:c"})));
     let factor = |factor: u64| json!({"ClusterName": "songs", "NewReplicationFactor": factor});
-    assert_eq!(world.refused("IncreaseReplicationFactor", factor(3)), "InvalidParameterValueException");
-    assert_eq!(world.told("IncreaseReplicationFactor", factor(5))["Cluster"]["TotalNodes"], 5);
-    assert_eq!(world.refused("DecreaseReplicationFactor", factor(6)), "InvalidParameterValueException");
+    assert_eq!(fixture.expect_error("IncreaseReplicationFactor", factor(3)), "InvalidParameterValueException");
+    assert_eq!(fixture.expect_ok("IncreaseReplicationFactor", factor(5))["Cluster"]["TotalNodes"], 5);
+    assert_eq!(fixture.expect_error("DecreaseReplicationFactor", factor(6)), "InvalidParameterValueException");
     let mut fewer = factor(4);
     fewer["NodeIdsToRemove"] = json!(["songs-f"]);
-    assert_eq!(world.refused("DecreaseReplicationFactor", fewer.clone()), "NodeNotFoundFault");
+    assert_eq!(fixture.expect_error("DecreaseReplicationFactor", fewer.clone()), "NodeNotFoundFault");
     fewer["NodeIdsToRemove"] = json!(["songs-d", "songs-e"]);
-    assert_eq!(world.refused("DecreaseReplicationFactor", fewer.clone()), "InvalidParameterCombinationException");
+    assert_eq!(
+        fixture.expect_error("DecreaseReplicationFactor", fewer.clone()),
+        "InvalidParameterCombinationException"
+    );
     fewer["NodeIdsToRemove"] = json!(["songs-e"]);
-    assert_eq!(world.told("DecreaseReplicationFactor", fewer)["Cluster"]["ActiveNodes"], 4);
+    assert_eq!(fixture.expect_ok("DecreaseReplicationFactor", fewer)["Cluster"]["ActiveNodes"], 4);
     let update = json!({"ClusterName": "songs", "Description": "cold", "NotificationTopicStatus": "inactive"});
-    let updated = &world.told("UpdateCluster", update)["Cluster"];
+    let updated = &fixture.expect_ok("UpdateCluster", update)["Cluster"];
     assert_eq!((&updated["Description"], &updated["NotificationConfiguration"]), (&json!("cold"), &Value::Null));
     let node = |id: &str| json!({"ClusterName": "songs", "NodeId": id});
-    assert_eq!(world.told("RebootNode", node("songs-a"))["Cluster"]["Status"], "available");
-    assert_eq!(world.refused("RebootNode", node("songs-z")), "NodeNotFoundFault");
+    assert_eq!(fixture.expect_ok("RebootNode", node("songs-a"))["Cluster"]["Status"], "available");
+    assert_eq!(fixture.expect_error("RebootNode", node("songs-z")), "NodeNotFoundFault");
     let name = json!({"ClusterName": "songs"});
-    assert_eq!(world.told("DeleteCluster", name.clone())["Cluster"]["Status"], "deleting");
-    assert_eq!(world.refused("DeleteCluster", name), "ClusterNotFoundFault");
-    assert_eq!(world.refused("DescribeClusters", json!({"ClusterNames": ["songs"]})), "ClusterNotFoundFault");
-    let events = world.told("DescribeEvents", json!({"SourceType": "CLUSTER", "SourceName": "songs"}));
-    let messages: Vec<&str> =
-        events["Events"].as_array().expect("a list").iter().filter_map(|event| event["Message"].as_str()).collect();
+    assert_eq!(fixture.expect_ok("DeleteCluster", name.clone())["Cluster"]["Status"], "deleting");
+    assert_eq!(fixture.expect_error("DeleteCluster", name), "ClusterNotFoundFault");
+    assert_eq!(fixture.expect_error("DescribeClusters", json!({"ClusterNames": ["songs"]})), "ClusterNotFoundFault");
+    let events = fixture.expect_ok("DescribeEvents", json!({"SourceType": "CLUSTER", "SourceName": "songs"}));
+    let messages: Vec<&str> = events["Events"]
+        .as_array()
+        .expect("Events should be a list")
+        .iter()
+        .filter_map(|event| event["Message"].as_str())
+        .collect();
     assert_eq!((messages.first(), messages.last()), (Some(&"Cluster created."), Some(&"Cluster deleted.")));
-    assert_eq!(world.told("DescribeEvents", json!({"EndTime": 6.9})), json!({"Events": []}));
+    assert_eq!(fixture.expect_ok("DescribeEvents", json!({"EndTime": 6.9})), json!({"Events": []}));
 }
 
 #[test]
-fn clusters_that_cannot_be_are_refused() {
-    let mut world = World::of(1);
+fn create_cluster_with_invalid_settings_is_rejected() {
+    let mut fixture = Fixture::with_nodes(1);
     for (extra, fault) in [
         (json!({"ClusterName": "a--b"}), "InvalidParameterValueException"),
         (json!({"ClusterName": "-a"}), "InvalidParameterValueException"),
@@ -185,96 +197,112 @@ fn clusters_that_cannot_be_are_refused() {
         (json!({"Tags": [{"Key": "aws:a", "Value": "b"}]}), "InvalidParameterValueException"),
         (json!({"Tags": [{"Key": "a", "Value": "b"}, {"Key": "a", "Value": "b"}]}), "InvalidParameterValueException"),
     ] {
-        let refused = world.refused("CreateCluster", cluster(extra.clone()));
-        assert_eq!(refused.rsplit('#').next(), Some(fault), "{extra}");
+        let error_type = fixture.expect_error("CreateCluster", cluster(extra.clone()));
+        assert_eq!(error_type.rsplit('#').next(), Some(fault), "{extra}");
     }
-    world.is_secure = true;
-    assert_eq!(world.refused("CreateCluster", cluster(json!({}))), "InvalidParameterCombinationException");
-    let made = world.told("CreateCluster", cluster(json!({"ClusterEndpointEncryptionType": "TLS"})));
-    assert_eq!(made["Cluster"]["ClusterDiscoveryEndpoint"]["URL"], "daxs://10.0.0.1:8111");
-    let (name, text) = World::of(0).ask("CreateCluster", cluster(json!({}))).expect_err("no node serves");
+    fixture.is_secure = true;
+    assert_eq!(fixture.expect_error("CreateCluster", cluster(json!({}))), "InvalidParameterCombinationException");
+    let created = fixture.expect_ok("CreateCluster", cluster(json!({"ClusterEndpointEncryptionType": "TLS"})));
+    assert_eq!(created["Cluster"]["ClusterDiscoveryEndpoint"]["URL"], "daxs://10.0.0.1:8111");
+    let (name, text) = Fixture::with_nodes(0)
+        .call("CreateCluster", cluster(json!({})))
+        .expect_err("CreateCluster should fail when no node serves DAX clients");
     assert!(name == "InsufficientClusterCapacityFault" && text.contains("--accelerator"), "{name}: {text}");
 }
 
 #[test]
-fn parameters_are_checked_and_kept() {
-    let mut world = World::of(1);
+fn parameter_group_stores_valid_values_and_rejects_invalid_ones() {
+    let mut fixture = Fixture::with_nodes(1);
     let name = json!({"ParameterGroupName": "g"});
-    let values = |world: &mut World| {
-        let told = world.told("DescribeParameters", json!({"ParameterGroupName": "g"}));
-        let shown = |parameter: &Value| [&parameter["ParameterName"], &parameter["ParameterValue"]].map(Value::clone);
-        json!(told["Parameters"].as_array().expect("a list").iter().map(shown).collect::<Vec<_>>())
+    let values = |fixture: &mut Fixture| {
+        let response = fixture.expect_ok("DescribeParameters", json!({"ParameterGroupName": "g"}));
+        let name_and_value =
+            |parameter: &Value| [&parameter["ParameterName"], &parameter["ParameterValue"]].map(Value::clone);
+        json!(
+            response["Parameters"]
+                .as_array()
+                .expect("Parameters should be a list")
+                .iter()
+                .map(name_and_value)
+                .collect::<Vec<_>>()
+        )
     };
-    world.told("CreateParameterGroup", json!({"ParameterGroupName": "g", "Description": "d"}));
-    assert_eq!(values(&mut world), json!([["query-ttl-millis", "300000"], ["record-ttl-millis", "300000"]]));
+    fixture.expect_ok("CreateParameterGroup", json!({"ParameterGroupName": "g", "Description": "d"}));
+    assert_eq!(values(&mut fixture), json!([["query-ttl-millis", "300000"], ["record-ttl-millis", "300000"]]));
     let update = |name: &str, value: &str| {
         let value = json!({"ParameterName": name, "ParameterValue": value});
         json!({"ParameterGroupName": "g", "ParameterNameValues": [value]})
     };
-    world.told("UpdateParameterGroup", update("record-ttl-millis", "0"));
-    assert_eq!(values(&mut world), json!([["query-ttl-millis", "300000"], ["record-ttl-millis", "0"]]));
+    fixture.expect_ok("UpdateParameterGroup", update("record-ttl-millis", "0"));
+    assert_eq!(values(&mut fixture), json!([["query-ttl-millis", "300000"], ["record-ttl-millis", "0"]]));
     for (name, value) in [("record-ttl-millis", "-1"), ("record-ttl-millis", "1.5"), ("ttl", "1")] {
-        assert_eq!(world.refused("UpdateParameterGroup", update(name, value)), "InvalidParameterValueException");
+        assert_eq!(fixture.expect_error("UpdateParameterGroup", update(name, value)), "InvalidParameterValueException");
     }
-    let listed = world.told("DescribeParameterGroups", json!({}));
+    let listed = fixture.expect_ok("DescribeParameterGroups", json!({}));
     assert_eq!(listed["ParameterGroups"][0]["ParameterGroupName"], "default.dax1.0");
     assert_eq!(listed["ParameterGroups"][1], json!({"ParameterGroupName": "g", "Description": "d"}));
-    world.told("DeleteParameterGroup", name.clone());
-    assert_eq!(world.refused("DeleteParameterGroup", name.clone()), "ParameterGroupNotFoundFault");
-    assert_eq!(world.refused("DescribeParameters", name), "ParameterGroupNotFoundFault");
-    let defaults = world.told("DescribeDefaultParameters", json!({}));
+    fixture.expect_ok("DeleteParameterGroup", name.clone());
+    assert_eq!(fixture.expect_error("DeleteParameterGroup", name.clone()), "ParameterGroupNotFoundFault");
+    assert_eq!(fixture.expect_error("DescribeParameters", name), "ParameterGroupNotFoundFault");
+    let defaults = fixture.expect_ok("DescribeDefaultParameters", json!({}));
     assert_eq!(defaults["Parameters"][1]["ParameterValue"], "300000");
 }
 
 #[test]
-fn lists_come_in_pages() {
-    let mut world = World::of(1);
+fn describe_subnet_groups_paginates_with_next_token() {
+    let mut fixture = Fixture::with_nodes(1);
     for number in 0..25 {
         let group = json!({"SubnetGroupName": format!("s{number:02}"), "SubnetIds": ["subnet-1"]});
-        world.told("CreateSubnetGroup", group);
+        fixture.expect_ok("CreateSubnetGroup", group);
     }
-    let first = world.told("DescribeSubnetGroups", json!({"MaxResults": 20}));
+    let first = fixture.expect_ok("DescribeSubnetGroups", json!({"MaxResults": 20}));
     assert_eq!(first["SubnetGroups"].as_array().map(Vec::len), Some(20));
-    let rest = world.told("DescribeSubnetGroups", json!({"MaxResults": 20, "NextToken": first["NextToken"]}));
+    let rest = fixture.expect_ok("DescribeSubnetGroups", json!({"MaxResults": 20, "NextToken": first["NextToken"]}));
     assert_eq!((rest["SubnetGroups"].as_array().map(Vec::len), &rest["NextToken"]), (Some(6), &Value::Null));
     for body in [json!({"MaxResults": 19}), json!({"NextToken": "x"})] {
-        assert_eq!(world.refused("DescribeSubnetGroups", body), "InvalidParameterValueException");
+        assert_eq!(fixture.expect_error("DescribeSubnetGroups", body), "InvalidParameterValueException");
     }
 }
 
 #[test]
-fn tags_belong_to_clusters_of_this_account() {
-    let mut world = World::of(1);
-    let arn = world.told("CreateCluster", cluster(json!({})))["Cluster"]["ClusterArn"].clone();
-    let tagged = world.told("TagResource", json!({"ResourceName": arn, "Tags": [{"Key": "a", "Value": "b"}]}));
+fn tag_operations_require_the_arn_of_an_existing_local_cluster() {
+    let mut fixture = Fixture::with_nodes(1);
+    let arn = fixture.expect_ok("CreateCluster", cluster(json!({})))["Cluster"]["ClusterArn"].clone();
+    let tagged = fixture.expect_ok("TagResource", json!({"ResourceName": arn, "Tags": [{"Key": "a", "Value": "b"}]}));
     assert_eq!(tagged, json!({"Tags": [{"Key": "a", "Value": "b"}]}));
     let untag = json!({"ResourceName": arn, "TagKeys": ["a"]});
-    assert_eq!(world.told("UntagResource", untag.clone()), json!({"Tags": []}));
-    assert_eq!(world.refused("UntagResource", untag), "TagNotFoundFault");
+    assert_eq!(fixture.expect_ok("UntagResource", untag.clone()), json!({"Tags": []}));
+    assert_eq!(fixture.expect_error("UntagResource", untag), "TagNotFoundFault");
     for (arn, fault) in [
         ("songs", "InvalidARNFault"),
         ("arn:aws:dax:eu-west-1:000000000000:cache/songs", "InvalidARNFault"),
         ("arn:aws:dax:us-east-1:000000000000:cache/other", "ClusterNotFoundFault"),
     ] {
-        assert_eq!(world.refused("ListTags", json!({"ResourceName": arn})), fault);
+        assert_eq!(fixture.expect_error("ListTags", json!({"ResourceName": arn})), fault);
     }
 }
 
 #[test]
-fn every_operation_has_the_name_of_its_input() {
+fn dax_operations_are_named_after_their_request_types_and_unknown_ones_are_rejected() {
     assert!(OPERATIONS.iter().all(|operation| operation.input.name == format!("{}Request", operation.name())));
     assert!(Operation::from_target("AmazonDAXV3.GetItem").is_none());
     assert!(Operation::from_target("DynamoDB_20120810.CreateCluster").is_none());
 }
 
 #[test]
-fn with_tls_clients_are_given_the_name_that_the_certificate_is_for() {
-    let mut world = World::of(1);
+fn discovery_endpoint_with_tls_uses_the_certificate_host_name() {
+    let mut fixture = Fixture::with_nodes(1);
     let client_address = "db.example:8000".to_owned();
     let node = NodeInfo { directory: 1, start_counter: 2, format: 2, client_address, ..NodeInfo::default() };
-    world.catalog.step(Change::UpdateNode { id: NodeId(1), node }, &Stamp { now_ms: 7_000 }).expect("it starts again");
+    fixture
+        .catalog
+        .step(Change::UpdateNode { id: NodeId(1), node }, &Stamp { now_ms: 7_000 })
+        .expect("the node update should be accepted");
     for (is_secure, url) in [(false, "dax://10.0.0.1:8111"), (true, "daxs://db.example:8111")] {
-        world.is_secure = is_secure;
-        assert_eq!(world.told("DescribeClusters", json!({}))["Clusters"][0]["ClusterDiscoveryEndpoint"]["URL"], url);
+        fixture.is_secure = is_secure;
+        assert_eq!(
+            fixture.expect_ok("DescribeClusters", json!({}))["Clusters"][0]["ClusterDiscoveryEndpoint"]["URL"],
+            url
+        );
     }
 }

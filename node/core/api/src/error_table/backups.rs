@@ -1,31 +1,38 @@
 //! The errors of backups, point-in-time recovery and restores.
 
-use super::{ApiError, Wire};
+use super::{ApiError, ErrorResponse};
 use crate::date_time;
 use stator_catalog::archive::ArchiveRefusal;
 
-/// DynamoDB's exceptions, each with its text.
+/// DynamoDB's exceptions for backups and restores.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BackupError {
+    /// `BackupNotFoundException`, with its message.
     #[error("{0}")]
     BackupNotFound(String),
+    /// `BackupInUseException`: the backup is being created or restored.
     #[error("{0}")]
     BackupInUse(String),
-    /// The cluster has no archive, or cannot use it.
+    /// The cluster has no backup archive, or cannot access it.
     #[error("{0}")]
     ContinuousBackupsUnavailable(String),
+    /// Point-in-time recovery is disabled for the table with this name.
     #[error("Point in time recovery is not enabled for table '{0}'")]
     PointInTimeRecoveryUnavailable(String),
+    /// `InvalidRestoreTimeException`: the table cannot be restored to the requested time.
     #[error("{0}")]
     InvalidRestoreTime(String),
+    /// `TableAlreadyExistsException`: the target table of a restore exists.
     #[error("{0}")]
     TableAlreadyExists(String),
+    /// `TableInUseException`: the target table of a restore is in use.
     #[error("{0}")]
     TableInUse(String),
 }
 
 impl BackupError {
-    /// Why a time between these two, in milliseconds since 1970, is refused. DynamoDB has no such case.
+    /// Returns the error message for a time within a period of clock skew. The bounds are in milliseconds since the
+    /// Unix epoch. DynamoDB has no such error.
     pub fn skew_text(from_ms: u64, until_ms: u64) -> String {
         let [from, until] = [from_ms, until_ms].map(date_time::milliseconds);
         format!(
@@ -41,8 +48,8 @@ impl From<BackupError> for ApiError {
     }
 }
 
-impl From<BackupError> for Wire {
-    fn from(error: BackupError) -> Wire {
+impl From<BackupError> for ErrorResponse {
+    fn from(error: BackupError) -> ErrorResponse {
         let type_name = match error {
             BackupError::BackupNotFound(_) => dynamodb!("BackupNotFoundException"),
             BackupError::BackupInUse(_) => dynamodb!("BackupInUseException"),
@@ -52,13 +59,14 @@ impl From<BackupError> for Wire {
             BackupError::TableAlreadyExists(_) => dynamodb!("TableAlreadyExistsException"),
             BackupError::TableInUse(_) => dynamodb!("TableInUseException"),
         };
-        Wire::new(400, type_name, error.to_string())
+        ErrorResponse::new(400, type_name, error.to_string())
     }
 }
 
 impl ApiError {
-    /// A refusal of the catalog. `backup_arn`: of the backup that the request is about, if it is about one.
-    pub fn of_archive(refusal: ArchiveRefusal, backup_arn: &str) -> ApiError {
+    /// Converts the catalog's rejection of a backup or restore. `backup_arn` is the ARN of the backup that the request
+    /// refers to, if any.
+    pub fn from_archive_refusal(refusal: ArchiveRefusal, backup_arn: &str) -> ApiError {
         match refusal {
             ArchiveRefusal::NoSuchTable(_) => return ApiError::TableNotFound(refusal.to_string()),
             ArchiveRefusal::SystemBackup { expires_ms } => {
@@ -69,7 +77,7 @@ impl ApiError {
             }
             ArchiveRefusal::NoSuchBackup => BackupError::BackupNotFound(format!("Backup not found: {backup_arn}")),
             ArchiveRefusal::BackupNotReady => BackupError::BackupInUse(format!("Backup is being created: {backup_arn}")),
-            ArchiveRefusal::RestoredAlready => {
+            ArchiveRefusal::RestoreInProgress => {
                 BackupError::BackupInUse(format!("Backup is being used to restore another table: {backup_arn}"))
             }
             ArchiveRefusal::BackupInUse => {

@@ -1,4 +1,4 @@
-//! What a client is told of a change that the catalog has refused.
+//! Converts the catalog's rejection of a change into an API error.
 
 use super::{ApiError, INTERNAL};
 use crate::scaling;
@@ -15,7 +15,7 @@ impl From<CatalogRefusal> for ApiError {
                 "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection \
                  first.",
             ),
-            CatalogRefusal::Archive(refusal) => ApiError::of_archive(refusal, ""),
+            CatalogRefusal::Archive(refusal) => ApiError::from_archive_refusal(refusal, ""),
             CatalogRefusal::NoSuchResourcePolicy => ApiError::PolicyNotFound,
             CatalogRefusal::ReplicasBusy => {
                 ApiError::ResourceInUse("The resource which you are attempting to change is in use.".to_owned())
@@ -39,16 +39,16 @@ impl From<CatalogRefusal> for ApiError {
             CatalogRefusal::Export(refusal) => refusal.into(),
             CatalogRefusal::Import(refusal) => refusal.into(),
             CatalogRefusal::Invalid(text) => ApiError::Validation(text),
-            // Nothing that a client of the API asks for can be refused so.
+            // No DynamoDB API request can cause these refusals.
             CatalogRefusal::Function(_)
             | CatalogRefusal::AlreadyInitialised
             | CatalogRefusal::NotInitialised
             | CatalogRefusal::BadJoinToken
             | CatalogRefusal::JoinTokensMax { .. }
             | CatalogRefusal::NoSuchNode(_)
-            | CatalogRefusal::DirectorySetBack { .. }
-            | CatalogRefusal::OldProgram { .. }
-            | CatalogRefusal::OtherDirectory(_)
+            | CatalogRefusal::DirectoryRolledBack { .. }
+            | CatalogRefusal::ReleaseTooOld { .. }
+            | CatalogRefusal::DirectoryMismatch(_)
             | CatalogRefusal::LastNode(_)
             | CatalogRefusal::OnlyVoter { .. }
             | CatalogRefusal::NoMajorityLeft { .. }
@@ -60,7 +60,7 @@ impl From<CatalogRefusal> for ApiError {
             | CatalogRefusal::AccessKeyExists(_)
             | CatalogRefusal::NoSuchAccessKey(_)
             | CatalogRefusal::AccessKeysMax { .. }
-            // Told in the words of Lambda and DAX, where they are told.
+            // Where these reach a client, the Lambda and DAX APIs convert them to their own errors.
             | CatalogRefusal::Dax(_)
             | CatalogRefusal::NoSuchMapping(_)
             | CatalogRefusal::MappingExists(_)

@@ -1,32 +1,33 @@
-//! An error as it is told to clients of the accelerator (DAX). How often they send a request again depends on its codes.
+//! Encodes errors for DynamoDB Accelerator (DAX) clients. The numeric error codes determine how often a client retries.
 
-use super::{ApiError, Wire, reason_code, reason_message};
+use super::{ApiError, ErrorResponse, reason_code, reason_message};
 use crate::operation::dax::{ListIds, Reply};
 use stator_catalog::KeySchema;
 use stator_partition::transactions::CancellationReason;
 
-/// What a refusal depends on beside its error.
+/// Details of a failed DAX request that are needed to encode its error reply.
 #[derive(Clone, Copy, Debug)]
-pub struct Refused<'r> {
-    /// Whether the request may have changed something.
+pub struct DaxErrorContext<'r> {
+    /// Whether the request is a write, which may have taken effect.
     pub is_write: bool,
-    /// Whether the client is AWS's for Python, which sends most refused requests three times.
+    /// Whether the client is AWS's Python DAX client, which sends most failed requests three times.
     pub is_python: bool,
+    /// The request id to include in the error reply.
     pub request_id: &'r str,
     /// The key schemas of a transaction's items, in order.
     pub schemas: &'r [&'r KeySchema],
 }
 
-/// An error with its codes and its status.
-struct Told {
+/// The DAX error codes and the HTTP status of an error.
+struct ErrorCodes {
     codes: &'static [u64],
     status: u16,
 }
 
-impl Refused<'_> {
-    fn told(&self, wire: &Wire) -> Told {
+impl DaxErrorContext<'_> {
+    fn error_codes(&self, wire: &ErrorResponse) -> ErrorCodes {
         let codes: &[u64] = match wire.short_name() {
-            // After codes that begin with 3, Python does not send it again; JavaScript does.
+            // The Python client does not retry if the first code is 3, but the JavaScript client does.
             "ConditionalCheckFailedException" if self.is_python => &[3, 37, 38, 39, 43],
             "ConditionalCheckFailedException" => &[4, 37, 38, 39, 43],
             "ProvisionedThroughputExceededException" => &[4, 37, 38, 39, 40],
@@ -45,45 +46,46 @@ impl Refused<'_> {
             | "InvalidSignatureException"
             | "IncompleteSignatureException"
             | "MissingAuthenticationTokenException" => &[4, 23, 31, 32],
-            // Nothing was done: every client sends it again at once.
+            // The request had no effect. With these codes, every client retries immediately.
             "ServiceUnavailableException" | "RequestTimeoutException" => &[1, 37, 38, 54],
-            // It is not known whether something was done. No client sends this again.
-            "InternalServerError" if self.is_write => return Told { codes: &[3, 37, 38, 39, 47], status: 504 },
+            // The outcome of the write is unknown. With these codes, no client retries.
+            "InternalServerError" if self.is_write => return ErrorCodes { codes: &[3, 37, 38, 39, 47], status: 504 },
             "InternalServerError" => &[4, 37, 38, 39, 47],
             _ => &[4, 37, 38, 39, 46],
         };
-        Told { codes, status: wire.status }
+        ErrorCodes { codes, status: wire.status }
     }
 
-    /// Writes the refusal. Returns it with the error's name and status, for metrics and log.
+    /// Encodes the error reply. Also returns the error's name and HTTP status, for metrics and logs.
     pub fn reply<'l>(&self, error: ApiError, ids: &'l dyn ListIds) -> ((&'static str, u16), Reply<'l>) {
-        let wire = Wire::from(error);
-        let (name, told) = (wire.short_name(), self.told(&wire));
+        let wire = ErrorResponse::from(error);
+        let (name, error_codes) = (wire.short_name(), self.error_codes(&wire));
         let mut reply = Reply::refusal(ids);
-        reply.array(told.codes.len());
-        told.codes.iter().for_each(|code| reply.whole(*code));
+        reply.array(error_codes.codes.len());
+        error_codes.codes.iter().for_each(|code| reply.unsigned(*code));
         reply.text(wire.message.as_deref().unwrap_or(name));
         reply.array(if wire.reasons.is_some() { 4 } else { 3 });
         reply.text(self.request_id);
         reply.text(name);
-        reply.whole(told.status.into());
+        reply.unsigned(error_codes.status.into());
         if let Some(reasons) = &wire.reasons {
             reply.array(reasons.len() * 3);
-            for (place, reason) in reasons.iter().enumerate() {
+            for (position, reason) in reasons.iter().enumerate() {
                 reply.text(reason_code(reason.as_ref()));
                 match reason {
                     Some(reason) => reply.text(reason_message(reason)),
                     None => reply.null(),
                 }
-                reply.item_of_reason(reason.as_ref(), self.schemas.get(place).copied());
+                reply.item_of_reason(reason.as_ref(), self.schemas.get(position).copied());
             }
         }
-        ((name, told.status), reply)
+        ((name, error_codes.status), reply)
     }
 }
 
 impl Reply<'_> {
-    /// An item that cannot be shown is left out: the error stands all the same.
+    /// Writes the old item of a cancellation reason. Writes null if there is none or it cannot be decoded, so that the
+    /// error is still sent.
     fn item_of_reason(&mut self, reason: Option<&CancellationReason>, schema: Option<&KeySchema>) {
         let item = match reason {
             Some(CancellationReason::ConditionFailed { old_item }) => old_item.as_ref(),

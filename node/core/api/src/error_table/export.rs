@@ -1,13 +1,16 @@
-//! What only operations on exports refuse.
+//! Errors specific to export operations.
 
-use super::{ApiError, BackupError, Wire};
+use super::{ApiError, BackupError, ErrorResponse};
 use crate::date_time;
 use stator_catalog::export::ExportRefusal;
 
+/// An error of an export operation.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ExportError {
+    /// No export has this ARN.
     #[error("Export not found: {0}")]
     NotFound(String),
+    /// The catalog rejected the export request.
     #[error(transparent)]
     Refused(ExportRefusal),
 }
@@ -18,12 +21,12 @@ impl From<ExportRefusal> for ApiError {
     }
 }
 
-impl From<ExportError> for Wire {
-    fn from(error: ExportError) -> Wire {
+impl From<ExportError> for ErrorResponse {
+    fn from(error: ExportError) -> ErrorResponse {
         const INVALID_TIME: &str = dynamodb!("InvalidExportTimeException");
         const PERIOD: &str = "Difference between export period from time and export period to time is";
         let ExportError::Refused(refusal) = error else {
-            return Wire::new(400, dynamodb!("ExportNotFoundException"), error.to_string());
+            return ErrorResponse::new(400, dynamodb!("ExportNotFoundException"), error.to_string());
         };
         let period = |what: &str, ms| format!("Incremental export period {what} : {}Z", date_time::milliseconds(ms));
         let (type_name, text) = match refusal {
@@ -32,7 +35,7 @@ impl From<ExportError> for Wire {
                 "Export conflict: Duplicate request detected with conflicting parameters".to_owned(),
             ),
             ExportRefusal::NoRecovery(table) => return BackupError::PointInTimeRecoveryUnavailable(table).into(),
-            ExportRefusal::TimeOutside => (INVALID_TIME, "Export Time is invalid".to_owned()),
+            ExportRefusal::OutsideWindow => (INVALID_TIME, "Export Time is invalid".to_owned()),
             ExportRefusal::PeriodTooShort => (INVALID_TIME, format!("{PERIOD} less than 15 minutes")),
             ExportRefusal::PeriodTooLong => (INVALID_TIME, format!("{PERIOD} more than 24 hours")),
             ExportRefusal::BeforeCreation { created_ms } => {
@@ -46,6 +49,6 @@ impl From<ExportError> for Wire {
             }
             ExportRefusal::ClockSkew { from_ms, until_ms } => (INVALID_TIME, BackupError::skew_text(from_ms, until_ms)),
         };
-        Wire::new(400, type_name, text)
+        ErrorResponse::new(400, type_name, text)
     }
 }

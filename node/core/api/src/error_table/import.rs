@@ -1,12 +1,15 @@
-//! What only imports and bulk operations refuse.
+//! Errors specific to imports and bulk operations.
 
-use super::{ApiError, Wire};
+use super::{ApiError, ErrorResponse};
 use stator_catalog::import::ImportRefusal;
 
+/// An error of an import operation.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ImportError {
+    /// No import has this ARN.
     #[error("Import not found: {0}")]
     NotFound(String),
+    /// The client token was already used for an import with different parameters.
     #[error("Import conflict: Duplicate request detected with conflicting parameters")]
     Conflict,
 }
@@ -26,12 +29,12 @@ impl From<ImportRefusal> for ApiError {
     }
 }
 
-impl From<ImportError> for Wire {
-    fn from(error: ImportError) -> Wire {
+impl From<ImportError> for ErrorResponse {
+    fn from(error: ImportError) -> ErrorResponse {
         let type_name = match error {
             ImportError::NotFound(_) => dynamodb!("ImportNotFoundException"),
             ImportError::Conflict => dynamodb!("ImportConflictException"),
         };
-        Wire::new(400, type_name, error.to_string())
+        ErrorResponse::new(400, type_name, error.to_string())
     }
 }

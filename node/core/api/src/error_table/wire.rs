@@ -1,41 +1,44 @@
-//! An error as it is written to its client.
+//! The JSON wire format of an error response.
 
 use super::{reason_code, reason_message};
 use crate::{arn::Owner, render};
 use bytes::Bytes;
 use stator_partition::{
     Throttled,
-    transactions::{CancellationReason, Cancelled},
+    transactions::{CancellationReason, CancellationReasons},
 };
 
-/// How the member with the text is spelled.
+/// Capitalization of the `message` key in an error response, which differs between exceptions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Spelling {
-    /// `message`
+    /// The key is `message`.
     Lower,
-    /// `Message`
+    /// The key is `Message`.
     Upper,
 }
 
-/// An error as it goes over the wire.
+/// An error response, ready to be serialized.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Wire {
+pub struct ErrorResponse {
+    /// HTTP status code.
     pub status: u16,
-    /// `__type`, with its namespace.
+    /// The exception's name with its namespace, sent as `__type`.
     pub type_name: &'static str,
+    /// The error message. `None` omits the field from the response.
     pub message: Option<String>,
+    /// Whether the message's key is `message` or `Message`.
     pub spelling: Spelling,
-    /// `Item` of a failed condition, in the item encoding.
+    /// The response's `Item` field for a failed condition, in the binary item encoding.
     pub item: Option<Bytes>,
-    /// `CancellationReasons` of a transaction.
-    pub reasons: Option<Cancelled>,
-    /// `ThrottlingReasons`.
+    /// The response's `CancellationReasons` field for a cancelled transaction.
+    pub reasons: Option<CancellationReasons>,
+    /// Details for the response's `ThrottlingReasons` field, if the request was throttled.
     pub throttled: Option<Box<Throttled>>,
 }
 
-impl Wire {
-    pub(crate) fn new(status: u16, type_name: &'static str, message: impl Into<String>) -> Wire {
-        Wire {
+impl ErrorResponse {
+    pub(crate) fn new(status: u16, type_name: &'static str, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse {
             status,
             type_name,
             message: Some(message.into()),
@@ -46,25 +49,26 @@ impl Wire {
         }
     }
 
-    /// One of Application Auto Scaling's own.
-    pub(super) fn scaling(type_name: &'static str, message: impl Into<String>) -> Wire {
-        Wire { spelling: Spelling::Upper, ..Wire::new(400, type_name, message) }
+    /// Returns an error response for an exception specific to Application Auto Scaling.
+    pub(super) fn scaling(type_name: &'static str, message: impl Into<String>) -> ErrorResponse {
+        ErrorResponse { spelling: Spelling::Upper, ..ErrorResponse::new(400, type_name, message) }
     }
 
-    /// The exception's name without its namespace, for metrics.
+    /// Returns the exception's name without its namespace, for metrics.
     pub fn short_name(&self) -> &'static str {
         self.type_name.rsplit('#').next().unwrap_or(self.type_name)
     }
 
-    /// The response's body. ARNs in it bear the owner's name; before there is one, they are left out.
+    /// Writes the response body. `owner` supplies the region and account of ARNs. If it is `None`, fields that contain
+    /// ARNs are omitted.
     pub fn write_json(&self, owner: Option<&Owner>, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"__type\":\"");
         out.extend_from_slice(self.type_name.as_bytes());
         out.push(b'"');
         if let Some(reasons) = &self.reasons {
             out.extend_from_slice(b",\"CancellationReasons\":[");
-            for (place, reason) in reasons.iter().enumerate() {
-                out.extend_from_slice(if place > 0 { b",{\"Code\":\"" } else { b"{\"Code\":\"" });
+            for (position, reason) in reasons.iter().enumerate() {
+                out.extend_from_slice(if position > 0 { b",{\"Code\":\"" } else { b"{\"Code\":\"" });
                 out.extend_from_slice(reason_code(reason.as_ref()).as_bytes());
                 out.push(b'"');
                 if let Some(
@@ -100,7 +104,8 @@ impl Wire {
     }
 }
 
-/// The two exceptions spell the member differently.
+/// Writes the throttling reasons. The key is `throttlingReasons` for on-demand tables and `ThrottlingReasons` for
+/// provisioned ones.
 fn write_throttling(throttled: &Throttled, owner: &Owner, out: &mut Vec<u8>) {
     out.extend_from_slice(match throttled.is_on_demand {
         true => b",\"throttlingReasons\":[{\"reason\":\"",
@@ -116,7 +121,7 @@ fn write_throttling(throttled: &Throttled, owner: &Owner, out: &mut Vec<u8>) {
     out.extend_from_slice(b"}]");
 }
 
-/// An item that cannot be shown is left out: the error stands all the same.
+/// Writes the response's `Item` field. Omits the field if the item cannot be decoded, so that the error is still sent.
 fn write_item(item: &Bytes, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(b",\"Item\":");

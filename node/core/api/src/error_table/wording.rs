@@ -1,21 +1,23 @@
-//! What is wrong with a request whatever its table, in the words of its operation.
+//! Gives validation errors the wording that DynamoDB uses for each operation. Covers only errors that do not depend on
+//! the table.
 //!
-//! In 2026 DynamoDB gave PutItem, UpdateItem and DeleteItem a new layer of checks. GetItem, BatchGetItem and Query have its words for
-//! attribute values, all others speak as before.
+//! In 2026 DynamoDB added a new validation layer to PutItem, UpdateItem and DeleteItem. GetItem, BatchGetItem and Query
+//! use that layer's wording for invalid attribute values. All other operations keep the old wording.
 
 use super::ApiError;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use stator_item::ValueError;
 use std::{collections::BTreeSet, fmt};
 
-/// What the new layer begins with, as the checks of the model do.
+/// Prefix of messages from DynamoDB's 2026 validation layer. Model constraint errors have the same prefix.
 const DETECTED: &str = "1 validation error detected: ";
 
-/// An attribute value that is none. Shown in the words of operations that speak as before.
+/// An invalid attribute value. `Display` uses DynamoDB's wording from before 2026.
 #[derive(Clone, PartialEq, Debug)]
 pub struct InvalidValue {
+    /// The reason why the value is invalid.
     pub error: ValueError,
-    /// What the value was given for, in `ExpressionAttributeValues`.
+    /// The value's placeholder, if it came from `ExpressionAttributeValues`.
     pub placeholder: Option<String>,
 }
 
@@ -36,13 +38,13 @@ impl From<ValueError> for ApiError {
 }
 
 impl ApiError {
-    /// As PutItem, UpdateItem and DeleteItem tell it.
-    pub(crate) fn of_write(self) -> ApiError {
-        // Most values that are nested too deep are found out before anybody asks what the request is for.
+    /// Rewrites the error in the wording of PutItem, UpdateItem and DeleteItem.
+    pub(crate) fn with_write_wording(self) -> ApiError {
+        // Excessive nesting is usually detected before the operation's own validation, so its message gets no prefix.
         let is_too_deep =
             matches!(&self, ApiError::InvalidValue(InvalidValue { error: ValueError::NestedTooDeep, .. }));
-        match self.of_read() {
-            // Some texts begin so wherever they are told.
+        match self.with_read_wording() {
+            // Some messages already have the prefix in every operation.
             ApiError::Validation(text) if !is_too_deep && !text.starts_with(DETECTED) => {
                 ApiError::Validation(format!("{DETECTED}{text}"))
             }
@@ -50,27 +52,27 @@ impl ApiError {
         }
     }
 
-    /// As GetItem, BatchGetItem and Query tell it.
-    pub(crate) fn of_read(self) -> ApiError {
+    /// Rewrites the error in the wording of GetItem, BatchGetItem and Query.
+    pub(crate) fn with_read_wording(self) -> ApiError {
         match self {
-            ApiError::InvalidValue(InvalidValue { error, .. }) => ApiError::Validation(words(&error)),
+            ApiError::InvalidValue(InvalidValue { error, .. }) => ApiError::Validation(new_wording(&error)),
             error => error,
         }
     }
 }
 
-fn words(error: &ValueError) -> String {
+fn new_wording(error: &ValueError) -> String {
     let repeated =
         |rest: &str| format!("One or more parameter values were invalid: Input collection {rest} contains duplicates.");
     let quoted = |text: &str| format!("\"{text}\"");
     match error {
         ValueError::DuplicateStrings(texts) => {
-            let texts: Vec<String> = up_to_repeat_in_order(texts).map(|text| quoted(text)).collect();
+            let texts: Vec<String> = sorted_until_first_duplicate(texts).map(|text| quoted(text)).collect();
             repeated(&format!("[{}]", texts.join(", ")))
         }
         ValueError::DuplicateBinaries(binaries) => {
             let texts: Vec<String> =
-                up_to_repeat_in_order(binaries).map(|bytes| quoted(&STANDARD.encode(bytes))).collect();
+                sorted_until_first_duplicate(binaries).map(|bytes| quoted(&STANDARD.encode(bytes))).collect();
             repeated(&format!("[{}]of type BS", texts.join(",")))
         }
         ValueError::DuplicateNumbers => {
@@ -81,8 +83,8 @@ fn words(error: &ValueError) -> String {
     }
 }
 
-/// The elements before the first one that is there again in their own order, the others as they came.
-fn up_to_repeat_in_order<T: Ord>(elements: &[T]) -> impl Iterator<Item = &T> {
+/// Sorts the elements before the first duplicate, and leaves the remaining elements in their original order.
+fn sorted_until_first_duplicate<T: Ord>(elements: &[T]) -> impl Iterator<Item = &T> {
     let mut seen = BTreeSet::new();
     let rest = elements.iter().skip_while(|element| seen.insert(*element)).collect::<Vec<_>>();
     seen.into_iter().chain(rest)
@@ -95,7 +97,7 @@ mod tests {
     use stator_item::NumberError;
 
     #[test]
-    fn values_have_older_and_newer_words() {
+    fn invalid_value_errors_have_dynamodb_wordings_from_before_and_since_2026() {
         let texts =
             |given: &[&str]| ValueError::DuplicateStrings(given.iter().map(|text| (*text).to_owned()).collect());
         let binaries = |given: &[&'static [u8]]| {
@@ -122,17 +124,17 @@ mod tests {
             (ValueError::DuplicateNumbers, "Input collection contains".to_owned(), format!("{wrong} contains")),
         ] {
             assert_eq!(error.to_string().trim_end_matches('.'), format!("{older} duplicates"));
-            assert_eq!(words(&error), format!("{newer} duplicates."));
+            assert_eq!(new_wording(&error), format!("{newer} duplicates."));
         }
         assert_eq!(ValueError::NotANumber(String::new()).to_string(), number);
-        assert_eq!(words(&ValueError::NotANumber(String::new())), format!("{number}: "));
-        assert_eq!(words(&ValueError::NotANumber("x".into())), format!("{number}: x"));
+        assert_eq!(new_wording(&ValueError::NotANumber(String::new())), format!("{number}: "));
+        assert_eq!(new_wording(&ValueError::NotANumber("x".into())), format!("{number}: x"));
         let overflow = ValueError::Number(NumberError::Overflow);
-        assert_eq!(words(&overflow), overflow.to_string());
+        assert_eq!(new_wording(&overflow), overflow.to_string());
     }
 
     #[test]
-    fn a_placeholder_is_told_by_older_operations_alone() {
+    fn invalid_expression_value_error_names_the_placeholder_only_in_pre_2026_wording() {
         let error = || {
             let error = ValueError::NotANumber("x".into());
             ApiError::InvalidValue(InvalidValue { error, placeholder: Some(":v".into()) })
@@ -142,9 +144,13 @@ mod tests {
             error().to_string(),
             format!("ExpressionAttributeValues contains invalid value: {number} for key :v")
         );
-        assert_eq!(error().of_read(), ApiError::validation(number));
-        assert_eq!(error().of_write(), ApiError::Validation(format!("{DETECTED}{number}")));
-        assert_eq!(error().of_write().of_write(), error().of_write(), "it is said once");
-        assert_eq!(ApiError::CollectionFull.of_write(), ApiError::CollectionFull);
+        assert_eq!(error().with_read_wording(), ApiError::validation(number));
+        assert_eq!(error().with_write_wording(), ApiError::Validation(format!("{DETECTED}{number}")));
+        assert_eq!(
+            error().with_write_wording().with_write_wording(),
+            error().with_write_wording(),
+            "the prefix should be added only once"
+        );
+        assert_eq!(ApiError::CollectionFull.with_write_wording(), ApiError::CollectionFull);
     }
 }

@@ -1,4 +1,4 @@
-//! Items and keys of requests: values first, then what the table's schema says about keys.
+//! Parses the items and keys in requests, and validates keys against the table's key schema.
 
 use crate::error_table::ApiError;
 use stator_catalog::{KeyAttribute, KeySchema, TableDescription};
@@ -9,31 +9,32 @@ use stator_item::value::check_name;
 use stator_item::{Item, Key, KeyPart, NameError, Value};
 use std::collections::BTreeSet;
 
-/// Where a sort key is not: the key of another table.
+/// DynamoDB's error message for a key whose attributes do not match the table's key schema.
 const SCHEMA_MISMATCH: &str = "The provided key element does not match the schema";
 
-/// An attribute value whose types the reader has checked. A list, map or set is a [`Value::Encoded`].
+/// Converts an attribute value whose JSON types the request reader has already checked. A list, map or set becomes a
+/// [`Value::Encoded`].
 pub(super) fn value(json: &Json<'_>) -> Result<Value, ValueError> {
-    // What is null passes the reader and is no value.
+    // JSON null passes the reader's type check but is not an attribute value, so report it as empty.
     encoded_value_from_json(json).map_err(|error| match error.kind() {
         ErrorKind::Validation => error,
         ErrorKind::Serialization => ValueError::Empty,
     })
 }
 
-/// The same, where nothing is to be said about which value is wrong.
+/// Converts an attribute value, for callers whose error need not say which value was invalid.
 pub(super) fn valid_value(json: &Json<'_>) -> Result<Value, ApiError> {
     Ok(value(json)?)
 }
 
-/// The attributes of an item or a key.
+/// Parses and validates the attributes of an item or a key.
 pub(super) fn item(json: &Entries<'_>) -> Result<Item, ApiError> {
     let mut attributes = Vec::with_capacity(json.len());
     for (name, json) in json.iter() {
         check_name(name)?;
         attributes.push((name.to_owned(), valid_value(json)?));
     }
-    // Names ascend, so the map is built in one go.
+    // The names are already sorted, so the map is built in one pass.
     Ok(Item::from_iter(attributes))
 }
 
@@ -43,7 +44,7 @@ impl From<NameError> for ApiError {
     }
 }
 
-/// Refuses paths into key attributes, of the table or of an index: there is nothing inside of a scalar.
+/// Rejects document paths that descend into a key attribute of the table or of an index, because keys are scalars.
 pub(super) fn refuse_paths_into_keys<'p>(
     paths: impl IntoIterator<Item = &'p Path>,
     table: &TableDescription,
@@ -55,7 +56,7 @@ pub(super) fn refuse_paths_into_keys<'p>(
     }
     let of_table = std::iter::once(&table.key.hash).chain(&table.key.range);
     let of_local = table.local_indexes.iter().map(|index| &index.range);
-    let of_global = table.global_indexes.iter().filter(|index| index.is_fed()).flat_map(|index| index.key());
+    let of_global = table.global_indexes.iter().filter(|index| index.is_maintained()).flat_map(|index| index.key());
     let of_indexes = of_local.chain(of_global).map(|attribute| ("IndexKey", attribute));
     let mut keys = of_table.map(|attribute| ("Key", attribute)).chain(of_indexes);
     match keys.find(|(_, attribute)| entered.contains(attribute.name.as_str())) {
@@ -66,7 +67,7 @@ pub(super) fn refuse_paths_into_keys<'p>(
     }
 }
 
-/// Refuses items that no table can hold.
+/// Rejects an item that exceeds the maximum item size.
 pub(super) fn check_item_size(item: &Item) -> Result<(), ApiError> {
     if item_size(item) > ITEM_BYTES_MAX {
         return Err(ApiError::validation("Item size has exceeded the maximum allowed size"));
@@ -74,7 +75,7 @@ pub(super) fn check_item_size(item: &Item) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The primary key of a whole item, whose index keys are checked as well.
+/// Extracts and validates the primary key of a whole item. Also validates the item's index keys.
 pub(super) fn key_of_item(item: &Item, table: &TableDescription) -> Result<Key, ApiError> {
     let key = typed_key_of_item(item, &table.key)?;
     check_index_keys(item, table)?;
@@ -82,20 +83,21 @@ pub(super) fn key_of_item(item: &Item, table: &TableDescription) -> Result<Key, 
     Ok(key)
 }
 
-/// The primary key of a whole item, if it is there and has the schema's types.
+/// Extracts the primary key of a whole item. Checks only that the key attributes exist and have the schema's types.
 pub(super) fn typed_key_of_item(item: &Item, schema: &KeySchema) -> Result<Key, ApiError> {
     let hash = key_part_of_item(item, &schema.hash)?;
     let range = schema.range.as_ref().map(|range| key_part_of_item(item, range)).transpose()?;
     Ok(Key { hash, range })
 }
 
-/// Refuses an item that an index of its table cannot hold. This is the partition's own check, so that a batch finds
-/// every invalid item before it writes any.
+/// Rejects an item whose attributes are invalid as keys of one of the table's indexes. Runs the same check as the
+/// partition, so that a batch finds every invalid item before it writes any.
 pub(super) fn check_index_keys(item: &Item, table: &TableDescription) -> Result<(), ApiError> {
     Ok(stator_partition::items::check_index_keys(table, item)?)
 }
 
-/// Refuses an item without the table's key, as a batch does: by its keys alone, before it looks at any item.
+/// Rejects an item that lacks the table's key attributes. Uses the error message of batch writes, which check the key
+/// before the rest of the item.
 pub(super) fn check_has_key(item: &Item, schema: &KeySchema) -> Result<(), ApiError> {
     let has =
         |attribute: &KeyAttribute| item.get(&attribute.name).is_some_and(|value| typed(value, attribute).is_some());
@@ -121,15 +123,15 @@ fn key_part_of_item(item: &Item, attribute: &KeyAttribute) -> Result<KeyPart, Ap
     })
 }
 
-/// The key that a `Key` member holds: the key attributes and nothing else.
-pub(super) fn key_of_key(key: &Item, schema: &KeySchema) -> Result<Key, ApiError> {
-    let key = typed_key_of_key(key, schema)?;
+/// Converts and validates a request's `Key` member, which must contain exactly the key attributes.
+pub(super) fn parse_key(key: &Item, schema: &KeySchema) -> Result<Key, ApiError> {
+    let key = parse_typed_key(key, schema)?;
     check_key(&key, schema)?;
     Ok(key)
 }
 
-/// The same, whatever its values.
-pub(super) fn typed_key_of_key(key: &Item, schema: &KeySchema) -> Result<Key, ApiError> {
+/// Converts a request's `Key` member. Checks its attribute names and types, but not for empty or oversized values.
+pub(super) fn parse_typed_key(key: &Item, schema: &KeySchema) -> Result<Key, ApiError> {
     let mismatch = || ApiError::validation(SCHEMA_MISMATCH);
     let hash = key.get(&schema.hash.name).and_then(|value| typed(value, &schema.hash)).ok_or_else(mismatch)?;
     let range = match &schema.range {
@@ -142,12 +144,12 @@ pub(super) fn typed_key_of_key(key: &Item, schema: &KeySchema) -> Result<Key, Ap
     Ok(Key { hash, range })
 }
 
-/// The value as a key, if it has the attribute's type.
+/// Returns the value as a key part, or `None` if it does not have the key attribute's type.
 pub(super) fn typed(value: &Value, attribute: &KeyAttribute) -> Option<KeyPart> {
     KeyPart::from_value(value).filter(|part| part.key_type() == attribute.key_type)
 }
 
-/// Refuses a key that no item can have: an empty or too long one.
+/// Rejects a key with an empty or oversized value.
 pub(super) fn check_key(key: &Key, schema: &KeySchema) -> Result<(), ApiError> {
     check_part_not_empty(&key.hash, &schema.hash)?;
     if let (Some(part), Some(attribute)) = (&key.range, &schema.range) {
@@ -176,7 +178,7 @@ fn kind_of_empty(part: &KeyPart) -> &'static str {
     }
 }
 
-/// All parts of a hash key together.
+/// Rejects a hash key whose parts together exceed the size limit.
 pub(super) fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
     if hash.iter().map(KeyPart::size).sum::<usize>() > HASH_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(
@@ -187,7 +189,7 @@ pub(super) fn check_hash_size(hash: &[KeyPart]) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// All parts of a sort key together.
+/// Rejects a sort key whose parts together exceed the size limit.
 pub(super) fn check_range_size(range: &[KeyPart]) -> Result<(), ApiError> {
     if range.iter().map(KeyPart::size).sum::<usize>() > RANGE_KEY_BYTES_MAX {
         return Err(ApiError::Validation(format!(

@@ -1,4 +1,4 @@
-//! On-demand backups: CreateBackup, DescribeBackup, DeleteBackup, ListBackups; and both restores.
+//! On-demand backups (CreateBackup, DescribeBackup, DeleteBackup, ListBackups) and the two restore operations.
 //!
 //! Source: AWS API reference; Amazon DynamoDB Developer Guide, "Backup and restore for DynamoDB".
 
@@ -13,30 +13,33 @@ pub use restore::{Overrides, RestoreFromBackup, RestoreToPointInTime};
 
 use super::{TableReference, model};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use stator_catalog::{
     Catalog, JobId,
     archive::{ArchiveRefusal, Backup},
 };
 use std::sync::Arc;
 
-const ARN: Shape = Shape::String(Names::Length(37, 1_024));
+const ARN: Shape = Shape::String(StringRule::Length(37, 1_024));
 const BACKUP_ARN: Member = Member::required("BackupArn", &ARN);
 
 static CREATE_INPUT: Structure = Structure {
     name: "CreateBackupInput",
     members: &[model::TABLE_NAME, Member::required("BackupName", &Shape::NAME)],
 };
-static NAMING_INPUT: Structure = Structure { name: "DescribeBackupInput", members: &[BACKUP_ARN] };
+static BACKUP_ARN_INPUT: Structure = Structure { name: "DescribeBackupInput", members: &[BACKUP_ARN] };
 
-/// A checked CreateBackup.
+/// A validated CreateBackup request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateBackup {
+    /// The table to back up (`TableName`).
     pub table: TableReference,
+    /// The name of the new backup (`BackupName`).
     pub name: String,
 }
 
 impl CreateBackup {
+    /// Parses and validates a CreateBackup request body.
     pub fn parse(body: &[u8]) -> Result<CreateBackup, ApiError> {
         let request = reader::read(body, &CREATE_INPUT)?;
         let members = request.members();
@@ -45,19 +48,21 @@ impl CreateBackup {
     }
 }
 
-/// A backup as a request names it: the ARN of its table, `/backup/` and its id.
+/// A parsed backup ARN, which consists of the table's ARN, `/backup/` and the backup's id.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BackupReference {
+    /// The ARN as it appeared in the request.
     pub arn: String,
-    /// It may be deleted, or be another one by now.
+    /// The backup's source table. It may since have been deleted, or replaced by another table with the same name.
     pub table: TableReference,
+    /// The backup's id, from the end of the ARN.
     pub id: JobId,
 }
 
 impl BackupReference {
-    /// The whole of a DescribeBackup or DeleteBackup.
+    /// Parses a DescribeBackup or DeleteBackup request body, whose only member is `BackupArn`.
     pub fn parse(body: &[u8]) -> Result<BackupReference, ApiError> {
-        BackupReference::new(reader::read(body, &NAMING_INPUT)?.members().text("BackupArn").unwrap_or_default())
+        BackupReference::new(reader::read(body, &BACKUP_ARN_INPUT)?.members().text("BackupArn").unwrap_or_default())
     }
 
     fn new(arn: &str) -> Result<BackupReference, ApiError> {
@@ -67,8 +72,9 @@ impl BackupReference {
         Ok(BackupReference { arn: arn.to_owned(), table, id })
     }
 
+    /// Looks up the backup in the catalog. Fails with `BackupNotFoundException` if it does not exist.
     pub fn find(&self, catalog: &Catalog) -> Result<Arc<Backup>, ApiError> {
         let found = catalog.archive.backup(self.id).filter(|backup| backup.table.name == self.table.name);
-        found.cloned().ok_or_else(|| ApiError::of_archive(ArchiveRefusal::NoSuchBackup, &self.arn))
+        found.cloned().ok_or_else(|| ApiError::from_archive_refusal(ArchiveRefusal::NoSuchBackup, &self.arn))
     }
 }

@@ -1,11 +1,11 @@
-//! BatchExecuteStatement: up to 25 PartiQL statements on one item each, each with its own outcome.
+//! BatchExecuteStatement: up to 25 single-item PartiQL statements that succeed or fail independently.
 
 use super::execute_statement::STATEMENT;
 use super::model::{self, TableReference};
-use super::statement::{Bound, PARAMETERS, Selecting};
+use super::statement::{BoundStatement, PARAMETERS, SelectExecution};
 use super::{BatchCommand, ReadConsistency, TableAction, render_consumed, unexpected_reply};
-use crate::capacity::{CapacityDetail, Consumed, of_read};
-use crate::error_table::{ApiError, Wire};
+use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
+use crate::error_table::{ApiError, ErrorResponse};
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{TableDescription, TokenRange};
@@ -28,41 +28,42 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked BatchExecuteStatement. What is wrong with a statement is that statement's outcome.
+/// A parsed BatchExecuteStatement request. An invalid statement fails on its own, without failing the batch.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchExecuteStatement {
-    statements: Vec<Result<(Bound, ReadConsistency), ApiError>>,
+    statements: Vec<Result<(BoundStatement, ReadConsistency), ApiError>>,
     capacity: CapacityDetail,
 }
 
-/// One statement with its table.
+/// The execution plan of one statement, after its table has been resolved.
 #[derive(Clone, PartialEq, Debug)]
-enum Planned {
-    /// With the place of its command among all.
+enum StatementPlan {
+    /// A write, with the index of its command in the batch's list of commands.
     Write(usize),
-    Read(usize, Box<Selecting>),
+    Read(usize, Box<SelectExecution>),
     Refused(ApiError),
 }
 
-/// A batch with its tables, on its way.
+/// The execution plans of all statements in a running batch.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StatementBatch {
-    planned: Vec<Planned>,
+    planned: Vec<StatementPlan>,
 }
 
-/// Tables by their names, or why they cannot be used.
+/// Maps each table name to the table's description, or to the error that prevents its use.
 pub type FoundTables = BTreeMap<String, Result<Arc<TableDescription>, ApiError>>;
 
-/// What came of one statement.
+/// The result of one statement: the encoded item that it returns, if any, or its error.
 type Answer = Result<Option<Vec<u8>>, ApiError>;
 
 impl BatchExecuteStatement {
+    /// Parses a BatchExecuteStatement request body. Rejects a batch that mixes reads and writes.
     pub fn parse(body: &[u8]) -> Result<BatchExecuteStatement, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let mut statements = Vec::new();
         for members in members.list("Statements").unwrap_or_default().iter().filter_map(Members::of) {
-            statements.push(Bound::read(members).map(|bound| (bound, ReadConsistency::read(members))));
+            statements.push(BoundStatement::read(members).map(|bound| (bound, ReadConsistency::read(members))));
         }
         let reads = statements.iter().flatten().filter(|(bound, _)| bound.is_read()).count();
         if reads > 0 && reads < statements.iter().flatten().count() {
@@ -73,13 +74,13 @@ impl BatchExecuteStatement {
         Ok(BatchExecuteStatement { statements, capacity: CapacityDetail::read(members) })
     }
 
-    /// The tables as the statements name them: ARNs have to be checked against the cluster's
+    /// Returns the tables that the statements name. The caller must check ARNs against the cluster's
     /// [`Owner`](crate::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.statements.iter().flatten().map(|(bound, _)| &bound.table)
     }
 
-    /// Asks of each statement whether the caller may do that. If not, that is the statement's outcome.
+    /// Authorizes each statement with `may`. A denied statement gets the authorization error as its result.
     pub fn authorize(&mut self, may: impl Fn(TableAction<'_>) -> Result<(), ApiError>) {
         for statement in &mut self.statements {
             if let Ok((bound, _)) = statement
@@ -90,25 +91,27 @@ impl BatchExecuteStatement {
         }
     }
 
-    /// The commands of all statements that can be carried out.
+    /// Plans all statements, and returns the plans and the commands of the valid statements.
     pub fn commands(&self, tables: &FoundTables) -> (StatementBatch, Vec<BatchCommand>) {
         let mut commands = Vec::new();
         let mut planned = Vec::new();
         for statement in &self.statements {
             planned.push(match statement.as_ref().map_err(Clone::clone).and_then(|it| plan(it, tables)) {
-                Err(error) => Planned::Refused(error),
+                Err(error) => StatementPlan::Refused(error),
                 Ok((command, selecting)) => {
                     commands.push(command);
-                    let place = commands.len() - 1;
-                    selecting.map_or(Planned::Write(place), |selecting| Planned::Read(place, Box::new(selecting)))
+                    let position = commands.len() - 1;
+                    selecting.map_or(StatementPlan::Write(position), |selecting| {
+                        StatementPlan::Read(position, Box::new(selecting))
+                    })
                 }
             });
         }
         (StatementBatch { planned }, commands)
     }
 
-    /// Plans the statements again whose table was deleted, for the `tables` that have the names now. `may` authorizes
-    /// each of them. Returns their commands, each with the position of the outcome that its own replaces.
+    /// Plans again each statement whose table was deleted, using the table that now has the same name. `may` authorizes
+    /// each statement again. Returns the indexes of the outcomes to replace, and the new commands in the same order.
     pub fn retry_commands(
         &self,
         tables: &FoundTables,
@@ -116,23 +119,27 @@ impl BatchExecuteStatement {
         outcomes: &[Result<Reply, Refusal>],
         may: impl Fn(TableAction<'_>) -> Result<(), ApiError>,
     ) -> (Vec<usize>, Vec<BatchCommand>) {
-        let (mut places, mut commands) = (Vec::new(), Vec::new());
+        let (mut positions, mut commands) = (Vec::new(), Vec::new());
         for (statement, planned) in self.statements.iter().zip(&mut batch.planned) {
-            let (Planned::Write(place) | Planned::Read(place, _)) = *planned else { continue };
-            let (Ok(statement), Some(Err(Refusal::NoSuchTable))) = (statement, outcomes.get(place)) else { continue };
+            let (StatementPlan::Write(position) | StatementPlan::Read(position, _)) = *planned else { continue };
+            let (Ok(statement), Some(Err(Refusal::NoSuchTable))) = (statement, outcomes.get(position)) else {
+                continue;
+            };
             *planned = match may(statement.0.action()).and_then(|()| plan(statement, tables)) {
-                Err(error) => Planned::Refused(error),
+                Err(error) => StatementPlan::Refused(error),
                 Ok((command, selecting)) => {
-                    places.push(place);
+                    positions.push(position);
                     commands.push(command);
-                    selecting.map_or(Planned::Write(place), |selecting| Planned::Read(place, Box::new(selecting)))
+                    selecting.map_or(StatementPlan::Write(position), |selecting| {
+                        StatementPlan::Read(position, Box::new(selecting))
+                    })
                 }
             };
         }
-        (places, commands)
+        (positions, commands)
     }
 
-    /// The response's body, from the outcomes of all commands in their order.
+    /// Writes the response body. `outcomes` must be in the order of the commands.
     pub fn render(
         &self,
         tables: &FoundTables,
@@ -141,7 +148,7 @@ impl BatchExecuteStatement {
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
         let mut outcomes: Vec<Option<Result<Reply, Refusal>>> = outcomes.into_iter().map(Some).collect();
-        let mut consumed: BTreeMap<&TableReference, Consumed> = BTreeMap::new();
+        let mut consumed: BTreeMap<&TableReference, ConsumedCapacity> = BTreeMap::new();
         let mut answers = Vec::with_capacity(self.statements.len());
         for (statement, planned) in self.statements.iter().zip(&batch.planned) {
             let (answer, spent) = answer(statement, planned, &mut outcomes);
@@ -167,9 +174,9 @@ impl BatchExecuteStatement {
 }
 
 fn plan(
-    (bound, consistency): &(Bound, ReadConsistency),
+    (bound, consistency): &(BoundStatement, ReadConsistency),
     tables: &FoundTables,
-) -> Result<(BatchCommand, Option<Selecting>), ApiError> {
+) -> Result<(BatchCommand, Option<SelectExecution>), ApiError> {
     let table = tables.get(&bound.table.name).ok_or_else(ApiError::no_such_table)?.as_ref().map_err(Clone::clone)?;
     if let Some(routed) = bound.write(table)? {
         let (token, command, consistency) = (routed.token, routed.command, ReadConsistency::Strong);
@@ -181,32 +188,33 @@ fn plan(
     Ok((BatchCommand { table: table.id, token, consistency: *consistency, command }, Some(selecting)))
 }
 
-/// What a statement came to, and what it consumed.
+/// Returns a statement's result and the capacity that it consumed.
 fn answer(
-    statement: &Result<(Bound, ReadConsistency), ApiError>,
-    planned: &Planned,
+    statement: &Result<(BoundStatement, ReadConsistency), ApiError>,
+    planned: &StatementPlan,
     outcomes: &mut [Option<Result<Reply, Refusal>>],
-) -> (Answer, Option<Consumed>) {
-    let mut take = |place: usize| outcomes.get_mut(place).and_then(Option::take).unwrap_or(Err(Refusal::Overloaded));
+) -> (Answer, Option<ConsumedCapacity>) {
+    let mut take =
+        |position: usize| outcomes.get_mut(position).and_then(Option::take).unwrap_or(Err(Refusal::Overloaded));
     match (statement, planned) {
-        (Err(error), _) | (_, Planned::Refused(error)) => (Err(error.clone()), None),
-        (Ok((bound, _)), Planned::Write(place)) => match bound.written(take(*place)) {
+        (Err(error), _) | (_, StatementPlan::Refused(error)) => (Err(error.clone()), None),
+        (Ok((bound, _)), StatementPlan::Write(position)) => match bound.write_result(take(*position)) {
             Err(error) => (Err(error), None),
             Ok(written) => {
-                let mut consumed = Consumed::default();
+                let mut consumed = ConsumedCapacity::default();
                 consumed.add_write(&written);
                 (Ok(written.attributes.map(|attributes| attributes.to_vec())), Some(consumed))
             }
         },
-        (Ok((_, consistency)), Planned::Read(place, selecting)) => match take(*place) {
+        (Ok((_, consistency)), StatementPlan::Read(position, selecting)) => match take(*position) {
             Err(refusal) => (Err(refusal.into()), None),
             Ok(Reply::Page(page)) => {
-                let units = of_read(page.read_bytes, *consistency);
-                let consumed = Consumed { table: units, ..Consumed::default() };
+                let units = read_units(page.read_bytes, *consistency);
+                let consumed = ConsumedCapacity { table: units, ..ConsumedCapacity::default() };
                 let item = page
                     .items
                     .first()
-                    .map(|item| selecting.shaped(item).map(|shaped| shaped.unwrap_or_else(|| item.to_vec())));
+                    .map(|item| selecting.reshape_item(item).map(|shaped| shaped.unwrap_or_else(|| item.to_vec())));
                 (item.transpose(), Some(consumed))
             }
             Ok(_) => (Err(unexpected_reply()), None),
@@ -223,14 +231,14 @@ fn write_answer(answer: Answer, table: Option<&str>, out: &mut Vec<u8>) -> Resul
                 ApiError::ConditionFailed { item } | ApiError::DuplicateItem { item } => item.clone(),
                 _ => None,
             };
-            let wire = Wire::from(error);
-            let mut told = Object::begin(object.member("Error"));
-            render::string(code(wire.short_name()), told.member("Code"));
+            let wire = ErrorResponse::from(error);
+            let mut error_json = Object::begin(object.member("Error"));
+            render::string(code(wire.short_name()), error_json.member("Code"));
             if let Some(item) = item {
-                render::item(&item, told.member("Item"))?;
+                render::item(&item, error_json.member("Item"))?;
             }
-            render::string(wire.message.as_deref().unwrap_or_default(), told.member("Message"));
-            told.end();
+            render::string(wire.message.as_deref().unwrap_or_default(), error_json.member("Message"));
+            error_json.end();
             None
         }
     };
@@ -244,7 +252,7 @@ fn write_answer(answer: Answer, table: Option<&str>, out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// What an exception is called inside a batch.
+/// Converts an exception name to the error `Code` that a batch response uses.
 fn code(exception: &str) -> &str {
     match exception {
         "ValidationException" => "ValidationError",

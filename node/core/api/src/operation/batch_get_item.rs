@@ -1,12 +1,12 @@
-//! BatchGetItem: reads of up to 100 items, each by itself.
+//! BatchGetItem: up to 100 independent item reads.
 
 use super::attributes;
-use super::expressions::{self, Substitutes};
+use super::expressions::{self, ExpressionAttributes};
 use super::get_item::PROJECTION_GRAMMAR;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consumed, unexpected_reply};
-use crate::capacity::{CapacityDetail, Consumed, ConsumedByTable, of_read};
+use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::{self, List, Object};
@@ -15,12 +15,12 @@ use stator_item::Item;
 use stator_item::json::{Entries, Json, write_item_json};
 use stator_partition::Command;
 use stator_partition::items::Get;
-use stator_partition::items::Got;
+use stator_partition::items::GetReply;
 use stator_partition::{Refusal, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 const KEYS_MAX: usize = 100;
-/// Size of the items of one reply; what goes beyond it is left unprocessed.
+/// Maximum total size of the items in one response. The remaining keys are returned as unprocessed.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
 
 static KEYS_AND_ATTRIBUTES: Structure = Structure {
@@ -45,20 +45,21 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// What is asked of one table.
+/// The keys to read from one table, and the options for reading them.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct TableKeys {
     pub table: TableReference,
     pub keys: Vec<Item>,
     projection: Option<Projection>,
     consistency: ReadConsistency,
-    /// `AttributesToGet`, `ProjectionExpression` and `ExpressionAttributeNames` as they came: unprocessed keys repeat them.
+    /// The original `ProjectionExpression`. It is kept, like the next two fields, because `UnprocessedKeys` must repeat
+    /// it.
     projection_text: Option<String>,
     attributes_to_get: Vec<String>,
     names: BTreeMap<String, String>,
 }
 
-/// A checked BatchGetItem.
+/// A validated BatchGetItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchGetItem {
     pub(super) tables: Vec<TableKeys>,
@@ -66,23 +67,24 @@ pub struct BatchGetItem {
 }
 
 impl BatchGetItem {
+    /// Parses the request body and runs all validation that does not need the tables.
     pub fn parse(body: &[u8]) -> Result<BatchGetItem, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let mut tables = Vec::new();
         for (given, json) in members.map("RequestItems").into_iter().flat_map(Entries::iter) {
             let Some(members) = Members::of(json) else { continue };
-            tables.push(TableKeys::read(given, members).map_err(ApiError::of_read)?);
+            tables.push(TableKeys::read(given, members).map_err(ApiError::with_read_wording)?);
         }
         BatchGetItem::checked(tables, CapacityDetail::read(members))
     }
 
-    /// The BatchGetItem of a client of the accelerator.
-    pub(super) fn of_dax(tables: Vec<TableKeys>, members: Members<'_>) -> Result<BatchGetItem, ApiError> {
+    /// Builds a BatchGetItem from a DAX request.
+    pub(super) fn from_dax(tables: Vec<TableKeys>, members: Members<'_>) -> Result<BatchGetItem, ApiError> {
         BatchGetItem::checked(tables, CapacityDetail::read(members))
     }
 
-    /// Refuses more keys than a batch may have.
+    /// Builds the request, and rejects it if it has more keys than a batch allows.
     fn checked(tables: Vec<TableKeys>, capacity: CapacityDetail) -> Result<BatchGetItem, ApiError> {
         if tables.iter().map(|table| table.keys.len()).sum::<usize>() > KEYS_MAX {
             return Err(ApiError::validation("Too many items requested for the BatchGetItem call"));
@@ -90,12 +92,13 @@ impl BatchGetItem {
         Ok(BatchGetItem { tables, capacity })
     }
 
-    /// The tables as the request names them: ARNs have to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// Returns the tables that the request names. The caller must check ARNs against the cluster's
+    /// [`Owner`](crate::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.tables.iter().map(|keys| &keys.table)
     }
 
-    /// One command for each key, in the order in which [`render`](BatchGetItem::render) wants their outcomes.
+    /// Returns one command per key, in the order in which [`render`](BatchGetItem::render) expects their outcomes.
     pub fn commands(&self, tables: &Tables) -> Result<Vec<BatchCommand>, ApiError> {
         let mut commands = Vec::new();
         let mut seen = BTreeSet::new();
@@ -104,7 +107,7 @@ impl BatchGetItem {
             check_serving(description)?;
             attributes::refuse_paths_into_keys(keys.projection.iter().flat_map(Projection::paths), description)?;
             for key in &keys.keys {
-                let key = attributes::key_of_key(key, &description.key)?;
+                let key = attributes::parse_key(key, &description.key)?;
                 if !seen.insert((description.id, key.clone())) {
                     return Err(ApiError::validation("Provided list of item keys contains duplicates"));
                 }
@@ -119,20 +122,21 @@ impl BatchGetItem {
         Ok(commands)
     }
 
-    /// The response's body, from the outcomes of all commands in their order. A missing outcome leaves its key unprocessed.
+    /// Writes the response body. `outcomes` must be in the order of the commands. A key without an outcome is reported
+    /// as unprocessed.
     pub fn render(
         &self,
         tables: &Tables,
         outcomes: Vec<Result<Reply, Refusal>>,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let sorted = self.sort(outcomes)?;
+        let grouped = self.group_outcomes(outcomes)?;
         let mut object = Object::begin(out);
-        if let Some((detail, consumed)) = self.consumed(&sorted) {
+        if let Some((detail, consumed)) = self.consumed(&grouped) {
             render_consumed(&consumed, tables, detail, object.member("ConsumedCapacity"));
         }
         let mut responses = Object::begin(object.member("Responses"));
-        for (keys, answers) in self.tables.iter().zip(&sorted.answers) {
+        for (keys, answers) in self.tables.iter().zip(&grouped.answers) {
             let mut list = List::begin(responses.member(&keys.table.given));
             for item in answers.iter().flatten().filter_map(|got| got.item.as_ref()) {
                 render::item(item, list.element())?;
@@ -141,7 +145,7 @@ impl BatchGetItem {
         }
         responses.end();
         let mut unprocessed = Object::begin(object.member("UnprocessedKeys"));
-        for (keys, answers) in self.tables.iter().zip(&sorted.answers) {
+        for (keys, answers) in self.tables.iter().zip(&grouped.answers) {
             if answers.iter().any(Option::is_none) {
                 keys.write_unprocessed(answers, unprocessed.member(&keys.table.given));
             }
@@ -151,29 +155,29 @@ impl BatchGetItem {
         Ok(())
     }
 
-    /// What each table's reads consumed; `None`: that is not asked for.
-    pub(super) fn consumed(&self, sorted: &Sorted) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
-        let of_table = |(keys, answers): (&'_ TableKeys, &Vec<Option<Got>>)| keys.consumed(answers);
-        let consumed = self.tables.iter().zip(&sorted.answers).map(of_table);
+    /// Returns the capacity consumed per table, or `None` if the client did not request it.
+    pub(super) fn consumed(&self, grouped: &GroupedOutcomes) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
+        let of_table = |(keys, answers): (&'_ TableKeys, &Vec<Option<GetReply>>)| keys.consumed(answers);
+        let consumed = self.tables.iter().zip(&grouped.answers).map(of_table);
         let consumed = self.tables.iter().map(|keys| &keys.table).zip(consumed);
         (self.capacity != CapacityDetail::None).then(|| (self.capacity, consumed.collect()))
     }
 
-    /// Answers table by table and key by key, as many as one reply may have.
-    pub(super) fn sort(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Sorted, ApiError> {
+    /// Groups the outcomes by table and key. Items that exceed the response size limit are left unprocessed.
+    pub(super) fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<GroupedOutcomes, ApiError> {
         let mut outcomes = outcomes.into_iter();
-        let mut sorted = Sorted::default();
+        let mut grouped = GroupedOutcomes::default();
         let (mut reply_bytes, mut refused) = (0u64, None);
         for keys in &self.tables {
             let mut answers = Vec::with_capacity(keys.keys.len());
             for _ in &keys.keys {
                 answers.push(match outcomes.next() {
-                    Some(Ok(Reply::Got(got))) if reply_bytes + got.read_bytes <= REPLY_BYTES_MAX => {
+                    Some(Ok(Reply::Get(got))) if reply_bytes + got.read_bytes <= REPLY_BYTES_MAX => {
                         reply_bytes += got.read_bytes;
                         Some(got)
                     }
-                    Some(Ok(Reply::Got(_))) => {
-                        // Nothing behind it either: what is left out is one run of keys.
+                    Some(Ok(Reply::Get(_))) => {
+                        // Leave out all later items too, so that the unprocessed keys are contiguous.
                         reply_bytes = REPLY_BYTES_MAX;
                         None
                     }
@@ -189,25 +193,25 @@ impl BatchGetItem {
                     None => None,
                 });
             }
-            sorted.answers.push(answers);
+            grouped.answers.push(answers);
         }
         match refused {
-            // Where nothing could be done, the client is told so.
-            Some(error) if sorted.answers.iter().flatten().all(Option::is_none) => Err(error),
-            _ => Ok(sorted),
+            // If no key was processed, fail the whole request with the error.
+            Some(error) if grouped.answers.iter().flatten().all(Option::is_none) => Err(error),
+            _ => Ok(grouped),
         }
     }
 }
 
-/// For each table, for each key: what was got, or that it is unprocessed.
+/// The read result for each key of each table. `None` marks an unprocessed key.
 #[derive(Default)]
-pub(super) struct Sorted {
-    pub answers: Vec<Vec<Option<Got>>>,
+pub(super) struct GroupedOutcomes {
+    pub answers: Vec<Vec<Option<GetReply>>>,
 }
 
 impl TableKeys {
-    /// Those of a client of the accelerator, which projects whole items.
-    pub(super) fn of_dax(table: TableReference, keys: Vec<Item>, consistency: ReadConsistency) -> TableKeys {
+    /// Builds one table's part of a DAX batch. It reads whole items, because the DAX reply applies the projection.
+    pub(super) fn from_dax(table: TableReference, keys: Vec<Item>, consistency: ReadConsistency) -> TableKeys {
         TableKeys {
             table,
             keys,
@@ -221,10 +225,10 @@ impl TableKeys {
 
     fn read(given: &str, members: Members<'_>) -> Result<TableKeys, ApiError> {
         let table = TableReference::new(given)?;
-        let substitutes = Substitutes::read(members, &PROJECTION_GRAMMAR)?;
+        let expression_attributes = ExpressionAttributes::read(members, &PROJECTION_GRAMMAR)?;
         let keys = members.list("Keys").unwrap_or_default().iter().filter_map(Json::as_object);
         let keys = keys.map(attributes::item).collect::<Result<Vec<_>, _>>()?;
-        let placeholders = substitutes.placeholders();
+        let placeholders = expression_attributes.placeholders();
         let projection = expressions::projection(members, &placeholders)?;
         placeholders.unused()?;
         Ok(TableKeys {
@@ -237,11 +241,11 @@ impl TableKeys {
                 names.iter().filter_map(Json::as_str).map(str::to_owned).collect()
             },
             projection_text: members.text("ProjectionExpression").map(str::to_owned),
-            names: substitutes.names,
+            names: expression_attributes.names,
         })
     }
 
-    fn write_unprocessed(&self, answers: &[Option<Got>], out: &mut Vec<u8>) {
+    fn write_unprocessed(&self, answers: &[Option<GetReply>], out: &mut Vec<u8>) {
         let mut object = Object::begin(out);
         let mut list = List::begin(object.member("Keys"));
         for (key, _) in self.keys.iter().zip(answers).filter(|(_, answer)| answer.is_none()) {
@@ -271,10 +275,10 @@ impl TableKeys {
         object.end();
     }
 
-    fn consumed(&self, answers: &[Option<Got>]) -> Consumed {
-        let mut consumed = Consumed::default();
+    fn consumed(&self, answers: &[Option<GetReply>]) -> ConsumedCapacity {
+        let mut consumed = ConsumedCapacity::default();
         for got in answers.iter().flatten() {
-            consumed.table += of_read(got.read_bytes, self.consistency);
+            consumed.table += read_units(got.read_bytes, self.consistency);
         }
         consumed
     }

@@ -1,10 +1,10 @@
-//! BatchWriteItem: up to 25 puts and deletes, each by itself.
+//! BatchWriteItem: up to 25 independent puts and deletes.
 
 use super::attributes;
 use super::model::{self, TableReference};
 use super::{BatchCommand, ReadConsistency, Tables, check_serving, render_consumed, unexpected_reply};
-use crate::capacity::{CapacityDetail, Consumed, ConsumedByTable};
-use crate::collection_metrics::{self, CollectionsOf};
+use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity};
+use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::{List, Object};
@@ -13,7 +13,7 @@ use stator_item::json::{Entries, ValueError, write_item_json};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key};
 use stator_partition::Command;
-use stator_partition::items::Written;
+use stator_partition::items::WriteReply;
 use stator_partition::items::{Delete, Put, WriteOptions};
 use stator_partition::{Refusal, Reply};
 use std::collections::BTreeSet;
@@ -59,10 +59,10 @@ pub(super) struct TableWrites {
     pub requests: Vec<WriteRequest>,
 }
 
-/// For each table, for each request: what was written, or that it is unprocessed.
-type Answers = Vec<Vec<Option<Written>>>;
+/// The result of each write request of each table. `None` marks an unprocessed request.
+type Answers = Vec<Vec<Option<WriteReply>>>;
 
-/// A checked BatchWriteItem.
+/// A validated BatchWriteItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BatchWriteItem {
     pub(super) tables: Vec<TableWrites>,
@@ -71,6 +71,7 @@ pub struct BatchWriteItem {
 }
 
 impl BatchWriteItem {
+    /// Parses the request body and runs all validation that does not need the tables.
     pub fn parse(body: &[u8]) -> Result<BatchWriteItem, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -84,19 +85,20 @@ impl BatchWriteItem {
         BatchWriteItem::checked(tables, members)
     }
 
-    /// Refuses more writes than a batch may have.
+    /// Builds the request, and rejects it if it has more writes than a batch allows.
     pub(super) fn checked(tables: Vec<TableWrites>, members: Members<'_>) -> Result<BatchWriteItem, ApiError> {
         check_count(tables.iter().map(|table| table.requests.len()).sum())?;
         let collection_size = members.text("ReturnItemCollectionMetrics") == Some("SIZE");
         Ok(BatchWriteItem { tables, capacity: CapacityDetail::read(members), collection_size })
     }
 
-    /// The tables as the request names them: ARNs have to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// Returns the tables that the request names. The caller must check ARNs against the cluster's
+    /// [`Owner`](crate::arn::Owner).
     pub fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.tables.iter().map(|writes| &writes.table)
     }
 
-    /// One command for each request, in the order in which [`render`](BatchWriteItem::render) wants their outcomes.
+    /// Returns one command per write, in the order in which [`render`](BatchWriteItem::render) expects their outcomes.
     pub fn commands(&self, tables: &Tables) -> Result<Vec<BatchCommand>, ApiError> {
         let mut commands = Vec::new();
         let mut seen = BTreeSet::new();
@@ -124,15 +126,15 @@ impl BatchWriteItem {
         Ok(commands)
     }
 
-    /// The response's body, from the outcomes of all commands in their order. A missing outcome leaves its request
-    /// unprocessed.
+    /// Writes the response body. `outcomes` must be in the order of the commands. A write without an outcome is
+    /// reported as unprocessed.
     pub fn render(
         &self,
         tables: &Tables,
         outcomes: Vec<Result<Reply, Refusal>>,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let answers = self.sort(outcomes)?;
+        let answers = self.group_outcomes(outcomes)?;
         let mut object = Object::begin(out);
         if let Some((detail, consumed)) = self.consumed(&answers) {
             render_consumed(&consumed, tables, detail, object.member("ConsumedCapacity"));
@@ -156,10 +158,10 @@ impl BatchWriteItem {
         Ok(())
     }
 
-    /// What each table's writes consumed; `None`: that is not asked for.
+    /// Returns the capacity consumed per table, or `None` if the client did not request it.
     pub(super) fn consumed(&self, answers: &Answers) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
-        let of_table = |answers: &Vec<Option<Written>>| {
-            let mut consumed = Consumed::default();
+        let of_table = |answers: &Vec<Option<WriteReply>>| {
+            let mut consumed = ConsumedCapacity::default();
             answers.iter().flatten().for_each(|written| consumed.add_write(written));
             consumed
         };
@@ -167,14 +169,14 @@ impl BatchWriteItem {
         (self.capacity != CapacityDetail::None).then(|| (self.capacity, consumed.collect()))
     }
 
-    /// The item collections that were written, where their sizes are asked for.
-    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, answers: &Answers) -> Vec<CollectionsOf<'c>> {
-        let of_table = |(writes, answers): (&'c TableWrites, &Vec<Option<Written>>)| {
+    /// Returns the written item collections with their sizes, if the client requested item collection metrics.
+    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, answers: &Answers) -> Vec<TableCollections<'c>> {
+        let of_table = |(writes, answers): (&'c TableWrites, &Vec<Option<WriteReply>>)| {
             let description = &**tables.get(&writes.table.name)?;
             let written = writes.requests.iter().zip(answers);
             let sized =
                 written.filter_map(|(request, answer)| Some((request.item(), answer.as_ref()?.collection_bytes?)));
-            let collections = collection_metrics::last_of_each(sized, description);
+            let collections = collection_metrics::latest_sizes(sized, description);
             (!collections.is_empty()).then_some((&writes.table, description, collections))
         };
         self.tables.iter().zip(answers).filter_map(of_table).collect()
@@ -183,11 +185,12 @@ impl BatchWriteItem {
     /// Groups the outcomes by table. A write is unprocessed only if it certainly had no effect.
     ///
     /// # Errors
-    /// A server error (5xx) if the outcome of any write is unknown. Any other error only if nothing was written: while
-    /// other writes succeed, a refused one is unprocessed, and the client gets its error when it retries it.
-    pub(super) fn sort(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Answers, ApiError> {
+    /// Returns a server error (5xx) if the outcome of any write is unknown. Returns any other error only if nothing was
+    /// written. If other writes succeeded, a rejected write is reported as unprocessed, and the client gets its error
+    /// on retry.
+    pub(super) fn group_outcomes(&self, outcomes: Vec<Result<Reply, Refusal>>) -> Result<Answers, ApiError> {
         let mut outcomes = outcomes.into_iter();
-        let mut sorted = Vec::with_capacity(self.tables.len());
+        let mut grouped = Vec::with_capacity(self.tables.len());
         let mut refused: Option<ApiError> = None;
         for writes in &self.tables {
             let mut answers = Vec::with_capacity(writes.requests.len());
@@ -210,17 +213,17 @@ impl BatchWriteItem {
                     None => None,
                 });
             }
-            sorted.push(answers);
+            grouped.push(answers);
         }
         match refused {
-            // Where nothing could be done, the client is told so.
-            Some(error) if sorted.iter().flatten().all(Option::is_none) => Err(error),
-            _ => Ok(sorted),
+            // If no write was processed, fail the whole request with the error.
+            Some(error) if grouped.iter().flatten().all(Option::is_none) => Err(error),
+            _ => Ok(grouped),
         }
     }
 }
 
-/// Refuses more writes than a batch may have.
+/// Rejects a batch with too many writes.
 pub(super) fn check_count(requests: usize) -> Result<(), ApiError> {
     if requests > REQUESTS_MAX {
         return Err(ApiError::validation("Too many items requested for the BatchWriteItem call"));
@@ -246,7 +249,7 @@ impl WriteRequest {
         }
     }
 
-    /// The item, or the key of the one to delete.
+    /// Returns the item to put, or the key of the item to delete.
     pub(super) fn item(&self) -> &Item {
         match self {
             WriteRequest::Put(item) | WriteRequest::Delete(item) => item,
@@ -259,7 +262,7 @@ impl WriteRequest {
                 attributes::check_has_key(item, &table.key)?;
                 attributes::key_of_item(item, table)
             }
-            WriteRequest::Delete(key) => attributes::key_of_key(key, &table.key),
+            WriteRequest::Delete(key) => attributes::parse_key(key, &table.key),
         }
     }
 
@@ -277,7 +280,7 @@ impl WriteRequest {
 }
 
 impl TableWrites {
-    fn write_unprocessed(&self, answers: &[Option<Written>], out: &mut Vec<u8>) {
+    fn write_unprocessed(&self, answers: &[Option<WriteReply>], out: &mut Vec<u8>) {
         let mut list = List::begin(out);
         for (request, _) in self.requests.iter().zip(answers).filter(|(_, answer)| answer.is_none()) {
             request.write_json(list.element());

@@ -1,4 +1,4 @@
-//! DescribeContinuousBackups and UpdateContinuousBackups: point-in-time recovery.
+//! DescribeContinuousBackups and UpdateContinuousBackups, which manage point-in-time recovery.
 
 use super::{TableReference, model, table_json::seconds};
 use crate::error_table::ApiError;
@@ -23,20 +23,23 @@ static UPDATE_INPUT: Structure = Structure {
     ],
 };
 
-/// A checked DescribeContinuousBackups or UpdateContinuousBackups. Both are answered alike.
+/// A validated DescribeContinuousBackups or UpdateContinuousBackups request. Both have the same response.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ContinuousBackups {
+    /// The table to describe or update (`TableName`).
     pub table: TableReference,
-    /// The recovery period that an update asks for; `Some(None)` disables.
+    /// The requested recovery period in days. `Some(None)` disables recovery. `None` for a describe request.
     pub days: Option<Option<u8>>,
 }
 
 impl ContinuousBackups {
+    /// Parses and validates a DescribeContinuousBackups request body.
     pub fn parse_describe(body: &[u8]) -> Result<ContinuousBackups, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         Ok(ContinuousBackups { table: TableReference::read(request.members())?, days: None })
     }
 
+    /// Parses and validates an UpdateContinuousBackups request body.
     pub fn parse_update(body: &[u8]) -> Result<ContinuousBackups, ApiError> {
         let request = reader::read(body, &UPDATE_INPUT)?;
         let members = request.members();
@@ -52,7 +55,8 @@ impl ContinuousBackups {
         Ok(ContinuousBackups { table: TableReference::read(members)?, days })
     }
 
-    /// "ContinuousBackupsStatus is ENABLED on all tables at table creation" (AWS API reference): the truth is in the inner status.
+    /// Writes the response body. "ContinuousBackupsStatus is ENABLED on all tables at table creation" (AWS API
+    /// reference), so only `PointInTimeRecoveryStatus` shows whether recovery is on.
     pub fn render(&self, window: Option<Window>, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut description = Object::begin(body.member("ContinuousBackupsDescription"));
@@ -71,12 +75,13 @@ impl ContinuousBackups {
     }
 }
 
-/// The ends of a window are told without their milliseconds.
+/// Rounds down to a whole second, the precision at which the bounds of the recovery window are reported.
 fn whole_seconds(ms: u64) -> u64 {
     ms / 1_000 * 1_000
 }
 
-/// The moment that a client means by `at_ms`: a time from `EarliestRestorableDateTime`, as it is told, up to `earliest_ms` stands for that.
-pub(super) fn meant_moment(at_ms: u64, earliest_ms: u64) -> u64 {
+/// Returns `earliest_ms` if `at_ms` is earlier but in the same second, because clients see `EarliestRestorableDateTime`
+/// rounded down to seconds. Returns other times unchanged.
+pub(super) fn snap_to_window_start(at_ms: u64, earliest_ms: u64) -> u64 {
     if (whole_seconds(earliest_ms)..earliest_ms).contains(&at_ms) { earliest_ms } else { at_ms }
 }

@@ -1,18 +1,19 @@
 //! UpdateContributorInsights, DescribeContributorInsights and ListContributorInsights, for tables and global secondary
 //! indexes.
 //!
-//! What was counted is not shown by the API, there or here: DynamoDB hands it to CloudWatch, `stator insights` asks the nodes.
+//! These operations do not return the access counts. DynamoDB publishes them to CloudWatch. In Stator, `stator
+//! insights` fetches them from the nodes.
 
 use super::table_json::seconds;
 use super::table_members::invalid;
 use super::{TableReference, model};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{Catalog, CatalogRefusal, Change, InsightsMode, TableDescription};
 
 const RESULTS_MAX: usize = 100;
-/// Source: the pattern of `ContributorInsightsRule`.
+/// Maximum length of a rule name. Source: the pattern of `ContributorInsightsRule`.
 const RULE_CHARS_MAX: usize = 128;
 
 static UPDATE_INPUT: Structure = Structure {
@@ -20,10 +21,10 @@ static UPDATE_INPUT: Structure = Structure {
     members: &[
         model::TABLE_NAME,
         model::INDEX_NAME,
-        Member::required("ContributorInsightsAction", &Shape::String(Names::Enum(&["ENABLE", "DISABLE"]))),
+        Member::required("ContributorInsightsAction", &Shape::String(StringRule::Enum(&["ENABLE", "DISABLE"]))),
         Member::optional(
             "ContributorInsightsMode",
-            &Shape::String(Names::Enum(&["ACCESSED_AND_THROTTLED_KEYS", "THROTTLED_KEYS"])),
+            &Shape::String(StringRule::Enum(&["ACCESSED_AND_THROTTLED_KEYS", "THROTTLED_KEYS"])),
         ),
     ],
 };
@@ -40,16 +41,19 @@ static LIST_INPUT: Structure = Structure {
     ],
 };
 
-/// A checked UpdateContributorInsights.
+/// A validated UpdateContributorInsights request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateContributorInsights {
+    /// The table to update (`TableName`).
     pub table: TableReference,
+    /// The global secondary index to update (`IndexName`), or `None` for the table itself.
     pub index: Option<String>,
-    /// `None`: disable.
+    /// The mode to enable, or `None` to disable Contributor Insights.
     mode: Option<InsightsMode>,
 }
 
 impl UpdateContributorInsights {
+    /// Parses and validates an UpdateContributorInsights request body.
     pub fn parse(body: &[u8]) -> Result<UpdateContributorInsights, ApiError> {
         let request = reader::read(body, &UPDATE_INPUT)?;
         let members = request.members();
@@ -64,15 +68,16 @@ impl UpdateContributorInsights {
         })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change for this request.
     pub fn change(&self) -> Change {
         Change::ChangeInsights { table: self.table.name.clone(), index: self.index.clone(), mode: self.mode }
     }
 
+    /// Writes the response body.
     pub fn render(&self, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         write_names(&self.table.name, self.index.as_deref(), &mut body);
-        // On their way, as DynamoDB says it; the next question is told that they have arrived.
+        // Report a transitional status, as DynamoDB does. The next describe request already sees the final status.
         let status = if self.mode.is_some() { "ENABLING" } else { "DISABLING" };
         render::string(status, body.member("ContributorInsightsStatus"));
         if let Some(mode) = self.mode {
@@ -82,20 +87,24 @@ impl UpdateContributorInsights {
     }
 }
 
-/// A checked DescribeContributorInsights.
+/// A validated DescribeContributorInsights request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeContributorInsights {
+    /// The table to describe (`TableName`).
     pub table: TableReference,
+    /// The global secondary index to describe (`IndexName`), or `None` for the table itself.
     pub index: Option<String>,
 }
 
 impl DescribeContributorInsights {
+    /// Parses and validates a DescribeContributorInsights request body.
     pub fn parse(body: &[u8]) -> Result<DescribeContributorInsights, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         let members = request.members();
         Ok(DescribeContributorInsights { table: TableReference::read(members)?, index: index(members) })
     }
 
+    /// Writes the response body. Fails if the index does not exist.
     pub fn render(&self, table: &TableDescription, catalog: &Catalog, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let named = |name: &String| table.global_index(name).ok_or_else(|| CatalogRefusal::NoSuchIndex(name.clone()));
         let index = self.index.as_ref().map(named).transpose()?;
@@ -126,16 +135,18 @@ impl DescribeContributorInsights {
     }
 }
 
-/// A checked ListContributorInsights: of one table and its indexes, or page by page of all that have them enabled.
+/// A validated ListContributorInsights request. It lists the tables and indexes that have Contributor Insights enabled.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListContributorInsights {
+    /// If set, only this table and its indexes are listed (`TableName`).
     pub table: Option<TableReference>,
-    /// The last one of the page before: a table and, behind it, its index.
+    /// Table name and optional index name of the previous page's last entry.
     after: Option<(String, Option<String>)>,
     limit: usize,
 }
 
 impl ListContributorInsights {
+    /// Parses and validates a ListContributorInsights request body.
     pub fn parse(body: &[u8]) -> Result<ListContributorInsights, ApiError> {
         let request = reader::read(body, &LIST_INPUT)?;
         let members = request.members();
@@ -154,6 +165,7 @@ impl ListContributorInsights {
         Ok(ListContributorInsights { table, after, limit })
     }
 
+    /// Writes the response, with one page of entries. Fails if the requested table does not exist.
     pub fn render(&self, catalog: &Catalog, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let Some(table) = &self.table
             && catalog.table(&table.name).is_none()
@@ -161,12 +173,12 @@ impl ListContributorInsights {
             return Err(ApiError::table_not_found(&table.name));
         }
         let after = self.after.as_ref().map(|(table, index)| (table.as_str(), index.as_deref()));
-        let is_asked_for = |name: &str| self.table.as_ref().is_none_or(|table| table.name == name);
+        let matches_filter = |name: &str| self.table.as_ref().is_none_or(|table| table.name == name);
         let mut enabled: Vec<(&str, Option<&str>, InsightsMode)> = catalog
             .table_names(None)
-            .filter(|name| is_asked_for(name) && after.is_none_or(|(table, _)| *name >= table))
+            .filter(|name| matches_filter(name) && after.is_none_or(|(table, _)| *name >= table))
             .filter_map(|name| catalog.table(name))
-            .flat_map(|table| enabled_of(table, catalog))
+            .flat_map(|table| enabled_entries(table, catalog))
             .filter(|(table, index, _)| after.is_none_or(|after| (*table, *index) > after))
             .take(self.limit + 1)
             .collect();
@@ -191,8 +203,12 @@ impl ListContributorInsights {
     }
 }
 
-/// The table and its indexes, by name, as far as they have them enabled.
-fn enabled_of<'t>(table: &'t TableDescription, catalog: &Catalog) -> Vec<(&'t str, Option<&'t str>, InsightsMode)> {
+/// Returns an entry for the table and for each of its indexes that has Contributor Insights enabled, sorted by index
+/// name.
+fn enabled_entries<'t>(
+    table: &'t TableDescription,
+    catalog: &Catalog,
+) -> Vec<(&'t str, Option<&'t str>, InsightsMode)> {
     let indexes = table.global_indexes.iter().map(|index| (Some(index.name.as_str()), index.id));
     let all = std::iter::once((None, table.id)).chain(indexes);
     let mode = |rows| catalog.insights(rows).and_then(|insights| insights.mode);
@@ -223,8 +239,8 @@ fn status_name(mode: Option<InsightsMode>) -> &'static str {
     if mode.is_some() { "ENABLED" } else { "DISABLED" }
 }
 
-/// The lists that are kept, as the names of DynamoDB's rules have them: most accessed (C) and most throttled (T) partition
-/// keys (PK) and, where there is a sort key, both together (SK).
+/// Returns the active rule kinds, abbreviated as in DynamoDB's rule names: most accessed (C) or most throttled (T), by
+/// partition key (PK) or by partition and sort key (SK).
 fn rules(mode: InsightsMode, has_sort_key: bool) -> impl Iterator<Item = &'static str> {
     let counts_accessed = mode == InsightsMode::AccessedAndThrottledKeys;
     [("PKC", counts_accessed), ("PKT", true), ("SKC", counts_accessed && has_sort_key), ("SKT", has_sort_key)]
@@ -232,9 +248,9 @@ fn rules(mode: InsightsMode, has_sort_key: bool) -> impl Iterator<Item = &'stati
         .filter_map(|(kind, kept)| kept.then_some(kind))
 }
 
-/// A rule's name, with as much of the resource's as there is room for.
+/// Builds a rule name, truncating the resource name to fit the length limit.
 fn rule(kind: &str, resource: &str, changed_ms: u64) -> String {
     let (begin, end) = (format!("DynamoDBContributorInsights-{kind}-"), format!("-{changed_ms}"));
-    let room = RULE_CHARS_MAX.saturating_sub(begin.len() + end.len());
-    begin.chars().chain(resource.chars().take(room)).chain(end.chars()).collect()
+    let resource_chars_max = RULE_CHARS_MAX.saturating_sub(begin.len() + end.len());
+    begin.chars().chain(resource.chars().take(resource_chars_max)).chain(end.chars()).collect()
 }

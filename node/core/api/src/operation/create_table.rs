@@ -1,4 +1,4 @@
-//! CreateTable.
+//! The CreateTable operation.
 
 use super::table_keys;
 use super::table_members::{self, invalid};
@@ -47,23 +47,27 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// What an on-demand table is told that shall be colder than it begins.
+/// End of the error message for a warm throughput below the initial throughput of an on-demand table.
 const ON_DEMAND_INITIAL: &str = "initial throughput for OnDemand. See: \
     https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/on-demand-capacity-mode.html#on-demand-capacity-mode-initial";
 
-const VIEWED_OFF: &str = "Table is being created with a stream disabled, UpdateViewType should not be specified";
+const VIEW_TYPE_WITHOUT_STREAM: &str =
+    "Table is being created with a stream disabled, UpdateViewType should not be specified";
 
-/// A checked CreateTable. The reply is a [`TableView`](crate::operation::TableView) whose status says CREATING.
+/// A validated CreateTable request. The response is a [`TableView`](crate::operation::TableView) with the status
+/// CREATING.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateTable {
+    /// The table to create (`TableName`).
     pub table: TableReference,
+    /// The new table's schema and settings.
     pub spec: TableSpec,
-    /// `ResourcePolicy`; its text is in `spec`.
+    /// The parsed `ResourcePolicy`. Its original text is in `spec`.
     pub policy: Option<Policy>,
 }
 
 impl CreateTable {
-    /// Everything that can be refused without the catalog.
+    /// Parses the request body and runs all validation that does not need the catalog.
     pub fn parse(body: &[u8]) -> Result<CreateTable, ApiError> {
         let request = reader::read_named(body, &INPUT)?;
         let members = request.members();
@@ -71,7 +75,7 @@ impl CreateTable {
         let billing = billing(members)?;
         let (key, local_indexes, global_indexes) = table_keys::keys(members)?;
         let (warm_read, warm_write) = table_members::warm_throughput(members)?;
-        check_warmth(warm_read, warm_write, billing)?;
+        check_warm_throughput(warm_read, warm_write, billing)?;
         global_tables::check_source(members)?;
         let document = members.text("ResourcePolicy").map(PolicyDocument::read).transpose()?;
         let spec = TableSpec {
@@ -88,9 +92,9 @@ impl CreateTable {
             sse: table_members::sse(members)?.unwrap_or_default(),
             tags: table_members::tags(members)?,
             global_indexes,
-            stream: match table_members::stream(members, VIEWED_OFF)? {
+            stream: match table_members::stream(members, VIEW_TYPE_WITHOUT_STREAM)? {
                 Some(StreamUpdate::Enable(view)) => Some(view),
-                // What every table has.
+                // New tables have no stream by default, so there is nothing to disable.
                 Some(StreamUpdate::Disable) | None => None,
             },
             settings_replication: global_tables::settings_replication(members)?,
@@ -99,23 +103,24 @@ impl CreateTable {
         Ok(CreateTable { table, spec, policy: document.map(|document| document.policy) })
     }
 
-    /// What the catalog is told; `partitions` overrides what DynamoDB would give, `avoid` are nodes not heard of lately.
+    /// Returns the catalog change for this request. `partitions` overrides the partition count that DynamoDB would
+    /// choose. `avoid` lists nodes that have not responded recently.
     pub fn change(self, partitions: Option<u64>, avoid: Vec<NodeId>) -> Change {
         Change::CreateTable { table: Box::new(self.spec), partitions, tables_max: None, avoid }
     }
 }
 
-/// A table may be made warmer than its mode makes it, but not colder.
-fn check_warmth(read: Option<u64>, write: Option<u64>, billing: BillingSpec) -> Result<(), ApiError> {
+/// Rejects a warm throughput below the table's initial on-demand or provisioned throughput.
+fn check_warm_throughput(read: Option<u64>, write: Option<u64>, billing: BillingSpec) -> Result<(), ApiError> {
     let (least, is_on_demand) = match billing {
         BillingSpec::OnDemand { .. } => (ON_DEMAND_WARM, true),
         BillingSpec::Provisioned { throughput } => (throughput, false),
     };
-    for (asked, name, least, of) in [
+    for (requested, name, least, of) in [
         (read, "ReadUnitsPerSecond", least.read_units, "ReadCapacityUnits"),
         (write, "WriteUnitsPerSecond", least.write_units, "WriteCapacityUnits"),
     ] {
-        let Some(_) = asked.filter(|asked| *asked < least) else { continue };
+        let Some(_) = requested.filter(|requested| *requested < least) else { continue };
         let than = if is_on_demand { ON_DEMAND_INITIAL.to_owned() } else { format!("{of} of ProvisionedThroughput") };
         return invalid(format!("Requested {name} for WarmThroughput for table is lower than {than}"));
     }

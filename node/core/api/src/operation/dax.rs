@@ -1,8 +1,9 @@
-//! Operations as clients of the accelerator (DAX) ask for them: requests -> the same checked operations that JSON becomes, and their
-//! outcomes -> replies.
+//! Converts DynamoDB Accelerator (DAX) requests into the same validated operations as JSON requests, and encodes their
+//! outcomes as DAX replies.
 //!
-//! A request names attributes by the table's key schema and by attribute lists, so both have to be known before it is read:
-//! [`References`]. A reply does the same, and is written again if it has a list that has no id yet: [`Reply`].
+//! A DAX request omits attribute names. They come from the table's key schema and from attribute lists (lists of names,
+//! referred to by id), so both must be resolved first ([`References`]). Replies omit names too. A [`Reply`] must be
+//! encoded again if it uses an attribute list that has no id yet.
 
 mod batches;
 mod items;
@@ -30,18 +31,19 @@ use stator_item::{Item, Key};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The names of an attribute list, in its order.
+/// The attribute names of a DAX attribute list, in order.
 pub type AttributeNames = Arc<[String]>;
 
-/// What a request refers to.
+/// The tables and attribute lists that a DAX request refers to.
 #[derive(Clone, Debug, Default)]
 pub struct References {
+    /// The referenced tables, by name.
     pub tables: Tables,
-    /// By their ids.
+    /// The referenced attribute lists, by id.
     pub lists: BTreeMap<u64, AttributeNames>,
 }
 
-/// The tables that a request names, each once.
+/// Returns the tables that a request names, without duplicates.
 pub fn tables_of(request: &Request) -> Result<Vec<TableReference>, ApiError> {
     let mut names = request.tables();
     names.sort_unstable();
@@ -49,18 +51,18 @@ pub fn tables_of(request: &Request) -> Result<Vec<TableReference>, ApiError> {
     names.into_iter().map(TableReference::new).collect()
 }
 
-/// The types by which the keys of a table are read.
+/// Returns the attribute types needed to decode a table's keys.
 pub fn key_types(schema: &KeySchema) -> KeyTypes {
     KeyTypes { hash: schema.hash.key_type, range: schema.range.as_ref().map(|range| range.key_type) }
 }
 
-/// Reads the arguments of a method.
+/// Decodes the arguments of a DAX method call.
 pub fn read(method: Method, arguments: &[Bytes]) -> Result<Request, ApiError> {
     let request = Request::read(method, arguments).map_err(ApiError::from);
-    // In the words that the same operation has for JSON.
+    // Use the same error wording as the JSON version of the operation.
     request.map_err(|error| match method {
-        Method::PutItem | Method::UpdateItem | Method::DeleteItem => error.of_write(),
-        Method::GetItem | Method::BatchGetItem | Method::Query => error.of_read(),
+        Method::PutItem | Method::UpdateItem | Method::DeleteItem => error.with_write_wording(),
+        Method::GetItem | Method::BatchGetItem | Method::Query => error.with_read_wording(),
         _ => error,
     })
 }
@@ -75,7 +77,7 @@ impl From<WireError> for ApiError {
 }
 
 impl References {
-    /// The key schema of a table as the request names it.
+    /// Returns the key schema of the table with the name or ARN `given`.
     pub fn schema(&self, given: &str) -> Option<&KeySchema> {
         self.table(given).ok().map(|table| &table.key)
     }
@@ -85,15 +87,15 @@ impl References {
         self.tables.get(&reference.name).map(|table| &**table).ok_or_else(ApiError::no_such_table)
     }
 
-    /// A key as other requests have it.
+    /// Decodes a DAX key into an attribute map, as in the `Key` member of a JSON request.
     fn key(&self, table: &str, key: &[u8]) -> Result<Item, ApiError> {
         let schema = &self.table(table)?.key;
         let key = read_key(key, key_types(schema))
             .map_err(|_| ApiError::validation("The provided key element does not match the schema"))?;
-        Ok(named(&key, schema).into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+        Ok(key_attributes(&key, schema).into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
     }
 
-    /// The whole item of a put.
+    /// Assembles the item of a put from its encoded key, its values and the names in its attribute list.
     fn item(&self, table: &str, key: &[u8], values: &Values) -> Result<Item, ApiError> {
         let names = self.lists.get(&values.list).ok_or_else(ApiError::internal)?;
         if names.len() != values.values.len() {
@@ -108,14 +110,15 @@ impl References {
         Ok(item)
     }
 
-    /// Refuses projections into keys. The partition, which does not project for these clients, would not see them.
+    /// Rejects projection paths that descend into key attributes. The partition cannot check this, because it does not
+    /// receive the projections of DAX requests.
     fn check_projection(&self, table: &str, projection: Option<&Projection>) -> Result<(), ApiError> {
         refuse_paths_into_keys(projection.into_iter().flat_map(Projection::paths), self.table(table)?)
     }
 }
 
-/// The attributes of a key.
-fn named<'s>(key: &Key, schema: &'s KeySchema) -> Vec<(&'s str, stator_item::Value)> {
+/// Returns the name and value of each attribute of a key.
+fn key_attributes<'s>(key: &Key, schema: &'s KeySchema) -> Vec<(&'s str, stator_item::Value)> {
     let range = schema.range.iter().zip(&key.range);
     let parts = std::iter::once((&schema.hash, &key.hash)).chain(range);
     parts.map(|(attribute, part)| (attribute.name.as_str(), part.to_value())).collect()

@@ -1,11 +1,11 @@
-//! DeleteItem.
+//! The DeleteItem operation.
 
 use super::attributes;
-use super::expressions::Substitutes;
+use super::expressions::ExpressionAttributes;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
-use super::{OneItem, ReadConsistency, Routed, check_serving};
+use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
 use crate::reader::{self, Members, Structure};
 use stator_catalog::TableDescription;
@@ -32,7 +32,7 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked DeleteItem.
+/// A validated DeleteItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteItem {
     pub(super) key: Item,
@@ -43,7 +43,7 @@ impl OneItem for DeleteItem {
     fn parse(body: &[u8]) -> Result<DeleteItem, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
-        DeleteItem::read(members, TableReference::read(members)?).map_err(ApiError::of_write)
+        DeleteItem::read(members, TableReference::read(members)?).map_err(ApiError::with_write_wording)
     }
 
     fn table(&self) -> &TableReference {
@@ -54,10 +54,13 @@ impl OneItem for DeleteItem {
         ReadConsistency::Strong
     }
 
-    fn command(&self, table: &TableDescription) -> Result<Routed, ApiError> {
+    fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {
         check_serving(table)?;
-        let key = attributes::key_of_key(&self.key, &table.key)?;
-        Ok(Routed { token: key.token(), command: Command::Delete(Delete { key, options: self.write.options(table)? }) })
+        let key = attributes::parse_key(&self.key, &table.key)?;
+        Ok(RoutedCommand {
+            token: key.token(),
+            command: Command::Delete(Delete { key, options: self.write.options(table)? }),
+        })
     }
 
     fn render(
@@ -71,8 +74,8 @@ impl OneItem for DeleteItem {
 }
 
 impl DeleteItem {
-    /// The DeleteItem of a client of the accelerator.
-    pub(super) fn of_dax(
+    /// Builds a DeleteItem from a DAX request.
+    pub(super) fn from_dax(
         members: Members<'_>,
         key: Item,
         condition: Option<Condition>,
@@ -82,10 +85,10 @@ impl DeleteItem {
     }
 
     fn read(members: Members<'_>, table: TableReference) -> Result<DeleteItem, ApiError> {
-        let substitutes = Substitutes::read(members, &write::CONDITION_GRAMMAR)?;
+        let expression_attributes = ExpressionAttributes::read(members, &write::CONDITION_GRAMMAR)?;
         let key = members.map("Key").map(attributes::item).transpose()?.unwrap_or_default();
         write::refuse_new_values(members)?;
-        let placeholders = substitutes.placeholders();
+        let placeholders = expression_attributes.placeholders();
         let write = WriteMembers::read(members, table, &placeholders)?;
         placeholders.unused()?;
         Ok(DeleteItem { key, write })

@@ -1,4 +1,4 @@
-//! DeleteTable.
+//! The DeleteTable operation.
 
 use super::{TableReference, model};
 use crate::error_table::ApiError;
@@ -7,19 +7,22 @@ use stator_catalog::Change;
 
 static INPUT: Structure = Structure { name: "DeleteTableInput", members: &[model::TABLE_NAME] };
 
-/// A checked DeleteTable. The reply is a [`TableView`](crate::operation::TableView) whose status says DELETING.
+/// A validated DeleteTable request. The response is a [`TableView`](crate::operation::TableView) with the status
+/// DELETING.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteTable {
+    /// The table to delete (`TableName`).
     pub table: TableReference,
 }
 
 impl DeleteTable {
+    /// Parses and validates a DeleteTable request body.
     pub fn parse(body: &[u8]) -> Result<DeleteTable, ApiError> {
         let request = reader::read_named(body, &INPUT)?;
         Ok(DeleteTable { table: TableReference::read(request.members())? })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change for this request.
     pub fn change(self) -> Change {
         Change::DeleteTable { name: self.table.name }
     }

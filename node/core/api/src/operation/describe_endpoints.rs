@@ -1,4 +1,4 @@
-//! DescribeEndpoints.
+//! The DescribeEndpoints operation.
 
 use crate::error_table::ApiError;
 use crate::reader::{self, Structure};
@@ -6,19 +6,20 @@ use crate::render::{self, List, Object};
 
 static INPUT: Structure = Structure { name: "DescribeEndpointsRequest", members: &[] };
 
-/// DynamoDB's own figure: a day.
+/// How long clients may cache the endpoint: one day, as in DynamoDB.
 const CACHE_MINUTES: u64 = 1_440;
 
-/// A checked DescribeEndpoints.
+/// A validated DescribeEndpoints request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DescribeEndpoints;
 
 impl DescribeEndpoints {
+    /// Parses and validates a DescribeEndpoints request body.
     pub fn parse(body: &[u8]) -> Result<DescribeEndpoints, ApiError> {
         reader::read(body, &INPUT).map(|_| DescribeEndpoints)
     }
 
-    /// `address` is where the client reached us: its `Host`.
+    /// Writes the response body. `address` is the `Host` header of the client's request.
     pub fn render(&self, address: &str, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut list = List::begin(body.member("Endpoints"));

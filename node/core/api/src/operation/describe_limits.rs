@@ -1,4 +1,4 @@
-//! DescribeLimits.
+//! The DescribeLimits operation.
 
 use crate::error_table::ApiError;
 use crate::reader::{self, Structure};
@@ -7,18 +7,20 @@ use stator_catalog::TABLE_UNITS_MAX;
 
 static INPUT: Structure = Structure { name: "DescribeLimitsInput", members: &[] };
 
-/// DynamoDB's default quota of an account; here nothing counts against it.
+/// DynamoDB's default capacity quota per account. Stator reports it but does not enforce it.
 const ACCOUNT_UNITS_MAX: u64 = 80_000;
 
-/// A checked DescribeLimits.
+/// A validated DescribeLimits request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DescribeLimits;
 
 impl DescribeLimits {
+    /// Parses and validates a DescribeLimits request body.
     pub fn parse(body: &[u8]) -> Result<DescribeLimits, ApiError> {
         reader::read(body, &INPUT).map(|_| DescribeLimits)
     }
 
+    /// Writes the response body, with the capacity limits per account and per table.
     pub fn render(&self, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         render::integer(ACCOUNT_UNITS_MAX, body.member("AccountMaxReadCapacityUnits"));

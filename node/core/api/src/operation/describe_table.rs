@@ -1,4 +1,4 @@
-//! DescribeTable.
+//! The DescribeTable operation.
 
 use super::{TableReference, model};
 use crate::error_table::ApiError;
@@ -6,13 +6,15 @@ use crate::reader::{self, Structure};
 
 static INPUT: Structure = Structure { name: "DescribeTableInput", members: &[model::TABLE_NAME] };
 
-/// A checked DescribeTable. The reply is a [`TableView`](crate::operation::TableView).
+/// A validated DescribeTable request. The response is a [`TableView`](crate::operation::TableView).
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeTable {
+    /// The table to describe (`TableName`).
     pub table: TableReference,
 }
 
 impl DescribeTable {
+    /// Parses and validates a DescribeTable request body.
     pub fn parse(body: &[u8]) -> Result<DescribeTable, ApiError> {
         let request = reader::read_named(body, &INPUT)?;
         Ok(DescribeTable { table: TableReference::read(request.members())? })

@@ -1,11 +1,11 @@
-//! ExecuteStatement: one PartiQL statement, read page by page where it reads.
+//! ExecuteStatement: runs one PartiQL statement. The results of a SELECT are paginated.
 
 use super::model;
-use super::statement::{Bound, PARAMETERS, Reading, Selecting, token_mismatch};
-use super::{Paging, ReadConsistency, Routed, TableAction};
-use crate::capacity::{CapacityDetail, Consumed};
+use super::statement::{BoundStatement, PARAMETERS, SelectExecution, SelectOptions, token_mismatch};
+use super::{Paging, ReadConsistency, RoutedCommand, TableAction};
+use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +17,7 @@ use stator_partiql::STATEMENT_BYTES_MAX;
 use stator_partition::{Refusal, Reply};
 
 pub(super) const STATEMENT: Member =
-    Member::required("Statement", &Shape::String(Names::Length(1, STATEMENT_BYTES_MAX)));
+    Member::required("Statement", &Shape::String(StringRule::Length(1, STATEMENT_BYTES_MAX)));
 
 static INPUT: Structure = Structure {
     name: "ExecuteStatementInput",
@@ -25,49 +25,51 @@ static INPUT: Structure = Structure {
         STATEMENT,
         PARAMETERS,
         model::CONSISTENT_READ,
-        Member::optional("NextToken", &Shape::String(Names::Length(1, 32_768))),
+        Member::optional("NextToken", &Shape::String(StringRule::Length(1, 32_768))),
         model::RETURN_CONSUMED_CAPACITY,
         model::LIMIT,
         model::RETURN_VALUES_ON_FAILURE,
     ],
 };
 
-/// A checked ExecuteStatement.
+/// A validated ExecuteStatement request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ExecuteStatement {
-    bound: Bound,
-    reading: Reading,
-    /// Of the statement with its parameters: what a token is bound to.
+    bound: BoundStatement,
+    reading: SelectOptions,
+    /// Hash of the statement and its parameters. A `NextToken` is valid only for a request with the same hash.
     digest: [u8; DIGEST_BYTES],
     /// The table or global index that the request's `NextToken` was issued for, if the token names one.
     token_table: Option<TableId>,
 }
 
-/// What a statement asks for.
+/// The work needed to execute a PartiQL statement.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Execution {
-    Write(Box<Routed>),
+    /// A single write command for an INSERT, UPDATE or DELETE.
+    Write(Box<RoutedCommand>),
+    /// A paginated read for a SELECT.
     Read(Box<StatementPages>),
 }
 
-/// A SELECT on its way over pages.
+/// The paging state of a running SELECT.
 #[derive(Clone, PartialEq, Debug)]
 pub struct StatementPages {
-    selecting: Selecting,
+    selecting: SelectExecution,
     /// The table or global index that the response's `NextToken` names.
     token_table: Option<TableId>,
 }
 
 impl ExecuteStatement {
-    /// Everything that can be refused without the table.
+    /// Parses the request body and runs all validation that does not need the table.
     pub fn parse(body: &[u8]) -> Result<ExecuteStatement, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
-        let bound = Bound::read(members)?;
+        let bound = BoundStatement::read(members)?;
         let digest = digest(members);
-        let resumed = members.text("NextToken").map(|token| resumed(token, &digest)).transpose()?;
+        let resumed = members.text("NextToken").map(|token| decode_token(token, &digest)).transpose()?;
         let (token_table, resumed) = resumed.unzip();
-        let reading = Reading {
+        let reading = SelectOptions {
             consistency: ReadConsistency::read(members),
             capacity: CapacityDetail::read(members),
             items_max: members.unsigned("Limit"),
@@ -76,15 +78,18 @@ impl ExecuteStatement {
         Ok(ExecuteStatement { bound, reading, digest, token_table: token_table.flatten() })
     }
 
-    /// What is done to which table, whose ARN has to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// Returns the statement's action and table. The caller must check an ARN against the cluster's
+    /// [`Owner`](crate::arn::Owner).
     pub fn action(&self) -> TableAction<'_> {
         self.bound.action()
     }
 
+    /// Returns the requested read consistency, or `Strong` for a write.
     pub fn consistency(&self) -> ReadConsistency {
         if self.bound.is_read() { self.reading.consistency } else { ReadConsistency::Strong }
     }
 
+    /// Validates the statement against the table and plans its execution.
     pub fn execution(&self, table: &TableDescription) -> Result<Execution, ApiError> {
         if let Some(routed) = self.bound.write(table)? {
             return Ok(Execution::Write(Box::new(routed)));
@@ -98,17 +103,17 @@ impl ExecuteStatement {
         Ok(Execution::Read(Box::new(StatementPages { selecting, token_table: Some(read_table) })))
     }
 
-    /// The response's body of a write.
+    /// Writes the response body for a write statement.
     pub fn render_written(
         &self,
         table: &TableDescription,
         outcome: Result<Reply, Refusal>,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let written = self.bound.written(outcome)?;
+        let written = self.bound.write_result(outcome)?;
         let mut object = Object::begin(out);
         if self.reading.capacity != CapacityDetail::None {
-            let mut consumed = Consumed::default();
+            let mut consumed = ConsumedCapacity::default();
             consumed.add_write(&written);
             let out = object.member("ConsumedCapacity");
             consumed.write_json(&self.bound.table.given, table, self.reading.capacity, out);
@@ -122,14 +127,14 @@ impl ExecuteStatement {
         Ok(())
     }
 
-    /// The response's body of a read.
+    /// Writes the response body for a SELECT.
     pub fn render_read(
         &self,
         table: &TableDescription,
         pages: &StatementPages,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let Selecting { paging, queries_done, .. } = &pages.selecting;
+        let SelectExecution { paging, queries_done, .. } = &pages.selecting;
         let mut object = Object::begin(out);
         if self.reading.capacity != CapacityDetail::None {
             let out = object.member("ConsumedCapacity");
@@ -138,14 +143,14 @@ impl ExecuteStatement {
         let mut list = List::begin(object.member("Items"));
         for item in paging.items() {
             let out = list.element();
-            match pages.selecting.shaped(item)? {
+            match pages.selecting.reshape_item(item)? {
                 Some(shaped) => render::item(&shaped, out)?,
                 None => render::item(item, out)?,
             }
         }
         list.end();
         if let Some(key) = paging.last_key(table) {
-            let queries_done = queries_done + paging.stretches_done();
+            let queries_done = queries_done + paging.ranges_done();
             object.member("LastEvaluatedKey").extend_from_slice(&key);
             render::string(&self.token(pages.token_table, queries_done, &key), object.member("NextToken"));
         }
@@ -153,7 +158,8 @@ impl ExecuteStatement {
         Ok(())
     }
 
-    /// The next page's start: version, table id (from version 2 on), digest, queries done, the last key as JSON.
+    /// Encodes a `NextToken`: version, table id (from version 2), statement digest, number of completed queries, and
+    /// the last key as JSON.
     fn token(&self, table: Option<TableId>, queries_done: usize, key: &[u8]) -> String {
         let queries_done = u32::try_from(queries_done).unwrap_or(u32::MAX);
         let head = match table {
@@ -166,11 +172,12 @@ impl ExecuteStatement {
 }
 
 impl StatementPages {
+    /// Returns the paging state, to which the caller passes each page that a partition returns.
     pub fn paging_mut(&mut self) -> &mut Paging {
         &mut self.selecting.paging
     }
 
-    /// Makes the response's `NextToken` readable for all nodes of a cluster of this format.
+    /// Selects a `NextToken` version that every node can read at this cluster format version.
     pub fn set_cluster_format(&mut self, format: u32) {
         if format < TOKEN_WITH_TABLE_FORMAT {
             self.token_table = None;
@@ -178,32 +185,33 @@ impl StatementPages {
     }
 }
 
-/// Versions of `NextToken`.
+/// Version byte of a `NextToken` that does not contain a table id.
 const TOKEN_WITHOUT_TABLE: u8 = 1;
 const TOKEN_WITH_TABLE: u8 = 2;
-/// The cluster format from which all nodes read [`TOKEN_WITH_TABLE`].
+/// The first cluster format version in which all nodes can read [`TOKEN_WITH_TABLE`] tokens.
 const TOKEN_WITH_TABLE_FORMAT: u32 = 6;
 const DIGEST_BYTES: usize = 16;
 
-/// Of the statement and its parameters.
+/// Hashes the statement text and its parameters.
 fn digest(members: Members<'_>) -> [u8; DIGEST_BYTES] {
     let mut hasher = Sha256::new();
     let statement = members.text("Statement").unwrap_or_default();
     hasher.update((statement.len() as u64).to_be_bytes());
     hasher.update(statement);
-    let mut shown = Vec::new();
+    let mut parameters_json = Vec::new();
     for json in members.list("Parameters").unwrap_or_default() {
-        // What is no value has been refused.
+        // Invalid parameter values have already been rejected.
         if let Ok(value) = super::attributes::value(json) {
-            write_value_json(&value, &mut shown);
+            write_value_json(&value, &mut parameters_json);
         }
     }
-    hasher.update(&shown);
+    hasher.update(&parameters_json);
     hasher.finalize().first_chunk().copied().unwrap_or_default()
 }
 
-/// What a token of ours says, if it was given for this statement.
-fn resumed(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(Option<TableId>, (usize, Item)), ApiError> {
+/// Decodes a `NextToken` into its table id, number of completed queries and last key. Fails if it is malformed or was
+/// issued for another statement.
+fn decode_token(token: &str, digest: &[u8; DIGEST_BYTES]) -> Result<(Option<TableId>, (usize, Item)), ApiError> {
     let read = || {
         let bytes = STANDARD.decode(token).ok()?;
         let (table, rest) = match bytes.split_first()? {

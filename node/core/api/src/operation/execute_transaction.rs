@@ -1,21 +1,22 @@
-//! ExecuteTransaction: up to 100 PartiQL statements on one item each, all reads or all writes and checks, all or none.
+//! ExecuteTransaction: runs up to 100 single-item PartiQL statements atomically. They are either all reads, or all
+//! writes and condition checks.
 
 use super::execute_statement::STATEMENT;
 use super::model::{self, TableReference};
-use super::statement::{Bound, PARAMETERS, Reading, Selecting};
+use super::statement::{BoundStatement, PARAMETERS, SelectExecution, SelectOptions};
 use super::transact_get_items::reads_consumed;
 use super::transact_write_items::{ITEMS_MAX, Outcome};
 use super::transaction_items::{REPEATED_ITEM, check_size, render_responses};
 use super::{ReadConsistency, TableAction, Tables};
-use crate::capacity::{CapacityDetail, Side};
+use crate::capacity::{CapacityDetail, TransactionMode};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::{List, Object};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_partiql::Statement;
 use stator_partition::Refusal;
-use stator_partition::items::Got;
-use stator_partition::transactions::{CancellationReason, PlacedGet, PlacedWrite, RequestToken};
+use stator_partition::items::GetReply;
+use stator_partition::transactions::{CancellationReason, LocatedGet, LocatedWrite, RequestToken};
 use std::collections::BTreeSet;
 
 static STATEMENT_OF_MANY: Structure =
@@ -33,41 +34,45 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked ExecuteTransaction.
+/// A validated ExecuteTransaction request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ExecuteTransaction {
-    statements: Vec<Bound>,
+    statements: Vec<BoundStatement>,
     token: Option<String>,
     capacity: CapacityDetail,
 }
 
-/// What the statements ask for, in their order.
+/// The reads or writes of a PartiQL transaction, in statement order.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Transaction {
+    /// A read-only transaction.
     Reads(Reads),
-    Writes(Vec<PlacedWrite>, Option<RequestToken>),
+    /// A write transaction, with its idempotency token if the client sent one.
+    Writes(Vec<LocatedWrite>, Option<RequestToken>),
 }
 
-/// SELECTs of one item each.
+/// The single-item SELECTs of a read-only transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Reads {
-    gets: Vec<PlacedGet>,
-    selecting: Vec<Selecting>,
+    gets: Vec<LocatedGet>,
+    selecting: Vec<SelectExecution>,
 }
 
 impl Reads {
-    /// Of whole items: a statement's other conditions may speak of any attribute.
-    pub fn gets(&self) -> Vec<PlacedGet> {
+    /// Returns the reads to execute. They fetch whole items, because a statement's non-key conditions may refer to any
+    /// attribute.
+    pub fn gets(&self) -> Vec<LocatedGet> {
         self.gets.clone()
     }
 }
 
 impl ExecuteTransaction {
+    /// Parses and validates an ExecuteTransaction request body. Rejects a mix of reads and writes.
     pub fn parse(body: &[u8]) -> Result<ExecuteTransaction, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let statements = members.list("TransactStatements").unwrap_or_default().iter().filter_map(Members::of);
-        let statements = statements.map(Bound::read_of_transaction).collect::<Result<Vec<_>, _>>()?;
+        let statements = statements.map(BoundStatement::read_in_transaction).collect::<Result<Vec<_>, _>>()?;
         let reads = statements.iter().filter(|bound| matches!(bound.statement, Statement::Select(_))).count();
         if reads > 0 && reads < statements.len() {
             return Err(ApiError::validation(
@@ -78,16 +83,18 @@ impl ExecuteTransaction {
         Ok(ExecuteTransaction { statements, token, capacity: CapacityDetail::read(members) })
     }
 
-    /// What is done to which table, in order. The tables' ARNs have to be checked against the cluster's
+    /// Returns each statement's action and table, in order. The caller must check ARNs against the cluster's
     /// [`Owner`](crate::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
-        self.statements.iter().map(Bound::action)
+        self.statements.iter().map(BoundStatement::action)
     }
 
     fn references(&self) -> impl Iterator<Item = &TableReference> {
         self.statements.iter().map(|bound| &bound.table)
     }
 
+    /// Validates the statements against their tables and returns the reads or writes. Rejects two statements on the
+    /// same item.
     pub fn transaction(&self, tables: &Tables) -> Result<Transaction, ApiError> {
         let (mut seen, mut writes) = (BTreeSet::new(), Vec::new());
         let mut reads = Reads { gets: Vec::new(), selecting: Vec::new() };
@@ -100,7 +107,7 @@ impl ExecuteTransaction {
                     key
                 }
                 None => {
-                    let reading = Reading { consistency: ReadConsistency::Strong, ..Reading::default() };
+                    let reading = SelectOptions { consistency: ReadConsistency::Strong, ..SelectOptions::default() };
                     let get = bound.transaction_get(table)?;
                     reads.selecting.push(bound.select(table, reading)?.ok_or_else(ApiError::internal)?);
                     let key = get.get.key.clone();
@@ -121,21 +128,23 @@ impl ExecuteTransaction {
         Ok(Transaction::Writes(writes, request))
     }
 
-    /// The request with only its first statement, whose partition stores the token. `None` if it has no token.
+    /// Returns a copy of the request with only its first statement, whose partition stores the idempotency token.
+    /// Returns `None` if the request has no token.
     pub fn first_item_with_token(&self) -> Option<ExecuteTransaction> {
         let token = Some(self.token.clone()?);
         Some(ExecuteTransaction { statements: vec![self.statements.first()?.clone()], token, capacity: self.capacity })
     }
 
-    /// The reads that a repeat of the request consumes, if it is to be told.
-    pub fn reads_of_repeat(&self, writes: &[PlacedWrite]) -> Vec<PlacedGet> {
+    /// Returns the reads that an idempotent retry of a committed transaction is charged for. Empty if the client did
+    /// not request consumed capacity.
+    pub fn reads_of_repeat(&self, writes: &[LocatedWrite]) -> Vec<LocatedGet> {
         if self.capacity == CapacityDetail::None {
             return Vec::new();
         }
-        writes.iter().map(PlacedWrite::read).collect()
+        writes.iter().map(LocatedWrite::read).collect()
     }
 
-    /// The refusal in the words of statements: an INSERT fails because its key is there.
+    /// Converts a refusal to its PartiQL error. A failed condition of an INSERT is reported as a duplicate item.
     pub fn refusal(&self, refusal: Refusal) -> ApiError {
         let Refusal::Cancelled(mut reasons) = refusal else { return refusal.into() };
         for (bound, reason) in self.statements.iter().zip(&mut reasons) {
@@ -148,13 +157,13 @@ impl ExecuteTransaction {
         ApiError::TransactionCanceled(reasons)
     }
 
-    /// The response's body after writes.
+    /// Writes the response body for a write transaction.
     pub fn render_written(&self, tables: &Tables, outcome: &Outcome, out: &mut Vec<u8>) {
         let mut object = Object::begin(out);
         if self.capacity != CapacityDetail::None {
             let references: Vec<_> = self.references().collect();
-            let (side, consumed) = outcome.consumed(&references);
-            side.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
+            let (mode, consumed) = outcome.consumed(&references);
+            mode.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
         }
         let mut list = List::begin(object.member("Responses"));
         for _ in &self.statements {
@@ -164,13 +173,19 @@ impl ExecuteTransaction {
         object.end();
     }
 
-    /// The response's body after reads, from the items in the order of the statements.
-    pub fn render_read(&self, tables: &Tables, reads: &Reads, got: &[Got], out: &mut Vec<u8>) -> Result<(), ApiError> {
+    /// Writes the response body for a read transaction. `got` must be in statement order.
+    pub fn render_read(
+        &self,
+        tables: &Tables,
+        reads: &Reads,
+        got: &[GetReply],
+        out: &mut Vec<u8>,
+    ) -> Result<(), ApiError> {
         let mut object = Object::begin(out);
         if self.capacity != CapacityDetail::None {
             let references: Vec<_> = self.references().collect();
             let consumed = reads_consumed(&references, got);
-            Side::Read.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
+            TransactionMode::Read.render(&consumed, tables, self.capacity, object.member("ConsumedCapacity"));
         }
         let items = reads.selecting.iter().zip(got).map(|(selecting, got)| selected(selecting, got));
         render_responses(items, object.member("Responses"))?;
@@ -179,13 +194,14 @@ impl ExecuteTransaction {
     }
 }
 
-/// What the statement shows of the item, if it satisfies what the statement asks for beside its key.
-fn selected(selecting: &Selecting, got: &Got) -> Result<Option<Vec<u8>>, ApiError> {
+/// Returns the selected columns of the item, or `None` if the item is missing or fails the statement's non-key
+/// conditions.
+fn selected(selecting: &SelectExecution, got: &GetReply) -> Result<Option<Vec<u8>>, ApiError> {
     let Some(encoded) = &got.item else { return Ok(None) };
     let item = decode_item_shallow(encoded).map_err(|_| ApiError::internal())?;
     if selecting.plan.filter.as_ref().is_some_and(|filter| !filter.evaluate(&item)) {
         return Ok(None);
     }
-    let shown = if selecting.plan.columns.is_some() { selecting.plan.shape(&item) } else { item };
-    Ok(Some(item_encoding(&shown)))
+    let projected = if selecting.plan.columns.is_some() { selecting.plan.shape(&item) } else { item };
+    Ok(Some(item_encoding(&projected)))
 }

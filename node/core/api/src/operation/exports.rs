@@ -1,5 +1,5 @@
-//! ExportTableToPointInTime, DescribeExport and ListExports. Whatever concerns the bucket shows only later, as with DynamoDB: the export
-//! fails.
+//! ExportTableToPointInTime, DescribeExport and ListExports. As in DynamoDB, problems with the bucket do not fail the
+//! request. They make the export fail later.
 
 mod description;
 mod filter;
@@ -9,10 +9,10 @@ mod tests;
 pub use description::{export_arn, render_export};
 
 use super::bucket_members::{BUCKET, BUCKET_OWNER, REQUEST_BYTES_MAX, SSE_ALGORITHM, SSE_KEY_ID, TOKEN};
-use super::{TableReference, continuous_backups::meant_moment};
+use super::{TableReference, continuous_backups::snap_to_window_start};
 use crate::arn::{self, Owner};
 use crate::error_table::{ApiError, ExportError};
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use filter::CheckedFilter;
 use stator_catalog::export::{Export, ExportChange, ExportFormat, ExportRequest, ExportView, Incremental};
@@ -22,14 +22,14 @@ use std::sync::Arc;
 
 const RESULTS_MAX: usize = 25;
 
-const TABLE_ARN: Shape = Shape::String(Names::Length(1, 1_024));
+const TABLE_ARN: Shape = Shape::String(StringRule::Length(1, 1_024));
 
 static INCREMENTAL: Structure = Structure {
     name: "IncrementalExportSpecification",
     members: &[
         Member::optional("ExportFromTime", &Shape::Timestamp),
         Member::optional("ExportToTime", &Shape::Timestamp),
-        Member::optional("ExportViewType", &Shape::String(Names::Enum(&["NEW_IMAGE", "NEW_AND_OLD_IMAGES"]))),
+        Member::optional("ExportViewType", &Shape::String(StringRule::Enum(&["NEW_IMAGE", "NEW_AND_OLD_IMAGES"]))),
     ],
 };
 static EXPORT_INPUT: Structure = Structure {
@@ -40,18 +40,18 @@ static EXPORT_INPUT: Structure = Structure {
         Member::optional("ClientToken", &TOKEN),
         BUCKET,
         BUCKET_OWNER,
-        Member::optional("S3Prefix", &Shape::String(Names::Length(0, 1_024))),
+        Member::optional("S3Prefix", &Shape::String(StringRule::Length(0, 1_024))),
         SSE_ALGORITHM,
         SSE_KEY_ID,
-        Member::optional("ExportFormat", &Shape::String(Names::Enum(&["DYNAMODB_JSON", "ION"]))),
-        Member::optional("ExportType", &Shape::String(Names::Enum(&["FULL_EXPORT", "INCREMENTAL_EXPORT"]))),
+        Member::optional("ExportFormat", &Shape::String(StringRule::Enum(&["DYNAMODB_JSON", "ION"]))),
+        Member::optional("ExportType", &Shape::String(StringRule::Enum(&["FULL_EXPORT", "INCREMENTAL_EXPORT"]))),
         Member::optional("IncrementalExportSpecification", &Shape::Structure(&INCREMENTAL)),
         Member::optional("FilterSpecification", &Shape::Structure(&filter::SPECIFICATION)),
     ],
 };
 static DESCRIBE_INPUT: Structure = Structure {
     name: "DescribeExportInput",
-    members: &[Member::required("ExportArn", &Shape::String(Names::Length(37, 1_024)))],
+    members: &[Member::required("ExportArn", &Shape::String(StringRule::Length(37, 1_024)))],
 };
 static LIST_INPUT: Structure = Structure {
     name: "ListExportsInput",
@@ -62,16 +62,18 @@ static LIST_INPUT: Structure = Structure {
     ],
 };
 
-/// A checked ExportTableToPointInTime.
+/// A validated ExportTableToPointInTime request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ExportTable {
+    /// The table to export (`TableArn`).
     pub table: TableReference,
-    /// With an empty token if the client sent none.
+    /// The export's parameters. Its token is empty if the client sent none.
     request: ExportRequest,
     filter: Option<CheckedFilter>,
 }
 
 impl ExportTable {
+    /// Parses the request body and runs all validation that does not need the table.
     pub fn parse(body: &[u8]) -> Result<ExportTable, ApiError> {
         let request = reader::read(body, &EXPORT_INPUT)?;
         let members = request.members();
@@ -103,20 +105,23 @@ impl ExportTable {
         Ok(ExportTable { table, request, filter })
     }
 
-    /// Refuses a filter that does not fit the table's key.
+    /// Rejects an export filter that does not match the table's key schema.
     pub fn check(&self, table: &TableDescription) -> Result<(), ApiError> {
         self.filter.as_ref().map_or(Ok(()), |filter| filter.check(&table.key))
     }
 
-    /// Whether it names no time, and so has to have every write that was acknowledged.
-    pub fn is_of_now(&self) -> bool {
+    /// Returns whether the request gives no export time, in which case the export must include every acknowledged
+    /// write.
+    pub fn exports_current_state(&self) -> bool {
         self.request.time_ms.is_none()
     }
 
-    /// Lets the export begin at `EarliestRestorableDateTime`, which is told as a little before `earliest_ms`.
+    /// Moves an export time or start time up to `earliest_ms` if it is earlier but in the same second, because clients
+    /// see `EarliestRestorableDateTime` rounded down to seconds.
     ///
-    /// `has_window_moved`: earlier times were once restorable. An incremental export may then continue one that ended
-    /// at such a time, so its start is not moved: it would miss the changes in between.
+    /// `has_window_moved` means that earlier times were once restorable, so a previous export may have ended at such a
+    /// time. The start of an incremental export is then left unchanged, because moving it would skip the changes in
+    /// between.
     pub fn fit_into_window(&mut self, earliest_ms: u64, has_window_moved: bool) {
         let begin_ms = match &mut self.request.incremental {
             Some(_) if has_window_moved => None,
@@ -124,19 +129,21 @@ impl ExportTable {
             None => self.request.time_ms.as_mut(),
         };
         if let Some(begin_ms) = begin_ms {
-            *begin_ms = meant_moment(*begin_ms, earliest_ms);
+            *begin_ms = snap_to_window_start(*begin_ms, earliest_ms);
         }
     }
 
-    /// What the catalog is told. `random` makes the id, and the token if the client sent none. `cut_ms`: the moment that stands for now.
-    pub fn change(&self, random: u128, cut_ms: u64) -> Change {
+    /// Returns the catalog change for this request. `random` seeds the export's id, and also the client token if the
+    /// request has none. `barrier_ms` is the timestamp to use as the current time.
+    pub fn change(&self, random: u128, barrier_ms: u64) -> Change {
         let mut request = self.request.clone();
         if request.token.is_empty() {
             request.token = Uuid::random(random).to_string();
         }
-        Change::Export(Box::new(ExportChange::Start { request, number: random as u32, cut_ms }))
+        Change::Export(Box::new(ExportChange::Start { request, number: random as u32, barrier_ms }))
     }
 
+    /// Returns the `TableNotFoundException` for this request's table.
     pub fn not_found(&self) -> ApiError {
         ApiError::TableNotFound(format!("Table not found: {}", self.table.given))
     }
@@ -146,7 +153,7 @@ fn invalid(text: &str) -> ApiError {
     ApiError::Validation(format!("Invalid Request: {text}"))
 }
 
-/// From `TableArn`, where a name alone is not enough.
+/// Parses `TableArn`, which must be an ARN and not a plain table name.
 fn table_reference(given: &str) -> Result<TableReference, ApiError> {
     if !given.starts_with("arn:") {
         return Err(ApiError::validation("One or more parameter values were invalid: tableArn is not a valid ARN"));
@@ -154,7 +161,8 @@ fn table_reference(given: &str) -> Result<TableReference, ApiError> {
     TableReference::new(given).map_err(|_| invalid("Table ARN is invalid."))
 }
 
-/// Where the export begins if it is incremental, and its time or end.
+/// Returns the start time and view type (for an incremental export only), and the export time or end time. Times are in
+/// milliseconds.
 fn times(members: Members<'_>) -> Result<(Option<Incremental>, Option<u64>), ApiError> {
     let period = match (members.text("ExportType"), members.structure("IncrementalExportSpecification")) {
         (Some("INCREMENTAL_EXPORT"), Some(period)) => Ok(period),
@@ -183,15 +191,16 @@ fn times(members: Members<'_>) -> Result<(Option<Incremental>, Option<u64>), Api
     Ok((Some(Incremental { from_ms, view }), period.milliseconds("ExportToTime")))
 }
 
-/// A checked DescribeExport.
+/// A validated DescribeExport request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeExport {
-    /// The table that the ARN names. It need not exist any more.
+    /// The table named in the export's ARN. It may no longer exist.
     pub table: TableReference,
     id: JobId,
 }
 
 impl DescribeExport {
+    /// Parses and validates a DescribeExport request body.
     pub fn parse(body: &[u8]) -> Result<DescribeExport, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         let parts = |arn: &str| {
@@ -202,6 +211,7 @@ impl DescribeExport {
         request.members().text("ExportArn").and_then(parts).ok_or_else(|| ApiError::validation("Invalid Export ARN"))
     }
 
+    /// Writes the response body. Fails with `ExportNotFoundException` if the export does not exist.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, now_ms: u64, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let found = catalog.exports.get(self.id, now_ms).filter(|export| export.request.table == self.table.name);
         let missing = || ApiError::Export(ExportError::NotFound(format!("{}/export/{}", self.table.given, self.id)));
@@ -210,20 +220,22 @@ impl DescribeExport {
     }
 }
 
-/// A checked ListExports: the newest first, and only those of tables that exist.
+/// A validated ListExports request. It lists the exports of existing tables, newest first.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListExports {
+    /// If set, only this table's exports are listed (`TableArn`).
     pub table: Option<TableReference>,
-    /// The last one of the page before.
+    /// Id of the last export on the previous page.
     before: Option<JobId>,
     limit: usize,
 }
 
 impl ListExports {
+    /// Parses and validates a ListExports request body.
     pub fn parse(body: &[u8]) -> Result<ListExports, ApiError> {
         let request = reader::read(body, &LIST_INPUT)?;
         let members = request.members();
-        let id = |token: &str| token.parse().map_err(|_| invalid("NextToken is not one that ListExports has given"));
+        let id = |token: &str| token.parse().map_err(|_| invalid("NextToken was not issued by ListExports"));
         Ok(ListExports {
             table: members.text("TableArn").map(table_reference).transpose()?,
             before: members.text("NextToken").map(id).transpose()?,
@@ -231,6 +243,7 @@ impl ListExports {
         })
     }
 
+    /// Writes the response, with one page of export summaries.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, now_ms: u64, out: &mut Vec<u8>) {
         let is_listed = |export: &&Arc<Export>| {
             self.before.is_none_or(|before| export.id < before)

@@ -1,4 +1,4 @@
-//! The expressions of a request with their placeholders, in the order in which DynamoDB refuses them.
+//! Parses a request's expressions and placeholders, and reports errors in the same order as DynamoDB.
 
 use super::attributes;
 use super::legacy;
@@ -12,51 +12,54 @@ use stator_item::Item;
 use stator_item::json::{Json, ValueError};
 use std::collections::BTreeMap;
 
-/// Which expressions an operation has.
+/// Describes which expression parameters an operation accepts.
 pub(super) struct Grammar {
-    /// All of them, by their members' names.
+    /// Member names of all expressions that the operation accepts.
     pub expressions: &'static [&'static str],
-    /// What they replaced; no request may have both.
+    /// Member names of the legacy parameters that the expressions replace. A request cannot mix the two kinds.
     pub legacy: &'static [&'static str],
-    /// What is said last when values come without an expression that may hold them. `None`: the operation takes none.
-    pub valueless: Option<&'static str>,
+    /// End of the error message for `ExpressionAttributeValues` without any expression. `None` if the operation accepts
+    /// no values.
+    pub unused_values_suffix: Option<&'static str>,
 }
 
-/// `ExpressionAttributeNames` and `ExpressionAttributeValues`, checked by themselves.
+/// A request's `ExpressionAttributeNames` and `ExpressionAttributeValues`, validated independently of the expressions.
 #[derive(Debug, Default)]
-pub(super) struct Substitutes {
+pub(super) struct ExpressionAttributes {
     pub names: BTreeMap<String, String>,
     pub values: Item,
 }
 
-impl Substitutes {
-    pub(super) fn read(members: Members<'_>, grammar: &Grammar) -> Result<Substitutes, ApiError> {
+impl ExpressionAttributes {
+    pub(super) fn read(members: Members<'_>, grammar: &Grammar) -> Result<ExpressionAttributes, ApiError> {
         legacy::refuse_mixed(members, grammar.legacy, grammar.expressions)?;
         let present = grammar.expressions.iter().any(|name| members.has(name));
         let expressions = if present { Expressions::Present } else { Expressions::Absent };
-        let mut substitutes = Substitutes::default();
+        let mut expression_attributes = ExpressionAttributes::default();
         if let Some(names) = members.map("ExpressionAttributeNames") {
             let text = |json: &Json<'_>| json.as_str().unwrap_or_default().to_owned();
-            substitutes.names = names.iter().map(|(key, json)| (key.to_owned(), text(json))).collect();
-            check_names(&substitutes.names, expressions)?;
+            expression_attributes.names = names.iter().map(|(key, json)| (key.to_owned(), text(json))).collect();
+            check_names(&expression_attributes.names, expressions)?;
         }
-        if let (Some(values), Some(valueless)) = (members.map("ExpressionAttributeValues"), grammar.valueless) {
+        if let (Some(values), Some(unused_values_suffix)) =
+            (members.map("ExpressionAttributeValues"), grammar.unused_values_suffix)
+        {
             if !present {
                 return Err(ApiError::Validation(format!(
-                    "ExpressionAttributeValues can only be specified when using expressions{valueless}"
+                    "ExpressionAttributeValues can only be specified when using expressions{unused_values_suffix}"
                 )));
             }
             for (key, json) in values.iter() {
                 let value = attributes::value(json).map_err(|error| match error {
-                    // A name is told alone, wherever it stands.
+                    // The error for an invalid attribute name never mentions the placeholder.
                     ValueError::Name(error) => error.into(),
                     error => ApiError::InvalidValue(InvalidValue { error, placeholder: Some(key.to_owned()) }),
                 })?;
-                substitutes.values.insert(key.to_owned(), value);
+                expression_attributes.values.insert(key.to_owned(), value);
             }
-            check_values(&substitutes.values, &substitutes.names, expressions)?;
+            check_values(&expression_attributes.values, &expression_attributes.names, expressions)?;
         }
-        Ok(substitutes)
+        Ok(expression_attributes)
     }
 
     pub(super) fn placeholders(&self) -> Placeholders<'_> {
@@ -79,7 +82,7 @@ pub(super) fn search_condition(
     parse(members, "SearchConditionExpression", |text| SearchCondition::parse(text, placeholders))
 }
 
-/// `ProjectionExpression`, or `AttributesToGet`.
+/// Parses `ProjectionExpression`, or else the legacy `AttributesToGet`.
 pub(super) fn projection(
     members: Members<'_>,
     placeholders: &Placeholders<'_>,
@@ -90,7 +93,7 @@ pub(super) fn projection(
     }
 }
 
-/// `UpdateExpression`, or `AttributeUpdates`.
+/// Parses `UpdateExpression`, or else the legacy `AttributeUpdates`.
 pub(super) fn update(members: Members<'_>, placeholders: &Placeholders<'_>) -> Result<Option<Update>, ApiError> {
     match parse(members, "UpdateExpression", |text| Update::parse(text, placeholders))? {
         None => legacy::attribute_updates(members),
@@ -98,12 +101,12 @@ pub(super) fn update(members: Members<'_>, placeholders: &Placeholders<'_>) -> R
     }
 }
 
-/// `UpdateExpression` alone, which the model requires.
+/// Parses `UpdateExpression` for operations that require it and have no legacy alternative.
 pub(super) fn update_expression(members: Members<'_>, placeholders: &Placeholders<'_>) -> Result<Update, ApiError> {
     Ok(Update::parse(members.text("UpdateExpression").unwrap_or_default(), placeholders)?)
 }
 
-/// `KeyConditionExpression`, or `KeyConditions`.
+/// Parses `KeyConditionExpression`, or else the legacy `KeyConditions`.
 pub(super) fn key_condition(
     members: Members<'_>,
     placeholders: &Placeholders<'_>,

@@ -1,11 +1,11 @@
-//! GetItem.
+//! The GetItem operation.
 
 use super::attributes;
-use super::expressions::{self, Grammar, Substitutes};
+use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
-use super::{OneItem, ReadConsistency, Routed, check_serving, unexpected_reply};
-use crate::capacity::{CapacityDetail, Consumed, of_read};
+use super::{OneItem, ReadConsistency, RoutedCommand, check_serving, unexpected_reply};
+use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use crate::reader::{self, Members, Structure};
 use crate::render::{self, Object};
@@ -13,7 +13,7 @@ use stator_catalog::TableDescription;
 use stator_expression::Projection;
 use stator_item::Item;
 use stator_partition::Command;
-use stator_partition::items::{Get, Got};
+use stator_partition::items::{Get, GetReply};
 use stator_partition::{Refusal, Reply};
 
 static INPUT: Structure = Structure {
@@ -29,11 +29,11 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// Of operations that can only project.
+/// The expression parameters of operations that accept only a projection.
 pub(super) const PROJECTION_GRAMMAR: Grammar =
-    Grammar { expressions: &["ProjectionExpression"], legacy: &["AttributesToGet"], valueless: None };
+    Grammar { expressions: &["ProjectionExpression"], legacy: &["AttributesToGet"], unused_values_suffix: None };
 
-/// A checked GetItem.
+/// A validated GetItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GetItem {
     table: TableReference,
@@ -45,7 +45,7 @@ pub struct GetItem {
 
 impl OneItem for GetItem {
     fn parse(body: &[u8]) -> Result<GetItem, ApiError> {
-        GetItem::read(reader::read(body, &INPUT)?.members()).map_err(ApiError::of_read)
+        GetItem::read(reader::read(body, &INPUT)?.members()).map_err(ApiError::with_read_wording)
     }
 
     fn table(&self) -> &TableReference {
@@ -56,11 +56,14 @@ impl OneItem for GetItem {
         self.consistency
     }
 
-    fn command(&self, table: &TableDescription) -> Result<Routed, ApiError> {
+    fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {
         check_serving(table)?;
-        let key = attributes::key_of_key(&self.key, &table.key)?;
+        let key = attributes::parse_key(&self.key, &table.key)?;
         attributes::refuse_paths_into_keys(self.projection.iter().flat_map(Projection::paths), table)?;
-        Ok(Routed { token: key.token(), command: Command::Get(Get { key, projection: self.projection.clone() }) })
+        Ok(RoutedCommand {
+            token: key.token(),
+            command: Command::Get(Get { key, projection: self.projection.clone() }),
+        })
     }
 
     fn render(
@@ -69,7 +72,7 @@ impl OneItem for GetItem {
         outcome: Result<Reply, Refusal>,
         out: &mut Vec<u8>,
     ) -> Result<(), ApiError> {
-        let Reply::Got(got) = outcome? else { return Err(unexpected_reply()) };
+        let Reply::Get(got) = outcome? else { return Err(unexpected_reply()) };
         let mut object = Object::begin(out);
         if let Some((detail, consumed)) = self.consumed(&got) {
             consumed.write_json(&self.table.given, table, detail, object.member("ConsumedCapacity"));
@@ -83,24 +86,24 @@ impl OneItem for GetItem {
 }
 
 impl GetItem {
-    /// The GetItem of a client of the accelerator, which projects the whole item.
-    pub(super) fn of_dax(members: Members<'_>, key: Item) -> Result<GetItem, ApiError> {
+    /// Builds a GetItem from a DAX request. It reads the whole item, because the DAX reply applies the projection.
+    pub(super) fn from_dax(members: Members<'_>, key: Item) -> Result<GetItem, ApiError> {
         let (consistency, capacity) = (ReadConsistency::read(members), CapacityDetail::read(members));
         Ok(GetItem { table: TableReference::read(members)?, key, projection: None, consistency, capacity })
     }
 
-    /// What the read of an item consumed; `None`: that is not asked for.
-    pub(super) fn consumed(&self, got: &Got) -> Option<(CapacityDetail, Consumed)> {
-        let units = of_read(got.read_bytes, self.consistency);
+    /// Returns the capacity that the read consumed, or `None` if the client did not request it.
+    pub(super) fn consumed(&self, got: &GetReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
+        let units = read_units(got.read_bytes, self.consistency);
         (self.capacity != CapacityDetail::None)
-            .then(|| (self.capacity, Consumed { table: units, ..Consumed::default() }))
+            .then(|| (self.capacity, ConsumedCapacity { table: units, ..ConsumedCapacity::default() }))
     }
 
     fn read(members: Members<'_>) -> Result<GetItem, ApiError> {
         let table = TableReference::read(members)?;
-        let substitutes = Substitutes::read(members, &PROJECTION_GRAMMAR)?;
+        let expression_attributes = ExpressionAttributes::read(members, &PROJECTION_GRAMMAR)?;
         let key = members.map("Key").map(attributes::item).transpose()?.unwrap_or_default();
-        let placeholders = substitutes.placeholders();
+        let placeholders = expression_attributes.placeholders();
         let projection = expressions::projection(members, &placeholders)?;
         placeholders.unused()?;
         let (consistency, capacity) = (ReadConsistency::read(members), CapacityDetail::read(members));

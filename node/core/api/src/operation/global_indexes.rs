@@ -1,4 +1,5 @@
-//! Global secondary indexes in CreateTable and UpdateTable: members, key schemas of several attributes, updates.
+//! Parses global secondary indexes in CreateTable and UpdateTable, including multi-attribute key schemas and index
+//! updates.
 
 use super::table_keys::{self, Definitions};
 use super::table_members::{self, invalid};
@@ -6,10 +7,10 @@ use crate::error_table::ApiError;
 use crate::reader::{Member, Members, Shape, Structure};
 use stator_catalog::{CapacityUpdate, GLOBAL_INDEXES_MAX, GlobalIndexSpec, IndexUpdate, KeyAttribute};
 
-/// Most attributes of an index's hash key, and of its sort key.
+/// Maximum number of attributes in an index's hash key, and likewise in its sort key.
 const KEY_PARTS_MAX: usize = 4;
 
-/// Members of `GlobalSecondaryIndex` and of `CreateGlobalSecondaryIndexAction`, which are the same.
+/// The members shared by `GlobalSecondaryIndex` and `CreateGlobalSecondaryIndexAction`.
 const INDEX_MEMBERS: &[Member] = &[
     Member::required("IndexName", &Shape::NAME),
     Member::required("KeySchema", &table_members::INDEX_KEY_SCHEMA),
@@ -44,7 +45,7 @@ static INDEX_UPDATE: Structure = Structure {
 pub(super) static INDEXES: Shape = Shape::list(&Shape::Structure(&INDEX));
 pub(super) static INDEX_UPDATES: Shape = Shape::list(&Shape::Structure(&INDEX_UPDATE));
 
-/// The names in an index's key schema: one to four of the hash key, then up to four of the sort key.
+/// The attribute names in an index's key schema: one to four for the hash key, and up to four for the sort key.
 pub(super) struct Names<'a> {
     pub hash: Vec<&'a str>,
     pub range: Vec<&'a str>,
@@ -75,7 +76,7 @@ impl<'a> Names<'a> {
         }
         let names = Names { hash, range };
         let all: Vec<&str> = names.all().collect();
-        if all.iter().enumerate().any(|(place, name)| all.iter().take(place).any(|other| other == name)) {
+        if all.iter().enumerate().any(|(position, name)| all.iter().take(position).any(|other| other == name)) {
             return Err(ApiError::validation(match all.len() {
                 2 => "Both the Hash Key and the Range Key element in the KeySchema have the same name",
                 _ => "The KeySchema contains multiple key attributes with the same name",
@@ -89,7 +90,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// `GlobalSecondaryIndexes` of CreateTable.
+/// Parses the `GlobalSecondaryIndexes` member of CreateTable.
 pub(super) fn indexes(members: Members<'_>, definitions: &Definitions<'_>) -> Result<Vec<GlobalIndexSpec>, ApiError> {
     let given: Vec<Members<'_>> =
         members.list("GlobalSecondaryIndexes").unwrap_or_default().iter().filter_map(Members::of).collect();
@@ -138,7 +139,7 @@ fn capacity(index: Members<'_>) -> Result<CapacityUpdate, ApiError> {
     })
 }
 
-/// `GlobalSecondaryIndexUpdates` of UpdateTable.
+/// Parses the `GlobalSecondaryIndexUpdates` member of UpdateTable.
 pub(super) fn updates(members: Members<'_>) -> Result<Vec<IndexUpdate>, ApiError> {
     let Some(given) = members.list("GlobalSecondaryIndexUpdates") else { return Ok(Vec::new()) };
     if given.is_empty() {

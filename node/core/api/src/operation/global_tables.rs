@@ -1,12 +1,12 @@
-//! Members of CreateTable and UpdateTable that concern global tables.
+//! The CreateTable and UpdateTable request fields that concern global tables.
 //!
-//! Replicas lie in clusters that this one is linked with, all of one account. What a table says of itself as the source of replicas in
-//! other accounts is recorded and shown.
+//! Replicas are stored in clusters linked to this one, all in the same account. The setting that lets a table be the
+//! source of replicas in other accounts is only stored and reported.
 
 use super::{table_json::class_name, table_members::invalid};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape, Structure};
+use crate::reader::{Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{
     GlobalTable, OnDemandLimit, ReplicaAction, ReplicaStatus, ReplicaUpdate, TableClass, TableReplica,
@@ -35,14 +35,17 @@ static INDEX: Structure = Structure {
 };
 static INDEXES: Shape = Shape::List { of: &Shape::Structure(&INDEX), min: 1, max: usize::MAX };
 
-/// Members of an action that makes a replica and of one that changes it, which are the same.
+/// The request fields shared by the actions that create and update a replica.
 const REPLICA_MEMBERS: &[Member] = &[
     REGION_NAME,
     Member::optional("KMSMasterKeyId", &Shape::TEXT),
     THROUGHPUT_OVERRIDE,
     ON_DEMAND_OVERRIDE,
     Member::optional("GlobalSecondaryIndexes", &INDEXES),
-    Member::optional("TableClassOverride", &Shape::String(Names::Enum(&["STANDARD", "STANDARD_INFREQUENT_ACCESS"]))),
+    Member::optional(
+        "TableClassOverride",
+        &Shape::String(StringRule::Enum(&["STANDARD", "STANDARD_INFREQUENT_ACCESS"])),
+    ),
 ];
 static CREATE: Structure = Structure { name: "CreateReplicationGroupMemberAction", members: REPLICA_MEMBERS };
 static UPDATE: Structure = Structure { name: "UpdateReplicationGroupMemberAction", members: REPLICA_MEMBERS };
@@ -51,7 +54,7 @@ static DISASSOCIATE: Structure = Structure {
     name: "DisassociateReplicationGroupMemberAction",
     members: &[
         REGION_NAME,
-        Member::required("DisassociationMode", &Shape::String(Names::Enum(&["WAIT_FOR_REPLICATION"]))),
+        Member::required("DisassociationMode", &Shape::String(StringRule::Enum(&["WAIT_FOR_REPLICATION"]))),
     ],
 };
 static REPLICA_UPDATE: Structure = Structure {
@@ -81,16 +84,16 @@ static WITNESS_UPDATES: Shape = Shape::List { of: &Shape::Structure(&WITNESS_UPD
 pub(super) const SOURCE_ARN: Member = Member::optional("GlobalTableSourceArn", &Shape::TABLE_NAME);
 pub(super) const SETTINGS_REPLICATION_MODE: Member = Member::optional(
     "GlobalTableSettingsReplicationMode",
-    &Shape::String(Names::Enum(&["ENABLED", "DISABLED", "ENABLED_WITH_OVERRIDES"])),
+    &Shape::String(StringRule::Enum(&["ENABLED", "DISABLED", "ENABLED_WITH_OVERRIDES"])),
 );
 pub(super) const UPDATES: [Member; 4] = [
     Member::optional("ReplicaUpdates", &REPLICA_UPDATES),
-    Member::optional("MultiRegionConsistency", &Shape::String(Names::Enum(&["EVENTUAL", "STRONG"]))),
+    Member::optional("MultiRegionConsistency", &Shape::String(StringRule::Enum(&["EVENTUAL", "STRONG"]))),
     Member::optional("GlobalTableWitnessUpdates", &WITNESS_UPDATES),
     Member::optional("DisassociationProtectionEnabled", &Shape::Boolean),
 ];
 
-/// Refuses a table that shall be the replica of another account's.
+/// Rejects `GlobalTableSourceArn`, because replicas of another account's table are not supported.
 pub(super) fn check_source(members: Members<'_>) -> Result<(), ApiError> {
     match members.text("GlobalTableSourceArn") {
         Some(arn) => {
@@ -100,7 +103,7 @@ pub(super) fn check_source(members: Members<'_>) -> Result<(), ApiError> {
     }
 }
 
-/// `GlobalTableSettingsReplicationMode`: whether the table may be the source of replicas in other accounts.
+/// Parses `GlobalTableSettingsReplicationMode`: whether the table may be the source of replicas in other accounts.
 pub(super) fn settings_replication(members: Members<'_>) -> Result<Option<bool>, ApiError> {
     match members.text("GlobalTableSettingsReplicationMode") {
         Some("ENABLED") => Ok(Some(true)),
@@ -112,7 +115,8 @@ pub(super) fn settings_replication(members: Members<'_>) -> Result<Option<bool>,
     }
 }
 
-/// `ReplicaUpdates`: the one replica that is to be made, changed or deleted. Whether that can be, the catalog knows.
+/// Parses `ReplicaUpdates`, which may create, update or delete one replica. The catalog checks later whether the update
+/// is possible.
 pub(super) fn replica_update(members: Members<'_>) -> Result<Option<ReplicaUpdate>, ApiError> {
     let mut updates = Vec::new();
     for update in members.list("ReplicaUpdates").unwrap_or_default().iter().filter_map(Members::of) {
@@ -140,7 +144,7 @@ pub(super) fn replica_update(members: Members<'_>) -> Result<Option<ReplicaUpdat
 fn one_update(name: &str, action: Members<'_>) -> Result<ReplicaUpdate, ApiError> {
     let settings = replica_settings(action)?;
     let kind = match name {
-        // The key has no effect, as that of the table has none.
+        // `KMSMasterKeyId` is ignored, like the table's own KMS key.
         "Create" => ReplicaAction::Create(settings),
         "Update" if settings == ReplicaSettings::default() && !action.has("KMSMasterKeyId") => {
             return Err(ApiError::validation(NO_ACTION));
@@ -152,7 +156,7 @@ fn one_update(name: &str, action: Members<'_>) -> Result<ReplicaUpdate, ApiError
     Ok(ReplicaUpdate { region: action.text("RegionName").unwrap_or_default().to_owned(), action: kind })
 }
 
-/// What a replica shall have otherwise than its table in other regions.
+/// Parses the settings that a replica overrides: read capacity and table class.
 fn replica_settings(action: Members<'_>) -> Result<ReplicaSettings, ApiError> {
     let mut reads = BTreeMap::new();
     let indexes = action.list("GlobalSecondaryIndexes").unwrap_or_default().iter().filter_map(Members::of);
@@ -172,8 +176,12 @@ fn replica_settings(action: Members<'_>) -> Result<ReplicaSettings, ApiError> {
 }
 
 fn read_capacity(members: Members<'_>) -> Result<ReadCapacity, ApiError> {
-    let units = members.structure("ProvisionedThroughputOverride").and_then(|own| own.integer("ReadCapacityUnits"));
-    let most = members.structure("OnDemandThroughputOverride").and_then(|own| own.integer("MaxReadRequestUnits"));
+    let units = members
+        .structure("ProvisionedThroughputOverride")
+        .and_then(|throughput| throughput.integer("ReadCapacityUnits"));
+    let most = members
+        .structure("OnDemandThroughputOverride")
+        .and_then(|throughput| throughput.integer("MaxReadRequestUnits"));
     let on_demand = most.map(|most| match u64::try_from(most) {
         Ok(units) if units > 0 => Ok(OnDemandLimit::Units(units)),
         Err(_) if most == -1 => Ok(OnDemandLimit::Unlimited),
@@ -182,7 +190,7 @@ fn read_capacity(members: Members<'_>) -> Result<ReadCapacity, ApiError> {
     Ok(ReadCapacity { units: units.and_then(|units| u64::try_from(units).ok()), on_demand: on_demand.transpose()? })
 }
 
-/// Refuses strong consistency between regions, which there is not.
+/// Rejects multi-Region strong consistency, which Stator does not support.
 fn check_consistency(members: Members<'_>, updates: &[ReplicaUpdate]) -> Result<(), ApiError> {
     let created = updates.iter().filter(|update| matches!(update.action, ReplicaAction::Create(_)));
     let created: Vec<&str> = created.map(|update| update.region.as_str()).collect();
@@ -197,7 +205,7 @@ fn check_consistency(members: Members<'_>, updates: &[ReplicaUpdate]) -> Result<
         Some(_) if created.is_empty() => {
             invalid("MultiRegionConsistency can only be specified with ReplicaUpdates that create a replica")
         }
-        // With the table's own region it has to be three.
+        // Strong consistency needs exactly three regions, counting the table's own.
         Some("STRONG") if created.len() + witnesses != 2 => Err(ApiError::validation(
             "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
         )),
@@ -209,7 +217,7 @@ fn check_consistency(members: Members<'_>, updates: &[ReplicaUpdate]) -> Result<
     }
 }
 
-/// `ReplicaStatus`, and why it is so where somebody has to do something about it.
+/// Returns the `ReplicaStatus`, and the failure reason if the replica could not be created.
 pub(super) fn status(replica: &TableReplica) -> (&'static str, Option<&str>) {
     match &replica.status {
         ReplicaStatus::Creating => ("CREATING", None),
@@ -220,7 +228,7 @@ pub(super) fn status(replica: &TableReplica) -> (&'static str, Option<&str>) {
     }
 }
 
-/// The replicas in other regions than the one that is asked.
+/// Returns the table's replicas in regions other than the local one.
 pub(super) fn others<'a>(
     global: &'a GlobalTable,
     owner: &'a Owner,
@@ -229,7 +237,7 @@ pub(super) fn others<'a>(
     replicas.filter(|(_, replica)| replica.status != ReplicaStatus::Gone && replica.region != owner.region)
 }
 
-/// What a replica has otherwise than its table in other regions.
+/// Writes the settings that a replica overrides: read capacity and table class.
 pub(super) fn write_settings(settings: &ReplicaSettings, replica: &mut Object<'_>) {
     if let Some(reads) = settings.reads.get(&SettingName::Billing) {
         write_reads(reads, replica);
@@ -256,14 +264,14 @@ pub(super) fn write_settings(settings: &ReplicaSettings, replica: &mut Object<'_
     }
 }
 
-fn write_reads(reads: &ReadCapacity, shown: &mut Object<'_>) {
+fn write_reads(reads: &ReadCapacity, object: &mut Object<'_>) {
     if let Some(units) = reads.units {
-        let mut own = Object::begin(shown.member("ProvisionedThroughputOverride"));
+        let mut own = Object::begin(object.member("ProvisionedThroughputOverride"));
         render::integer(units, own.member("ReadCapacityUnits"));
         own.end();
     }
     if let Some(most) = reads.on_demand {
-        let mut own = Object::begin(shown.member("OnDemandThroughputOverride"));
+        let mut own = Object::begin(object.member("OnDemandThroughputOverride"));
         let out = own.member("MaxReadRequestUnits");
         match most {
             OnDemandLimit::Units(units) => render::integer(units, out),

@@ -1,4 +1,5 @@
-//! ImportTable, DescribeImport and ListImports. Whatever concerns the bucket shows only later, as with DynamoDB: the import fails.
+//! ImportTable, DescribeImport and ListImports. As in DynamoDB, problems with the bucket do not fail the request. They
+//! make the import fail later.
 
 pub mod bulk;
 mod members;
@@ -9,7 +10,7 @@ use super::bucket_members::{BUCKET, BUCKET_OWNER};
 use super::{CreateTable, TableReference, global_indexes, table_members, vector_indexes};
 use crate::arn::{self, Owner};
 use crate::error_table::{ApiError, ImportError};
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use members::{JOB_ARN, Page};
 use stator_catalog::import::{Import, ImportChange, InputFormat, Request, TableParameters};
@@ -17,18 +18,18 @@ use stator_catalog::{Catalog, Change, JobId, TableSpec};
 use stator_item::json::Json;
 use std::collections::BTreeSet;
 
-/// Each import's errors are in its stream `<id>/error`.
+/// The log group for import errors. Each import writes to the log stream `<id>/error`.
 pub const LOG_GROUP: &str = "/aws-dynamodb/imports";
 
 static SOURCE: Structure = Structure { name: "S3BucketSource", members: &[BUCKET_OWNER, BUCKET, members::KEY_PREFIX] };
-const DELIMITER: Shape = Shape::String(Names::Pattern {
-    shown: r"[,;:|\t ]",
+const DELIMITER: Shape = Shape::String(StringRule::Pattern {
+    regex: r"[,;:|\t ]",
     matches: |text| text.len() == 1 && ",;:|\t ".contains(text),
     min: 1,
     max: 1,
 });
-const COLUMN: Shape = Shape::String(Names::Pattern {
-    shown: r"[\x20-\x21\x23-\x2B\x2D-\x7E]*",
+const COLUMN: Shape = Shape::String(StringRule::Pattern {
+    regex: r"[\x20-\x21\x23-\x2B\x2D-\x7E]*",
     matches: |text| text.bytes().all(|byte| (b' '..=b'~').contains(&byte) && !b"\",".contains(&byte)),
     min: 1,
     max: 65_536,
@@ -61,7 +62,7 @@ static IMPORT_INPUT: Structure = Structure {
     members: &[
         members::CLIENT_TOKEN,
         Member::required("S3BucketSource", &Shape::Structure(&SOURCE)),
-        Member::required("InputFormat", &Shape::String(Names::Enum(&["DYNAMODB_JSON", "ION", "CSV"]))),
+        Member::required("InputFormat", &Shape::String(StringRule::Enum(&["DYNAMODB_JSON", "ION", "CSV"]))),
         Member::optional("InputFormatOptions", &Shape::Structure(&FORMAT_OPTIONS)),
         members::COMPRESSION,
         Member::required("TableCreationParameters", &PARAMETERS),
@@ -72,13 +73,13 @@ static DESCRIBE_INPUT: Structure =
 static LIST_INPUT: Structure = Structure {
     name: "ListImportsInput",
     members: &[
-        Member::optional("TableArn", &Shape::String(Names::Length(1, 1_024))),
+        Member::optional("TableArn", &Shape::String(StringRule::Length(1, 1_024))),
         Member::optional("PageSize", &members::PAGE_SIZE),
         Member::optional("NextToken", &members::next_token(112)),
     ],
 };
 
-/// A checked ImportTable.
+/// A validated ImportTable request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ImportTable {
     request: Request<TableParameters>,
@@ -86,6 +87,7 @@ pub struct ImportTable {
 }
 
 impl ImportTable {
+    /// Parses and validates an ImportTable request body, including the parameters of the new table.
     pub fn parse(body: &[u8]) -> Result<ImportTable, ApiError> {
         let request = reader::read(body, &IMPORT_INPUT)?;
         let members = request.members();
@@ -94,7 +96,7 @@ impl ImportTable {
         else {
             return Err(ApiError::internal());
         };
-        // DynamoDB drops what CreateTable has beyond these members, unread.
+        // DynamoDB ignores CreateTable members that `TableCreationParameters` does not define, without validating them.
         let mut known = Vec::new();
         write_known(parameters, &PARAMETERS, &mut known);
         let spec = CreateTable::parse(&known)?.spec;
@@ -103,7 +105,7 @@ impl ImportTable {
         Ok(ImportTable { request: members::request(members, body, &spec.name, source, settings)?, spec })
     }
 
-    /// `number` is random.
+    /// Returns the catalog change that starts the import. `number` is the random part of the import's id.
     pub fn change(self, number: u32) -> Change {
         ImportChange::Start { request: self.request, table: Box::new(self.spec.into()), number }.into()
     }
@@ -113,7 +115,7 @@ fn format(members: Members<'_>) -> Result<InputFormat, ApiError> {
     let csv = members.structure("InputFormatOptions").and_then(|options| options.structure("Csv"));
     match members.text("InputFormat") {
         Some("CSV") => {}
-        _ if csv.is_some() => return table_members::invalid("InputFormatOptions for Csv need the InputFormat CSV"),
+        _ if csv.is_some() => return table_members::invalid("InputFormatOptions.Csv requires InputFormat to be CSV"),
         Some("ION") => return Ok(InputFormat::Ion),
         _ => return Ok(InputFormat::DynamoDbJson),
     }
@@ -122,12 +124,12 @@ fn format(members: Members<'_>) -> Result<InputFormat, ApiError> {
     let header: Option<Vec<String>> =
         names.map(|names| names.iter().filter_map(Json::as_str).map(str::to_owned).collect());
     if header.as_ref().is_some_and(|names| BTreeSet::from_iter(names).len() < names.len()) {
-        return table_members::invalid("HeaderList has a name twice");
+        return table_members::invalid("HeaderList contains the same name twice");
     }
     Ok(InputFormat::Csv { delimiter, header })
 }
 
-/// Checked JSON without the members that its shape does not have.
+/// Writes validated JSON, omitting the members that `shape` does not define.
 fn write_known(json: &Json<'_>, shape: &Shape, out: &mut Vec<u8>) {
     match (json, shape) {
         (Json::Object(entries), Shape::Structure(structure)) => {
@@ -146,20 +148,21 @@ fn write_known(json: &Json<'_>, shape: &Shape, out: &mut Vec<u8>) {
         }
         (Json::String(text), _) => render::string(text, out),
         (Json::Number(number), _) => out.extend_from_slice(number.to_string().as_bytes()),
-        (Json::Bool(is_so), _) => render::flag(*is_so, out),
+        (Json::Bool(flag), _) => render::flag(*flag, out),
         _ => out.extend_from_slice(b"null"),
     }
 }
 
-/// A checked DescribeImport.
+/// A validated DescribeImport request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeImport {
-    /// The table that the ARN names. It need not exist any more.
+    /// The table named in the import's ARN. It may no longer exist.
     pub table: TableReference,
     id: JobId,
 }
 
 impl DescribeImport {
+    /// Parses and validates a DescribeImport request body.
     pub fn parse(body: &[u8]) -> Result<DescribeImport, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         let parts = |arn: &str| {
@@ -169,6 +172,7 @@ impl DescribeImport {
         request.members().text("ImportArn").and_then(parts).ok_or_else(|| ApiError::validation("Invalid Import ARN"))
     }
 
+    /// Writes the response body. Fails with `ImportNotFoundException` if the import does not exist.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, now_ms: u64, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let found = catalog.imports.get(self.id, now_ms).filter(|import| import.request.table == self.table.name);
         let missing = || ApiError::Import(ImportError::NotFound(format!("{}/import/{}", self.table.given, self.id)));
@@ -181,14 +185,16 @@ fn table_reference(given: &str) -> Result<TableReference, ApiError> {
     Ok(TableReference { given: given.to_owned(), name: arn::resource_table_name(given)?.to_owned() })
 }
 
-/// A checked ListImports: the newest first, also those of tables that are gone.
+/// A validated ListImports request. It lists imports newest first, including those of deleted tables.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListImports {
+    /// If set, only this table's imports are listed (`TableArn`).
     pub table: Option<TableReference>,
     page: Page,
 }
 
 impl ListImports {
+    /// Parses and validates a ListImports request body.
     pub fn parse(body: &[u8]) -> Result<ListImports, ApiError> {
         let request = reader::read(body, &LIST_INPUT)?;
         let members = request.members();
@@ -196,49 +202,52 @@ impl ListImports {
         Ok(ListImports { table, page: Page::read(members, members.unsigned("PageSize").unwrap_or(25))? })
     }
 
+    /// Writes the response, with one page of import summaries.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, now_ms: u64, out: &mut Vec<u8>) {
         let imports = catalog.imports.newest_first(now_ms);
         let imports =
             imports.filter(|import| self.table.as_ref().is_none_or(|table| table.name == import.request.table));
-        self.page.render("ImportSummaryList", imports, |import, shown| summary(import, owner, shown), out);
+        self.page.render("ImportSummaryList", imports, |import, object| summary(import, owner, object), out);
     }
 }
 
+/// Returns an import's ARN: the table's ARN, `/import/` and the import's id.
 pub fn import_arn(import: &Import, owner: &Owner) -> String {
     format!("{}/import/{}", owner.table_arn(&import.request.table), import.id)
 }
 
-fn summary(import: &Import, owner: &Owner, shown: &mut Object<'_>) {
+fn summary(import: &Import, owner: &Owner, object: &mut Object<'_>) {
     let status = match (import.ended_ms(), &import.failure) {
         (None, _) => "IN_PROGRESS",
         (Some(_), None) => "COMPLETED",
         (Some(_), Some(_)) => "FAILED",
     };
-    render::string(&import_arn(import, owner), shown.member("ImportArn"));
-    render::string(status, shown.member("ImportStatus"));
-    render::string(&owner.table_arn(&import.request.table), shown.member("TableArn"));
+    render::string(&import_arn(import, owner), object.member("ImportArn"));
+    render::string(status, object.member("ImportStatus"));
+    render::string(&owner.table_arn(&import.request.table), object.member("TableArn"));
     let source = &import.request.source;
-    let mut bucket = Object::begin(shown.member("S3BucketSource"));
-    members::write_place(&source.bucket, source.owner.as_deref(), source.prefix.as_deref(), &mut bucket);
+    let mut bucket = Object::begin(object.member("S3BucketSource"));
+    members::write_s3_location(&source.bucket, source.owner.as_deref(), source.prefix.as_deref(), &mut bucket);
     bucket.end();
     let log_group = format!("arn:aws:logs:{}:{}:log-group:{LOG_GROUP}:*", owner.region, owner.account_id);
-    render::string(&log_group, shown.member("CloudWatchLogGroupArn"));
-    render::string(members::format_name(&source.format), shown.member("InputFormat"));
-    members::write_times(import, shown);
+    render::string(&log_group, object.member("CloudWatchLogGroupArn"));
+    render::string(members::format_name(&source.format), object.member("InputFormat"));
+    members::write_times(import, object);
 }
 
-/// The reply of ImportTable and DescribeImport. Its counts are those of the last checkpoint; DynamoDB's are 0 until the end.
+/// Writes the response body of ImportTable and DescribeImport. The counts are those of the last checkpoint, whereas
+/// DynamoDB reports 0 until the import ends.
 pub fn render_import(import: &Import, owner: &Owner, out: &mut Vec<u8>) {
     let Import { request, progress, .. } = import;
     let mut body = Object::begin(out);
-    let mut shown = Object::begin(body.member("ImportTableDescription"));
-    summary(import, owner, &mut shown);
-    render::string(&owner.table_uuid(&request.table, import.table, import.table_created_ms), shown.member("TableId"));
-    render::string(&request.token, shown.member("ClientToken"));
+    let mut object = Object::begin(body.member("ImportTableDescription"));
+    summary(import, owner, &mut object);
+    render::string(&owner.table_uuid(&request.table, import.table, import.table_created_ms), object.member("TableId"));
+    render::string(&request.token, object.member("ClientToken"));
     if let InputFormat::Csv { delimiter, header } = &request.source.format
         && (delimiter.is_some() || header.is_some())
     {
-        let mut options = Object::begin(shown.member("InputFormatOptions"));
+        let mut options = Object::begin(object.member("InputFormatOptions"));
         let mut csv = Object::begin(options.member("Csv"));
         if let Some(delimiter) = delimiter {
             render::string(&char::from(*delimiter).to_string(), csv.member("Delimiter"));
@@ -251,15 +260,15 @@ pub fn render_import(import: &Import, owner: &Owner, out: &mut Vec<u8>) {
         csv.end();
         options.end();
     }
-    render::string(members::compression_name(request.source.compression), shown.member("InputCompressionType"));
-    shown.member("TableCreationParameters").extend_from_slice(request.settings.0.as_bytes());
-    render::integer(progress.text_bytes.iter().sum(), shown.member("ProcessedSizeBytes"));
-    render::integer(progress.items + progress.errors, shown.member("ProcessedItemCount"));
-    render::integer(progress.items, shown.member("ImportedItemCount"));
-    render::integer(progress.errors, shown.member("ErrorCount"));
+    render::string(members::compression_name(request.source.compression), object.member("InputCompressionType"));
+    object.member("TableCreationParameters").extend_from_slice(request.settings.0.as_bytes());
+    render::integer(progress.text_bytes.iter().sum(), object.member("ProcessedSizeBytes"));
+    render::integer(progress.items + progress.errors, object.member("ProcessedItemCount"));
+    render::integer(progress.items, object.member("ImportedItemCount"));
+    render::integer(progress.errors, object.member("ErrorCount"));
     if let Some(failure) = import.ended_ms().and(import.failure.as_ref()) {
-        members::write_failure(failure, &mut shown);
+        members::write_failure(failure, &mut object);
     }
-    shown.end();
+    object.end();
     body.end();
 }

@@ -1,8 +1,8 @@
-//! The parameters that expressions replaced, as members of requests. What they mean is for `stator_expression::legacy`.
+//! Reads the legacy request parameters that expressions replaced. `stator_expression::legacy` defines their meaning.
 
 use super::attributes;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape, Structure};
+use crate::reader::{Member, Members, Shape, StringRule, Structure};
 use stator_expression::legacy::{
     self, Action, AttributeCondition, AttributeUpdate, ConditionalOperator, ExpectedAttribute, LegacyError, Operator,
 };
@@ -12,7 +12,7 @@ use stator_item::json::Json;
 use stator_item::value::check_name;
 use std::collections::BTreeMap;
 
-const OPERATOR: Shape = Shape::String(Names::Enum(&[
+const OPERATOR: Shape = Shape::String(StringRule::Enum(&[
     "IN",
     "NULL",
     "BETWEEN",
@@ -46,7 +46,7 @@ static VALUE_UPDATE: Structure = Structure {
     name: "AttributeValueUpdate",
     members: &[
         Member::optional("Value", &Shape::Value),
-        Member::optional("Action", &Shape::String(Names::Enum(&["ADD", "DELETE", "PUT"]))),
+        Member::optional("Action", &Shape::String(StringRule::Enum(&["ADD", "DELETE", "PUT"]))),
     ],
 };
 
@@ -63,12 +63,12 @@ pub(super) const KEY_CONDITIONS: Member = Member::optional("KeyConditions", &CON
 pub(super) const QUERY_FILTER: Member = Member::optional("QueryFilter", &CONDITIONS);
 pub(super) const SCAN_FILTER: Member = Member::optional("ScanFilter", &CONDITIONS);
 pub(super) const CONDITIONAL_OPERATOR: Member =
-    Member::optional("ConditionalOperator", &Shape::String(Names::Enum(&["OR", "AND"])));
+    Member::optional("ConditionalOperator", &Shape::String(StringRule::Enum(&["OR", "AND"])));
 pub(super) const ATTRIBUTES_TO_GET: Member =
     Member::optional("AttributesToGet", &Shape::List { of: &Shape::ATTRIBUTE_NAME, min: 1, max: usize::MAX });
 
-/// Refuses requests that have parameters of both kinds. `KeyConditions` may stand beside any expression but the one that replaced
-/// them.
+/// Rejects a request that mixes legacy parameters and expressions. As an exception, `KeyConditions` may be combined
+/// with any expression except `KeyConditionExpression`.
 pub(super) fn refuse_mixed(
     members: Members<'_>,
     legacy: &[&'static str],
@@ -80,9 +80,9 @@ pub(super) fn refuse_mixed(
     Ok(legacy::refuse_mixed(present(legacy), present(expressions))?)
 }
 
-/// `Expected`, with its operator.
+/// Parses `Expected` and its `ConditionalOperator` into a condition.
 pub(super) fn expected(members: Members<'_>) -> Result<Option<Condition>, ApiError> {
-    let expected = each(members, "Expected", |expected| {
+    let expected = read_attribute_map(members, "Expected", |expected| {
         Ok(ExpectedAttribute {
             value: expected.json("Value").map(attributes::valid_value).transpose()?,
             exists: expected.flag("Exists"),
@@ -93,21 +93,21 @@ pub(super) fn expected(members: Members<'_>) -> Result<Option<Condition>, ApiErr
     Ok(legacy::expected(expected, conditional_operator(members))?)
 }
 
-/// `QueryFilter` or `ScanFilter`, with its operator.
+/// Parses `QueryFilter` or `ScanFilter` and its `ConditionalOperator` into a condition.
 pub(super) fn filter(members: Members<'_>, name: &str) -> Result<Option<Condition>, ApiError> {
-    Ok(legacy::filter(each(members, name, attribute_condition)?, conditional_operator(members))?)
+    Ok(legacy::filter(read_attribute_map(members, name, attribute_condition)?, conditional_operator(members))?)
 }
 
 pub(super) fn key_conditions(members: Members<'_>) -> Result<Option<KeyCondition>, ApiError> {
     if !members.has("KeyConditions") {
         return Ok(None);
     }
-    Ok(Some(legacy::key_condition(each(members, "KeyConditions", attribute_condition)?)?))
+    Ok(Some(legacy::key_condition(read_attribute_map(members, "KeyConditions", attribute_condition)?)?))
 }
 
-/// `AttributeUpdates`; an empty one is none.
+/// Parses `AttributeUpdates`. Returns `None` if it is absent or empty.
 pub(super) fn attribute_updates(members: Members<'_>) -> Result<Option<Update>, ApiError> {
-    let updates = each(members, "AttributeUpdates", |update| {
+    let updates = read_attribute_map(members, "AttributeUpdates", |update| {
         Ok(AttributeUpdate {
             action: update.text("Action").and_then(Action::named).unwrap_or_default(),
             value: update.json("Value").map(attributes::valid_value).transpose()?,
@@ -123,8 +123,8 @@ pub(super) fn attributes_to_get(members: Members<'_>) -> Result<Option<Projectio
     Ok(Some(legacy::attributes_to_get(names)?))
 }
 
-/// What a map says of each attribute; nothing, if it is not there.
-fn each<'m, T>(
+/// Parses each entry of the per-attribute map `name` with `read`. Returns an empty map if the member is absent.
+fn read_attribute_map<'m, T>(
     members: Members<'m>,
     name: &str,
     read: impl Fn(Members<'m>) -> Result<T, ApiError>,
@@ -143,7 +143,7 @@ fn attribute_condition(condition: Members<'_>) -> Result<AttributeCondition, Api
     let values = condition.list("AttributeValueList").map(values).transpose()?.unwrap_or_default();
     match condition.text("ComparisonOperator").and_then(Operator::named) {
         Some(operator) => Ok(AttributeCondition { operator, values }),
-        // The reader lets no other name pass.
+        // Unreachable, because the reader has already rejected unknown operator names.
         None => Err(ApiError::internal()),
     }
 }

@@ -1,9 +1,9 @@
-//! Operations of global tables' version 2017.11.29, which is over: each has one answer, whatever tables there are. Clients ask
-//! DescribeGlobalTable to learn a table's version.
+//! Operations of the discontinued global tables version 2017.11.29. Each has a fixed response, regardless of which
+//! tables exist. Clients call DescribeGlobalTable to find out a table's version.
 
 use super::Operation;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{List, Object};
 
 const NAME: Member = Member::required("GlobalTableName", &Shape::NAME);
@@ -32,13 +32,13 @@ static LIST_INPUT: Structure = Structure {
     members: &[
         Member::optional("ExclusiveStartGlobalTableName", &Shape::NAME),
         Member::optional("Limit", &Shape::Integer { min: Some(1), max: None }),
-        Member::optional("RegionName", &Shape::String(Names::Any)),
+        Member::optional("RegionName", &Shape::String(StringRule::Any)),
     ],
 };
-/// Of operations that find no table, whatever else they say.
+/// Input shape of the operations that always fail with `GlobalTableNotFoundException`. Only the table name is read.
 static NAMED_INPUT: Structure = Structure { name: "DescribeGlobalTableInput", members: &[NAME] };
 
-/// Writes the reply's body.
+/// Writes the empty ListGlobalTables response, or returns the fixed error of any other legacy operation.
 pub fn answer(operation: Operation, body: &[u8], out: &mut Vec<u8>) -> Result<(), ApiError> {
     let input = match operation {
         Operation::ListGlobalTables => &LIST_INPUT,

@@ -1,4 +1,4 @@
-//! ListTables.
+//! The ListTables operation.
 
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Shape, Structure};
@@ -15,7 +15,7 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked ListTables.
+/// A validated ListTables request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListTables {
     after: Option<String>,
@@ -23,6 +23,7 @@ pub struct ListTables {
 }
 
 impl ListTables {
+    /// Parses and validates a ListTables request body.
     pub fn parse(body: &[u8]) -> Result<ListTables, ApiError> {
         let request = reader::read_named(body, &INPUT)?;
         let members = request.members();
@@ -30,7 +31,7 @@ impl ListTables {
         Ok(ListTables { after: members.text("ExclusiveStartTableName").map(str::to_owned), limit })
     }
 
-    /// Names in order, whatever the tables' status.
+    /// Writes the response, with one page of sorted table names. Tables are listed regardless of their status.
     pub fn render(&self, catalog: &Catalog, out: &mut Vec<u8>) {
         let mut names: Vec<&str> = catalog.table_names(self.after.as_deref()).take(self.limit + 1).collect();
         let more = names.len() > self.limit;

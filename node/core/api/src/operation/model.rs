@@ -1,13 +1,13 @@
-//! Members that several item operations have, and what they are once read.
+//! Request fields shared by several item operations, and their parsed types.
 
 use super::streams::StreamReference;
 use crate::arn;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape};
+use crate::reader::{Member, Members, Shape, StringRule};
 
 pub(super) const TABLE_NAME: Member = Member::required("TableName", &Shape::TABLE_NAME);
-/// Of a table, or of what else has tags or policies.
-pub(super) const RESOURCE_ARN: Member = Member::required("ResourceArn", &Shape::String(Names::Length(1, 1_283)));
+/// The ARN of a table or of another resource that has tags or a policy.
+pub(super) const RESOURCE_ARN: Member = Member::required("ResourceArn", &Shape::String(StringRule::Length(1, 1_283)));
 pub(super) const KEY: Member = Member::required("Key", &Shape::ITEM);
 pub(super) const CONSISTENT_READ: Member = Member::optional("ConsistentRead", &Shape::Boolean);
 pub(super) const CONDITION_EXPRESSION: Member = Member::optional("ConditionExpression", &Shape::TEXT);
@@ -18,30 +18,31 @@ pub(super) const EXPRESSION_ATTRIBUTE_NAMES: Member =
 pub(super) const EXPRESSION_ATTRIBUTE_VALUES: Member =
     Member::optional("ExpressionAttributeValues", &Shape::map(&Shape::TEXT, &Shape::Value));
 pub(super) const RETURN_CONSUMED_CAPACITY: Member =
-    Member::optional("ReturnConsumedCapacity", &Shape::String(Names::Enum(&["INDEXES", "TOTAL", "NONE"])));
+    Member::optional("ReturnConsumedCapacity", &Shape::String(StringRule::Enum(&["INDEXES", "TOTAL", "NONE"])));
 pub(super) const RETURN_ITEM_COLLECTION_METRICS: Member =
-    Member::optional("ReturnItemCollectionMetrics", &Shape::String(Names::Enum(&["SIZE", "NONE"])));
+    Member::optional("ReturnItemCollectionMetrics", &Shape::String(StringRule::Enum(&["SIZE", "NONE"])));
 pub(super) const RETURN_VALUES: Member = Member::optional(
     "ReturnValues",
-    &Shape::String(Names::Enum(&["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"])),
+    &Shape::String(StringRule::Enum(&["ALL_NEW", "UPDATED_OLD", "ALL_OLD", "NONE", "UPDATED_NEW"])),
 );
 pub(super) const RETURN_VALUES_ON_FAILURE: Member =
-    Member::optional("ReturnValuesOnConditionCheckFailure", &Shape::String(Names::Enum(&["ALL_OLD", "NONE"])));
+    Member::optional("ReturnValuesOnConditionCheckFailure", &Shape::String(StringRule::Enum(&["ALL_OLD", "NONE"])));
 pub(super) const CLIENT_REQUEST_TOKEN: Member =
-    Member::optional("ClientRequestToken", &Shape::String(Names::Length(1, 36)));
+    Member::optional("ClientRequestToken", &Shape::String(StringRule::Length(1, 36)));
 pub(super) const INDEX_NAME: Member = Member::optional("IndexName", &Shape::NAME);
 pub(super) const LIMIT: Member = Member::optional("Limit", &Shape::Integer { min: Some(1), max: None });
 pub(super) const EXCLUSIVE_START_KEY: Member = Member::optional("ExclusiveStartKey", &Shape::ITEM);
 pub(super) const SELECT: Member = Member::optional(
     "Select",
-    &Shape::String(Names::Enum(&["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"])),
+    &Shape::String(StringRule::Enum(&["SPECIFIC_ATTRIBUTES", "COUNT", "ALL_ATTRIBUTES", "ALL_PROJECTED_ATTRIBUTES"])),
 );
 
-/// A table as a request names it.
+/// A table as identified in a request, by name or by ARN.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct TableReference {
-    /// As it was given, a name or an ARN: replies repeat it.
+    /// The table name or ARN exactly as in the request. Responses echo it.
     pub given: String,
+    /// The plain table name, extracted from the ARN if the request used one.
     pub name: String,
 }
 
@@ -51,12 +52,12 @@ impl TableReference {
         Ok(TableReference { given: given.to_owned(), name })
     }
 
-    /// From `TableName`, which the model requires.
+    /// Reads the required member `TableName`.
     pub(super) fn read(members: Members<'_>) -> Result<TableReference, ApiError> {
         TableReference::new(members.text("TableName").unwrap_or_default())
     }
 
-    /// From `ResourceArn`, which the model requires, and where a name alone is not enough.
+    /// Reads the required member `ResourceArn`, which must be a table ARN and not a plain name.
     pub(super) fn read_resource(members: Members<'_>) -> Result<TableReference, ApiError> {
         let given = members.text("ResourceArn").unwrap_or_default().to_owned();
         if StreamReference::parse(&given).is_some() {
@@ -67,11 +68,13 @@ impl TableReference {
     }
 }
 
-/// `ConsistentRead`.
+/// The consistency of a read, set by the `ConsistentRead` member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadConsistency {
+    /// The read may miss recently acknowledged writes.
     #[default]
     Eventual,
+    /// The read sees every write acknowledged before it started.
     Strong,
 }
 

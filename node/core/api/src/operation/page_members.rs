@@ -1,10 +1,10 @@
-//! What Query and Scan have in common: which index, which items of it, which attributes of them.
+//! Request fields shared by Query and Scan, which select the index, filter the items and project their attributes.
 
 use super::attributes;
 use super::expressions;
 use super::legacy;
 use super::model::{ReadConsistency, TableReference};
-use super::paging::{Paging, Stretch, Template, is_table_key};
+use super::paging::{Paging, ReadRange, Template, is_table_key};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
 use crate::reader::Members;
@@ -15,24 +15,24 @@ use stator_partiql::SelectPlan;
 use stator_partition::items::{ItemsAs, Position};
 use std::collections::BTreeSet;
 
-/// Whose members are read.
+/// The operation whose request is being parsed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ScanOrQuery {
     Scan,
     Query,
 }
 
-/// `Select`, after what it means where it is not given.
+/// The `Select` member, with its default applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Select {
     AllAttributes,
-    /// What the index holds; of the table, everything.
+    /// All attributes projected into the index, or all attributes when reading the table itself.
     AllProjected,
     Specific,
     Count,
 }
 
-/// Where a filter comes from: what it is called, and whether key attributes may stand in it.
+/// The origin of a filter. It determines the filter's name in errors and whether it may refer to key attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FilterSource {
     Expression,
@@ -40,15 +40,15 @@ pub(super) enum FilterSource {
     Statement,
 }
 
-/// Members of every Query and Scan, checked.
+/// The validated request fields common to Query and Scan.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct PageMembers {
     pub table: TableReference,
     pub index_name: Option<String>,
     select: Select,
     pub projection: Option<Projection>,
-    /// Items are answered whole, in the item encoding: who asks does the projection.
-    pub shows_whole: bool,
+    /// If set, partitions return whole items in the item encoding, and the caller applies the projection.
+    pub returns_whole_items: bool,
     pub filter: Option<Condition>,
     pub filter_source: FilterSource,
     pub items_max: Option<u64>,
@@ -57,7 +57,7 @@ pub(super) struct PageMembers {
     pub capacity: CapacityDetail,
 }
 
-/// The ordering that is read: the items, or an index.
+/// The table or secondary index that a Query or Scan reads, with its key attributes.
 pub(super) struct IndexView<'t> {
     pub index: Option<&'t LocalIndex>,
     pub global: Option<&'t GlobalIndex>,
@@ -82,7 +82,7 @@ impl<'t> IndexView<'t> {
         if table.vector_index(name).is_some() {
             return Err(ApiError::Validation(format!("{operation:?} operation not supported on this index type.")));
         }
-        match table.global_index(name).filter(|index| index.is_fed()) {
+        match table.global_index(name).filter(|index| index.is_maintained()) {
             Some(index) if !index.is_queryable() => {
                 Err(ApiError::Validation(format!("Cannot read from backfilling global secondary index: {name}")))
             }
@@ -91,12 +91,12 @@ impl<'t> IndexView<'t> {
         }
     }
 
-    /// The attributes of its hash key; of several only in a global index.
+    /// Returns the hash key attributes. Only a global index can have more than one.
     pub(super) fn hash(&self) -> &'t [KeyAttribute] {
         self.hash
     }
 
-    /// The attributes of its sort key; of several only in a global index.
+    /// Returns the sort key attributes. Only a global index can have more than one.
     pub(super) fn ranges(&self) -> &'t [KeyAttribute] {
         self.ranges
     }
@@ -123,7 +123,7 @@ impl PageMembers {
         PageMembers::with(members, operation, (start_key, projection), (filter, filter_source))
     }
 
-    /// The members beside keys and expressions, which are read already.
+    /// Reads the remaining request fields, given the already parsed start key, projection and filter.
     pub(super) fn with(
         members: Members<'_>,
         operation: ScanOrQuery,
@@ -135,7 +135,7 @@ impl PageMembers {
             index_name: members.text("IndexName").map(str::to_owned),
             select: select(members, operation)?,
             projection,
-            shows_whole: false,
+            returns_whole_items: false,
             filter,
             filter_source,
             items_max: members.unsigned("Limit"),
@@ -145,14 +145,14 @@ impl PageMembers {
         })
     }
 
-    /// The members of a SELECT that reads a table or one of its indexes.
-    pub(super) fn of_statement(table: TableReference, index_name: Option<&str>, plan: &SelectPlan) -> PageMembers {
+    /// Builds the Query or Scan parameters for a PartiQL SELECT on a table or one of its indexes.
+    pub(super) fn from_statement(table: TableReference, index_name: Option<&str>, plan: &SelectPlan) -> PageMembers {
         PageMembers {
             table,
             index_name: index_name.map(str::to_owned),
             select: if plan.columns.is_some() { Select::Specific } else { Select::AllProjected },
             projection: plan.projection(),
-            shows_whole: false,
+            returns_whole_items: false,
             filter: plan.filter.clone(),
             filter_source: FilterSource::Statement,
             items_max: None,
@@ -174,7 +174,7 @@ impl PageMembers {
         &self,
         table: &TableDescription,
         view: &IndexView<'_>,
-        stretch: Stretch,
+        read_range: ReadRange,
         after: Option<Position>,
         backward: bool,
     ) -> Result<Paging, ApiError> {
@@ -191,16 +191,16 @@ impl PageMembers {
             index: view.index.map_or(IndexNumber::ITEMS, |index| index.number),
             backward,
             filter: self.filter.clone(),
-            projection: self.projection.clone().filter(|_| !self.shows_whole),
+            projection: self.projection.clone().filter(|_| !self.returns_whole_items),
             fetch_items: view.index.is_some_and(|index| {
                 let held = [&index.range];
                 self.select == Select::AllAttributes && index.projection != IndexProjection::All
-                    || !self.asked_beyond(&index.projection, held, table).is_empty()
+                    || !self.unprojected_attributes(&index.projection, held, table).is_empty()
             }),
             items_as: match self.filter_source {
                 _ if self.select == Select::Count => ItemsAs::Count,
-                _ if self.shows_whole => ItemsAs::Encoded,
-                // Its items are shaped as it selects them.
+                _ if self.returns_whole_items => ItemsAs::Encoded,
+                // A PartiQL statement needs encoded items, because it extracts the selected columns afterwards.
                 FilterSource::Statement => ItemsAs::Encoded,
                 FilterSource::Expression | FilterSource::Legacy => ItemsAs::Json,
             },
@@ -208,10 +208,11 @@ impl PageMembers {
             consistency: self.consistency,
             capacity: self.capacity,
         };
-        Ok(Paging::new(template, stretch, after, self.items_max))
+        Ok(Paging::new(template, read_range, after, self.items_max))
     }
 
-    /// A global index answers what it holds, and as it stands.
+    /// Rejects requests that a global index cannot serve: strongly consistent reads, and attributes that it does not
+    /// project.
     fn check_global(&self, index: &GlobalIndex, table: &TableDescription) -> Result<(), ApiError> {
         if self.consistency == ReadConsistency::Strong {
             return Err(ApiError::validation("Consistent reads are not supported on global secondary indexes"));
@@ -225,16 +226,17 @@ impl PageMembers {
                 index.name
             ));
         }
-        let beyond = self.asked_beyond(&index.projection, index.key(), table);
-        if !beyond.is_empty() {
-            let beyond: Vec<&str> = beyond.into_iter().collect();
-            return refused(format!("Global secondary index {} does not project [{}]", index.name, beyond.join(", ")));
+        let missing = self.unprojected_attributes(&index.projection, index.key(), table);
+        if !missing.is_empty() {
+            let missing: Vec<&str> = missing.into_iter().collect();
+            return refused(format!("Global secondary index {} does not project [{}]", index.name, missing.join(", ")));
         }
         Ok(())
     }
 
-    /// The attributes that are asked for and that an index with that projection and key does not hold.
-    fn asked_beyond<'k>(
+    /// Returns the attributes in the request's filter or projection that an index with this `projection` and `key` does
+    /// not contain.
+    fn unprojected_attributes<'k>(
         &self,
         projection: &IndexProjection,
         key: impl IntoIterator<Item = &'k KeyAttribute>,

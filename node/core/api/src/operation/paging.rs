@@ -1,9 +1,10 @@
-//! One Query or Scan over the partitions that it meets, as a state machine: which page to ask for next, and when it ends.
+//! The state machine that runs one Query or Scan across partitions. It decides which page to request next and when to
+//! stop.
 //!
-//! Ends at `Limit`, with the item that completes 1 MB, or at the end of what is asked for.
+//! It stops at `Limit`, after the item that reaches 1 MB, or at the end of the requested range.
 
 use super::model::ReadConsistency;
-use crate::capacity::{CapacityDetail, Consumed, of_read};
+use crate::capacity::{CapacityDetail, ConsumedCapacity, read_units};
 use crate::error_table::ApiError;
 use crate::render::{self, Object};
 use bytes::Bytes;
@@ -18,18 +19,18 @@ use stator_partition::{
 };
 use std::collections::VecDeque;
 
-/// Size of the items that one request evaluates.
+/// Maximum total size of the items that one Query or Scan request evaluates.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is asked for.
+/// The range of keys or hash tokens that a Query or Scan reads.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Stretch {
+pub(super) enum ReadRange {
     Hash {
         hash: KeyPart,
         range: Option<RangeCondition>,
     },
     Tokens(TokenRange),
-    /// Of a global index.
+    /// A key condition on a global index, whose hash and sort keys may have several attributes.
     Compound {
         hash: Vec<KeyPart>,
         equal: Vec<KeyPart>,
@@ -37,11 +38,11 @@ pub(super) enum Stretch {
     },
 }
 
-/// What all pages of one request have in common.
+/// The settings shared by all page reads that one Query or Scan sends to partitions.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Template {
     pub index: IndexNumber,
-    /// The global index that is read, with the number of its hash attributes.
+    /// The global index to read, if any, and its number of hash key attributes.
     pub global: Option<(TableId, usize)>,
     pub backward: bool,
     pub filter: Option<Condition>,
@@ -53,28 +54,28 @@ pub(super) struct Template {
     pub capacity: CapacityDetail,
 }
 
-/// A Query or Scan on its way. While [`next_token`](Paging::next_token) names a token, ask its partition for
-/// [`page`](Paging::page) and hand the reply to [`absorb`](Paging::absorb); then [`render`](Paging::render).
+/// A Query or Scan in progress. While [`next_token`](Paging::next_token) returns a token, send [`page`](Paging::page)
+/// to that token's partition and pass the reply to [`absorb`](Paging::absorb). Then call [`render`](Paging::render).
 #[derive(Clone, PartialEq, Debug)]
 pub struct Paging {
     template: Template,
-    stretch: Stretch,
-    /// What to read once `stretch` is at its end.
-    rest: VecDeque<Stretch>,
-    stretches_done: usize,
-    /// The token to go on with; `None`: it has ended.
+    read_range: ReadRange,
+    /// Further ranges to read after the current one is exhausted.
+    rest: VecDeque<ReadRange>,
+    ranges_done: usize,
+    /// The hash token at which reading continues, or `None` if the request is complete.
     next: Option<Token>,
-    /// Where to go on inside of the next partition.
+    /// The key position after which reading resumes in the next partition to read.
     after: Option<Position>,
     items_left: Option<u64>,
     bytes_left: u64,
     found: PageReply,
 }
 
-/// Why a Query or Scan cannot begin.
+/// An error that prevents a Query or Scan from starting.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum PagingError {
-    /// Not behind the key that it shall go on behind: in DynamoDB's words.
+    /// `ExclusiveStartKey` is invalid for this request. Holds DynamoDB's error message.
     StartKey(String),
     Other(ApiError),
 }
@@ -100,25 +101,30 @@ impl From<PagingError> for ApiError {
     }
 }
 
-impl Stretch {
+impl ReadRange {
     fn first(&self) -> Token {
         match self {
-            Stretch::Hash { hash, .. } => Token::of(hash),
-            Stretch::Tokens(tokens) => tokens.first,
-            Stretch::Compound { hash, .. } => Token::of_all(hash),
+            ReadRange::Hash { hash, .. } => Token::of(hash),
+            ReadRange::Tokens(tokens) => tokens.first,
+            ReadRange::Compound { hash, .. } => Token::of_all(hash),
         }
     }
 }
 
 impl Paging {
-    pub(super) fn new(template: Template, stretch: Stretch, after: Option<Position>, items_max: Option<u64>) -> Paging {
+    pub(super) fn new(
+        template: Template,
+        read_range: ReadRange,
+        after: Option<Position>,
+        items_max: Option<u64>,
+    ) -> Paging {
         let token = |position: &Position| position_token(position, template.global.map(|(_, hash_parts)| hash_parts));
-        let next = Some(after.as_ref().map_or(stretch.first(), token));
+        let next = Some(after.as_ref().map_or(read_range.first(), token));
         Paging {
             template,
-            stretch,
+            read_range,
             rest: VecDeque::new(),
-            stretches_done: 0,
+            ranges_done: 0,
             next,
             after,
             items_left: items_max,
@@ -127,31 +133,32 @@ impl Paging {
         }
     }
 
-    /// Reads what another one would read as well, behind it and within the same limits.
+    /// Appends the range of `other`, to be read after this request's ranges and within the same limits.
     pub(super) fn then(mut self, other: Paging) -> Paging {
-        self.rest.push_back(other.stretch);
+        self.rest.push_back(other.read_range);
         self
     }
 
-    /// A token of the partition that is to be asked next. `None`: the request is done.
+    /// Returns a hash token owned by the partition to read next, or `None` if the request is complete.
     pub fn next_token(&self) -> Option<Token> {
         self.next
     }
 
-    /// The id of the table or global index that is read.
+    /// Returns the id of the table or global index that is being read.
     pub fn table_id(&self, table: &TableDescription) -> TableId {
         self.template.global.map_or(table.id, |(index, _)| index)
     }
 
-    /// What to ask the partition of [`next_token`](Paging::next_token), which holds `partition`.
+    /// Builds the page command for the partition that owns [`next_token`](Paging::next_token). `partition` is that
+    /// partition's token range.
     pub fn page(&self, partition: TokenRange) -> Command {
-        let range = match &self.stretch {
-            Stretch::Hash { hash, range } => PageRange::Hash { hash: hash.clone(), range: range.clone() },
-            Stretch::Tokens(tokens) => {
+        let range = match &self.read_range {
+            ReadRange::Hash { hash, range } => PageRange::Hash { hash: hash.clone(), range: range.clone() },
+            ReadRange::Tokens(tokens) => {
                 let rest = self.rest(tokens);
                 PageRange::Tokens(rest.intersection(&partition).unwrap_or(rest))
             }
-            Stretch::Compound { hash, equal, range } => {
+            ReadRange::Compound { hash, equal, range } => {
                 PageRange::Compound { hash: hash.clone(), equal: equal.clone(), range: range.clone() }
             }
         };
@@ -170,27 +177,28 @@ impl Paging {
         })
     }
 
-    /// The tokens that the request may still read, in the order in which it would read them.
+    /// Returns the token ranges that the request may still read, in reading order.
     pub fn remaining_tokens(&self) -> Vec<TokenRange> {
-        let of_stretch = |stretch: &Stretch| match stretch {
-            Stretch::Tokens(tokens) => *tokens,
+        let tokens_of = |read_range: &ReadRange| match read_range {
+            ReadRange::Tokens(tokens) => *tokens,
             keyed => TokenRange { first: keyed.first(), last: keyed.first() },
         };
-        let current = self.rest(&of_stretch(&self.stretch));
-        std::iter::once(current).chain(self.rest.iter().map(of_stretch)).collect()
+        let current = self.rest(&tokens_of(&self.read_range));
+        std::iter::once(current).chain(self.rest.iter().map(tokens_of)).collect()
     }
 
-    /// Bytes of the items or index entries that were evaluated so far.
+    /// Returns the size in bytes of the items or index entries evaluated so far.
     pub fn read_bytes(&self) -> u64 {
         self.found.read_bytes
     }
 
-    /// What of the tokens is still to be read.
+    /// Returns the part of `tokens` that has not been read yet.
     fn rest(&self, tokens: &TokenRange) -> TokenRange {
         TokenRange { first: self.next.unwrap_or(tokens.first).max(tokens.first), last: tokens.last }
     }
 
-    /// Takes the answer of the partition that holds `partition`.
+    /// Adds a page to the results and advances the read position. `partition` is the token range of the partition that
+    /// returned the page.
     pub fn absorb(&mut self, partition: TokenRange, reply: PageReply) {
         let found = &mut self.found;
         found.items.extend(reply.items);
@@ -203,64 +211,68 @@ impl Paging {
         self.items_left = self.items_left.map(|left| left.saturating_sub(reply.scanned_count));
         self.bytes_left = self.bytes_left.saturating_sub(reply.read_bytes + fetched_bytes);
         self.after = None;
-        self.next = match &self.stretch {
+        self.next = match &self.read_range {
             _ if self.found.stopped.is_some() => None,
-            Stretch::Hash { .. } | Stretch::Compound { .. } => None,
-            Stretch::Tokens(tokens) if partition.last >= tokens.last => None,
-            // A page that spends the last of a limit stops, so there is something left of both.
-            Stretch::Tokens(_) => partition.last.0.checked_add(1).map(Token),
+            ReadRange::Hash { .. } | ReadRange::Compound { .. } => None,
+            ReadRange::Tokens(tokens) if partition.last >= tokens.last => None,
+            // Move on to the next partition. The item and byte limits are not reached yet, because otherwise the
+            // partition would have ended the page early.
+            ReadRange::Tokens(_) => partition.last.0.checked_add(1).map(Token),
         };
         if self.next.is_none()
             && self.found.stopped.is_none()
-            && let Some(stretch) = self.rest.pop_front()
+            && let Some(read_range) = self.rest.pop_front()
         {
-            self.next = Some(stretch.first());
-            self.stretch = stretch;
-            self.stretches_done += 1;
+            self.next = Some(read_range.first());
+            self.read_range = read_range;
+            self.ranges_done += 1;
         }
     }
 
-    /// What was found so far.
+    /// Returns the items collected so far.
     pub(super) fn items(&self) -> &[Bytes] {
         &self.found.items
     }
 
-    /// How many items passed the filter, and how many were evaluated.
+    /// Returns the number of items that passed the filter, and the number evaluated.
     pub(super) fn counts(&self) -> (u64, u64) {
         (self.found.count, self.found.scanned_count)
     }
 
-    /// Whether an index is read.
-    pub(super) fn is_of_index(&self) -> bool {
+    /// Returns whether the request reads a secondary index.
+    pub(super) fn reads_index(&self) -> bool {
         self.template.global.is_some() || self.template.index != IndexNumber::ITEMS
     }
 
-    /// Whether the reply tells what was consumed.
+    /// Returns how much consumed capacity the response reports.
     pub(super) fn capacity(&self) -> CapacityDetail {
         self.template.capacity
     }
 
-    /// Whether the reply has items, rather than only their number.
-    pub(super) fn shows_items(&self) -> bool {
+    /// Returns whether the response contains items, and not only their count.
+    pub(super) fn returns_items(&self) -> bool {
         self.template.items_as != ItemsAs::Count
     }
 
-    /// How many of those that [`then`](Paging::then) chained have been read to their end.
-    pub(super) fn stretches_done(&self) -> usize {
-        self.stretches_done
+    /// Returns how many of the ranges chained with [`then`](Paging::then) have been read to their end.
+    pub(super) fn ranges_done(&self) -> usize {
+        self.ranges_done
     }
 
-    /// The key to go on with, as `ExclusiveStartKey` takes it; `None`: nothing is left.
+    /// Returns `LastEvaluatedKey` as JSON, or `None` if nothing is left to read.
     pub(super) fn last_key(&self, table: &TableDescription) -> Option<Vec<u8>> {
         let mut key = Vec::new();
-        write_position(&self.last_place(table)?, &mut key);
+        write_position(&self.last_key_attributes(table)?, &mut key);
         Some(key)
     }
 
-    /// The response's body: first the pieces that are put into `written`, then `out`.
+    /// Writes the response body. The body consists of the chunks appended to `written`, followed by `out`.
     pub fn render(&self, table: &TableDescription, written: &mut Vec<Bytes>, out: &mut Vec<u8>) {
         let PageReply { items, count, scanned_count, .. } = &self.found;
-        debug_assert!(self.template.items_as != ItemsAs::Encoded, "they would be no JSON");
+        debug_assert!(
+            self.template.items_as != ItemsAs::Encoded,
+            "items in the item encoding cannot be rendered as JSON"
+        );
         let mut object = Object::begin(out);
         if self.template.capacity != CapacityDetail::None {
             let out = object.member("ConsumedCapacity");
@@ -272,23 +284,23 @@ impl Paging {
             out.push(b'[');
             if let Some((first, others)) = items.split_first() {
                 written.push(std::mem::take(out).into());
-                // Without the comma before the first item.
+                // Each item is preceded by a comma, so skip the first one.
                 written.push(first.slice(first.len().min(1)..));
                 written.extend_from_slice(others);
             }
             out.push(b']');
         }
-        if let Some(place) = self.last_place(table) {
-            write_position(&place, object.member("LastEvaluatedKey"));
+        if let Some(attributes) = self.last_key_attributes(table) {
+            write_position(&attributes, object.member("LastEvaluatedKey"));
         }
         render::integer(*scanned_count, object.member("ScannedCount"));
         object.end();
     }
 
-    pub(super) fn consumed(&self) -> Consumed {
+    pub(super) fn consumed(&self) -> ConsumedCapacity {
         let consistency = self.template.consistency;
-        let mut consumed = Consumed::default();
-        let evaluated = of_read(self.found.read_bytes, consistency);
+        let mut consumed = ConsumedCapacity::default();
+        let evaluated = read_units(self.found.read_bytes, consistency);
         if let Some((index, _)) = self.template.global {
             consumed.add_global_index(index, evaluated);
         } else if self.template.index == IndexNumber::ITEMS {
@@ -297,44 +309,44 @@ impl Paging {
             consumed.add_index(self.template.index, evaluated);
         }
         for bytes in &self.found.fetched_bytes {
-            consumed.table += of_read(*bytes, consistency);
+            consumed.table += read_units(*bytes, consistency);
         }
         consumed
     }
 
-    /// The attributes that name the place to go on from, as `ExclusiveStartKey` has them; `None`: nothing is left.
-    pub(super) fn last_place<'t>(&self, table: &'t TableDescription) -> Option<Vec<(&'t str, Value)>> {
+    /// Returns the attributes of `LastEvaluatedKey`, or `None` if nothing is left to read.
+    pub(super) fn last_key_attributes<'t>(&self, table: &'t TableDescription) -> Option<Vec<(&'t str, Value)>> {
         let position = self.found.stopped.as_ref()?;
-        let mut place = vec![(table.key.hash.name.as_str(), position.key.hash.to_value())];
+        let mut attributes = vec![(table.key.hash.name.as_str(), position.key.hash.to_value())];
         if let (Some(part), Some(attribute)) = (&position.key.range, &table.key.range) {
-            place.push((&attribute.name, part.to_value()));
+            attributes.push((&attribute.name, part.to_value()));
         }
         if let (Some(part), Some(index)) = (&position.index_range, table.local_index_numbered(self.template.index)) {
-            place.push((&index.range.name, part.to_value()));
+            attributes.push((&index.range.name, part.to_value()));
         }
         if let Some(index) = self.template.global.and_then(|(index, _)| table.global_index_by_id(index)) {
             let key = index.key().zip(&position.index_key);
-            let beyond = key.filter(|(attribute, _)| !is_table_key(table, &attribute.name));
-            place.extend(beyond.map(|(attribute, part)| (attribute.name.as_str(), part.to_value())));
+            let index_only = key.filter(|(attribute, _)| !is_table_key(table, &attribute.name));
+            attributes.extend(index_only.map(|(attribute, part)| (attribute.name.as_str(), part.to_value())));
         }
-        Some(place)
+        Some(attributes)
     }
 }
 
-fn write_position(place: &[(&str, Value)], out: &mut Vec<u8>) {
+fn write_position(attributes: &[(&str, Value)], out: &mut Vec<u8>) {
     let mut object = Object::begin(out);
-    for (name, value) in place {
+    for (name, value) in attributes {
         write_value_json(value, object.member(name));
     }
     object.end();
 }
 
-/// Whether the attribute belongs to the table's own key.
+/// Returns whether the attribute is part of the table's primary key.
 pub(super) fn is_table_key(table: &TableDescription, name: &str) -> bool {
     std::iter::once(&table.key.hash).chain(&table.key.range).any(|attribute| attribute.name == name)
 }
 
-/// The token of a place; in a global index of so many hash attributes.
+/// Returns the hash token of a key position. For a global index, `hash_parts` is the number of hash key attributes.
 pub(super) fn position_token(position: &Position, hash_parts: Option<usize>) -> Token {
     match hash_parts.and_then(|count| position.index_key.get(..count)) {
         Some(hash) => Token::of_all(hash),

@@ -1,11 +1,11 @@
-//! PutItem.
+//! The PutItem operation.
 
 use super::attributes;
-use super::expressions::Substitutes;
+use super::expressions::ExpressionAttributes;
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::{self, WriteMembers};
-use super::{OneItem, ReadConsistency, Routed, check_serving};
+use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use stator_catalog::TableDescription;
@@ -33,7 +33,7 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked PutItem.
+/// A validated PutItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PutItem {
     pub(super) item: Item,
@@ -44,7 +44,7 @@ impl OneItem for PutItem {
     fn parse(body: &[u8]) -> Result<PutItem, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
-        PutItem::read(members, TableReference::read(members)?).map_err(ApiError::of_write)
+        PutItem::read(members, TableReference::read(members)?).map_err(ApiError::with_write_wording)
     }
 
     fn table(&self) -> &TableReference {
@@ -55,11 +55,11 @@ impl OneItem for PutItem {
         ReadConsistency::Strong
     }
 
-    fn command(&self, table: &TableDescription) -> Result<Routed, ApiError> {
+    fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {
         check_serving(table)?;
         let key = attributes::key_of_item(&self.item, table)?;
         let (item, options) = (item_encoding(&self.item).into(), self.write.options(table)?);
-        Ok(Routed { token: key.token(), command: Command::Put(Put { key, item, options }) })
+        Ok(RoutedCommand { token: key.token(), command: Command::Put(Put { key, item, options }) })
     }
 
     fn render(
@@ -73,19 +73,23 @@ impl OneItem for PutItem {
 }
 
 impl PutItem {
-    /// The PutItem of a client of the accelerator.
-    pub(super) fn of_dax(members: Members<'_>, item: Item, condition: Option<Condition>) -> Result<PutItem, ApiError> {
+    /// Builds a PutItem from a DAX request.
+    pub(super) fn from_dax(
+        members: Members<'_>,
+        item: Item,
+        condition: Option<Condition>,
+    ) -> Result<PutItem, ApiError> {
         write::refuse_new_values(members)?;
         attributes::check_item_size(&item)?;
         Ok(PutItem { item, write: WriteMembers::with(members, TableReference::read(members)?, condition) })
     }
 
     fn read(members: Members<'_>, table: TableReference) -> Result<PutItem, ApiError> {
-        let substitutes = Substitutes::read(members, &write::CONDITION_GRAMMAR)?;
+        let expression_attributes = ExpressionAttributes::read(members, &write::CONDITION_GRAMMAR)?;
         let item = members.map("Item").map(attributes::item).transpose()?.unwrap_or_default();
         write::refuse_new_values(members)?;
         attributes::check_item_size(&item)?;
-        let placeholders = substitutes.placeholders();
+        let placeholders = expression_attributes.placeholders();
         let write = WriteMembers::read(members, table, &placeholders)?;
         placeholders.unused()?;
         Ok(PutItem { item, write })

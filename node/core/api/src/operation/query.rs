@@ -1,11 +1,11 @@
-//! Query.
+//! The Query operation.
 
 use super::attributes::{check_hash_size, check_part_not_empty, check_range_size, typed};
-use super::expressions::{self, Grammar, Substitutes};
+use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{FilterSource, IndexView, PageMembers, ScanOrQuery};
-use super::paging::{Paging, PagingError, Stretch};
+use super::paging::{Paging, PagingError, ReadRange};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, check_serving};
 use crate::error_table::ApiError;
@@ -43,13 +43,13 @@ static INPUT: Structure = Structure {
 const GRAMMAR: Grammar = Grammar {
     expressions: &["ProjectionExpression", "FilterExpression", "KeyConditionExpression"],
     legacy: &["AttributesToGet", "QueryFilter", "ConditionalOperator", "KeyConditions"],
-    valueless: Some(": FilterExpression and KeyConditionExpression are null"),
+    unused_values_suffix: Some(": FilterExpression and KeyConditionExpression are null"),
 };
 
 const TYPE_MISMATCH: &str =
     "One or more parameter values were invalid: Condition parameter type does not match schema type";
 
-/// A checked Query.
+/// A validated Query request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Query {
     pub(super) page: PageMembers,
@@ -59,7 +59,7 @@ pub struct Query {
 
 impl ManyItems for Query {
     fn parse(body: &[u8]) -> Result<Query, ApiError> {
-        Query::read(reader::read(body, &INPUT)?.members()).map_err(ApiError::of_read)
+        Query::read(reader::read(body, &INPUT)?.members()).map_err(ApiError::with_read_wording)
     }
 
     fn table(&self) -> &TableReference {
@@ -81,16 +81,16 @@ impl ManyItems for Query {
 
 impl Query {
     fn read(members: Members<'_>) -> Result<Query, ApiError> {
-        let substitutes = Substitutes::read(members, &GRAMMAR)?;
-        let placeholders = substitutes.placeholders();
+        let expression_attributes = ExpressionAttributes::read(members, &GRAMMAR)?;
+        let placeholders = expression_attributes.placeholders();
         let key_condition = expressions::key_condition(members, &placeholders)?.ok_or_else(no_key_condition)?;
         let page = PageMembers::read(members, ScanOrQuery::Query, &placeholders)?;
         placeholders.unused()?;
         Ok(Query { page, key_condition, backward: members.flag("ScanIndexForward") == Some(false) })
     }
 
-    /// The Query of a client of the accelerator.
-    pub(super) fn of_dax(
+    /// Builds a Query from a DAX request.
+    pub(super) fn from_dax(
         members: Members<'_>,
         page: PageMembers,
         key_condition: Option<KeyCondition>,
@@ -99,8 +99,8 @@ impl Query {
         Ok(Query { page, key_condition, backward: members.flag("ScanIndexForward") == Some(false) })
     }
 
-    /// The Query that a statement asks for.
-    pub(super) fn of_statement(page: PageMembers, key_condition: KeyCondition, backward: bool) -> Query {
+    /// Builds a Query for a PartiQL SELECT.
+    pub(super) fn from_statement(page: PageMembers, key_condition: KeyCondition, backward: bool) -> Query {
         Query { page, key_condition, backward }
     }
 
@@ -119,11 +119,11 @@ impl Query {
             }
             None => None,
         };
-        let stretch = selection.stretch(&view)?;
-        Ok(self.page.paging(table, &view, stretch, after, self.backward)?)
+        let read_range = selection.read_range(&view)?;
+        Ok(self.page.paging(table, &view, read_range, after, self.backward)?)
     }
 
-    /// A filter may not name what the key condition is for.
+    /// Rejects a filter that refers to a key attribute of the queried table or index.
     fn refuse_key_filter(&self, view: &IndexView<'_>) -> Result<(), ApiError> {
         let Some(filter) = &self.page.filter else { return Ok(()) };
         let parameter = match self.page.filter_source {
@@ -152,14 +152,14 @@ fn names(attributes: &[KeyAttribute]) -> Vec<&str> {
     attributes.iter().map(|attribute| attribute.name.as_str()).collect()
 }
 
-/// The part of an ordering that is asked for, in the types of its key.
+/// A Query's key condition, with its values converted to the key types of the table or index.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct KeySelection {
-    /// One part for each hash attribute.
+    /// The required value of each hash key attribute.
     pub hash: Vec<KeyPart>,
-    /// Parts of range attributes, from the left.
+    /// The required values of the leading sort key attributes, in order.
     pub equal: Vec<KeyPart>,
-    /// Of the range attribute behind those.
+    /// The condition on the sort key attribute that follows those in `equal`.
     pub range: Option<RangeCondition>,
 }
 
@@ -178,14 +178,14 @@ impl KeySelection {
         Ok(KeySelection { hash, equal, range: resolved.range.clone() })
     }
 
-    fn stretch(self, view: &IndexView<'_>) -> Result<Stretch, ApiError> {
+    fn read_range(self, view: &IndexView<'_>) -> Result<ReadRange, ApiError> {
         let KeySelection { mut hash, equal, range } = self;
         if view.global.is_some() {
-            return Ok(Stretch::Compound { hash, equal, range });
+            return Ok(ReadRange::Compound { hash, equal, range });
         }
-        debug_assert!(equal.is_empty(), "only a global index has a sort key of several attributes");
+        debug_assert!(equal.is_empty(), "only a global index can have a multi-attribute sort key");
         let hash = hash.pop().ok_or_else(ApiError::internal)?;
-        Ok(Stretch::Hash { hash, range })
+        Ok(ReadRange::Hash { hash, range })
     }
 }
 

@@ -1,4 +1,4 @@
-//! A record of a file, checked as a PutItem is.
+//! Validates a record from an import or bulk input file like a PutItem request.
 
 use super::attributes;
 use crate::error_table::ApiError;
@@ -8,15 +8,19 @@ use stator_item::{Item, row::item_encoding};
 use stator_partition::items::{Put, WriteOptions};
 use std::collections::BTreeMap;
 
-/// What a record of a bulk put may have beside its item, as it was written.
+/// The optional condition of a bulk put record, as written in the input file.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RecordCondition {
+    /// The record's `ConditionExpression`.
     pub expression: Option<String>,
+    /// The record's `ExpressionAttributeNames`.
     pub names: Option<BTreeMap<String, String>>,
+    /// The record's `ExpressionAttributeValues`.
     pub values: Option<Item>,
 }
 
-/// The item's values are valid. The table may be in any status.
+/// Validates a record and builds its put command. The item's attribute values must already be valid. The table's status
+/// is not checked.
 pub fn put_of_record(item: &Item, condition: &RecordCondition, table: &TableDescription) -> Result<Put, ApiError> {
     attributes::check_item_size(item)?;
     let condition = condition.parse()?;

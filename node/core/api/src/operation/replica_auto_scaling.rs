@@ -1,16 +1,17 @@
-//! DescribeTableReplicaAutoScaling and UpdateTableReplicaAutoScaling: Application Auto Scaling of a table in the shapes of global
-//! tables. The replica in the cluster's own region is shown with its settings; those of others are known in their regions.
+//! DescribeTableReplicaAutoScaling and UpdateTableReplicaAutoScaling, which expose a table's Application Auto Scaling
+//! settings in the format of global tables. Only the local replica is reported with its settings. Those of other
+//! replicas are known only in their own regions.
 
 use super::{TableReference, global_tables, model, table_json::index_status};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use crate::scaling::{checked_tracking, role_arn, write_tracking};
 use stator_catalog::{CapacityKind, Catalog, Change, ScalingChange, ScalingResource, TableDescription};
 use std::collections::BTreeMap;
 
-/// The policy's name where none is given.
+/// The scaling policy name to use if the request has none.
 const POLICY_NAME: &str = "$default";
 
 const POSITIVE: Shape = Shape::Long { min: Some(1), max: None };
@@ -28,7 +29,7 @@ static TRACKING: Structure = Structure {
 static POLICY: Structure = Structure {
     name: "AutoScalingPolicyUpdate",
     members: &[
-        Member::optional("PolicyName", &Shape::String(Names::Length(1, 256))),
+        Member::optional("PolicyName", &Shape::String(StringRule::Length(1, 256))),
         Member::required("TargetTrackingScalingPolicyConfiguration", &Shape::Structure(&TRACKING)),
     ],
 };
@@ -38,7 +39,7 @@ static SETTINGS: Structure = Structure {
         Member::optional("MinimumUnits", &POSITIVE),
         Member::optional("MaximumUnits", &POSITIVE),
         Member::optional("AutoScalingDisabled", &Shape::Boolean),
-        Member::optional("AutoScalingRoleArn", &Shape::String(Names::Length(1, 1_600))),
+        Member::optional("AutoScalingRoleArn", &Shape::String(StringRule::Length(1, 1_600))),
         Member::optional("ScalingPolicyUpdate", &Shape::Structure(&POLICY)),
     ],
 };
@@ -79,33 +80,38 @@ static UPDATE_INPUT: Structure = Structure {
 static DESCRIBE_INPUT: Structure =
     Structure { name: "DescribeTableReplicaAutoScalingInput", members: &[model::TABLE_NAME] };
 
-/// A checked DescribeTableReplicaAutoScaling.
+/// A validated DescribeTableReplicaAutoScaling request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeReplicaAutoScaling {
+    /// The table to describe (`TableName`).
     pub table: TableReference,
 }
 
 impl DescribeReplicaAutoScaling {
+    /// Parses and validates a DescribeTableReplicaAutoScaling request body.
     pub fn parse(body: &[u8]) -> Result<DescribeReplicaAutoScaling, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         Ok(DescribeReplicaAutoScaling { table: TableReference::read(request.members())? })
     }
 
+    /// Writes the response body, a `TableAutoScalingDescription`.
     pub fn render(&self, table: &TableDescription, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
         render(table, catalog, owner, out);
     }
 }
 
-/// A checked UpdateTableReplicaAutoScaling.
+/// A validated UpdateTableReplicaAutoScaling request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateReplicaAutoScaling {
+    /// The table to update (`TableName`).
     pub table: TableReference,
-    /// In their order; each by itself may be refused.
+    /// The scaling changes to apply, in order. The catalog may reject each one separately.
     changes: Vec<ScalingChange>,
     regions: Vec<String>,
 }
 
 impl UpdateReplicaAutoScaling {
+    /// Parses and validates an UpdateTableReplicaAutoScaling request body.
     pub fn parse(body: &[u8]) -> Result<UpdateReplicaAutoScaling, ApiError> {
         let request = reader::read(body, &UPDATE_INPUT)?;
         let members = request.members();
@@ -134,16 +140,17 @@ impl UpdateReplicaAutoScaling {
         Ok(UpdateReplicaAutoScaling { table, changes, regions })
     }
 
-    /// What the catalog is told, one after the other.
+    /// Returns the catalog changes to apply, in order. Fails if the request updates a replica in another region.
     pub fn changes(&self, owner: &Owner) -> Result<impl Iterator<Item = Change>, ApiError> {
         if let Some(other) = self.regions.iter().find(|region| **region != owner.region) {
             return Err(ApiError::Validation(format!(
-                "The table has no replica in the region {other} that can be scaled from here: ask there"
+                "The table has no replica in the region {other} that can be scaled from here. Send the request to that region"
             )));
         }
         Ok(self.changes.clone().into_iter().map(Change::Scaling))
     }
 
+    /// Writes the response body, a `TableAutoScalingDescription`.
     pub fn render(&self, table: &TableDescription, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
         render(table, catalog, owner, out);
     }
@@ -153,7 +160,7 @@ fn structures<'a>(members: Members<'a>, name: &str) -> impl Iterator<Item = Memb
     members.list(name).unwrap_or_default().iter().filter_map(Members::of)
 }
 
-/// `AutoScalingSettingsUpdate`.
+/// Converts an `AutoScalingSettingsUpdate` to scaling changes and appends them to `changes`.
 fn settings(
     update: Option<Members<'_>>,
     resource: ScalingResource,
@@ -184,26 +191,26 @@ fn settings(
 
 fn render(table: &TableDescription, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
     let mut body = Object::begin(out);
-    let mut shown = Object::begin(body.member("TableAutoScalingDescription"));
-    render::string(&table.name, shown.member("TableName"));
-    render::string(table.status.name(), shown.member("TableStatus"));
-    let mut replicas = List::begin(shown.member("Replicas"));
+    let mut object = Object::begin(body.member("TableAutoScalingDescription"));
+    render::string(&table.name, object.member("TableName"));
+    render::string(table.status.name(), object.member("TableStatus"));
+    let mut replicas = List::begin(object.member("Replicas"));
     let mut replica = Object::begin(replicas.element());
     render::string(&owner.region, replica.member("RegionName"));
     let mut indexes = List::begin(replica.member("GlobalSecondaryIndexes"));
     for index in table.global_indexes.iter().filter(|index| index.vector.is_none()) {
-        let mut shown = Object::begin(indexes.element());
-        render::string(&index.name, shown.member("IndexName"));
-        render::string(index_status(table.status, index.status).0, shown.member("IndexStatus"));
+        let mut object = Object::begin(indexes.element());
+        render::string(&index.name, object.member("IndexName"));
+        render::string(index_status(table.status, index.status).0, object.member("IndexStatus"));
         for (capacity_kind, name) in [
             (CapacityKind::Read, "ProvisionedReadCapacityAutoScalingSettings"),
             (CapacityKind::Write, "ProvisionedWriteCapacityAutoScalingSettings"),
         ] {
             let resource =
                 ScalingResource { table: table.name.clone(), index: Some(index.name.clone()), capacity_kind };
-            write_settings(&resource, catalog, owner, shown.member(name));
+            write_settings(&resource, catalog, owner, object.member(name));
         }
-        shown.end();
+        object.end();
     }
     indexes.end();
     for (capacity_kind, name) in [
@@ -224,31 +231,31 @@ fn render(table: &TableDescription, catalog: &Catalog, owner: &Owner, out: &mut 
         replica.end();
     }
     replicas.end();
-    shown.end();
+    object.end();
     body.end();
 }
 
-/// `AutoScalingSettingsDescription`.
+/// Writes the `AutoScalingSettingsDescription` of one scalable resource.
 fn write_settings(resource: &ScalingResource, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
+    let mut object = Object::begin(out);
     let Some(target) = catalog.scalable_target(resource) else {
-        render::flag(true, shown.member("AutoScalingDisabled"));
-        shown.end();
+        render::flag(true, object.member("AutoScalingDisabled"));
+        object.end();
         return;
     };
-    render::integer(target.min, shown.member("MinimumUnits"));
-    render::integer(target.max, shown.member("MaximumUnits"));
-    render::flag(false, shown.member("AutoScalingDisabled"));
-    render::string(&role_arn(target, owner), shown.member("AutoScalingRoleArn"));
-    let mut policies = List::begin(shown.member("ScalingPolicies"));
+    render::integer(target.min, object.member("MinimumUnits"));
+    render::integer(target.max, object.member("MaximumUnits"));
+    render::flag(false, object.member("AutoScalingDisabled"));
+    render::string(&role_arn(target, owner), object.member("AutoScalingRoleArn"));
+    let mut policies = List::begin(object.member("ScalingPolicies"));
     for (name, policy) in &target.policies {
-        let mut shown = Object::begin(policies.element());
-        render::string(name, shown.member("PolicyName"));
-        let mut tracking = Object::begin(shown.member("TargetTrackingScalingPolicyConfiguration"));
+        let mut object = Object::begin(policies.element());
+        render::string(name, object.member("PolicyName"));
+        let mut tracking = Object::begin(object.member("TargetTrackingScalingPolicyConfiguration"));
         write_tracking(&policy.tracking, &mut tracking);
         tracking.end();
-        shown.end();
+        object.end();
     }
     policies.end();
-    shown.end();
+    object.end();
 }

@@ -3,13 +3,13 @@
 use super::streams::StreamReference;
 use super::{TableReference, model};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, Object};
 use stator_catalog::{Change, ExpectedPolicy, ResourcePolicy, ResourcePolicyChange, StreamLabel};
 use stator_policy::{Policy, PolicyError};
 use std::sync::Arc;
 
-const EXPECTED_REVISION_ID: Member = Member::optional("ExpectedRevisionId", &Shape::String(Names::Length(1, 255)));
+const EXPECTED_REVISION_ID: Member = Member::optional("ExpectedRevisionId", &Shape::String(StringRule::Length(1, 255)));
 
 static PUT_INPUT: Structure = Structure {
     name: "PutResourcePolicyInput",
@@ -26,13 +26,15 @@ static GET_INPUT: Structure = Structure { name: "GetResourcePolicyInput", member
 static DELETE_INPUT: Structure =
     Structure { name: "DeleteResourcePolicyInput", members: &[model::RESOURCE_ARN, EXPECTED_REVISION_ID] };
 
-/// What is expected where there shall be no policy yet.
+/// The `ExpectedRevisionId` value that requires the resource to have no policy yet.
 const NO_POLICY: &str = "NO_POLICY";
 
-/// A resource that may have a policy.
+/// A resource that can have a resource-based policy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PolicyResource {
+    /// A table, identified by its ARN.
     Table(TableReference),
+    /// A table's stream, identified by its ARN.
     Stream(StreamReference),
 }
 
@@ -45,10 +47,12 @@ impl PolicyResource {
     }
 }
 
-/// A checked policy with its text.
+/// A validated policy, with its original text.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PolicyDocument {
+    /// The policy's JSON as the client sent it.
     pub text: Arc<str>,
+    /// The parsed policy.
     pub policy: Policy,
 }
 
@@ -64,17 +68,20 @@ impl From<PolicyError> for ApiError {
     }
 }
 
-/// A checked PutResourcePolicy.
+/// A validated PutResourcePolicy request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PutResourcePolicy {
+    /// The resource to attach the policy to (`ResourceArn`).
     pub resource: PolicyResource,
+    /// The new policy (`Policy`).
     pub document: PolicyDocument,
-    /// The caller may lock itself out.
+    /// Whether the caller accepts a policy that removes its own access (`ConfirmRemoveSelfResourceAccess`).
     pub is_confirmed: bool,
     expected: Option<ExpectedPolicy>,
 }
 
 impl PutResourcePolicy {
+    /// Parses and validates a PutResourcePolicy request body.
     pub fn parse(body: &[u8]) -> Result<PutResourcePolicy, ApiError> {
         let request = reader::read(body, &PUT_INPUT)?;
         let members = request.members();
@@ -90,20 +97,22 @@ impl PutResourcePolicy {
         })
     }
 
-    /// What the catalog is told, once the resource is found.
+    /// Returns the catalog change that sets the policy of the resolved table or stream.
     pub fn change(&self, table: &str, stream: Option<StreamLabel>) -> Change {
         change(table, stream, self.expected, Some(self.document.text.clone()))
     }
 }
 
-/// A checked DeleteResourcePolicy.
+/// A validated DeleteResourcePolicy request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteResourcePolicy {
+    /// The resource whose policy to delete (`ResourceArn`).
     pub resource: PolicyResource,
     expected: Option<ExpectedPolicy>,
 }
 
 impl DeleteResourcePolicy {
+    /// Parses and validates a DeleteResourcePolicy request body.
     pub fn parse(body: &[u8]) -> Result<DeleteResourcePolicy, ApiError> {
         let request = reader::read(body, &DELETE_INPUT)?;
         let members = request.members();
@@ -111,13 +120,14 @@ impl DeleteResourcePolicy {
         Ok(DeleteResourcePolicy { resource: PolicyResource::read(members)?, expected })
     }
 
-    /// As [`PutResourcePolicy::change`].
+    /// Returns the catalog change that deletes the policy of the resolved table or stream.
     pub fn change(&self, table: &str, stream: Option<StreamLabel>) -> Change {
         change(table, stream, self.expected, None)
     }
 }
 
-/// The body of both replies. There is no revision where there was no policy to delete.
+/// Writes the response body of PutResourcePolicy and DeleteResourcePolicy. `revision` is `None` if there was no policy
+/// to delete.
 pub fn render_revision(revision: Option<u64>, out: &mut Vec<u8>) {
     let mut body = Object::begin(out);
     if let Some(revision) = revision {
@@ -126,18 +136,21 @@ pub fn render_revision(revision: Option<u64>, out: &mut Vec<u8>) {
     body.end();
 }
 
-/// A checked GetResourcePolicy.
+/// A validated GetResourcePolicy request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GetResourcePolicy {
+    /// The resource whose policy to return (`ResourceArn`).
     pub resource: PolicyResource,
 }
 
 impl GetResourcePolicy {
+    /// Parses and validates a GetResourcePolicy request body.
     pub fn parse(body: &[u8]) -> Result<GetResourcePolicy, ApiError> {
         let request = reader::read(body, &GET_INPUT)?;
         Ok(GetResourcePolicy { resource: PolicyResource::read(request.members())? })
     }
 
+    /// Writes the response body. Fails with `PolicyNotFoundException` if `policy` is `None`.
     pub fn render(policy: Option<&ResourcePolicy>, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let policy = policy.ok_or(ApiError::PolicyNotFound)?;
         let mut body = Object::begin(out);
@@ -148,7 +161,7 @@ impl GetResourcePolicy {
     }
 }
 
-/// A revision as its text. One that was never given out is 0, which no policy has.
+/// Parses a revision id. A malformed id becomes revision 0, which matches no policy.
 fn revision(text: &str) -> ExpectedPolicy {
     let number = text.parse::<u64>().ok().filter(|number| number.to_string() == text);
     ExpectedPolicy::Revision(number.unwrap_or_default())

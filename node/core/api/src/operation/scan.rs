@@ -1,10 +1,10 @@
-//! Scan.
+//! The Scan operation.
 
-use super::expressions::{Grammar, Substitutes};
+use super::expressions::{ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::page_members::{PageMembers, ScanOrQuery};
-use super::paging::{Paging, PagingError, Stretch, position_token};
+use super::paging::{Paging, PagingError, ReadRange, position_token};
 use super::start_key;
 use super::{ManyItems, ReadConsistency, check_serving};
 use crate::error_table::ApiError;
@@ -40,17 +40,17 @@ static INPUT: Structure = Structure {
 const GRAMMAR: Grammar = Grammar {
     expressions: &["ProjectionExpression", "FilterExpression"],
     legacy: &["AttributesToGet", "ScanFilter", "ConditionalOperator"],
-    valueless: Some(": FilterExpression is null"),
+    unused_values_suffix: Some(": FilterExpression is null"),
 };
 
-/// One of the parts that a parallel scan is divided into.
+/// One segment of a parallel scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Segment {
     number: u64,
     count: u64,
 }
 
-/// A checked Scan.
+/// A validated Scan request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Scan {
     pub(super) page: PageMembers,
@@ -62,8 +62,8 @@ impl ManyItems for Scan {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let segment = Segment::read(members)?;
-        let substitutes = Substitutes::read(members, &GRAMMAR)?;
-        let placeholders = substitutes.placeholders();
+        let expression_attributes = ExpressionAttributes::read(members, &GRAMMAR)?;
+        let placeholders = expression_attributes.placeholders();
         let page = PageMembers::read(members, ScanOrQuery::Scan, &placeholders)?;
         placeholders.unused()?;
         Ok(Scan { page, segment })
@@ -87,13 +87,13 @@ impl ManyItems for Scan {
 }
 
 impl Scan {
-    /// The Scan of a client of the accelerator.
-    pub(super) fn of_dax(members: Members<'_>, page: PageMembers) -> Result<Scan, ApiError> {
+    /// Builds a Scan from a DAX request.
+    pub(super) fn from_dax(members: Members<'_>, page: PageMembers) -> Result<Scan, ApiError> {
         Ok(Scan { page, segment: Segment::read(members)? })
     }
 
-    /// The Scan that a statement asks for.
-    pub(super) fn of_statement(page: PageMembers) -> Scan {
+    /// Builds a Scan for a PartiQL SELECT.
+    pub(super) fn from_statement(page: PageMembers) -> Scan {
         Scan { page, segment: None }
     }
 
@@ -111,7 +111,7 @@ impl Scan {
                 segment.count, segment.number
             )));
         }
-        Ok(self.page.paging(table, &view, Stretch::Tokens(tokens), after, false)?)
+        Ok(self.page.paging(table, &view, ReadRange::Tokens(tokens), after, false)?)
     }
 }
 

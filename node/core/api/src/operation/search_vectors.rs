@@ -1,9 +1,11 @@
-//! SearchVectors: the items whose vectors are nearest to a given one, from all partitions of a vector index that may have them.
+//! SearchVectors: finds the items whose vectors are nearest to a query vector, across the relevant partitions of a
+//! vector index.
 //!
-//! Source: Amazon DynamoDB Developer Guide, "Searching with SearchVectors", "SearchConditionExpression reference for vector indexes".
+//! Source: Amazon DynamoDB Developer Guide, "Searching with SearchVectors", "SearchConditionExpression reference for
+//! vector indexes".
 
 use super::attributes;
-use super::expressions::{self, Grammar, Substitutes};
+use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::model::{self, TableReference};
 use super::{check_serving, unexpected_reply};
 use crate::capacity::{CapacityDetail, write_vector_bytes};
@@ -16,13 +18,13 @@ use stator_expression::{ExpressionError, Projection, SearchCondition, SearchSche
 use stator_item::{KeyPart, TableId, Token, Value};
 use stator_partition::{
     Command, Reply,
-    vectors::{Nearest, SEARCH_BYTES_MAX, Search, SearchRange},
+    vectors::{NearestNeighbours, SEARCH_BYTES_MAX, Search, SearchRange},
 };
 use std::slice;
 
 const NEAREST_MAX: u64 = 100;
-/// Bytes that a partition looks at in one go, as a page of a Query.
-const STRETCH_BYTES_MAX: u64 = 1 << 20;
+/// Maximum bytes that a partition scans for one search command, the same as for a Query page.
+const PAGE_BYTES_MAX: u64 = 1 << 20;
 
 static INPUT: Structure = Structure {
     name: "SearchVectorsInput",
@@ -42,13 +44,15 @@ static INPUT: Structure = Structure {
 const GRAMMAR: Grammar = Grammar {
     expressions: &["ProjectionExpression", "SearchConditionExpression"],
     legacy: &[],
-    valueless: Some(": SearchConditionExpression is null"),
+    unused_values_suffix: Some(": SearchConditionExpression is null"),
 };
 
-/// A checked SearchVectors.
+/// A validated SearchVectors request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SearchVectors {
+    /// The table that owns the vector index (`TableName`).
     pub table: TableReference,
+    /// The vector index to search (`IndexName`).
     pub index_name: String,
     vector: Vec<f32>,
     nearest_max: usize,
@@ -58,7 +62,7 @@ pub struct SearchVectors {
 }
 
 impl SearchVectors {
-    /// Everything that can be refused without the table.
+    /// Parses the request body and runs all validation that does not need the table.
     pub fn parse(body: &[u8]) -> Result<SearchVectors, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -70,8 +74,8 @@ impl SearchVectors {
             )));
         }
         let vector = vector(members)?;
-        let substitutes = Substitutes::read(members, &GRAMMAR)?;
-        let placeholders = substitutes.placeholders();
+        let expression_attributes = ExpressionAttributes::read(members, &GRAMMAR)?;
+        let placeholders = expression_attributes.placeholders();
         let condition = expressions::search_condition(members, &placeholders)?;
         let projection = expressions::projection(members, &placeholders)?;
         placeholders.unused()?;
@@ -86,11 +90,11 @@ impl SearchVectors {
         })
     }
 
-    /// The search, to be carried out.
-    pub fn begin(&self, table: &TableDescription) -> Result<Searching, ApiError> {
+    /// Validates the request against the vector index and returns the initial search state.
+    pub fn begin(&self, table: &TableDescription) -> Result<VectorSearch, ApiError> {
         check_serving(table)?;
         let name = &self.index_name;
-        let Some((index, schema)) = table.vector_index(name).filter(|(index, _)| index.is_fed()) else {
+        let Some((index, schema)) = table.vector_index(name).filter(|(index, _)| index.is_maintained()) else {
             return Err(ApiError::Validation(format!("The table does not have the specified index: {name}")));
         };
         if !index.is_queryable() {
@@ -123,21 +127,21 @@ impl SearchVectors {
             distance_max: None,
             filter,
             projection: self.projection.clone(),
-            bytes_max: STRETCH_BYTES_MAX,
+            bytes_max: PAGE_BYTES_MAX,
         };
-        Ok(Searching {
+        Ok(VectorSearch {
             index: index.id,
             distance: schema.distance,
             hash,
             template,
-            nearest: Nearest::new(self.nearest_max),
+            nearest: NearestNeighbours::new(self.nearest_max),
             vectors_bytes: 0,
             capacity: self.capacity,
         })
     }
 }
 
-/// `SearchVector`, at the precision of an index.
+/// Parses `SearchVector` into 32-bit floats, the precision that vector indexes use.
 fn vector(members: Members<'_>) -> Result<Vec<f32>, ApiError> {
     let dimension = |(place, json)| {
         let wrong = match attributes::valid_value(json)? {
@@ -154,31 +158,33 @@ fn vector(members: Members<'_>) -> Result<Vec<f32>, ApiError> {
     members.list("SearchVector").unwrap_or_default().iter().enumerate().map(dimension).collect()
 }
 
-/// A search on its way. Ask each partition that may have something for [`stretch`](Searching::stretch), and hand the reply to
-/// [`absorb`](Searching::absorb), which says where to go on there; then [`render`](Searching::render).
+/// A vector search in progress. Send [`page`](VectorSearch::page) to each relevant partition and pass the reply to
+/// [`absorb`](VectorSearch::absorb), which returns where to resume in that partition. Then call
+/// [`render`](VectorSearch::render).
 #[derive(Clone, PartialEq, Debug)]
-pub struct Searching {
+pub struct VectorSearch {
     index: TableId,
     distance: DistanceFunction,
     hash: Option<KeyPart>,
     template: Search,
-    nearest: Nearest,
+    nearest: NearestNeighbours,
     vectors_bytes: u64,
     capacity: CapacityDetail,
 }
 
-impl Searching {
+impl VectorSearch {
+    /// Returns the id of the vector index that is being searched.
     pub fn index_id(&self) -> TableId {
         self.index
     }
 
-    /// The token of the only partition that has what is looked for; `None`: all may have some.
+    /// Returns the token of the only partition to search, or `None` if all partitions must be searched.
     pub fn token(&self) -> Option<Token> {
         self.hash.as_ref().map(|hash| Token::of_all(slice::from_ref(hash)))
     }
 
-    /// What to ask the partition that holds these tokens, behind a row of it.
-    pub fn stretch(&self, partition: TokenRange, after: Option<Bytes>) -> Command {
+    /// Builds the search command for the partition with the token range `partition`, resuming after the row `after`.
+    pub fn page(&self, partition: TokenRange, after: Option<Bytes>) -> Command {
         let range = match &self.hash {
             Some(hash) => SearchRange::Hash(hash.clone()),
             None => SearchRange::Tokens(partition),
@@ -187,7 +193,8 @@ impl Searching {
         Command::Search(Box::new(Search { range, after, distance_max, ..self.template.clone() }))
     }
 
-    /// Takes a partition's answer. Returns the row behind which there is more.
+    /// Merges a partition's reply into the results. Returns the row to resume after, or `None` if the partition is
+    /// exhausted.
     pub fn absorb(&mut self, reply: Reply) -> Result<Option<Bytes>, ApiError> {
         let Reply::SearchResult(found) = reply else { return Err(unexpected_reply()) };
         self.vectors_bytes += found.vectors_bytes;
@@ -195,7 +202,7 @@ impl Searching {
         Ok(found.stopped)
     }
 
-    /// The response's body.
+    /// Writes the response body. Fails if the results exceed 16 MB.
     pub fn render(self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let nearest = self.nearest.into_vec();
         let bytes: usize = nearest.iter().map(|neighbour| neighbour.item.len()).sum();

@@ -1,6 +1,6 @@
-//! `ExclusiveStartKey`: a place in the ordering that is read, and whether the request may go on behind it.
+//! Converts `ExclusiveStartKey` to a position in the table or index, and checks that the request can resume there.
 
-use super::attributes::{check_part_not_empty, key_of_key, typed};
+use super::attributes::{check_part_not_empty, parse_key, typed};
 use super::page_members::IndexView;
 use super::paging::{PagingError, is_table_key};
 use super::query::KeySelection;
@@ -15,7 +15,7 @@ const INVALID: &str = "The provided starting key is invalid";
 const SCHEMA_MISMATCH: &str =
     "The provided starting key is invalid: The provided key element does not match the schema";
 
-/// The place where a Query goes on.
+/// Converts a Query's `ExclusiveStartKey` to the position after which it resumes.
 pub(super) fn of_query(key: &Item, table: &TableDescription, view: &IndexView<'_>) -> Result<Position, PagingError> {
     let attributes = attributes(table, view);
     if key.len() != attributes.len() || attributes.into_iter().any(|name| !key.contains_key(name)) {
@@ -24,12 +24,12 @@ pub(super) fn of_query(key: &Item, table: &TableDescription, view: &IndexView<'_
     of_scan(key, table, view)
 }
 
-/// The place where a Scan goes on.
+/// Converts a Scan's `ExclusiveStartKey` to the position after which it resumes.
 pub(super) fn of_scan(key: &Item, table: &TableDescription, view: &IndexView<'_>) -> Result<Position, PagingError> {
     let mismatch = || PagingError::start_key(SCHEMA_MISMATCH);
     let part = |attribute: &KeyAttribute| {
         let part = key.get(&attribute.name).and_then(|value| typed(value, attribute)).ok_or_else(mismatch)?;
-        check_part_not_empty(&part, attribute).map_err(of_key)?;
+        check_part_not_empty(&part, attribute).map_err(start_key_error)?;
         Ok::<_, PagingError>(part)
     };
     let index_range = view.index.map(|index| part(&index.range)).transpose()?;
@@ -41,26 +41,26 @@ pub(super) fn of_scan(key: &Item, table: &TableDescription, view: &IndexView<'_>
         return Err(mismatch());
     }
     let primary = key.iter().filter(|(name, _)| is_table_key(table, name)).map(|(n, v)| (n.clone(), v.clone()));
-    let key = key_of_key(&primary.collect(), &table.key).map_err(of_key)?;
+    let key = parse_key(&primary.collect(), &table.key).map_err(start_key_error)?;
     Ok(Position { key, index_range, index_key })
 }
 
-/// What is wrong with a key is told of the starting key.
-fn of_key(error: ApiError) -> PagingError {
+/// Rewords a key validation error as an error about the starting key.
+fn start_key_error(error: ApiError) -> PagingError {
     match error {
         ApiError::Validation(text) => PagingError::StartKey(format!("{INVALID}: {text}")),
         error => error.into(),
     }
 }
 
-/// The attributes that a place is named by: those of the table's key and of the index's, each once.
+/// Returns the names of the attributes that identify a position: those of the table's key and of the index's key.
 fn attributes<'t>(table: &'t TableDescription, view: &IndexView<'t>) -> BTreeSet<&'t str> {
     let index = view.hash().iter().chain(view.ranges());
     let own = std::iter::once(&table.key.hash).chain(&table.key.range);
     own.chain(index).map(|attribute| attribute.name.as_str()).collect()
 }
 
-/// A Query goes on only inside of what it asks for.
+/// Rejects a start key that does not satisfy the Query's key condition.
 pub(super) fn check_boundaries(
     position: &Position,
     selection: &KeySelection,

@@ -1,4 +1,4 @@
-//! One PartiQL statement with its table: what it asks of partitions.
+//! Translates one PartiQL statement into partition commands, using the description of its table.
 
 use super::attributes;
 use super::model::TableReference;
@@ -7,7 +7,7 @@ use super::paging::PagingError;
 use super::query::Query;
 use super::scan::Scan;
 use super::update_item::refuse_key_changes;
-use super::{Paging, ReadConsistency, Routed, TableAction, check_serving};
+use super::{Paging, ReadConsistency, RoutedCommand, TableAction, check_serving};
 use crate::capacity::CapacityDetail;
 use crate::error_table::ApiError;
 use crate::reader::{Member, Members, Shape};
@@ -16,60 +16,61 @@ use stator_expression::{Condition, Path, Test};
 use stator_item::row::{decode_item_shallow, item_encoding};
 use stator_item::{Item, Key};
 use stator_partiql::{
-    Access, Delete, KeyNames, Keyed, PartiqlError, Returning, Select, SelectPlan, Statement, Update, keyed,
+    Access, Delete, KeyNames, KeyedCondition, PartiqlError, Returning, Select, SelectPlan, Statement, Update,
+    extract_key,
 };
-use stator_partition::items::{self, Get, Put, Returns, UpdateItem, WriteOptions, Written};
-use stator_partition::transactions::{Check, Place, PlacedGet, PlacedWrite, TransactionWrite};
+use stator_partition::items::{self, Get, Put, Returns, UpdateItem, WriteOptions, WriteReply};
+use stator_partition::transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, TransactionWrite};
 use stator_partition::{Command, Refusal, Reply};
 
 pub(super) const PARAMETERS: Member =
     Member::optional("Parameters", &Shape::List { of: &Shape::Value, min: 1, max: usize::MAX });
 
-/// A parsed statement.
+/// A parsed PartiQL statement with its parameters bound.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Bound {
+pub(super) struct BoundStatement {
     pub statement: Statement,
     pub table: TableReference,
     pub old_item_on_failure: bool,
 }
 
-/// What is asked of a SELECT beside its text.
+/// Request options of a SELECT that are not part of the statement text.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Reading {
+pub(super) struct SelectOptions {
     pub consistency: ReadConsistency,
     pub capacity: CapacityDetail,
     pub items_max: Option<u64>,
-    /// How many of the statement's queries were at their end, and where the next one goes on.
+    /// Resume position from `NextToken`: the number of completed queries, and the start key of the next query.
     pub resumed: Option<(usize, Item)>,
 }
 
-/// A SELECT on its way.
+/// A SELECT statement in progress.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Selecting {
+pub(super) struct SelectExecution {
     pub paging: Paging,
     pub plan: SelectPlan,
-    /// The statement's queries before those of `paging`.
+    /// Number of the statement's queries that earlier pages completed. `paging` runs the remaining ones.
     pub queries_done: usize,
 }
 
-impl Bound {
-    /// Reads `Statement` and `Parameters` of a request or a part of it.
-    pub(super) fn read(members: Members<'_>) -> Result<Bound, ApiError> {
-        let bound = Bound::read_of_transaction(members)?;
+impl BoundStatement {
+    /// Parses `Statement` and `Parameters` from a request or a batch entry. Rejects EXISTS.
+    pub(super) fn read(members: Members<'_>) -> Result<BoundStatement, ApiError> {
+        let bound = BoundStatement::read_in_transaction(members)?;
         if matches!(bound.statement, Statement::Exists(_)) {
             return Err(ApiError::validation("EXISTS can only be used in ExecuteTransaction"));
         }
         Ok(bound)
     }
 
-    /// The same of a transaction, which may have EXISTS.
-    pub(super) fn read_of_transaction(members: Members<'_>) -> Result<Bound, ApiError> {
+    /// Parses `Statement` and `Parameters` from a transaction entry, where EXISTS is allowed.
+    pub(super) fn read_in_transaction(members: Members<'_>) -> Result<BoundStatement, ApiError> {
         let parameters = members.list("Parameters").unwrap_or_default();
         let parameters = parameters.iter().map(attributes::valid_value).collect::<Result<Vec<_>, _>>()?;
         let statement = Statement::parse(members.text("Statement").unwrap_or_default(), &parameters)?;
         let table = TableReference::new(statement.table())?;
         let old_item_on_failure = members.text("ReturnValuesOnConditionCheckFailure") == Some("ALL_OLD");
-        Ok(Bound { statement, table, old_item_on_failure })
+        Ok(BoundStatement { statement, table, old_item_on_failure })
     }
 
     pub(super) fn action(&self) -> TableAction<'_> {
@@ -86,8 +87,8 @@ impl Bound {
         matches!(self.statement, Statement::Select(_) | Statement::Exists(_))
     }
 
-    /// The command of a write; `None`: it is a read.
-    pub(super) fn write(&self, table: &TableDescription) -> Result<Option<Routed>, ApiError> {
+    /// Returns the partition command for an INSERT, UPDATE or DELETE, or `None` if the statement is a read.
+    pub(super) fn write(&self, table: &TableDescription) -> Result<Option<RoutedCommand>, ApiError> {
         let command = match &self.statement {
             Statement::Select(_) | Statement::Exists(_) => return Ok(None),
             Statement::Insert(insert) => {
@@ -99,20 +100,20 @@ impl Bound {
                 Command::Put(Put { key, item: item_encoding(&insert.item).into(), options })
             }
             Statement::Update(update) => {
-                let Keyed { key, rest } = key_of(update.condition.clone(), table)?;
+                let KeyedCondition { key, rest } = key_of(update.condition.clone(), table)?;
                 refuse_key_changes(&update.update, table)?;
-                let there = Condition::test(Test::Exists(Path::attribute(&table.key.hash.name)));
-                let condition = rest.map_or(there.clone(), |rest| there.and(rest));
-                let key = attributes::key_of_key(&key, &table.key)?;
+                let exists = Condition::test(Test::Exists(Path::attribute(&table.key.hash.name)));
+                let condition = rest.map_or(exists.clone(), |rest| exists.and(rest));
+                let key = attributes::parse_key(&key, &table.key)?;
                 let options = self.options(Some(condition), update.returning);
                 Command::Update(UpdateItem { key, update: Some(update.update.clone()), options })
             }
             Statement::Delete(delete) => {
-                let Keyed { key, rest } = key_of(delete.condition.clone(), table)?;
-                // A delete of what is not there does nothing, whatever else it asks for.
+                let KeyedCondition { key, rest } = key_of(delete.condition.clone(), table)?;
+                // Deleting a missing item succeeds as a no-op, regardless of the other conditions in the WHERE clause.
                 let missing = Condition::test(Test::NotExists(Path::attribute(&table.key.hash.name)));
                 let condition = rest.map(|rest| missing.or(rest));
-                let key = attributes::key_of_key(&key, &table.key)?;
+                let key = attributes::parse_key(&key, &table.key)?;
                 Command::Delete(items::Delete { key, options: self.options(condition, delete.returning) })
             }
         };
@@ -122,11 +123,11 @@ impl Bound {
             | Command::Delete(items::Delete { key, .. }) => key.token(),
             _ => return Err(ApiError::internal()),
         };
-        Ok(Some(Routed { token, command }))
+        Ok(Some(RoutedCommand { token, command }))
     }
 
-    /// The write or check of a transaction; `None`: it is a SELECT.
-    pub(super) fn transaction_write(&self, table: &TableDescription) -> Result<Option<PlacedWrite>, ApiError> {
+    /// Returns the statement as a transactional write or condition check, or `None` if it is a SELECT.
+    pub(super) fn transaction_write(&self, table: &TableDescription) -> Result<Option<LocatedWrite>, ApiError> {
         if let Statement::Update(Update { returning: Some(_), .. })
         | Statement::Delete(Delete { returning: Some(_), .. }) = &self.statement
         {
@@ -134,8 +135,8 @@ impl Bound {
         }
         let write = if let Statement::Exists(select) = &self.statement {
             let (key, rest) = self.key_of_select(select, table)?;
-            let there = Condition::test(Test::Exists(Path::attribute(&table.key.hash.name)));
-            let condition = rest.map_or(there.clone(), |rest| there.and(rest));
+            let exists = Condition::test(Test::Exists(Path::attribute(&table.key.hash.name)));
+            let condition = rest.map_or(exists.clone(), |rest| exists.and(rest));
             TransactionWrite::Check(Check { key, options: self.options(Some(condition), None) })
         } else {
             match self.write(table)?.map(|routed| routed.command) {
@@ -146,27 +147,28 @@ impl Bound {
                 None => return Ok(None),
             }
         };
-        let place = Place { table: table.id, token: write.key().token() };
-        Ok(Some(PlacedWrite { place, write }))
+        let location = ItemLocation { table: table.id, token: write.key().token() };
+        Ok(Some(LocatedWrite { location, write }))
     }
 
-    /// The read of a transaction's SELECT: the whole item, as its other conditions may speak of any attribute.
-    pub(super) fn transaction_get(&self, table: &TableDescription) -> Result<PlacedGet, ApiError> {
+    /// Returns the read for a SELECT in a transaction. It fetches the whole item, because the rest of the WHERE clause
+    /// may refer to any attribute.
+    pub(super) fn transaction_get(&self, table: &TableDescription) -> Result<LocatedGet, ApiError> {
         let Statement::Select(select) = &self.statement else { return Err(ApiError::internal()) };
         let (key, _) = self.key_of_select(select, table)?;
-        let place = Place { table: table.id, token: key.token() };
-        Ok(PlacedGet { place, get: Get { key, projection: None } })
+        let location = ItemLocation { table: table.id, token: key.token() };
+        Ok(LocatedGet { location, get: Get { key, projection: None } })
     }
 
-    /// The one item that a SELECT of a transaction names, and what else must hold.
+    /// Splits the WHERE clause of a transactional SELECT into the item's primary key and the remaining condition.
     fn key_of_select(&self, select: &Select, table: &TableDescription) -> Result<(Key, Option<Condition>), ApiError> {
         if select.source.index.is_some() {
             return Err(ApiError::validation(
                 "Select statements within ExecuteTransaction must specify the primary key in the where clause.",
             ));
         }
-        let Keyed { key, rest } = key_of(select.condition.clone(), table)?;
-        Ok((attributes::key_of_key(&key, &table.key)?, rest))
+        let KeyedCondition { key, rest } = key_of(select.condition.clone(), table)?;
+        Ok((attributes::parse_key(&key, &table.key)?, rest))
     }
 
     fn options(&self, condition: Option<Condition>, returning: Option<Returning>) -> WriteOptions {
@@ -180,10 +182,11 @@ impl Bound {
         WriteOptions { condition, returns, old_item_on_failure: self.old_item_on_failure, ..WriteOptions::default() }
     }
 
-    /// The outcome of a write in the words of statements.
-    pub(super) fn written(&self, outcome: Result<Reply, Refusal>) -> Result<Written, ApiError> {
+    /// Converts a partition's write outcome to the statement's result. A failed INSERT condition becomes
+    /// `DuplicateItem`.
+    pub(super) fn write_result(&self, outcome: Result<Reply, Refusal>) -> Result<WriteReply, ApiError> {
         match (outcome, &self.statement) {
-            (Ok(Reply::Written(written)), _) => Ok(written),
+            (Ok(Reply::Written(write_result)), _) => Ok(write_result),
             (Ok(_), _) => Err(super::unexpected_reply()),
             (Err(Refusal::ConditionFailed { old_item }), Statement::Insert(_)) => {
                 Err(ApiError::DuplicateItem { item: old_item })
@@ -192,8 +195,12 @@ impl Bound {
         }
     }
 
-    /// The read of a SELECT; `None`: it is a write.
-    pub(super) fn select(&self, table: &TableDescription, reading: Reading) -> Result<Option<Selecting>, ApiError> {
+    /// Plans a SELECT as a scan or a series of queries. Returns `None` if the statement is not a SELECT.
+    pub(super) fn select(
+        &self,
+        table: &TableDescription,
+        reading: SelectOptions,
+    ) -> Result<Option<SelectExecution>, ApiError> {
         let Statement::Select(select) = &self.statement else { return Ok(None) };
         let index = select.source.index.as_deref();
         let view = IndexView::of(table, index, ScanOrQuery::Query)?;
@@ -206,17 +213,17 @@ impl Bound {
         let names = KeyNames { hash: &hash, range: &range };
         let plan = select.clone().plan(&names)?;
         let (queries_done, start_key) = reading.resumed.map_or((0, None), |(done, key)| (done, Some(key)));
-        let mut page = PageMembers::of_statement(self.table.clone(), index, &plan);
+        let mut page = PageMembers::from_statement(self.table.clone(), index, &plan);
         (page.items_max, page.start_key) = (reading.items_max, start_key);
         (page.consistency, page.capacity) = (reading.consistency, reading.capacity);
         let paging = match &plan.access {
-            Access::Scan => Scan::of_statement(page).begin(table).map_err(misplaced)?,
+            Access::Scan => Scan::from_statement(page).begin(table).map_err(paging_error_to_api_error)?,
             Access::Query(conditions) => {
                 let mut paging: Option<Paging> = None;
                 for condition in conditions.iter().skip(queries_done) {
-                    let query = Query::of_statement(page.clone(), condition.clone(), plan.backward);
-                    let query = query.begin(table).map_err(misplaced)?;
-                    // Only the first one goes on where an earlier page stopped.
+                    let query = Query::from_statement(page.clone(), condition.clone(), plan.backward);
+                    let query = query.begin(table).map_err(paging_error_to_api_error)?;
+                    // Only the first query resumes from the previous page's start key.
                     page.start_key = None;
                     paging = Some(match paging {
                         None => query,
@@ -226,15 +233,15 @@ impl Bound {
                 paging.ok_or_else(token_mismatch)?
             }
         };
-        Ok(Some(Selecting { paging, plan, queries_done }))
+        Ok(Some(SelectExecution { paging, plan, queries_done }))
     }
 
-    /// The read of a SELECT that names one item, as those of batches must.
+    /// Plans a SELECT in BatchExecuteStatement, which must specify the primary key of a single item.
     pub(super) fn select_one(
         &self,
         table: &TableDescription,
         consistency: ReadConsistency,
-    ) -> Result<Option<Selecting>, ApiError> {
+    ) -> Result<Option<SelectExecution>, ApiError> {
         if let Statement::Select(select) = &self.statement {
             let single = select.source.index.is_none() && key_of(select.condition.clone(), table).is_ok();
             if !single {
@@ -243,13 +250,14 @@ impl Bound {
                 ));
             }
         }
-        self.select(table, Reading { consistency, ..Reading::default() })
+        self.select(table, SelectOptions { consistency, ..SelectOptions::default() })
     }
 }
 
-impl Selecting {
-    /// The items that were found, as the statement asks for them: in the item encoding.
-    pub(super) fn shaped(&self, encoded: &[u8]) -> Result<Option<Vec<u8>>, ApiError> {
+impl SelectExecution {
+    /// Applies the SELECT's projection to an encoded item. Returns the new encoding, or `None` if the item needs no
+    /// change.
+    pub(super) fn reshape_item(&self, encoded: &[u8]) -> Result<Option<Vec<u8>>, ApiError> {
         if !self.plan.reshapes() {
             return Ok(None);
         }
@@ -258,23 +266,23 @@ impl Selecting {
     }
 }
 
-/// A NextToken of another statement, or none of ours.
+/// Returns the error for a `NextToken` that belongs to another statement or that Stator did not issue.
 pub(super) fn token_mismatch() -> ApiError {
     ApiError::validation("NextToken does not match request")
 }
 
-/// The place to go on from does not fit the statement: nobody was given such a token.
-fn misplaced(error: PagingError) -> ApiError {
+/// Converts a paging error. A start key that does not fit the statement can only come from an invalid `NextToken`.
+fn paging_error_to_api_error(error: PagingError) -> ApiError {
     match error {
         PagingError::StartKey(_) => token_mismatch(),
         PagingError::Other(error) => error,
     }
 }
 
-fn key_of(condition: Option<Condition>, table: &TableDescription) -> Result<Keyed, ApiError> {
+fn key_of(condition: Option<Condition>, table: &TableDescription) -> Result<KeyedCondition, ApiError> {
     check_serving(table)?;
     let range: Vec<&str> = table.key.range.iter().map(|attribute| attribute.name.as_str()).collect();
-    Ok(keyed(condition, &KeyNames { hash: &[&table.key.hash.name], range: &range })?)
+    Ok(extract_key(condition, &KeyNames { hash: &[&table.key.hash.name], range: &range })?)
 }
 
 impl From<PartiqlError> for ApiError {

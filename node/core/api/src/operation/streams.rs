@@ -5,7 +5,7 @@ mod get_records;
 mod get_shard_iterator;
 mod iterator;
 mod list_streams;
-mod place;
+mod position;
 #[cfg(test)]
 mod tests;
 
@@ -14,12 +14,12 @@ pub use get_records::{GetRecords, RecordSource, WAIT_HEADER, WAIT_MS_MAX, write_
 pub use get_shard_iterator::GetShardIterator;
 pub use iterator::{ITERATOR_AGE_MS_MAX, IteratorKey, ShardIterator};
 pub use list_streams::ListStreams;
-pub use place::{ReadOn, StreamPlace, StreamPlaceError};
+pub use position::{NextRead, StreamPosition, StreamPositionError};
 
 use crate::arn::Owner;
 use crate::date_time;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape};
+use crate::reader::{Member, Members, Shape, StringRule};
 use stator_catalog::{Catalog, StreamDescription, StreamLabel, StreamView, TableDescription};
 use stator_changelog::ShardId;
 use stator_item::PartitionId;
@@ -27,11 +27,11 @@ use stator_partition::Refusal;
 use std::sync::Arc;
 use time::{Date, Month, PrimitiveDateTime, Time};
 
-static STREAM_ARN: Shape = Shape::String(Names::Length(37, 1024));
-static SHARD_ID: Shape = Shape::String(Names::Length(28, 65));
+static STREAM_ARN: Shape = Shape::String(StringRule::Length(37, 1024));
+static SHARD_ID: Shape = Shape::String(StringRule::Length(28, 65));
 const STREAM: Member = Member::required("StreamArn", &STREAM_ARN);
 
-/// A stream as a request names it.
+/// A stream, identified by the ARN in a request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamReference {
     arn: String,
@@ -45,14 +45,15 @@ impl StreamReference {
         StreamReference::parse(arn).ok_or_else(|| ApiError::validation("Invalid StreamArn"))
     }
 
-    /// What the ARN of a stream names; `None`: it is none.
+    /// Parses a stream ARN. Returns `None` if the text is not a valid stream ARN.
     pub fn parse(arn: &str) -> Option<StreamReference> {
         let (table_arn, label) = arn.rsplit_once("/stream/")?;
         let table = crate::arn::resource_table_name(table_arn).ok()?.to_owned();
         Some(StreamReference { arn: arn.to_owned(), table, label: read_label(label)? })
     }
 
-    /// The stream, which may be another owner's, of no table, or over.
+    /// Looks up the stream and its table. Returns `ResourceNotFound` if the ARN has another region or account, or if
+    /// the stream does not exist or has expired.
     pub fn find<'c>(
         &self,
         catalog: &'c Catalog,
@@ -67,18 +68,18 @@ impl StreamReference {
     }
 }
 
-/// The partition in which a shard lies, if there is such a shard.
+/// Returns the id of the partition that holds `shard`. Does not check that the shard exists.
 pub fn shard_partition(shard: ShardId) -> PartitionId {
     PartitionId(u64::from(shard.tail))
 }
 
-/// The shard that a request names. What has another form than our ids names none, like any other id that is not there.
-fn named_shard(members: Members<'_>) -> Result<ShardId, ApiError> {
+/// Parses the request's `ShardId`. A malformed id gives the same error as a shard that does not exist.
+fn read_shard_id(members: Members<'_>) -> Result<ShardId, ApiError> {
     members.text("ShardId").unwrap_or_default().parse().map_err(|_| Refusal::NoSuchShard.into())
 }
 
-/// The last possible shard up to a text, whatever its form: shards are listed in the order of their ids as texts, and any text has a place
-/// in it.
+/// Returns the greatest possible shard id whose string form is at most `text`. Shards are listed in string order of
+/// their ids, so even a malformed id is a valid pagination position.
 fn last_shard_up_to(text: &str) -> Option<ShardId> {
     let numbered = |number: u128| ShardId { created_ms: (number >> 32) as u64, tail: number as u32 };
     let (mut up_to, mut beyond) = (0, 1 << 96);
@@ -101,12 +102,12 @@ pub(super) fn view_name(view: StreamView) -> &'static str {
     }
 }
 
-/// A stream's label as the API shows it: `2015-05-11T21:21:33.291`.
+/// Formats a stream label as the API returns it, for example `2015-05-11T21:21:33.291`.
 pub fn label_text(label: StreamLabel) -> String {
     date_time::milliseconds(label.0)
 }
 
-/// Only the form that is shown.
+/// Parses a stream label. Accepts only the exact format that `label_text` produces.
 fn read_label(text: &str) -> Option<StreamLabel> {
     let number = |from: usize, to: usize| text.get(from..to)?.parse::<u16>().ok();
     let small = |from: usize| number(from, from + 2).and_then(|value| u8::try_from(value).ok());

@@ -1,14 +1,15 @@
-//! What a request does to tables, as IAM names it: resource-based policies are asked about that.
+//! The IAM actions that a request performs on tables. Resource-based policies are evaluated against these actions.
 
 use super::{Operation, TableReference};
 
-/// One thing that a request does to a table, or to an index of it.
+/// One IAM action that a request performs on a table or on one of its indexes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TableAction<'a> {
-    /// `GetItem`
+    /// IAM action name without the service prefix, such as `GetItem`.
     pub name: &'static str,
+    /// The table that the action applies to.
     pub table: &'a TableReference,
-    /// The index that is read, where it is not the table itself.
+    /// Name of the index that is read, or `None` if the action is on the table itself.
     pub index: Option<&'a str>,
 }
 
@@ -19,7 +20,8 @@ impl<'a> TableAction<'a> {
 }
 
 impl Operation {
-    /// The operation as an action. Those of transactions and statements have others for each of their parts.
+    /// Returns this operation as an IAM action on `table`. Transactions and PartiQL statements use a separate action
+    /// for each of their parts instead.
     pub fn on(self, table: &TableReference) -> TableAction<'_> {
         TableAction::new(self.name(), table)
     }

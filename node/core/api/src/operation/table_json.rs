@@ -1,4 +1,4 @@
-//! A table as DescribeTable and its like show it.
+//! Renders the table description that DescribeTable and the other table operations return.
 
 use super::streams::{label_text, view_name};
 use super::{backups, global_tables};
@@ -15,39 +15,42 @@ use std::io::Write as _;
 
 const DAY_MS: u64 = 86_400_000;
 
-/// Everything that a description on the wire is made of.
+/// All the data needed to render a table description in a response.
 #[derive(Clone, Copy, Debug)]
 pub struct TableView<'a> {
+    /// The table's catalog entry.
     pub table: &'a TableDescription,
-    /// What the status shall say; the table's own if none. CreateTable says CREATING and DeleteTable DELETING, however far
-    /// the work has come; and they leave out what DynamoDB does not tell then.
+    /// Overrides the table's own status. CreateTable always reports CREATING and DeleteTable always DELETING,
+    /// regardless of progress. Both also omit the fields that DynamoDB omits in those responses.
     pub status: Option<TableStatus>,
-    /// Items and bytes, summed over the partitions; what is missing shows as 0.
+    /// Item and byte counts of the table and its local indexes, summed over the partitions. Missing counts are reported
+    /// as 0.
     pub counts: &'a [IndexCount],
-    /// The same of each global index, by its id.
+    /// Item and byte counts of each global index, by index id.
     pub global_counts: &'a BTreeMap<TableId, IndexCount>,
+    /// Region and account, used to build ARNs.
     pub owner: &'a Owner,
-    /// `None`: it lies in this region alone.
+    /// The global table that this table is a replica of, or `None` if the table exists only in this region.
     pub global: Option<&'a GlobalTable>,
-    /// Whether its replica here may be taken out of its group.
+    /// Whether this region's replica may be removed from its replication group.
     pub may_disassociate: bool,
-    /// The restore that is making it.
+    /// The restore that is creating the table, if any.
     pub restore: Option<&'a Restore>,
-    /// Milliseconds since 1970.
+    /// Current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,
 }
 
-/// The member that holds the description.
+/// Selects the response field that holds the table description.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// DescribeTable.
+    /// The `Table` member, used by DescribeTable.
     Table,
-    /// CreateTable, UpdateTable, DeleteTable.
+    /// The `TableDescription` member, used by CreateTable, UpdateTable and DeleteTable.
     TableDescription,
 }
 
 impl TableView<'_> {
-    /// The response's body.
+    /// Writes the response body to `out`.
     pub fn render(&self, reply: Reply, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let name = match reply {
@@ -60,73 +63,73 @@ impl TableView<'_> {
 
     fn description(&self, reply: Reply, out: &mut Vec<u8>) {
         let table = self.table;
-        let is_whole = self.status != Some(TableStatus::Deleting);
-        let mut shown = Object::begin(out);
-        render::string(&table.name, shown.member("TableName"));
-        if is_whole {
-            attribute_definitions(table, shown.member("AttributeDefinitions"));
-            key_schema(&table.key.hash, table.key.range.as_ref(), shown.member("KeySchema"));
-            seconds(table.created_ms, shown.member("CreationDateTime"));
+        let is_full_description = self.status != Some(TableStatus::Deleting);
+        let mut object = Object::begin(out);
+        render::string(&table.name, object.member("TableName"));
+        if is_full_description {
+            attribute_definitions(table, object.member("AttributeDefinitions"));
+            key_schema(&table.key.hash, table.key.range.as_ref(), object.member("KeySchema"));
+            seconds(table.created_ms, object.member("CreationDateTime"));
         }
-        render::string(self.status().name(), shown.member("TableStatus"));
-        self.throughput(&table.billing, shown.member("ProvisionedThroughput"));
+        render::string(self.status().name(), object.member("TableStatus"));
+        self.throughput(&table.billing, object.member("ProvisionedThroughput"));
         let count = self.count(IndexNumber::ITEMS);
-        render::integer(count.bytes, shown.member("TableSizeBytes"));
-        render::integer(count.items, shown.member("ItemCount"));
-        render::string(&self.owner.table_arn(&table.name), shown.member("TableArn"));
-        render::string(&self.table_id(), shown.member("TableId"));
-        self.billing(&mut shown);
-        if is_whole {
-            self.indexes(&mut shown);
+        render::integer(count.bytes, object.member("TableSizeBytes"));
+        render::integer(count.items, object.member("ItemCount"));
+        render::string(&self.owner.table_arn(&table.name), object.member("TableArn"));
+        render::string(&self.table_id(), object.member("TableId"));
+        self.billing(&mut object);
+        if is_full_description {
+            self.indexes(&mut object);
         }
-        self.stream(&mut shown);
-        self.class(&mut shown);
+        self.stream(&mut object);
+        self.class(&mut object);
         if let Some(restore) = self.restore {
-            backups::restore_summary(restore, self.owner, shown.member("RestoreSummary"));
+            backups::restore_summary(restore, self.owner, object.member("RestoreSummary"));
         }
         if let Some(global) = self.global {
-            self.replicas(global, reply, &mut shown);
+            self.replicas(global, reply, &mut object);
         } else if let Some(is_enabled) = table.settings_replication {
             let mode = if is_enabled { "ENABLED" } else { "DISABLED" };
-            render::string(mode, shown.member("GlobalTableSettingsReplicationMode"));
+            render::string(mode, object.member("GlobalTableSettingsReplicationMode"));
         }
         let protected = if table.deletion_protection { "true" } else { "false" };
-        shown.member("DeletionProtectionEnabled").extend_from_slice(protected.as_bytes());
-        shown.end();
+        object.member("DeletionProtectionEnabled").extend_from_slice(protected.as_bytes());
+        object.end();
     }
 
-    /// The reply to UpdateTable is without a replica that is being made, as AWS's.
-    fn replicas(&self, global: &GlobalTable, reply: Reply, shown: &mut Object<'_>) {
+    /// Writes the global table fields. As in AWS, the UpdateTable response omits replicas that are still being created.
+    fn replicas(&self, global: &GlobalTable, reply: Reply, object: &mut Object<'_>) {
         const MODE: (&str, &str) = ("GlobalTableSettingsReplicationMode", "ENABLED_WITH_OVERRIDES");
-        render::string("2019.11.21", shown.member("GlobalTableVersion"));
-        let mut list = List::begin(shown.member("Replicas"));
+        render::string("2019.11.21", object.member("GlobalTableVersion"));
+        let mut list = List::begin(object.member("Replicas"));
         for (region, replica) in global_tables::others(global, self.owner) {
             let (status, reason) = global_tables::status(replica);
             if reply == Reply::TableDescription && status == "CREATING" {
                 continue;
             }
-            let mut shown = Object::begin(list.element());
-            render::string(&replica.region, shown.member("RegionName"));
-            render::string(status, shown.member("ReplicaStatus"));
+            let mut object = Object::begin(list.element());
+            render::string(&replica.region, object.member("RegionName"));
+            render::string(status, object.member("ReplicaStatus"));
             if let Some(reason) = reason {
-                render::string(reason, shown.member("ReplicaStatusDescription"));
+                render::string(reason, object.member("ReplicaStatusDescription"));
             }
             if let Some((_, settings)) = global.settings.replica(region) {
-                global_tables::write_settings(settings, &mut shown);
+                global_tables::write_settings(settings, &mut object);
             }
-            warmth(self.table.warm_throughput, "ACTIVE", &mut shown);
-            render::string(MODE.1, shown.member(MODE.0));
-            shown.end();
+            write_warm_throughput(self.table.warm_throughput, "ACTIVE", &mut object);
+            render::string(MODE.1, object.member(MODE.0));
+            object.end();
         }
         list.end();
-        render::string(MODE.1, shown.member(MODE.0));
-        render::flag(!self.may_disassociate, shown.member("DisassociationProtectionEnabled"));
+        render::string(MODE.1, object.member(MODE.0));
+        render::flag(!self.may_disassociate, object.member("DisassociationProtectionEnabled"));
     }
 
-    fn indexes(&self, shown: &mut Object<'_>) {
+    fn indexes(&self, object: &mut Object<'_>) {
         let table = self.table;
         if !table.local_indexes.is_empty() {
-            let mut list = List::begin(shown.member("LocalSecondaryIndexes"));
+            let mut list = List::begin(object.member("LocalSecondaryIndexes"));
             for index in &table.local_indexes {
                 self.local_index(index, list.element());
             }
@@ -134,13 +137,13 @@ impl TableView<'_> {
         }
         let mut global = table.global_indexes.iter().filter(|index| index.vector.is_none()).peekable();
         if global.peek().is_some() {
-            let mut list = List::begin(shown.member("GlobalSecondaryIndexes"));
+            let mut list = List::begin(object.member("GlobalSecondaryIndexes"));
             global.for_each(|index| self.global_index(index, list.element()));
             list.end();
         }
         let mut vector = table.vector_indexes().peekable();
         if vector.peek().is_some() {
-            let mut list = List::begin(shown.member("VectorIndexes"));
+            let mut list = List::begin(object.member("VectorIndexes"));
             vector.for_each(|(index, schema)| self.vector_index(index, schema, list.element()));
             list.end();
         }
@@ -159,13 +162,14 @@ impl TableView<'_> {
         })
     }
 
-    /// A UUID that is the table's for as long as it exists, made of its number: version 8, RFC 9562.
+    /// Returns the `TableId` member: a version 8 UUID (RFC 9562) that is derived from the numeric table id and never
+    /// changes.
     fn table_id(&self) -> String {
         self.owner.table_uuid(&self.table.name, self.table.id, self.table.created_ms)
     }
 
     fn throughput(&self, billing: &Billing, out: &mut Vec<u8>) {
-        let mut shown = Object::begin(out);
+        let mut object = Object::begin(out);
         let (mut decreases, mut units) = (0, Default::default());
         if let Billing::Provisioned { throughput, last_increase_ms, last_decrease_ms, decreases_today } = billing {
             units = *throughput;
@@ -173,101 +177,104 @@ impl TableView<'_> {
                 [("LastIncreaseDateTime", last_increase_ms), ("LastDecreaseDateTime", last_decrease_ms)]
             {
                 if let Some(at_ms) = at_ms {
-                    seconds(*at_ms, shown.member(name));
+                    seconds(*at_ms, object.member(name));
                 }
             }
             if last_decrease_ms.is_some_and(|last_ms| last_ms / DAY_MS == self.now_ms / DAY_MS) {
                 decreases = *decreases_today;
             }
         }
-        render::integer(decreases, shown.member("NumberOfDecreasesToday"));
-        render::integer(units.read_units, shown.member("ReadCapacityUnits"));
-        render::integer(units.write_units, shown.member("WriteCapacityUnits"));
-        shown.end();
+        render::integer(decreases, object.member("NumberOfDecreasesToday"));
+        render::integer(units.read_units, object.member("ReadCapacityUnits"));
+        render::integer(units.write_units, object.member("WriteCapacityUnits"));
+        object.end();
     }
 
-    /// The billing's summary only where the table is or once was on-demand, as DynamoDB shows it.
-    fn billing(&self, shown: &mut Object<'_>) {
+    /// Writes the billing members. As in DynamoDB, `BillingModeSummary` appears only if the table is or has been
+    /// on-demand.
+    fn billing(&self, object: &mut Object<'_>) {
         if let Some(since_ms) = self.table.on_demand_since_ms {
-            let mut summary = Object::begin(shown.member("BillingModeSummary"));
+            let mut summary = Object::begin(object.member("BillingModeSummary"));
             render::string(billing_name(&self.table.billing), summary.member("BillingMode"));
             if self.status() != TableStatus::Creating {
                 seconds(since_ms, summary.member("LastUpdateToPayPerRequestDateTime"));
             }
             summary.end();
         }
-        let status = self.warmth_status(matches!(self.status(), TableStatus::Creating | TableStatus::Updating));
-        caps_and_warmth(&self.table.billing, self.table.warm_throughput, status, shown);
+        let status =
+            self.warm_throughput_status(matches!(self.status(), TableStatus::Creating | TableStatus::Updating));
+        write_on_demand_and_warm_throughput(&self.table.billing, self.table.warm_throughput, status, object);
     }
 
-    /// `Status` of `WarmThroughput`; `None`: replies to CreateTable and DeleteTable are without it.
-    fn warmth_status(&self, is_changing: bool) -> Option<&'static str> {
-        let is_left_out = matches!(self.status, Some(TableStatus::Creating | TableStatus::Deleting));
-        (!is_left_out).then_some(if is_changing { "UPDATING" } else { "ACTIVE" })
+    /// Returns the `Status` of `WarmThroughput`, or `None` for CreateTable and DeleteTable responses, which omit it.
+    fn warm_throughput_status(&self, is_changing: bool) -> Option<&'static str> {
+        let is_omitted = matches!(self.status, Some(TableStatus::Creating | TableStatus::Deleting));
+        (!is_omitted).then_some(if is_changing { "UPDATING" } else { "ACTIVE" })
     }
 
     fn local_index(&self, index: &LocalIndex, out: &mut Vec<u8>) {
-        let mut shown = Object::begin(out);
-        render::string(&index.name, shown.member("IndexName"));
-        key_schema(&self.table.key.hash, Some(&index.range), shown.member("KeySchema"));
-        projection(&index.projection, shown.member("Projection"));
+        let mut object = Object::begin(out);
+        render::string(&index.name, object.member("IndexName"));
+        key_schema(&self.table.key.hash, Some(&index.range), object.member("KeySchema"));
+        projection(&index.projection, object.member("Projection"));
         let count = self.count(index.number);
-        self.index_size(&index.name, count, &mut shown);
-        shown.end();
+        self.index_size(&index.name, count, &mut object);
+        object.end();
     }
 
     fn global_index(&self, index: &GlobalIndex, out: &mut Vec<u8>) {
-        let mut shown = Object::begin(out);
-        render::string(&index.name, shown.member("IndexName"));
-        key_elements(&index.hash, &index.range, shown.member("KeySchema"));
-        projection(&index.projection, shown.member("Projection"));
-        let status = self.index_status(index, &mut shown);
-        self.throughput(&index.billing, shown.member("ProvisionedThroughput"));
-        self.index_size(&index.name, self.global_counts.get(&index.id).copied().unwrap_or_default(), &mut shown);
-        let warmth = self.warmth_status(status != "ACTIVE" && status != "DELETING");
-        caps_and_warmth(&index.billing, index.warm_throughput, warmth, &mut shown);
-        shown.end();
+        let mut object = Object::begin(out);
+        render::string(&index.name, object.member("IndexName"));
+        key_elements(&index.hash, &index.range, object.member("KeySchema"));
+        projection(&index.projection, object.member("Projection"));
+        let status = self.index_status(index, &mut object);
+        self.throughput(&index.billing, object.member("ProvisionedThroughput"));
+        self.index_size(&index.name, self.global_counts.get(&index.id).copied().unwrap_or_default(), &mut object);
+        let warm_status = self.warm_throughput_status(status != "ACTIVE" && status != "DELETING");
+        write_on_demand_and_warm_throughput(&index.billing, index.warm_throughput, warm_status, &mut object);
+        object.end();
     }
 
     fn vector_index(&self, index: &GlobalIndex, schema: &VectorSchema, out: &mut Vec<u8>) {
-        let mut shown = Object::begin(out);
-        vector_schema(index, schema, &mut shown);
-        self.index_status(index, &mut shown);
-        self.index_size(&index.name, self.global_counts.get(&index.id).copied().unwrap_or_default(), &mut shown);
-        shown.end();
+        let mut object = Object::begin(out);
+        vector_schema(index, schema, &mut object);
+        self.index_status(index, &mut object);
+        self.index_size(&index.name, self.global_counts.get(&index.id).copied().unwrap_or_default(), &mut object);
+        object.end();
     }
 
-    /// Returns `IndexStatus`.
-    fn index_status(&self, index: &GlobalIndex, shown: &mut Object<'_>) -> &'static str {
+    /// Writes the `IndexStatus` and `Backfilling` members, and returns the status.
+    fn index_status(&self, index: &GlobalIndex, object: &mut Object<'_>) -> &'static str {
         let (status, backfilling) = index_status(self.status(), index.status);
-        render::string(status, shown.member("IndexStatus"));
+        render::string(status, object.member("IndexStatus"));
         if let Some(backfilling) = backfilling {
-            shown.member("Backfilling").extend_from_slice(backfilling.as_bytes());
+            object.member("Backfilling").extend_from_slice(backfilling.as_bytes());
         }
         status
     }
 
-    /// The latest stream is shown while it may be read, the specification only while it is enabled.
-    fn stream(&self, shown: &mut Object<'_>) {
-        stream_specification("StreamSpecification", self.table, shown);
-        if let Some(stream) = self.table.streams.last().filter(|stream| !stream.is_over(self.now_ms)) {
+    /// Writes the response's stream fields. The latest stream's ARN and label appear until that stream expires.
+    /// `StreamSpecification` appears only while the stream is enabled.
+    fn stream(&self, object: &mut Object<'_>) {
+        stream_specification("StreamSpecification", self.table, object);
+        if let Some(stream) = self.table.streams.last().filter(|stream| !stream.is_expired(self.now_ms)) {
             let label = label_text(stream.label);
-            render::string(&label, shown.member("LatestStreamLabel"));
-            render::string(&self.owner.stream_arn(&self.table.name, &label), shown.member("LatestStreamArn"));
+            render::string(&label, object.member("LatestStreamLabel"));
+            render::string(&self.owner.stream_arn(&self.table.name, &label), object.member("LatestStreamArn"));
         }
     }
 
-    fn index_size(&self, name: &str, count: IndexCount, shown: &mut Object<'_>) {
-        render::integer(count.bytes, shown.member("IndexSizeBytes"));
-        render::integer(count.items, shown.member("ItemCount"));
-        render::string(&self.owner.index_arn(&self.table.name, name), shown.member("IndexArn"));
+    fn index_size(&self, name: &str, count: IndexCount, object: &mut Object<'_>) {
+        render::integer(count.bytes, object.member("IndexSizeBytes"));
+        render::integer(count.items, object.member("ItemCount"));
+        render::string(&self.owner.index_arn(&self.table.name, name), object.member("IndexArn"));
     }
 
-    /// Shown only where it is not what every table has.
-    fn class(&self, shown: &mut Object<'_>) {
+    /// Writes `TableClassSummary`, unless the table has the standard class and the class was never changed.
+    fn class(&self, object: &mut Object<'_>) {
         let table = self.table;
         if table.class != TableClass::Standard || table.class_changed_ms.is_some() {
-            let mut summary = Object::begin(shown.member("TableClassSummary"));
+            let mut summary = Object::begin(object.member("TableClassSummary"));
             render::string(class_name(table.class), summary.member("TableClass"));
             if let Some(at_ms) = table.class_changed_ms {
                 seconds(at_ms, summary.member("LastUpdateDateTime"));
@@ -277,7 +284,7 @@ impl TableView<'_> {
     }
 }
 
-/// `BillingMode`.
+/// Returns the API's `BillingMode` value for `billing`.
 pub(super) fn billing_name(billing: &Billing) -> &'static str {
     match billing {
         Billing::OnDemand { .. } => "PAY_PER_REQUEST",
@@ -285,34 +292,34 @@ pub(super) fn billing_name(billing: &Billing) -> &'static str {
     }
 }
 
-/// What a vector index was made with.
-pub(super) fn vector_schema(index: &GlobalIndex, schema: &VectorSchema, shown: &mut Object<'_>) {
-    render::string(&index.name, shown.member("IndexName"));
-    let mut attribute = Object::begin(shown.member("VectorAttribute"));
+/// Writes the settings that a vector index was created with.
+pub(super) fn vector_schema(index: &GlobalIndex, schema: &VectorSchema, object: &mut Object<'_>) {
+    render::string(&index.name, object.member("IndexName"));
+    let mut attribute = Object::begin(object.member("VectorAttribute"));
     render::string(&schema.attribute, attribute.member("AttributeName"));
     attribute.end();
-    search_schema(&index.hash, &schema.filters, shown);
-    projection(&index.projection, shown.member("Projection"));
-    render::integer(schema.dimensions as u64, shown.member("Dimensions"));
+    search_schema(&index.hash, &schema.filters, object);
+    projection(&index.projection, object.member("Projection"));
+    render::integer(schema.dimensions as u64, object.member("Dimensions"));
     let function = match schema.distance {
         DistanceFunction::Cosine => "COSINE",
         DistanceFunction::Euclidean => "EUCLIDEAN",
         DistanceFunction::DotProduct => "DOT_PRODUCT",
     };
-    render::string(function, shown.member("DistanceFunction"));
+    render::string(function, object.member("DistanceFunction"));
 }
 
-/// The member of that name, if the table's stream is enabled.
-pub(super) fn stream_specification(name: &str, table: &TableDescription, shown: &mut Object<'_>) {
+/// Writes the stream specification as the member `name`, if the table's stream is enabled.
+pub(super) fn stream_specification(name: &str, table: &TableDescription, object: &mut Object<'_>) {
     if let Some(stream) = table.stream() {
-        let mut specification = Object::begin(shown.member(name));
+        let mut specification = Object::begin(object.member(name));
         specification.member("StreamEnabled").extend_from_slice(b"true");
         render::string(view_name(stream.view), specification.member("StreamViewType"));
         specification.end();
     }
 }
 
-/// As the API spells it.
+/// Returns the API's `TableClass` value for `class`.
 pub(super) fn class_name(class: TableClass) -> &'static str {
     match class {
         TableClass::Standard => "STANDARD",
@@ -320,7 +327,7 @@ pub(super) fn class_name(class: TableClass) -> &'static str {
     }
 }
 
-/// `IndexStatus` of a global index, and whether it is `Backfilling`, in a table of that status.
+/// Returns the `IndexStatus` and `Backfilling` values of a global index, given the statuses of the table and the index.
 pub(super) fn index_status(table: TableStatus, index: IndexStatus) -> (&'static str, Option<&'static str>) {
     match (table, index) {
         (TableStatus::Deleting, _) | (_, IndexStatus::Deleting) => ("DELETING", None),
@@ -332,40 +339,45 @@ pub(super) fn index_status(table: TableStatus, index: IndexStatus) -> (&'static 
     }
 }
 
-/// Seconds since 1970 with their milliseconds.
+/// Writes a timestamp as seconds since the Unix epoch, with three decimal places.
 pub(crate) fn seconds(ms: u64, out: &mut Vec<u8>) {
-    write!(out, "{}.{:03}", ms / 1_000, ms % 1_000).expect("writing to memory does not fail");
+    write!(out, "{}.{:03}", ms / 1_000, ms % 1_000).expect("writing to memory cannot fail");
 }
 
 pub(super) fn projection(projection: &IndexProjection, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
+    let mut object = Object::begin(out);
     let kind = match projection {
         IndexProjection::KeysOnly => "KEYS_ONLY",
         IndexProjection::Include(_) => "INCLUDE",
         IndexProjection::All => "ALL",
     };
-    render::string(kind, shown.member("ProjectionType"));
+    render::string(kind, object.member("ProjectionType"));
     if let IndexProjection::Include(names) = projection {
-        let mut list = List::begin(shown.member("NonKeyAttributes"));
+        let mut list = List::begin(object.member("NonKeyAttributes"));
         for name in names {
             render::string(name, list.element());
         }
         list.end();
     }
-    shown.end();
+    object.end();
 }
 
-/// `OnDemandThroughput`, where there are caps, and `WarmThroughput`, where it has a status, of a table or index.
-fn caps_and_warmth(billing: &Billing, warm: Throughput, status: Option<&str>, shown: &mut Object<'_>) {
-    caps(billing, shown);
+/// Writes `OnDemandThroughput` if the table or index has limits, and `WarmThroughput` if `status` is set.
+fn write_on_demand_and_warm_throughput(
+    billing: &Billing,
+    warm: Throughput,
+    status: Option<&str>,
+    object: &mut Object<'_>,
+) {
+    write_on_demand_throughput(billing, object);
     if let Some(status) = status {
-        warmth(warm, status, shown);
+        write_warm_throughput(warm, status, object);
     }
 }
 
-pub(super) fn caps(billing: &Billing, shown: &mut Object<'_>) {
+pub(super) fn write_on_demand_throughput(billing: &Billing, object: &mut Object<'_>) {
     if let Billing::OnDemand { throughput: Some(throughput) } = billing {
-        let mut caps = Object::begin(shown.member("OnDemandThroughput"));
+        let mut caps = Object::begin(object.member("OnDemandThroughput"));
         for (name, cap) in
             [("MaxReadRequestUnits", throughput.read_units_max), ("MaxWriteRequestUnits", throughput.write_units_max)]
         {
@@ -378,15 +390,15 @@ pub(super) fn caps(billing: &Billing, shown: &mut Object<'_>) {
     }
 }
 
-fn warmth(warm: Throughput, status: &str, shown: &mut Object<'_>) {
-    let mut warmth = Object::begin(shown.member("WarmThroughput"));
-    render::integer(warm.read_units, warmth.member("ReadUnitsPerSecond"));
-    render::integer(warm.write_units, warmth.member("WriteUnitsPerSecond"));
-    render::string(status, warmth.member("Status"));
-    warmth.end();
+fn write_warm_throughput(warm: Throughput, status: &str, object: &mut Object<'_>) {
+    let mut member = Object::begin(object.member("WarmThroughput"));
+    render::integer(warm.read_units, member.member("ReadUnitsPerSecond"));
+    render::integer(warm.write_units, member.member("WriteUnitsPerSecond"));
+    render::string(status, member.member("Status"));
+    member.end();
 }
 
-/// All attributes that have a definition, each once, by name.
+/// Writes the table's attribute definitions, deduplicated and sorted by name.
 fn attribute_definitions(table: &TableDescription, out: &mut Vec<u8>) {
     let attributes: BTreeMap<&str, &str> =
         table.defined_attributes().map(|attribute| (attribute.name.as_str(), attribute.key_type.name())).collect();
@@ -400,14 +412,14 @@ fn attribute_definitions(table: &TableDescription, out: &mut Vec<u8>) {
     list.end();
 }
 
-/// Shown only where there is one.
-fn search_schema(hash: &[KeyAttribute], filters: &[KeyAttribute], shown: &mut Object<'_>) {
+/// Writes the `SearchSchema` member, unless it would be empty.
+fn search_schema(hash: &[KeyAttribute], filters: &[KeyAttribute], object: &mut Object<'_>) {
     if hash.is_empty() && filters.is_empty() {
         return;
     }
     let elements = hash.iter().map(|attribute| (attribute, "HASH"));
     let elements = elements.chain(filters.iter().map(|attribute| (attribute, "INLINE_FILTER")));
-    let mut list = List::begin(shown.member("SearchSchema"));
+    let mut list = List::begin(object.member("SearchSchema"));
     for (attribute, kind) in elements {
         let mut element = Object::begin(list.element());
         render::string(&attribute.name, element.member("AttributeName"));

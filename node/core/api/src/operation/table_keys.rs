@@ -1,4 +1,4 @@
-//! Key schemas, attribute definitions and local indexes of CreateTable: that they fit each other.
+//! Validates that the key schemas, attribute definitions and indexes of a CreateTable request are consistent.
 
 use super::table_members::invalid;
 use super::{global_indexes, vector_indexes};
@@ -14,21 +14,21 @@ const LOCAL_INDEXES_MAX: usize = 5;
 const PROJECTION_MEMBERS: &Structure = &Structure {
     name: "Projection",
     members: &[
-        Member::optional("ProjectionType", &Shape::String(reader::Names::Enum(&["ALL", "INCLUDE", "KEYS_ONLY"]))),
+        Member::optional("ProjectionType", &Shape::String(reader::StringRule::Enum(&["ALL", "INCLUDE", "KEYS_ONLY"]))),
         Member::optional(
             "NonKeyAttributes",
-            &Shape::List { of: &Shape::String(reader::Names::Length(1, 255)), min: 1, max: 20 },
+            &Shape::List { of: &Shape::String(reader::StringRule::Length(1, 255)), min: 1, max: 20 },
         ),
     ],
 };
 
-/// Of an index of either kind.
+/// The `Projection` member of a local or global index.
 pub(super) const PROJECTION: Member = Member::required("Projection", &Shape::Structure(PROJECTION_MEMBERS));
 
-/// `AttributeDefinitions`.
+/// The parsed `AttributeDefinitions` of a request or table.
 pub(super) struct Definitions<'a> {
     types: BTreeMap<&'a str, KeyType>,
-    /// As they were given.
+    /// Attribute names in request order.
     names: Vec<&'a str>,
 }
 
@@ -47,14 +47,14 @@ impl<'a> Definitions<'a> {
         Ok(Definitions { types, names })
     }
 
-    /// Those of a table that exists.
+    /// Returns the attribute definitions of an existing table.
     pub(super) fn of(table: &'a stator_catalog::TableDescription) -> Definitions<'a> {
         let types: BTreeMap<_, _> =
             table.defined_attributes().map(|defined| (defined.name.as_str(), defined.key_type)).collect();
         Definitions { names: types.keys().copied().collect(), types }
     }
 
-    /// Refuses names without a definition.
+    /// Fails if any of the key attributes has no definition.
     pub(super) fn check_defined(&self, keys: Vec<&str>) -> Result<(), ApiError> {
         if keys.iter().all(|name| self.types.contains_key(*name)) { Ok(()) } else { self.undefined(keys) }
     }
@@ -62,8 +62,8 @@ impl<'a> Definitions<'a> {
     fn undefined<T>(&self, keys: Vec<&str>) -> Result<T, ApiError> {
         invalid(format!(
             "Some index key attributes are not defined in AttributeDefinitions. Keys: {}, AttributeDefinitions: {}",
-            listed(keys),
-            listed(hashed(self.names.clone()))
+            format_java_list(keys),
+            format_java_list(java_hash_order(self.names.clone()))
         ))
     }
 
@@ -74,7 +74,7 @@ impl<'a> Definitions<'a> {
         }
     }
 
-    /// Refuses definitions that no key uses.
+    /// Fails if an attribute is defined but not used by any key.
     fn check_used(&self, used: &BTreeSet<&str>, has_indexes: bool) -> Result<(), ApiError> {
         if self.types.len() == used.len() {
             return Ok(());
@@ -87,29 +87,29 @@ impl<'a> Definitions<'a> {
         }
         invalid(format!(
             "Some AttributeDefinitions are not used. AttributeDefinitions: {}, keys used: {}",
-            listed(self.types.keys().copied()),
-            listed(used.iter().copied())
+            format_java_list(self.types.keys().copied()),
+            format_java_list(used.iter().copied())
         ))
     }
 }
 
-/// Names as Java shows a collection of them.
-fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+/// Formats names as Java prints a collection: `[a, b]`.
+fn format_java_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     format!("[{}]", names.into_iter().collect::<Vec<_>>().join(", "))
 }
 
-/// Names in the order in which a Java `HashMap` has them, as DynamoDB tells them in places.
-fn hashed(mut names: Vec<&str>) -> Vec<&str> {
-    // It has a power of two of places, at least 16, of which at most three quarters are taken.
-    let places = (names.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
+/// Sorts names into the iteration order of a Java `HashMap`, which some DynamoDB error messages use.
+fn java_hash_order(mut names: Vec<&str>) -> Vec<&str> {
+    // A Java `HashMap` has a power-of-two number of buckets, at least 16, with a load factor of at most 0.75.
+    let buckets = (names.len() * 4).div_ceil(3).next_power_of_two().max(16) as u32;
     names.sort_by_cached_key(|name| {
         let hash = name.encode_utf16().fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(u32::from(unit)));
-        (hash ^ (hash >> 16)) & (places - 1)
+        (hash ^ (hash >> 16)) & (buckets - 1)
     });
     names
 }
 
-/// The names of a key schema of one or two elements.
+/// The attribute names in a key schema: the hash key and the optional range key.
 struct Names<'a> {
     hash: &'a str,
     range: Option<&'a str>,
@@ -139,19 +139,20 @@ impl<'a> Names<'a> {
     }
 }
 
-/// The keys of a new table and of its indexes.
+/// The key schema, local indexes and global indexes of a new table.
 type Keys = (KeySchema, Vec<LocalIndexSpec>, Vec<GlobalIndexSpec>);
 
-/// The key schema, the local and the global indexes of a new table.
+/// Parses and validates the key schema, local indexes and global indexes of a CreateTable request.
 pub(super) fn keys(members: Members<'_>) -> Result<Keys, ApiError> {
     let definitions = Definitions::read(members)?;
-    // The model does not require it: a replica of another account's table is made without (`GlobalTableSourceArn`).
+    // `KeySchema` is optional in the API model, because a replica of another account's table (`GlobalTableSourceArn`)
+    // is created without it.
     if !members.has("KeySchema") {
         return Err(ApiError::validation(
             "No defined key schema. A key schema containing at least a hash key must be defined for all tables",
         ));
     }
-    // Told before anything else that is wrong with the keys.
+    // Too few attribute definitions are reported before any other error in the key schema.
     let elements = members.list("KeySchema").unwrap_or_default().len();
     if !definitions.names.is_empty() && elements > definitions.names.len() {
         return Err(ApiError::validation("Invalid KeySchema: Some index key attribute have no definition"));
@@ -205,7 +206,7 @@ pub(super) fn keys(members: Members<'_>) -> Result<Keys, ApiError> {
     Ok((key, indexes, global))
 }
 
-/// Attributes that the indexes include; one in two indexes counts twice.
+/// Counts the `NonKeyAttributes` of all indexes. An attribute that two indexes project counts twice.
 fn included_count(local: &[LocalIndexSpec], global: &[GlobalIndexSpec]) -> usize {
     let projections = local.iter().map(|index| &index.projection).chain(global.iter().map(|index| &index.projection));
     projections.map(|projection| projection.included().len()).sum()
@@ -262,12 +263,12 @@ pub(super) fn projection(index: Members<'_>) -> Result<IndexProjection, ApiError
 
 #[cfg(test)]
 mod tests {
-    use super::hashed;
+    use super::java_hash_order;
 
-    /// As the service was seen to tell them.
+    /// The expected order was observed in a DynamoDB response.
     #[test]
-    fn names_are_in_the_order_of_their_hashes() {
-        let told = [
+    fn attribute_names_are_sorted_in_java_hash_map_order() {
+        let expected = [
             "status_message",
             "metadata",
             "description",
@@ -282,10 +283,10 @@ mod tests {
             "linked_to",
             "status",
         ];
-        let mut given = told;
-        // What has one place stays as it was given: `description` before `created_at`.
+        let mut given = expected;
+        // Names in the same hash bucket keep their input order, so `description` stays before `created_at`.
         given.rotate_left(7);
-        assert_eq!(hashed(given.into()), told);
-        assert!(hashed(Vec::new()).is_empty());
+        assert_eq!(java_hash_order(given.into()), expected);
+        assert!(java_hash_order(Vec::new()).is_empty());
     }
 }

@@ -1,14 +1,14 @@
-//! Members that operations on tables share, and what they are once read.
+//! Request fields that several table operations share, and their parsers.
 
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape, Structure};
+use crate::reader::{Member, Members, Shape, StringRule, Structure};
 use stator_catalog::{BillingMode, OnDemandLimit, StreamUpdate, StreamView, TableClass, Throughput};
 use std::collections::BTreeMap;
 
-/// Most tags of a table.
+/// Maximum number of tags per table.
 const TAGS_MAX: usize = 50;
 
-const KEY_ATTRIBUTE_NAME: Shape = Shape::String(Names::Length(1, 255));
+const KEY_ATTRIBUTE_NAME: Shape = Shape::String(StringRule::Length(1, 255));
 const UNITS: Shape = Shape::Long { min: Some(1), max: None };
 const LONG: Shape = Shape::Long { min: None, max: None };
 
@@ -16,7 +16,7 @@ static ATTRIBUTE_DEFINITION: Structure = Structure {
     name: "AttributeDefinition",
     members: &[
         Member::required("AttributeName", &KEY_ATTRIBUTE_NAME),
-        Member::required("AttributeType", &Shape::String(Names::Enum(&["B", "N", "S"]))),
+        Member::required("AttributeType", &Shape::String(StringRule::Enum(&["B", "N", "S"]))),
     ],
 };
 
@@ -24,7 +24,7 @@ static KEY_SCHEMA_ELEMENT: Structure = Structure {
     name: "KeySchemaElement",
     members: &[
         Member::required("AttributeName", &KEY_ATTRIBUTE_NAME),
-        Member::required("KeyType", &Shape::String(Names::Enum(&["HASH", "RANGE"]))),
+        Member::required("KeyType", &Shape::String(StringRule::Enum(&["HASH", "RANGE"]))),
     ],
 };
 
@@ -49,7 +49,7 @@ const STREAM_SPECIFICATION_MEMBERS: &Structure = &Structure {
         Member::required("StreamEnabled", &Shape::Boolean),
         Member::optional(
             "StreamViewType",
-            &Shape::String(Names::Enum(&["NEW_IMAGE", "OLD_IMAGE", "NEW_AND_OLD_IMAGES", "KEYS_ONLY"])),
+            &Shape::String(StringRule::Enum(&["NEW_IMAGE", "OLD_IMAGE", "NEW_AND_OLD_IMAGES", "KEYS_ONLY"])),
         ),
     ],
 };
@@ -58,28 +58,28 @@ const SSE_SPECIFICATION_MEMBERS: &Structure = &Structure {
     name: "SSESpecification",
     members: &[
         Member::optional("Enabled", &Shape::Boolean),
-        Member::optional("SSEType", &Shape::String(Names::Enum(&["AES256", "KMS"]))),
-        Member::optional("KMSMasterKeyId", &Shape::String(Names::Length(0, 2_048))),
+        Member::optional("SSEType", &Shape::String(StringRule::Enum(&["AES256", "KMS"]))),
+        Member::optional("KMSMasterKeyId", &Shape::String(StringRule::Length(0, 2_048))),
     ],
 };
 
 static TAG: Structure = Structure {
     name: "Tag",
     members: &[
-        Member::required("Key", &Shape::String(Names::Length(1, 128))),
-        // One that is missing is refused in other words than the model's.
-        Member::optional("Value", &Shape::String(Names::Length(0, 256))),
+        Member::required("Key", &Shape::String(StringRule::Length(1, 128))),
+        // Declared optional because a missing tag value has its own error message, not the generic constraint error.
+        Member::optional("Value", &Shape::String(StringRule::Length(0, 256))),
     ],
 };
 
 pub(super) static ATTRIBUTE_DEFINITIONS: Shape = Shape::list(&Shape::Structure(&ATTRIBUTE_DEFINITION));
 pub(super) static KEY_SCHEMA: Shape = Shape::List { of: &Shape::Structure(&KEY_SCHEMA_ELEMENT), min: 1, max: 2 };
-/// Of a global index, whose key may have several attributes of a kind.
+/// The key schema of a global index, which may have several HASH and several RANGE attributes.
 pub(super) static INDEX_KEY_SCHEMA: Shape =
     Shape::List { of: &Shape::Structure(&KEY_SCHEMA_ELEMENT), min: 1, max: usize::MAX };
 pub(super) static TAGS: Shape = Shape::list(&Shape::Structure(&TAG));
 pub(super) const BILLING_MODE: Member =
-    Member::optional("BillingMode", &Shape::String(Names::Enum(&["PROVISIONED", "PAY_PER_REQUEST"])));
+    Member::optional("BillingMode", &Shape::String(StringRule::Enum(&["PROVISIONED", "PAY_PER_REQUEST"])));
 pub(super) const PROVISIONED_THROUGHPUT: Member =
     Member::optional("ProvisionedThroughput", &Shape::Structure(PROVISIONED_THROUGHPUT_MEMBERS));
 pub(super) const ON_DEMAND_THROUGHPUT: Member =
@@ -91,10 +91,10 @@ pub(super) const STREAM_SPECIFICATION: Member =
 pub(super) const SSE_SPECIFICATION: Member =
     Member::optional("SSESpecification", &Shape::Structure(SSE_SPECIFICATION_MEMBERS));
 pub(super) const TABLE_CLASS: Member =
-    Member::optional("TableClass", &Shape::String(Names::Enum(&["STANDARD", "STANDARD_INFREQUENT_ACCESS"])));
+    Member::optional("TableClass", &Shape::String(StringRule::Enum(&["STANDARD", "STANDARD_INFREQUENT_ACCESS"])));
 pub(super) const DELETION_PROTECTION: Member = Member::optional("DeletionProtectionEnabled", &Shape::Boolean);
 
-/// "One or more parameter values were invalid: ..."
+/// Returns a validation error with the prefix "One or more parameter values were invalid: ".
 pub(super) fn invalid<T>(text: impl AsRef<str>) -> Result<T, ApiError> {
     Err(ApiError::validation(format!("One or more parameter values were invalid: {}", text.as_ref())))
 }
@@ -129,7 +129,7 @@ pub(super) fn provisioned_throughput_in(members: Members<'_>, member: &str) -> O
     })
 }
 
-/// `OnDemandThroughput`: most read and most write units.
+/// Parses `OnDemandThroughput` into the maximum read and write request units.
 pub(super) fn on_demand_throughput(
     members: Members<'_>,
 ) -> Result<(Option<OnDemandLimit>, Option<OnDemandLimit>), ApiError> {
@@ -154,7 +154,8 @@ pub(super) fn on_demand_throughput_in(
     Ok((read, write))
 }
 
-/// `WarmThroughput`: read and write units a second. How much is the least depends on the table.
+/// Parses `WarmThroughput` into read and write units per second. The minimum depends on the table and is not checked
+/// here.
 pub(super) fn warm_throughput(members: Members<'_>) -> Result<(Option<u64>, Option<u64>), ApiError> {
     let Some(throughput) = members.structure("WarmThroughput") else { return Ok((None, None)) };
     let units = |name: &str| match throughput.integer(name) {
@@ -171,8 +172,9 @@ pub(super) fn warm_throughput(members: Members<'_>) -> Result<(Option<u64>, Opti
     Ok((read, write))
 }
 
-/// `StreamSpecification`. `viewed_off`: what a stream is told that is off and has a `StreamViewType`.
-pub(super) fn stream(members: Members<'_>, viewed_off: &str) -> Result<Option<StreamUpdate>, ApiError> {
+/// Parses `StreamSpecification`. `disabled_with_view_error` is the error message for a disabled stream that has a
+/// `StreamViewType`.
+pub(super) fn stream(members: Members<'_>, disabled_with_view_error: &str) -> Result<Option<StreamUpdate>, ApiError> {
     let Some(stream) = members.structure("StreamSpecification") else { return Ok(None) };
     let view = stream.text("StreamViewType").map(|view| match view {
         "KEYS_ONLY" => StreamView::KeysOnly,
@@ -184,11 +186,11 @@ pub(super) fn stream(members: Members<'_>, viewed_off: &str) -> Result<Option<St
         (true, Some(view)) => Ok(Some(StreamUpdate::Enable(view))),
         (true, None) => invalid("StreamViewType must be specified when StreamEnabled is true"),
         (false, None) => Ok(Some(StreamUpdate::Disable)),
-        (false, Some(_)) => invalid(viewed_off),
+        (false, Some(_)) => invalid(disabled_with_view_error),
     }
 }
 
-/// `SSESpecification`: whether it is `Enabled`.
+/// Parses `SSESpecification` and returns its `Enabled` flag, or `None` if the specification is absent.
 pub(super) fn sse(members: Members<'_>) -> Result<Option<bool>, ApiError> {
     sse_in(members, SSE_SPECIFICATION.name)
 }
@@ -205,7 +207,7 @@ pub(super) fn sse_in(members: Members<'_>, member: &str) -> Result<Option<bool>,
     Ok(Some(is_enabled))
 }
 
-/// `Tags`, each name once.
+/// Parses and validates `Tags`. Rejects duplicate keys.
 pub(super) fn tags(members: Members<'_>) -> Result<BTreeMap<String, String>, ApiError> {
     let mut tags = BTreeMap::new();
     for tag in members.list("Tags").unwrap_or_default().iter().filter_map(Members::of) {
@@ -229,7 +231,7 @@ pub(super) fn tags(members: Members<'_>) -> Result<BTreeMap<String, String>, Api
     Ok(tags)
 }
 
-/// Letters and digits of any script, white space and a few others.
+/// Returns whether a tag key or value has only Unicode letters, digits, whitespace and `+ - = . _ : /`.
 fn is_tag_text(text: &str) -> bool {
     text.chars().all(|character| {
         character.is_alphanumeric()

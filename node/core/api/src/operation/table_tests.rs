@@ -1,4 +1,4 @@
-//! Operations on tables: each refusal's text, what becomes of a request, and what is shown of a table.
+//! Tests of the table operations: error messages, parsed requests and rendered table descriptions.
 
 mod backups;
 mod global_indexes;
@@ -12,7 +12,7 @@ mod vector_indexes;
 
 use super::table_json::Reply;
 use super::*;
-use crate::Wire;
+use crate::ErrorResponse;
 use crate::arn::Owner;
 use serde_json::{Value as Json, json};
 use stator_catalog::{
@@ -22,9 +22,9 @@ use stator_catalog::{
 use stator_item::IndexNumber;
 use stator_partition::items::IndexCount;
 
-/// A body with some members set, or taken away by null.
+/// Returns `body` as a string, with the members of `changes` set. A null value counts as an absent member.
 fn with(mut body: Json, changes: Json) -> String {
-    for (name, value) in changes.as_object().expect("changes are members") {
+    for (name, value) in changes.as_object().expect("the value should be a JSON object") {
         body[name] = value.clone();
     }
     body.to_string()
@@ -42,7 +42,7 @@ fn schema(names: &[&str]) -> Json {
     names.iter().zip(["HASH", "RANGE"]).map(|(name, kind)| json!({"AttributeName": name, "KeyType": kind})).collect()
 }
 
-/// An on-demand table with a hash key `a`.
+/// Returns a CreateTable request for an on-demand table with hash key `a`.
 fn plain() -> Json {
     json!({
         "TableName": "music",
@@ -56,7 +56,8 @@ fn index(name: &str, keys: &[&str], projection: Json) -> Json {
     json!({"IndexName": name, "KeySchema": schema(keys), "Projection": projection})
 }
 
-/// Changes that make of `plain` a table with keys `a`, `b` and such indexes, with these attributes defined.
+/// Returns request fields to merge into the `plain` CreateTable request: the keys `a` and `b`, the local `indexes`, and
+/// definitions for the attributes `names`.
 fn indexed(names: &[&str], indexes: Json) -> Json {
     json!({
         "AttributeDefinitions": definitions(names),
@@ -66,7 +67,7 @@ fn indexed(names: &[&str], indexes: Json) -> Json {
 }
 
 fn text(error: ApiError) -> String {
-    let wire = Wire::from(error);
+    let wire = ErrorResponse::from(error);
     format!("{}: {}", wire.short_name(), wire.message.unwrap_or_default())
 }
 
@@ -79,11 +80,11 @@ fn create_refused(changes: Json, expected: &str) {
 
 #[track_caller]
 fn created(changes: Json) -> stator_catalog::TableSpec {
-    CreateTable::parse(with(plain(), changes).as_bytes()).expect("a good table").spec
+    CreateTable::parse(with(plain(), changes).as_bytes()).expect("the request should be valid").spec
 }
 
 #[test]
-fn key_schemas_and_definitions_must_fit() {
+fn create_table_rejects_inconsistent_key_schema_and_definitions() {
     let keys =
         |names: &[&str], elements: Json| json!({"AttributeDefinitions": definitions(names), "KeySchema": elements});
     let element = |name: &str, kind: &str| json!({"AttributeName": name, "KeyType": kind});
@@ -103,7 +104,7 @@ fn key_schemas_and_definitions_must_fit() {
         json!({"KeySchema": null}),
         "No defined key schema. A key schema containing at least a hash key must be defined for all tables",
     );
-    // Too few definitions are told before anything else that is wrong with the keys.
+    // Too few attribute definitions are reported before any other error in the key schema.
     for names in [["a", "a"], ["a", "b"], ["b", "c"]] {
         let text = "Invalid KeySchema: Some index key attribute have no definition";
         create_refused(keys(&["a"], schema(&names)), text);
@@ -133,9 +134,9 @@ fn key_schemas_and_definitions_must_fit() {
     );
 }
 
-/// Its name comes before everything else that is wrong with a request.
+/// A missing table name, or one of invalid length, is reported before any other error in the request.
 #[test]
-fn tables_are_named_first() {
+fn invalid_table_name_is_reported_before_other_errors() {
     type Parse = fn(&[u8]) -> Result<(), ApiError>;
     let operations: [(&str, Parse); 6] = [
         ("CreateTable", |body| CreateTable::parse(body).map(drop)),
@@ -146,7 +147,7 @@ fn tables_are_named_first() {
         ("UpdateTimeToLive", |body| UpdateTimeToLive::parse(body).map(drop)),
     ];
     let long = "a".repeat(256);
-    let short = |name: &str| length("tableName", name, "greater than or equal to 3");
+    let short = |name: &str| length_error("tableName", name, "greater than or equal to 3");
     let pattern = "Value 'a;b' at 'tableName' failed to satisfy constraint: Member must satisfy regular expression pattern: \
                    [a-zA-Z0-9_.-]+";
     for (operation, parse) in operations {
@@ -156,26 +157,26 @@ fn tables_are_named_first() {
             (json!("ab"), short("ab")),
             (json!("a;"), short("a;")),
             (json!("\u{e9}\u{e9}"), short("\u{e9}\u{e9}")),
-            (json!(long), length("tableName", &long, "less than or equal to 255")),
+            (json!(long), length_error("tableName", &long, "less than or equal to 255")),
             (json!("a;b"), pattern.to_owned()),
         ] {
             let body = json!({"TableName": name, "BillingMode": "free", "TimeToLiveSpecification": {}});
-            let told = text(parse(body.to_string().as_bytes()).expect_err(operation));
+            let message = text(parse(body.to_string().as_bytes()).expect_err(operation));
             if expected == pattern {
-                assert!(told.contains(&expected), "{operation}: {told}");
+                assert!(message.contains(&expected), "{operation}: {message}");
             } else {
-                assert_eq!(told, format!("ValidationException: {expected}"), "{operation}");
+                assert_eq!(message, format!("ValidationException: {expected}"), "{operation}");
             }
         }
     }
     let start = json!({"ExclusiveStartTableName": "ab", "Limit": 0}).to_string();
-    let told = text(ListTables::parse(start.as_bytes()).expect_err("a short name"));
-    let expected = length("exclusiveStartTableName", "ab", "greater than or equal to 3");
-    assert_eq!(told, format!("ValidationException: {expected}"));
+    let message = text(ListTables::parse(start.as_bytes()).expect_err("a short name should be rejected"));
+    let expected = length_error("exclusiveStartTableName", "ab", "greater than or equal to 3");
+    assert_eq!(message, format!("ValidationException: {expected}"));
 }
 
-/// What a name is told whose length is wrong.
-fn length(member: &str, name: &str, constraint: &str) -> String {
+/// Returns the error message for a name that violates a length constraint.
+fn length_error(member: &str, name: &str, constraint: &str) -> String {
     format!(
         "1 validation error detected: Value '{name}' at '{member}' failed to satisfy constraint: Member must have length \
          {constraint}"
@@ -183,7 +184,7 @@ fn length(member: &str, name: &str, constraint: &str) -> String {
 }
 
 #[test]
-fn local_indexes_must_fit_the_table() {
+fn create_table_rejects_invalid_local_indexes() {
     let all = || json!({"ProjectionType": "ALL"});
     create_refused(json!({"LocalSecondaryIndexes": []}), "OOMPVWI: List of LocalSecondaryIndexes is empty");
     create_refused(
@@ -223,7 +224,7 @@ fn local_indexes_must_fit_the_table() {
 }
 
 #[test]
-fn projections_must_fit() {
+fn create_table_rejects_invalid_index_projections() {
     for (projection, expected) in [
         (json!({}), "OOMPVWI: Unknown ProjectionType: null"),
         (
@@ -252,11 +253,14 @@ fn projections_must_fit() {
     let error = CreateTable::parse(
         with(plain(), indexed(&["a", "b", "c"], json!([index("idx", &["a", "c"], included(21))]))).as_bytes(),
     );
-    assert!(text(error.expect_err("21 names")).ends_with("Member must have length less than or equal to 20"));
+    assert!(
+        text(error.expect_err("21 NonKeyAttributes should be rejected"))
+            .ends_with("Member must have length less than or equal to 20")
+    );
 }
 
 #[test]
-fn billing_must_be_consistent() {
+fn create_table_rejects_throughput_that_conflicts_with_billing_mode() {
     let throughput = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 6});
     create_refused(
         json!({"ProvisionedThroughput": throughput}),
@@ -304,7 +308,7 @@ fn billing_must_be_consistent() {
 }
 
 #[test]
-fn refusals_of_the_catalog_are_told_as_dynamodb_tells_them() {
+fn rejected_catalog_changes_map_to_dynamodb_error_messages() {
     let busy = |status| CatalogRefusal::TableBusy { name: "t".into(), status };
     for (refusal, expected) in [
         (CatalogRefusal::TableExists("t".into()), "ResourceInUseException: Table already exists: t"),
@@ -330,7 +334,7 @@ fn refusals_of_the_catalog_are_told_as_dynamodb_tells_them() {
     }
 }
 
-/// A catalog with these tables, made at 1,500 ms.
+/// Returns a catalog with one table for each CreateTable request body, all created at time 1,500 ms.
 fn catalog(bodies: &[String]) -> Catalog {
     let mut catalog = Catalog::default();
     let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
@@ -341,19 +345,19 @@ fn catalog(bodies: &[String]) -> Catalog {
         authority: Secret::default(),
     };
     let at = Stamp { now_ms: 1_500 };
-    catalog.step(Change::InitCluster { identity, node }, &at).expect("the first start");
+    catalog.step(Change::InitCluster { identity, node }, &at).expect("cluster initialization should succeed");
     for body in bodies {
-        let change = CreateTable::parse(body.as_bytes()).expect("a good table").change(None, Vec::new());
+        let change = CreateTable::parse(body.as_bytes()).expect("the request should be valid").change(None, Vec::new());
         assert!(matches!(catalog.step(change, &at), Ok(Outcome::Table(_))));
     }
     catalog
 }
 
-fn shown(table: &TableDescription, status: Option<TableStatus>, counts: &[IndexCount]) -> Json {
-    shown_global(table, status, counts, None)
+fn rendered_table(table: &TableDescription, status: Option<TableStatus>, counts: &[IndexCount]) -> Json {
+    rendered_global_table(table, status, counts, None)
 }
 
-fn shown_global(
+fn rendered_global_table(
     table: &TableDescription,
     status: Option<TableStatus>,
     counts: &[IndexCount],
@@ -373,8 +377,8 @@ fn shown_global(
         now_ms: 2_000,
     }
     .render(Reply::Table, &mut out);
-    let mut body: Json = serde_json::from_slice(&out).expect("a body is JSON");
-    let id = body["Table"]["TableId"].as_str().expect("an id").to_owned();
+    let mut body: Json = serde_json::from_slice(&out).expect("the response should be valid JSON");
+    let id = body["Table"]["TableId"].as_str().expect("the response should have a TableId").to_owned();
     let parts: Vec<usize> = id.split('-').map(str::len).collect();
     assert_eq!(parts, [8, 4, 4, 4, 12], "{id}");
     body["Table"]["TableId"] = json!("id");
@@ -382,16 +386,16 @@ fn shown_global(
 }
 
 #[test]
-fn a_table_is_shown_with_everything() {
+fn describe_table_renders_all_response_fields() {
     let include = json!({"ProjectionType": "INCLUDE", "NonKeyAttributes": ["x"]});
     let mut changes = indexed(&["a", "b", "c"], json!([index("idx", &["a", "c"], include.clone())]));
     changes["OnDemandThroughput"] = json!({"MaxReadRequestUnits": 9});
     changes["TableClass"] = json!("STANDARD_INFREQUENT_ACCESS");
     changes["DeletionProtectionEnabled"] = json!(true);
-    // Nothing is encrypted by it, so nothing is shown of it.
+    // Stator encrypts nothing for `SSESpecification`, so the table description does not mention it.
     changes["SSESpecification"] = json!({"Enabled": true, "KMSMasterKeyId": "alias/mine"});
     let catalog = catalog(&[with(plain(), changes)]);
-    let table = catalog.table("music").expect("made");
+    let table = catalog.table("music").expect("the table should exist");
     let counts = [(0, 2, 300), (0, 1, 50), (1, 2, 80)].map(|(index, items, bytes)| IndexCount {
         index: IndexNumber(index),
         items,
@@ -423,25 +427,26 @@ fn a_table_is_shown_with_everything() {
         "TableClassSummary": {"TableClass": "STANDARD_INFREQUENT_ACCESS"},
         "DeletionProtectionEnabled": true,
     });
-    assert_eq!(shown(table, Some(TableStatus::Active), &counts), expected);
-    let own = shown(table, None, &counts);
+    assert_eq!(rendered_table(table, Some(TableStatus::Active), &counts), expected);
+    let own = rendered_table(table, None, &counts);
     assert_eq!(own["BillingModeSummary"], json!({"BillingMode": "PAY_PER_REQUEST"}));
     assert_eq!((&own["TableStatus"], &own["WarmThroughput"]["Status"]), (&json!("CREATING"), &json!("UPDATING")));
 }
 
 #[test]
-fn a_table_that_comes_or_goes_is_described_with_less() {
+fn create_and_delete_table_responses_omit_some_table_description_fields() {
     let mut changes = indexed(&["a", "b", "c"], json!([index("idx", &["a", "c"], json!({"ProjectionType": "ALL"}))]));
     changes["GlobalSecondaryIndexes"] = json!([index("all", &["c"], json!({"ProjectionType": "ALL"}))]);
     let catalog = catalog(&[with(plain(), changes)]);
-    let table = catalog.table("music").expect("made");
-    let left_out = |status| {
-        let (whole, shown) = (shown(table, None, &[]), shown(table, Some(status), &[]));
-        let members = whole.as_object().expect("members").keys();
+    let table = catalog.table("music").expect("the table should exist");
+    let omitted = |status| {
+        let (whole, shown) = (rendered_table(table, None, &[]), rendered_table(table, Some(status), &[]));
+        let members = whole.as_object().expect("the value should be a JSON object").keys();
         members.filter(|name| shown.get(name).is_none()).cloned().collect::<Vec<_>>()
     };
-    assert_eq!(left_out(TableStatus::Creating), ["WarmThroughput"]);
-    let without = &shown(table, Some(TableStatus::Creating), &[])["GlobalSecondaryIndexes"][0]["WarmThroughput"];
+    assert_eq!(omitted(TableStatus::Creating), ["WarmThroughput"]);
+    let without =
+        &rendered_table(table, Some(TableStatus::Creating), &[])["GlobalSecondaryIndexes"][0]["WarmThroughput"];
     assert_eq!(without, &json!(null));
     let all = [
         "AttributeDefinitions",
@@ -451,22 +456,22 @@ fn a_table_that_comes_or_goes_is_described_with_less() {
         "LocalSecondaryIndexes",
         "WarmThroughput",
     ];
-    assert_eq!(left_out(TableStatus::Deleting), all);
+    assert_eq!(omitted(TableStatus::Deleting), all);
 }
 
 #[test]
-fn a_provisioned_table_shows_its_throughput() {
+fn describe_table_reports_provisioned_throughput_after_update() {
     let throughput = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 6});
     let mut catalog =
         catalog(&[with(plain(), json!({"BillingMode": "PROVISIONED", "ProvisionedThroughput": throughput}))]);
-    let id = catalog.table("music").expect("made").id;
+    let id = catalog.table("music").expect("the table should exist").id;
     let less =
         json!({"TableName": "music", "ProvisionedThroughput": {"ReadCapacityUnits": 4, "WriteCapacityUnits": 7}});
-    let update = UpdateTable::parse(less.to_string().as_bytes()).expect("a good update").change(1);
+    let update = UpdateTable::parse(less.to_string().as_bytes()).expect("the request should be valid").change(1);
     for change in [Change::TableReady { id, version: 1 }, update] {
-        catalog.step(change, &Stamp { now_ms: 1_750 }).expect("the change is made");
+        catalog.step(change, &Stamp { now_ms: 1_750 }).expect("the catalog should accept the change");
     }
-    let table = shown(catalog.table("music").expect("there"), None, &[]);
+    let table = rendered_table(catalog.table("music").expect("the table should exist"), None, &[]);
     let expected = json!({
         "LastIncreaseDateTime": 1.75,
         "LastDecreaseDateTime": 1.75,
@@ -480,10 +485,10 @@ fn a_provisioned_table_shows_its_throughput() {
 }
 
 #[test]
-fn a_table_made_again_has_another_id() {
+fn recreated_table_has_a_new_table_id() {
     let id = |catalog: &Catalog| {
         let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
-        let table = catalog.table("music").expect("there").clone();
+        let table = catalog.table("music").expect("the table should exist").clone();
         let mut out = Vec::new();
         TableView {
             table: &table,
@@ -497,26 +502,26 @@ fn a_table_made_again_has_another_id() {
             now_ms: 0,
         }
         .render(Reply::TableDescription, &mut out);
-        let body: Json = serde_json::from_slice(&out).expect("a body is JSON");
-        body["TableDescription"]["TableId"].as_str().expect("an id").to_owned()
+        let body: Json = serde_json::from_slice(&out).expect("the response should be valid JSON");
+        body["TableDescription"]["TableId"].as_str().expect("the response should have a TableId").to_owned()
     };
     let mut catalog = catalog(&[plain().to_string()]);
     let first = id(&catalog);
     assert_eq!(first, id(&catalog));
-    let table = catalog.table("music").expect("there").id;
+    let table = catalog.table("music").expect("the table should exist").id;
     for change in [
         Change::TableReady { id: table, version: 1 },
         Change::DeleteTable { name: "music".into() },
         Change::TableDeleted { id: table },
-        CreateTable::parse(plain().to_string().as_bytes()).expect("good").change(None, vec![]),
+        CreateTable::parse(plain().to_string().as_bytes()).expect("the request should be valid").change(None, vec![]),
     ] {
-        catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the change is made");
+        catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the catalog should accept the change");
     }
     assert_ne!(first, id(&catalog));
 }
 
 #[test]
-fn lists_are_paged() {
+fn list_tables_paginates_by_limit_and_start_name() {
     let bodies: Vec<String> = (0..5).map(|number| with(plain(), json!({"TableName": format!("t-{number}")}))).collect();
     let catalog = catalog(&bodies);
     for (body, expected) in [
@@ -530,8 +535,12 @@ fn lists_are_paged() {
         (json!({"ExclusiveStartTableName": "zzz"}), json!({"TableNames": []})),
     ] {
         let mut out = Vec::new();
-        ListTables::parse(body.to_string().as_bytes()).expect("a good list").render(&catalog, &mut out);
-        assert_eq!(serde_json::from_slice::<Json>(&out).expect("a body is JSON"), expected, "{body}");
+        ListTables::parse(body.to_string().as_bytes()).expect("the request should be valid").render(&catalog, &mut out);
+        assert_eq!(
+            serde_json::from_slice::<Json>(&out).expect("the response should be valid JSON"),
+            expected,
+            "{body}"
+        );
     }
     for limit in [0, 101] {
         assert!(ListTables::parse(json!({"Limit": limit}).to_string().as_bytes()).is_err());
@@ -539,13 +548,13 @@ fn lists_are_paged() {
 }
 
 #[test]
-fn limits_and_endpoints_are_told() {
+fn describe_limits_and_describe_endpoints_render_expected_bodies() {
     let mut out = Vec::new();
-    DescribeLimits::parse(b"{}").expect("good").render(&mut out);
+    DescribeLimits::parse(b"{}").expect("the request should be valid").render(&mut out);
     let limits = r#"{"AccountMaxReadCapacityUnits":80000,"AccountMaxWriteCapacityUnits":80000,"TableMaxReadCapacityUnits":40000,"TableMaxWriteCapacityUnits":40000}"#;
     assert_eq!(String::from_utf8_lossy(&out), limits);
     out.clear();
-    DescribeEndpoints::parse(b"{}").expect("good").render("127.0.0.1:8000", &mut out);
+    DescribeEndpoints::parse(b"{}").expect("the request should be valid").render("127.0.0.1:8000", &mut out);
     let endpoints = r#"{"Endpoints":[{"Address":"127.0.0.1:8000","CachePeriodInMinutes":1440}]}"#;
     assert_eq!(String::from_utf8_lossy(&out), endpoints);
     assert!(DescribeLimits::parse(b"").is_err());

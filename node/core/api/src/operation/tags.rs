@@ -2,7 +2,7 @@
 
 use super::{TableReference, model, table_members};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{Change, TableDescription};
 use std::collections::BTreeMap;
@@ -14,7 +14,10 @@ static TAG_INPUT: Structure = Structure {
 
 static UNTAG_INPUT: Structure = Structure {
     name: "UntagResourceInput",
-    members: &[model::RESOURCE_ARN, Member::required("TagKeys", &Shape::list(&Shape::String(Names::Length(1, 128))))],
+    members: &[
+        model::RESOURCE_ARN,
+        Member::required("TagKeys", &Shape::list(&Shape::String(StringRule::Length(1, 128)))),
+    ],
 };
 
 static LIST_INPUT: Structure = Structure {
@@ -22,16 +25,17 @@ static LIST_INPUT: Structure = Structure {
     members: &[model::RESOURCE_ARN, Member::optional("NextToken", &Shape::TEXT)],
 };
 
-/// A checked TagResource or UntagResource. The reply has no body beyond the empty one.
+/// A validated TagResource or UntagResource request. The response body is empty.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChangeTags {
-    /// Given as an ARN: to be checked against the cluster's [`Owner`](crate::arn::Owner).
+    /// The table, given as an ARN. The caller must check the ARN against the cluster's [`Owner`](crate::arn::Owner).
     pub table: TableReference,
     set: BTreeMap<String, String>,
     remove: Vec<String>,
 }
 
 impl ChangeTags {
+    /// Parses and validates a TagResource request body.
     pub fn parse_tag(body: &[u8]) -> Result<ChangeTags, ApiError> {
         let request = reader::read(body, &TAG_INPUT)?;
         let members = request.members();
@@ -43,6 +47,7 @@ impl ChangeTags {
         Ok(ChangeTags { table, set, remove: Vec::new() })
     }
 
+    /// Parses and validates an UntagResource request body.
     pub fn parse_untag(body: &[u8]) -> Result<ChangeTags, ApiError> {
         let request = reader::read(body, &UNTAG_INPUT)?;
         let members = request.members();
@@ -55,29 +60,33 @@ impl ChangeTags {
         Ok(ChangeTags { table, set: BTreeMap::new(), remove })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that sets or removes the tags.
     pub fn change(self) -> Change {
         Change::ChangeTags { table: self.table.name, set: self.set, remove: self.remove }
     }
 }
 
-/// A checked ListTagsOfResource. All tags of a table fit one page, so no `NextToken` is ever handed out.
+/// A validated ListTagsOfResource request. All tags of a table fit in one page, so the response never has a
+/// `NextToken`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListTags {
+    /// The table whose tags are listed (`ResourceArn`).
     pub table: TableReference,
 }
 
 impl ListTags {
+    /// Parses and validates a ListTagsOfResource request body. Rejects any `NextToken`.
     pub fn parse(body: &[u8]) -> Result<ListTags, ApiError> {
         let request = reader::read(body, &LIST_INPUT)?;
         let members = request.members();
         let table = TableReference::read_resource(members)?;
         if members.has("NextToken") {
-            return table_members::invalid("NextToken was not handed out by this operation");
+            return table_members::invalid("NextToken was not issued by this operation");
         }
         Ok(ListTags { table })
     }
 
+    /// Writes the response body with all tags of `table`.
     pub fn render(&self, table: &TableDescription, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut list = List::begin(body.member("Tags"));

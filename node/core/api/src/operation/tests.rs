@@ -1,4 +1,4 @@
-//! Requests in, refusals or commands out; replies in, bodies out. Each text of DynamoDB's stands here at least once.
+//! Tests request parsing and response rendering. Every DynamoDB error message appears in these tests at least once.
 
 mod bodies;
 mod global_indexes;
@@ -16,7 +16,7 @@ mod wording;
 
 use super::Paging;
 use crate::fuzz::parse_any;
-use crate::{ApiError, Wire};
+use crate::{ApiError, ErrorResponse};
 use stator_catalog::TableDescription;
 use stator_partition::Command;
 
@@ -24,51 +24,52 @@ fn run(operation: &str, body: &str) -> Result<Vec<Command>, ApiError> {
     parse_any(&format!("DynamoDB_20120810.{operation}"), body.as_bytes())
 }
 
-/// The body of a Query's or Scan's reply.
+/// Renders the response body of a Query or Scan.
 fn body(paging: &Paging, table: &TableDescription) -> Vec<u8> {
     let (mut written, mut out) = (Vec::new(), Vec::new());
     paging.render(table, &mut written, &mut out);
     [written.concat(), out].concat()
 }
 
-/// The error as `Type: text`.
-fn shown(error: ApiError) -> String {
-    let wire = Wire::from(error);
+/// Formats an error as `Type: message`.
+fn format_error(error: ApiError) -> String {
+    let wire = ErrorResponse::from(error);
     match wire.message {
         Some(message) => format!("{}: {message}", wire.type_name.rsplit('#').next().unwrap_or_default()),
         None => wire.type_name.to_owned(),
     }
 }
 
-/// Expects a refusal, `Type: text`.
+/// Asserts that the request is rejected with the error `expected`, given as `Type: message`.
 #[track_caller]
-fn refused(operation: &str, body: &str, expected: &str) {
+fn assert_rejected(operation: &str, body: &str, expected: &str) {
     match run(operation, body) {
-        Ok(commands) => panic!("{operation} {body}\nwas taken: {commands:?}"),
-        Err(error) => assert_eq!(shown(error), expected, "{operation} {body}"),
+        Ok(commands) => panic!("{operation} {body}\nwas unexpectedly accepted: {commands:?}"),
+        Err(error) => assert_eq!(format_error(error), expected, "{operation} {body}"),
     }
 }
 
-/// Expects a ValidationException.
+/// Asserts that the request is rejected with a ValidationException that has the message `text`.
 #[track_caller]
-fn invalid(operation: &str, body: &str, text: &str) {
-    refused(operation, body, &format!("ValidationException: {text}"));
+fn assert_invalid(operation: &str, body: &str, text: &str) {
+    assert_rejected(operation, body, &format!("ValidationException: {text}"));
 }
 
-/// Expects a ValidationException that needs no table, with what its operation says before it.
+/// Asserts a ValidationException that is raised before the table is looked up. Adds the prefix that single-item writes
+/// put before such messages.
 #[track_caller]
-fn invalid_itself(operation: &str, body: &str, text: &str) {
+fn assert_invalid_request(operation: &str, body: &str, text: &str) {
     let detected = match operation {
         "PutItem" | "UpdateItem" | "DeleteItem" => "1 validation error detected: ",
         _ => "",
     };
-    invalid(operation, body, &format!("{detected}{text}"));
+    assert_invalid(operation, body, &format!("{detected}{text}"));
 }
 
 #[track_caller]
-fn taken(operation: &str, body: &str) -> Vec<Command> {
+fn accepted(operation: &str, body: &str) -> Vec<Command> {
     match run(operation, body) {
         Ok(commands) => commands,
-        Err(error) => panic!("{operation} {body}\nwas refused: {}", shown(error)),
+        Err(error) => panic!("{operation} {body}\nwas unexpectedly rejected: {}", format_error(error)),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{TableReference, model};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use crate::render::{self, Object};
 use stator_catalog::{Change, TableDescription, TimeToLiveStatus};
 
@@ -10,7 +10,7 @@ const SPECIFICATION_MEMBERS: &Structure = &Structure {
     name: "TimeToLiveSpecification",
     members: &[
         Member::required("Enabled", &Shape::Boolean),
-        Member::required("AttributeName", &Shape::String(Names::Length(1, 255))),
+        Member::required("AttributeName", &Shape::String(StringRule::Length(1, 255))),
     ],
 };
 
@@ -24,15 +24,17 @@ static UPDATE_INPUT: Structure = Structure {
 
 static DESCRIBE_INPUT: Structure = Structure { name: "DescribeTimeToLiveInput", members: &[model::TABLE_NAME] };
 
-/// A checked UpdateTimeToLive.
+/// A validated UpdateTimeToLive request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateTimeToLive {
+    /// The table to update (`TableName`).
     pub table: TableReference,
     attribute: String,
     enabled: bool,
 }
 
 impl UpdateTimeToLive {
+    /// Parses and validates an UpdateTimeToLive request body.
     pub fn parse(body: &[u8]) -> Result<UpdateTimeToLive, ApiError> {
         let request = reader::read_named(body, &UPDATE_INPUT)?;
         let members = request.members();
@@ -44,7 +46,7 @@ impl UpdateTimeToLive {
         })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that enables or disables time to live.
     pub fn change(&self) -> Change {
         Change::ChangeTimeToLive {
             table: self.table.name.clone(),
@@ -54,7 +56,7 @@ impl UpdateTimeToLive {
         }
     }
 
-    /// The specification once more.
+    /// Writes the response body, which echoes the request's `TimeToLiveSpecification`.
     pub fn render(&self, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut specification = Object::begin(body.member("TimeToLiveSpecification"));
@@ -65,25 +67,28 @@ impl UpdateTimeToLive {
     }
 }
 
-/// A checked DescribeTimeToLive.
+/// A validated DescribeTimeToLive request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeTimeToLive {
+    /// The table to describe (`TableName`).
     pub table: TableReference,
 }
 
 impl DescribeTimeToLive {
+    /// Parses and validates a DescribeTimeToLive request body.
     pub fn parse(body: &[u8]) -> Result<DescribeTimeToLive, ApiError> {
         let request = reader::read_named(body, &DESCRIBE_INPUT)?;
         Ok(DescribeTimeToLive { table: TableReference::read(request.members())? })
     }
 
+    /// Writes the response body with the time to live status of `table`.
     pub fn render(&self, table: &TableDescription, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut description = Object::begin(body.member("TimeToLiveDescription"));
         let known = table.time_to_live.as_ref();
         let status = known.map_or(TimeToLiveStatus::Disabled, |known| known.status);
         render::string(status.name(), description.member("TimeToLiveStatus"));
-        // What was once enabled is not remembered.
+        // Once time to live is disabled, the former attribute name is not reported.
         if let Some(known) = known.filter(|known| known.status != TimeToLiveStatus::Disabled) {
             render::string(&known.attribute, description.member("AttributeName"));
         }

@@ -1,21 +1,21 @@
-//! TransactGetItems: up to 100 items of any tables, as they stood at one moment.
+//! TransactGetItems: reads up to 100 items from any tables as one consistent snapshot.
 
 use super::attributes;
-use super::expressions::{self, Substitutes};
+use super::expressions::{self, ExpressionAttributes};
 use super::get_item::PROJECTION_GRAMMAR;
 use super::model::{self, TableReference};
 use super::transact_write_items::{ITEMS_MAX, check_count};
 use super::transaction_items::{TransactionItems, render_responses};
 use super::{Operation, TableAction, Tables, check_serving};
-use crate::capacity::{CapacityDetail, Consumed, ConsumedByTable, Side, Units};
+use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::Object;
 use stator_expression::Projection;
 use stator_item::Item;
 use stator_partition::items::Get;
-use stator_partition::items::Got;
-use stator_partition::transactions::{Place, PlacedGet};
+use stator_partition::items::GetReply;
+use stator_partition::transactions::{ItemLocation, LocatedGet};
 use std::collections::BTreeMap;
 
 static GET: Structure = Structure {
@@ -36,7 +36,7 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// One item of the request.
+/// One `Get` entry of a TransactGetItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct ItemGet {
     pub table: TableReference,
@@ -44,7 +44,7 @@ pub(super) struct ItemGet {
     pub projection: Option<Projection>,
 }
 
-/// A checked TransactGetItems.
+/// A validated TransactGetItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactGetItems {
     gets: Vec<ItemGet>,
@@ -52,18 +52,20 @@ pub struct TransactGetItems {
 }
 
 impl TransactGetItems {
-    /// The TransactGetItems of a client of the accelerator, which projects whole items.
+    /// Builds the request from a DAX client's call. The reads fetch whole items, and the DAX code applies projections
+    /// afterwards.
     pub(super) fn of_dax(members: Members<'_>, gets: Vec<ItemGet>) -> Result<TransactGetItems, ApiError> {
         check_count(gets.len())?;
         Ok(TransactGetItems { gets, capacity: CapacityDetail::read(members) })
     }
 
-    /// What each table's reads consumed; `None`: that is not asked for.
-    pub(super) fn consumed(&self, got: &[Got]) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
+    /// Returns the read capacity consumed per table, or `None` if the client did not request it.
+    pub(super) fn consumed(&self, results: &[GetReply]) -> Option<(CapacityDetail, ConsumedByTable<'_>)> {
         let references: Vec<_> = self.references().collect();
-        (self.capacity != CapacityDetail::None).then(|| (self.capacity, reads_consumed(&references, got)))
+        (self.capacity != CapacityDetail::None).then(|| (self.capacity, reads_consumed(&references, results)))
     }
 
+    /// Parses and validates a TransactGetItems request body.
     pub fn parse(body: &[u8]) -> Result<TransactGetItems, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -73,8 +75,8 @@ impl TransactGetItems {
         Ok(TransactGetItems { gets, capacity: CapacityDetail::read(members) })
     }
 
-    /// What is done to which table, in order. The tables' ARNs have to be checked against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// Returns the IAM action and table of each read, in request order. The caller must check the table ARNs against
+    /// the cluster's [`Owner`](crate::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
         self.references().map(|table| Operation::GetItem.on(table))
     }
@@ -83,37 +85,37 @@ impl TransactGetItems {
         self.gets.iter().map(|get| &get.table)
     }
 
-    /// The reads in order.
-    pub fn gets(&self, tables: &Tables) -> Result<Vec<PlacedGet>, ApiError> {
+    /// Validates each read against its table and returns the reads in request order.
+    pub fn gets(&self, tables: &Tables) -> Result<Vec<LocatedGet>, ApiError> {
         let mut gets = TransactionItems::new();
         for get in &self.gets {
             let table = tables.get(&get.table.name).ok_or_else(ApiError::no_such_table)?;
             check_serving(table)?;
             attributes::refuse_paths_into_keys(get.projection.iter().flat_map(Projection::paths), table)?;
-            gets.push(table, attributes::typed_key_of_key(&get.key, &table.key), |key| {
-                let place = Place { table: table.id, token: key.token() };
-                Ok(PlacedGet { place, get: Get { key, projection: get.projection.clone() } })
+            gets.push(table, attributes::parse_typed_key(&get.key, &table.key), |key| {
+                let location = ItemLocation { table: table.id, token: key.token() };
+                Ok(LocatedGet { location, get: Get { key, projection: get.projection.clone() } })
             })?;
         }
-        gets.fitting()
+        gets.finish()
     }
 
-    /// The response's body, from the items in the order of the reads.
-    pub fn render(&self, tables: &Tables, got: &[Got], out: &mut Vec<u8>) -> Result<(), ApiError> {
+    /// Writes the response body. `results` holds the result of each read, in request order.
+    pub fn render(&self, tables: &Tables, results: &[GetReply], out: &mut Vec<u8>) -> Result<(), ApiError> {
         let mut object = Object::begin(out);
-        if let Some((detail, consumed)) = self.consumed(got) {
-            Side::Read.render(&consumed, tables, detail, object.member("ConsumedCapacity"));
+        if let Some((detail, consumed)) = self.consumed(results) {
+            TransactionMode::Read.render(&consumed, tables, detail, object.member("ConsumedCapacity"));
         }
-        render_responses(got.iter().map(|got| Ok(got.item.as_ref())), object.member("Responses"))?;
+        render_responses(results.iter().map(|got| Ok(got.item.as_ref())), object.member("Responses"))?;
         object.end();
         Ok(())
     }
 }
 
-/// What reads consumed of each table. `references` are their tables, in order.
-pub(super) fn reads_consumed<'r>(references: &[&'r TableReference], got: &[Got]) -> ConsumedByTable<'r> {
-    let mut consumed: BTreeMap<&TableReference, Consumed> = BTreeMap::new();
-    for (reference, got) in references.iter().zip(got) {
+/// Sums the consumed read capacity per table. `references` gives the table of each read, in order.
+pub(super) fn reads_consumed<'r>(references: &[&'r TableReference], results: &[GetReply]) -> ConsumedByTable<'r> {
+    let mut consumed: BTreeMap<&TableReference, ConsumedCapacity> = BTreeMap::new();
+    for (reference, got) in references.iter().zip(results) {
         consumed.entry(reference).or_default().table += Units::of_transaction_read(got.read_bytes);
     }
     consumed.into_iter().collect()
@@ -122,7 +124,7 @@ pub(super) fn reads_consumed<'r>(references: &[&'r TableReference], got: &[Got])
 impl ItemGet {
     fn read(members: Members<'_>) -> Result<ItemGet, ApiError> {
         let table = TableReference::read(members)?;
-        let substitutes = Substitutes::read(members, &PROJECTION_GRAMMAR)?;
+        let substitutes = ExpressionAttributes::read(members, &PROJECTION_GRAMMAR)?;
         let key = members.map("Key").map(attributes::item).transpose()?.unwrap_or_default();
         let placeholders = substitutes.placeholders();
         let projection = expressions::projection(members, &placeholders)?;

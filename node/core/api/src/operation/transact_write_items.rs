@@ -1,14 +1,14 @@
-//! TransactWriteItems: up to 100 writes and checks of items in any tables, all or none.
+//! TransactWriteItems: atomically performs up to 100 writes and condition checks on items in any tables.
 
 use super::attributes;
-use super::expressions::{self, Grammar, Substitutes};
+use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::model::{self, TableReference};
 use super::transact_get_items::reads_consumed;
 use super::transaction_items::{TransactionItems, check_size};
 use super::update_item::refuse_key_changes;
 use super::{TableAction, Tables, check_serving};
-use crate::capacity::{CapacityDetail, Consumed, ConsumedByTable, Side};
-use crate::collection_metrics::{self, CollectionsOf};
+use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode};
+use crate::collection_metrics::{self, TableCollections};
 use crate::error_table::ApiError;
 use crate::reader::{self, Member, Members, Shape, Structure};
 use crate::render::Object;
@@ -17,11 +17,11 @@ use stator_expression::{Condition, Kind, Update};
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key};
 use stator_partition::items::{Delete, Put, UpdateItem, WriteOptions};
-use stator_partition::items::{Got, Written};
-use stator_partition::transactions::{Check, Place, PlacedGet, PlacedWrite, RequestToken, TransactionWrite};
+use stator_partition::items::{GetReply, WriteReply};
+use stator_partition::transactions::{Check, ItemLocation, LocatedGet, LocatedWrite, RequestToken, TransactionWrite};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Items of one transaction.
+/// Maximum number of items in one transaction.
 pub(super) const ITEMS_MAX: usize = 100;
 
 static CONDITION_CHECK: Structure = Structure {
@@ -92,16 +92,19 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// Expressions here have no predecessors.
-const CONDITION_GRAMMAR: Grammar =
-    Grammar { expressions: &["ConditionExpression"], legacy: &[], valueless: Some(": ConditionExpression is null") };
+/// Expression parameters of a transaction entry that has only a condition. Transactions have no legacy parameters.
+const CONDITION_GRAMMAR: Grammar = Grammar {
+    expressions: &["ConditionExpression"],
+    legacy: &[],
+    unused_values_suffix: Some(": ConditionExpression is null"),
+};
 const UPDATE_GRAMMAR: Grammar = Grammar {
     expressions: &["UpdateExpression", "ConditionExpression"],
     legacy: &[],
-    valueless: Some(": UpdateExpression and ConditionExpression are null"),
+    unused_values_suffix: Some(": UpdateExpression and ConditionExpression are null"),
 };
 
-/// What is done with one item.
+/// The action that a transaction performs on one item.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Action {
     Check,
@@ -111,7 +114,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// As IAM names it.
+    /// Returns the IAM action name.
     fn name(&self) -> &'static str {
         match self {
             Action::Check => "ConditionCheckItem",
@@ -122,18 +125,18 @@ impl Action {
     }
 }
 
-/// One item of the request.
+/// One entry of a TransactWriteItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct ItemWrite {
     pub table: TableReference,
     pub action: Action,
-    /// The item of a put, else the key.
+    /// The whole item for a put, or only the key for the other actions.
     pub item: Item,
     pub condition: Option<Condition>,
     pub old_item_on_failure: bool,
 }
 
-/// A checked TransactWriteItems.
+/// A validated TransactWriteItems request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TransactWriteItems {
     writes: Vec<ItemWrite>,
@@ -142,33 +145,34 @@ pub struct TransactWriteItems {
     collection_size: bool,
 }
 
-/// What a transaction of writes is answered with.
+/// The result of a successful write transaction.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Outcome {
-    /// For each write, in order.
-    Written(Vec<Written>),
-    /// The request was carried out before. The items as they are now, if capacity is asked for: reading them is what it consumed.
-    Repeated(Vec<Got>),
+    /// The transaction committed. Holds the result of each write, in request order.
+    Written(Vec<WriteReply>),
+    /// The request is an idempotent retry of a committed transaction, and is charged as a read of its items. Holds the
+    /// current items if the client requested consumed capacity.
+    Repeated(Vec<GetReply>),
 }
 
 impl Outcome {
-    /// What was consumed of each table. `references` are the tables of the writes, in order.
-    pub(super) fn consumed<'r>(&self, references: &[&'r TableReference]) -> (Side, ConsumedByTable<'r>) {
+    /// Sums the consumed capacity per table. `references` gives the table of each write, in order.
+    pub(super) fn consumed<'r>(&self, references: &[&'r TableReference]) -> (TransactionMode, ConsumedByTable<'r>) {
         match self {
             Outcome::Written(written) => {
-                let mut consumed: BTreeMap<&TableReference, Consumed> = BTreeMap::new();
+                let mut consumed: BTreeMap<&TableReference, ConsumedCapacity> = BTreeMap::new();
                 for (reference, written) in references.iter().zip(written) {
                     consumed.entry(reference).or_default().add_write(written);
                 }
-                (Side::Write, consumed.into_iter().collect())
+                (TransactionMode::Write, consumed.into_iter().collect())
             }
-            Outcome::Repeated(got) => (Side::Read, reads_consumed(references, got)),
+            Outcome::Repeated(results) => (TransactionMode::Read, reads_consumed(references, results)),
         }
     }
 }
 
 impl TransactWriteItems {
-    /// The TransactWriteItems of a client of the accelerator.
+    /// Builds the request from a DAX client's call.
     pub(super) fn of_dax(members: Members<'_>, writes: Vec<ItemWrite>) -> Result<TransactWriteItems, ApiError> {
         check_count(writes.len())?;
         Ok(TransactWriteItems::with(members, writes))
@@ -183,13 +187,15 @@ impl TransactWriteItems {
         }
     }
 
-    /// What was consumed of each table, and whether by reads or writes; `None`: that is not asked for.
-    pub(super) fn consumed(&self, outcome: &Outcome) -> Option<(CapacityDetail, Side, ConsumedByTable<'_>)> {
+    /// Returns the capacity consumed per table and whether it is read or write capacity, or `None` if the client did
+    /// not request it.
+    pub(super) fn consumed(&self, outcome: &Outcome) -> Option<(CapacityDetail, TransactionMode, ConsumedByTable<'_>)> {
         let references: Vec<_> = self.references().collect();
         let (side, consumed) = outcome.consumed(&references);
         (self.capacity != CapacityDetail::None).then_some((self.capacity, side, consumed))
     }
 
+    /// Parses and validates a TransactWriteItems request body.
     pub fn parse(body: &[u8]) -> Result<TransactWriteItems, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -200,8 +206,8 @@ impl TransactWriteItems {
         Ok(TransactWriteItems::with(members, writes))
     }
 
-    /// What is done to which table, in order. The tables' ARNs have to be checked against the cluster's
-    /// [`Owner`](crate::arn::Owner).
+    /// Returns the IAM action and table of each write, in request order. The caller must check the table ARNs against
+    /// the cluster's [`Owner`](crate::arn::Owner).
     pub fn actions(&self) -> impl Iterator<Item = TableAction<'_>> {
         self.writes.iter().map(|write| TableAction::new(write.action.name(), &write.table))
     }
@@ -210,36 +216,39 @@ impl TransactWriteItems {
         self.writes.iter().map(|write| &write.table)
     }
 
-    /// The writes in order, and the request's token.
-    pub fn writes(&self, tables: &Tables) -> Result<(Vec<PlacedWrite>, Option<RequestToken>), ApiError> {
+    /// Validates each write against its table. Returns the writes in request order, and the idempotency token if there
+    /// is one.
+    pub fn writes(&self, tables: &Tables) -> Result<(Vec<LocatedWrite>, Option<RequestToken>), ApiError> {
         let mut writes = TransactionItems::new();
         for write in &self.writes {
             let table = tables.get(&write.table.name).ok_or_else(ApiError::no_such_table)?;
             check_serving(table)?;
-            writes.push(table, write.key(table), |key| write.place(key, table, self.collection_size))?;
+            writes.push(table, write.key(table), |key| write.routed_write(key, table, self.collection_size))?;
         }
-        let writes = writes.fitting()?;
+        let writes = writes.finish()?;
         check_size(&writes)?;
         let names = self.references().map(|table| table.name.as_str());
         let request = self.token.as_ref().map(|token| RequestToken::of(token, names.zip(&writes)));
         Ok((writes, request))
     }
 
-    /// The request with only its first item, whose partition stores the token. `None` if it has no token.
+    /// Returns a copy of the request with only its first item, whose partition stores the idempotency token. Returns
+    /// `None` if the request has no token.
     pub fn first_item_with_token(&self) -> Option<TransactWriteItems> {
         let token = Some(self.token.clone()?);
         Some(TransactWriteItems { writes: vec![self.writes.first()?.clone()], token, ..*self })
     }
 
-    /// The reads that a repeat of the request consumes, if it is to be told.
-    pub fn reads_of_repeat(&self, writes: &[PlacedWrite]) -> Vec<PlacedGet> {
+    /// Returns the reads that an idempotent retry of the request is charged for. Empty if the client did not request
+    /// consumed capacity.
+    pub fn reads_of_repeat(&self, writes: &[LocatedWrite]) -> Vec<LocatedGet> {
         if self.capacity == CapacityDetail::None {
             return Vec::new();
         }
-        writes.iter().map(PlacedWrite::read).collect()
+        writes.iter().map(LocatedWrite::read).collect()
     }
 
-    /// The response's body.
+    /// Writes the response body, with consumed capacity and item collection metrics if the client requested them.
     pub fn render(&self, tables: &Tables, outcome: &Outcome, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let mut object = Object::begin(out);
         if let Some((detail, side, consumed)) = self.consumed(outcome) {
@@ -257,22 +266,24 @@ impl TransactWriteItems {
         Ok(())
     }
 
-    /// Each item collection that was written, once, with its size as told last; where that is asked for.
-    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, outcome: &Outcome) -> Vec<CollectionsOf<'c>> {
+    /// Returns each written item collection once, with its last reported size. Empty unless the client requested item
+    /// collection metrics.
+    pub(super) fn collections<'c>(&'c self, tables: &'c Tables, outcome: &Outcome) -> Vec<TableCollections<'c>> {
         let Outcome::Written(written) = outcome else { return Vec::new() };
         let references: BTreeSet<&TableReference> = self.references().collect();
         let of_table = |reference: &'c TableReference| {
             let table = &**tables.get(&reference.name)?;
             let of_table = self.writes.iter().zip(written).filter(|(write, _)| write.table == *reference);
             let sized = of_table.filter_map(|(write, written)| Some((&write.item, written.collection_bytes?)));
-            let collections = collection_metrics::last_of_each(sized, table);
+            let collections = collection_metrics::latest_sizes(sized, table);
             (!collections.is_empty()).then_some((reference, table, collections))
         };
         references.into_iter().filter_map(of_table).collect()
     }
 }
 
-/// Refuses a transaction of no items or of too many. Requests in JSON are held against the model for that.
+/// Rejects a transaction with no items or too many. JSON requests do not need this, because the model's constraints
+/// cover it.
 pub(super) fn check_count(items: usize) -> Result<(), ApiError> {
     if (1..=ITEMS_MAX).contains(&items) {
         return Ok(());
@@ -281,7 +292,8 @@ pub(super) fn check_count(items: usize) -> Result<(), ApiError> {
 }
 
 impl ItemWrite {
-    /// `repeated_bytes` counts the repeated uses of placeholders over all items of the transaction.
+    /// Parses one transaction entry. `repeated_bytes` accumulates, over all entries, the bytes added by using the same
+    /// expression placeholder more than once.
     fn read(members: Members<'_>, repeated_bytes: &mut usize) -> Result<ItemWrite, ApiError> {
         let actions = ["ConditionCheck", "Put", "Delete", "Update"];
         let mut present = actions.iter().filter_map(|name| Some((*name, members.structure(name)?)));
@@ -295,13 +307,13 @@ impl ItemWrite {
         }
         let table = TableReference::read(members)?;
         let grammar = if name == "Update" { &UPDATE_GRAMMAR } else { &CONDITION_GRAMMAR };
-        let substitutes = Substitutes::read(members, grammar)?;
+        let substitutes = ExpressionAttributes::read(members, grammar)?;
         let attributes = if name == "Put" { "Item" } else { "Key" };
         let item = members.map(attributes).map(attributes::item).transpose()?.unwrap_or_default();
         if name == "Put" {
             attributes::check_item_size(&item)?;
         }
-        let placeholders = substitutes.placeholders().after_repeats(*repeated_bytes);
+        let placeholders = substitutes.placeholders().with_repeated_bytes(*repeated_bytes);
         let action = match name {
             "ConditionCheck" => Action::Check,
             "Put" => Action::Put,
@@ -315,18 +327,23 @@ impl ItemWrite {
         Ok(ItemWrite { table, action, item, condition, old_item_on_failure })
     }
 
-    /// The item's key, whatever its values.
+    /// Extracts the item's key. Checks the types of the key attributes, but not their values.
     fn key(&self, table: &TableDescription) -> Result<Key, ApiError> {
         match &self.action {
             Action::Put => attributes::typed_key_of_item(&self.item, &table.key),
-            Action::Check | Action::Delete | Action::Update(_) => attributes::typed_key_of_key(&self.item, &table.key),
+            Action::Check | Action::Delete | Action::Update(_) => attributes::parse_typed_key(&self.item, &table.key),
         }
     }
 
-    /// The write where its item lies.
-    fn place(&self, key: Key, table: &TableDescription, collection_size: bool) -> Result<PlacedWrite, ApiError> {
-        let place = Place { table: table.id, token: key.token() };
-        Ok(PlacedWrite { place, write: self.write(key, table, collection_size)? })
+    /// Builds the write together with its routing target: the table id and the key's token.
+    fn routed_write(
+        &self,
+        key: Key,
+        table: &TableDescription,
+        collection_size: bool,
+    ) -> Result<LocatedWrite, ApiError> {
+        let location = ItemLocation { table: table.id, token: key.token() };
+        Ok(LocatedWrite { location, write: self.write(key, table, collection_size)? })
     }
 
     fn write(&self, key: Key, table: &TableDescription, collection_size: bool) -> Result<TransactionWrite, ApiError> {

@@ -1,4 +1,4 @@
-//! The items of a transaction: each held against its table, and what is shown of those that were read.
+//! Validates the items of a transaction against their tables, and renders the results of transactional reads.
 
 use super::attributes::check_key;
 use crate::error_table::ApiError;
@@ -7,18 +7,18 @@ use stator_catalog::TableDescription;
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key, TableId};
 use stator_partition::Refusal;
-use stator_partition::transactions::{CancellationReason, Cancelled, PlacedWrite, TRANSACTION_BYTES_MAX};
+use stator_partition::transactions::{CancellationReason, CancellationReasons, LocatedWrite, TRANSACTION_BYTES_MAX};
 use std::collections::BTreeSet;
 
-/// What is said of an item that is in a transaction twice.
+/// Error message for a transaction that includes the same item twice.
 pub(super) const REPEATED_ITEM: &str = "Transaction request cannot include multiple operations on one item";
 
-/// What was asked for of each item, in order. One that does not fit its table cancels the transaction; a key that no item can have,
-/// and one that is there twice, refuse the request.
+/// Collects the validated operations of a transaction, in order. An item that does not match its table's schema cancels
+/// the transaction. An empty, oversized or duplicate key rejects the whole request.
 pub(super) struct TransactionItems<T> {
     items: Vec<T>,
     keys: BTreeSet<(TableId, Key)>,
-    reasons: Cancelled,
+    reasons: CancellationReasons,
 }
 
 impl<T> TransactionItems<T> {
@@ -26,7 +26,7 @@ impl<T> TransactionItems<T> {
         TransactionItems { items: Vec::new(), keys: BTreeSet::new(), reasons: Vec::new() }
     }
 
-    /// Takes the next one: its key as far as its types go, and what is made of it.
+    /// Adds the next item. `key` is the result of type-checking its key, and `make` builds the operation from the key.
     pub(super) fn push(
         &mut self,
         table: &TableDescription,
@@ -45,7 +45,7 @@ impl<T> TransactionItems<T> {
                 self.reasons.push(None);
             }
             Err(ApiError::Validation(text)) => {
-                // DynamoDB looks no further than the first, and tells of no other.
+                // DynamoDB gives a cancellation reason only for the first invalid item.
                 let is_first = self.reasons.iter().all(Option::is_none);
                 self.reasons.push(is_first.then_some(CancellationReason::Invalid(text)));
             }
@@ -54,8 +54,8 @@ impl<T> TransactionItems<T> {
         Ok(())
     }
 
-    /// All of them, if all fit.
-    pub(super) fn fitting(self) -> Result<Vec<T>, ApiError> {
+    /// Returns the operations, or `TransactionCanceled` if any item did not match its table's schema.
+    pub(super) fn finish(self) -> Result<Vec<T>, ApiError> {
         if self.reasons.iter().any(Option::is_some) {
             return Err(ApiError::TransactionCanceled(self.reasons));
         }
@@ -63,15 +63,15 @@ impl<T> TransactionItems<T> {
     }
 }
 
-/// Refuses more than a transaction may hold. Only what the request says counts: whatever the size of an item that is updated, checked or
-/// deleted, its key does.
-pub(super) fn check_size(writes: &[PlacedWrite]) -> Result<(), ApiError> {
+/// Rejects a transaction that exceeds the size limit. A put counts with its whole item. An update, check or delete
+/// counts only with its key, regardless of the stored item's size.
+pub(super) fn check_size(writes: &[LocatedWrite]) -> Result<(), ApiError> {
     let bytes: usize = writes.iter().map(|placed| placed.write.request_bytes()).sum();
     if bytes as u64 > TRANSACTION_BYTES_MAX { Err(Refusal::TransactionTooLarge.into()) } else { Ok(()) }
 }
 
-/// `Responses`, from the items that were read, in the item encoding. Unlike in replies to other reads, an item without any of the
-/// attributes that are asked for looks like one that is not there.
+/// Writes the `Responses` list from encoded items. Unlike in other reads, an item that has none of the projected
+/// attributes is rendered like a missing item.
 pub(super) fn render_responses<I: AsRef<[u8]>>(
     items: impl IntoIterator<Item = Result<Option<I>, ApiError>>,
     out: &mut Vec<u8>,

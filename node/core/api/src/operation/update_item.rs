@@ -1,13 +1,13 @@
-//! UpdateItem.
+//! The UpdateItem operation.
 
 use super::attributes;
-use super::expressions::{self, Grammar, Substitutes};
+use super::expressions::{self, ExpressionAttributes, Grammar};
 use super::legacy;
 use super::model::{self, TableReference};
 use super::write::WriteMembers;
-use super::{OneItem, ReadConsistency, Routed, check_serving};
+use super::{OneItem, ReadConsistency, RoutedCommand, check_serving};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use stator_catalog::TableDescription;
 use stator_expression::{Condition, Update, UpdateError};
 use stator_item::Item;
@@ -15,10 +15,11 @@ use stator_partition::Command;
 use stator_partition::items::UpdateItem as UpdateCommand;
 use stator_partition::{Refusal, Reply};
 
-/// Unlike those of other writes, they are told alone when they are wrong.
+/// UpdateItem's `ReturnValues` member. Unlike in other writes, an invalid value is reported without any other
+/// violations.
 const RETURN_VALUES: Member = Member::optional(
     "ReturnValues",
-    &Shape::String(Names::EnumAlone(&["ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW", "NONE"])),
+    &Shape::String(StringRule::EnumAlone(&["ALL_OLD", "UPDATED_OLD", "ALL_NEW", "UPDATED_NEW", "NONE"])),
 );
 
 static INPUT: Structure = Structure {
@@ -43,15 +44,16 @@ static INPUT: Structure = Structure {
 const GRAMMAR: Grammar = Grammar {
     expressions: &["UpdateExpression", "ConditionExpression"],
     legacy: &["AttributeUpdates", "Expected", "ConditionalOperator"],
-    valueless: Some(""),
+    unused_values_suffix: Some(""),
 };
 
-/// A checked UpdateItem.
+/// A validated UpdateItem request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateItem {
     pub(super) key: Item,
     update: Option<Update>,
-    /// The update is `AttributeUpdates`, which have words of their own for operands of the wrong type.
+    /// Whether the update came from the legacy `AttributeUpdates`, which has its own error message for operands of the
+    /// wrong type.
     legacy_update: bool,
     pub(super) write: WriteMembers,
 }
@@ -60,7 +62,7 @@ impl OneItem for UpdateItem {
     fn parse(body: &[u8]) -> Result<UpdateItem, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
-        UpdateItem::read(members, TableReference::read(members)?).map_err(ApiError::of_write)
+        UpdateItem::read(members, TableReference::read(members)?).map_err(ApiError::with_write_wording)
     }
 
     fn table(&self) -> &TableReference {
@@ -71,12 +73,12 @@ impl OneItem for UpdateItem {
         ReadConsistency::Strong
     }
 
-    fn command(&self, table: &TableDescription) -> Result<Routed, ApiError> {
+    fn command(&self, table: &TableDescription) -> Result<RoutedCommand, ApiError> {
         check_serving(table)?;
-        let key = attributes::key_of_key(&self.key, &table.key)?;
+        let key = attributes::parse_key(&self.key, &table.key)?;
         self.update.as_ref().map_or(Ok(()), |update| refuse_key_changes(update, table))?;
         let command = UpdateCommand { key, update: self.update.clone(), options: self.write.options(table)? };
-        Ok(Routed { token: command.key.token(), command: Command::Update(command) })
+        Ok(RoutedCommand { token: command.key.token(), command: Command::Update(command) })
     }
 
     fn render(
@@ -96,7 +98,7 @@ impl OneItem for UpdateItem {
 }
 
 impl UpdateItem {
-    /// The UpdateItem of a client of the accelerator.
+    /// Builds the request from a DAX client's call.
     pub(super) fn of_dax(
         members: Members<'_>,
         key: Item,
@@ -107,7 +109,7 @@ impl UpdateItem {
     }
 
     fn read(members: Members<'_>, table: TableReference) -> Result<UpdateItem, ApiError> {
-        let substitutes = Substitutes::read(members, &GRAMMAR)?;
+        let substitutes = ExpressionAttributes::read(members, &GRAMMAR)?;
         let key = members.map("Key").map(attributes::item).transpose()?.unwrap_or_default();
         let placeholders = substitutes.placeholders();
         let update = expressions::update(members, &placeholders)?;
@@ -117,7 +119,7 @@ impl UpdateItem {
     }
 }
 
-/// Refuses changes of the table's key, and within the keys of its indexes.
+/// Rejects an update that changes a primary key attribute, or that uses a nested path into an index key attribute.
 pub(super) fn refuse_key_changes(update: &Update, table: &TableDescription) -> Result<(), ApiError> {
     let schema = &table.key;
     let touched = update.touched_names();

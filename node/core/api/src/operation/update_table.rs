@@ -1,4 +1,4 @@
-//! UpdateTable.
+//! The UpdateTable operation.
 
 use super::table_members::{self, invalid};
 use super::{TableReference, global_indexes, global_tables, model, vector_indexes};
@@ -9,7 +9,7 @@ use stator_catalog::{Change, GlobalTableChange, ReplicaUpdate, TableUpdate};
 static INPUT: Structure = Structure {
     name: "UpdateTableInput",
     members: &[
-        // Names keys of an index to come; without one it says nothing.
+        // Defines the key attributes of a new index. Has no effect if the request creates no index.
         Member::optional("AttributeDefinitions", &table_members::ATTRIBUTE_DEFINITIONS),
         model::TABLE_NAME,
         table_members::BILLING_MODE,
@@ -30,21 +30,23 @@ static INPUT: Structure = Structure {
     ],
 };
 
-const VIEWED_OFF: &str = "If stream is being disabled, then UpdateViewType must not be specified";
+const DISABLED_WITH_VIEW_ERROR: &str = "If stream is being disabled, then UpdateViewType must not be specified";
 
-/// A checked UpdateTable. The reply is a [`TableView`](crate::operation::TableView) of the table as the catalog answers it.
+/// A validated UpdateTable request. The response is a [`TableView`](crate::operation::TableView) of the updated table.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateTable {
+    /// The table to update (`TableName`).
     pub table: TableReference,
+    /// The requested changes to the table's settings, indexes and stream.
     pub update: TableUpdate,
-    /// `ReplicaUpdates`; then there is no other update.
+    /// The `ReplicaUpdates` member. If set, the request has no other changes.
     pub replica: Option<ReplicaUpdate>,
-    /// `DisassociationProtectionEnabled`; then there is no other update, either.
+    /// The `DisassociationProtectionEnabled` member. If set, the request has no other changes.
     pub disassociation_protection: Option<bool>,
 }
 
 impl UpdateTable {
-    /// Everything that can be refused without the catalog.
+    /// Parses an UpdateTable request body and runs all validation that does not need the catalog.
     pub fn parse(body: &[u8]) -> Result<UpdateTable, ApiError> {
         let request = reader::read_named(body, &INPUT)?;
         let members = request.members();
@@ -63,7 +65,7 @@ impl UpdateTable {
             deletion_protection: members.flag("DeletionProtectionEnabled"),
             sse: table_members::sse(members)?,
             indexes: [global_indexes::updates(members)?, vector_indexes::updates(members)?].concat(),
-            stream: table_members::stream(members, VIEWED_OFF)?,
+            stream: table_members::stream(members, DISABLED_WITH_VIEW_ERROR)?,
             settings_replication: global_tables::settings_replication(members)?,
         };
         let disassociation_protection = members.flag("DisassociationProtectionEnabled");
@@ -84,11 +86,12 @@ impl UpdateTable {
                  or SSESpecification or ReplicaUpdates is required",
             ));
         }
-        check_alone(&update)?;
+        check_exclusive_changes(&update)?;
         Ok(UpdateTable { table, update, replica, disassociation_protection })
     }
 
-    /// What the catalog is told. `group` is random: it names the table in all regions, if it is in one so far.
+    /// Returns the catalog change for this request. `group` is a random id that identifies the table across regions if
+    /// this request turns it into a global table.
     pub fn change(self, group: u128) -> Change {
         let table = self.table.name;
         let change = match (self.replica, self.disassociation_protection) {
@@ -103,19 +106,19 @@ impl UpdateTable {
     }
 }
 
-/// Refuses changes that want a request of their own, where there are others. (Which others go together depends on the table: the
-/// catalog knows.)
-fn check_alone(update: &TableUpdate) -> Result<(), ApiError> {
+/// Rejects a request that combines other changes with a change that must be the only one. The catalog checks the
+/// remaining combinations, because they depend on the table.
+fn check_exclusive_changes(update: &TableUpdate) -> Result<(), ApiError> {
     let TableUpdate { class, deletion_protection, sse, warm_read_units, warm_write_units, .. } = *update;
     let nothing = TableUpdate::default;
-    for (alone, what) in [
+    for (alone, label) in [
         (TableUpdate { class, ..nothing() }, "TableClass modification"),
         (TableUpdate { deletion_protection, ..nothing() }, "DeletionProtection modification"),
         (TableUpdate { sse, ..nothing() }, "Server-Side Encryption modification"),
         (TableUpdate { warm_read_units, warm_write_units, ..nothing() }, "WarmThroughput"),
     ] {
         if alone != nothing() && alone != *update {
-            return invalid(format!("{what} must be the only operation in the request"));
+            return invalid(format!("{label} must be the only operation in the request"));
         }
     }
     Ok(())

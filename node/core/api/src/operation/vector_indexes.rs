@@ -1,12 +1,13 @@
-//! Vector indexes in CreateTable and UpdateTable. What they must keep to with the table's other indexes, the catalog checks.
+//! Parses vector indexes in CreateTable and UpdateTable. The catalog checks the rules that involve the table's other
+//! indexes.
 //!
-//! Source: Amazon DynamoDB Developer Guide, "Creating and searching vector indexes", "Quotas in Amazon DynamoDB"; API reference,
-//! `VectorIndex`.
+//! Source: Amazon DynamoDB Developer Guide, "Creating and searching vector indexes", "Quotas in Amazon DynamoDB"; API
+//! reference, `VectorIndex`.
 
 use super::table_keys::{self, Definitions};
 use super::table_members::invalid;
 use crate::error_table::ApiError;
-use crate::reader::{Member, Members, Names, Shape, Structure};
+use crate::reader::{Member, Members, Shape, StringRule, Structure};
 use stator_catalog::{CapacityUpdate, DistanceFunction, GlobalIndexSpec, IndexUpdate, KeyAttribute, VectorSchema};
 
 const DIMENSIONS_MAX: usize = 4_096;
@@ -14,26 +15,26 @@ const FILTERS_MAX: usize = 18;
 
 static VECTOR_ATTRIBUTE: Shape = Shape::Structure(&Structure {
     name: "VectorAttributeDefinition",
-    members: &[Member::required("AttributeName", &Shape::String(Names::Length(1, 255)))],
+    members: &[Member::required("AttributeName", &Shape::String(StringRule::Length(1, 255)))],
 });
 static SCHEMA_ELEMENT: Structure = Structure {
     name: "SearchSchemaElement",
     members: &[
         Member::required("AttributeName", &Shape::ATTRIBUTE_NAME),
-        Member::required("SearchSchemaElementType", &Shape::String(Names::Enum(&["HASH", "INLINE_FILTER"]))),
+        Member::required("SearchSchemaElementType", &Shape::String(StringRule::Enum(&["HASH", "INLINE_FILTER"]))),
     ],
 };
 
 static SEARCH_SCHEMA: Shape = Shape::List { of: &Shape::Structure(&SCHEMA_ELEMENT), min: 1, max: usize::MAX };
 
-/// Members of `VectorIndex` and of `CreateVectorIndexAction`, which are the same.
+/// The members shared by the `VectorIndex` and `CreateVectorIndexAction` structures.
 const INDEX_MEMBERS: &[Member] = &[
     Member::required("IndexName", &Shape::NAME),
     Member::required("VectorAttribute", &VECTOR_ATTRIBUTE),
     Member::optional("SearchSchema", &SEARCH_SCHEMA),
     table_keys::PROJECTION,
     Member::required("Dimensions", &Shape::Long { min: Some(1), max: None }),
-    Member::required("DistanceFunction", &Shape::String(Names::Enum(&["COSINE", "DOT_PRODUCT", "EUCLIDEAN"]))),
+    Member::required("DistanceFunction", &Shape::String(StringRule::Enum(&["COSINE", "DOT_PRODUCT", "EUCLIDEAN"]))),
 ];
 
 static INDEX: Structure = Structure { name: "VectorIndex", members: INDEX_MEMBERS };
@@ -51,7 +52,7 @@ static INDEX_UPDATE: Structure = Structure {
 pub(super) static INDEXES: Shape = Shape::list(&Shape::Structure(&INDEX));
 pub(super) static INDEX_UPDATES: Shape = Shape::list(&Shape::Structure(&INDEX_UPDATE));
 
-/// `VectorIndexes` of CreateTable.
+/// Parses the `VectorIndexes` member of CreateTable.
 pub(super) fn indexes(members: Members<'_>, definitions: &Definitions<'_>) -> Result<Vec<GlobalIndexSpec>, ApiError> {
     let given = members.list("VectorIndexes").unwrap_or_default();
     if given.is_empty() && members.has("VectorIndexes") {
@@ -60,7 +61,7 @@ pub(super) fn indexes(members: Members<'_>, definitions: &Definitions<'_>) -> Re
     given.iter().filter_map(Members::of).map(|index| spec(index, definitions)).collect()
 }
 
-/// `VectorIndexUpdates` of UpdateTable.
+/// Parses the `VectorIndexUpdates` member of UpdateTable.
 pub(super) fn updates(members: Members<'_>) -> Result<Vec<IndexUpdate>, ApiError> {
     let Some(given) = members.list("VectorIndexUpdates") else { return Ok(Vec::new()) };
     if given.is_empty() {
@@ -82,7 +83,8 @@ fn name(index: Members<'_>) -> String {
 
 pub(super) fn spec(index: Members<'_>, definitions: &Definitions<'_>) -> Result<GlobalIndexSpec, ApiError> {
     let (hash, filters) = search_schema(index, definitions)?;
-    let dimensions = index.unsigned("Dimensions").and_then(|asked| usize::try_from(asked).ok()).unwrap_or(usize::MAX);
+    let dimensions =
+        index.unsigned("Dimensions").and_then(|requested| usize::try_from(requested).ok()).unwrap_or(usize::MAX);
     if dimensions > DIMENSIONS_MAX {
         return invalid(format!("Dimensions must be between 1 and {DIMENSIONS_MAX}"));
     }
@@ -103,7 +105,8 @@ pub(super) fn spec(index: Members<'_>, definitions: &Definitions<'_>) -> Result<
     })
 }
 
-/// The attribute that partitions the index, if any, and those that a search may filter by.
+/// A parsed `SearchSchema`: the index's partition key attribute, if any, and the attributes that a search may filter
+/// by.
 type SearchSchema = (Vec<KeyAttribute>, Vec<KeyAttribute>);
 
 fn search_schema(index: Members<'_>, definitions: &Definitions<'_>) -> Result<SearchSchema, ApiError> {

@@ -1,11 +1,11 @@
-//! What PutItem, UpdateItem and DeleteItem have in common: condition, what to return, and the reply.
+//! Code shared by PutItem, UpdateItem and DeleteItem: the condition, the return options and the response.
 
 use super::attributes;
 use super::expressions::{self, Grammar};
 use super::legacy;
 use super::model::TableReference;
 use super::unexpected_reply;
-use crate::capacity::{CapacityDetail, Consumed};
+use crate::capacity::{CapacityDetail, ConsumedCapacity};
 use crate::collection_metrics;
 use crate::error_table::ApiError;
 use crate::reader::Members;
@@ -13,17 +13,17 @@ use crate::render::{self, Object};
 use stator_catalog::TableDescription;
 use stator_expression::{Condition, Kind, Placeholders};
 use stator_item::Item;
-use stator_partition::items::{Returns, WriteOptions, Written};
+use stator_partition::items::{Returns, WriteOptions, WriteReply};
 use stator_partition::{Refusal, Reply};
 
-/// Of operations whose only expression is a condition.
+/// Expression parameters of the operations whose only expression is a condition: PutItem and DeleteItem.
 pub(super) const CONDITION_GRAMMAR: Grammar = Grammar {
     expressions: &["ConditionExpression"],
     legacy: &["Expected", "ConditionalOperator"],
-    valueless: Some(""),
+    unused_values_suffix: Some(""),
 };
 
-/// Members of every single write, checked.
+/// The validated request fields that all single-item writes share.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct WriteMembers {
     pub table: TableReference,
@@ -47,7 +47,7 @@ impl WriteMembers {
         Ok(WriteMembers::with(members, table, condition))
     }
 
-    /// The members beside table and condition, which are read already.
+    /// Reads the remaining request fields, given the already parsed table and condition.
     pub(super) fn with(members: Members<'_>, table: TableReference, condition: Option<Condition>) -> WriteMembers {
         WriteMembers {
             table,
@@ -59,15 +59,15 @@ impl WriteMembers {
         }
     }
 
-    /// Whether the reply shows only what an update touched.
+    /// Returns whether the response includes only the updated attributes (`UPDATED_OLD` or `UPDATED_NEW`).
     pub(super) fn returns_updated(&self) -> bool {
         matches!(self.returns, Returns::UpdatedOld | Returns::UpdatedNew)
     }
 
-    /// What a write consumed; `None`: that is not asked for.
-    pub(super) fn consumed(&self, written: &Written) -> Option<(CapacityDetail, Consumed)> {
+    /// Returns the capacity that the write consumed, or `None` if the client did not request it.
+    pub(super) fn consumed(&self, written: &WriteReply) -> Option<(CapacityDetail, ConsumedCapacity)> {
         (self.capacity != CapacityDetail::None).then(|| {
-            let mut consumed = Consumed::default();
+            let mut consumed = ConsumedCapacity::default();
             consumed.add_write(written);
             (self.capacity, consumed)
         })
@@ -84,7 +84,8 @@ impl WriteMembers {
         })
     }
 
-    /// The reply. The item, or just its key, shows the collection that was written.
+    /// Writes the response body. `item` is the written item or its key, and identifies the item collection in the
+    /// metrics.
     pub(super) fn render(
         &self,
         table: &TableDescription,
@@ -118,7 +119,7 @@ fn returns(members: Members<'_>) -> Returns {
     }
 }
 
-/// PutItem and DeleteItem know no new values: they return the old item or nothing.
+/// Rejects `ReturnValues` other than `ALL_OLD` and `NONE`, the only ones that PutItem and DeleteItem support.
 pub(super) fn refuse_new_values(members: Members<'_>) -> Result<(), ApiError> {
     match returns(members) {
         Returns::None | Returns::AllOld => Ok(()),

@@ -1,7 +1,8 @@
-//! The second check of a body: the model's constraints, all violations told at once, then members that are not here yet.
+//! The second validation pass over a request body. Reports violations of the model's constraints together in one error.
+//! If there are none, rejects members that are not supported yet.
 
-use super::shape::{Member, Names, Shape, Structure, Support};
-use super::types::whole;
+use super::shape::{Member, Shape, StringRule, Structure, Support};
+use super::types::truncate_to_i64;
 use crate::error_table::ApiError;
 use serde_json::Number;
 use stator_item::json::{Entries, Json};
@@ -11,18 +12,19 @@ const NAME_CHARACTERS_MIN: usize = 3;
 const NAME_CHARACTERS_MAX: usize = 255;
 const NAME_PATTERN: &str = "Member must satisfy regular expression pattern: [a-zA-Z0-9_.-]+";
 const ARN_CHARACTERS_MAX: usize = 1024;
-/// Most violations that are told at once.
+/// Maximum number of violations reported in one error.
 const VIOLATIONS_MAX: usize = 10;
-/// A value is shown up to about so many bytes.
-const SHOWN_BYTES_MAX: usize = 1024;
+/// Approximate maximum length in bytes of a value quoted in an error message.
+const QUOTED_BYTES_MAX: usize = 1024;
 
 pub(super) fn check(root: &Entries<'_>, input: &'static Structure) -> Result<(), ApiError> {
     let mut violations = Violations::default();
-    violations.structure(root, input, &Place::ROOT);
-    violations.told()
+    violations.structure(root, input, &MemberPath::ROOT);
+    violations.into_result()
 }
 
-/// A table's name that is missing or has a wrong length: told alone. An ARN may be longer.
+/// Rejects a table name that is missing or has an invalid length, ignoring all other members. ARNs may be longer and
+/// are not checked here.
 pub(super) fn check_table_name(root: &Entries<'_>, input: &'static Structure) -> Result<(), ApiError> {
     let Some(Member { name, support, .. }) = input.members.iter().find(|member| member.name.ends_with("TableName"))
     else {
@@ -32,9 +34,9 @@ pub(super) fn check_table_name(root: &Entries<'_>, input: &'static Structure) ->
         Some(json @ Json::String(given)) if !given.starts_with("arn:") => {
             let mut violations = Violations::default();
             for constraint in length_constraints(given, NAME_CHARACTERS_MIN, NAME_CHARACTERS_MAX) {
-                violations.tell(&quoted(json), &Place::ROOT.inside(Step::Member(name)), &constraint);
+                violations.report(&quoted(json), &MemberPath::ROOT.inside(Step::Member(name)), &constraint);
             }
-            violations.told()
+            violations.into_result()
         }
         None | Some(Json::Null) if *support == Support::Required => {
             Err(ApiError::Validation(format!("The parameter '{name}' is required but was not present in the request")))
@@ -43,10 +45,10 @@ pub(super) fn check_table_name(root: &Entries<'_>, input: &'static Structure) ->
     }
 }
 
-/// Where in the body a value is. Shown only for violations.
+/// The path to a value in the request body. Formatted only when a violation is reported.
 #[derive(Clone, Copy)]
-struct Place<'a> {
-    outer: Option<&'a Place<'a>>,
+struct MemberPath<'a> {
+    outer: Option<&'a MemberPath<'a>>,
     step: Step<'a>,
 }
 
@@ -54,21 +56,21 @@ struct Place<'a> {
 enum Step<'a> {
     Root,
     Member(&'a str),
-    /// Of a list; the first is 1.
+    /// The position of a list element, starting at 1.
     Element(usize),
-    /// Of a map.
+    /// The key of a map entry.
     Entry(&'a str),
 }
 
-impl<'a> Place<'a> {
-    const ROOT: Place<'static> = Place { outer: None, step: Step::Root };
+impl<'a> MemberPath<'a> {
+    const ROOT: MemberPath<'static> = MemberPath { outer: None, step: Step::Root };
 
-    fn inside(&'a self, step: Step<'a>) -> Place<'a> {
-        Place { outer: Some(self), step }
+    fn inside(&'a self, step: Step<'a>) -> MemberPath<'a> {
+        MemberPath { outer: Some(self), step }
     }
 }
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for MemberPath<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(outer) = self.outer {
             outer.fmt(f)?;
@@ -88,14 +90,14 @@ impl fmt::Display for Place<'_> {
 #[derive(Default)]
 struct Violations {
     texts: Vec<String>,
-    /// What is told instead of all others.
+    /// A constraint violation that, if present, is the only one reported.
     alone: Option<String>,
-    /// The first member of the model that is not served yet.
+    /// The first member in the request that Stator does not support yet.
     not_yet: Option<&'static str>,
 }
 
 impl Violations {
-    fn told(mut self) -> Result<(), ApiError> {
+    fn into_result(mut self) -> Result<(), ApiError> {
         if let Some(alone) = self.alone {
             self.texts = vec![alone];
         }
@@ -110,69 +112,77 @@ impl Violations {
         }
     }
 
-    fn structure(&mut self, object: &Entries<'_>, structure: &'static Structure, place: &Place<'_>) {
+    fn structure(&mut self, object: &Entries<'_>, structure: &'static Structure, path: &MemberPath<'_>) {
         for Member { name, shape, support } in structure.members {
             match object.get(name).filter(|json| !json.is_null()) {
                 Some(_) if *support == Support::NotYet => {
                     self.not_yet.get_or_insert(name);
                 }
-                Some(json) => self.value(json, shape, &place.inside(Step::Member(name))),
+                Some(json) => self.value(json, shape, &path.inside(Step::Member(name))),
                 None if *support == Support::Required => {
-                    self.tell("null", &place.inside(Step::Member(name)), "Member must not be null");
+                    self.report("null", &path.inside(Step::Member(name)), "Member must not be null");
                 }
                 None => {}
             }
         }
     }
 
-    fn value(&mut self, json: &Json<'_>, shape: &'static Shape, place: &Place<'_>) {
+    fn value(&mut self, json: &Json<'_>, shape: &'static Shape, path: &MemberPath<'_>) {
         match (shape, json) {
             (Shape::String(names), Json::String(text)) => {
                 for constraint in string_constraints(text, names) {
                     match names {
-                        Names::EnumAlone(_) => self.alone = Some(format!("Failed to satisfy constraint: {constraint}")),
-                        _ => self.tell(&quoted(json), place, &constraint),
+                        StringRule::EnumAlone(_) => {
+                            self.alone = Some(format!("Failed to satisfy constraint: {constraint}"))
+                        }
+                        _ => self.report(&quoted(json), path, &constraint),
                     }
                 }
             }
             (Shape::Integer { min, max } | Shape::Long { min, max }, Json::Number(number)) => {
-                self.number(number, (*min, *max), place);
+                self.number(number, (*min, *max), path);
             }
             (Shape::List { of, min, max }, Json::Array(elements)) => {
-                self.count(json, elements.len(), (*min, *max), place);
+                self.count(json, elements.len(), (*min, *max), path);
                 for (element, number) in elements.iter().zip(1..) {
-                    self.inner(element, of, &place.inside(Step::Element(number)));
+                    self.inner(element, of, &path.inside(Step::Element(number)));
                 }
             }
             (Shape::Map { keys, of, min, max }, Json::Object(entries)) => {
-                self.count(json, entries.len(), (*min, *max), place);
+                self.count(json, entries.len(), (*min, *max), path);
                 for (key, value) in entries.iter() {
-                    self.map_key(json, key, keys, place);
-                    self.map_value(json, (key, value), of, place);
+                    self.map_key(json, key, keys, path);
+                    self.map_value(json, (key, value), of, path);
                 }
             }
-            (Shape::Structure(structure), Json::Object(object)) => self.structure(object, structure, place),
+            (Shape::Structure(structure), Json::Object(object)) => self.structure(object, structure, path),
             _ => {}
         }
     }
 
-    /// An element of a list or a value of a map: not null, as members of structures may be.
-    fn inner(&mut self, json: &Json<'_>, shape: &'static Shape, place: &Place<'_>) {
+    /// Checks a list element or map value. Unlike a structure member, it must not be null.
+    fn inner(&mut self, json: &Json<'_>, shape: &'static Shape, path: &MemberPath<'_>) {
         if json.is_null() {
-            return self.tell("null", place, "Member must not be null");
+            return self.report("null", path, "Member must not be null");
         }
-        self.value(json, shape, place);
+        self.value(json, shape, path);
     }
 
-    fn map_key(&mut self, map: &Json<'_>, key: &str, keys: &'static Shape, place: &Place<'_>) {
+    fn map_key(&mut self, map: &Json<'_>, key: &str, keys: &'static Shape, path: &MemberPath<'_>) {
         let Shape::String(names) = keys else { return };
         if !string_constraints(key, names).is_empty() {
             let constraint = format!("Map keys must satisfy constraint: [{}]", all_constraints(names));
-            self.tell(&quoted(map), place, &constraint);
+            self.report(&quoted(map), path, &constraint);
         }
     }
 
-    fn map_value(&mut self, map: &Json<'_>, (key, value): (&str, &Json<'_>), of: &'static Shape, place: &Place<'_>) {
+    fn map_value(
+        &mut self,
+        map: &Json<'_>,
+        (key, value): (&str, &Json<'_>),
+        of: &'static Shape,
+        path: &MemberPath<'_>,
+    ) {
         if let (Shape::List { min, max, .. }, Json::Array(elements)) = (of, value)
             && !(*min..=*max).contains(&elements.len())
         {
@@ -180,73 +190,74 @@ impl Violations {
                 "Map value must satisfy constraint: [Member must have length less than or equal to {max}, \
                  Member must have length greater than or equal to {min}]"
             );
-            return self.tell(&quoted(map), place, &constraint);
+            return self.report(&quoted(map), path, &constraint);
         }
-        self.inner(value, of, &place.inside(Step::Entry(key)));
+        self.inner(value, of, &path.inside(Step::Entry(key)));
     }
 
-    fn number(&mut self, number: &Number, (min, max): (Option<i64>, Option<i64>), place: &Place<'_>) {
-        let Some(number) = whole(number) else { return };
-        let shown = format!("'{number}'");
+    fn number(&mut self, number: &Number, (min, max): (Option<i64>, Option<i64>), path: &MemberPath<'_>) {
+        let Some(number) = truncate_to_i64(number) else { return };
+        let value = format!("'{number}'");
         if let Some(min) = min.filter(|min| number < *min) {
-            self.tell(&shown, place, &format!("Member must have value greater than or equal to {min}"));
+            self.report(&value, path, &format!("Member must have value greater than or equal to {min}"));
         }
         if let Some(max) = max.filter(|max| number > *max) {
-            self.tell(&shown, place, &format!("Member must have value less than or equal to {max}"));
+            self.report(&value, path, &format!("Member must have value less than or equal to {max}"));
         }
     }
 
-    fn count(&mut self, json: &Json<'_>, count: usize, (min, max): (usize, usize), place: &Place<'_>) {
+    fn count(&mut self, json: &Json<'_>, count: usize, (min, max): (usize, usize), path: &MemberPath<'_>) {
         if count < min {
-            self.tell(&quoted(json), place, &format!("Member must have length greater than or equal to {min}"));
+            self.report(&quoted(json), path, &format!("Member must have length greater than or equal to {min}"));
         }
         if count > max {
-            self.tell(&quoted(json), place, &format!("Member must have length less than or equal to {max}"));
+            self.report(&quoted(json), path, &format!("Member must have length less than or equal to {max}"));
         }
     }
 
-    fn tell(&mut self, shown: &str, place: &Place<'_>, constraint: &str) {
+    fn report(&mut self, value: &str, path: &MemberPath<'_>, constraint: &str) {
         if self.texts.len() < VIOLATIONS_MAX {
-            self.texts.push(format!("Value {shown} at '{place}' failed to satisfy constraint: {constraint}"));
+            self.texts.push(format!("Value {value} at '{path}' failed to satisfy constraint: {constraint}"));
         }
     }
 }
 
-fn string_constraints(text: &str, names: &Names) -> Vec<String> {
+fn string_constraints(text: &str, names: &StringRule) -> Vec<String> {
     match names {
-        Names::Any => Vec::new(),
-        Names::Length(min, max) => length_constraints(text, *min, *max),
-        // Where an ARN may stand, nothing is too short for one.
-        Names::TableNameOrArn if text.is_empty() || text.starts_with("arn:") => {
+        StringRule::Any => Vec::new(),
+        StringRule::Length(min, max) => length_constraints(text, *min, *max),
+        // In a request field that accepts a table name or an ARN, the empty string is checked against the ARN's length
+        // limits.
+        StringRule::TableNameOrArn if text.is_empty() || text.starts_with("arn:") => {
             length_constraints(text, 1, ARN_CHARACTERS_MAX)
         }
-        Names::Name | Names::TableNameOrArn => {
+        StringRule::Name | StringRule::TableNameOrArn => {
             let of_length = length_constraints(text, NAME_CHARACTERS_MIN, NAME_CHARACTERS_MAX);
             let is_name = !text.is_empty()
                 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-'));
-            // Of a table's name of the wrong length nothing else is told.
-            if is_name || matches!(names, Names::TableNameOrArn) && !of_length.is_empty() {
+            // If a table name has an invalid length, the pattern violation is not reported.
+            if is_name || matches!(names, StringRule::TableNameOrArn) && !of_length.is_empty() {
                 return of_length;
             }
             std::iter::once(NAME_PATTERN.to_owned()).chain(of_length).collect()
         }
-        Names::Pattern { shown, matches, min, max } => {
-            let mut broken = Vec::new();
+        StringRule::Pattern { regex, matches, min, max } => {
+            let mut violated = Vec::new();
             if !matches(text) {
-                broken.push(format!("Member must satisfy regular expression pattern: {shown}"));
+                violated.push(format!("Member must satisfy regular expression pattern: {regex}"));
             }
-            broken.extend(length_constraints(text, *min, *max));
-            broken
+            violated.extend(length_constraints(text, *min, *max));
+            violated
         }
-        Names::Enum(allowed) | Names::EnumAlone(allowed) if allowed.contains(&text) => Vec::new(),
-        Names::Enum(allowed) | Names::EnumAlone(allowed) => {
+        StringRule::Enum(allowed) | StringRule::EnumAlone(allowed) if allowed.contains(&text) => Vec::new(),
+        StringRule::Enum(allowed) | StringRule::EnumAlone(allowed) => {
             vec![format!("Member must satisfy enum value set: [{}]", allowed.join(", "))]
         }
     }
 }
 
-/// All constraints of a map's keys, as they are told when a key breaks any of them.
-fn all_constraints(names: &Names) -> String {
+/// Lists all constraints on a map's keys. The error message includes all of them when a key violates any.
+fn all_constraints(names: &StringRule) -> String {
     let length = |min: usize, max: usize| match min {
         0 => format!("Member must have length less than or equal to {max}"),
         min => format!(
@@ -254,85 +265,86 @@ fn all_constraints(names: &Names) -> String {
         ),
     };
     match names {
-        Names::Any => String::new(),
-        Names::Length(min, max) => length(*min, *max),
-        Names::Name | Names::TableNameOrArn => {
+        StringRule::Any => String::new(),
+        StringRule::Length(min, max) => length(*min, *max),
+        StringRule::Name | StringRule::TableNameOrArn => {
             format!("{}, {NAME_PATTERN}", length(NAME_CHARACTERS_MIN, NAME_CHARACTERS_MAX))
         }
-        Names::Enum(allowed) | Names::EnumAlone(allowed) => {
+        StringRule::Enum(allowed) | StringRule::EnumAlone(allowed) => {
             format!("Member must satisfy enum value set: [{}]", allowed.join(", "))
         }
-        // A pattern alone stands without bounds of length.
-        Names::Pattern { shown, max: usize::MAX, .. } => {
-            format!("Member must satisfy regular expression pattern: {shown}")
+        // A pattern with no maximum length is listed without length constraints.
+        StringRule::Pattern { regex, max: usize::MAX, .. } => {
+            format!("Member must satisfy regular expression pattern: {regex}")
         }
-        Names::Pattern { shown, min, max, .. } => {
-            format!("{}, Member must satisfy regular expression pattern: {shown}", length(*min, *max))
+        StringRule::Pattern { regex, min, max, .. } => {
+            format!("{}, Member must satisfy regular expression pattern: {regex}", length(*min, *max))
         }
     }
 }
 
 fn length_constraints(text: &str, min: usize, max: usize) -> Vec<String> {
-    let mut broken = Vec::new();
-    // Java counts UTF-16 units: no more than there are bytes, and no less than a third of them.
+    let mut violated = Vec::new();
+    // Fast path: Java measures length in UTF-16 code units, whose count is between a third of the UTF-8 byte count and
+    // the full byte count.
     if text.len() <= max && text.len() / 3 >= min {
-        return broken;
+        return violated;
     }
     let length = text.encode_utf16().count();
     if length < min {
-        broken.push(format!("Member must have length greater than or equal to {min}"));
+        violated.push(format!("Member must have length greater than or equal to {min}"));
     }
     if length > max {
-        broken.push(format!("Member must have length less than or equal to {max}"));
+        violated.push(format!("Member must have length less than or equal to {max}"));
     }
-    broken
+    violated
 }
 
-/// `TableName` as a path shows it: `tableName`.
+/// Lowercases the first character of a member name, as in error paths: `TableName` becomes `tableName`.
 fn lower_camel(name: &str) -> String {
     let mut characters = name.chars();
     characters.next().map(|first| first.to_ascii_lowercase()).into_iter().chain(characters).collect()
 }
 
-/// A value as Java shows it, in quotes.
+/// Formats a value as Java's `toString` does, in single quotes.
 fn quoted(json: &Json<'_>) -> String {
-    let mut shown = String::from("'");
-    push_shown(json, &mut shown);
-    shown.push('\'');
-    shown
+    let mut text = String::from("'");
+    push_java_string(json, &mut text);
+    text.push('\'');
+    text
 }
 
-fn push_shown(json: &Json<'_>, out: &mut String) {
-    if out.len() > SHOWN_BYTES_MAX {
+fn push_java_string(json: &Json<'_>, out: &mut String) {
+    if out.len() > QUOTED_BYTES_MAX {
         return;
     }
     match json {
-        Json::String(text) => push_cut(text, out),
+        Json::String(text) => push_truncated(text, out),
         Json::Array(elements) => {
             out.push('[');
-            for (place, element) in elements.iter().enumerate() {
-                out.push_str(if place == 0 { "" } else { ", " });
-                push_shown(element, out);
+            for (position, element) in elements.iter().enumerate() {
+                out.push_str(if position == 0 { "" } else { ", " });
+                push_java_string(element, out);
             }
             out.push(']');
         }
         Json::Object(entries) => {
             out.push('{');
-            for (place, (key, value)) in entries.iter().enumerate() {
-                out.push_str(if place == 0 { "" } else { ", " });
-                push_cut(key, out);
+            for (position, (key, value)) in entries.iter().enumerate() {
+                out.push_str(if position == 0 { "" } else { ", " });
+                push_truncated(key, out);
                 out.push('=');
-                push_shown(value, out);
+                push_java_string(value, out);
             }
             out.push('}');
         }
-        Json::Number(number) => write!(out, "{number}").expect("writing to memory does not fail"),
+        Json::Number(number) => write!(out, "{number}").expect("writing to memory cannot fail"),
         Json::Bool(true) => out.push_str("true"),
         Json::Bool(false) => out.push_str("false"),
         Json::Null => out.push_str("null"),
     }
 }
 
-fn push_cut(text: &str, out: &mut String) {
-    out.extend(text.chars().take(SHOWN_BYTES_MAX.saturating_sub(out.len())));
+fn push_truncated(text: &str, out: &mut String) {
+    out.extend(text.chars().take(QUOTED_BYTES_MAX.saturating_sub(out.len())));
 }

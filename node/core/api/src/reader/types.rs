@@ -1,6 +1,7 @@
-//! The first check of a body: every member that the model knows has the model's type.
+//! The first validation pass over a request body: checks that every known member has the JSON type that the model
+//! requires.
 //!
-//! Recursion is bounded by the depth to which the JSON could be parsed.
+//! The JSON parser's depth limit bounds the recursion.
 
 use super::shape::{ATTRIBUTE_VALUE, Member, Shape, Structure};
 use crate::error_table::ApiError;
@@ -62,17 +63,17 @@ fn check(json: &Json<'_>, shape: &'static Shape) -> Result<(), ApiError> {
 }
 
 fn check_range(number: &Number, min: i64, max: i64, type_name: &str) -> Result<(), ApiError> {
-    if whole(number).is_some_and(|whole| (min..=max).contains(&whole)) {
+    if truncate_to_i64(number).is_some_and(|whole| (min..=max).contains(&whole)) {
         return Ok(());
     }
     Err(ApiError::serialization(format!("Numeric value ({number}) out of range of {type_name}")))
 }
 
-/// The integer that a number is, or is above in magnitude by a fraction.
-pub(super) fn whole(number: &Number) -> Option<i64> {
+/// Converts a JSON number to an integer, truncating toward zero. Returns `None` if it is too large.
+pub(super) fn truncate_to_i64(number: &Number) -> Option<i64> {
     number.as_i64().or_else(|| {
         let number = number.as_f64()?.trunc();
-        // Beyond 2^53 a float says nothing exact; a limit is never meant to be that large.
+        // Floats above 2^53 are not exact integers, and no real limit is that large.
         (number.abs() < 9_007_199_254_740_992.0).then_some(number as i64)
     })
 }

@@ -1,4 +1,5 @@
-//! Names: `ResourceId` and `ScalableDimension`, and the ARNs of targets and policies.
+//! Parses and formats auto scaling identifiers: `ResourceId`, `ScalableDimension`, and the ARNs of targets and
+//! policies.
 
 use crate::arn::{Owner, hashed_uuid};
 use crate::error_table::ApiError;
@@ -7,7 +8,7 @@ use stator_catalog::{CapacityKind, ScalingResource};
 
 const TARGET: &str = "scalable-target/";
 
-/// `table/name` or `table/name/index/name`, and a dimension that fits.
+/// Parses a resource id (`table/name` or `table/name/index/name`) and a scalable dimension of the same resource type.
 pub(super) fn parse(resource_id: &str, dimension: &str) -> Result<ScalingResource, ApiError> {
     let unsupported =
         || ApiError::validation("Unsupported service namespace, resource type or scalable dimension".to_owned());
@@ -30,8 +31,8 @@ pub(super) fn parse(resource_id: &str, dimension: &str) -> Result<ScalingResourc
     Ok(ScalingResource { table: table.to_owned(), index, capacity_kind })
 }
 
-/// `ResourceId` and `ScalableDimension`.
-pub(super) fn of(resource: &ScalingResource) -> (String, &'static str) {
+/// Returns the `ResourceId` and `ScalableDimension` of a resource.
+pub(super) fn id_and_dimension(resource: &ScalingResource) -> (String, &'static str) {
     let id = match &resource.index {
         None => format!("table/{}", resource.table),
         Some(index) => format!("table/{}/index/{index}", resource.table),
@@ -45,51 +46,52 @@ pub(super) fn of(resource: &ScalingResource) -> (String, &'static str) {
     (id, dimension)
 }
 
-/// `ResourceId`.
+/// Returns the `ResourceId` of a resource, such as `table/music`.
 pub(crate) fn resource_id(resource: &ScalingResource) -> String {
-    of(resource).0
+    id_and_dimension(resource).0
 }
 
-/// The three members that name a capacity in a reply.
+/// Writes the members that identify a resource: `ServiceNamespace`, `ResourceId` and `ScalableDimension`.
 pub(super) fn write(resource: &ScalingResource, out: &mut Object<'_>) {
-    let (id, dimension) = of(resource);
+    let (id, dimension) = id_and_dimension(resource);
     render::string("dynamodb", out.member("ServiceNamespace"));
     render::string(&id, out.member("ResourceId"));
     render::string(dimension, out.member("ScalableDimension"));
 }
 
-/// How texts name a capacity.
+/// Describes a resource for use in error messages.
 pub(crate) fn described(resource: &ScalingResource) -> String {
-    let (id, dimension) = of(resource);
+    let (id, dimension) = id_and_dimension(resource);
     format!("service namespace: dynamodb, resource ID: {id}, scalable dimension: {dimension}")
 }
 
-/// A number that is never used again, as a UUID of version 8 (RFC 9562).
+/// Derives a version 8 UUID (RFC 9562) from `number`, an id that is never reused.
 pub(super) fn uuid(kind: &str, number: u64, owner: &Owner) -> String {
     hashed_uuid(&format!("{kind}/{number}/{}/{}", owner.region, owner.account_id)).to_string()
 }
 
-/// The ARN of the target of that number.
+/// Returns the ARN of the scalable target with id `number`.
 pub(super) fn target_arn(number: u64, owner: &Owner) -> String {
     let Owner { region, account_id } = owner;
     format!("arn:aws:application-autoscaling:{region}:{account_id}:{TARGET}{number:016x}")
 }
 
-/// The number of the target that an ARN names; `None`: it is no target's here.
+/// Extracts the id from a scalable target's ARN. Returns `None` if the ARN is malformed or has another region or
+/// account.
 pub(super) fn target_number(arn: &str, owner: &Owner) -> Option<u64> {
     let (_, text) = arn.rsplit_once(TARGET)?;
     let number = u64::from_str_radix(text, 16).ok()?;
     (target_arn(number, owner) == arn).then_some(number)
 }
 
-/// The ARN of a policy.
+/// Returns the ARN of a scaling policy.
 pub(super) fn policy_arn(number: u64, name: &str, resource: &ScalingResource, owner: &Owner) -> String {
     let Owner { region, account_id } = owner;
-    let (uuid, id) = (uuid("scaling-policy", number, owner), of(resource).0);
+    let (uuid, id) = (uuid("scaling-policy", number, owner), id_and_dimension(resource).0);
     format!("arn:aws:autoscaling:{region}:{account_id}:scalingPolicy:{uuid}:resource/dynamodb/{id}:policyName/{name}")
 }
 
-/// What tells a policy's ARN from all others.
+/// Returns the UUID that makes a policy's ARN unique.
 pub(super) fn uuid_of(policy: &stator_catalog::ScalingPolicy, owner: &Owner) -> String {
     uuid("scaling-policy", policy.number, owner)
 }

@@ -1,16 +1,16 @@
 //! PutScalingPolicy, DeleteScalingPolicy and DescribeScalingPolicies.
 
-use super::{DIMENSION, DIMENSIONS, MAX_RESULTS, NAMESPACE, NEXT_TOKEN, Narrowing, RESOURCE_ID, TEXT_1600, naming};
+use super::{DIMENSION, DIMENSIONS, ListFilter, MAX_RESULTS, NAMESPACE, NEXT_TOKEN, RESOURCE_ID, TEXT_1600, naming};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
 use crate::operation::table_json::seconds;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{CapacityKind, Catalog, Change, ScalingChange, ScalingPolicy, ScalingResource, TargetTracking};
 
-const POLICY_NAME: Shape = Shape::String(Names::Length(1, 256));
+const POLICY_NAME: Shape = Shape::String(StringRule::Length(1, 256));
 const COOLDOWN: Shape = Shape::Integer { min: None, max: None };
-/// Percent of the provisioned units that a table may be told to run at.
+/// Allowed range of `TargetValue`: the target utilization, in percent of the provisioned capacity.
 const TARGET_PERCENT: std::ops::RangeInclusive<f64> = 20.0..=90.0;
 
 static PREDEFINED_METRIC: Structure = Structure {
@@ -18,7 +18,7 @@ static PREDEFINED_METRIC: Structure = Structure {
     members: &[
         Member::required(
             "PredefinedMetricType",
-            &Shape::String(Names::Enum(&["DynamoDBReadCapacityUtilization", "DynamoDBWriteCapacityUtilization"])),
+            &Shape::String(StringRule::Enum(&["DynamoDBReadCapacityUtilization", "DynamoDBWriteCapacityUtilization"])),
         ),
         Member::optional("ResourceLabel", &Shape::TEXT),
     ],
@@ -45,7 +45,7 @@ static PUT_INPUT: Structure = Structure {
         DIMENSION,
         Member::optional(
             "PolicyType",
-            &Shape::String(Names::Enum(&["StepScaling", "TargetTrackingScaling", "PredictiveScaling"])),
+            &Shape::String(StringRule::Enum(&["StepScaling", "TargetTrackingScaling", "PredictiveScaling"])),
         ),
         Member::not_yet("StepScalingPolicyConfiguration"),
         Member::optional("TargetTrackingScalingPolicyConfiguration", &Shape::Structure(&TRACKING)),
@@ -70,7 +70,7 @@ static DESCRIBE_INPUT: Structure = Structure {
     ],
 };
 
-/// A checked PutScalingPolicy.
+/// A validated PutScalingPolicy request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PutScalingPolicy {
     resource: ScalingResource,
@@ -79,6 +79,7 @@ pub struct PutScalingPolicy {
 }
 
 impl PutScalingPolicy {
+    /// Parses and validates a PutScalingPolicy request body. Only target tracking policies are accepted.
     pub fn parse(body: &[u8]) -> Result<PutScalingPolicy, ApiError> {
         let request = reader::read(body, &PUT_INPUT)?;
         let members = request.members();
@@ -94,7 +95,7 @@ impl PutScalingPolicy {
         let metric = metric.and_then(|metric| metric.text("PredefinedMetricType"));
         if metric != Some(metric_of(resource.capacity_kind)) {
             return Err(ApiError::validation(format!(
-                "The scalable dimension goes with the predefined metric {}",
+                "The scalable dimension requires the predefined metric {}",
                 metric_of(resource.capacity_kind)
             )));
         }
@@ -102,13 +103,14 @@ impl PutScalingPolicy {
         Ok(PutScalingPolicy { resource, name, tracking: tracking(configuration)? })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that creates or replaces the policy.
     pub fn change(&self) -> Change {
         let PutScalingPolicy { resource, name, tracking } = self.clone();
         Change::Scaling(ScalingChange::PutPolicy { resource, name, tracking })
     }
 
-    /// From a catalog that has the change; if somebody has taken the policy away since, it is not found.
+    /// Writes the response body. `catalog` must already include the change. Returns a not-found error if the policy has
+    /// been deleted since.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let target = catalog.scalable_target(&self.resource);
         let policy = target.and_then(|target| target.policies.get(&self.name));
@@ -122,7 +124,7 @@ impl PutScalingPolicy {
     }
 }
 
-/// What is common to the two ways of asking for a policy: here, and in UpdateTableReplicaAutoScaling.
+/// Parses a target tracking configuration, for PutScalingPolicy and UpdateTableReplicaAutoScaling.
 pub(crate) fn tracking(configuration: Members<'_>) -> Result<TargetTracking, ApiError> {
     let target_percent = configuration.number("TargetValue").unwrap_or_default();
     if !TARGET_PERCENT.contains(&target_percent) {
@@ -154,12 +156,12 @@ fn metric_of(capacity_kind: CapacityKind) -> &'static str {
     }
 }
 
-/// Stator looks at consumption itself: there are no alarms.
+/// Writes an empty `Alarms` list. Stator monitors consumed capacity itself and creates no CloudWatch alarms.
 fn no_alarms(out: &mut Object<'_>) {
     List::begin(out.member("Alarms")).end();
 }
 
-/// A checked DeleteScalingPolicy.
+/// A validated DeleteScalingPolicy request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeleteScalingPolicy {
     resource: ScalingResource,
@@ -167,6 +169,7 @@ pub struct DeleteScalingPolicy {
 }
 
 impl DeleteScalingPolicy {
+    /// Parses and validates a DeleteScalingPolicy request body.
     pub fn parse(body: &[u8]) -> Result<DeleteScalingPolicy, ApiError> {
         let request = reader::read(body, &DELETE_INPUT)?;
         let members = request.members();
@@ -174,42 +177,47 @@ impl DeleteScalingPolicy {
         Ok(DeleteScalingPolicy { resource: super::resource(members)?, name })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that deletes the policy.
     pub fn change(self) -> Change {
         Change::Scaling(ScalingChange::DeletePolicy { resource: self.resource, name: self.name })
     }
 }
 
-/// A checked DescribeScalingPolicies.
+/// A validated DescribeScalingPolicies request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeScalingPolicies {
     names: Vec<String>,
-    narrowing: Narrowing,
+    filter: ListFilter,
 }
 
 impl DescribeScalingPolicies {
+    /// Parses and validates a DescribeScalingPolicies request body.
     pub fn parse(body: &[u8]) -> Result<DescribeScalingPolicies, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         let members = request.members();
         let names = members.list("PolicyNames").unwrap_or_default();
         let names = names.iter().filter_map(|name| name.as_str()).map(str::to_owned).collect();
         let ids = members.text("ResourceId").map(str::to_owned).into_iter().collect();
-        Ok(DescribeScalingPolicies { names, narrowing: Narrowing::read(members, ids)? })
+        Ok(DescribeScalingPolicies { names, filter: ListFilter::read(members, ids)? })
     }
 
+    /// Writes one page of the matching policies. `PolicyNames` may hold names or ARNs.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
         let all = catalog
             .scalable_targets()
             .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?, target)))
-            .filter(|(resource, _)| self.narrowing.takes(resource))
+            .filter(|(resource, _)| self.filter.matches(resource))
             .flat_map(|(resource, target)| {
                 target.policies.iter().map(move |(name, policy)| (resource.clone(), name, policy))
             })
             .filter(|(_, name, policy)| {
                 self.names.is_empty()
-                    || self.names.iter().any(|asked| asked == *name || asked.contains(&naming::uuid_of(policy, owner)))
+                    || self
+                        .names
+                        .iter()
+                        .any(|requested| requested == *name || requested.contains(&naming::uuid_of(policy, owner)))
             });
-        let (page, next) = self.narrowing.page(all);
+        let (page, next) = self.filter.page(all);
         let mut body = Object::begin(out);
         let mut list = List::begin(body.member("ScalingPolicies"));
         for (resource, name, policy) in page {
@@ -224,23 +232,23 @@ impl DescribeScalingPolicies {
 }
 
 fn write(resource: &ScalingResource, (name, policy): (&str, &ScalingPolicy), owner: &Owner, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
-    render::string(&naming::policy_arn(policy.number, name, resource, owner), shown.member("PolicyARN"));
-    render::string(name, shown.member("PolicyName"));
-    naming::write(resource, &mut shown);
-    render::string("TargetTrackingScaling", shown.member("PolicyType"));
-    let mut tracking = Object::begin(shown.member("TargetTrackingScalingPolicyConfiguration"));
+    let mut object = Object::begin(out);
+    render::string(&naming::policy_arn(policy.number, name, resource, owner), object.member("PolicyARN"));
+    render::string(name, object.member("PolicyName"));
+    naming::write(resource, &mut object);
+    render::string("TargetTrackingScaling", object.member("PolicyType"));
+    let mut tracking = Object::begin(object.member("TargetTrackingScalingPolicyConfiguration"));
     write_tracking(&policy.tracking, &mut tracking);
     let mut metric = Object::begin(tracking.member("PredefinedMetricSpecification"));
     render::string(metric_of(resource.capacity_kind), metric.member("PredefinedMetricType"));
     metric.end();
     tracking.end();
-    no_alarms(&mut shown);
-    seconds(policy.created_ms, shown.member("CreationTime"));
-    shown.end();
+    no_alarms(&mut object);
+    seconds(policy.created_ms, object.member("CreationTime"));
+    object.end();
 }
 
-/// What was asked for, and nothing else.
+/// Writes a target tracking configuration. Optional members that the client did not set are omitted.
 pub(crate) fn write_tracking(tracking: &TargetTracking, out: &mut Object<'_>) {
     render::number(tracking.target_percent, out.member("TargetValue"));
     for (name, seconds) in

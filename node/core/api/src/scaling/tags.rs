@@ -3,15 +3,15 @@
 use super::naming;
 use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, Object};
 use stator_catalog::{Catalog, Change, ScalingChange};
 use stator_item::json::Entries;
 use std::collections::BTreeMap;
 
-const TAG_KEY: Shape = Shape::String(Names::Length(1, 128));
-pub(super) const TAGS: Shape = Shape::map(&TAG_KEY, &Shape::String(Names::Length(0, 256)));
-const RESOURCE_ARN: Member = Member::required("ResourceARN", &Shape::String(Names::Length(1, 1_011)));
+const TAG_KEY: Shape = Shape::String(StringRule::Length(1, 128));
+pub(super) const TAGS: Shape = Shape::map(&TAG_KEY, &Shape::String(StringRule::Length(0, 256)));
+const RESOURCE_ARN: Member = Member::required("ResourceARN", &Shape::String(StringRule::Length(1, 1_011)));
 
 static TAG_INPUT: Structure =
     Structure { name: "TagResourceRequest", members: &[RESOURCE_ARN, Member::required("Tags", &TAGS)] };
@@ -28,7 +28,7 @@ pub(super) fn tags(members: Members<'_>) -> BTreeMap<String, String> {
     tags.map(|(name, value)| (name.to_owned(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
-/// A checked TagResource or UntagResource.
+/// A validated TagResource or UntagResource request for a scalable target.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ChangeScalingTags {
     resource_arn: String,
@@ -37,12 +37,14 @@ pub struct ChangeScalingTags {
 }
 
 impl ChangeScalingTags {
+    /// Parses and validates a TagResource request body.
     pub fn parse_tag(body: &[u8]) -> Result<ChangeScalingTags, ApiError> {
         let request = reader::read(body, &TAG_INPUT)?;
         let members = request.members();
         Ok(ChangeScalingTags { resource_arn: arn(members), set: tags(members), remove: Vec::new() })
     }
 
+    /// Parses and validates an UntagResource request body.
     pub fn parse_untag(body: &[u8]) -> Result<ChangeScalingTags, ApiError> {
         let request = reader::read(body, &UNTAG_INPUT)?;
         let members = request.members();
@@ -51,7 +53,8 @@ impl ChangeScalingTags {
         Ok(ChangeScalingTags { resource_arn: arn(members), set: BTreeMap::new(), remove })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that sets or removes the tags. Fails unless the ARN is a target ARN of this region
+    /// and account.
     pub fn change(self, owner: &Owner) -> Result<Change, ApiError> {
         let target = naming::target_number(&self.resource_arn, owner);
         let target = target.ok_or_else(|| not_found(&self.resource_arn))?;
@@ -59,18 +62,20 @@ impl ChangeScalingTags {
     }
 }
 
-/// A checked ListTagsForResource.
+/// A validated ListTagsForResource request for a scalable target.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListScalingTags {
     resource_arn: String,
 }
 
 impl ListScalingTags {
+    /// Parses and validates a ListTagsForResource request body.
     pub fn parse(body: &[u8]) -> Result<ListScalingTags, ApiError> {
         let request = reader::read(body, &LIST_INPUT)?;
         Ok(ListScalingTags { resource_arn: arn(request.members()) })
     }
 
+    /// Writes the response body with the target's tags. Returns `ResourceNotFound` if the target does not exist.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let number = naming::target_number(&self.resource_arn, owner);
         let target = catalog.scalable_targets().find(|(_, target)| Some(target.number) == number);

@@ -1,7 +1,7 @@
 //! RegisterScalableTarget, DeregisterScalableTarget and DescribeScalableTargets.
 
 use super::{
-    DIMENSION, DIMENSIONS, MAX_RESULTS, NAMESPACE, NEXT_TOKEN, Narrowing, RESOURCE_ID, TEXT_1600, naming, tags,
+    DIMENSION, DIMENSIONS, ListFilter, MAX_RESULTS, NAMESPACE, NEXT_TOKEN, RESOURCE_ID, TEXT_1600, naming, tags,
 };
 use crate::arn::Owner;
 use crate::error_table::ApiError;
@@ -49,7 +49,7 @@ static DESCRIBE_INPUT: Structure = Structure {
     ],
 };
 
-/// A checked RegisterScalableTarget.
+/// A validated RegisterScalableTarget request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RegisterScalableTarget {
     resource: ScalingResource,
@@ -57,6 +57,7 @@ pub struct RegisterScalableTarget {
 }
 
 impl RegisterScalableTarget {
+    /// Parses and validates a RegisterScalableTarget request body.
     pub fn parse(body: &[u8]) -> Result<RegisterScalableTarget, ApiError> {
         let request = reader::read(body, &REGISTER_INPUT)?;
         let members = request.members();
@@ -77,12 +78,13 @@ impl RegisterScalableTarget {
         Ok(RegisterScalableTarget { resource, change })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that registers or updates the scalable target.
     pub fn change(&self) -> Change {
         Change::Scaling(self.change.clone())
     }
 
-    /// From a catalog that has the change; if somebody has taken the target away since, it is not found.
+    /// Writes the response body. `catalog` must already include the change. Returns a not-found error if the target has
+    /// been deregistered since.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) -> Result<(), ApiError> {
         let target = catalog.scalable_target(&self.resource).ok_or_else(|| ApiError::no_such_target(&self.resource))?;
         let mut body = Object::begin(out);
@@ -92,7 +94,7 @@ impl RegisterScalableTarget {
     }
 }
 
-/// Whole units: a table has at least one.
+/// Parses `MinCapacity` or `MaxCapacity`, in capacity units. The value must be at least 1.
 fn capacity(members: Members<'_>, name: &str) -> Result<Option<u64>, ApiError> {
     match members.integer(name) {
         None => Ok(None),
@@ -101,45 +103,48 @@ fn capacity(members: Members<'_>, name: &str) -> Result<Option<u64>, ApiError> {
     }
 }
 
-/// A checked DeregisterScalableTarget.
+/// A validated DeregisterScalableTarget request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DeregisterScalableTarget {
     resource: ScalingResource,
 }
 
 impl DeregisterScalableTarget {
+    /// Parses and validates a DeregisterScalableTarget request body.
     pub fn parse(body: &[u8]) -> Result<DeregisterScalableTarget, ApiError> {
         let request = reader::read(body, &DEREGISTER_INPUT)?;
         Ok(DeregisterScalableTarget { resource: super::resource(request.members())? })
     }
 
-    /// What the catalog is told.
+    /// Returns the catalog change that removes the scalable target.
     pub fn change(self) -> Change {
         Change::Scaling(ScalingChange::Deregister { resource: self.resource })
     }
 }
 
-/// A checked DescribeScalableTargets.
+/// A validated DescribeScalableTargets request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeScalableTargets {
-    narrowing: Narrowing,
+    filter: ListFilter,
 }
 
 impl DescribeScalableTargets {
+    /// Parses and validates a DescribeScalableTargets request body.
     pub fn parse(body: &[u8]) -> Result<DescribeScalableTargets, ApiError> {
         let request = reader::read(body, &DESCRIBE_INPUT)?;
         let members = request.members();
         let ids = members.list("ResourceIds").unwrap_or_default();
         let ids = ids.iter().filter_map(|id| id.as_str()).map(str::to_owned).collect();
-        Ok(DescribeScalableTargets { narrowing: Narrowing::read(members, ids)? })
+        Ok(DescribeScalableTargets { filter: ListFilter::read(members, ids)? })
     }
 
+    /// Writes one page of the matching scalable targets.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
         let all = catalog
             .scalable_targets()
             .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?, target)))
-            .filter(|(resource, _)| self.narrowing.takes(resource));
-        let (page, next) = self.narrowing.page(all);
+            .filter(|(resource, _)| self.filter.matches(resource));
+        let (page, next) = self.filter.page(all);
         let mut body = Object::begin(out);
         let mut list = List::begin(body.member("ScalableTargets"));
         for (resource, target) in page {
@@ -153,7 +158,7 @@ impl DescribeScalableTargets {
     }
 }
 
-/// The role that AWS would take itself.
+/// Returns the target's `RoleARN`. Defaults to the service-linked role that AWS would use.
 pub(crate) fn role_arn(target: &ScalableTarget, owner: &Owner) -> String {
     target.role_arn.clone().unwrap_or_else(|| {
         format!(
@@ -165,21 +170,21 @@ pub(crate) fn role_arn(target: &ScalableTarget, owner: &Owner) -> String {
 }
 
 fn write(resource: &ScalingResource, target: &ScalableTarget, owner: &Owner, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
-    naming::write(resource, &mut shown);
-    render::integer(target.min, shown.member("MinCapacity"));
-    render::integer(target.max, shown.member("MaxCapacity"));
-    render::string(&role_arn(target, owner), shown.member("RoleARN"));
-    seconds(target.created_ms, shown.member("CreationTime"));
-    let mut suspended = Object::begin(shown.member("SuspendedState"));
-    for (name, is_so) in [
+    let mut object = Object::begin(out);
+    naming::write(resource, &mut object);
+    render::integer(target.min, object.member("MinCapacity"));
+    render::integer(target.max, object.member("MaxCapacity"));
+    render::string(&role_arn(target, owner), object.member("RoleARN"));
+    seconds(target.created_ms, object.member("CreationTime"));
+    let mut suspended = Object::begin(object.member("SuspendedState"));
+    for (name, is_suspended) in [
         ("DynamicScalingInSuspended", target.suspended.scaling_in),
         ("DynamicScalingOutSuspended", target.suspended.scaling_out),
         ("ScheduledScalingSuspended", target.suspended.scheduled),
     ] {
-        render::flag(is_so, suspended.member(name));
+        render::flag(is_suspended, suspended.member(name));
     }
     suspended.end();
-    render::string(&naming::target_arn(target.number, owner), shown.member("ScalableTargetARN"));
-    shown.end();
+    render::string(&naming::target_arn(target.number, owner), object.member("ScalableTargetARN"));
+    object.end();
 }

@@ -1,4 +1,5 @@
-//! Application Auto Scaling as clients see it: from body to change, from catalog to body.
+//! Tests the Application Auto Scaling API: parsing requests into catalog changes, and rendering responses from the
+//! catalog.
 
 use super::*;
 use crate::arn::Owner;
@@ -13,10 +14,10 @@ fn owner() -> Owner {
 }
 
 fn step(catalog: &mut Catalog, change: Change) -> Outcome {
-    catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the change is made")
+    catalog.step(change, &Stamp { now_ms: 1_500 }).expect("the catalog should accept the change")
 }
 
-/// A cluster with the provisioned table `t`.
+/// Returns a catalog with one provisioned table, `t`.
 fn catalog() -> Catalog {
     let mut catalog = Catalog::default();
     let identity = ClusterIdentity {
@@ -32,8 +33,8 @@ fn catalog() -> Catalog {
         "id",
         BillingSpec::Provisioned { throughput: Throughput { read_units: 10, write_units: 10 } },
     );
-    let made = Change::CreateTable { table: Box::new(table), partitions: None, tables_max: None, avoid: Vec::new() };
-    let Outcome::Table(table) = step(&mut catalog, made) else { panic!("a table") };
+    let create = Change::CreateTable { table: Box::new(table), partitions: None, tables_max: None, avoid: Vec::new() };
+    let Outcome::Table(table) = step(&mut catalog, create) else { panic!("expected a table outcome") };
     step(&mut catalog, Change::TableReady { id: table.id, version: table.version });
     catalog
 }
@@ -42,7 +43,7 @@ fn body(extra: Json) -> Vec<u8> {
     let mut body = json!({
         "ServiceNamespace": "dynamodb", "ResourceId": "table/t", "ScalableDimension": "dynamodb:table:WriteCapacityUnits",
     });
-    for (name, value) in extra.as_object().expect("an object") {
+    for (name, value) in extra.as_object().expect("the value should be a JSON object") {
         body[name] = value.clone();
     }
     body.to_string().into_bytes()
@@ -54,7 +55,7 @@ fn policy(extra: Json) -> Vec<u8> {
         "PredefinedMetricSpecification": {"PredefinedMetricType": "DynamoDBWriteCapacityUtilization"},
         "ScaleInCooldown": 60,
     });
-    for (name, value) in extra.as_object().expect("an object") {
+    for (name, value) in extra.as_object().expect("the value should be a JSON object") {
         configuration[name] = value.clone();
     }
     body(json!({
@@ -63,10 +64,10 @@ fn policy(extra: Json) -> Vec<u8> {
     }))
 }
 
-fn shown(render: impl FnOnce(&mut Vec<u8>)) -> Json {
+fn rendered(render: impl FnOnce(&mut Vec<u8>)) -> Json {
     let mut out = Vec::new();
     render(&mut out);
-    serde_json::from_slice(&out).expect("a body is JSON")
+    serde_json::from_slice(&out).expect("the response should be valid JSON")
 }
 
 fn text<T: std::fmt::Debug>(outcome: Result<T, ApiError>) -> String {
@@ -77,29 +78,30 @@ fn text<T: std::fmt::Debug>(outcome: Result<T, ApiError>) -> String {
 }
 
 #[test]
-fn a_target_and_its_policy_are_shown_as_asked_for() {
+fn registered_target_and_policy_are_described_as_configured() {
     let mut catalog = catalog();
     let input = RegisterScalableTarget::parse(&body(json!({
         "MinCapacity": 5, "MaxCapacity": 50, "Tags": {"a": "1"}, "SuspendedState": {"DynamicScalingInSuspended": true},
     })))
-    .expect("good");
+    .expect("the request should be valid");
     step(&mut catalog, input.change());
     let arn = "arn:aws:application-autoscaling:us-east-1:000000000000:scalable-target/0000000000000001";
     assert_eq!(
-        shown(|out| input.render(&catalog, &owner(), out).expect("it is there")),
+        rendered(|out| input.render(&catalog, &owner(), out).expect("the response should render")),
         json!({"ScalableTargetARN": arn})
     );
 
-    let input = PutScalingPolicy::parse(&policy(json!({}))).expect("good");
+    let input = PutScalingPolicy::parse(&policy(json!({}))).expect("the request should be valid");
     step(&mut catalog, input.change());
-    let put = shown(|out| input.render(&catalog, &owner(), out).expect("it is there"));
-    let policy_arn = put["PolicyARN"].as_str().expect("a text").to_owned();
+    let put = rendered(|out| input.render(&catalog, &owner(), out).expect("the response should render"));
+    let policy_arn = put["PolicyARN"].as_str().expect("the member should be a string").to_owned();
     assert!(policy_arn.starts_with("arn:aws:autoscaling:us-east-1:000000000000:scalingPolicy:"), "{policy_arn}");
     assert!(policy_arn.ends_with(":resource/dynamodb/table/t:policyName/p"), "{policy_arn}");
 
-    let all = DescribeScalableTargets::parse(br#"{"ServiceNamespace": "dynamodb"}"#).expect("good");
+    let all =
+        DescribeScalableTargets::parse(br#"{"ServiceNamespace": "dynamodb"}"#).expect("the request should be valid");
     assert_eq!(
-        shown(|out| all.render(&catalog, &owner(), out)),
+        rendered(|out| all.render(&catalog, &owner(), out)),
         json!({"ScalableTargets": [{
             "ServiceNamespace": "dynamodb", "ResourceId": "table/t",
             "ScalableDimension": "dynamodb:table:WriteCapacityUnits", "MinCapacity": 5, "MaxCapacity": 50,
@@ -114,9 +116,9 @@ fn a_target_and_its_policy_are_shown_as_asked_for() {
     );
     for names in [json!(["p"]), json!([policy_arn]), json!([])] {
         let some = json!({"ServiceNamespace": "dynamodb", "PolicyNames": names}).to_string();
-        let some = DescribeScalingPolicies::parse(some.as_bytes()).expect("good");
+        let some = DescribeScalingPolicies::parse(some.as_bytes()).expect("the request should be valid");
         assert_eq!(
-            shown(|out| some.render(&catalog, &owner(), out)),
+            rendered(|out| some.render(&catalog, &owner(), out)),
             json!({"ScalingPolicies": [{
                 "PolicyARN": policy_arn, "PolicyName": "p", "ServiceNamespace": "dynamodb", "ResourceId": "table/t",
                 "ScalableDimension": "dynamodb:table:WriteCapacityUnits", "PolicyType": "TargetTrackingScaling",
@@ -129,19 +131,23 @@ fn a_target_and_its_policy_are_shown_as_asked_for() {
         );
     }
     let other = DescribeScalingPolicies::parse(br#"{"ServiceNamespace": "dynamodb", "ResourceId": "table/u"}"#);
-    assert_eq!(shown(|out| other.expect("good").render(&catalog, &owner(), out)), json!({"ScalingPolicies": []}));
+    assert_eq!(
+        rendered(|out| other.expect("the request should be valid").render(&catalog, &owner(), out)),
+        json!({"ScalingPolicies": []})
+    );
 }
 
 #[test]
-fn activities_are_told_in_pages_the_latest_first() {
+fn scaling_activities_are_paginated_newest_first() {
     let mut catalog = catalog();
-    let input = RegisterScalableTarget::parse(&body(json!({"MinCapacity": 1, "MaxCapacity": 50}))).expect("good");
+    let input = RegisterScalableTarget::parse(&body(json!({"MinCapacity": 1, "MaxCapacity": 50})))
+        .expect("the request should be valid");
     step(&mut catalog, input.change());
     let resource = ScalingResource { table: "t".into(), index: None, capacity_kind: CapacityKind::Write };
-    let dimension = catalog.dimension(&resource).expect("there");
+    let dimension = catalog.dimension(&resource).expect("the resource should exist");
     for (from, to, cause) in [(10, 20, ScalingCause::Minimum), (20, 30, ScalingCause::High { policy: "p".into() })] {
         step(&mut catalog, Change::Scaling(ScalingChange::Scale { dimension, from, to, cause }));
-        let table = catalog.table("t").expect("there").clone();
+        let table = catalog.table("t").expect("the table should exist").clone();
         step(&mut catalog, Change::TableReady { id: table.id, version: table.version });
     }
     let mut token = json!(null);
@@ -149,9 +155,12 @@ fn activities_are_told_in_pages_the_latest_first() {
         [(30, "consumption above the target triggered policy p"), (20, "minimum capacity was set to 20")]
     {
         let body = json!({"ServiceNamespace": "dynamodb", "MaxResults": 1, "NextToken": token}).to_string();
-        let input = DescribeScalingActivities::parse(body.as_bytes()).expect("good");
-        let page = shown(|out| input.render(&catalog, &owner(), out));
-        let [activity] = page["ScalingActivities"].as_array().expect("a list").as_slice() else { panic!("one") };
+        let input = DescribeScalingActivities::parse(body.as_bytes()).expect("the request should be valid");
+        let page = rendered(|out| input.render(&catalog, &owner(), out));
+        let [activity] = page["ScalingActivities"].as_array().expect("the member should be a JSON array").as_slice()
+        else {
+            panic!("expected exactly one activity")
+        };
         assert_eq!(activity["Description"], json!(format!("Setting write capacity units to {units}.")));
         assert_eq!((&activity["Cause"], &activity["StatusCode"]), (&json!(cause), &json!("Successful")));
         token = page["NextToken"].clone();
@@ -162,7 +171,7 @@ fn activities_are_told_in_pages_the_latest_first() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn invalid_auto_scaling_requests_are_rejected() {
     let register = |extra: Json| text(RegisterScalableTarget::parse(&body(extra)));
     assert!(register(json!({"ResourceId": "service/x"})).starts_with("Unsupported service namespace"));
     assert!(register(json!({"ResourceId": "table/t/index/i"})).starts_with("Unsupported service namespace"));
@@ -184,7 +193,7 @@ fn what_does_not_fit_is_refused() {
     let arn = "arn:aws:application-autoscaling:us-east-1:000000000000:scalable-target/0000000000000001";
     let tag = |arn: &str| {
         let body = json!({"ResourceARN": arn, "Tags": {"a": "b"}}).to_string();
-        ChangeScalingTags::parse_tag(body.as_bytes()).expect("good").change(&owner())
+        ChangeScalingTags::parse_tag(body.as_bytes()).expect("the request should be valid").change(&owner())
     };
     assert!(matches!(tag(arn), Ok(Change::Scaling(ScalingChange::ChangeTags { target: 1, .. }))));
     for other in ["x", &arn.replace("us-east-1", "eu-west-1"), &arn.replace("0001", "1")] {

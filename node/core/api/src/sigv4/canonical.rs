@@ -1,9 +1,9 @@
-//! The canonical form of a request, which both sides hash.
+//! Builds the SigV4 canonical request, which both the client and the server hash.
 
 use super::{ALGORITHM, SignedRequest, claims::Form};
 use sha2::{Digest, Sha256};
 
-/// What is signed: algorithm, date, scope, and the hash of the canonical request.
+/// Returns the SigV4 string to sign: the algorithm, date, scope and hash of the canonical request.
 pub fn string_to_sign(
     request: &SignedRequest<'_>,
     signed_headers: &[&str],
@@ -46,7 +46,7 @@ pub(super) fn canonical_request(request: &SignedRequest<'_>, signed_headers: &[&
     out
 }
 
-/// A hash in lower-case hexadecimal.
+/// A SHA-256 hash formatted as lowercase hexadecimal.
 pub(super) struct Hexadecimal([u8; 64]);
 
 impl Hexadecimal {
@@ -76,7 +76,8 @@ fn lower(name: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Dot segments and repeated slashes removed, then escaped (again: the path is as sent, and the rule is to escape twice).
+/// Writes the canonical path: removes dot segments and repeated slashes, then percent-encodes it. The path is already
+/// encoded, but SigV4 requires double encoding.
 fn path(path: &str, out: &mut Vec<u8>) {
     if path == "/" {
         out.push(b'/');
@@ -99,7 +100,8 @@ fn path(path: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// Parameters sorted by escaped name and value; the signature itself is not part of what it signs.
+/// Writes the canonical query string, sorted by encoded name and value. Omits `X-Amz-Signature` from presigned
+/// requests.
 fn query(query: &str, form: Form, out: &mut Vec<u8>) {
     let mut parameters: Vec<(Vec<u8>, Vec<u8>)> = parameters(query)
         .filter(|(name, _)| !(matches!(form, Form::Query { .. }) && name == b"X-Amz-Signature"))
@@ -116,7 +118,7 @@ fn query(query: &str, form: Form, out: &mut Vec<u8>) {
     }
 }
 
-/// The parameters of a query string, unescaped, in the order sent.
+/// Returns the percent-decoded parameters of a query string, in their original order.
 pub fn parameters(query: &str) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -124,7 +126,8 @@ pub fn parameters(query: &str) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     })
 }
 
-/// All values of a header, in the order sent, trimmed, with runs of blanks inside as one.
+/// Writes all values of a header in their original order, separated by commas. Trims each value and collapses runs of
+/// spaces.
 fn header_values(request: &SignedRequest<'_>, name: &str, out: &mut Vec<u8>) {
     let values = request.headers.iter().filter(|(other, _)| other.eq_ignore_ascii_case(name));
     for (position, (_, value)) in values.enumerate() {
@@ -147,7 +150,7 @@ fn header_values(request: &SignedRequest<'_>, name: &str, out: &mut Vec<u8>) {
 }
 
 fn has_run_of_blanks(value: &[u8]) -> bool {
-    // No early end, so that the compiler looks at many bytes at once.
+    // The fold does not exit early, so that the compiler can vectorize it.
     let pairs = value.iter().zip(value.iter().skip(1));
     pairs.fold(false, |any, (byte, next)| any | ((*byte == b' ') & (*next == b' ')))
 }
@@ -158,7 +161,7 @@ fn escaped(bytes: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Everything but RFC 3986's unreserved characters becomes `%XX`.
+/// Percent-encodes every byte except the unreserved characters of RFC 3986.
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     for &byte in bytes {
@@ -170,7 +173,7 @@ fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// `%XX` become bytes; what is no escape stands for itself.
+/// Decodes `%XX` escapes. All other bytes, including invalid escapes, are copied unchanged.
 fn unescaped(bytes: &[u8]) -> Vec<u8> {
     let digit = |at: usize| bytes.get(at).and_then(|byte| char::from(*byte).to_digit(16)).map(|digit| digit as u8);
     let mut out = Vec::with_capacity(bytes.len());

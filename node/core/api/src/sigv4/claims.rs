@@ -1,40 +1,43 @@
-//! What a request says about its own signature, in either form: an `Authorization` header, or query parameters.
+//! Parses a request's signature parameters, from either the `Authorization` header or the query string.
 
 use super::{ALGORITHM, SignedRequest, canonical, date};
 use crate::error_table::ApiError;
 use std::borrow::Cow;
 
-/// Most headers that a signature may cover; each is looked for among all of the request's.
+/// Maximum number of signed headers. It is limited because each one requires a search through all request headers.
 const SIGNED_HEADERS_MAX: usize = 128;
-/// Most seconds that a presigned request is valid.
+/// Maximum validity period of a presigned request, in seconds (7 days).
 const EXPIRES_S_MAX: u64 = 604_800;
 
-/// Where the signature stands.
+/// The part of the request that carries the signature.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
+    /// The signature is in the `Authorization` header.
     Header,
-    /// Presigned, and for how long.
+    /// The signature is in the query string of a presigned request.
     Query {
+        /// Validity period in seconds (`X-Amz-Expires`).
         expires_s: Option<u64>,
     },
 }
 
-/// Complete, well-formed, and not yet believed.
+/// The signature parameters of a request. They are complete and well-formed, but not verified yet.
 #[derive(Debug)]
 pub struct Claims<'a> {
     pub form: Form,
-    /// `access key/date/region/service/terminator`: five parts.
+    /// The credential string: `access key/date/region/service/terminator`.
     pub credential: Cow<'a, str>,
     pub signed_headers: Vec<&'a str>,
     pub signature: Cow<'a, str>,
-    /// As it stands in the string to sign: `20150830T123600Z`.
+    /// The signing time as it appears in the string to sign, such as `20150830T123600Z`.
     pub date_text: Cow<'a, str>,
+    /// The signing time, in milliseconds since the Unix epoch.
     pub date_ms: u64,
     pub session_token: Option<Cow<'a, str>>,
 }
 
 impl<'a> Claims<'a> {
-    /// Reads the request's claims, and refuses in DynamoDB's words what is missing or malformed.
+    /// Parses the request's signature parameters. Rejects missing or malformed ones with DynamoDB's error messages.
     pub fn read(request: &SignedRequest<'a>) -> Result<Claims<'a>, ApiError> {
         let authorization = request.header("authorization").filter(|value| !value.is_empty());
         let presigned = !request.query.is_empty() && has_parameter(request.query, "X-Amz-Algorithm");
@@ -57,11 +60,11 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// What a credential is made of.
+/// The components of a SigV4 credential string.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope<'c> {
     pub access_key: &'c str,
-    /// All behind the access key: `date/region/service/terminator`.
+    /// Everything after the access key: `date/region/service/terminator`.
     pub text: &'c str,
     pub date: &'c str,
     pub region: &'c str,
@@ -90,7 +93,7 @@ fn from_header<'a>(request: &SignedRequest<'a>, value: &'a [u8]) -> Result<Claim
         return incomplete(format!("Unsupported AWS 'algorithm': '{algorithm}'."));
     }
     let (mut credential, mut signature, mut signed_headers) = (None, None, None);
-    // Commas part them, or blanks alone: AWS reads both.
+    // AWS accepts both commas and spaces as separators.
     for pair in rest.split([',', ' ']).filter(|pair| !pair.is_empty()) {
         let Some((name, value)) = pair.split_once('=') else {
             return incomplete(format!(
@@ -134,7 +137,7 @@ fn from_header<'a>(request: &SignedRequest<'a>, value: &'a [u8]) -> Result<Claim
     })
 }
 
-/// The time of signing: `X-Amz-Date`, else `Date`; `None` if neither is there.
+/// Returns the signing time from `X-Amz-Date`, falling back to `Date`. Returns `None` if both headers are absent.
 fn request_date<'a>(request: &SignedRequest<'a>) -> Result<Option<(Cow<'a, str>, u64)>, ApiError> {
     let Some(value) = request.header("x-amz-date").or_else(|| request.header("date")) else {
         return Ok(None);
@@ -156,8 +159,8 @@ fn date_text_error(text: &str) -> String {
 }
 
 fn from_query<'a>(request: &SignedRequest<'a>) -> Result<Claims<'a>, ApiError> {
-    let find = |wanted: &str| -> Option<Cow<'a, str>> {
-        let (_, value) = canonical::parameters(request.query).find(|(name, _)| name == wanted.as_bytes())?;
+    let find = |parameter: &str| -> Option<Cow<'a, str>> {
+        let (_, value) = canonical::parameters(request.query).find(|(name, _)| name == parameter.as_bytes())?;
         String::from_utf8(value).ok().filter(|value| !value.is_empty()).map(Cow::Owned)
     };
     let algorithm = find("X-Amz-Algorithm");
@@ -211,7 +214,8 @@ fn checked_expires(text: &str) -> Result<u64, ApiError> {
     }
 }
 
-/// The names, borrowed from the query itself: header names need no escapes, only the `;` between them may be one.
+/// Returns the names in `X-Amz-SignedHeaders`, borrowed from the raw query string. This works because header names need
+/// no percent-encoding; only the `;` separators may be encoded.
 fn raw_signed_headers(query: &str) -> Option<Vec<&str>> {
     let value = query.split('&').find_map(|pair| pair.strip_prefix("X-Amz-SignedHeaders="))?;
     let mut names: Vec<&str> = Vec::new();

@@ -1,8 +1,9 @@
-//! The two date formats of SigV4: ISO 8601 "basic", and HTTP's for a `Date` header.
+//! The two date formats of SigV4: ISO 8601 basic format, and the HTTP format of the `Date` header.
 
 use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time, UtcOffset, format_description::well_known::Rfc2822};
 
-/// `20150830T123600Z` of milliseconds since 1970; times beyond year 9999 show as its last second.
+/// Formats milliseconds since the Unix epoch in the form `20150830T123600Z`. Later times are clamped to the end of the
+/// year 9999.
 pub fn basic(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
     let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or_else(|_| {
@@ -19,7 +20,8 @@ pub fn basic(ms: u64) -> String {
     )
 }
 
-/// Milliseconds since 1970 of `20150830T123600Z`; nothing else is taken, nor a time before 1970.
+/// Parses a time in the exact form `20150830T123600Z` into milliseconds since the Unix epoch. Returns `None` for other
+/// text or a time before 1970.
 pub fn read_basic(text: &str) -> Option<u64> {
     let bytes = text.as_bytes();
     if bytes.len() != 16 || bytes.get(8) != Some(&b'T') || bytes.get(15) != Some(&b'Z') {
@@ -37,7 +39,7 @@ pub fn read_basic(text: &str) -> Option<u64> {
     milliseconds(PrimitiveDateTime::new(date, time).assume_utc())
 }
 
-/// Milliseconds since 1970 of `Sun, 30 Aug 2015 12:36:00 GMT`.
+/// Parses an HTTP date such as `Sun, 30 Aug 2015 12:36:00 GMT` into milliseconds since the Unix epoch.
 pub fn read_http(text: &str) -> Option<u64> {
     milliseconds(OffsetDateTime::parse(text.trim(), &Rfc2822).ok()?.to_offset(UtcOffset::UTC))
 }
@@ -51,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_read_and_written() {
+    fn signature_dates_are_parsed_and_formatted() {
         let cases = [
             ("19700101T000000Z", Some(0)),
             ("20150830T123600Z", Some(1_440_938_160_000)),

@@ -1,4 +1,5 @@
-//! Signatures of connections to the accelerator. They cover a request that is never sent, and no session token.
+//! Verifies the signatures of DAX connections. The client signs a fixed HTTP request that it never sends, and the
+//! signature does not cover the session token.
 
 use super::{
     Caller, Claim, Credential, DAX_SERVICE, Form, Keyring, Now, SignedRequest, check_scope, claim_of, claims::Claims,
@@ -7,10 +8,11 @@ use super::{
 use crate::error_table::ApiError;
 use stator_dax::Authorization;
 
-/// What clients sign as the host: Go's has it as a URL.
+/// The `host` values that DAX clients sign. The Go client uses the URL form.
 const HOSTS: [&[u8]; 2] = [b"dax.amazonaws.com", b"https://dax.amazonaws.com"];
 
-/// Says who sends the requests of a connection, with the credential that proves it: the requests are his for as long as that is valid.
+/// Authenticates a DAX connection. Returns the caller and its credential. Requests on the connection belong to that
+/// caller for as long as the credential stays valid.
 pub fn authorize_connection(
     given: &Authorization,
     keyring: &dyn Keyring,
@@ -36,7 +38,7 @@ pub fn authorize_connection(
         };
         check_scope(&claims.scope(), date_text, DAX_SERVICE)?;
         let claim: Claim<'_> = claim_of(head, claims, keyring, now)?;
-        match claim.prove(b"", keyring) {
+        match claim.verify_signature(b"", keyring) {
             Ok(caller) => return Ok((caller, claim.credential)),
             Err(error) => refusal = error,
         }
@@ -44,8 +46,8 @@ pub fn authorize_connection(
     Err(refusal)
 }
 
-/// Whether an access key still has the credential with which a connection was authorized.
-pub fn is_valid_still(caller: &Caller, credential: &Credential, keyring: &dyn Keyring) -> bool {
+/// Returns whether the access key that authorized a connection still exists, is enabled and has the same secret.
+pub fn is_still_valid(caller: &Caller, credential: &Credential, keyring: &dyn Keyring) -> bool {
     let now = keyring.credential(&caller.access_key);
     now.is_some_and(|now| !now.disabled && now.secret == credential.secret)
 }
@@ -66,7 +68,7 @@ mod tests {
         }
     }
 
-    /// As a client made it on 21 December 2026.
+    /// Returns an authorization that a DAX client signed on 21 December 2026.
     fn signed() -> Authorization {
         Authorization {
             access_key: "AKID".to_owned(),
@@ -86,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_is_authorized_by_a_signature_of_the_last_minutes() {
+    fn dax_connection_requires_a_valid_and_recent_signature() {
         assert_eq!(check(&signed(), None, SIGNED_MS), Ok("AKID".to_owned()));
         for ms in [SIGNED_MS - SKEW_MS - 1_000, SIGNED_MS + SKEW_MS + 1_000] {
             assert!(matches!(check(&signed(), None, ms), Err(ApiError::InvalidSignature(_))), "{ms}");
@@ -101,10 +103,10 @@ mod tests {
     }
 
     #[test]
-    fn a_session_token_is_asked_for_though_it_is_not_signed() {
+    fn dax_connection_checks_the_session_token_although_the_signature_does_not_cover_it() {
         assert_eq!(check(&signed(), Some("token"), SIGNED_MS), Err(ApiError::UnrecognizedClient));
         let with_token = Authorization { session_token: Some("token".to_owned()), ..signed() };
         assert_eq!(check(&with_token, Some("token"), SIGNED_MS), Ok("AKID".to_owned()));
-        assert_eq!(check(&with_token, None, SIGNED_MS), Err(ApiError::NeedlessSessionToken));
+        assert_eq!(check(&with_token, None, SIGNED_MS), Err(ApiError::UnexpectedSessionToken));
     }
 }

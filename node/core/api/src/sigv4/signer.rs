@@ -1,9 +1,9 @@
-//! The other side: signs requests as a client does. Used by our own client and by tests.
+//! Client-side SigV4 signing, used by Stator's own client and by tests.
 
 use super::{ALGORITHM, SERVICE, SignedRequest, SigningKey, TERMINATOR, canonical, claims::Form, date};
 use std::fmt;
 
-/// Signs requests with one access key for one region. Keeps the signing key of the day.
+/// Signs DynamoDB requests with one access key for one region. Caches the signing key of the current day.
 pub struct Signer {
     access_key: String,
     secret: String,
@@ -21,15 +21,17 @@ impl fmt::Debug for Signer {
     }
 }
 
-/// What a signed request bears beside the headers that were handed in.
+/// The headers that the caller must add to a request after signing it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SignerHeaders {
+    /// Value of the `Authorization` header.
     pub authorization: String,
-    /// `x-amz-date`.
+    /// Value of the `x-amz-date` header.
     pub date: String,
 }
 
 impl Signer {
+    /// Creates a signer for an access key and region, without a session token.
     pub fn new(access_key: impl Into<String>, secret: impl Into<String>, region: impl Into<String>) -> Signer {
         Signer {
             access_key: access_key.into(),
@@ -40,12 +42,14 @@ impl Signer {
         }
     }
 
-    /// For temporary credentials: the token goes into `x-amz-security-token`, which the caller sends as well.
+    /// Sets the session token of temporary credentials. The token is signed as `x-amz-security-token`, and the caller
+    /// must also send that header.
     pub fn with_session_token(self, token: impl Into<String>) -> Signer {
         Signer { session_token: Some(token.into()), ..self }
     }
 
-    /// Signs all headers of the request (`host` must be there, `x-amz-date` must not) and the date made of `now_ms`.
+    /// Signs the request, with all of its headers, at time `now_ms`. The headers must include `host` and must not
+    /// include `x-amz-date`.
     pub fn sign(&mut self, request: &SignedRequest<'_>, now_ms: u64) -> SignerHeaders {
         let date = date::basic(now_ms);
         let day = date.get(..8).unwrap_or_default();
@@ -62,7 +66,8 @@ impl Signer {
         if self.today.as_ref().is_none_or(|(of, _)| of != day) {
             self.today = SigningKey::of_day(&self.secret, day, &self.region).map(|key| (day.to_owned(), key));
         }
-        let (_, key) = self.today.as_ref().expect("the scope was made of five parts just now");
+        let (_, key) =
+            self.today.as_ref().expect("signing key derivation cannot fail, because the scope has five parts");
         let scope = format!("{day}/{}/{SERVICE}/{TERMINATOR}", self.region);
         let request = SignedRequest { headers: &headers, ..*request };
         let signature = key.sign(&canonical::string_to_sign(&request, &names, &scope, &date, Form::Header));

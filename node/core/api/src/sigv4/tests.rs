@@ -1,4 +1,5 @@
-//! AWS's published vectors, requests signed by botocore, our own signer, and everything that must be refused.
+//! Tests SigV4 verification with AWS's published test vectors, requests signed by botocore and by Stator's signer, and
+//! invalid requests.
 
 use super::*;
 use claims::Form;
@@ -6,7 +7,7 @@ use proptest::prelude::*;
 use std::cell::Cell;
 
 const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
-/// 20261124T093015Z, when the vectors were signed.
+/// The time at which the test vectors were signed: 20261124T093015Z.
 const NOW_MS: u64 = 1_795_512_615_000;
 
 struct OneKey {
@@ -24,25 +25,25 @@ impl Keyring for OneKey {
     }
 }
 
-/// Knows the same key, and counts signing keys that it is to keep.
+/// A keyring with the same access key as `KEY`, which counts how often a signing key is cached.
 #[derive(Default)]
-struct Keeping(Cell<usize>);
+struct CountingKeyring(Cell<usize>);
 
-impl Keyring for Keeping {
+impl Keyring for CountingKeyring {
     fn credential(&self, access_key: &str) -> Option<Credential> {
         KEY.credential(access_key)
     }
 
-    fn keep(&self, _credential_scope: &str, _secret: &Arc<str>, _key: SigningKey) {
+    fn cache_signing_key(&self, _credential_scope: &str, _secret: &Arc<str>, _key: SigningKey) {
         self.0.set(self.0.get() + 1);
     }
 }
 
 const KEY: OneKey = OneKey { session_token: None, disabled: false };
 
-/// A request that owns what it is made of, so that tests may bend it.
+/// An owned request that tests can modify.
 #[derive(Clone, Default, Debug)]
-struct Owned {
+struct TestRequest {
     method: String,
     path: String,
     query: String,
@@ -51,7 +52,7 @@ struct Owned {
     token: Option<String>,
 }
 
-impl Owned {
+impl TestRequest {
     fn verify_at(&self, keyring: &dyn Keyring, now_ms: u64) -> Result<Caller, ApiError> {
         let headers: Vec<(&str, &[u8])> =
             self.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
@@ -78,27 +79,27 @@ impl Owned {
         self.headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map_or("", |(_, value)| value)
     }
 
-    /// The request with `from` replaced by `to` in its `Authorization`.
-    fn authorization(&self, from: &str, to: &str) -> Owned {
+    /// Returns a copy of the request with `from` replaced by `to` in its `Authorization` header.
+    fn authorization(&self, from: &str, to: &str) -> TestRequest {
         let mut request = self.clone();
         assert!(request.get("authorization").contains(from), "nothing to replace: {from}");
-        let bent = request.get("authorization").replace(from, to);
-        request.set("authorization", &bent);
+        let tampered = request.get("authorization").replace(from, to);
+        request.set("authorization", &tampered);
         request
     }
 
-    fn query(&self, from: &str, to: &str) -> Owned {
+    fn query(&self, from: &str, to: &str) -> TestRequest {
         assert!(self.query.contains(from), "nothing to replace: {from}");
-        Owned { query: self.query.replace(from, to), ..self.clone() }
+        TestRequest { query: self.query.replace(from, to), ..self.clone() }
     }
 }
 
-fn vectors() -> Vec<(String, Owned)> {
-    let mut found: Vec<(String, Owned)> = Vec::new();
+fn vectors() -> Vec<(String, TestRequest)> {
+    let mut found: Vec<(String, TestRequest)> = Vec::new();
     for line in include_str!("vectors/botocore.txt").lines().filter(|line| !line.starts_with('#')) {
         let (field, value) = line.split_once(' ').unwrap_or((line, ""));
         if field == "name" {
-            found.push((value.to_owned(), Owned::default()));
+            found.push((value.to_owned(), TestRequest::default()));
             continue;
         }
         let Some((_, request)) = found.last_mut() else { continue };
@@ -115,42 +116,43 @@ fn vectors() -> Vec<(String, Owned)> {
             _ => assert!(line.is_empty(), "unknown line {line}"),
         }
     }
-    assert!(found.len() > 5, "the vectors are there");
+    assert!(found.len() > 5, "the test vector file must contain more than five requests");
     found
 }
 
-fn vector(name: &str) -> Owned {
-    vectors().into_iter().find(|(other, _)| other == name).expect("a vector of that name").1
+fn vector(name: &str) -> TestRequest {
+    vectors().into_iter().find(|(other, _)| other == name).expect("a test vector with this name should exist").1
 }
 
 #[test]
-fn requests_of_botocore_are_accepted_and_no_change_to_them() {
+fn botocore_requests_are_accepted_and_tampered_copies_are_rejected() {
     for (name, request) in vectors() {
         assert_eq!(request.verify(), Ok(Caller { access_key: "AKIDEXAMPLE".into() }), "{name}");
-        let mismatch = |bent: Owned, what: &str| match bent.verify() {
+        let mismatch = |tampered: TestRequest, what: &str| match tampered.verify() {
             Err(ApiError::InvalidSignature(text)) => {
                 assert!(text.starts_with("The request signature we calculated"), "{name}, {what}: {text}")
             }
             other => panic!("{name}, {what}: {other:?}"),
         };
-        mismatch(Owned { method: "PATCH".into(), ..request.clone() }, "method");
-        mismatch(Owned { path: format!("{}x", request.path), ..request.clone() }, "path");
-        mismatch(Owned { body: format!("{} ", request.body), ..request.clone() }, "body");
-        mismatch(Owned { query: format!("{}&z=1", request.query), ..request.clone() }, "query");
-        let mut bent = request.clone();
-        bent.set("host", "elsewhere:8000");
-        mismatch(bent, "host");
+        mismatch(TestRequest { method: "PATCH".into(), ..request.clone() }, "method");
+        mismatch(TestRequest { path: format!("{}x", request.path), ..request.clone() }, "path");
+        mismatch(TestRequest { body: format!("{} ", request.body), ..request.clone() }, "body");
+        mismatch(TestRequest { query: format!("{}&z=1", request.query), ..request.clone() }, "query");
+        let mut tampered = request.clone();
+        tampered.set("host", "elsewhere:8000");
+        mismatch(tampered, "host");
         if !request.get("x-amz-target").is_empty() {
-            let mut bent = request.clone();
-            bent.set("x-amz-target", "DynamoDB_20120810.DeleteTable");
-            mismatch(bent, "target");
+            let mut tampered = request.clone();
+            tampered.set("x-amz-target", "DynamoDB_20120810.DeleteTable");
+            mismatch(tampered, "target");
         }
     }
 }
 
-/// AWS's signature test suite, as far as it is written of a service other than ours: canonical form and signature.
+/// Checks canonicalization and signing against AWS's SigV4 test suite. It does not call `verify`, because the suite
+/// signs for a service that Stator does not offer.
 #[test]
-fn the_published_vectors_hold() {
+fn signatures_match_the_aws_test_suite() {
     let check = |name: &str,
                  method: &str,
                  path: &str,
@@ -161,10 +163,12 @@ fn the_published_vectors_hold() {
         let headers: Vec<(&str, &[u8])> = headers.iter().map(|(name, value)| (*name, value.as_bytes())).collect();
         let request = SignedRequest { method, path, query, headers: &headers, body: b"" };
         let scope = "20150830/us-east-1/service/aws4_request";
-        let key = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET).expect("five parts");
+        let key = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET)
+            .expect("the credential scope should have five parts");
         let text = canonical::string_to_sign(&request, names, scope, "20150830T123600Z", Form::Header);
-        let shown = String::from_utf8_lossy(&canonical::canonical_request(&request, names, Form::Header)).into_owned();
-        assert_eq!(key.sign(&text), signature, "{name}\n{shown}");
+        let canonical_text =
+            String::from_utf8_lossy(&canonical::canonical_request(&request, names, Form::Header)).into_owned();
+        assert_eq!(key.sign(&text), signature, "{name}\n{canonical_text}");
     };
     let host = ("Host", "example.amazonaws.com");
     let date = ("X-Amz-Date", "20150830T123600Z");
@@ -214,16 +218,16 @@ fn the_published_vectors_hold() {
 }
 
 #[test]
-fn our_signer_is_accepted() {
+fn requests_signed_by_our_signer_are_accepted() {
     let mut signer = Signer::new("AKIDEXAMPLE", SECRET, "eu-central-1").with_session_token("token");
     for (days, body) in [(0, "{}"), (0, ""), (1, "{\"a\":1}")] {
         let now_ms = NOW_MS + days * 86_400_000;
-        let mut request = Owned {
+        let mut request = TestRequest {
             method: "POST".into(),
             path: "/".into(),
             body: body.into(),
             token: Some("token".into()),
-            ..Owned::default()
+            ..TestRequest::default()
         };
         request.set("Host", "127.0.0.1:8000");
         request.set("X-Amz-Target", "DynamoDB_20120810.GetItem");
@@ -240,14 +244,14 @@ fn our_signer_is_accepted() {
     }
 }
 
-/// Expects a refusal of that kind (the name of the variant) with a text that begins so.
+/// Asserts that verification failed with an error of the given `kind`, whose message starts with `text`.
 fn check(name: &str, outcome: Result<Caller, ApiError>, kind: &str, text: &str) {
     let error = outcome.expect_err(name);
     let (found, message) = match &error {
         ApiError::MissingAuthenticationToken => ("missing", ""),
         ApiError::UnrecognizedClient => ("unrecognized", ""),
-        ApiError::MadeUpAccessKey => ("made up", ""),
-        ApiError::NeedlessSessionToken => ("needless token", ""),
+        ApiError::DummyAccessKey => ("made up", ""),
+        ApiError::UnexpectedSessionToken => ("needless token", ""),
         ApiError::IncompleteSignature(text) => ("incomplete", text.as_str()),
         ApiError::InvalidSignature(text) => ("invalid", text.as_str()),
         other => panic!("{name}: {other:?}"),
@@ -257,7 +261,7 @@ fn check(name: &str, outcome: Result<Caller, ApiError>, kind: &str, text: &str) 
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn missing_or_malformed_signature_parameters_are_reported() {
     let put = vector("put");
     let mut bare = put.clone();
     bare.headers.retain(|(name, _)| name != "Authorization");
@@ -307,24 +311,24 @@ fn what_is_missing_is_named() {
 }
 
 #[test]
-fn signing_keys_are_kept_only_after_a_good_signature() {
-    let (put, keeping) = (vector("put"), Keeping::default());
-    let elsewhere = put.authorization("/us-east-1/", "/us-east-2/");
-    check("forged", elsewhere.verify_at(&keeping, NOW_MS), "invalid", "The request signature we");
-    assert_eq!(keeping.0.get(), 0);
-    assert!(put.verify_at(&keeping, NOW_MS).is_ok());
-    assert_eq!(keeping.0.get(), 1);
+fn signing_key_is_cached_only_after_a_valid_signature() {
+    let (put, keyring) = (vector("put"), CountingKeyring::default());
+    let other_region = put.authorization("/us-east-1/", "/us-east-2/");
+    check("forged", other_region.verify_at(&keyring, NOW_MS), "invalid", "The request signature we");
+    assert_eq!(keyring.0.get(), 0);
+    assert!(put.verify_at(&keyring, NOW_MS).is_ok());
+    assert_eq!(keyring.0.get(), 1);
 }
 
 #[test]
-fn blanks_may_part_what_commas_do() {
+fn authorization_header_accepts_spaces_or_commas_as_separators() {
     let put = vector("put");
     assert!(put.authorization(", ", " ").verify().is_ok());
     assert!(put.authorization(", ", ",").verify().is_ok());
 }
 
 #[test]
-fn scope_headers_and_time_are_checked() {
+fn wrong_credential_scope_unsigned_headers_and_clock_skew_are_rejected() {
     let put = vector("put");
     let text = "Credential should be scoped to correct service: 'dynamodb'. ";
     check("service", put.authorization("/dynamodb/", "/s3/").verify(), "invalid", text);
@@ -372,7 +376,7 @@ fn scope_headers_and_time_are_checked() {
 }
 
 #[test]
-fn unknown_and_disabled_keys_and_wrong_tokens_are_not_recognised() {
+fn unknown_or_disabled_keys_and_wrong_tokens_or_signatures_are_rejected() {
     let put = vector("put");
     check("unknown", put.authorization("AKIDEXAMPLE", "AKIDOTHEREXAMPLE").verify(), "unrecognized", "");
     check("made up", put.authorization("AKIDEXAMPLE", "any").verify(), "made up", "");
@@ -393,15 +397,17 @@ fn unknown_and_disabled_keys_and_wrong_tokens_are_not_recognised() {
 }
 
 #[test]
-fn a_date_header_may_stand_for_x_amz_date() {
-    let mut request = Owned { method: "POST".into(), path: "/".into(), ..Owned::default() };
+fn date_header_is_accepted_instead_of_x_amz_date() {
+    let mut request = TestRequest { method: "POST".into(), path: "/".into(), ..TestRequest::default() };
     request.set("host", "localhost");
     request.set("date", "Tue, 24 Nov 2026 09:30:15 GMT");
     let headers: Vec<(&str, &[u8])> = request.headers.iter().map(|(n, v)| (n.as_str(), v.as_bytes())).collect();
     let plain = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: b"" };
     let scope = "20261124/x/dynamodb/aws4_request";
     let text = canonical::string_to_sign(&plain, &["date", "host"], scope, "20261124T093015Z", Form::Header);
-    let signature = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET).expect("five parts").sign(&text);
+    let signature = SigningKey::derive(&format!("AKIDEXAMPLE/{scope}"), SECRET)
+        .expect("the credential scope should have five parts")
+        .sign(&text);
     request.set(
         "authorization",
         &format!("AWS4-HMAC-SHA256 Credential=AKIDEXAMPLE/{scope},SignedHeaders=date;host,Signature={signature}"),
@@ -412,9 +418,10 @@ fn a_date_header_may_stand_for_x_amz_date() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Whatever stands in place of a part of a good request: no panic, and nobody is let in.
+    /// Replaces a random part of a valid request with arbitrary text. Verification must not panic, and must not accept
+    /// a changed signed header.
     #[test]
-    fn hostile_requests_are_refused(
+    fn randomly_tampered_requests_are_rejected_without_panicking(
         name in prop::sample::select(vec!["put", "session token", "presigned", "presigned GET"]),
         at in any::<prop::sample::Index>(),
         length in 0usize..40,
@@ -440,7 +447,7 @@ proptest! {
         }
         let changed = before != (request.query.clone(), request.headers.clone(), request.path.clone());
         if request.verify().is_ok() && changed {
-            // Blanks, dots in paths and what is not signed may change.
+            // Changes to whitespace, to dot segments in the path and to unsigned parts leave the signature valid.
             let authorized = before.1.iter().zip(&request.headers).all(|(old, new)| {
                 old == new || old.0 == "User-Agent" || old.1.split_whitespace().eq(new.1.split_whitespace())
                     || (old.0 == "Content-Type" && name.starts_with("session"))

@@ -1,5 +1,5 @@
-//! What the API of Amazon DynamoDB Accelerator (DAX) makes: clusters, parameter groups and subnet groups. They are names with settings:
-//! the nodes are there without them.
+//! Resources of the Amazon DynamoDB Accelerator (DAX) management API: clusters, parameter groups and subnet groups.
+//! They are only named settings. Creating or deleting one does not start or stop any node.
 
 use crate::{Catalog, CatalogRefusal, Outcome, Stamp};
 use serde::{Deserialize, Serialize};
@@ -8,26 +8,29 @@ use std::{
     time::Duration,
 };
 
-/// Most tags of a DAX cluster, DAX's quota.
+/// Maximum number of tags on a DAX cluster (DAX's quota).
 const TAGS_MAX: usize = 50;
-/// Most events that are kept.
+/// Maximum number of DAX events that the catalog keeps.
 const EVENTS_MAX: usize = 100;
-/// Longer than any node runs.
-const FOR_EVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+/// A TTL of 100 years, used for cached items that never expire.
+const INFINITE_TTL: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 static DEFAULT_PARAMETERS: DaxParameterGroup =
     DaxParameterGroup { description: String::new(), record_ttl_ms: 300_000, query_ttl_ms: 300_000 };
 static DEFAULT_SUBNETS: DaxSubnetGroup = DaxSubnetGroup { description: String::new(), subnets: Vec::new() };
 
-/// What a name of the API stands for.
+/// The type of a DAX resource.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DaxKind {
+    /// A DAX cluster.
     Cluster,
+    /// A parameter group, which holds cache TTLs.
     ParameterGroup,
+    /// A subnet group.
     SubnetGroup,
 }
 
 impl DaxKind {
-    /// The one that is there without having been made. It cannot be changed.
+    /// Returns the name of the built-in resource of this type, which always exists and cannot be changed.
     pub fn built_in(self) -> &'static str {
         match self {
             DaxKind::Cluster => "stator",
@@ -36,8 +39,8 @@ impl DaxKind {
         }
     }
 
-    /// DAX's quotas. Of clusters it has none but that of 50 nodes.
-    fn most(self) -> usize {
+    /// Returns DAX's quota for resources of this type. DAX limits clusters only through its quota of 50 nodes.
+    fn quota(self) -> usize {
         match self {
             DaxKind::Cluster | DaxKind::SubnetGroup => 50,
             DaxKind::ParameterGroup => 20,
@@ -45,149 +48,201 @@ impl DaxKind {
     }
 }
 
-/// A DAX cluster: a name for all nodes that serve clients of the accelerator. Most settings are only recorded and shown.
+/// A DAX cluster: a name for the set of all nodes that serve DAX clients. Most settings are only stored and reported
+/// back.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DaxCluster {
-    /// How many nodes are shown.
+    /// The number of nodes that the API reports for the cluster.
     pub replication_factor: usize,
+    /// The name of the cluster's parameter group.
     pub parameter_group: String,
+    /// The name of the cluster's subnet group.
     pub subnet_group: String,
+    /// The client's free-form `Description`.
     pub description: String,
+    /// DAX's `NodeType`, as given by the client.
     pub node_type: String,
+    /// DAX's `IamRoleArn`, as given by the client.
     pub role_arn: String,
+    /// DAX's `SecurityGroupIds`, as given by the client.
     pub security_groups: Vec<String>,
+    /// DAX's `PreferredMaintenanceWindow`, as given by the client.
     pub maintenance_window: Option<String>,
-    /// Where notifications would go.
+    /// DAX's `NotificationTopicArn`. It is stored, but no notifications are sent.
     pub topic_arn: Option<String>,
+    /// DAX's `NetworkType`, as given by the client.
     pub network_type: Option<String>,
-    /// `SSESpecification`: whether it is `Enabled`.
+    /// Whether server-side encryption was requested (`SSESpecification.Enabled`).
     pub sse: bool,
+    /// The cluster's tag values, by tag key.
     pub tags: BTreeMap<String, String>,
 }
 
-/// How long answers may be used under [`Promise::Dax`](crate::Promise::Dax).
+/// A DAX parameter group: the cache TTLs for tables with the consistency level
+/// [`ConsistencyLevel::Dax`](crate::ConsistencyLevel::Dax).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DaxParameterGroup {
+    /// The client's free-form `Description`.
     pub description: String,
-    /// Of items; 0: until something else needs their room.
+    /// TTL of cached items in milliseconds. With 0, items stay cached until they are evicted.
     pub record_ttl_ms: u32,
-    /// Of pages of Query and Scan; 0: they are not kept.
+    /// TTL of cached Query and Scan pages in milliseconds. With 0, pages are not cached.
     pub query_ttl_ms: u32,
 }
 
-/// Subnets as they were given.
+/// A DAX subnet group. It is only stored and reported back.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DaxSubnetGroup {
+    /// The client's free-form `Description`.
     pub description: String,
+    /// DAX's `SubnetIds`, as given by the client.
     pub subnets: Vec<String>,
 }
 
-/// What was done to a cluster or group.
+/// The action that a DAX event records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum DaxDeed {
+pub enum DaxAction {
+    /// The resource was created.
     Created,
+    /// The resource's settings or tags were updated.
     Changed,
+    /// The resource was deleted.
     Deleted,
 }
 
+/// A record of one change to a DAX resource, for `DescribeEvents`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DaxEvent {
+    /// The type of the affected resource.
     pub kind: DaxKind,
+    /// The name of the affected resource.
     pub name: String,
-    pub deed: DaxDeed,
-    /// Milliseconds since 1970.
+    /// Whether the resource was created, changed or deleted.
+    pub action: DaxAction,
+    /// The time of the event, in milliseconds since 1970.
     pub at_ms: u64,
 }
 
-/// Clusters and groups by their names, without those that are built in.
+/// All DAX resources that clients have created. The built-in resources are not stored.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct DaxResources {
+    /// DAX clusters by name.
     pub clusters: BTreeMap<String, DaxCluster>,
+    /// Parameter groups by name.
     pub parameter_groups: BTreeMap<String, DaxParameterGroup>,
+    /// Subnet groups by name.
     pub subnet_groups: BTreeMap<String, DaxSubnetGroup>,
-    /// The latest ones, the oldest first.
+    /// The most recent events, oldest first.
     pub events: VecDeque<DaxEvent>,
 }
 
-/// A change that the API asks for.
+/// A change requested through the DAX management API.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum DaxChange {
-    Create { name: String, made: DaxResource },
+    /// Creates a cluster or group.
+    Create { name: String, resource: DaxResource },
+    /// Updates an existing cluster or group.
     Update { name: String, update: DaxUpdate },
+    /// Deletes a cluster or group. Refused for a group that a cluster uses.
     Delete { name: String, kind: DaxKind },
 }
 
-/// A new cluster or group.
+/// The settings of a DAX resource to create.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum DaxResource {
+    /// A new cluster.
     Cluster(Box<DaxCluster>),
+    /// A new parameter group.
     ParameterGroup(DaxParameterGroup),
+    /// A new subnet group.
     SubnetGroup(DaxSubnetGroup),
 }
 
-/// New settings of a cluster or group. `None` leaves a member as it is.
+/// An update of a DAX cluster or group. Fields that are `None` stay unchanged.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum DaxUpdate {
+    /// Updates a cluster's settings.
     Cluster(DaxClusterUpdate),
-    /// Tags of a cluster to set, and the names of those to remove.
+    /// Sets and removes tags of a cluster.
     Tags {
+        /// The tags to add or overwrite.
         set: BTreeMap<String, String>,
+        /// The keys of the tags to remove. Each must exist.
         remove: Vec<String>,
     },
+    /// Updates a parameter group's TTLs.
     ParameterGroup {
+        /// The new TTL of cached items, in milliseconds.
         record_ttl_ms: Option<u32>,
+        /// The new TTL of cached Query and Scan pages, in milliseconds.
         query_ttl_ms: Option<u32>,
     },
+    /// Updates a subnet group.
     SubnetGroup {
+        /// The new description.
         description: Option<String>,
+        /// The new list of subnet ids.
         subnets: Option<Vec<String>>,
     },
 }
 
-/// New settings of a cluster. `None` leaves a member as it is.
+/// An update of a DAX cluster's settings. Fields that are `None` stay unchanged.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct DaxClusterUpdate {
+    /// The new number of nodes to report.
     pub replication_factor: Option<usize>,
+    /// The name of the new parameter group, which must exist.
     pub parameter_group: Option<String>,
+    /// The new description.
     pub description: Option<String>,
+    /// The new `SecurityGroupIds`.
     pub security_groups: Option<Vec<String>>,
+    /// The new `PreferredMaintenanceWindow`.
     pub maintenance_window: Option<String>,
-    /// `Some(None)`: no notifications any more.
+    /// The new `NotificationTopicArn`. `Some(None)` removes the topic.
     pub topic_arn: Option<Option<String>>,
 }
 
-/// Why a change that the API asks for was refused.
+/// The reason why a change to a DAX resource was refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum DaxRefusal {
-    #[error("{name} exists already")]
+    /// A resource of this type and name already exists.
+    #[error("{name} already exists")]
     Exists { kind: DaxKind, name: String },
+    /// No resource of this type and name exists.
     #[error("{name} does not exist")]
     NotFound { kind: DaxKind, name: String },
-    #[error("{name} is built in: it cannot be changed or deleted")]
+    /// The resource is built in and therefore read-only.
+    #[error("{name} is built in and cannot be changed or deleted")]
     BuiltIn { kind: DaxKind, name: String },
+    /// The group cannot be deleted because a cluster uses it.
     #[error("{name} is used by cluster {cluster}")]
     InUse { kind: DaxKind, name: String, cluster: String },
-    #[error("there are {max} already")]
+    /// The quota for resources of this type is reached.
+    #[error("the limit of {max} resources of this type has been reached")]
     TooMany { kind: DaxKind, max: usize },
+    /// The cluster would have too many tags.
     #[error("a cluster can have at most {max} tags")]
     TooManyTags { max: usize },
+    /// A tag to remove does not exist. Holds the tag key.
     #[error("the cluster has no tag {0}")]
     NoSuchTag(String),
 }
 
 impl DaxResources {
-    /// All parameter groups, the one that is built in first.
+    /// Returns all parameter groups with their names, starting with the built-in group.
     pub fn parameter_groups(&self) -> impl Iterator<Item = (&str, &DaxParameterGroup)> {
         with_built_in(DaxKind::ParameterGroup, &DEFAULT_PARAMETERS, &self.parameter_groups)
     }
 
-    /// All subnet groups, the one that is built in first.
+    /// Returns all subnet groups with their names, starting with the built-in group.
     pub fn subnet_groups(&self) -> impl Iterator<Item = (&str, &DaxSubnetGroup)> {
         with_built_in(DaxKind::SubnetGroup, &DEFAULT_SUBNETS, &self.subnet_groups)
     }
 
-    /// How long items, and pages of Query and Scan, may be used under [`Promise::Dax`](crate::Promise::Dax). All clusters have the same
-    /// nodes, so the shortest of their times holds.
+    /// Returns the cache TTLs of items and of Query and Scan pages under
+    /// [`ConsistencyLevel::Dax`](crate::ConsistencyLevel::Dax). All DAX clusters share the same nodes, so the shortest
+    /// TTL of any cluster applies.
     pub fn lifetimes(&self) -> (Duration, Duration) {
         let names = self.clusters.values().map(|cluster| &cluster.parameter_group);
         let mut groups: Vec<&DaxParameterGroup> = names.filter_map(|name| self.parameter_groups.get(name)).collect();
@@ -195,15 +250,15 @@ impl DaxResources {
             groups.push(&DEFAULT_PARAMETERS);
         }
         let items = groups.iter().map(|group| match group.record_ttl_ms {
-            0 => FOR_EVER,
+            0 => INFINITE_TTL,
             ms => Duration::from_millis(ms.into()),
         });
         let pages = groups.iter().map(|group| Duration::from_millis(group.query_ttl_ms.into()));
         (items.min().unwrap_or_default(), pages.min().unwrap_or_default())
     }
 
-    fn create(&mut self, name: &str, made: DaxResource) -> Result<DaxKind, DaxRefusal> {
-        match made {
+    fn create(&mut self, name: &str, resource: DaxResource) -> Result<DaxKind, DaxRefusal> {
+        match resource {
             DaxResource::Cluster(cluster) => {
                 self.check_groups(Some(&cluster.parameter_group), Some(&cluster.subnet_group))?;
                 check_tags(&cluster.tags)?;
@@ -278,7 +333,7 @@ impl DaxResources {
         Ok(kind)
     }
 
-    /// Refuses groups that do not exist.
+    /// Returns an error if the given parameter group or subnet group does not exist.
     fn check_groups(&self, parameters: Option<&str>, subnets: Option<&str>) -> Result<(), DaxRefusal> {
         let missing = |kind, name: &str| Err(DaxRefusal::NotFound { kind, name: name.to_owned() });
         match (parameters, subnets) {
@@ -294,17 +349,17 @@ impl DaxResources {
 }
 
 impl DaxChange {
-    pub(super) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(super) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         let resources = &mut catalog.dax;
-        let (kind, name, deed) = match self {
-            DaxChange::Create { name, made } => (resources.create(&name, made)?, name, DaxDeed::Created),
-            DaxChange::Update { name, update } => (resources.update(&name, update)?, name, DaxDeed::Changed),
-            DaxChange::Delete { name, kind } => (resources.delete(&name, kind)?, name, DaxDeed::Deleted),
+        let (kind, name, action) = match self {
+            DaxChange::Create { name, resource } => (resources.create(&name, resource)?, name, DaxAction::Created),
+            DaxChange::Update { name, update } => (resources.update(&name, update)?, name, DaxAction::Changed),
+            DaxChange::Delete { name, kind } => (resources.delete(&name, kind)?, name, DaxAction::Deleted),
         };
         if resources.events.len() >= EVENTS_MAX {
             resources.events.pop_front();
         }
-        resources.events.push_back(DaxEvent { kind, name, deed, at_ms: at.now_ms });
+        resources.events.push_back(DaxEvent { kind, name, action, at_ms: at.now_ms });
         Ok(Outcome::Done)
     }
 }
@@ -312,19 +367,20 @@ impl DaxChange {
 fn with_built_in<'a, T>(
     kind: DaxKind,
     built_in: &'a T,
-    made: &'a BTreeMap<String, T>,
+    resource: &'a BTreeMap<String, T>,
 ) -> impl Iterator<Item = (&'a str, &'a T)> {
-    std::iter::once((kind.built_in(), built_in)).chain(made.iter().map(|(name, made)| (name.as_str(), made)))
+    std::iter::once((kind.built_in(), built_in))
+        .chain(resource.iter().map(|(name, resource)| (name.as_str(), resource)))
 }
 
-fn insert<T>(kind: DaxKind, all: &mut BTreeMap<String, T>, name: &str, made: T) -> Result<DaxKind, DaxRefusal> {
+fn insert<T>(kind: DaxKind, all: &mut BTreeMap<String, T>, name: &str, resource: T) -> Result<DaxKind, DaxRefusal> {
     if name == kind.built_in() || all.contains_key(name) {
         return Err(DaxRefusal::Exists { kind, name: name.to_owned() });
     }
-    if all.len() >= kind.most() {
-        return Err(DaxRefusal::TooMany { kind, max: kind.most() });
+    if all.len() >= kind.quota() {
+        return Err(DaxRefusal::TooMany { kind, max: kind.quota() });
     }
-    all.insert(name.to_owned(), made);
+    all.insert(name.to_owned(), resource);
     Ok(kind)
 }
 
@@ -353,7 +409,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        Accelerated, AcceleratorChange, Change,
+        AcceleratorChange, AcceleratorView, Change,
         step::tests::{cluster, samples::step_at},
     };
 
@@ -366,8 +422,8 @@ mod tests {
         }
     }
 
-    fn create(name: &str, made: DaxResource) -> DaxChange {
-        DaxChange::Create { name: name.to_owned(), made }
+    fn create(name: &str, resource: DaxResource) -> DaxChange {
+        DaxChange::Create { name: name.to_owned(), resource }
     }
 
     fn delete(name: &str, kind: DaxKind) -> DaxChange {
@@ -384,17 +440,21 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_are_those_of_the_clusters_groups() {
+    fn cache_ttls_are_the_minimum_over_parameter_groups_in_use() {
         let mut catalog = cluster(1);
         let lifetimes = |catalog: &Catalog| {
-            let (items, pages) = Accelerated(catalog).dax().lifetimes();
+            let (items, pages) = AcceleratorView(catalog).dax().lifetimes();
             (items.as_millis(), pages.as_millis())
         };
         assert_eq!(lifetimes(&catalog), (300_000, 300_000));
         step(&mut catalog, create("quick", parameters(0, 7))).expect("made");
-        assert_eq!(lifetimes(&catalog), (300_000, 300_000), "no cluster has the group");
+        assert_eq!(
+            lifetimes(&catalog),
+            (300_000, 300_000),
+            "a parameter group that no cluster uses must not affect the TTLs"
+        );
         step(&mut catalog, create("a", dax_cluster("quick"))).expect("made");
-        assert_eq!(lifetimes(&catalog), (FOR_EVER.as_millis(), 7));
+        assert_eq!(lifetimes(&catalog), (INFINITE_TTL.as_millis(), 7));
         step(&mut catalog, create("b", dax_cluster("default.dax1.0"))).expect("made");
         assert_eq!(lifetimes(&catalog), (300_000, 7));
         let update = DaxUpdate::ParameterGroup { record_ttl_ms: Some(9), query_ttl_ms: None };
@@ -404,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_outlive_the_clusters_that_use_them() {
+    fn parameter_group_cannot_be_deleted_while_a_cluster_uses_it() {
         let mut catalog = cluster(1);
         let kind = DaxKind::ParameterGroup;
         let missing = DaxRefusal::NotFound { kind, name: "g".to_owned() };
@@ -416,12 +476,12 @@ mod tests {
         step(&mut catalog, delete("c", DaxKind::Cluster)).expect("deleted");
         step(&mut catalog, delete("g", kind)).expect("deleted");
         assert_eq!(step(&mut catalog, delete("g", kind)), Err(missing));
-        let events = &Accelerated(&catalog).dax().events;
-        assert_eq!(events.iter().filter(|event| event.deed == DaxDeed::Deleted).count(), 2);
+        let events = &AcceleratorView(&catalog).dax().events;
+        assert_eq!(events.iter().filter(|event| event.action == DaxAction::Deleted).count(), 2);
     }
 
     #[test]
-    fn of_two_subnet_groups_the_one_in_use_stays() {
+    fn only_unused_subnet_group_can_be_deleted() {
         let mut catalog = cluster(1);
         for name in ["used", "other"] {
             step(&mut catalog, create(name, DaxResource::SubnetGroup(DaxSubnetGroup::default()))).expect("made");
@@ -434,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_built_in_stays_as_it_is() {
+    fn built_in_resources_cannot_be_deleted_or_recreated() {
         let mut catalog = cluster(1);
         for kind in [DaxKind::Cluster, DaxKind::ParameterGroup, DaxKind::SubnetGroup] {
             let name = kind.built_in().to_owned();
@@ -446,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_events_and_tags_are_bounded() {
+    fn numbers_of_groups_events_and_tags_are_limited() {
         let mut catalog = cluster(1);
         for number in 0..20 {
             step(&mut catalog, create(&format!("g{number}"), parameters(1, 1))).expect("made");
@@ -463,6 +523,6 @@ mod tests {
         for _ in 0..2 * EVENTS_MAX {
             step(&mut catalog, tags(0, 1)).expect("tagged");
         }
-        assert_eq!(Accelerated(&catalog).dax().events.len(), EVENTS_MAX);
+        assert_eq!(AcceleratorView(&catalog).dax().events.len(), EVENTS_MAX);
     }
 }

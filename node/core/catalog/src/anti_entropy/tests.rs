@@ -13,12 +13,15 @@ struct Region {
 }
 
 impl Region {
-    /// With one global table, whose first pass has started.
+    /// Creates a region with one global table whose first anti-entropy pass has started.
     fn new() -> Region {
         let mut catalog = cluster(1);
         done(&mut catalog, create(spec("t")));
         catalog.format = ANTI_ENTROPY_FORMAT;
-        let (table, own) = (catalog.table("t").expect("it was made").id, catalog.regions().own().expect("it has one"));
+        let (table, own) = (
+            catalog.table("t").expect("the table was just created").id,
+            catalog.regions().own().expect("an initialised cluster has a region id"),
+        );
         let replicas = [own, OTHER].map(|id| (id, TableReplica::new(id.to_string(), ReplicaStatus::Active))).into();
         let global = GlobalTable { group: 1, replicas, settings: SharedSettings::default(), lost: Default::default() };
         catalog.global_tables.insert(table, Arc::new(global));
@@ -50,12 +53,15 @@ fn item(id: u64) -> UndecidedItem {
 }
 
 #[test]
-fn checkpoint_of_a_former_leader_or_a_replaced_pass_is_ignored() {
+fn checkpoint_from_a_former_leader_or_a_superseded_anti_entropy_pass_is_ignored() {
     let mut region = Region::new();
     assert!(region.advance(0, Some(&[0x80, 0, 0, 0, 0, 0, 0, 0]), Vec::new()));
     assert!(!region.advance(0, None, Vec::new()));
     assert!(!region.change(2_000, PassChange::Repairing { number: 1, step: 0, count: 1 }));
-    assert_eq!(region.passes().running.as_ref().map(|pass| (pass.counts.compared, pass.share_done())), Some((10, 0.5)));
+    assert_eq!(
+        region.passes().running.as_ref().map(|pass| (pass.counts.compared, pass.fraction_done())),
+        Some((10, 0.5))
+    );
     assert!(!region.change(3_000, PassChange::Start { number: 1, resolution: None }));
     assert!(region.change(3_000, PassChange::Start { number: 2, resolution: None }));
     assert!(!region.advance(0, None, Vec::new()));
@@ -63,7 +69,7 @@ fn checkpoint_of_a_former_leader_or_a_replaced_pass_is_ignored() {
 }
 
 #[test]
-fn repairs_are_counted_before_their_checkpoint_and_once_despite_retries() {
+fn repaired_items_are_counted_immediately_and_only_once_when_the_report_is_retried() {
     let mut region = Region::new();
     for count in [5, 2] {
         assert!(region.change(1_500, PassChange::Repairing { number: 1, step: 0, count }));
@@ -75,7 +81,7 @@ fn repairs_are_counted_before_their_checkpoint_and_once_despite_retries() {
 }
 
 #[test]
-fn undecided_items_beyond_the_byte_limit_are_counted_but_not_listed() {
+fn unresolved_differences_beyond_the_size_limit_are_counted_but_not_listed() {
     let mut region = Region::new();
     assert!(region.advance(0, Some(b"next"), (0..50).map(item).collect()));
     assert!(region.advance(1, None, (50..100).map(item).collect()));
@@ -87,7 +93,7 @@ fn undecided_items_beyond_the_byte_limit_are_counted_but_not_listed() {
 }
 
 #[test]
-fn failing_or_restarting_a_pass_does_not_reset_its_stalled_time() {
+fn failing_or_restarting_an_anti_entropy_pass_does_not_count_as_progress() {
     let mut region = Region::new();
     assert!(region.change(5_000, PassChange::Fail { number: 1, step: 0, problem: "no answer".to_owned() }));
     assert!(region.change(6_000, PassChange::Start { number: 2, resolution: None }));
@@ -97,10 +103,10 @@ fn failing_or_restarting_a_pass_does_not_reset_its_stalled_time() {
 }
 
 #[test]
-fn passes_are_forgotten_and_refused_when_the_last_other_replica_is_gone() {
+fn anti_entropy_state_is_dropped_and_cannot_restart_once_no_remote_replica_remains() {
     let Region { mut catalog, table } = Region::new();
-    Arc::make_mut(catalog.global_tables.get_mut(&table).expect("it is global")).replicas.remove(&OTHER);
-    go_on(&mut catalog);
+    Arc::make_mut(catalog.global_tables.get_mut(&table).expect("the table is global")).replicas.remove(&OTHER);
+    reconcile(&mut catalog);
     assert_eq!(catalog.anti_entropy, AntiEntropy::default());
     let start = PassChange::Start { number: 1, resolution: None }.of(table);
     assert_eq!(start.format(), ANTI_ENTROPY_FORMAT);

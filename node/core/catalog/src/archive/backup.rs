@@ -1,4 +1,4 @@
-//! Backups: names for moments of chains.
+//! Backups. A backup is a named point in time of a chain (a base snapshot plus later changes).
 
 use super::{
     ArchiveRefusal, ChainId, DAY_MS, Inventory, KEEP_BACKUPS_FORMAT, RECOVERY_DAYS_MAX, RestoreSource,
@@ -8,89 +8,105 @@ use crate::{CatalogRefusal, JobId, Outcome, Stamp, TableDescription, step::done_
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most backups of a cluster: each has a table's description in the catalog, which nodes send each other whole.
-/// The last backups of deleted tables do not count, because clients cannot delete them.
+/// Maximum number of backups in a cluster. Each backup adds a table description to the catalog, which nodes send to
+/// each other in full. Final backups of deleted tables do not count, because clients cannot delete them.
 pub const BACKUPS_MAX: usize = 5_000;
-/// Most failed copies of a deleted table in the archive, so that a store that damages all files is not filled with
-/// them. The next attempt waits until one is deleted. Before cluster format 6 the backup failed instead.
+/// Maximum number of failed base snapshots that the archive holds for a deleted table's final backup, so that retries
+/// cannot fill an object store that corrupts every file. At the limit, the next attempt waits until a failed snapshot
+/// is deleted. Before cluster format 6, the backup failed instead.
 pub const LAST_BACKUP_ATTEMPTS_MAX: usize = 10;
 
+/// The origin of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupKind {
+    /// Created on demand with CreateBackup.
     User,
-    /// Of a table that was deleted while it had point-in-time recovery.
+    /// The automatic final backup of a table that was deleted with point-in-time recovery enabled.
     System,
-    /// Made by a [`Schedule`](super::Schedule). The API shows it as a user's.
+    /// Created by a [`Schedule`](super::Schedule). The DynamoDB API reports it as a user backup.
     Scheduled,
 }
 
+/// The lifecycle state of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupState {
+    /// The backup is still being written to the archive.
     Creating,
-    /// Its manifest is written, and a listing has shown all of its files.
+    /// The backup's manifest is written, and a listing of the archive has confirmed that all its files exist.
     Available,
-    /// DynamoDB has no status for that: the API shows it as DELETED.
+    /// The backup failed for the given reason. DynamoDB has no such status, so the API reports it as DELETED.
     Failed(String),
-    /// Its manifest is still to be deleted.
+    /// The backup was deleted, but its manifest has not yet been removed from the archive.
     Deleted,
 }
 
-/// A time at or before which nothing is written any more, and about what the table held then.
+/// A time at or before which a table accepts no more writes, with the table's approximate size at that time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Moment {
-    /// Milliseconds since 1970.
+pub struct PointInTime {
+    /// The time, in milliseconds since 1970.
     pub at_ms: u64,
+    /// The approximate number of items.
     pub items: u64,
-    /// As DynamoDB counts them.
+    /// The approximate total size of the items in bytes, by DynamoDB's size rules.
     pub bytes: u64,
 }
 
+/// A backup of a table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Backup {
+    /// The backup's id, which includes its creation time.
     pub id: JobId,
+    /// DynamoDB's `BackupName`.
     pub name: String,
+    /// Whether a user, a schedule or the table's deletion created the backup.
     pub kind: BackupKind,
-    /// As it was then, without tags.
+    /// The table's description when the backup was created, without tags.
     pub table: Arc<TableDescription>,
+    /// The chain that holds the backup's data.
     pub chain: ChainId,
+    /// The backup's lifecycle state.
     pub state: BackupState,
-    /// `None` until the table is cut.
-    pub moment: Option<Moment>,
-    /// When it goes by itself, in milliseconds since 1970.
+    /// The point in time that the backup captures. `None` until all the table's partitions have applied the backup's
+    /// write barrier, after which they accept no writes with an earlier timestamp.
+    pub point_in_time: Option<PointInTime>,
+    /// The time at which the backup expires, in milliseconds since 1970. `None` if it never expires.
     pub expires_ms: Option<u64>,
 }
 
 impl Backup {
-    /// Whether it needs its chain.
+    /// Returns whether the backup is being created or is available, so that its chain must be kept.
     pub fn is_kept(&self) -> bool {
         matches!(self.state, BackupState::Creating | BackupState::Available)
     }
 }
 
-/// A step in a backup's life. One that does not fit its state changes nothing.
+/// A state transition of a backup. A transition that does not apply to the current state is ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BackupChange {
-    /// [`CutOn`](BackupChange::CutOn) before cluster format 5.
-    Cut(Moment),
-    /// [`StoredOn`](BackupChange::StoredOn) before cluster format 5.
+    /// Like [`BarrierOn`](BackupChange::BarrierOn), but without a backup chain id. Used before cluster format 5.
+    Barrier(PointInTime),
+    /// Like [`StoredOn`](BackupChange::StoredOn), but without a backup chain id. Used before cluster format 5.
     Stored,
-    /// DeleteBackup.
+    /// Marks the backup as deleted (DeleteBackup).
     Delete,
-    /// By the time of whoever asks, as the stamp's may be wrong.
+    /// Deletes the backup if it has expired at `now_ms`. The proposer supplies the time because the leader's wall clock
+    /// may be wrong.
     Expire { now_ms: u64 },
-    /// Its manifest is gone.
+    /// Removes a deleted backup from the catalog after its manifest has been removed from the archive.
     Forget,
-    /// The table is cut. Ignored if the backup has moved to another chain since, which may begin after that moment.
-    CutOn(ChainId, Moment),
-    /// The manifest is in the chain's folder. Ignored if the backup has moved to another chain since.
+    /// Records the backup's point in time, once no partition accepts writes at or before that time. Ignored if the
+    /// backup has since moved to another backup chain, which may start after that time.
+    BarrierOn(ChainId, PointInTime),
+    /// Marks the backup as available because its manifest is stored in the chain's folder. Ignored if the backup has
+    /// since moved to another chain.
     StoredOn(ChainId),
 }
 
 impl Inventory {
-    /// A chain of the table that is being written, or else a new one.
+    /// Returns an active chain of the table for a new backup, and creates one if there is none.
     fn chain_for_backup(&mut self, table: &TableDescription, at: &Stamp) -> ChainId {
-        let written = self.chains_of(table.id).filter(|chain| chain.is_written());
-        let chain = written.max_by_key(|chain| chain.is_copied()).map(|chain| chain.id);
+        let active = self.chains_of(table.id).filter(|chain| chain.is_active());
+        let chain = active.max_by_key(|chain| chain.has_base_snapshot()).map(|chain| chain.id);
         chain.unwrap_or_else(|| self.add_chain(table, false, at))
     }
 
@@ -109,20 +125,21 @@ impl Inventory {
         let kept_ms = match kind {
             BackupKind::User => None,
             BackupKind::System => Some(u64::from(RECOVERY_DAYS_MAX) * DAY_MS),
-            BackupKind::Scheduled => self.schedules.get(&table.name).map(|schedule| schedule.keep_ms),
+            BackupKind::Scheduled => self.schedules.get(&table.name).map(|schedule| schedule.retention_ms),
         };
         let expires_ms = kept_ms.map(|kept_ms| id.created_ms.saturating_add(kept_ms));
         let table = Arc::new(TableDescription { tags: BTreeMap::new(), ..table.clone() });
-        let backup = Backup { id, name, kind, table, chain, state: BackupState::Creating, moment: None, expires_ms };
+        let backup =
+            Backup { id, name, kind, table, chain, state: BackupState::Creating, point_in_time: None, expires_ms };
         self.backups.insert(id, Arc::new(backup));
         id
     }
 
-    /// Keeps the table's scheduled backups for at least `keep_ms` after their creation.
-    pub(super) fn extend_scheduled_backups(&mut self, table: &str, keep_ms: u64) {
+    /// Keeps the table's scheduled backups for at least `retention_ms` after their creation.
+    pub(super) fn extend_scheduled_backups(&mut self, table: &str, retention_ms: u64) {
         let is_scheduled = |backup: &Backup| backup.kind == BackupKind::Scheduled && backup.table.name == table;
         for backup in self.backups.values_mut().filter(|backup| is_scheduled(backup)).map(Arc::make_mut) {
-            let until_ms = backup.id.created_ms.saturating_add(keep_ms);
+            let until_ms = backup.id.created_ms.saturating_add(retention_ms);
             backup.expires_ms = backup.expires_ms.map(|expires_ms| expires_ms.max(until_ms));
         }
     }
@@ -142,7 +159,8 @@ impl Inventory {
         self.running_restores().any(|restore| restore.source == RestoreSource::Backup(backup))
     }
 
-    /// Whether it is time for the backup to go. The latest whole one of a schedule stays, however old it is.
+    /// Returns whether the backup is due for deletion. The latest available backup of a schedule is kept regardless of
+    /// its age.
     pub fn has_expired(&self, backup: &Backup, now_ms: u64) -> bool {
         let is_later = |other: &Arc<Backup>| {
             let is_alike = other.kind == backup.kind && other.table.name == backup.table.name;
@@ -158,14 +176,17 @@ impl Inventory {
             && !self.is_being_restored(backup.id)
     }
 
-    /// The backup with the newest data among those of tables of that name. Ids are readings of a clock that may have
-    /// been wrong, whereas table ids and the moments of one table only rise.
+    /// Returns the matching backup with the newest data among all tables of this name. Backup ids come from a clock
+    /// that may have been wrong, so this compares table ids and points in time, which only increase.
     pub fn latest_backup(&self, table: &str, is_wanted: impl Fn(&Backup) -> bool) -> Option<&Arc<Backup>> {
         let wanted = self.backups.values().filter(|backup| backup.table.name == table && is_wanted(backup));
-        wanted.max_by_key(|backup| (backup.table.id, backup.moment.map_or(u64::MAX, |moment| moment.at_ms)))
+        wanted.max_by_key(|backup| {
+            (backup.table.id, backup.point_in_time.map_or(u64::MAX, |point_in_time| point_in_time.at_ms))
+        })
     }
 
-    /// Like [`has_expired`](Inventory::has_expired), but keeps a schedule's newest data, whatever its id.
+    /// Like [`has_expired`](Inventory::has_expired), but also keeps the scheduled backup with the newest data, even if
+    /// its id is not the highest.
     pub fn may_expire(&self, backup: &Backup, now_ms: u64) -> bool {
         let is_scheduled = |one: &Backup| one.kind == BackupKind::Scheduled && one.state == BackupState::Available;
         let latest = || self.latest_backup(&backup.table.name, is_scheduled).map(|latest| latest.id);
@@ -189,23 +210,29 @@ impl Inventory {
         };
         let mut backup = Backup::clone(&before);
         match (change, &before.state) {
-            (BackupChange::CutOn(chain, _) | BackupChange::StoredOn(chain), _) if chain != before.chain => {}
-            (BackupChange::Cut(moment) | BackupChange::CutOn(_, moment), BackupState::Creating) => {
-                backup.moment = backup.moment.or(Some(moment));
+            (BackupChange::BarrierOn(chain, _) | BackupChange::StoredOn(chain), _) if chain != before.chain => {}
+            (
+                BackupChange::Barrier(point_in_time) | BackupChange::BarrierOn(_, point_in_time),
+                BackupState::Creating,
+            ) => {
+                backup.point_in_time = backup.point_in_time.or(Some(point_in_time));
             }
-            // Nodes of format 4 accept it without a moment, and all replicas of the catalog must agree.
+            // Before cluster format 5, accept this change even if the backup has no point in time. Older nodes do so,
+            // and all catalog replicas must behave the same.
             (BackupChange::Stored | BackupChange::StoredOn(_), BackupState::Creating)
-                if before.moment.is_some() || format < SAFEGUARDS_FORMAT =>
+                if before.point_in_time.is_some() || format < SAFEGUARDS_FORMAT =>
             {
                 backup.state = BackupState::Available;
-                // An outage of the archive may have used up the period. A delay of less than a day is ignored.
+                // An archive outage may have delayed this backup for much of its retention period, so extend the expiry
+                // time. A delay of less than a day is ignored.
                 if backup.kind == BackupKind::System && format >= KEEP_BACKUPS_FORMAT {
                     let kept_ms = u64::from(RECOVERY_DAYS_MAX - 1) * DAY_MS;
                     backup.expires_ms = backup.expires_ms.max(Some(now_ms.saturating_add(kept_ms)));
                 }
             }
             (BackupChange::Delete, BackupState::Deleted) => return Err(ArchiveRefusal::NoSuchBackup),
-            // One that is not whole yet may be deleted: its table waits for it, and the archive may be gone for good.
+            // An unfinished system backup may be deleted, because it blocks its table's deletion and the archive may be
+            // lost permanently.
             (BackupChange::Delete, BackupState::Available) if backup.kind == BackupKind::System => {
                 return Err(ArchiveRefusal::SystemBackup { expires_ms: backup.expires_ms.unwrap_or_default() });
             }
@@ -222,17 +249,18 @@ impl Inventory {
         Ok(done_if(is_changed))
     }
 
-    /// The backups of a broken chain that are not whole yet will never be. But the last one of a table that is being deleted begins anew:
-    /// nobody has written since, and the table's items are the only good copy.
+    /// Fails the unfinished backups of a broken chain. The final backup of a table that is being deleted restarts on
+    /// another chain instead, because the table has had no writes since and holds the only intact copy of the data.
     pub(super) fn fail_backups(&mut self, chain: ChainId, reason: &str, is_damage: bool, format: u32, at: &Stamp) {
         let unfinished = self.backups_of(chain).filter(|backup| backup.state == BackupState::Creating);
         for mut backup in unfinished.map(|backup| Backup::clone(backup)).collect::<Vec<_>>() {
             let later = self.chains_of(backup.table.id).filter(|chain| chain.id.0 >= backup.id.created_ms);
-            // After a clock was ahead, older chains have later ids, too. `Break` counts them, as format 4 did.
+            // If a clock was ahead, older backup chains also have ids after the backup's creation time. For
+            // `ChainChange::Break`, they still count as attempts, to match nodes of cluster format 4.
             let attempts = later.filter(|chain| chain.failure.is_some() || !is_damage).count();
             let may_retry = format >= KEEP_BACKUPS_FORMAT || attempts < LAST_BACKUP_ATTEMPTS_MAX;
             if backup.kind == BackupKind::System && may_retry {
-                (backup.chain, backup.moment) = (self.chain_for_backup(&backup.table, at), None);
+                (backup.chain, backup.point_in_time) = (self.chain_for_backup(&backup.table, at), None);
             } else {
                 backup.state = BackupState::Failed(reason.to_owned());
             }

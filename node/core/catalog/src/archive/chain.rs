@@ -1,4 +1,4 @@
-//! The life of a chain: it begins, gets its copy, ends, and is dropped.
+//! The lifecycle of a backup chain: it starts, gets its base snapshot, ends, and is dropped.
 
 use super::{BackupState, Inventory};
 use crate::{Outcome, Stamp, TableDescription, step::done_if};
@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::{fmt, sync::Arc};
 
-/// The [`Chain::failure`] of every chain that was open during `stator recover`. Catalogs store this text, and it
-/// decides whether the chain's files may be deleted: never edit it.
+/// The [`Chain::failure`] message of every backup chain that was open during `stator recover`. Never edit this text: it
+/// is stored in catalogs and compared to decide whether a chain's files may be deleted.
 pub const RECOVERED: &str = "the cluster was recovered from a lost majority";
 
-/// About when the chain was asked for, in milliseconds since 1970. So ids are not used again even after `stator recover`.
+/// The id of a backup chain: its approximate creation time in milliseconds since 1970. Using the time prevents reuse of
+/// ids even after `stator recover`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub struct ChainId(pub u64);
 
@@ -20,105 +21,132 @@ impl fmt::Display for ChainId {
     }
 }
 
-/// The key of a chain's files, encrypted with one of the operator's. It is no secret.
+/// The encryption key of a backup chain's files, itself encrypted with one of the operator's keys. This wrapped form is
+/// not secret.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct WrappedKey {
-    /// The fingerprint of the operator's key.
+    /// The fingerprint of the operator's key that encrypted the backup chain's key.
     pub key_id: String,
-    /// In hexadecimal digits.
+    /// The encrypted key, in hexadecimal.
     pub wrapped: String,
 }
 
+/// The lifecycle state of a backup chain.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ChainState {
-    /// Not all partitions keep their changes for it yet.
-    Beginning,
+    /// Some partitions have not yet started to retain their changes for this backup chain.
+    Starting,
+    /// All partitions retain their changes for this backup chain.
     Open,
+    /// The backup chain no longer records changes.
     Ended {
+        /// The last time that the backup chain covers, in milliseconds since 1970.
         until_ms: u64,
     },
-    /// Nothing needs it. Its files go a while later, as somebody may still read or write one.
+    /// The backup chain is no longer needed. Its files are deleted after a delay, because a node may still be reading
+    /// or writing them.
     Dropped {
+        /// The time at which the backup chain was dropped, in milliseconds since 1970.
         since_ms: u64,
     },
 }
 
+/// A backup chain: a base snapshot of a table plus the changes after it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Chain {
+    /// The backup chain's id, which is unique in the cluster.
     pub id: ChainId,
+    /// The id of the archived table.
     pub table: TableId,
+    /// The name of the archived table.
     pub table_name: String,
+    /// The backup chain's lifecycle state.
     pub state: ChainState,
-    /// Whether it belongs to the table's point-in-time recovery.
+    /// Whether the backup chain is part of the table's point-in-time recovery.
     pub is_continuous: bool,
-    /// The first moment that it has, in milliseconds since 1970; 0 while it begins.
+    /// The earliest time that the backup chain covers, in milliseconds since 1970. 0 while the chain is starting.
     pub from_ms: u64,
-    /// `None`: its files are not encrypted.
+    /// The encryption key of the backup chain's files, or `None` if they are not encrypted.
     pub key: Option<WrappedKey>,
-    /// The version of the table's description in its manifest, which is written when the copy is whole.
-    pub described: Option<u64>,
-    /// It has grown so long that another one should take over.
-    pub is_outgrown: bool,
-    /// Why it lacks changes: it ended before all of them were stored, or its files are damaged.
+    /// The version of the table description in the backup chain's manifest. `None` until the base snapshot is complete
+    /// and the manifest is written.
+    pub description_version: Option<u64>,
+    /// Whether the backup chain has grown so long that a new chain should replace it.
+    pub needs_rollover: bool,
+    /// The reason why the backup chain is incomplete: it ended before all changes were archived, or its files are
+    /// damaged.
     pub failure: Option<String>,
-    /// The partitions know that they need keep nothing more for it.
+    /// Whether the partitions have been notified that they no longer need to retain changes for this backup chain.
     pub is_released: bool,
 }
 
 impl Chain {
-    /// Whether the partitions keep their changes for it.
-    pub fn is_written(&self) -> bool {
-        matches!(self.state, ChainState::Beginning | ChainState::Open)
+    /// Returns whether the backup chain is starting or open, so that partitions retain their changes for it.
+    pub fn is_active(&self) -> bool {
+        matches!(self.state, ChainState::Starting | ChainState::Open)
     }
 
-    pub fn is_copied(&self) -> bool {
-        self.described.is_some()
+    /// Returns whether the backup chain's base snapshot is complete.
+    pub fn has_base_snapshot(&self) -> bool {
+        self.description_version.is_some()
     }
 
-    /// Its last moment; `None`: it goes on.
+    /// Returns the last time that the backup chain covers, in milliseconds since 1970, or `None` if it is still
+    /// recording changes.
     pub fn until_ms(&self) -> Option<u64> {
         match self.state {
-            ChainState::Beginning | ChainState::Open => None,
+            ChainState::Starting | ChainState::Open => None,
             ChainState::Ended { until_ms } => Some(until_ms),
             ChainState::Dropped { .. } => Some(0),
         }
     }
 
-    pub(super) fn has(&self, at_ms: u64) -> bool {
+    pub(super) fn covers(&self, at_ms: u64) -> bool {
         self.from_ms <= at_ms && self.until_ms().is_none_or(|until_ms| at_ms <= until_ms)
     }
 }
 
-/// A step in a chain's life. One that does not fit its state changes nothing.
+/// A state transition of a backup chain. A transition that does not apply to the current state is ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ChainChange {
-    /// All partitions keep their changes, and write nothing at or before `from_ms` any more.
-    Begun {
+    /// Opens the backup chain: all partitions now retain their changes for it and accept no more writes at or before
+    /// `from_ms`.
+    Started {
+        /// The earliest time that the backup chain covers, in milliseconds since 1970.
         from_ms: u64,
+        /// The encryption key of the backup chain's files, or `None` if they are not encrypted.
         key: Option<WrappedKey>,
     },
-    /// The manifest is written, with that version of the table's description.
-    Described {
+    /// Records that the backup chain's manifest has been written.
+    ManifestWritten {
+        /// The version of the table description in the manifest.
         version: u64,
     },
-    Outgrown,
-    /// All changes up to then are stored.
+    /// Marks the backup chain as too long, so that point-in-time recovery starts a new chain.
+    RequestRollover,
+    /// Ends the backup chain after all changes up to `until_ms` have been archived.
     End {
+        /// The last time that the backup chain covers, in milliseconds since 1970.
         until_ms: u64,
     },
-    /// Changes cannot be kept for it any longer.
+    /// Ends the backup chain as failed because changes can no longer be retained for it.
     Break {
+        /// The message to store in [`Chain::failure`].
         reason: String,
     },
-    /// By the time of whoever asks, as the stamp's may be wrong.
+    /// Drops the backup chain unless it is still needed at `now_ms`.
     Drop {
+        /// The time in milliseconds since 1970. The proposer supplies it because the leader's wall clock may be wrong.
         now_ms: u64,
     },
+    /// Records that the partitions no longer retain changes for the backup chain.
     Released,
-    /// Its files are gone.
+    /// Removes a dropped backup chain from the catalog after its files have been deleted.
     Forget,
-    /// Some of its files are missing or changed. Unlike `Break`, this also applies to a chain that has ended.
+    /// Records that files of the backup chain are missing or corrupt. Unlike `Break`, this also applies to a chain that
+    /// has ended.
     Damaged {
+        /// The message to store in [`Chain::failure`].
         reason: String,
     },
 }
@@ -131,12 +159,12 @@ impl Inventory {
             id,
             table: table.id,
             table_name: table.name.clone(),
-            state: ChainState::Beginning,
+            state: ChainState::Starting,
             is_continuous,
             from_ms: 0,
             key: None,
-            described: None,
-            is_outgrown: false,
+            description_version: None,
+            needs_rollover: false,
             failure: None,
             is_released: false,
         };
@@ -144,7 +172,8 @@ impl Inventory {
         id
     }
 
-    /// `is_needed`: whether anybody needs what a [`ChainChange::End`] or [`ChainChange::Drop`] would give up.
+    /// Applies a state transition to a backup chain. `is_needed` is true if the data that a [`ChainChange::End`] or
+    /// [`ChainChange::Drop`] would discard is still needed.
     pub(super) fn change_chain(
         &mut self,
         (table, id): (TableId, ChainId),
@@ -158,11 +187,11 @@ impl Inventory {
         let is_damage = matches!(change, ChainChange::Damaged { .. });
         let mut chain = Chain::clone(&before);
         match (change, chain.state) {
-            (ChainChange::Begun { from_ms, key }, ChainState::Beginning) => {
+            (ChainChange::Started { from_ms, key }, ChainState::Starting) => {
                 (chain.state, chain.from_ms, chain.key) = (ChainState::Open, from_ms, key);
             }
-            (ChainChange::Described { version }, ChainState::Open) => chain.described = Some(version),
-            (ChainChange::Outgrown, ChainState::Open) => chain.is_outgrown = true,
+            (ChainChange::ManifestWritten { version }, ChainState::Open) => chain.description_version = Some(version),
+            (ChainChange::RequestRollover, ChainState::Open) => chain.needs_rollover = true,
             (ChainChange::End { until_ms }, ChainState::Open)
                 if !has_unfinished_backups && !self.is_current(&chain) && !is_needed =>
             {
@@ -173,16 +202,17 @@ impl Inventory {
             }
             (
                 ChainChange::Break { reason } | ChainChange::Damaged { reason },
-                ChainState::Beginning | ChainState::Open,
+                ChainState::Starting | ChainState::Open,
             ) => {
-                // Without a copy it has nothing, and leaves no gap behind a chain that goes on.
-                chain.is_continuous &= chain.is_copied();
+                // A backup chain without a base snapshot holds no data. Exclude it from point-in-time recovery, so that
+                // it causes no gap in the recovery window while an earlier chain is still recording.
+                chain.is_continuous &= chain.has_base_snapshot();
                 (chain.state, chain.failure) = (ChainState::Ended { until_ms: at.now_ms }, Some(reason.clone()));
                 self.chains.insert((table, id), Arc::new(chain));
                 self.fail_backups(id, &reason, is_damage, format, at);
                 return Outcome::Done;
             }
-            (ChainChange::Drop { now_ms }, ChainState::Beginning | ChainState::Open | ChainState::Ended { .. })
+            (ChainChange::Drop { now_ms }, ChainState::Starting | ChainState::Open | ChainState::Ended { .. })
                 if !is_needed =>
             {
                 (chain.state, chain.is_continuous) = (ChainState::Dropped { since_ms: now_ms }, false);
@@ -200,7 +230,7 @@ impl Inventory {
         done_if(is_changed)
     }
 
-    /// Point-in-time recovery of a table ends, and forgets its history.
+    /// Disables point-in-time recovery for a table and discards its recovery history.
     pub(super) fn end_recovery(&mut self, table: TableId) {
         self.recovery_days.remove(&table);
         for (_, chain) in self.chains.range_mut((table, ChainId(0))..=(table, ChainId(u64::MAX))) {

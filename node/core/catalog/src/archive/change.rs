@@ -1,11 +1,12 @@
-//! Changes of the archive's inventory, and what follows from other changes for it.
+//! Catalog changes for backups, point-in-time recovery and restores, and the effects of other catalog changes on that
+//! metadata.
 
 use super::{
     BackupChange, BackupKind, BackupState, ChainChange, ChainId, ClockChange, Inventory, RestoreChange,
     SAFEGUARDS_FORMAT, Schedule, clocks, is_backup_due, needed_chains,
 };
 use crate::{
-    Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, global_table::is_being_filled,
+    Catalog, CatalogRefusal, JobId, Outcome, Stamp, TableDescription, TableStatus, global_table::is_backfilling,
     step::done_if,
 };
 use serde::{Deserialize, Serialize};
@@ -13,89 +14,115 @@ use stator_item::{NodeId, TableId};
 use stator_mutants::{Mutant, is};
 use std::{collections::BTreeSet, sync::Arc};
 
+/// A catalog change that concerns backups, point-in-time recovery or restores.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ArchiveChange {
-    /// The archive with this number is the cluster's. Changes nothing while another one has files that are needed.
+    /// Makes the archive with this id the cluster's archive. Ignored while the current archive has files that must be
+    /// kept.
     Claim(u128),
-    /// UpdateContinuousBackups; `None` disables.
+    /// Enables, reconfigures or disables point-in-time recovery (UpdateContinuousBackups).
     Recovery {
+        /// The table name.
         table: String,
+        /// The recovery period in days. `None` disables point-in-time recovery.
         days: Option<u8>,
     },
-    /// CreateBackup. `number` is random.
+    /// Starts an on-demand backup (CreateBackup).
     CreateBackup {
+        /// The table name.
         table: String,
+        /// DynamoDB's `BackupName`.
         name: String,
+        /// The random part of the backup's id.
         number: u32,
     },
-    /// Sets how often a table is backed up and for how long each backup is kept, in milliseconds; `None` ends that.
+    /// Sets or removes a table's backup schedule.
     Schedule {
+        /// The table name.
         table: String,
-        every_and_keep_ms: Option<(u64, u64)>,
+        /// The backup interval and the retention of each backup, in milliseconds. `None` removes the schedule.
+        interval_and_retention_ms: Option<(u64, u64)>,
     },
-    /// Makes the table's scheduled backup, if one is due.
+    /// Starts the table's scheduled backup, if one is due.
     ScheduledBackup {
+        /// The table name.
         table: String,
+        /// The random part of the backup's id.
         number: u32,
     },
+    /// Changes the state of a backup chain.
     Chain(TableId, ChainId, ChainChange),
+    /// Changes the state of a backup.
     Backup(JobId, BackupChange),
+    /// Starts, advances or ends a restore.
     Restore(RestoreChange),
+    /// Updates the retention clock or the recorded clock skews.
     Clock(ClockChange),
-    /// A node's process asks to be listed in the archive's lease. `id` is random.
+    /// Registers a node's running process, so that the archive's lease file lists the process as an allowed writer.
     Session {
+        /// The node that runs the process.
         node: NodeId,
+        /// The random id of the process.
         id: u64,
     },
 }
 
+/// The reason why a backup or restore request was refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 pub enum ArchiveRefusal {
-    /// Also of one that is being made or deleted.
+    /// The table does not exist, or is being created or deleted.
     #[error("Table not found: {0}")]
     NoSuchTable(String),
-    #[error("there is no such backup")]
+    /// The backup does not exist, has failed or was deleted.
+    #[error("the backup does not exist")]
     NoSuchBackup,
-    #[error("the backup is being made")]
+    /// The backup is still being created.
+    #[error("the backup is still being created")]
     BackupNotReady,
-    #[error("the backup is being restored already: it serves one restore at a time")]
-    RestoredAlready,
+    /// Another restore from the same backup is running.
+    #[error("the backup is already being restored: wait until that restore has finished")]
+    RestoreInProgress,
+    /// The backup cannot be deleted while a restore reads it.
     #[error("the backup is being restored")]
     BackupInUse,
-    #[error("the backup of a deleted table cannot be deleted: it expires by itself")]
+    /// The final backup of a deleted table cannot be deleted. It expires at `expires_ms`.
+    #[error("the final backup of a deleted table cannot be deleted: it expires automatically")]
     SystemBackup { expires_ms: u64 },
+    /// A table with the restore's target name already exists.
     #[error("Table already exists: {0}")]
     TargetExists(String),
+    /// Another restore is already creating a table with the target name.
     #[error("Table is being restored: {0}")]
     TargetInUse(String),
-    #[error("point-in-time recovery does not have that moment")]
+    /// The requested time is outside the point-in-time recovery window.
+    #[error("the requested time is outside the point-in-time recovery window")]
     OutsideOfWindow,
 }
 
 impl ArchiveChange {
-    /// Whether a second attempt would be refused, or change something again.
+    /// Returns whether the change needs deduplication, because a retry would be refused or take effect a second time.
     pub(crate) fn needs_once(&self) -> bool {
         matches!(
             self,
             ArchiveChange::Recovery { .. }
                 | ArchiveChange::CreateBackup { .. }
                 | ArchiveChange::Backup(_, BackupChange::Delete)
-                | ArchiveChange::Restore(RestoreChange::Begin { .. })
+                | ArchiveChange::Restore(RestoreChange::Start { .. })
         )
     }
 
-    /// Whether it needs [`SAFEGUARDS_FORMAT`].
+    /// Returns whether the change requires the cluster format [`SAFEGUARDS_FORMAT`].
     pub(crate) fn is_safeguard(&self) -> bool {
         matches!(
             self,
             ArchiveChange::Clock(_)
                 | ArchiveChange::Session { .. }
                 | ArchiveChange::Chain(_, _, ChainChange::Damaged { .. })
-                | ArchiveChange::Backup(_, BackupChange::CutOn(..) | BackupChange::StoredOn(_))
+                | ArchiveChange::Backup(_, BackupChange::BarrierOn(..) | BackupChange::StoredOn(_))
         )
     }
 
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             ArchiveChange::Claim(claim) => {
                 Ok(done_if(!catalog.archive.has_files() && inventory(catalog).claim.replace(claim) != Some(claim)))
@@ -114,17 +141,17 @@ impl ArchiveChange {
                 catalog.archive.check_backups(catalog.format)?;
                 Ok(Outcome::Job(add_backup(catalog, &table, (name, BackupKind::User), number, at)))
             }
-            ArchiveChange::Schedule { table, every_and_keep_ms: None } => {
+            ArchiveChange::Schedule { table, interval_and_retention_ms: None } => {
                 Ok(done_if(inventory(catalog).schedules.remove(&table).is_some()))
             }
-            ArchiveChange::Schedule { table, every_and_keep_ms: Some((every_ms, keep_ms)) } => {
+            ArchiveChange::Schedule { table, interval_and_retention_ms: Some((interval_ms, retention_ms)) } => {
                 serving_table(catalog, &table)?;
                 if catalog.format >= super::KEEP_BACKUPS_FORMAT {
-                    inventory(catalog).extend_scheduled_backups(&table, keep_ms);
+                    inventory(catalog).extend_scheduled_backups(&table, retention_ms);
                 }
-                let new = Schedule { every_ms, keep_ms, since_ms: at.now_ms, last_ms: 0 };
+                let new = Schedule { interval_ms, retention_ms, since_ms: at.now_ms, last_ms: 0 };
                 let schedule = inventory(catalog).schedules.entry(table).or_insert(new);
-                (schedule.every_ms, schedule.keep_ms) = (every_ms, keep_ms);
+                (schedule.interval_ms, schedule.retention_ms) = (interval_ms, retention_ms);
                 Ok(Outcome::Done)
             }
             ArchiveChange::ScheduledBackup { table, .. } if !is_backup_due(catalog, &table, at.now_ms) => {
@@ -142,14 +169,15 @@ impl ArchiveChange {
                 let (format, now_ms) = (catalog.format, retained_from_ms(catalog, at.now_ms));
                 Ok(inventory(catalog).change_backup(id, change, format, now_ms)?)
             }
-            ArchiveChange::Restore(change) => change.make(catalog, at),
-            ArchiveChange::Clock(change) => Ok(change.make(catalog)),
+            ArchiveChange::Restore(change) => change.apply(catalog, at),
+            ArchiveChange::Clock(change) => Ok(change.apply(catalog)),
             ArchiveChange::Session { node, id } => Ok(set_session(catalog, node, id)),
         }
     }
 }
 
-/// The time from which something is retained. A clock that is behind would make it expire early.
+/// Returns the time at which a retention period starts: the later of `now_ms` and the retention clock, which decides
+/// backup expiry. A wall clock that is behind would otherwise cause early expiry.
 fn retained_from_ms(catalog: &Catalog, now_ms: u64) -> u64 {
     now_ms.max(catalog.archive_clocks.retention.now_ms)
 }
@@ -193,7 +221,8 @@ fn set_session(catalog: &mut Catalog, node: NodeId, id: u64) -> Outcome {
     Outcome::Done
 }
 
-/// Removes the policy of a deleted table when its last backup is gone. Until then the policy guards the backups.
+/// Removes the resource policy of a deleted table once its last backup is deleted. Until then, the policy protects the
+/// backups.
 fn prune_policies(catalog: &mut Catalog) {
     let (tables, policies) = (&catalog.tables, &mut catalog.resource_policies.0);
     if catalog.format < SAFEGUARDS_FORMAT
@@ -212,23 +241,26 @@ fn inventory(catalog: &mut Catalog) -> &mut Inventory {
 
 fn serving_table(catalog: &Catalog, name: &str) -> Result<Arc<TableDescription>, ArchiveRefusal> {
     let serves = |table: &&Arc<TableDescription>| {
-        matches!(table.status, TableStatus::Active | TableStatus::Updating) && !is_being_filled(catalog, table.id)
+        matches!(table.status, TableStatus::Active | TableStatus::Updating) && !is_backfilling(catalog, table.id)
     };
     catalog.table(name).filter(serves).cloned().ok_or_else(|| ArchiveRefusal::NoSuchTable(name.to_owned()))
 }
 
-/// Called after every change. Each table with point-in-time recovery has a chain that goes on, or a last backup if it is being deleted.
-pub(crate) fn go_on(catalog: &mut Catalog, at: &Stamp) {
+/// Runs after every catalog change. Ensures that each table with point-in-time recovery has an active chain, or a final
+/// backup if the table is being deleted.
+pub(crate) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
     let tables = catalog.archive.recovery_days.keys().filter_map(|table| catalog.tables.get(table));
-    let goes_on = |table: TableId| {
+    let has_continuing_chain = |table: TableId| {
         catalog
             .archive
             .chains_of(table)
             .rev()
-            .any(|chain| chain.is_continuous && chain.is_written() && !chain.is_outgrown)
+            .any(|chain| chain.is_continuous && chain.is_active() && !chain.needs_rollover)
     };
-    let due: Vec<_> =
-        tables.filter(|table| table.status == TableStatus::Deleting || !goes_on(table.id)).cloned().collect();
+    let due: Vec<_> = tables
+        .filter(|table| table.status == TableStatus::Deleting || !has_continuing_chain(table.id))
+        .cloned()
+        .collect();
     for table in due {
         if table.status == TableStatus::Deleting {
             add_backup(catalog, &table, (format!("{}$DeletedTableBackup", table.name), BackupKind::System), 0, at);
@@ -241,19 +273,22 @@ pub(crate) fn go_on(catalog: &mut Catalog, at: &Stamp) {
     prune_policies(catalog);
 }
 
-/// Whether a restore or an export needs a later moment of the chain. It may have begun while the end was being stored, or by a clock that is ahead.
+/// Returns whether a restore or export needs changes after `until_ms` from the backup chain. Such a job may have
+/// started while the chain's last changes were being archived, or on a node whose clock is ahead.
 fn is_read_after(catalog: &Catalog, chain: ChainId, until_ms: u64) -> bool {
     let restored =
         catalog.archive.running_restores().filter_map(|restore| Some((restore.source.chain()?, restore.at_ms)));
     let exported = catalog.exports.in_progress().flat_map(|export| export.chains.iter().copied());
-    restored.chain(exported).any(|(read, at_ms)| read == chain && at_ms > until_ms) && !is(Mutant::EndBeforeRestore)
+    restored.chain(exported).any(|(read, at_ms)| read == chain && at_ms > until_ms)
+        && !is(Mutant::EndChainBeforeRestore)
 }
 
-/// After `stator recover` partitions may have lost changes that are in the archive, and number other ones alike: no chain goes on.
-pub(crate) fn recovered(catalog: &mut Catalog, at: &Stamp) {
-    let written: Vec<_> =
-        catalog.archive.chains.iter().filter(|(_, chain)| chain.is_written()).map(|(key, _)| *key).collect();
-    for key in written {
+/// Ends all active backup chains as failed after `stator recover`. Partitions may have lost changes that are already
+/// archived, and would reuse those sequence numbers for other changes.
+pub(crate) fn break_chains_after_recovery(catalog: &mut Catalog, at: &Stamp) {
+    let active: Vec<_> =
+        catalog.archive.chains.iter().filter(|(_, chain)| chain.is_active()).map(|(key, _)| *key).collect();
+    for key in active {
         change_chain(catalog, key, ChainChange::Break { reason: super::RECOVERED.to_owned() }, at);
     }
 }

@@ -8,32 +8,33 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The retention clock follows a jump of the wall clock at once if it is no larger than this.
+/// The largest jump of the wall clock, in milliseconds, that the retention clock follows immediately.
 pub const JUMP_TOLERANCE_MS: u64 = 15 * 60_000;
-/// A partition's timestamps may be this far ahead of a node's clock. Healthy nodes differ by up to a second.
+/// The most that a partition's timestamps may be ahead of a node's clock, in milliseconds. Healthy nodes differ by up
+/// to a second.
 pub const SKEW_TOLERANCE_MS: u64 = 2_000;
-/// Most skews of one table. Beyond that the two oldest are merged.
+/// Maximum number of clock skew periods per table. Beyond this limit, the two oldest are merged.
 const SKEWS_MAX: usize = 16;
-/// Most forward jumps that are remembered. Beyond that the oldest is forgotten.
+/// Maximum number of recorded forward jumps of the wall clock. Beyond this limit, the oldest is dropped.
 const FORWARD_JUMPS_MAX: usize = 16;
 
-/// The time by which backups and chains expire. It advances with the uptime of the catalog's leader, and follows a
-/// jump of the wall clock only after the jump has lasted. Downtime looks like a jump, too.
+/// The clock that decides when backups and chains expire. It advances with the uptime of the catalog's leader, and
+/// follows a jump of the wall clock only after the jump has persisted for a while. Downtime is treated like a jump.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RetentionClock {
-    /// 0 while the archive is empty.
+    /// The retention clock's time, in milliseconds since 1970. 0 while the archive is empty.
     pub now_ms: u64,
-    /// The jump that is not accepted yet: the wall clock minus `now_ms`. 0 if there is none.
+    /// The wall clock jump that is not yet accepted: the wall clock minus `now_ms`. 0 if there is none.
     pub jump_ms: i64,
-    /// The uptime for which that jump has lasted.
+    /// The uptime in milliseconds for which the pending jump has persisted.
     pub waited_ms: u64,
-    /// The wall clock at `now_ms`.
+    /// The wall clock's reading when `now_ms` was set.
     pub wall_ms: u64,
 }
 
 impl RetentionClock {
-    /// The clock after `uptime_ms` more, when the wall clock shows `wall_ms`. A jump is accepted when it has lasted
-    /// for its own length, or for `wait_max_ms`.
+    /// Returns the retention clock after a further `uptime_ms` of uptime, given that the wall clock shows `wall_ms`. A
+    /// jump is accepted once it has persisted for its own length or for `wait_max_ms`, whichever is shorter.
     pub fn advanced(self, wall_ms: u64, uptime_ms: u64, wait_max_ms: u64) -> RetentionClock {
         let expected_ms = self.now_ms.saturating_add(uptime_ms);
         let seen_ms = wall_ms.wrapping_sub(expected_ms) as i64;
@@ -43,7 +44,8 @@ impl RetentionClock {
         if seen_ms.signum() != self.jump_ms.signum() {
             return RetentionClock { now_ms: expected_ms, jump_ms: seen_ms, waited_ms: 0, wall_ms };
         }
-        // A second, larger jump must not profit from the time that the first one has waited.
+        // Use the smaller of the pending and the observed clock jump, so that a new, larger jump is not accepted early
+        // because of the time already waited.
         let jump_ms = std::cmp::min_by_key(self.jump_ms, seen_ms, |ms| ms.unsigned_abs());
         let waited_ms = self.waited_ms.saturating_add(uptime_ms);
         if waited_ms < jump_ms.unsigned_abs().min(wait_max_ms) {
@@ -52,15 +54,16 @@ impl RetentionClock {
         RetentionClock { now_ms: expected_ms.saturating_add_signed(jump_ms), wall_ms, ..RetentionClock::default() }
     }
 
-    /// How far the wall clock has jumped, if it shows `wall_ms` after `uptime_ms` more. Negative for a jump back, and
-    /// `None` within [`JUMP_TOLERANCE_MS`].
+    /// Returns how far the wall clock has jumped if it shows `wall_ms` after a further `uptime_ms` of uptime. The
+    /// result is negative for a backward jump, and `None` within [`JUMP_TOLERANCE_MS`].
     pub fn wall_jump_ms(self, wall_ms: u64, uptime_ms: u64) -> Option<i64> {
         let jump_ms = wall_ms.wrapping_sub(self.wall_ms.saturating_add(uptime_ms)) as i64;
         (self.now_ms != 0 && jump_ms.unsigned_abs() > JUMP_TOLERANCE_MS).then_some(jump_ms)
     }
 }
 
-/// A jump of the wall clock, or downtime. Only a later jump back by the same length shows that the clock was wrong.
+/// A forward jump of the wall clock, which may also be just downtime. Only a later backward jump of the same length
+/// shows that the clock was wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct ForwardJump {
     /// The last reading of the wall clock before the jump.
@@ -68,21 +71,23 @@ struct ForwardJump {
     length_ms: u64,
 }
 
-/// A period in which a table's timestamps were ahead of the clock. Its changes are in order, but their times are wrong,
-/// so the table cannot be restored to a time inside it.
+/// A period in which a table's write timestamps were ahead of the clock. The changes are in order, but their times are
+/// wrong, so the table cannot be restored to a time inside the period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Skew {
-    /// The last time before the period. It can be restored.
+    /// The last restorable time before the skew period, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The first time after the period. It moves up to the clock when the skew is closed.
+    /// The first time after the clock skew period, in milliseconds since 1970. It is advanced to the current time when
+    /// the period is closed.
     pub until_ms: u64,
-    /// The clock has not passed `until_ms` yet.
+    /// Whether the skew period is still ongoing because the clock has not passed `until_ms`.
     pub is_open: bool,
-    /// The archive has a marker for it, for restores from the files alone.
+    /// Whether the archive has a marker file for this skew. Restores that run without the catalog rely on the marker.
     pub is_stored: bool,
 }
 
 impl Skew {
+    /// Returns whether `at_ms` lies inside the period. An open period has no upper bound.
     pub fn contains(&self, at_ms: u64) -> bool {
         self.from_ms < at_ms && (self.is_open || at_ms < self.until_ms)
     }
@@ -93,27 +98,30 @@ impl Skew {
     }
 }
 
+/// The catalog state that protects the archive from wrong clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Clocks {
+    /// The clock that decides when backups and chains expire.
     pub retention: RetentionClock,
-    /// Those of one table are in order and do not overlap.
+    /// The clock skew periods of each table, sorted and non-overlapping.
     pub skews: BTreeMap<TableId, Vec<Skew>>,
-    /// The jumps that have not been corrected, the oldest first.
+    /// Forward jumps of the wall clock that have not been corrected, oldest first.
     forward_jumps: Vec<ForwardJump>,
 }
 
 impl Clocks {
+    /// Returns the table's clock skew periods, oldest first.
     pub fn skews_of(&self, table: TableId) -> &[Skew] {
         self.skews.get(&table).map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The skew that keeps the table from being restored to that time.
+    /// Returns the clock skew period that prevents restoring the table to `at_ms`, if any.
     pub fn skew_at(&self, table: TableId, at_ms: u64) -> Option<Skew> {
         self.skews_of(table).iter().copied().find(|skew| skew.contains(at_ms))
     }
 
-    /// Records a jump of the wall clock from the reading `from_ms`. If it corrects a forward jump, returns the last
-    /// reading before that one.
+    /// Records a jump of the wall clock that started at the reading `from_ms`. If the jump corrects an earlier forward
+    /// jump, returns the last reading before that forward jump.
     fn record_jump(&mut self, from_ms: u64, jump_ms: i64) -> Option<u64> {
         let (jumps, length_ms) = (&mut self.forward_jumps, jump_ms.unsigned_abs());
         if jump_ms > 0 {
@@ -124,7 +132,8 @@ impl Clocks {
             return None;
         }
         let is_match = |jump: &ForwardJump| jump.length_ms.abs_diff(length_ms) <= JUMP_TOLERANCE_MS;
-        // Any of several matches may be the wrong one, so use the earliest, and keep it for the next correction.
+        // Any forward jump of the same length may be the one that this backward jump corrects. To be safe, return the
+        // earliest, and keep it recorded for the next correction.
         let earliest_ms = jumps.iter().filter(|jump| is_match(jump)).map(|jump| jump.from_ms).min()?;
         let latest = jumps.iter().rposition(is_match)?;
         jumps.remove(latest);
@@ -162,35 +171,47 @@ impl Clocks {
     }
 }
 
+/// A change to the retention clock or to a table's clock skew periods.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ClockChange {
-    /// Sets the retention clock, unless another node has changed it since it was `from`. If the wall clock has jumped
-    /// back from a forward jump, every table with point-in-time recovery gets a skew from that jump on.
+    /// Sets the retention clock to `to` if it still equals `from`. If a backward jump of the wall clock has corrected a
+    /// forward jump, every table with point-in-time recovery gets a skew period that starts at the forward jump.
     Advance {
+        /// The expected current value.
         from: RetentionClock,
+        /// The new value.
         to: RetentionClock,
-        /// The leader's uptime between the two.
+        /// The leader's uptime between `from` and `to`, in milliseconds.
         uptime_ms: u64,
     },
+    /// Records an open skew period, merging it with any periods that it overlaps.
     AddSkew {
+        /// The affected table.
         table: TableId,
+        /// The last time before the period, in milliseconds since 1970.
         from_ms: u64,
+        /// The first time after the period, in milliseconds since 1970.
         until_ms: u64,
     },
-    /// Closes the skews that the clock has passed.
+    /// Closes the table's skew periods that ended before `now_ms`.
     CloseSkews {
+        /// The affected table.
         table: TableId,
+        /// The current time, in milliseconds since 1970.
         now_ms: u64,
     },
-    /// The archive has markers for these skews. One that has changed since needs a new marker.
+    /// Records that the archive has marker files for these skew periods. A period that has changed since then still
+    /// needs a new marker.
     SkewsStored {
+        /// The affected table.
         table: TableId,
+        /// The periods as they were when the markers were written.
         skews: Vec<Skew>,
     },
 }
 
 impl ClockChange {
-    pub(super) fn make(self, catalog: &mut Catalog) -> Outcome {
+    pub(super) fn apply(self, catalog: &mut Catalog) -> Outcome {
         let clocks = &mut catalog.archive_clocks;
         let before = clocks.clone();
         match self {
@@ -199,7 +220,8 @@ impl ClockChange {
                 if let Some(jump_ms) = from.wall_jump_ms(to.wall_ms, uptime_ms)
                     && let Some(from_ms) = clocks.record_jump(from.wall_ms, jump_ms)
                 {
-                    // Partitions with timestamps in the future extend the skew. The margin gives them time to do so.
+                    // Partitions whose timestamps are in the future will extend the clock skew period. Add a margin, so
+                    // that the period stays open until they have done so.
                     let until_ms = to.wall_ms.max(from_ms).saturating_add(JUMP_TOLERANCE_MS);
                     for table in catalog.archive.recovery_days.keys() {
                         clocks.add_skew(*table, Skew { from_ms, until_ms, is_open: true, is_stored: false });
@@ -220,13 +242,14 @@ impl ClockChange {
     }
 }
 
-/// The latest chain of the table's point-in-time recovery that began at or before `now_ms`.
-pub fn chain_begun_by(catalog: &Catalog, table: TableId, now_ms: u64) -> Option<&Arc<Chain>> {
-    let has_begun = |chain: &&Arc<Chain>| chain.state != ChainState::Beginning && chain.from_ms <= now_ms;
-    catalog.archive.chains_of(table).filter(|chain| chain.is_continuous).rfind(has_begun)
+/// Returns the latest backup chain of the table's point-in-time recovery that started at or before `now_ms`.
+pub fn chain_started_by(catalog: &Catalog, table: TableId, now_ms: u64) -> Option<&Arc<Chain>> {
+    let has_started = |chain: &&Arc<Chain>| chain.state != ChainState::Starting && chain.from_ms <= now_ms;
+    catalog.archive.chains_of(table).filter(|chain| chain.is_continuous).rfind(has_started)
 }
 
-/// Whether a timestamp of one of the table's partitions shows a skew that the catalog must record.
+/// Returns whether a partition's timestamp is so far ahead of `now_ms` that the catalog must record a new skew period
+/// for the table.
 pub fn is_new_skew(catalog: &Catalog, table: TableId, timestamp_ms: u64, now_ms: u64) -> bool {
     if timestamp_ms <= now_ms.saturating_add(SKEW_TOLERANCE_MS)
         || catalog.format() < super::SAFEGUARDS_FORMAT
@@ -234,13 +257,15 @@ pub fn is_new_skew(catalog: &Catalog, table: TableId, timestamp_ms: u64, now_ms:
     {
         return false;
     }
-    // A clock that is before all chains (one that was reset to 1970, say) casts no doubt on their times.
-    let start_ms = if chain_begun_by(catalog, table, now_ms).is_some() { now_ms } else { timestamp_ms };
+    // If the clock reads earlier than the start of all backup chains (after a reset to 1970, for example), that does
+    // not mean that the chains' timestamps are wrong.
+    let start_ms = if chain_started_by(catalog, table, now_ms).is_some() { now_ms } else { timestamp_ms };
     let covers = |skew: &Skew| skew.from_ms <= start_ms && timestamp_ms <= skew.until_ms;
     !catalog.archive_clocks.skews_of(table).iter().any(covers)
 }
 
-/// Removes the skews that no chain reaches any more, and resets the clocks of an empty archive.
+/// Removes closed skew periods that end before the table's earliest backup chain, and resets the clock state if the
+/// archive is empty.
 pub(super) fn prune(catalog: &mut Catalog) {
     let (inventory, clocks) = (&catalog.archive, &mut catalog.archive_clocks);
     if inventory.chains.is_empty() {

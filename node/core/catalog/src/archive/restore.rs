@@ -1,4 +1,4 @@
-//! Restores: new tables that get the items of a moment.
+//! Restores. A restore creates a new table and loads it with another table's items as of a point in time.
 
 use super::{ArchiveRefusal, BackupState, ChainId};
 use crate::{
@@ -12,19 +12,23 @@ use serde::{Deserialize, Serialize};
 use stator_item::TableId;
 use std::sync::Arc;
 
-/// Most restores at once, DynamoDB's quota.
+/// Maximum number of concurrent restores (DynamoDB's quota).
 pub const RESTORES_MAX: usize = 50;
-/// Restores that failed are kept for the operator to see.
+/// Maximum number of failed restores that are kept for the operator to inspect.
 const FAILED_MAX: usize = 20;
 
+/// The archived data that a restore reads.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RestoreSource {
+    /// The backup with this id.
     Backup(JobId),
-    /// Point-in-time recovery.
+    /// A backup chain of the given table, for point-in-time recovery.
     Chain(TableId, ChainId),
-    /// A manifest that the catalog need not know: in the archive at `location`, or else in the cluster's own.
+    /// A manifest file in an archive. The catalog need not have a record of it.
     Manifest {
+        /// The location of the archive, or `None` for the cluster's own archive.
         location: Option<String>,
+        /// The object key of the manifest.
         key: String,
     },
 }
@@ -35,53 +39,71 @@ impl RestoreSource {
     }
 }
 
-/// How far a restore has come for sure. It goes on from there.
+/// The checkpoint of a restore. An interrupted restore resumes from here.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RestoreProgress {
-    /// All items up to this key are written. Keys are in one order over all partitions.
+    /// The key up to which all items have been written. Keys have a single order across all partitions.
     pub after: Bytes,
+    /// The number of items written so far.
     pub items: u64,
-    /// Of the items as they are stored.
+    /// The stored size of the items written so far, in bytes.
     pub bytes: u64,
-    /// The same of all items, roughly.
+    /// The estimated stored size of all items to restore, in bytes.
     pub bytes_expected: u64,
 }
 
+/// A running or failed restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Restore {
+    /// The name of the table that the restore creates.
     pub table_name: String,
+    /// The backup, chain or manifest to read.
     pub source: RestoreSource,
+    /// The name of the table that was archived.
     pub source_table_name: String,
-    /// The moment that is restored, in milliseconds since 1970.
+    /// The point in time to restore, in milliseconds since 1970.
     pub at_ms: u64,
-    /// When it was begun, or else given up.
+    /// The time at which the restore started or, if it has failed, the time of the failure, in milliseconds since 1970.
     pub changed_ms: u64,
+    /// The latest checkpoint.
     pub progress: RestoreProgress,
-    /// Why it was given up, and its table deleted.
+    /// The reason why the restore failed and its table was deleted. `None` while the restore is running.
     pub failure: Option<String>,
 }
 
+/// A state transition of a restore.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RestoreChange {
-    Begin {
+    /// Creates the target table and starts the restore.
+    Start {
+        /// The table to create.
         table: Box<NewTable>,
+        /// The initial state of the restore.
         restore: Box<Restore>,
     },
+    /// Saves a checkpoint. Ignored unless it is further than the current one.
     Progress {
+        /// The target table.
         table: TableId,
+        /// The new checkpoint.
         progress: RestoreProgress,
     },
-    /// The table has all items, and its indexes have them.
+    /// Completes the restore once the target table and its indexes contain all items.
     Finish {
+        /// The target table.
         table: TableId,
     },
+    /// Aborts the restore and deletes the target table.
     Fail {
+        /// The target table.
         table: TableId,
+        /// The error message for the operator.
         reason: String,
     },
 }
 
-/// What a restore makes of a table. Source: Amazon DynamoDB Developer Guide, "Backup and restore for DynamoDB: How it works".
+/// Returns the specification of a table restored from `source`, with the settings that DynamoDB carries over. Source:
+/// Amazon DynamoDB Developer Guide, "Backup and restore for DynamoDB: How it works".
 pub fn restored_spec(source: &TableDescription, name: &str) -> TableSpec {
     let mut spec = settings::spec(source.clone());
     for index in &mut spec.global_indexes {
@@ -92,11 +114,11 @@ pub fn restored_spec(source: &TableDescription, name: &str) -> TableSpec {
 }
 
 impl RestoreChange {
-    pub(super) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(super) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
-            RestoreChange::Begin { table, restore } => {
+            RestoreChange::Start { table, restore } => {
                 check(catalog, &restore.source, restore.at_ms, &table.spec.name)?;
-                let table = loading::begin(catalog, *table, at)?;
+                let table = loading::start(catalog, *table, at)?;
                 let restores = &mut Arc::make_mut(&mut catalog.archive).restores;
                 restores.retain(|_, former| former.table_name != table.name);
                 restores.insert(table.id, restore.into());
@@ -144,13 +166,13 @@ fn check(catalog: &Catalog, source: &RestoreSource, at_ms: u64, target: &str) ->
     }
     match source {
         RestoreSource::Backup(id) => match inventory.backups.get(id).map(|backup| &backup.state) {
-            Some(BackupState::Available) if inventory.is_being_restored(*id) => Err(ArchiveRefusal::RestoredAlready),
+            Some(BackupState::Available) if inventory.is_being_restored(*id) => Err(ArchiveRefusal::RestoreInProgress),
             Some(BackupState::Available) => Ok(()),
             Some(BackupState::Creating) => Err(ArchiveRefusal::BackupNotReady),
             Some(BackupState::Failed(_) | BackupState::Deleted) | None => Err(ArchiveRefusal::NoSuchBackup),
         },
         RestoreSource::Chain(table, chain) => {
-            let has_it = inventory.window(*table).iter().any(|other| other.id == *chain && other.has(at_ms));
+            let has_it = inventory.window(*table).iter().any(|other| other.id == *chain && other.covers(at_ms));
             if has_it { Ok(()) } else { Err(ArchiveRefusal::OutsideOfWindow) }
         }
         RestoreSource::Manifest { .. } => Ok(()),

@@ -1,6 +1,7 @@
-//! Settings that a table has alike in all its regions: each is changed in any of them, and the others follow.
+//! The settings that are synchronised between the regions of a global table. Any region can change a setting, and the
+//! others adopt the change.
 //!
-//! Source: Amazon DynamoDB Developer Guide, "How DynamoDB global tables work", of settings that are synchronised.
+//! Source for the list of synchronised settings: Amazon DynamoDB Developer Guide, "How DynamoDB global tables work".
 
 use crate::{
     Billing, BillingSpec, CapacityUpdate, GlobalIndex, GlobalIndexSpec, LocalIndexSpec, OnDemandLimit,
@@ -11,52 +12,67 @@ use serde::{Deserialize, Serialize};
 use stator_item::RegionId;
 use std::collections::BTreeMap;
 
-/// Deleted indexes that are remembered, so that regions that have missed it delete them, too.
+/// Maximum number of tombstones kept for deleted indexes. A tombstone lets a region that missed the deletion apply it
+/// later.
 const DELETED_INDEXES_MAX: usize = 100;
 
-/// What of a table is one setting: changes of two settings never undo each other. A table's billing comes first, as its indexes have the same
-/// mode.
+/// Identifies one independently versioned setting of a global table. Changes to different settings never overwrite each
+/// other. `Billing` sorts first, because the indexes must have the table's billing mode.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum SettingName {
+    /// The billing mode and throughput.
     Billing,
+    /// The table class.
     Class,
+    /// The time to live attribute.
     TimeToLive,
-    /// A global secondary index or vector index, by its name.
+    /// The global secondary index or vector index with this name.
     Index(String),
-    /// What the replica in that region has otherwise than the others.
+    /// The setting overrides of the replica in this region.
     Replica(RegionId),
-    /// How the write capacity of the table is scaled, or of its index with that name.
+    /// The auto scaling of the write capacity of the named index, or of the table for `None`.
     WriteScaling(Option<String>),
 }
 
+/// The value of a synchronised setting. Each variant matches the [`SettingName`] of the same name.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SettingValue {
+    /// The table's billing mode and throughput.
     Billing {
+        /// The billing mode with its provisioned throughput or on-demand limits.
         billing: BillingSpec,
+        /// The table's `WarmThroughput`.
         warm: Throughput,
     },
+    /// The table class.
     Class(TableClass),
-    /// The attribute by which items expire; `None`: they do not.
+    /// The time to live attribute, or `None` if time to live is disabled.
     TimeToLive(Option<String>),
-    /// `None`: it was deleted.
+    /// The specification of an index, or `None` if the index was deleted.
     Index(Option<GlobalIndexSpec>),
+    /// One replica's setting overrides.
     Replica(ReplicaSettings),
-    /// `None`: there is no scalable target any more.
+    /// The scalable target for write capacity, or `None` if it was removed.
     WriteScaling(Option<SharedTarget>),
 }
 
-/// What the regions have alike of a scalable target. Its tags and activities are each region's own.
+/// The part of a scalable target that is synchronised between regions. Tags and scaling activities stay local to each
+/// region.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct SharedTarget {
+    /// The minimum capacity, in units.
     pub min: u64,
+    /// The maximum capacity, in units.
     pub max: u64,
+    /// The target's `RoleARN`.
     pub role_arn: Option<String>,
+    /// The kinds of scaling that are suspended.
     pub suspended: SuspendedState,
-    /// By name.
+    /// The target tracking policies, by name.
     pub policies: BTreeMap<String, TargetTracking>,
 }
 
-// A policy's percentage was checked, and so is a number.
+// `Eq` is sound because a policy's target percentage is validated and therefore never NaN.
 impl Eq for SharedTarget {}
 
 impl SharedTarget {
@@ -67,16 +83,18 @@ impl SharedTarget {
     }
 }
 
-/// Settings of one replica, until the same is changed for all: a `Create` or `Update` of `ReplicaUpdates`.
+/// One replica's overrides of the shared settings, from a `Create` or `Update` in `ReplicaUpdates`. An override lasts
+/// until the same setting is changed for all replicas.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicaSettings {
-    /// Of the table (`Billing`) and of its global secondary indexes.
+    /// Read capacity overrides for the table (key `Billing`) and for its global secondary indexes.
     pub reads: BTreeMap<SettingName, ReadCapacity>,
+    /// The table class override, if any.
     pub class: Option<TableClass>,
 }
 
 impl ReplicaSettings {
-    /// Whether the two override this setting differently.
+    /// Returns whether `self` and `other` have different overrides for the named setting.
     pub(crate) fn differs(&self, other: &ReplicaSettings, name: &SettingName) -> bool {
         match name {
             SettingName::Class => self.class != other.class,
@@ -96,40 +114,45 @@ impl ReplicaSettings {
     }
 }
 
-/// Read capacity in both billing modes. `None` leaves it as it is.
+/// A read capacity, with one value for each billing mode. Fields that are `None` leave the capacity unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReadCapacity {
-    /// Provisioned units.
+    /// The read capacity units in provisioned mode.
     pub units: Option<u64>,
+    /// The limit on read request units in on-demand mode.
     pub on_demand: Option<OnDemandLimit>,
 }
 
-/// Of two changes of a setting, the greater stands.
+/// The version of a synchronised setting. Of two conflicting changes, the one with the higher version wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct SettingVersion {
-    /// When it was changed, in milliseconds since 1970; or more, as it is greater than that of every change that the region knew.
+    /// The time of the change in milliseconds since 1970, increased if necessary to exceed every version that the
+    /// region already knew.
     pub at_ms: u64,
-    /// Where it was changed.
+    /// The region in which the setting was changed.
     pub region: RegionId,
 }
 
-/// Which version of each setting a table has taken over.
+/// The version of each synchronised setting that a table has applied.
 pub type SettingVersions = BTreeMap<SettingName, SettingVersion>;
 
+/// A synchronised setting's value with its version.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Setting {
+    /// The version, which resolves conflicts between regions.
     pub version: SettingVersion,
+    /// The value that all regions should apply.
     pub value: SettingValue,
 }
 
-/// The settings that a table's regions are to have alike.
+/// The settings that all replicas of a global table should have.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SharedSettings(pub BTreeMap<SettingName, Setting>);
 
 impl SharedSettings {
-    /// Notes what a request has changed of a table, in which region and when, and returns the version of that. Without a description before it,
-    /// everything is new.
-    pub(crate) fn note(
+    /// Records the settings that a request changed between `before` and `after`, and returns their new version. `by` is
+    /// the region and time of the request. If `before` is `None`, all settings count as changed.
+    pub(crate) fn record_changes(
         &mut self,
         before: Option<&TableDescription>,
         after: &TableDescription,
@@ -143,16 +166,16 @@ impl SharedSettings {
                 continue;
             }
             match self.0.get(name) {
-                // The region's own read capacity is not for the others, unless the request has changed it.
+                // Do not propagate this region's read capacity override unless the request changed the read capacity.
                 Some(common) if value.reads().is_some() && before.and_then(SettingValue::reads) == value.reads() => {
                     value.set_reads(common.value.reads().unwrap_or_default());
                 }
-                _ => self.end_exceptions(name, version),
+                _ => self.clear_overrides(name, version),
             }
             self.0.insert(name.clone(), Setting { version, value });
         }
         for name in before.into_keys().filter(|name| !after.contains_key(name)) {
-            self.end_exceptions(&name, version);
+            self.clear_overrides(&name, version);
             if let Some(scaling) = name.write_scaling().and_then(|scaling| self.0.get_mut(&scaling)) {
                 *scaling = Setting { version, value: SettingValue::WriteScaling(None) };
             }
@@ -162,14 +185,26 @@ impl SharedSettings {
         version
     }
 
-    /// Notes how the writes of the table, or of one of its indexes, are scaled now.
-    pub(crate) fn note_scaling(&mut self, index: Option<String>, target: Option<&ScalableTarget>, by: (RegionId, u64)) {
+    /// Records the current write capacity auto scaling of the table or of one of its indexes.
+    pub(crate) fn record_scaling(
+        &mut self,
+        index: Option<String>,
+        target: Option<&ScalableTarget>,
+        by: (RegionId, u64),
+    ) {
         let value = SettingValue::WriteScaling(target.map(SharedTarget::of));
         self.0.insert(SettingName::WriteScaling(index), Setting { version: self.next_version(by), value });
     }
 
-    /// Gives the replica in a region settings of its own, beside those that it has. A new replica begins without.
-    pub(crate) fn except(&mut self, replica: RegionId, is_new: bool, settings: &ReplicaSettings, by: (RegionId, u64)) {
+    /// Adds setting overrides for the replica in a region. An existing replica keeps its other overrides, and a new
+    /// replica starts with none.
+    pub(crate) fn add_overrides(
+        &mut self,
+        replica: RegionId,
+        is_new: bool,
+        settings: &ReplicaSettings,
+        by: (RegionId, u64),
+    ) {
         let known = self.replica(replica).filter(|_| !is_new);
         let mut all = known.map(|(_, known)| known.clone()).unwrap_or_default();
         all.reads.extend(settings.reads.iter().map(|(name, reads)| (name.clone(), *reads)));
@@ -180,7 +215,7 @@ impl SharedSettings {
         }
     }
 
-    /// What the replica in that region has of its own, if anything.
+    /// Returns the setting overrides of the given region's replica, if any, with their version.
     pub fn replica(&self, region: RegionId) -> Option<(SettingVersion, &ReplicaSettings)> {
         match self.0.get(&SettingName::Replica(region)) {
             Some(Setting { version, value: SettingValue::Replica(settings) }) => Some((*version, settings)),
@@ -193,8 +228,8 @@ impl SharedSettings {
         SettingVersion { at_ms: newest.map_or(now_ms, |newest| now_ms.max(newest.saturating_add(1))), region }
     }
 
-    /// A setting is changed for all replicas, also for those that had it otherwise.
-    fn end_exceptions(&mut self, name: &SettingName, version: SettingVersion) {
+    /// Removes every replica's override of a setting, because the setting was changed for all replicas.
+    fn clear_overrides(&mut self, name: &SettingName, version: SettingVersion) {
         for setting in self.0.values_mut() {
             let SettingValue::Replica(own) = &mut setting.value else { continue };
             let had_it = match name {
@@ -208,11 +243,11 @@ impl SharedSettings {
     }
 
     pub(super) fn merge(&mut self, known: &SharedSettings) {
-        let news: Vec<_> = known.newer_than(self).map(|(name, told)| (name.clone(), told.clone())).collect();
-        self.0.extend(news);
+        let newer: Vec<_> = known.newer_than(self).map(|(name, remote)| (name.clone(), remote.clone())).collect();
+        self.0.extend(newer);
     }
 
-    /// Settings that are unknown or older in the others.
+    /// Returns the settings that are missing from `others` or have an older version there.
     pub(super) fn newer_than(&self, others: &SharedSettings) -> impl Iterator<Item = (&SettingName, &Setting)> {
         let is_newer = |name, setting: &Setting| others.0.get(name).is_none_or(|other| other.version < setting.version);
         self.0.iter().filter(move |(name, setting)| is_newer(*name, setting))
@@ -232,7 +267,7 @@ impl SharedSettings {
 }
 
 impl SettingName {
-    /// Of an index: the setting that goes with it.
+    /// Returns the name of the write scaling setting that belongs to an index setting, or `None` for other settings.
     fn write_scaling(&self) -> Option<SettingName> {
         let SettingName::Index(index) = self else { return None };
         Some(SettingName::WriteScaling(Some(index.clone())))
@@ -240,7 +275,7 @@ impl SettingName {
 }
 
 impl SettingValue {
-    /// The read capacity of a table or index.
+    /// Returns the read capacity in a table's billing setting or in an index setting.
     fn reads(&self) -> Option<ReadCapacity> {
         let (units, limit) = match self {
             SettingValue::Billing { billing: BillingSpec::Provisioned { throughput }, .. } => {
@@ -280,16 +315,16 @@ impl SettingValue {
         }
     }
 
-    /// The table's current value of the setting, with the read capacity of this value. A value without read capacity
-    /// is returned unchanged.
+    /// Returns the table's current value of the setting, but with the read capacity of `self`. If `self` has no read
+    /// capacity, it is returned unchanged.
     pub(crate) fn reads_only(self, name: &SettingName, table: &TableDescription) -> SettingValue {
         let Some((reads, mut current)) = self.reads().zip(values(table).remove(name)) else { return self };
         current.set_reads(reads);
         current
     }
 
-    /// The value in a replica with settings of its own.
-    pub(crate) fn with(mut self, name: &SettingName, own: &ReplicaSettings) -> SettingValue {
+    /// Returns this value with a replica's overrides applied.
+    pub(crate) fn with_overrides(mut self, name: &SettingName, own: &ReplicaSettings) -> SettingValue {
         if let Some(reads) = own.reads.get(name) {
             self.set_reads(*reads);
         }
@@ -300,12 +335,12 @@ impl SettingValue {
     }
 }
 
-/// The shared settings as a table has them.
+/// Returns the table's current values of the synchronised settings.
 fn values(table: &TableDescription) -> BTreeMap<SettingName, SettingValue> {
     let billing = SettingValue::Billing { billing: billing_spec(&table.billing), warm: table.warm_throughput };
     let expiry = SettingValue::TimeToLive(table.expiry_attribute().map(str::to_owned));
     let indexes =
-        table.global_indexes.iter().filter(|index| index.is_fed()).map(|index| {
+        table.global_indexes.iter().filter(|index| index.is_maintained()).map(|index| {
             (SettingName::Index(index.name.clone()), SettingValue::Index(Some(index_spec(index.clone()))))
         });
     let others = [
@@ -323,7 +358,7 @@ pub(crate) fn billing_spec(billing: &Billing) -> BillingSpec {
     }
 }
 
-/// What a region makes its table of: the other region's, without what is each region's own.
+/// Returns the specification for a new replica, copied from another region's table without its region-local settings.
 pub(crate) fn spec(table: TableDescription) -> TableSpec {
     let local_indexes = table.local_indexes.into_iter().map(|index| LocalIndexSpec {
         name: index.name,
@@ -331,7 +366,7 @@ pub(crate) fn spec(table: TableDescription) -> TableSpec {
         projection: index.projection,
     });
     TableSpec {
-        // It begins when the table has what is there already.
+        // The stream is enabled later, after the replica has received the existing items.
         stream: None,
         name: table.name,
         key: table.key,
@@ -342,14 +377,14 @@ pub(crate) fn spec(table: TableDescription) -> TableSpec {
         deletion_protection: false,
         sse: table.sse,
         tags: BTreeMap::new(),
-        global_indexes: table.global_indexes.into_iter().filter(GlobalIndex::is_fed).map(index_spec).collect(),
+        global_indexes: table.global_indexes.into_iter().filter(GlobalIndex::is_maintained).map(index_spec).collect(),
         settings_replication: None,
         resource_policy: None,
     }
 }
 
 fn index_spec(index: GlobalIndex) -> GlobalIndexSpec {
-    let most = |units: Option<u64>| units.map(OnDemandLimit::Units);
+    let limit = |units: Option<u64>| units.map(OnDemandLimit::Units);
     let mut capacity = CapacityUpdate {
         warm_read_units: Some(index.warm_throughput.read_units),
         warm_write_units: Some(index.warm_throughput.write_units),
@@ -359,7 +394,7 @@ fn index_spec(index: GlobalIndex) -> GlobalIndexSpec {
         Billing::OnDemand { throughput } => {
             let throughput = throughput.unwrap_or_default();
             (capacity.on_demand_read, capacity.on_demand_write) =
-                (most(throughput.read_units_max), most(throughput.write_units_max));
+                (limit(throughput.read_units_max), limit(throughput.write_units_max));
         }
         Billing::Provisioned { throughput, .. } => capacity.throughput = Some(throughput),
     }

@@ -1,42 +1,56 @@
-//! Bulk operations: the records of files in a bucket, put into a table that exists.
+//! Bulk operations, which put the records of files in a bucket into an existing table.
 
 use super::{ImportRefusal, Job, Request, Step};
 use crate::{Catalog, CatalogRefusal, Change, IndexStatus, JobId, Outcome, Stamp, TableStatus};
 use serde::{Deserialize, Serialize};
 
-/// Most operations of one tier in progress, DynamoDB's quota.
+/// Maximum number of concurrent bulk operations per performance tier (DynamoDB's quota).
 pub const BULK_OPERATIONS_MAX: usize = 5;
-const TOKEN_MS: u64 = 8 * 3_600_000;
+/// How long a bulk operation's client token stays valid after its start, in milliseconds.
+const TOKEN_VALIDITY_MS: u64 = 8 * 3_600_000;
 
+/// A running or finished bulk operation.
 pub type BulkOperation = Job<BulkSettings>;
 
+/// The settings that are specific to bulk operations.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BulkSettings {
+    /// The destination of the manifest and the reports.
     pub output: Output,
-    /// In a second.
+    /// The maximum number of write units per second, or `None` for no limit.
     pub write_units_max: Option<u64>,
+    /// Whether the performance tier is `ACCELERATED`.
     pub is_accelerated: bool,
 }
 
-/// Where the manifest goes, and which records are reported beside it.
+/// The destination of a bulk operation's manifest, and the kinds of records that are reported with it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Output {
+    /// The name of the destination bucket.
     pub bucket: String,
+    /// The account id of the bucket's owner.
     pub owner: Option<String>,
+    /// The prefix of the object keys.
     pub prefix: Option<String>,
+    /// The server-side encryption of the objects, if requested.
     pub encryption: Option<Encryption>,
+    /// Whether to report invalid records.
     pub has_errors: bool,
+    /// Whether to report records whose condition failed.
     pub has_failed_conditions: bool,
 }
 
+/// The server-side encryption of a bulk operation's output objects.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Encryption {
+    /// Encryption with keys that the object store manages (`AES256`).
     Aes256,
+    /// Encryption with KMS, optionally with a specific key.
     Kms { key: Option<String> },
 }
 
 impl BulkOperation {
-    /// `BulkOperationStatus`.
+    /// Returns the API's `BulkOperationStatus` for this operation.
     pub fn status(&self) -> &'static str {
         match self.ended_ms() {
             None if self.is_cancelled => "CANCELLING",
@@ -49,14 +63,19 @@ impl BulkOperation {
     }
 }
 
+/// A catalog change that starts, cancels or advances a bulk operation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum BulkChange {
-    /// `number` is random, and ends the id.
+    /// Starts a bulk operation, unless a recent one has the same client token.
     Start {
+        /// The client's request.
         request: Request<BulkSettings>,
+        /// The random part of the operation's id.
         number: u32,
     },
+    /// Requests cancellation of a running operation.
     Cancel(JobId),
+    /// Applies a report from the operation's worker.
     Step(JobId, Step),
 }
 
@@ -67,7 +86,7 @@ impl From<BulkChange> for Change {
 }
 
 impl BulkChange {
-    pub(crate) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
+    pub(crate) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
         match self {
             BulkChange::Start { request, number } => start(catalog, request, number, at),
             BulkChange::Step(id, step) => Ok(catalog.bulk_operations.step(id, step, at)),
@@ -92,7 +111,7 @@ fn start(
 ) -> Result<Outcome, CatalogRefusal> {
     let operations = &catalog.bulk_operations;
     let mut recent =
-        operations.newest_first(at.now_ms).take_while(|recent| at.now_ms < recent.id.created_ms + TOKEN_MS);
+        operations.newest_first(at.now_ms).take_while(|recent| at.now_ms < recent.id.created_ms + TOKEN_VALIDITY_MS);
     if let Some(first) = recent.find(|recent| recent.request.token == request.token) {
         let is_same = first.request == Request { bytes: first.request.bytes, ..request };
         return if is_same { Ok(Outcome::Job(first.id)) } else { Err(ImportRefusal::TokenMismatch.into()) };

@@ -19,32 +19,32 @@ fn bulk(token: &str, table: &str) -> Change {
 }
 
 fn started(catalog: &mut Catalog, change: Change) -> JobId {
-    let Outcome::Job(id) = done(catalog, change) else { panic!("no job") };
+    let Outcome::Job(id) = done(catalog, change) else { panic!("the change should start a job") };
     id
 }
 
-/// The status of the table once its partitions are ready.
-fn settled(catalog: &mut Catalog, name: &str) -> TableStatus {
-    let table = catalog.table(name).cloned().expect("the table is there");
+/// Reports the table's partitions as ready, and returns the table's resulting status.
+fn status_when_ready(catalog: &mut Catalog, name: &str) -> TableStatus {
+    let table = catalog.table(name).cloned().expect("the table exists");
     done(catalog, Change::TableReady { id: table.id, version: table.version });
-    catalog.table(name).expect("the table is there").status
+    catalog.table(name).expect("the table exists").status
 }
 
 fn with_tables(names: &[&str]) -> Catalog {
     let mut catalog = cluster(1);
     for name in names {
         done(&mut catalog, create(spec(name)));
-        settled(&mut catalog, name);
+        status_when_ready(&mut catalog, name);
     }
     catalog
 }
 
 fn all_steps(failure: Option<Failure>) -> [Step; 3] {
-    [Step::Claim { worker: 1 }, Step::Conclude { worker: 1, failure }, Step::End { worker: 1, failure: None }]
+    [Step::Claim { worker: 1 }, Step::Finalize { worker: 1, failure }, Step::End { worker: 1, failure: None }]
 }
 
 #[test]
-fn the_table_of_an_import_waits_and_stays_unless_the_files_fail() {
+fn imported_table_stays_creating_until_import_ends_and_is_deleted_if_reading_input_fails() {
     let failed = |code| Some(Failure::new(code, ""));
     for (failure, status) in [
         (None, TableStatus::Active),
@@ -53,30 +53,30 @@ fn the_table_of_an_import_waits_and_stays_unless_the_files_fail() {
     ] {
         let mut catalog = cluster(1);
         let id = started(&mut catalog, import("a", "music"));
-        assert_eq!(settled(&mut catalog, "music"), TableStatus::Creating);
+        assert_eq!(status_when_ready(&mut catalog, "music"), TableStatus::Creating);
         for step in all_steps(failure) {
             done(&mut catalog, ImportChange::Step(id, step).into());
         }
-        assert_eq!(settled(&mut catalog, "music"), status);
+        assert_eq!(status_when_ready(&mut catalog, "music"), status);
         assert_eq!(Catalog::decode(&catalog.encode()), Ok(catalog));
     }
 }
 
 #[test]
-fn only_the_last_worker_is_heard_and_checkpoints_do_not_go_back() {
+fn reports_from_replaced_workers_and_stale_checkpoints_are_ignored() {
     let mut catalog = cluster(1);
     let id = started(&mut catalog, import("a", "music"));
     let checkpoint = |worker, number| Step::Checkpoint { worker, progress: Progress { number, ..Progress::default() } };
-    for (step, is_heard) in [
+    for (step, is_accepted) in [
         (Step::Claim { worker: 1 }, true),
         (Step::Claim { worker: 1 }, false),
         (checkpoint(1, 2), true),
         (checkpoint(1, 1), false),
         (Step::Claim { worker: 2 }, true),
         (checkpoint(1, 3), false),
-        (Step::Conclude { worker: 1, failure: None }, false),
+        (Step::Finalize { worker: 1, failure: None }, false),
         (Step::End { worker: 2, failure: None }, false),
-        (Step::Conclude { worker: 2, failure: None }, true),
+        (Step::Finalize { worker: 2, failure: None }, true),
         (checkpoint(2, 3), false),
         (Step::End { worker: 1, failure: None }, false),
         (Step::End { worker: 2, failure: None }, true),
@@ -84,14 +84,14 @@ fn only_the_last_worker_is_heard_and_checkpoints_do_not_go_back() {
     ] {
         assert_eq!(
             done(&mut catalog, ImportChange::Step(id, step.clone()).into()) == Outcome::Done,
-            is_heard,
+            is_accepted,
             "{step:?}"
         );
     }
 }
 
 #[test]
-fn fifty_imports_run_at_once_and_a_refused_one_makes_no_table() {
+fn import_is_rejected_if_fifty_are_running_or_its_client_token_conflicts() {
     let mut catalog = cluster(1);
     for number in 0..IMPORTS_MAX {
         started(&mut catalog, import(&number.to_string(), &format!("table-{number}")));
@@ -101,7 +101,7 @@ fn fifty_imports_run_at_once_and_a_refused_one_makes_no_table() {
 }
 
 #[test]
-fn five_bulk_operations_of_a_tier_run_at_once() {
+fn concurrent_bulk_operations_are_limited_to_five_per_performance_tier() {
     let names = ["a", "b", "c", "d", "e", "f"];
     let mut catalog = with_tables(&names);
     for name in &names[..BULK_OPERATIONS_MAX] {
@@ -113,7 +113,7 @@ fn five_bulk_operations_of_a_tier_run_at_once() {
 }
 
 #[test]
-fn a_bulk_token_counts_for_eight_hours_and_a_job_for_ninety_days() {
+fn bulk_client_token_expires_after_eight_hours_and_job_after_ninety_days() {
     let mut catalog = with_tables(&["music"]);
     let id = started(&mut catalog, bulk("a", "music"));
     for step in all_steps(None) {
@@ -127,7 +127,7 @@ fn a_bulk_token_counts_for_eight_hours_and_a_job_for_ninety_days() {
 }
 
 #[test]
-fn the_oldest_jobs_that_have_ended_make_room() {
+fn oldest_finished_jobs_are_dropped_at_the_size_limit() {
     let mut catalog = with_tables(&["music", "other"]);
     let running = started(&mut catalog, bulk("running", "other"));
     for number in 0..50 {
@@ -140,17 +140,17 @@ fn the_oldest_jobs_that_have_ended_make_room() {
 }
 
 #[test]
-fn a_recovery_fails_what_runs() {
+fn cluster_recovery_fails_running_imports_and_bulk_operations() {
     let mut catalog = with_tables(&["music"]);
     let (imported, put) = (started(&mut catalog, import("a", "new")), started(&mut catalog, bulk("a", "music")));
-    recovered(&mut catalog);
+    fail_jobs_after_recovery(&mut catalog);
     assert!(catalog.imports.by_id(imported).is_some_and(|import| import.failure.is_some()));
     assert!(catalog.bulk_operations.by_id(put).is_some_and(|operation| operation.failure.is_some()));
-    assert_eq!(settled(&mut catalog, "new"), TableStatus::Deleting);
+    assert_eq!(status_when_ready(&mut catalog, "new"), TableStatus::Deleting);
 }
 
 fn bulk_job(catalog: &Catalog, id: JobId) -> BulkOperation {
-    BulkOperation::clone(catalog.bulk_operations.by_id(id).expect("it is there"))
+    BulkOperation::clone(catalog.bulk_operations.by_id(id).expect("the bulk operation exists"))
 }
 
 fn end_bulk(catalog: &mut Catalog, id: JobId) {
@@ -158,35 +158,37 @@ fn end_bulk(catalog: &mut Catalog, id: JobId) {
 }
 
 #[test]
-fn each_step_of_a_worker_leaves_its_trace_and_no_other() {
+fn each_worker_report_changes_only_the_expected_job_fields() {
     let mut catalog = with_tables(&["music"]);
-    let Ok(Outcome::Job(id)) = step_at(&mut catalog, bulk("a", "music"), 5_000) else { panic!("no job") };
+    let Ok(Outcome::Job(id)) = step_at(&mut catalog, bulk("a", "music"), 5_000) else {
+        panic!("the change should start a job")
+    };
     let mut expected = bulk_job(&catalog, id);
     assert_eq!((id, expected.table_created_ms), (JobId { created_ms: 5_000, number: 7 }, 1_000));
-    // By a clock that is behind.
-    let mut told = |step, expected: &BulkOperation| {
+    // The following reports carry a timestamp before the job's start, as if the clock were behind.
+    let mut apply_step = |step, expected: &BulkOperation| {
         done(&mut catalog, BulkChange::Step(id, step).into());
         assert_eq!(bulk_job(&catalog, id), *expected);
     };
     (expected.worker, expected.attempts) = (8, 1);
-    told(Step::Claim { worker: 8 }, &expected);
-    let objects = vec![ReadObject { records: 3, is_whole: true }];
+    apply_step(Step::Claim { worker: 8 }, &expected);
+    let objects = vec![ReadObject { records: 3, is_complete: true }];
     expected.progress = Progress { number: 1, objects, items: 3, ..Progress::default() };
-    told(Step::Checkpoint { worker: 8, progress: expected.progress.clone() }, &expected);
-    told(Step::Checkpoint { worker: 8, progress: Progress { number: 1, ..Progress::default() } }, &expected);
-    (expected.stage, expected.failure) = (Stage::Concluding, Some(Failure::new("first", "")));
-    told(Step::Conclude { worker: 8, failure: expected.failure.clone() }, &expected);
-    told(Step::Conclude { worker: 8, failure: None }, &expected);
+    apply_step(Step::Checkpoint { worker: 8, progress: expected.progress.clone() }, &expected);
+    apply_step(Step::Checkpoint { worker: 8, progress: Progress { number: 1, ..Progress::default() } }, &expected);
+    (expected.stage, expected.failure) = (Stage::Finalizing, Some(Failure::new("first", "")));
+    apply_step(Step::Finalize { worker: 8, failure: expected.failure.clone() }, &expected);
+    apply_step(Step::Finalize { worker: 8, failure: None }, &expected);
     (expected.worker, expected.attempts) = (4, 2);
-    told(Step::Claim { worker: 4 }, &expected);
+    apply_step(Step::Claim { worker: 4 }, &expected);
     (expected.stage, expected.progress.objects) = (Stage::Ended { at_ms: 5_000 }, Vec::new());
-    told(Step::End { worker: 4, failure: Some(Failure::new("second", "")) }, &expected);
-    told(Step::Conclude { worker: 4, failure: None }, &expected);
+    apply_step(Step::End { worker: 4, failure: Some(Failure::new("second", "")) }, &expected);
+    apply_step(Step::Finalize { worker: 4, failure: None }, &expected);
     assert_eq!(Failure::new("", &"é".repeat(1_001)).message, "é".repeat(1_000));
 }
 
 #[test]
-fn the_status_of_a_bulk_operation_tells_the_worst() {
+fn bulk_operation_status_reports_the_most_severe_outcome() {
     let failure = || Some(Failure::new("code", ""));
     for (is_cancelled, failure, errors, statuses) in [
         (false, None, 0, ["IN_PROGRESS", "COMPLETED"]),
@@ -201,7 +203,7 @@ fn the_status_of_a_bulk_operation_tells_the_worst() {
         if is_cancelled {
             done(&mut catalog, BulkChange::Cancel(id).into());
         }
-        done(&mut catalog, BulkChange::Step(id, Step::Conclude { worker: 0, failure: None }).into());
+        done(&mut catalog, BulkChange::Step(id, Step::Finalize { worker: 0, failure: None }).into());
         assert_eq!(bulk_job(&catalog, id).status(), statuses[0]);
         step_at(&mut catalog, BulkChange::Step(id, Step::End { worker: 0, failure }), 2_000).unwrap();
         assert_eq!((bulk_job(&catalog, id).status(), bulk_job(&catalog, id).ended_ms()), (statuses[1], Some(2_000)));
@@ -212,7 +214,7 @@ fn the_status_of_a_bulk_operation_tells_the_worst() {
 }
 
 #[test]
-fn a_bulk_operation_needs_a_table_that_serves_here_alone_and_is_left_alone() {
+fn bulk_operation_needs_an_available_non_global_table_with_no_index_change_or_other_bulk_job() {
     let mut catalog = cluster(1);
     let global_indexes = vec![plain_index("a", None), plain_index("b", None)];
     let table = active(&mut catalog, TableSpec { global_indexes, ..spec("music") });
@@ -225,19 +227,20 @@ fn a_bulk_operation_needs_a_table_that_serves_here_alone_and_is_left_alone() {
             Request { settings: BulkSettings { is_accelerated, ..Default::default() }, ..request("a", "music") };
         step_at(&mut catalog, BulkChange::Start { request, number: 7 }, 1_000).err()
     };
-    let in_status = |status| refusal(&|catalog| described(catalog, table).status = status, false);
+    let in_status = |status| refusal(&|catalog| description_mut(catalog, table).status = status, false);
     let missing = Some(CatalogRefusal::NoSuchTable("music".into()));
     let statuses = [TableStatus::Creating, TableStatus::Updating, TableStatus::Deleting];
     assert_eq!(statuses.map(in_status), [missing.clone(), None, missing]);
     for status in [IndexStatus::Creating, IndexStatus::Backfilling, IndexStatus::Updating, IndexStatus::Deleting] {
-        let busy = refusal(&|catalog| described(catalog, table).global_indexes[1].status = status, false);
+        let busy = refusal(&|catalog| description_mut(catalog, table).global_indexes[1].status = status, false);
         assert_eq!(busy, Some(ImportRefusal::IndexOngoing.into()));
     }
     let global = refusal(&|catalog| make_global(catalog, table, ReplicaStatus::Active), false);
     assert!(matches!(global, Some(CatalogRefusal::Invalid(_))));
     let vector =
         VectorSchema { attribute: "v".into(), dimensions: 3, distance: DistanceFunction::Cosine, filters: vec![] };
-    let searched = |catalog: &mut Catalog| described(catalog, table).global_indexes[1].vector = Some(vector.clone());
+    let searched =
+        |catalog: &mut Catalog| description_mut(catalog, table).global_indexes[1].vector = Some(vector.clone());
     assert!(matches!([false, true].map(|tier| refusal(&searched, tier)), [None, Some(CatalogRefusal::Invalid(_))]));
     let other = |catalog: &mut Catalog| drop(done(catalog, bulk("b", "music")));
     assert_eq!(
@@ -247,7 +250,7 @@ fn a_bulk_operation_needs_a_table_that_serves_here_alone_and_is_left_alone() {
 }
 
 #[test]
-fn a_bulk_token_stands_for_its_whole_request_but_not_for_its_spelling() {
+fn bulk_request_reusing_a_client_token_must_match_in_all_fields_except_body_size() {
     let mut catalog = with_tables(&["music", "other"]);
     let old = started(&mut catalog, bulk("old", "music"));
     end_bulk(&mut catalog, old);
@@ -256,7 +259,7 @@ fn a_bulk_token_stands_for_its_whole_request_but_not_for_its_spelling() {
     assert_ne!(
         start(request("b", "other")).unwrap(),
         first.clone().unwrap(),
-        "in the same millisecond, with the same number"
+        "jobs started in the same millisecond with the same random number must get different ids"
     );
     assert_eq!(start(Request { bytes: 9, ..request("a", "music") }), first);
     let settings = BulkSettings { write_units_max: Some(1), ..BulkSettings::default() };
@@ -271,7 +274,7 @@ fn a_bulk_token_stands_for_its_whole_request_but_not_for_its_spelling() {
 }
 
 #[test]
-fn jobs_that_ended_do_not_count_and_go_after_ninety_days() {
+fn finished_jobs_free_their_quota_and_expire_after_ninety_days() {
     let mut catalog = with_tables(&["music"]);
     for number in 0..=IMPORTS_MAX {
         let imported = started(&mut catalog, import("same", &format!("t{number}")));
@@ -292,20 +295,20 @@ fn jobs_that_ended_do_not_count_and_go_after_ninety_days() {
 }
 
 #[test]
-fn the_table_of_an_import_is_released_when_reading_is_over_and_a_recovery_leaves_that_alone() {
+fn import_that_read_all_input_activates_its_table_and_is_not_failed_by_cluster_recovery() {
     let mut catalog = cluster(1);
     let names = ["read", "first", "second"];
     let ids = names.map(|name| started(&mut catalog, import(name, name)));
-    let [claim, conclude, _] = all_steps(None);
+    let [claim, finalize, _] = all_steps(None);
     done(&mut catalog, ImportChange::Step(ids[0], claim).into());
-    assert_eq!(settled(&mut catalog, "read"), TableStatus::Creating);
-    done(&mut catalog, ImportChange::Step(ids[0], conclude).into());
-    assert_eq!(settled(&mut catalog, "read"), TableStatus::Active);
-    recovered(&mut catalog);
+    assert_eq!(status_when_ready(&mut catalog, "read"), TableStatus::Creating);
+    done(&mut catalog, ImportChange::Step(ids[0], finalize).into());
+    assert_eq!(status_when_ready(&mut catalog, "read"), TableStatus::Active);
+    fail_jobs_after_recovery(&mut catalog);
     let jobs = ids.map(|id| catalog.imports.by_id(id).map(|job| (job.stage, job.failure.is_some())));
-    assert_eq!(jobs, [false, true, true].map(|has_failed| Some((Stage::Concluding, has_failed))));
+    assert_eq!(jobs, [false, true, true].map(|has_failed| Some((Stage::Finalizing, has_failed))));
     assert_eq!(
-        names.map(|name| settled(&mut catalog, name)),
+        names.map(|name| status_when_ready(&mut catalog, name)),
         [TableStatus::Active, TableStatus::Deleting, TableStatus::Deleting]
     );
 }

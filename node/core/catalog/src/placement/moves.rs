@@ -1,7 +1,8 @@
-//! Decides which replicas and leaders to move now: adds missing replicas, replaces those of lost nodes, and spreads leaders.
+//! Decides which replicas and leaders to move: adds missing replicas, replaces the replicas of lost nodes, and balances
+//! leaders.
 
 use super::{REPLICAS_MAX, ReplicaPlacer, has_majority, replicas_wanted};
-use crate::{Accelerated, Catalog, Member, MembershipProposal, PartitionDescription, Role, TableStatus};
+use crate::{AcceleratorView, Catalog, Member, MembershipProposal, PartitionDescription, Role, TableStatus};
 use stator_item::{NodeId, PartitionId};
 use stator_mutants::Mutant;
 use std::{
@@ -9,26 +10,28 @@ use std::{
     time::Duration,
 };
 
-/// How long a plan waits for a node that does not answer, as it may only be starting again.
-const PLAN_WITHOUT_NODE_MAX: Duration = Duration::from_secs(30);
+/// How long a pending membership change waits for an unresponsive node, which may only be restarting.
+const UNRESPONSIVE_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default of [`ClusterView::stall_timeout`].
 const STALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// What the catalog's leader observes of the cluster.
+/// The live state of the cluster as observed by the catalog's leader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterView {
-    /// Nodes that answer.
+    /// The nodes that are currently responsive.
     pub alive: BTreeSet<NodeId>,
-    /// Nodes whose replicas are replaced although no operator removed them. Empty if the settings leave that to operators.
-    pub given_up: BTreeSet<NodeId>,
-    /// Nodes that answer, but should lead nothing.
+    /// Nodes that are presumed permanently lost, whose replicas are replaced without an operator removing them. Empty
+    /// if automatic replacement is disabled.
+    pub presumed_lost: BTreeSet<NodeId>,
+    /// Nodes that are responsive but impaired, and should not lead any partition.
     pub impaired: BTreeSet<NodeId>,
     /// The known leaders of partitions.
     pub leaders: BTreeMap<PartitionId, NodeId>,
-    /// For each plan, the time since its snapshots last made progress, or else since the leader first saw the plan.
+    /// For each pending membership change, the time since its snapshot transfers last made progress, or else since the
+    /// catalog's leader first saw the change.
     pub stalled_for: BTreeMap<PartitionId, Duration>,
-    /// How long a plan whose nodes answer may go without progress. A plan that makes progress has no time limit,
-    /// because a snapshot of a large partition can take many hours.
+    /// How long a membership change may go without progress while its nodes are responsive. A change that makes
+    /// progress has no time limit, because sending the snapshot of a large partition can take many hours.
     pub stall_timeout: Duration,
 }
 
@@ -36,7 +39,7 @@ impl Default for ClusterView {
     fn default() -> ClusterView {
         ClusterView {
             alive: BTreeSet::new(),
-            given_up: BTreeSet::new(),
+            presumed_lost: BTreeSet::new(),
             impaired: BTreeSet::new(),
             leaders: BTreeMap::new(),
             stalled_for: BTreeMap::new(),
@@ -46,33 +49,35 @@ impl Default for ClusterView {
 }
 
 impl ClusterView {
-    fn is_well(&self, node: NodeId) -> bool {
+    fn is_healthy(&self, node: NodeId) -> bool {
         self.alive.contains(&node) && !self.impaired.contains(&node)
     }
 }
 
-/// One step that brings a replica or leader to where it should be.
+/// One action that moves a replica or a leader towards the desired placement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Move {
-    /// Change a partition's members: propose this to the catalog, then carry the plan out.
+    /// Change a partition's Raft members. The caller proposes this to the catalog and then executes the resulting
+    /// membership change plan.
     Members(MembershipProposal),
-    /// Reverse a plan, if its present direction has been tried.
+    /// Reverse the direction of the partition's pending membership change (roll it back, or forward again), provided
+    /// that the current direction has been attempted.
     Reverse { partition: PartitionId },
     /// Transfer the partition's leadership.
     Leader { partition: PartitionId, to: NodeId },
 }
 
-/// The moves to begin now. At most `moves_max` changes of members, counting the present plans, and at most `moves_max` transfers of
-/// leadership. The catalog's own group comes first.
+/// Returns the replica and leader moves to start now, beginning with those of the catalog's own Raft group. Allows at
+/// most `moves_max` membership changes, including pending ones, and at most `moves_max` leadership transfers.
 pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Move> {
     let mut moves: Vec<Move> = catalog.plans().filter_map(|(partition, _)| reverse(catalog, view, partition)).collect();
     let reversals = moves.len();
-    let room = moves_max.saturating_sub(catalog.plans().len());
+    let free_slots = moves_max.saturating_sub(catalog.plans().len());
     let dead: Vec<NodeId> =
         catalog.joined_nodes().map(|node| node.id).filter(|node| !view.alive.contains(node)).collect();
     let mut placer = ReplicaPlacer::of(catalog, &dead);
     for partition in catalog.partitions() {
-        if moves.len() - reversals >= room {
+        if moves.len() - reversals >= free_slots {
             break;
         }
         if is_movable(catalog, view, partition)
@@ -92,60 +97,66 @@ pub fn moves(catalog: &Catalog, view: &ClusterView, moves_max: usize) -> Vec<Mov
     moves
 }
 
-/// Reverses a plan that has stalled, as other plans wait for it and the partition lacks a replica. A group that cannot
-/// go back may be able to go on, so a reversed plan is reversed again. But never towards members without a majority,
-/// which no group can come to.
+/// Returns a move that rolls back a stalled membership change, because that change blocks others and leaves its
+/// partition short of a replica. If the rollback stalls too, the direction may be reversed again. The direction is
+/// never set towards a membership without a live majority, which the Raft group could not reach.
 fn reverse(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<Move> {
     let (plan, description) = (catalog.plan(partition)?, catalog.partition(partition)?);
-    let can_go_on = has_majority(catalog, &plan.members, &view.alive);
+    let can_proceed = has_majority(catalog, &plan.members, &view.alive);
     if plan.is_reversed(description) {
-        return can_go_on.then_some(Move::Reverse { partition });
+        return can_proceed.then_some(Move::Reverse { partition });
     }
     let is_new = |member: &&Member| !description.members.iter().any(|known| known.replica == member.replica);
-    let lives = plan.members.iter().filter(is_new).all(|member| view.alive.contains(&member.node));
-    let timeout = match lives {
-        false => PLAN_WITHOUT_NODE_MAX,
-        true if can_go_on => view.stall_timeout,
-        // A member that was to stay has died. The plan would only keep operators from removing that one.
+    let are_new_nodes_alive = plan.members.iter().filter(is_new).all(|member| view.alive.contains(&member.node));
+    let timeout = match are_new_nodes_alive {
+        false => UNRESPONSIVE_NODE_TIMEOUT,
+        true if can_proceed => view.stall_timeout,
+        // A Raft member that the membership change keeps has died. Reverse the change at once, because it would only
+        // prevent operators from removing the dead node.
         true => Duration::ZERO,
     };
     let is_late = view.stalled_for.get(&partition).is_some_and(|stalled| *stalled >= timeout);
     (is_late && has_majority(catalog, &description.members, &view.alive)).then_some(Move::Reverse { partition })
 }
 
-/// Whether the partition's members can be changed: it has no plan yet, its table is not being deleted, and most of its voters answer.
+/// Returns whether the partition's Raft members can be changed: no membership change is pending, the table is not being
+/// deleted, and a majority of the voters is alive.
 fn is_movable(catalog: &Catalog, view: &ClusterView, partition: &PartitionDescription) -> bool {
     let deleting = catalog.owning_table(partition.table).is_some_and(|table| {
         let index = table.global_index_by_id(partition.table);
-        table.status == TableStatus::Deleting || index.is_some_and(|index| !index.is_fed())
+        table.status == TableStatus::Deleting || index.is_some_and(|index| !index.is_maintained())
     });
     catalog.plan(partition.id).is_none() && !deleting && has_majority(catalog, &partition.members, &view.alive)
 }
 
-/// Proposes other members, unless the partition has the right ones.
+/// Returns a proposal for a better membership of the partition, or `None` if no change is needed or possible.
 fn better_members(
     catalog: &Catalog,
     view: &ClusterView,
     partition: &PartitionDescription,
     placer: &mut ReplicaPlacer,
 ) -> Option<MembershipProposal> {
-    let usable: BTreeSet<NodeId> =
-        Accelerated(catalog).storing_nodes().map(|node| node.id).filter(|node| !view.given_up.contains(node)).collect();
+    let usable: BTreeSet<NodeId> = AcceleratorView(catalog)
+        .storage_nodes()
+        .map(|node| node.id)
+        .filter(|node| !view.presumed_lost.contains(node))
+        .collect();
     let wanted = replicas_wanted(partition.id, usable.len());
     let is_voter = |member: &Member| member.role == Role::Voter;
     let (mut keep, gone): (Vec<Member>, Vec<Member>) =
         partition.members.iter().partition(|member| usable.contains(&member.node) && !catalog.is_lost(member.replica));
-    // One of the present voters has to lead the change. If all of them are leaving, one stays until the next change.
+    // A current voter must lead the membership change. If all voters are on nodes being decommissioned, keep one until
+    // the next change.
     if !keep.iter().any(is_voter) {
         keep.extend(gone.iter().find(|member| has_majority(catalog, &[**member], &view.alive)));
     }
-    let shrinks = !stator_mutants::is(Mutant::NeverShrink);
+    let shrinks = !stator_mutants::is(Mutant::KeepRemovedVoters);
     if keep.len() > wanted.max(REPLICAS_MAX) && shrinks {
         keep.sort_by_key(|member| !view.alive.contains(&member.node));
         keep.truncate(wanted);
     }
 
-    // Nodes that do not answer get no replicas. They keep those that they have.
+    // Unresponsive nodes get no new replicas, but keep their existing ones.
     let excluded: BTreeSet<NodeId> = catalog
         .joined_nodes()
         .map(|node| node.id)
@@ -159,15 +170,17 @@ fn better_members(
         taken.insert(node);
         added.push(node);
     }
-    // A voter goes only if the group is as large afterwards as the cluster allows, and has a living majority.
+    // Remove a voter only if the Raft group will still have as many members as the cluster's size allows, and a live
+    // majority.
     let loses_voter = gone.iter().any(is_voter);
     let is_safe = taken.len() >= wanted.min(REPLICAS_MAX) && 2 * taken.intersection(&view.alive).count() > taken.len();
     if loses_voter && (!is_safe || added.is_empty() && !shrinks) {
         return None;
     }
 
-    // One voter becomes three at once: with two, the partition would stop when either fails. But a cluster that has shrunk to two nodes
-    // keeps two voters, so that a write is still on two disks when it is acknowledged.
+    // Go from one voter directly to three, because with two voters the partition would be unavailable when either
+    // fails. A cluster that has shrunk to two nodes keeps two voters, however, so that an acknowledged write is still
+    // on two disks.
     let of_catalog = catalog.partition(PartitionId::CATALOG).map_or(&[][..], |group| &group.members);
     let has_shrunk = usable.len() == 2 && of_catalog.iter().filter(|member| is_voter(member)).count() > 1;
     let all_vote = taken.len() >= REPLICAS_MAX || is_safe && (loses_voter || has_shrunk);
@@ -182,10 +195,14 @@ fn better_members(
     Some(MembershipProposal { partition: partition.id, epoch: partition.epoch, keep, add })
 }
 
-/// Transfers leaderships from nodes that lead many partitions to nodes that lead at least two fewer.
+/// Returns leadership transfers that balance the nodes, each to a node that leads at least two fewer partitions than
+/// the current leader.
 fn leader_moves(catalog: &Catalog, view: &ClusterView, planned: &BTreeSet<PartitionId>, moves_max: usize) -> Vec<Move> {
-    let mut leaders_count: BTreeMap<NodeId, usize> =
-        Accelerated(catalog).storing_nodes().filter(|node| view.is_well(node.id)).map(|node| (node.id, 0)).collect();
+    let mut leaders_count: BTreeMap<NodeId, usize> = AcceleratorView(catalog)
+        .storage_nodes()
+        .filter(|node| view.is_healthy(node.id))
+        .map(|node| (node.id, 0))
+        .collect();
     for leader in view.leaders.values() {
         if let Some(count) = leaders_count.get_mut(leader) {
             *count += 1;

@@ -1,4 +1,4 @@
-//! Clusters grow, lose nodes and calm down.
+//! Tests that replica placement converges as clusters grow and lose nodes.
 
 mod groups;
 
@@ -18,9 +18,9 @@ fn view(alive: impl IntoIterator<Item = u64>) -> ClusterView {
     ClusterView { alive: alive.into_iter().map(NodeId).collect(), ..ClusterView::default() }
 }
 
-/// Nodes and roles of a partition's members: `1v 2l`.
-fn shown(catalog: &Catalog, partition: u64) -> String {
-    let partition = catalog.partition(PartitionId(partition)).expect("there");
+/// Formats a partition's members as node ids with `v` for voter or `l` for learner, such as `1v 2l`.
+fn format_members(catalog: &Catalog, partition: u64) -> String {
+    let partition = catalog.partition(PartitionId(partition)).expect("the partition exists");
     let mut members: Vec<String> = partition
         .members
         .iter()
@@ -30,8 +30,8 @@ fn shown(catalog: &Catalog, partition: u64) -> String {
     members.join(" ")
 }
 
-/// Carries moves of members out until there are none.
-fn settle(catalog: &mut Catalog, view: &ClusterView, moves_max: usize) {
+/// Applies the proposed membership changes until placement proposes no more.
+fn converge(catalog: &mut Catalog, view: &ClusterView, moves_max: usize) {
     for _ in 0..1_000 {
         let planned: Vec<MembershipProposal> = moves(catalog, view, moves_max)
             .into_iter()
@@ -46,11 +46,13 @@ fn settle(catalog: &mut Catalog, view: &ClusterView, moves_max: usize) {
         }
         for plan in planned {
             let (partition, epoch) = (plan.partition, plan.epoch + 1);
-            let Outcome::Planned(plan) = done(catalog, Change::PlanMembers(plan)) else { panic!("a plan") };
+            let Outcome::Planned(plan) = done(catalog, Change::PlanMembers(plan)) else {
+                panic!("expected a membership plan")
+            };
             done(catalog, Change::MembersChanged { partition, epoch, members: plan.members });
         }
     }
-    panic!("the cluster never calms down");
+    panic!("placement did not converge");
 }
 
 #[test]
@@ -61,10 +63,11 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
             &mut catalog,
             Change::CreateTable { table: Box::new(spec("t")), partitions: Some(2), tables_max: None, avoid: vec![] },
         );
-        assert_eq!([shown(&catalog, 1), shown(&catalog, 2)], expected, "{nodes_count} nodes");
+        assert_eq!([format_members(&catalog, 1), format_members(&catalog, 2)], expected, "{nodes_count} nodes");
     }
 
-    // Six nodes: the catalog is on the first, so the first table goes to the others.
+    // The cluster has six nodes, and node 1 holds the catalog's only replica. So the first table's replicas go to the
+    // other nodes first.
     let mut catalog = cluster(6);
     done(
         &mut catalog,
@@ -76,7 +79,7 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
     }
     assert!(held.values().all(|count| (2..=3).contains(count)), "{held:?}");
 
-    // Nodes that are avoided are taken last, and zones count for more than how much a node holds.
+    // Nodes in the `avoid` list are chosen last, and zone diversity takes precedence over a node's replica count.
     let mut catalog = cluster(3);
     done(&mut catalog, Change::AddNode { node: NodeInfo { zone: "zone-2".into(), ..node(4, 1) }, token: None });
     let table = |name: &str, avoid: Vec<u64>| Change::CreateTable {
@@ -88,13 +91,13 @@ fn new_partitions_go_to_three_nodes_in_different_zones_with_the_fewest_replicas(
     done(&mut catalog, table("a", vec![]));
     done(&mut catalog, table("b", vec![]));
     done(&mut catalog, table("c", vec![3]));
-    assert_eq!(shown(&catalog, 1), "1v 2v 3v");
-    assert_eq!(shown(&catalog, 2), "1v 3v 4v");
-    assert_eq!(shown(&catalog, 3), "1v 2v 4v");
+    assert_eq!(format_members(&catalog, 1), "1v 2v 3v");
+    assert_eq!(format_members(&catalog, 2), "1v 3v 4v");
+    assert_eq!(format_members(&catalog, 3), "1v 2v 4v");
 }
 
 #[test]
-fn first_leaders_spread() {
+fn initial_leaders_are_spread_evenly_over_nodes() {
     let mut catalog = cluster(3);
     done(
         &mut catalog,
@@ -108,124 +111,145 @@ fn first_leaders_spread() {
 }
 
 #[test]
-fn a_cluster_grows_from_one_to_three_and_the_catalog_to_five() {
+fn adding_nodes_grows_table_partitions_to_three_replicas_and_the_catalog_to_five() {
     let mut catalog = cluster(1);
     done(&mut catalog, create(spec("t")));
-    settle(&mut catalog, &view(1..=1), 4);
+    converge(&mut catalog, &view(1..=1), 4);
     done(&mut catalog, Change::AddNode { node: node(2, 1), token: None });
-    settle(&mut catalog, &view(1..=1), 4);
-    assert_eq!(shown(&catalog, 1), "1v", "a node that was not heard of gets nothing");
-    settle(&mut catalog, &view(1..=2), 4);
-    assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 2l", "1v 2l"]);
+    converge(&mut catalog, &view(1..=1), 4);
+    assert_eq!(format_members(&catalog, 1), "1v", "a node that has not responded yet must get no replicas");
+    converge(&mut catalog, &view(1..=2), 4);
+    assert_eq!([format_members(&catalog, 0), format_members(&catalog, 1)], ["1v 2l", "1v 2l"]);
     done(&mut catalog, Change::AddNode { node: node(3, 1), token: None });
-    settle(&mut catalog, &view(1..=2), 4);
-    assert_eq!(shown(&catalog, 1), "1v 2l", "voters go from one to three at once");
-    settle(&mut catalog, &view(1..=3), 4);
-    assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 2v 3v", "1v 2v 3v"]);
+    converge(&mut catalog, &view(1..=2), 4);
+    assert_eq!(format_members(&catalog, 1), "1v 2l", "the number of voters must go from one directly to three");
+    converge(&mut catalog, &view(1..=3), 4);
+    assert_eq!([format_members(&catalog, 0), format_members(&catalog, 1)], ["1v 2v 3v", "1v 2v 3v"]);
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
-    settle(&mut catalog, &view(1..=4), 4);
-    assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 2v 3v", "1v 2v 3v"]);
+    converge(&mut catalog, &view(1..=4), 4);
+    assert_eq!([format_members(&catalog, 0), format_members(&catalog, 1)], ["1v 2v 3v", "1v 2v 3v"]);
     done(&mut catalog, Change::AddNode { node: node(5, 1), token: None });
-    settle(&mut catalog, &view(1..=5), 4);
-    assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 2v 3v 4v 5v", "1v 2v 3v"]);
+    converge(&mut catalog, &view(1..=5), 4);
+    assert_eq!([format_members(&catalog, 0), format_members(&catalog, 1)], ["1v 2v 3v 4v 5v", "1v 2v 3v"]);
 }
 
-/// A settled cluster of three with one table of one partition.
-fn three() -> Catalog {
+/// Returns a fully replicated three-node cluster with one single-partition table.
+fn three_node_cluster() -> Catalog {
     let mut catalog = cluster(3);
     done(
         &mut catalog,
         Change::CreateTable { table: Box::new(spec("t")), partitions: Some(1), tables_max: None, avoid: vec![] },
     );
-    settle(&mut catalog, &view(1..=3), 4);
+    converge(&mut catalog, &view(1..=3), 4);
     catalog
 }
 
 #[test]
-fn an_empty_node_takes_over_from_a_removed_one() {
-    let mut catalog = three();
-    settle(&mut catalog, &view([1, 3]), 4);
-    assert_eq!(shown(&catalog, 1), "1v 2v 3v", "dead is not removed");
+fn replicas_of_removed_node_move_to_a_new_node() {
+    let mut catalog = three_node_cluster();
+    converge(&mut catalog, &view([1, 3]), 4);
+    assert_eq!(format_members(&catalog, 1), "1v 2v 3v", "a dead node must keep its replicas until it is removed");
     done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
-    settle(&mut catalog, &view([1, 3]), 4);
-    assert_eq!(shown(&catalog, 1), "1v 3v", "nobody can take over, and a write is still on two disks");
+    converge(&mut catalog, &view([1, 3]), 4);
+    assert_eq!(
+        format_members(&catalog, 1),
+        "1v 3v",
+        "without a replacement node, two voters must remain so that writes reach two disks"
+    );
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
-    settle(&mut catalog, &view([1, 3, 4]), 4);
-    assert_eq!([shown(&catalog, 0), shown(&catalog, 1)], ["1v 3v 4v", "1v 3v 4v"]);
+    converge(&mut catalog, &view([1, 3, 4]), 4);
+    assert_eq!([format_members(&catalog, 0), format_members(&catalog, 1)], ["1v 3v 4v", "1v 3v 4v"]);
 
-    let mut catalog = three();
+    let mut catalog = three_node_cluster();
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
-    let given_up = ClusterView { given_up: BTreeSet::from([NodeId(3)]), ..view([1, 2, 4]) };
-    settle(&mut catalog, &given_up, 4);
-    assert_eq!(shown(&catalog, 1), "1v 2v 4v");
+    let with_lost_node = ClusterView { presumed_lost: BTreeSet::from([NodeId(3)]), ..view([1, 2, 4]) };
+    converge(&mut catalog, &with_lost_node, 4);
+    assert_eq!(format_members(&catalog, 1), "1v 2v 4v");
 
     let mut catalog = cluster(2);
-    settle(&mut catalog, &view(1..=2), 4);
+    converge(&mut catalog, &view(1..=2), 4);
     done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
-    settle(&mut catalog, &view(1..=1), 4);
-    assert_eq!(shown(&catalog, 0), "1v", "a learner is missed by nobody");
+    converge(&mut catalog, &view(1..=1), 4);
+    assert_eq!(format_members(&catalog, 0), "1v", "a removed learner must be dropped without a replacement");
 }
 
 #[test]
-fn a_lost_replica_is_replaced_on_its_own_node_under_another_id() {
-    let mut catalog = three();
-    let lost = catalog.partition(PartitionId(1)).expect("there").members[2];
+fn lost_replica_is_replaced_on_the_same_node_with_a_new_id() {
+    let mut catalog = three_node_cluster();
+    let lost = catalog.partition(PartitionId(1)).expect("the partition exists").members[2];
     done(&mut catalog, Change::ReplicaLost { replica: lost.replica });
-    settle(&mut catalog, &view(1..=3), 4);
-    assert_eq!(shown(&catalog, 1), "1v 2v 3v");
-    let members = &catalog.partition(PartitionId(1)).expect("there").members;
+    converge(&mut catalog, &view(1..=3), 4);
+    assert_eq!(format_members(&catalog, 1), "1v 2v 3v");
+    let members = &catalog.partition(PartitionId(1)).expect("the partition exists").members;
     assert!(members.iter().all(|member| member.replica != lost.replica));
 }
 
 #[test]
-fn nothing_is_moved_without_a_quorum_nor_more_at_once_than_allowed() {
-    let mut catalog = three();
+fn replica_moves_require_a_quorum_and_respect_the_concurrency_limit() {
+    let mut catalog = three_node_cluster();
     done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
     assert_eq!(moves(&catalog, &view([1, 4]), 4), []);
     let alive = view([1, 3, 4]);
     assert_eq!(moves(&catalog, &alive, 1).len(), 1);
     assert_eq!(moves(&catalog, &alive, 4).len(), 2);
-    let Some(Move::Members(plan)) = moves(&catalog, &alive, 1).pop() else { panic!("a plan") };
-    assert_eq!(plan.partition, PartitionId::CATALOG, "the catalog comes first");
+    let Some(Move::Members(plan)) = moves(&catalog, &alive, 1).pop() else { panic!("expected a membership plan") };
+    assert_eq!(plan.partition, PartitionId::CATALOG, "the catalog's Raft group must be moved first");
     done(&mut catalog, Change::PlanMembers(plan));
-    assert_eq!(moves(&catalog, &alive, 1), [], "one is on its way");
+    assert_eq!(moves(&catalog, &alive, 1), [], "a pending plan must count towards the limit on moves");
     assert_eq!(moves(&catalog, &alive, 2).len(), 1);
 }
 
 #[test]
-fn a_plan_that_waits_for_a_dead_node_is_given_up() {
-    let mut catalog = three();
+fn membership_change_waiting_for_a_dead_node_is_rolled_back() {
+    let mut catalog = three_node_cluster();
     done(&mut catalog, Change::RemoveNode { id: NodeId(2) });
     done(&mut catalog, Change::AddNode { node: node(4, 1), token: None });
-    let Some(Move::Members(plan)) = moves(&catalog, &view([1, 3, 4]), 1).pop() else { panic!("a plan") };
+    let Some(Move::Members(plan)) = moves(&catalog, &view([1, 3, 4]), 1).pop() else {
+        panic!("expected a membership plan")
+    };
     let partition = plan.partition;
     done(&mut catalog, Change::PlanMembers(plan));
-    let given_up = |catalog: &Catalog, alive: &[u64], age_s: u64| {
+    let is_reversal_proposed = |catalog: &Catalog, alive: &[u64], age_s: u64| {
         let stalled_for = BTreeMap::from([(partition, Duration::from_secs(age_s))]);
         let view = ClusterView { stalled_for, ..view(alive.iter().copied()) };
         moves(catalog, &view, 1).contains(&Move::Reverse { partition })
     };
-    assert!(!given_up(&catalog, &[1, 3], 29), "it may be starting anew");
-    assert!(given_up(&catalog, &[1, 3], 30));
-    assert!(!given_up(&catalog, &[1, 3, 4], 3_599), "much may have to be copied");
-    assert!(given_up(&catalog, &[1, 3, 4], 3_600));
-    assert!(!given_up(&catalog, &[1, 4], 3_600), "the former members have no majority");
+    assert!(
+        !is_reversal_proposed(&catalog, &[1, 3], 29),
+        "the plan must wait, because the node may only be restarting"
+    );
+    assert!(is_reversal_proposed(&catalog, &[1, 3], 30));
+    assert!(
+        !is_reversal_proposed(&catalog, &[1, 3, 4], 3_599),
+        "the plan must wait, because a large snapshot may have to be copied"
+    );
+    assert!(is_reversal_proposed(&catalog, &[1, 3, 4], 3_600));
+    assert!(
+        !is_reversal_proposed(&catalog, &[1, 4], 3_600),
+        "the plan must not be reversed while the old members have no majority"
+    );
 
-    let epoch = catalog.plan(partition).expect("it was made").epoch;
+    let epoch = catalog.plan(partition).expect("the plan exists").epoch;
     done(&mut catalog, Change::ReversePlan { partition, epoch });
-    assert!(given_up(&catalog, &[1, 4], 0), "a group that cannot go back goes on");
-    assert!(!given_up(&catalog, &[1], 3_600), "it can go nowhere");
+    assert!(
+        is_reversal_proposed(&catalog, &[1, 4], 0),
+        "a group that cannot return to its old members must continue towards the planned ones"
+    );
+    assert!(
+        !is_reversal_proposed(&catalog, &[1], 3_600),
+        "the plan must not be reversed if neither membership has a majority"
+    );
 }
 
 #[test]
-fn leaders_spread_over_living_voters() {
+fn leaders_are_balanced_over_live_voters() {
     let mut catalog = cluster(3);
     done(
         &mut catalog,
         Change::CreateTable { table: Box::new(spec("t")), partitions: Some(5), tables_max: None, avoid: vec![] },
     );
-    settle(&mut catalog, &view(1..=3), 4);
+    converge(&mut catalog, &view(1..=3), 4);
     let led = |by: [u64; 6], alive: &[u64]| ClusterView {
         leaders: (0u64..).map(PartitionId).zip(by.into_iter().map(NodeId)).collect(),
         ..view(alive.iter().copied())
@@ -241,7 +265,11 @@ fn leaders_spread_over_living_voters() {
     };
     assert_eq!(to(&led([1, 1, 1, 1, 1, 1], &[1, 2, 3]), 9), [(0, 2), (1, 3), (2, 2), (3, 3)]);
     assert_eq!(to(&led([1, 1, 1, 1, 1, 1], &[1, 2, 3]), 2), [(0, 2), (1, 3)]);
-    assert_eq!(to(&led([1, 1, 1, 1, 1, 1], &[1, 3]), 9), [(0, 3), (1, 3), (2, 3)], "2 is dead");
+    assert_eq!(
+        to(&led([1, 1, 1, 1, 1, 1], &[1, 3]), 9),
+        [(0, 3), (1, 3), (2, 3)],
+        "node 2 is dead and must not become a leader"
+    );
     assert_eq!(to(&led([1, 2, 3, 1, 2, 1], &[1, 2, 3]), 9), [(0, 3)]);
     assert_eq!(to(&led([1, 2, 3, 1, 2, 3], &[1, 2, 3]), 9), []);
 }
@@ -255,54 +283,59 @@ fn joined(catalog: &Catalog) -> Vec<u64> {
 }
 
 #[test]
-fn groups_shrink_with_their_cluster_and_a_node_goes_when_they_have() {
+fn decommissioned_node_leaves_its_raft_groups_and_is_removed_once_it_has_no_replicas() {
     let mut catalog = cluster(5);
-    settle(&mut catalog, &view(1..=5), 4);
+    converge(&mut catalog, &view(1..=5), 4);
     for (last, members) in [(5, "1v 2v 3v"), (4, "1v 2v 3v"), (3, "1v 2v"), (2, "1v")] {
         done(&mut catalog, decommission(last, 1..=last));
-        assert_eq!(joined(&catalog).contains(&last), last != 4, "node 4 has no replica by then");
-        settle(&mut catalog, &view(1..=last), 4);
-        assert_eq!((shown(&catalog, 0).as_str(), joined(&catalog)), (members, (1..last).collect()));
+        assert_eq!(
+            joined(&catalog).contains(&last),
+            last != 4,
+            "only node 4 should be removed immediately, because it has no replicas by then"
+        );
+        converge(&mut catalog, &view(1..=last), 4);
+        assert_eq!((format_members(&catalog, 0).as_str(), joined(&catalog)), (members, (1..last).collect()));
     }
     assert_eq!(refused(&mut catalog, decommission(1, [1])), CatalogRefusal::LastNode(NodeId(1)));
 }
 
 #[test]
-fn no_node_is_removed_that_a_majority_needs() {
-    let mut catalog = three();
-    let said = refused(&mut catalog, decommission(2, [1, 2])).to_string();
-    assert!(said.contains("no majority of living voters: no answer from node 3."), "{said}");
-    let said = refused(&mut catalog, decommission(2, [1])).to_string();
-    assert!(said.contains("no answer from nodes 2 and 3."), "{said}");
+fn decommission_is_refused_if_a_raft_group_would_lose_its_majority() {
+    let mut catalog = three_node_cluster();
+    let message = refused(&mut catalog, decommission(2, [1, 2])).to_string();
+    assert!(message.contains("no majority of live voters: no answer from node 3."), "{message}");
+    let message = refused(&mut catalog, decommission(2, [1])).to_string();
+    assert!(message.contains("no answer from nodes 2 and 3."), "{message}");
     done(&mut catalog, decommission(3, [1, 2]));
-    assert_eq!(joined(&catalog), [1, 2], "a dead node goes at once");
+    assert_eq!(joined(&catalog), [1, 2], "a dead node must be removed immediately");
     assert!(matches!(refused(&mut catalog, decommission(2, [1, 3])), CatalogRefusal::NoMajorityLeft { .. }));
 }
 
 #[test]
-fn the_only_voter_leaves_after_another_has_become_one() {
+fn decommissioned_sole_voter_is_removed_after_another_node_is_promoted() {
     let mut catalog = cluster(2);
-    settle(&mut catalog, &view(1..=2), 4);
+    converge(&mut catalog, &view(1..=2), 4);
     done(&mut catalog, decommission(1, [1, 2]));
-    settle(&mut catalog, &view(1..=2), 4);
-    assert_eq!((shown(&catalog, 0).as_str(), joined(&catalog)), ("2v", vec![2]));
+    converge(&mut catalog, &view(1..=2), 4);
+    assert_eq!((format_members(&catalog, 0).as_str(), joined(&catalog)), ("2v", vec![2]));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// An operator removes nodes in any order, with or without waiting, while one node may be dead.
+    /// An operator removes nodes in any order, with or without waiting for replicas to move, while one node may be
+    /// dead.
     #[test]
-    fn no_removal_ends_a_majority(removals in proptest::collection::vec((1u64..8, any::<bool>()), 1..12), dead in 1u64..12) {
+    fn no_sequence_of_node_removals_leaves_a_raft_group_without_a_majority(removals in proptest::collection::vec((1u64..8, any::<bool>()), 1..12), dead in 1u64..12) {
         let mut catalog = cluster(7);
         done(&mut catalog, create(spec("t")));
-        settle(&mut catalog, &view(1..=7), 4);
+        converge(&mut catalog, &view(1..=7), 4);
         let alive = |catalog: &Catalog| joined(catalog).into_iter().filter(|node| *node != dead).collect::<Vec<_>>();
         for (node, waits) in removals {
             let before = alive(&catalog);
             let _may_be_refused = catalog.step(decommission(node, before.clone()), &Stamp { now_ms: 1 });
             if waits {
-                settle(&mut catalog, &view(before), 4);
+                converge(&mut catalog, &view(before), 4);
             }
             for partition in catalog.partitions() {
                 prop_assert!(placement::has_majority(&catalog, &partition.members, &view(alive(&catalog)).alive), "{partition:?}");
@@ -310,9 +343,10 @@ proptest! {
         }
     }
 
-    /// Whatever happens to nodes: it calms down, no plan is refused, and nobody loses a quorum by a move.
+    /// After any sequence of node events, placement converges, the catalog accepts every proposed membership change,
+    /// and no replica move costs a Raft group its quorum.
     #[test]
-    fn every_cluster_calms_down(
+    fn replica_placement_converges_after_any_sequence_of_node_events(
         events in proptest::collection::vec((0u8..5, 1u64..9), 1..25),
         moves_max in 1usize..6,
     ) {
@@ -328,7 +362,7 @@ proptest! {
                     alive.insert(NodeId(joined));
                 }
                 2 if alive.len() > 3 && alive.contains(&id) => match catalog.step(Change::RemoveNode { id }, &Stamp { now_ms: 1 }) {
-                    // A partition that has lost its other replicas keeps this one.
+                    // The removal is refused if the node has the only voter of a partition.
                     Err(refusal) => prop_assert!(matches!(refusal, CatalogRefusal::OnlyVoter { .. }), "{refusal}"),
                     Ok(_) => prop_assert!(alive.remove(&id)),
                 },
@@ -342,10 +376,10 @@ proptest! {
                 }
             }
             let view = ClusterView { alive: alive.clone(), ..ClusterView::default() };
-            settle(&mut catalog, &view, moves_max);
+            converge(&mut catalog, &view, moves_max);
             for partition in catalog.partitions() {
                 let nodes: BTreeSet<NodeId> = partition.members.iter().map(|member| member.node).collect();
-                prop_assert_eq!(nodes.len(), partition.members.len(), "two replicas on one node");
+                prop_assert_eq!(nodes.len(), partition.members.len(), "a partition has two replicas on the same node");
                 prop_assert!(partition.members.iter().any(|member| member.role == Role::Voter));
             }
         }

@@ -1,32 +1,36 @@
-//! Target tracking: decides from consumed units how many units a capacity should have.
+//! Target tracking: computes the capacity to provision from the recently consumed units.
 
 use super::{ScalableTarget, ScalingCause, ScalingPolicy, TargetTracking};
 
-/// Capacity is increased after this many minutes in a row above the target.
+/// Capacity is increased after this many consecutive minutes with utilisation above the target.
 const SCALE_OUT_MINUTES: usize = 2;
-/// Capacity is decreased after this many minutes in a row far below the target.
+/// Capacity is decreased after this many consecutive minutes with utilisation far below the target.
 const SCALE_IN_MINUTES: usize = 15;
-/// Consumption is far below the target if it is this many percentage points lower. For a target below 40 %, half of it counts instead.
+/// Utilisation counts as far below the target if it is this many percentage points lower. For a target below 40 %, the
+/// threshold is half the target instead.
 const LOW_POINTS: f64 = 20.0;
-/// Covers rounding errors of binary fractions.
+/// A tolerance that keeps floating-point error from rounding a capacity up by one unit.
 const ROUNDING: f64 = 1e-6;
-/// Pause after a failed attempt, for further attempts in the same direction.
-const RETRY_AFTER_MS: u64 = 600_000;
+/// The delay after a failed scaling attempt before the next attempt in the same direction, in milliseconds.
+const RETRY_DELAY_MS: u64 = 600_000;
 
-/// A new number of units for a capacity.
+/// A decision to change a provisioned capacity.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScalingDecision {
+    /// The new capacity, in units.
     pub to: u64,
+    /// The reason for the change.
     pub cause: ScalingCause,
 }
 
-/// Decides about a capacity of `provisioned` units; `None` leaves it as it is. `consumed` has the average units a second of each measured
-/// minute, the latest last.
+/// Returns the new capacity for a target that has `provisioned` units, or `None` to leave it unchanged. `consumed`
+/// holds the average units per second of each measured minute, oldest first.
 pub fn decide(target: &ScalableTarget, provisioned: u64, consumed: &[f64], now_ms: u64) -> Option<ScalingDecision> {
     let is_over = |since_ms: Option<u64>, pause_ms: u64| since_ms.is_none_or(|since_ms| now_ms >= since_ms + pause_ms);
-    let may_out = !target.suspended.scaling_out && is_over(last_failure_ms(target, true), RETRY_AFTER_MS);
-    let may_in = !target.suspended.scaling_in && is_over(last_failure_ms(target, false), RETRY_AFTER_MS);
-    // The bounds apply without a policy, too (Application Auto Scaling API Reference, "RegisterScalableTarget").
+    let may_out = !target.suspended.scaling_out && is_over(last_failure_ms(target, true), RETRY_DELAY_MS);
+    let may_in = !target.suspended.scaling_in && is_over(last_failure_ms(target, false), RETRY_DELAY_MS);
+    // The target's minimum and maximum apply even without a policy (Application Auto Scaling API Reference,
+    // "RegisterScalableTarget").
     if provisioned < target.min {
         return may_out.then_some(ScalingDecision { to: target.min, cause: ScalingCause::Minimum });
     }
@@ -58,16 +62,17 @@ pub fn decide(target: &ScalableTarget, provisioned: u64, consumed: &[f64], now_m
     may_in.then(|| ScalingDecision { to, cause: ScalingCause::Low { policy: policy.clone() } })
 }
 
-/// When an increase (`is_out`) or a decrease last failed. `None` if nothing failed since the target was last
-/// registered.
-fn last_failure_ms(target: &ScalableTarget, is_out: bool) -> Option<u64> {
-    let failed = target.activities.iter().rfind(|one| one.failure.is_some() && one.cause.is_out() == is_out);
+/// Returns the time of the last failed increase (if `is_scale_out`) or decrease. Returns `None` if no attempt has
+/// failed since the target was last registered.
+fn last_failure_ms(target: &ScalableTarget, is_scale_out: bool) -> Option<u64> {
+    let failed =
+        target.activities.iter().rfind(|one| one.failure.is_some() && one.cause.is_scale_out() == is_scale_out);
     target.last_failed_ms.and(failed).map(|activity| activity.at_ms)
 }
 
-/// Units with which `consumed` is exactly the target.
+/// Returns the capacity at which `consumed` units per second meet the target utilisation, rounded up.
 fn units_for(tracking: &TargetTracking, consumed: f64) -> u64 {
-    // Never negative and far below 2^53. NaN becomes 1.
+    // The cast is safe because the value is never negative and far below 2^53. NaN becomes 1.
     (consumed * 100.0 / tracking.target_percent - ROUNDING).ceil().max(1.0) as u64
 }
 

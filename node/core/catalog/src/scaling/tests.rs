@@ -24,12 +24,13 @@ fn target(policies: &[(&str, TargetTracking)]) -> ScalableTarget {
     }
 }
 
-/// A local name of a test hides `target`.
+/// Returns a scalable target with one policy. Use this in tests where a local variable shadows the helper function
+/// `target`.
 fn with_policy(tracking: TargetTracking) -> ScalableTarget {
     target(&[("p", tracking)])
 }
 
-fn target_of_none() -> ScalableTarget {
+fn without_policies() -> ScalableTarget {
     target(&[])
 }
 
@@ -38,7 +39,7 @@ fn decided(target: &ScalableTarget, provisioned: u64, consumed: &[f64]) -> Optio
 }
 
 #[test]
-fn capacity_is_given_after_two_minutes() {
+fn capacity_increases_after_two_minutes_above_target_utilisation() {
     let target = target(&[("p", tracking(70.0))]);
     for (consumed, expected) in [
         (&[][..], None),
@@ -51,38 +52,46 @@ fn capacity_is_given_after_two_minutes() {
     ] {
         assert_eq!(decided(&target, 10, consumed), expected, "{consumed:?}");
     }
-    assert_eq!(decided(&target, 100, &[1e9, 1e9]), None, "there is no more");
-    assert_eq!(decided(&target_of_none(), 10, &[1e9, 1e9]), None, "nobody asked for it");
+    assert_eq!(decided(&target, 100, &[1e9, 1e9]), None, "the capacity must not exceed the target's maximum");
+    assert_eq!(decided(&without_policies(), 10, &[1e9, 1e9]), None, "the capacity must not increase without a policy");
 }
 
 #[test]
-fn capacity_is_taken_after_a_quarter_of_an_hour() {
+fn capacity_decreases_after_fifteen_minutes_far_below_target_utilisation() {
     let target = target(&[("p", tracking(70.0))]);
     let low = |units: f64, minutes: usize| vec![units; minutes];
     assert_eq!(decided(&target, 40, &low(14.0, 14)), None);
     assert_eq!(decided(&target, 40, &low(14.0, 15)), Some(20));
-    assert_eq!(decided(&target, 40, &low(0.0, 15)), Some(5), "its minimum");
-    assert_eq!(decided(&target, 40, &low(20.0, 15)), None, "half of it is not far below 70 %");
+    assert_eq!(decided(&target, 40, &low(0.0, 15)), Some(5), "the capacity must stop at the target's minimum");
+    assert_eq!(decided(&target, 40, &low(20.0, 15)), None, "50 % utilisation is not far below a target of 70 %");
     let mut once = low(1.0, 15);
     once[7] = 27.0;
     assert_eq!(decided(&target, 40, &once), None);
     once[7] = 19.0;
-    assert_eq!(decided(&target, 40, &once), Some(28), "the highest of them");
+    assert_eq!(
+        decided(&target, 40, &once),
+        Some(28),
+        "the minute with the highest consumption must determine the new capacity"
+    );
     let keeps = TargetTracking { disable_scale_in: Some(true), ..tracking(70.0) };
     assert_eq!(decided(&with_policy(keeps), 40, &low(0.0, 15)), None);
 }
 
 #[test]
-fn policies_agree_on_the_larger() {
+fn multiple_policies_choose_the_larger_capacity() {
     let target = target(&[("a", tracking(50.0)), ("b", tracking(70.0))]);
-    let scaling = decide(&target, 10, &[8.0, 8.0], NOW_MS).expect("more");
+    let scaling = decide(&target, 10, &[8.0, 8.0], NOW_MS).expect("the capacity should increase");
     assert_eq!(scaling, ScalingDecision { to: 16, cause: ScalingCause::High { policy: "a".into() } });
-    assert_eq!(decided(&target, 40, &[14.0; 15]), None, "35 % is far below 70, but not below 50");
+    assert_eq!(
+        decided(&target, 40, &[14.0; 15]),
+        None,
+        "35 % utilisation is far below the 70 % target, but not far below the 50 % target"
+    );
     assert_eq!(decided(&target, 40, &[7.0; 15]), Some(14));
 }
 
 #[test]
-fn the_bounds_hold_and_pauses_are_kept() {
+fn scaling_respects_capacity_limits_cooldowns_and_suspension() {
     let pauses = TargetTracking { scale_out_cooldown: Some(60), scale_in_cooldown: Some(120), ..tracking(70.0) };
     let plain = target(&[("p", pauses)]);
     assert_eq!(decide(&plain, 4, &[], NOW_MS), Some(ScalingDecision { to: 5, cause: ScalingCause::Minimum }));
@@ -110,23 +119,23 @@ fn the_bounds_hold_and_pauses_are_kept() {
 }
 
 #[test]
-fn what_is_at_its_bound_is_left_alone() {
+fn capacity_at_minimum_or_maximum_is_not_scaled_further() {
     let target = with_policy(tracking(70.0));
     assert_eq!((decided(&target, 5, &[0.0; 15]), decided(&target, 100, &[100.0; 15])), (None, None));
 }
 
 #[test]
-fn a_bound_is_restored_without_a_policy_but_not_in_a_suspended_direction() {
+fn min_and_max_capacity_are_enforced_without_a_policy_unless_scaling_that_way_is_suspended() {
     let both = |target: &ScalableTarget| [4, 101].map(|provisioned| decided(target, provisioned, &[]));
     for (scaling_in, scaling_out, expected) in [(true, false, [Some(5), None]), (false, true, [None, Some(100)])] {
         let suspended = SuspendedState { scaling_in, scaling_out, scheduled: true };
         assert_eq!(both(&ScalableTarget { suspended, ..with_policy(tracking(70.0)) }), expected);
     }
-    assert_eq!(both(&target_of_none()), [Some(5), Some(100)]);
+    assert_eq!(both(&without_policies()), [Some(5), Some(100)]);
 }
 
 #[test]
-fn a_failure_delays_only_its_own_direction_for_ten_minutes() {
+fn failed_scale_out_or_scale_in_blocks_only_attempts_of_the_same_kind_for_ten_minutes() {
     let increases = |target: &ScalableTarget| [decided(target, 4, &[]), decided(target, 10, &[9.0; 2])];
     let decreases = |target: &ScalableTarget| [decided(target, 101, &[]), decided(target, 10, &[0.0; 15])];
     let (up, down) = ([Some(5), Some(13)], [Some(100), Some(5)]);
@@ -141,23 +150,31 @@ fn a_failure_delays_only_its_own_direction_for_ten_minutes() {
         target.record(ScalingActivity { number: 3, cause, from: 1, to: 2, at_ms, failure });
         assert_eq!((increases(&target), decreases(&target)), expected);
         target.last_failed_ms = None;
-        assert_eq!((increases(&target), decreases(&target)), (up, down), "after it was registered again");
+        assert_eq!(
+            (increases(&target), decreases(&target)),
+            (up, down),
+            "registering the target again must clear the retry delay"
+        );
     }
 }
 
 #[test]
-fn only_the_latest_minutes_count_and_low_targets_have_half_as_their_mark() {
+fn scaling_ignores_old_usage_and_a_low_target_utilisation_scales_in_below_half_its_value() {
     let plain = with_policy(tracking(70.0));
-    assert_eq!(decided(&plain, 10, &[21.0, 14.0]), Some(20), "the last minute decides");
+    assert_eq!(decided(&plain, 10, &[21.0, 14.0]), Some(20), "the last minute must determine the new capacity");
     assert_eq!(decided(&plain, 40, &[[99.0; 15], [14.0; 15]].concat()), Some(20));
     assert_eq!(decided(&plain, 40, &[[0.0; 15], [21.0; 15]].concat()), None);
     let low = ScalableTarget { min: 0, ..with_policy(tracking(20.0)) };
     assert_eq!([0.0, 9.0, 10.0].map(|units| decided(&low, 100, &[units; 15])), [Some(1), Some(45), None]);
-    assert_eq!(decided(&with_policy(tracking(55.0)), 5, &[4.4, 4.4]), Some(8), "binary fractions add no unit");
+    assert_eq!(
+        decided(&with_policy(tracking(55.0)), 5, &[4.4, 4.4]),
+        Some(8),
+        "floating-point error must not add a capacity unit"
+    );
 }
 
 #[test]
-fn each_policy_has_its_own_pauses_and_its_own_say() {
+fn cooldowns_and_disable_scale_in_apply_per_policy() {
     let (high, low) = ([40.0; 2], [7.0; 15]);
     let pausing = TargetTracking { scale_out_cooldown: Some(60), scale_in_cooldown: Some(60), ..tracking(50.0) };
     let keeping = TargetTracking { disable_scale_in: Some(true), ..tracking(50.0) };
@@ -173,8 +190,8 @@ fn each_policy_has_its_own_pauses_and_its_own_say() {
 }
 
 #[test]
-fn the_latest_activities_are_remembered() {
-    let mut target = target_of_none();
+fn only_the_latest_fifty_scaling_activities_are_kept() {
+    let mut target = without_policies();
     for number in 0..60 {
         target.record(ScalingActivity {
             number,

@@ -1,11 +1,12 @@
-//! Access keys.
+//! Creates, copies, disables and deletes access keys.
 
 use crate::{ACCESS_KEYS_MAX, AccessKey, CatalogRefusal, Outcome, RegionRefusal, cluster::AccessKeys};
 
 impl AccessKeys {
     pub(super) fn create(&mut self, key: AccessKey) -> Result<Outcome, CatalogRefusal> {
         match self.0.get(&key.id) {
-            // The same pair again: a repeat whose first reply was lost, or a root key from the environment.
+            // Creating a key again with the same id and secret is not an error. This happens on a retry after a lost
+            // reply, and for a root key that is set in the environment.
             Some(known) if known.secret == key.secret => return Ok(Outcome::Unchanged),
             Some(_) => return Err(CatalogRefusal::AccessKeyExists(key.id)),
             None if self.0.len() >= ACCESS_KEYS_MAX => {
@@ -17,7 +18,7 @@ impl AccessKeys {
         Ok(Outcome::Done)
     }
 
-    /// Takes in the keys whose ids are new, disabled ones as disabled.
+    /// Adds the access keys of another region, except those whose ids already exist here. Disabled keys stay disabled.
     pub(super) fn copy(&mut self, mut keys: Vec<AccessKey>) -> Result<Outcome, RegionRefusal> {
         keys.retain(|key| !self.0.contains_key(&key.id));
         if self.0.len() + keys.len() > ACCESS_KEYS_MAX {

@@ -1,78 +1,86 @@
-//! Replaces the cluster's certificate authority, step by step.
+//! The state machine that rotates the cluster's certificate authority (CA).
 
 use super::done_if;
 use crate::{
-    Authorities, AuthorityChange, AuthorityRefusal, Catalog, Outcome, Renewal, RenewalStep, Secret, Stamp,
-    authority::FormerAuthority,
+    CaChange, CaRefusal, CaRotation, CaRotationStep, Catalog, Outcome, Secret, Stamp, TrustedAuthorities,
+    authority::PreviousCa,
 };
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The first format of clusters whose nodes all know how.
-const RENEWAL_FORMAT: u32 = 2;
+/// The first cluster format in which all nodes support CA rotation.
+const CA_ROTATION_FORMAT: u32 = 2;
 
-impl AuthorityChange {
-    /// Whether the authority can be replaced. To be asked before a change is sent, as old nodes could not read it.
-    pub fn check_format(catalog: &Catalog) -> Result<(), AuthorityRefusal> {
-        if catalog.format < RENEWAL_FORMAT { Err(AuthorityRefusal::OldNodes) } else { Ok(()) }
+impl CaChange {
+    /// Returns an error if the cluster format does not support CA rotation. Call this before proposing a change,
+    /// because old nodes could not decode it.
+    pub fn check_format(catalog: &Catalog) -> Result<(), CaRefusal> {
+        if catalog.format < CA_ROTATION_FORMAT { Err(CaRefusal::OldNodes) } else { Ok(()) }
     }
 
-    pub(super) fn make(self, catalog: &mut Catalog) -> Result<Outcome, AuthorityRefusal> {
-        AuthorityChange::check_format(catalog)?;
+    pub(super) fn apply(self, catalog: &mut Catalog) -> Result<Outcome, CaRefusal> {
+        CaChange::check_format(catalog)?;
         match self {
-            AuthorityChange::Renew { next } => renew(catalog, next),
-            AuthorityChange::TakenByNode { node, version } => {
-                let is_news = version == catalog.authority_version
-                    && Authorities::of(catalog).awaited_nodes().any(|awaited| awaited == node);
-                Ok(done_if(is_news && catalog.renewal.as_mut().is_some_and(|renewal| renewal.nodes.insert(node))))
+            CaChange::Rotate { next } => start_rotation(catalog, next),
+            CaChange::AckedByNode { node, version } => {
+                let is_awaited = version == catalog.ca_version
+                    && TrustedAuthorities::of(catalog).awaited_nodes().any(|awaited| awaited == node);
+                Ok(done_if(
+                    is_awaited && catalog.ca_rotation.as_mut().is_some_and(|rotation| rotation.nodes.insert(node)),
+                ))
             }
-            AuthorityChange::TakenByRegion { region, version } => {
-                let is_news = version == catalog.authority_version
-                    && Authorities::of(catalog).awaited_regions().any(|awaited| awaited == region);
-                Ok(done_if(is_news && catalog.renewal.as_mut().is_some_and(|renewal| renewal.regions.insert(region))))
+            CaChange::AckedByRegion { region, version } => {
+                let is_awaited = version == catalog.ca_version
+                    && TrustedAuthorities::of(catalog).awaited_regions().any(|awaited| awaited == region);
+                Ok(done_if(
+                    is_awaited && catalog.ca_rotation.as_mut().is_some_and(|rotation| rotation.regions.insert(region)),
+                ))
             }
         }
     }
 }
 
-fn renew(catalog: &mut Catalog, next: Secret<Bytes>) -> Result<Outcome, AuthorityRefusal> {
+fn start_rotation(catalog: &mut Catalog, next: Secret<Bytes>) -> Result<Outcome, CaRefusal> {
     let is_own = catalog.identity.as_ref().is_some_and(|cluster| cluster.authority == next);
-    if is_own || catalog.renewal.as_ref().is_some_and(|renewal| renewal.next == next) {
+    if is_own || catalog.ca_rotation.as_ref().is_some_and(|rotation| rotation.next == next) {
         return Ok(Outcome::Unchanged);
     }
-    if catalog.renewal.is_some() {
-        return Err(AuthorityRefusal::UnderWay);
+    if catalog.ca_rotation.is_some() {
+        return Err(CaRefusal::InProgress);
     }
-    begin(catalog, RenewalStep::Trust, next);
+    start_step(catalog, CaRotationStep::TrustBoth, next);
     Ok(Outcome::Done)
 }
 
-fn begin(catalog: &mut Catalog, step: RenewalStep, next: Secret<Bytes>) {
-    catalog.authority_version += 1;
-    catalog.renewal = Some(Renewal { step, next, nodes: BTreeSet::new(), regions: BTreeSet::new() });
+fn start_step(catalog: &mut Catalog, step: CaRotationStep, next: Secret<Bytes>) {
+    catalog.ca_version += 1;
+    catalog.ca_rotation = Some(CaRotation { step, next, nodes: BTreeSet::new(), regions: BTreeSet::new() });
 }
 
-/// Begins the next step if nobody is awaited any more: all have taken this one, or were removed.
-pub(super) fn go_on(catalog: &mut Catalog, at: &Stamp) {
-    let authorities = Authorities::of(catalog);
+/// Starts the next step of a CA rotation once every node and linked region has completed the current step or has been
+/// removed.
+pub(super) fn reconcile(catalog: &mut Catalog, at: &Stamp) {
+    let authorities = TrustedAuthorities::of(catalog);
     if authorities.awaited_nodes().next().is_some() || authorities.awaited_regions().next().is_some() {
         return;
     }
-    let Some(Renewal { step, next, .. }) = catalog.renewal.take() else { return };
+    let Some(CaRotation { step, next, .. }) = catalog.ca_rotation.take() else { return };
     match step {
-        RenewalStep::Trust => {
-            // Secrets bear the fingerprint of the authority that nodes show no longer. Those that regions came with say what they may.
+        CaRotationStep::TrustBoth => {
+            // Revoke join and region secrets, because they contain the fingerprint of the old CA, which nodes will no
+            // longer present. Keep region tokens that were already used, because each records the permissions of the
+            // region that linked with it.
             catalog.join_tokens.clear();
             catalog.region_tokens.retain(|_, token| token.cluster_id.is_some());
-            begin(catalog, RenewalStep::Show, next);
+            start_step(catalog, CaRotationStep::PresentNew, next);
         }
-        RenewalStep::Show => {
+        CaRotationStep::PresentNew => {
             if let Some(cluster) = &mut catalog.identity {
                 let authority = std::mem::replace(&mut cluster.authority, next.clone());
-                catalog.former_authority = Some(FormerAuthority { authority, replaced_ms: at.now_ms });
+                catalog.previous_ca = Some(PreviousCa { authority, replaced_ms: at.now_ms });
             }
-            begin(catalog, RenewalStep::Forget, next);
+            start_step(catalog, CaRotationStep::DistrustOld, next);
         }
-        RenewalStep::Forget => {}
+        CaRotationStep::DistrustOld => {}
     }
 }

@@ -1,7 +1,8 @@
-//! Limits of throughput: the account's quotas, how often it may be decreased, how often a table may become on-demand.
+//! Throughput limits: the account's quotas, the frequency of capacity decreases, and the frequency of switches to
+//! on-demand billing.
 //!
-//! Sources: Amazon DynamoDB Developer Guide, "Service, account, and table quotas" and "Considerations when switching capacity
-//! modes". The texts are DynamoDB's.
+//! Sources: Amazon DynamoDB Developer Guide, "Service, account, and table quotas" and "Considerations when switching
+//! capacity modes". The error messages are DynamoDB's.
 
 use super::date;
 use crate::{CapacityUpdate, Catalog, CatalogRefusal, Stamp, TABLE_UNITS_MAX, Throughput};
@@ -9,21 +10,22 @@ use stator_item::TableId;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
-/// DynamoDB refuses more than this as an invalid value, not as beyond a quota.
+/// DynamoDB rejects a capacity above this number of units as an invalid value, instead of as an exceeded quota.
 const UNITS_MAX: u64 = 1_000_000_000_000;
-/// Decreases that a UTC day may have at any time. Each further one must be an hour after the one before.
+/// The number of capacity decreases per UTC day that need no waiting time. Each further decrease must be at least an
+/// hour after the previous one.
 const DECREASES_MAX: u64 = 4;
-/// Switches of a table from provisioned to on-demand, in a rolling day.
+/// Maximum number of switches of a table from provisioned to on-demand billing in any 24 hours.
 pub(super) const SWITCHES_MAX: usize = 4;
 
-/// Whose throughput is checked. An index by its name.
+/// The table, or the named index, whose throughput is being checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Resource<'a> {
     Table,
     Index(&'a str),
 }
 
-/// The account's quotas. Refusals name the region.
+/// Checks throughput against the account's quotas. Holds the region name because the error messages include it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quotas<'a> {
     region: &'a str,
@@ -43,8 +45,10 @@ impl Quotas<'_> {
     }
 
     pub fn check_provisioned(&self, resource: Resource<'_>, throughput: Throughput) -> Result<(), CatalogRefusal> {
-        let ways = [("ReadCapacityUnits", throughput.read_units), ("WriteCapacityUnits", throughput.write_units)];
-        let Some((name, units)) = ways.into_iter().find(|(_, units)| *units > TABLE_UNITS_MAX) else { return Ok(()) };
+        let capacities = [("ReadCapacityUnits", throughput.read_units), ("WriteCapacityUnits", throughput.write_units)];
+        let Some((name, units)) = capacities.into_iter().find(|(_, units)| *units > TABLE_UNITS_MAX) else {
+            return Ok(());
+        };
         if units > UNITS_MAX {
             let of = if let Resource::Index(index) = resource { format!(" for index {index}") } else { String::new() };
             return Err(CatalogRefusal::Invalid(format!("Given value {units} for {name} is out of bounds{of}")));
@@ -78,8 +82,8 @@ impl Quotas<'_> {
     ) -> Result<(), CatalogRefusal> {
         let units = [throughput.read_units, throughput.write_units];
         let quotas = ["TableMaxReadCapacityUnits", "TableMaxWriteCapacityUnits"];
-        let asks_too_much = names.into_iter().zip(quotas).zip(units).find(|(_, units)| *units > TABLE_UNITS_MAX);
-        let Some(((name, quota), _)) = asks_too_much else { return Ok(()) };
+        let exceeded = names.into_iter().zip(quotas).zip(units).find(|(_, units)| *units > TABLE_UNITS_MAX);
+        let Some(((name, quota), _)) = exceeded else { return Ok(()) };
         let of = match resource {
             Resource::Table => "table".to_owned(),
             Resource::Index(index) => format!("index {index}"),
@@ -90,11 +94,12 @@ impl Quotas<'_> {
         )))
     }
 
-    /// Refuses to make a table on-demand if that was done too often lately. `switches` are the earlier times, in milliseconds since 1970.
+    /// Refuses a switch to on-demand billing if the table has switched too often in the last 24 hours. `switches` holds
+    /// the times of earlier switches, in milliseconds since 1970.
     pub fn check_switch(&self, switches: &[u64], at: &Stamp) -> Result<(), CatalogRefusal> {
-        let lately: Vec<u64> = switches.iter().copied().filter(|then| at.now_ms < then + DAY_MS).collect();
-        let (Some(first), Some(last)) = (lately.first(), lately.last()) else { return Ok(()) };
-        if lately.len() < SWITCHES_MAX {
+        let recent: Vec<u64> = switches.iter().copied().filter(|then| at.now_ms < then + DAY_MS).collect();
+        let (Some(first), Some(last)) = (recent.first(), recent.last()) else { return Ok(()) };
+        if recent.len() < SWITCHES_MAX {
             return Ok(());
         }
         Err(CatalogRefusal::LimitExceeded(format!(
@@ -115,7 +120,8 @@ impl Catalog {
     }
 }
 
-/// The number of decreases in this UTC day, this one included. Refused if there were too many.
+/// Returns the number of capacity decreases in the current UTC day, including this one. Fails if another decrease is
+/// not allowed yet.
 pub(super) fn count_decrease(last_ms: Option<u64>, today: u64, at: &Stamp) -> Result<u64, CatalogRefusal> {
     let is_today = |last_ms: &u64| last_ms / DAY_MS == at.now_ms / DAY_MS;
     let Some(last_ms) = last_ms.filter(is_today) else { return Ok(1) };

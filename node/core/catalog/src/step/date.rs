@@ -1,16 +1,17 @@
-//! Moments as DynamoDB's texts show them, in UTC.
+//! Formats times in UTC as they appear in DynamoDB's error messages.
 
 use time::{OffsetDateTime, PrimitiveDateTime};
 
-/// Times after the year 9999 become its last moment.
-fn moment(at_ms: u64) -> OffsetDateTime {
+/// Converts milliseconds since 1970 to a UTC date and time. Times after the year 9999 are clamped to the end of that
+/// year.
+fn date_time(at_ms: u64) -> OffsetDateTime {
     let nanoseconds = i128::from(at_ms) * 1_000_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanoseconds).unwrap_or_else(|_| PrimitiveDateTime::MAX.assume_utc())
 }
 
-/// `Friday, October 9, 2026 at 12:21:34 AM Coordinated Universal Time`
+/// Formats a time like `Friday, October 9, 2026 at 12:21:34 AM Coordinated Universal Time`.
 pub(super) fn long(at_ms: u64) -> String {
-    let at = moment(at_ms);
+    let at = date_time(at_ms);
     let (weekday, month, day, year) = (at.weekday(), at.month(), at.day(), at.year());
     let (hour, minute, second) = at.to_hms();
     let half = if hour < 12 { "AM" } else { "PM" };
@@ -18,9 +19,9 @@ pub(super) fn long(at_ms: u64) -> String {
     format!("{weekday}, {month} {day}, {year} at {hour}:{minute:02}:{second:02} {half} Coordinated Universal Time")
 }
 
-/// `Sat Feb 23 03:07:45 UTC 2019`
+/// Formats a time like `Sat Feb 23 03:07:45 UTC 2019`.
 pub(super) fn short(at_ms: u64) -> String {
-    let at = moment(at_ms);
+    let at = date_time(at_ms);
     let (day, year) = (at.day(), at.year());
     let (hour, minute, second) = at.to_hms();
     let three = |name: String| name.chars().take(3).collect::<String>();
@@ -33,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_shown() {
+    fn times_are_formatted_as_in_dynamodb_error_messages() {
         for (seconds, expected_long, expected_short) in [
             (0, "Thursday, January 1, 1970 at 12:00:00 AM", "Thu Jan 01 00:00:00 UTC 1970"),
             (1_550_891_265, "Saturday, February 23, 2019 at 3:07:45 AM", "Sat Feb 23 03:07:45 UTC 2019"),

@@ -1,9 +1,10 @@
-//! Tracks whether a function's description has changed since its last version was published, because Lambda then
-//! publishes a new version. The last version alone cannot tell: PublishVersion may give it a description of its own.
+//! Tracks whether a Lambda function's `Description` has changed since the last version was published, because
+//! PublishVersion then creates a new version. Comparing with the last version's description is not enough, because
+//! PublishVersion may have overridden that description.
 
 use crate::{Catalog, Function, FunctionChange, FunctionRefusal, Outcome, Stamp};
 
-/// The first cluster format in which a changed description makes a new version.
+/// The first cluster format in which a changed function description causes a new version to be published.
 const DESCRIPTION_FORMAT: u32 = 5;
 
 pub(super) fn change_function(

@@ -1,4 +1,4 @@
-//! Creates, changes and deletes functions.
+//! Creates, updates and deletes Lambda functions in the catalog.
 
 use crate::{
     Alias, AliasUpdate, CODE_STORAGE_BYTES_MAX, CONCURRENCY_MAX, EventInvokeConfig, EventInvokeConfigUpdate,
@@ -8,7 +8,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// A change of an existing function, or of a new one before it is stored.
+/// The context for applying one change to an existing function, or to a new function before it is stored.
 struct FunctionEdit<'a> {
     function: &'a mut Function,
     revision: u128,
@@ -19,7 +19,7 @@ struct FunctionEdit<'a> {
 }
 
 impl Functions {
-    /// `last_id` is the id of the function that was created last.
+    /// Applies a change to a function. `last_id` is the most recently assigned function id.
     pub(super) fn change(
         &mut self,
         change: FunctionChange,
@@ -102,13 +102,14 @@ impl Functions {
         Ok(function)
     }
 
-    /// Stores a new or changed function, unless all functions together would exceed their limits.
+    /// Stores a new or changed function, unless the total code or configuration size of all functions would exceed its
+    /// limit.
     fn put(&mut self, function: Function, code_bytes_max: Option<u64>) -> Result<Outcome, FunctionRefusal> {
         let others = || self.0.values().filter(|other| other.name != function.name);
         let before = self.0.get(&function.name).map(|known| known.code_bytes()).unwrap_or_default();
         let max = code_bytes_max.unwrap_or(CODE_STORAGE_BYTES_MAX);
         let code_bytes: u64 = others().map(|other| other.code_bytes()).sum::<u64>() + function.code_bytes();
-        // A change that does not add code is never refused.
+        // A change that adds no code is accepted even if the total code size is already above the limit.
         if code_bytes > max && function.code_bytes() > before {
             return Err(FunctionRefusal::CodeStorageFull { max });
         }
@@ -188,7 +189,7 @@ impl FunctionEdit<'_> {
             }
             FunctionChangeKind::UpdateAlias { alias, update } => self.update_alias(&alias, update),
             FunctionChangeKind::DeleteAlias { alias } => {
-                // Deleting an alias that is not there is no error at Lambda.
+                // In Lambda, deleting an alias that does not exist is not an error.
                 self.function.aliases.remove(&alias);
                 self.function.policies.remove(&alias);
                 self.function.event_invoke_configs.remove(&alias);
@@ -226,7 +227,7 @@ impl FunctionEdit<'_> {
 
     fn check_revision(&self, revision: u128) -> Result<(), FunctionRefusal> {
         match self.expected_revision {
-            Some(expected) if expected != revision => Err(FunctionRefusal::OtherRevision),
+            Some(expected) if expected != revision => Err(FunctionRefusal::RevisionMismatch),
             _ => Ok(()),
         }
     }
@@ -364,8 +365,8 @@ impl FunctionEdit<'_> {
                 return Err(FunctionRefusal::NoEventInvokeConfig { function, qualifier });
             }
         };
-        let destination = |asked: Option<String>, known: Option<String>| {
-            asked.or(known).filter(|destination| !destination.is_empty())
+        let destination = |requested: Option<String>, known: Option<String>| {
+            requested.or(known).filter(|destination| !destination.is_empty())
         };
         let events = EventInvokeConfig {
             retries_max: update.retries_max.or(known.retries_max),
@@ -397,7 +398,7 @@ fn check_tags(count: usize) -> Result<(), FunctionRefusal> {
     Ok(())
 }
 
-/// Refuses a qualifier that names no version or alias. An empty one stands for the function itself.
+/// Returns an error if the qualifier names no version or alias. An empty qualifier stands for the function itself.
 fn check_qualifier(function: &Function, qualifier: &str) -> Result<(), FunctionRefusal> {
     if qualifier.is_empty() || function.resolve_qualifier(qualifier).is_some() {
         return Ok(());
@@ -406,13 +407,13 @@ fn check_qualifier(function: &Function, qualifier: &str) -> Result<(), FunctionR
 }
 
 fn check_alias(function: &Function, alias: &Alias) -> Result<(), FunctionRefusal> {
-    let there = |version: Option<u64>| match function.version(version) {
+    let check_exists = |version: Option<u64>| match function.version(version) {
         Some(_) => Ok(()),
         None => Err(no_such_function(&function.name, version.map(|number| number.to_string()).as_deref())),
     };
-    there(alias.version)?;
+    check_exists(alias.version)?;
     let Some((additional, _)) = alias.additional else { return Ok(()) };
-    there(Some(additional))?;
+    check_exists(Some(additional))?;
     match alias.version {
         None => Err(FunctionRefusal::Invalid(format!(
             "{LATEST} is not supported for an alias pointing to more than 1 version"
@@ -424,7 +425,7 @@ fn check_alias(function: &Function, alias: &Alias) -> Result<(), FunctionRefusal
     }
 }
 
-/// About how many bytes of the catalog a function needs.
+/// Returns the approximate size of a function's metadata in the catalog, in bytes.
 pub(super) fn configuration_bytes(function: &Function) -> usize {
     const VERSION_BYTES: usize = 256;
     const ENTRY_BYTES: usize = 64;

@@ -1,7 +1,8 @@
 //! Creates, changes and deletes global secondary indexes and vector indexes.
 //!
-//! An index that is added to a table is CREATING until all partitions have its description, then backfilling until it has all items of
-//! the table, then ACTIVE. An index that is deleted is DELETING until its partitions are closed. The table's own status is independent.
+//! An index added to an existing table is CREATING until all partitions have its description. It is then backfilled
+//! with the table's existing items, and becomes ACTIVE. A deleted index is DELETING until its partitions are closed.
+//! The table's own status is independent of the status of its indexes.
 
 use super::{
     capacity::{Quotas, Resource},
@@ -19,15 +20,15 @@ pub(super) fn invalid<T>(text: String) -> Result<T, CatalogRefusal> {
     Err(CatalogRefusal::Invalid(format!("One or more parameter values were invalid: {text}")))
 }
 
-fn limit<T>(text: String) -> Result<T, CatalogRefusal> {
+fn limit_exceeded<T>(text: String) -> Result<T, CatalogRefusal> {
     Err(CatalogRefusal::LimitExceeded(format!("Subscriber limit exceeded: {text}")))
 }
 
-fn no_units(index: &str) -> String {
+fn missing_units_message(index: &str) -> String {
     format!("Both ReadCapacityUnits and WriteCapacityUnits must be specified for index: {index}")
 }
 
-/// Adds an index that is being created, under the id that it is to have.
+/// Validates `spec` and adds the index to `table` with the given id and the status CREATING.
 pub(super) fn add(
     table: &mut TableDescription,
     id: TableId,
@@ -48,7 +49,7 @@ pub(super) fn add(
     let filters = spec.vector.iter().flat_map(|vector| &vector.filters);
     if let Some(attribute) = spec.hash.iter().chain(&spec.range).chain(filters).find(redefined) {
         return invalid(format!(
-            "Attribute {} of index {name} has another type in a key of the table or of another index",
+            "Attribute {} of index {name} is already defined with a different type in a key of the table or of another index",
             attribute.name
         ));
     }
@@ -80,7 +81,7 @@ fn check_count(table: &TableDescription) -> Result<(), CatalogRefusal> {
     if table.global_indexes.iter().filter(|index| index.vector.is_none()).count() < GLOBAL_INDEXES_MAX {
         return Ok(());
     }
-    limit(format!("Number of global secondary indexes exceeds per-table limit of {GLOBAL_INDEXES_MAX}"))
+    limit_exceeded(format!("Number of global secondary indexes exceeds per-table limit of {GLOBAL_INDEXES_MAX}"))
 }
 
 fn included_count(table: &TableDescription) -> usize {
@@ -89,7 +90,7 @@ fn included_count(table: &TableDescription) -> usize {
     local.chain(global).map(|projection| projection.included().len()).sum()
 }
 
-/// Billing and warm throughput of a new index. It has the table's billing mode.
+/// Returns the billing settings and warm throughput of a new index, which uses its table's billing mode.
 pub(super) fn initial_billing(
     table: &TableDescription,
     spec: &GlobalIndexSpec,
@@ -107,7 +108,7 @@ pub(super) fn initial_billing(
         (Billing::Provisioned { .. }, None) if table.status == TableStatus::Creating => {
             return invalid(format!("ProvisionedThroughput is not specified for index: {name}"));
         }
-        (Billing::Provisioned { .. }, None) => return invalid(no_units(name)),
+        (Billing::Provisioned { .. }, None) => return invalid(missing_units_message(name)),
     };
     let rest = CapacityUpdate { throughput: None, ..spec.capacity };
     quotas.check_update(Resource::Index(name), &spec.capacity)?;
@@ -115,7 +116,7 @@ pub(super) fn initial_billing(
     Ok((billing, warm))
 }
 
-/// Changes on-demand limits and warm throughput.
+/// Applies the on-demand limits and warm throughput of a capacity update.
 fn change_capacity(
     billing: &mut Billing,
     warm: &mut Throughput,
@@ -125,37 +126,39 @@ fn change_capacity(
     table_update::raise_warm_throughput(warm, capacity.warm_read_units, capacity.warm_write_units, "index")
 }
 
-/// Applies an UpdateTable to the table's indexes, after its other members. A new index gets the id `next`. Returns its id and warm
-/// throughput, as its partitions are still to be made.
+/// Applies the index changes of an UpdateTable request. Must run after the request's table-level changes.
+///
+/// If the request creates an index, the index gets the id `next_id`, and its id and warm throughput are returned so
+/// that the caller can create its partitions.
 pub(super) fn update(
     table: &mut TableDescription,
     update: &TableUpdate,
-    next: TableId,
+    next_id: TableId,
     (quotas, at): (Quotas<'_>, &Stamp),
 ) -> Result<Option<(TableId, Throughput)>, CatalogRefusal> {
     let is_online = |change: &&IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
     let online = update.indexes.iter().filter(is_online).count();
-    let under_way = table.global_indexes.iter().any(|index| !index.is_queryable());
-    // An index that is being filled may be deleted all the same.
-    let ends_it = online == 1
+    let in_progress = table.global_indexes.iter().any(|index| !index.is_queryable());
+    // As an exception, an index may be deleted while it is backfilling.
+    let cancels_backfill = online == 1
         && update.indexes.iter().any(|change| {
-            let ended = match change {
+            let deleted = match change {
                 IndexUpdate::Delete { name } => table.global_index(name),
                 IndexUpdate::DeleteVector { name } => table.vector_index(name).map(|(index, _)| index),
                 IndexUpdate::Create(_) | IndexUpdate::Update { .. } => None,
             };
-            ended.is_some_and(|index| index.status == IndexStatus::Backfilling)
+            deleted.is_some_and(|index| index.status == IndexStatus::Backfilling)
         });
-    if online > 1 || online == 1 && under_way && !ends_it {
-        return limit("Only 1 online index can be created or deleted simultaneously per table".to_owned());
+    if online > 1 || online == 1 && in_progress && !cancels_backfill {
+        return limit_exceeded("Only 1 online index can be created or deleted simultaneously per table".to_owned());
     }
-    follow_billing_mode(table, update)?;
-    let mut made = None;
+    inherit_billing_mode(table, update)?;
+    let mut created = None;
     for change in &update.indexes {
         match change {
             IndexUpdate::Create(spec) => {
-                add(table, next, spec.clone(), quotas)?;
-                made = table.global_indexes.last().map(|index| (index.id, index.warm_throughput));
+                add(table, next_id, spec.clone(), quotas)?;
+                created = table.global_indexes.last().map(|index| (index.id, index.warm_throughput));
             }
             IndexUpdate::Update { name, capacity } => {
                 quotas.check_update(Resource::Index(name), capacity)?;
@@ -165,7 +168,7 @@ pub(super) fn update(
             IndexUpdate::DeleteVector { name } => index_named(table, name, true)?.status = IndexStatus::Deleting,
         }
     }
-    Ok(made)
+    Ok(created)
 }
 
 fn index_named<'t>(
@@ -173,13 +176,14 @@ fn index_named<'t>(
     name: &str,
     is_vector: bool,
 ) -> Result<&'t mut GlobalIndex, CatalogRefusal> {
-    let is_it = |index: &&mut GlobalIndex| index.name == name && index.vector.is_some() == is_vector && index.is_fed();
-    let found = table.global_indexes.iter_mut().find(is_it);
+    let is_match =
+        |index: &&mut GlobalIndex| index.name == name && index.vector.is_some() == is_vector && index.is_maintained();
+    let found = table.global_indexes.iter_mut().find(is_match);
     found.ok_or_else(|| CatalogRefusal::NoSuchIndex(name.to_owned()))
 }
 
-/// Gives all indexes the billing mode of their table.
-fn follow_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
+/// Switches all indexes to the billing mode of their table.
+fn inherit_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
     let on_demand = matches!(table.billing, Billing::OnDemand { .. });
     let mut without_units: Vec<String> = Vec::new();
     for index in &mut table.global_indexes {
@@ -190,11 +194,11 @@ fn follow_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Re
             }
             (Billing::OnDemand { .. }, false) if index.vector.is_some() => return vector_indexes::needs_on_demand(),
             (Billing::OnDemand { .. }, false) => {
-                let asked = update.indexes.iter().find_map(|change| match change {
+                let requested = update.indexes.iter().find_map(|change| match change {
                     IndexUpdate::Update { name, capacity } if *name == index.name => capacity.throughput,
                     _ => None,
                 });
-                let Some(throughput) = asked else {
+                let Some(throughput) = requested else {
                     without_units.push(index.name.clone());
                     continue;
                 };
@@ -208,23 +212,23 @@ fn follow_billing_mode(table: &mut TableDescription, update: &TableUpdate) -> Re
     }
 }
 
-/// Makes an index provisioned with that throughput or, without one, on-demand.
+/// Switches an index to provisioned mode with `throughput`, or to on-demand mode if `throughput` is `None`.
 pub(super) fn set_billing_mode(index: &mut GlobalIndex, throughput: Option<Throughput>) {
     index.billing = throughput.map_or(Billing::OnDemand { throughput: None }, table_update::provisioned);
     index.warm_throughput = max_throughput(index.warm_throughput, throughput.unwrap_or(ON_DEMAND_WARM));
 }
 
 fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
-    let asks_nothing = *capacity == CapacityUpdate::default();
+    let is_empty_update = *capacity == CapacityUpdate::default();
     match (&index.billing, capacity.throughput) {
-        (Billing::OnDemand { .. }, throughput) if throughput.is_some() || asks_nothing => {
+        (Billing::OnDemand { .. }, throughput) if throughput.is_some() || is_empty_update => {
             return invalid(format!(
                 "The only Updates for index: {} when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, \
                  WarmThroughput",
                 index.name
             ));
         }
-        (Billing::Provisioned { .. }, None) if asks_nothing => return invalid(no_units(&index.name)),
+        (Billing::Provisioned { .. }, None) if is_empty_update => return invalid(missing_units_message(&index.name)),
         (_, None) => {}
         (_, Some(throughput)) => {
             table_update::set_provisioned(&mut index.billing, &mut index.warm_throughput, throughput, at)?;
@@ -237,7 +241,8 @@ fn update_capacity(index: &mut GlobalIndex, capacity: &CapacityUpdate, at: &Stam
     Ok(())
 }
 
-/// Called when all partitions have the index's description. An index that was made with its table has no items to backfill.
+/// Advances an index's status once all partitions have its description. An index created together with its table skips
+/// the backfill, because the table is empty.
 pub(super) fn ready(index: &mut GlobalIndex, table_is_new: bool) {
     index.status = match index.status {
         IndexStatus::Creating if table_is_new => IndexStatus::Active,
@@ -251,19 +256,20 @@ impl Catalog {
     pub(super) fn index_backfilled(&mut self, table: TableId, index: TableId) -> Outcome {
         let Some(table) = self.tables.get(&table) else { return Outcome::Unchanged };
         let mut changed = TableDescription::clone(table);
-        let filled = changed.global_indexes.iter_mut().find(|filled| filled.id == index);
-        let Some(filled) = filled.filter(|filled| filled.status == IndexStatus::Backfilling) else {
+        let backfilled = changed.global_indexes.iter_mut().find(|backfilled| backfilled.id == index);
+        let Some(backfilled) = backfilled.filter(|backfilled| backfilled.status == IndexStatus::Backfilling) else {
             return Outcome::Unchanged;
         };
-        filled.status = IndexStatus::Active;
+        backfilled.status = IndexStatus::Active;
         Outcome::Table(self.put_table(changed))
     }
 
-    /// The description's version stays, as the table's partitions know that the index is being deleted.
+    /// Removes a DELETING index from the catalog. The table's version is not incremented, because the table's
+    /// partitions already know about the deletion.
     pub(super) fn index_deleted(&mut self, table: TableId, index: TableId) -> Outcome {
         let Some(table) = self.tables.get(&table) else { return Outcome::Unchanged };
-        let is_it = |gone: &&GlobalIndex| gone.id == index && gone.status == IndexStatus::Deleting;
-        if table.status != TableStatus::Active || !table.global_indexes.iter().any(|gone| is_it(&gone)) {
+        let is_match = |candidate: &&GlobalIndex| candidate.id == index && candidate.status == IndexStatus::Deleting;
+        if table.status != TableStatus::Active || !table.global_indexes.iter().any(|candidate| is_match(&candidate)) {
             return Outcome::Unchanged;
         }
         let mut changed = TableDescription::clone(table);

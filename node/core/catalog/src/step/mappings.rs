@@ -48,7 +48,7 @@ impl Mappings {
         }
         if self.0.len() >= MAPPINGS_MAX || of_stream().count() >= MAPPINGS_OF_STREAM_MAX {
             return Err(CatalogRefusal::LimitExceeded(format!(
-                "There are {MAPPINGS_OF_STREAM_MAX} event source mappings of the stream, or {MAPPINGS_MAX} in all"
+                "Too many event source mappings: the limit is {MAPPINGS_OF_STREAM_MAX} per stream and {MAPPINGS_MAX} in total"
             )));
         }
         let (state, version, result) = (MappingState::Creating, 0, ProcessingResult::NoRecords);
@@ -78,24 +78,24 @@ impl Mappings {
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
         let mapping = self.changeable(id)?;
-        let is_twin = |other: &&Arc<Mapping>| {
+        let is_duplicate = |other: &&Arc<Mapping>| {
             (other.table, other.stream, &other.settings.function) == (mapping.table, mapping.stream, &settings.function)
         };
-        if let Some(twin) = self.0.values().filter(is_twin).find(|other| other.id != id) {
-            return Err(CatalogRefusal::MappingExists(twin.id));
+        if let Some(duplicate) = self.0.values().filter(is_duplicate).find(|other| other.id != id) {
+            return Err(CatalogRefusal::MappingExists(duplicate.id));
         }
         let enabled = enabled.unwrap_or(mapping.enabled);
         let state = match (mapping.enabled, enabled) {
             (false, true) => MappingState::Enabling,
             (true, false) => MappingState::Disabling,
             (true, true) => MappingState::Updating,
-            // No partition has to know, as the mapping does not run.
+            // The mapping stays disabled, so no partition needs to be notified.
             (false, false) => MappingState::Disabled,
         };
         Ok(self.put(Mapping { settings, enabled, state, ..mapping }, at))
     }
 
-    /// The mapping, unless an earlier change of it is incomplete.
+    /// Returns a copy of the mapping, or an error if it does not exist or an earlier change to it is still in progress.
     fn changeable(&self, id: MappingId) -> Result<Mapping, CatalogRefusal> {
         let mapping = self.0.get(&id).ok_or(CatalogRefusal::NoSuchMapping(id))?;
         match mapping.state {

@@ -1,4 +1,4 @@
-//! Nodes join, start again and are removed.
+//! Handles nodes joining the cluster, restarting and being removed.
 
 use crate::{
     Catalog, CatalogRefusal, ClusterIdentity, FIRST_NODE, FIRST_REPLICA, JOIN_TOKENS_MAX, JoinToken, JoinTokenHash,
@@ -41,7 +41,7 @@ impl Catalog {
         token: Option<&JoinTokenHash>,
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
-        // A node whose first reply was lost asks again, and must get the same id.
+        // A node retries its join request if the reply was lost, and must then get the same id.
         let known = self.node_of(node.directory);
         if token.is_some_and(|token| !self.admits(node.directory, token, at.now_ms)) {
             return Err(CatalogRefusal::BadJoinToken);
@@ -63,21 +63,21 @@ impl Catalog {
     }
 
     pub(super) fn update_node(&mut self, id: NodeId, node: NodeInfo) -> Result<Outcome, CatalogRefusal> {
-        let is_readable = check_format(self, &node);
+        let format_check = check_format(self, &node);
         let known = self
             .nodes
             .get_mut(&id)
             .filter(|known| known.state == NodeState::Joined)
             .ok_or(CatalogRefusal::NoSuchNode(id))?;
         if known.info.directory != node.directory {
-            return Err(CatalogRefusal::OtherDirectory(id));
+            return Err(CatalogRefusal::DirectoryMismatch(id));
         }
         if known.info == node {
             return Ok(Outcome::Unchanged);
         }
-        is_readable?;
+        format_check?;
         if node.start_counter <= known.info.start_counter {
-            return Err(CatalogRefusal::DirectorySetBack {
+            return Err(CatalogRefusal::DirectoryRolledBack {
                 id,
                 known: known.info.start_counter,
                 shown: node.start_counter,
@@ -88,16 +88,16 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    /// Raises the cluster's format to the newest one that all nodes can read.
+    /// Raises the cluster's data format version to the newest one that all nodes can read.
     pub(crate) fn raise_format(&mut self) {
         let common = self.joined_nodes().map(|node| node.info.format).min().unwrap_or(0);
         self.format = self.format.max(common);
     }
 
     pub(super) fn remove_node(&mut self, id: NodeId) -> Result<Outcome, CatalogRefusal> {
-        let (joined_count, alone) = (self.joined_nodes().count(), self.partition_with_only_voter(id));
+        let (joined_count, sole_voter_partition) = (self.joined_nodes().count(), self.partition_with_only_voter(id));
         let node = self.node(id).ok_or(CatalogRefusal::NoSuchNode(id))?;
-        match (node.state, alone) {
+        match (node.state, sole_voter_partition) {
             (NodeState::Removed, _) => Ok(Outcome::Unchanged),
             (NodeState::Joined, _) if joined_count == 1 => Err(CatalogRefusal::LastNode(id)),
             (NodeState::Joined, Some(partition)) => Err(CatalogRefusal::OnlyVoter { node: id, partition }),
@@ -108,15 +108,16 @@ impl Catalog {
         }
     }
 
-    /// A partition whose only voter is on that node. Its data would be lost with the node.
+    /// Returns a partition whose only remaining voter is on node `id`. Removing the node would lose that partition's
+    /// data.
     fn partition_with_only_voter(&self, id: NodeId) -> Option<PartitionId> {
         let is_joined = |node: NodeId| self.node(node).is_some_and(|node| node.state == NodeState::Joined);
-        let mut alone = self.partitions().filter(|partition| {
+        let mut matching = self.partitions().filter(|partition| {
             let mut voters = partition.members.iter().filter(|member| member.role == Role::Voter);
             voters.clone().any(|voter| voter.node == id)
                 && !voters.any(|voter| voter.node != id && is_joined(voter.node))
         });
-        alone.next().map(|partition| partition.id)
+        matching.next().map(|partition| partition.id)
     }
 
     pub(super) fn add_join_token(&mut self, hash: JoinTokenHash, token: JoinToken) -> Result<Outcome, CatalogRefusal> {
@@ -139,7 +140,7 @@ fn joined(id: NodeId, info: NodeInfo, at: &Stamp) -> NodeDescription {
 
 fn check_format(catalog: &Catalog, node: &NodeInfo) -> Result<(), CatalogRefusal> {
     match node.format < catalog.format {
-        true => Err(CatalogRefusal::OldProgram { reads: node.format, needed: catalog.format }),
+        true => Err(CatalogRefusal::ReleaseTooOld { reads: node.format, needed: catalog.format }),
         false => Ok(()),
     }
 }

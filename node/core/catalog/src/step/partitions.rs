@@ -1,4 +1,4 @@
-//! Plans for other members of a partition, and what became of them.
+//! Creates, reverses, drops and completes plans to change a partition's membership.
 
 use crate::{
     Catalog, CatalogRefusal, Member, MembershipPlan, MembershipProposal, NodeState, Outcome, PartitionDescription,
@@ -17,7 +17,8 @@ pub(super) fn reverse_plan(catalog: &mut Catalog, partition: PartitionId, epoch:
 }
 
 impl Catalog {
-    /// Accepts a proposal, and gives ids to the new replicas. Refused if the partition has changed since the proposal was made.
+    /// Accepts a proposed membership change: stores it as the partition's pending change (plan) and assigns ids to the
+    /// new replicas. Fails if the partition's epoch has changed since the proposal was made.
     pub(super) fn plan_members(&mut self, proposal: &MembershipProposal) -> Result<Outcome, CatalogRefusal> {
         let id = proposal.partition;
         let partition = self.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
@@ -27,7 +28,7 @@ impl Catalog {
         if self.plans.contains_key(&id) {
             return Err(CatalogRefusal::PlanExists(id));
         }
-        if !self.is_possible(partition, proposal) {
+        if !self.is_valid_proposal(partition, proposal) {
             return Err(CatalogRefusal::BadPlan(id));
         }
         let mut members = proposal.keep.clone();
@@ -40,9 +41,9 @@ impl Catalog {
         Ok(Outcome::Planned(plan))
     }
 
-    /// Whether each node has at most one member, one member votes, the partition has the members to keep, and the nodes of new members
-    /// belong to the cluster.
-    fn is_possible(&self, partition: &PartitionDescription, proposal: &MembershipProposal) -> bool {
+    /// Returns whether a membership proposal is valid: no node has two members, there is at least one voter, the kept
+    /// members exist, and new members are on nodes that belong to the cluster.
+    fn is_valid_proposal(&self, partition: &PartitionDescription, proposal: &MembershipProposal) -> bool {
         let nodes: Vec<NodeId> =
             proposal.keep.iter().map(|member| member.node).chain(proposal.add.iter().map(|(node, _)| *node)).collect();
         let distinct: BTreeSet<NodeId> = nodes.iter().copied().collect();
@@ -59,8 +60,8 @@ impl Catalog {
     }
 
     pub(super) fn drop_plan(&mut self, partition: PartitionId, epoch: u64) -> Outcome {
-        let is_it = self.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
-        super::done_if(is_it && self.plans.remove(&partition).is_some())
+        let is_current = self.plans.get(&partition).is_some_and(|plan| plan.epoch == epoch);
+        super::done_if(is_current && self.plans.remove(&partition).is_some())
     }
 
     pub(super) fn members_changed(
@@ -72,11 +73,13 @@ impl Catalog {
         let known = self.partitions.get(&id).ok_or(CatalogRefusal::NoSuchPartition(id))?;
         let Some(plan) = self.plans.get(&id) else { return Ok(Outcome::Unchanged) };
         let is_current = plan.epoch + 1 == epoch && target(self, known) == members;
-        if !is_current && !stator_mutants::is(Mutant::BelieveLateReport) {
+        if !is_current && !stator_mutants::is(Mutant::AcceptStaleReport) {
             return Ok(Outcome::Unchanged);
         }
-        for gone in known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica)) {
-            self.lost_replicas.remove(&gone.replica);
+        for removed in
+            known.members.iter().filter(|member| !members.iter().any(|other| other.replica == member.replica))
+        {
+            self.lost_replicas.remove(&removed.replica);
         }
         let partition = Arc::new(PartitionDescription { epoch, members, ..PartitionDescription::clone(known) });
         self.routing.put(&partition);

@@ -1,31 +1,33 @@
-//! Links with other clusters, each a region.
+//! Links and unlinks other clusters. Each linked cluster is a region.
 
 use super::{done_if, global_tables};
 use crate::{
-    Catalog, Introduction, LinkedRegion, Outcome, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal,
+    Catalog, LinkOrigin, LinkedRegion, Outcome, REGION_CONTACTS_MAX, REGIONS_MAX, RegionChange, RegionRefusal,
     RegionToken, RegionTokenHash, Stamp, region::UnlinkedRegion,
 };
 use stator_item::RegionId;
 
-/// The first format of clusters whose nodes all know regions.
+/// First cluster format that supports regions.
 const REGIONS_FORMAT: u32 = 2;
-/// Most region tokens that have not expired.
+/// Maximum number of unexpired region tokens.
 const REGION_TOKENS_MAX: usize = 100;
-/// Most regions that are remembered as unlinked. They are told of only as long as some region has not forgotten them.
+/// Maximum number of unlinked regions to remember. A record is needed only while some other region still advertises the
+/// unlinked one.
 const UNLINKED_MAX: usize = 1_000;
 const NAME_BYTES_MAX: usize = 40;
 const CONTACT_BYTES_MAX: usize = 260;
 const AUTHORITY_BYTES_MAX: usize = 4 << 10;
-/// Tables that a refusal names.
+/// Maximum number of table names listed in an error.
 const TABLES_NAMED_MAX: usize = 10;
 
 impl RegionChange {
-    /// Whether the cluster can have regions. To be asked before a change is sent, as old nodes could not read it.
+    /// Checks that all nodes support regions. Call this before proposing a region change, because older nodes cannot
+    /// decode one.
     pub fn check_format(catalog: &Catalog) -> Result<(), RegionRefusal> {
         if catalog.format < REGIONS_FORMAT { Err(RegionRefusal::OldNodes) } else { Ok(()) }
     }
 
-    pub(super) fn make(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, RegionRefusal> {
+    pub(super) fn apply(self, catalog: &mut Catalog, at: &Stamp) -> Result<Outcome, RegionRefusal> {
         RegionChange::check_format(catalog)?;
         match self {
             RegionChange::AddToken { token, expires_ms, with_keys } => {
@@ -34,42 +36,41 @@ impl RegionChange {
             RegionChange::Link { regions, account_id, by } => {
                 let own = catalog.identity.as_ref().map(|cluster| &cluster.account_id);
                 if let Some(own) = own.filter(|own| **own != account_id) {
-                    return Err(RegionRefusal::OtherAccount { own: own.clone(), other: account_id });
+                    return Err(RegionRefusal::AccountMismatch { own: own.clone(), other: account_id });
                 }
                 link(catalog, regions, by, at)
             }
             RegionChange::Unlink { id } => unlink(catalog, id, at),
             RegionChange::CopyAccessKeys(keys) => catalog.access_keys.copy(keys),
-            RegionChange::ReplaceAuthority { id, authority_pem, version } => {
-                replace_authority(catalog, id, authority_pem, version)
-            }
+            RegionChange::ReplaceCa { id, ca_pem, version } => replace_authority(catalog, id, ca_pem, version),
         }
     }
 }
 
 impl RegionTokenHash {
-    /// Whether a cluster may be linked with the token at that time, in milliseconds since 1970.
+    /// Returns whether this token allows cluster `cluster_id` to link at `now_ms` (milliseconds since the Unix epoch).
     pub fn admits(&self, catalog: &Catalog, cluster_id: u128, now_ms: u64) -> bool {
         let token = catalog.region_tokens.get(self).filter(|token| now_ms < token.expires_ms);
         token.is_some_and(|token| token.cluster_id.is_none_or(|known| known == cluster_id))
     }
 
-    /// Whether the clusters that are linked with the token copy each other's access keys.
+    /// Returns whether clusters linked with this token copy each other's access keys.
     pub fn copies_keys(&self, catalog: &Catalog) -> bool {
         catalog.region_tokens.get(self).is_some_and(|token| token.with_keys)
     }
 }
 
 impl LinkedRegion {
-    /// Whether the region may copy access keys at that time, in milliseconds since 1970: it came with a token for that, which is still good.
+    /// Returns whether this linked region may copy the local cluster's access keys at `now_ms` (milliseconds since the
+    /// Unix epoch). The region must have been linked with a token that allows this and has not expired.
     pub fn may_copy_keys(&self, catalog: &Catalog, now_ms: u64) -> bool {
         let mut tokens = catalog.region_tokens.values().filter(|token| token.cluster_id == Some(self.cluster_id));
         tokens.any(|token| token.with_keys && now_ms < token.expires_ms)
     }
 
-    /// Whether a cluster with that catalog learns something when it is told of this region: contacts, or a link that was made since it
-    /// unlinked the region itself.
-    pub fn is_news(&self, catalog: &Catalog) -> bool {
+    /// Returns whether this description of a linked region has information that `catalog` lacks: new contact addresses,
+    /// or a region that is not linked yet. A link that was created before `catalog` unlinked the region does not count.
+    pub fn has_new_info(&self, catalog: &Catalog) -> bool {
         match catalog.regions.get(&self.id) {
             Some(known) => self.contacts.iter().any(|contact| !known.contacts.contains(contact)),
             None => {
@@ -80,11 +81,11 @@ impl LinkedRegion {
     }
 
     fn check(&self) -> Result<(), RegionRefusal> {
-        let is_named = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let is_name_char = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         let is_valid = (1..=NAME_BYTES_MAX).contains(&self.name.len())
-            && self.name.bytes().all(is_named)
+            && self.name.bytes().all(is_name_char)
             && self.id == RegionId::of_cluster(self.cluster_id)
-            && self.authority_pem.len() <= AUTHORITY_BYTES_MAX
+            && self.ca_pem.len() <= AUTHORITY_BYTES_MAX
             && self.contacts.iter().all(|contact| contact.len() <= CONTACT_BYTES_MAX);
         if is_valid { Ok(()) } else { Err(RegionRefusal::Malformed(self.name.chars().take(NAME_BYTES_MAX).collect())) }
     }
@@ -93,7 +94,7 @@ impl LinkedRegion {
 fn add_token(
     catalog: &mut Catalog,
     token: RegionTokenHash,
-    made: RegionToken,
+    details: RegionToken,
     at: &Stamp,
 ) -> Result<Outcome, RegionRefusal> {
     if catalog.region_tokens.contains_key(&token) {
@@ -103,14 +104,14 @@ fn add_token(
         return Err(RegionRefusal::TokensMax { max: REGION_TOKENS_MAX });
     }
     catalog.region_tokens.retain(|_, known| at.now_ms < known.expires_ms);
-    catalog.region_tokens.insert(token, made);
+    catalog.region_tokens.insert(token, details);
     Ok(Outcome::Done)
 }
 
 fn link(
     catalog: &mut Catalog,
     regions: Vec<LinkedRegion>,
-    by: Introduction,
+    by: LinkOrigin,
     at: &Stamp,
 ) -> Result<Outcome, RegionRefusal> {
     let Some(own) = catalog.identity.as_ref().map(|cluster| (cluster.cluster_id, cluster.region.clone())) else {
@@ -121,16 +122,16 @@ fn link(
         return Err(RegionRefusal::SameCluster);
     }
     let mut tokens = catalog.region_tokens.clone();
-    if let Introduction::Token(token) = by {
+    if let LinkOrigin::Token(token) = by {
         let known = tokens.get_mut(&token).filter(|_| first.is_some_and(|id| token.admits(catalog, id, at.now_ms)));
         known.ok_or(RegionRefusal::BadToken)?.cluster_id = first;
     }
     let mut linked = catalog.regions.clone();
     for mut region in regions.into_iter().filter(|region| region.cluster_id != own.0) {
         match by {
-            Introduction::Region if !region.is_news(catalog) => continue,
-            Introduction::Region => {}
-            Introduction::Operator | Introduction::Token(_) => region.linked_ms = at.now_ms,
+            LinkOrigin::Region if !region.has_new_info(catalog) => continue,
+            LinkOrigin::Region => {}
+            LinkOrigin::Operator | LinkOrigin::Token(_) => region.linked_ms = at.now_ms,
         }
         region.check()?;
         let others = linked.values().map(|other| (other.cluster_id, &other.name)).chain([(own.0, &own.1)]);
@@ -143,7 +144,7 @@ fn link(
             }
         }
         let known = linked.remove(&region.id);
-        linked.insert(region.id, with_known(region, known)?);
+        linked.insert(region.id, merge_with_known(region, known)?);
     }
     if linked.len() > REGIONS_MAX {
         return Err(RegionRefusal::RegionsMax { max: REGIONS_MAX });
@@ -154,17 +155,19 @@ fn link(
     Ok(done_if(changed))
 }
 
-/// The region as it is known, with new contacts before the others: one of those may be a balancer that the region itself does not know.
-fn with_known(mut region: LinkedRegion, known: Option<LinkedRegion>) -> Result<LinkedRegion, RegionRefusal> {
+/// Merges a region's description with the stored one. New contact addresses come first. Stored ones are kept, because
+/// one of them may be a load balancer that the region itself does not know about.
+fn merge_with_known(mut region: LinkedRegion, known: Option<LinkedRegion>) -> Result<LinkedRegion, RegionRefusal> {
     if let Some(mut known) = known {
-        // It may be replacing its authorities, and tells of that itself.
-        if !share_certificate(&known.authority_pem, &region.authority_pem) {
-            return Err(RegionRefusal::OtherAuthority(region.name));
+        // One CA certificate in common with the stored description is enough, because the region may be rotating its
+        // CA. The region reports its new CA separately.
+        if !share_certificate(&known.ca_pem, &region.ca_pem) {
+            return Err(RegionRefusal::CaMismatch(region.name));
         }
         region.contacts.retain(|contact| !known.contacts.contains(contact));
         region.contacts.append(&mut known.contacts);
         region.linked_ms = known.linked_ms;
-        (region.authority_pem, region.authority_version) = (known.authority_pem, known.authority_version);
+        (region.ca_pem, region.ca_version) = (known.ca_pem, known.ca_version);
     }
     region.contacts.truncate(REGION_CONTACTS_MAX);
     Ok(region)
@@ -179,12 +182,12 @@ fn share_certificate(one: &str, other: &str) -> bool {
 fn replace_authority(
     catalog: &mut Catalog,
     id: RegionId,
-    authority_pem: String,
+    ca_pem: String,
     version: u64,
 ) -> Result<Outcome, RegionRefusal> {
     match catalog.regions.get_mut(&id) {
-        Some(known) if known.authority_version < version => {
-            let region = LinkedRegion { authority_pem, authority_version: version, ..known.clone() };
+        Some(known) if known.ca_version < version => {
+            let region = LinkedRegion { ca_pem, ca_version: version, ..known.clone() };
             region.check()?;
             *known = region;
             Ok(Outcome::Done)
@@ -203,11 +206,11 @@ fn unlink(catalog: &mut Catalog, id: RegionId, at: &Stamp) -> Result<Outcome, Re
     if !tables.is_empty() {
         return Err(RegionRefusal::HasReplicas { region: region.name.clone(), tables });
     }
-    // What it was once linked with does not let it in again.
+    // Revoke the link tokens that the region used, so that it cannot link again with them.
     let (cluster_id, name) = (region.cluster_id, region.name.clone());
     catalog.region_tokens.retain(|_, token| token.cluster_id != Some(cluster_id));
     catalog.regions.remove(&id);
-    global_tables::unlinked(catalog, id);
+    global_tables::on_region_unlinked(catalog, id);
     if catalog.unlinked_regions.len() >= UNLINKED_MAX {
         let oldest = catalog.unlinked_regions.iter().min_by_key(|(_, region)| region.unlinked_ms).map(|(id, _)| *id);
         oldest.and_then(|oldest| catalog.unlinked_regions.remove(&oldest));

@@ -1,4 +1,4 @@
-//! Changes resource-based policies, and removes them with their table or stream.
+//! Changes resource-based policies, and removes them when their table or stream is removed.
 
 use crate::{
     Catalog, CatalogRefusal, ExpectedPolicy, Outcome, RESOURCE_POLICIES_BYTES_MAX, ResourcePolicy,
@@ -17,7 +17,8 @@ impl Catalog {
         self.resource_policies.change(table, change, &mut self.last_ids.resource_policy, at)
     }
 
-    /// The id of the table that has the policy or its stream. A stream's table may be deleted.
+    /// Returns the id of the table that a policy, or the policy's stream, belongs to. For a stream, the table may
+    /// already be deleted.
     fn policy_holder(&self, name: &str, stream: Option<StreamLabel>, at: &Stamp) -> Result<TableId, CatalogRefusal> {
         if let Some(label) = stream {
             return self.stream(name, label, at.now_ms).map(|(table, _)| table.id).ok_or(CatalogRefusal::NoSuchStream);
@@ -31,7 +32,7 @@ impl Catalog {
 }
 
 impl ResourcePolicies {
-    /// `last_revision` is the revision of the policy that was stored last.
+    /// Puts or deletes a policy. `last_revision` is the most recently assigned revision of any policy.
     fn change(
         &mut self,
         table: TableId,
@@ -67,18 +68,18 @@ impl ResourcePolicies {
         }
     }
 
-    /// Refuses to add `bytes` if all policies together would be too large.
+    /// Fails if adding `bytes` would exceed the limit on the total size of all policies.
     pub(super) fn check_bytes(&self, bytes: usize) -> Result<(), CatalogRefusal> {
-        let taken: usize = self.0.values().map(|policy| policy.document.len()).sum();
-        if taken + bytes > RESOURCE_POLICIES_BYTES_MAX {
+        let used: usize = self.0.values().map(|policy| policy.document.len()).sum();
+        if used + bytes > RESOURCE_POLICIES_BYTES_MAX {
             return Err(CatalogRefusal::LimitExceeded(format!(
-                "Subscriber limit exceeded: All resource-based policies together can have {RESOURCE_POLICIES_BYTES_MAX} bytes"
+                "Subscriber limit exceeded: The total size of all resource-based policies is limited to {RESOURCE_POLICIES_BYTES_MAX} bytes"
             )));
         }
         Ok(())
     }
 
-    /// Returns the policy's new revision.
+    /// Stores a policy and returns its new revision.
     pub(super) fn put(
         &mut self,
         holder: (TableId, Option<StreamLabel>),
@@ -86,7 +87,7 @@ impl ResourcePolicies {
         last_revision: &mut u64,
         at: &Stamp,
     ) -> u64 {
-        // AWS's revisions are times, too.
+        // Policy revisions are timestamps, as in AWS.
         let revision = at.now_ms.max(*last_revision + 1);
         *last_revision = revision;
         self.0.insert(holder, ResourcePolicy { document, revision });

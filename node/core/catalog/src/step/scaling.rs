@@ -1,4 +1,4 @@
-//! Changes the scalable targets and policies of Application Auto Scaling, and capacities as these ask for.
+//! Changes Application Auto Scaling targets and policies, and applies the capacity changes that they trigger.
 
 use crate::{
     Billing, CapacityKind, CapacityUpdate, Catalog, CatalogRefusal, IndexStatus, IndexUpdate, Outcome,
@@ -12,10 +12,11 @@ use std::{
     sync::Arc,
 };
 
-/// The first format of a cluster whose global tables share how their writes are scaled.
+/// First cluster format version in which global tables replicate the auto scaling settings of their write capacity.
 const SHARED_FORMAT: u32 = 3;
 
-/// Makes the change. How writes of a global table are scaled is noted for its other regions, as all of them get all writes.
+/// Applies an auto scaling change. For a global table, the settings for write capacity are also recorded for the other
+/// regions, because every region receives every write.
 pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -> Result<Outcome, CatalogRefusal> {
     let resource = match &change {
         ScalingChange::Register { resource, .. }
@@ -31,12 +32,13 @@ pub(super) fn change(catalog: &mut Catalog, change: ScalingChange, at: &Stamp) -
         && let Some(global) = catalog.global_tables.get_mut(&dimension.table)
     {
         let target = catalog.scalable_targets.get(&dimension);
-        Arc::make_mut(global).settings.note_scaling(resource.index, target, (own, at.now_ms));
+        Arc::make_mut(global).settings.record_scaling(resource.index, target, (own, at.now_ms));
     }
     Ok(outcome)
 }
 
-/// The targets that other regions get: for writes of a table, and of its indexes by their names.
+/// Returns the scalable targets that are replicated to other regions: those for the write capacity of the table
+/// (`None`) and of its indexes (by name).
 pub(super) fn write_targets(
     catalog: &Catalog,
     table: TableId,
@@ -48,8 +50,13 @@ pub(super) fn write_targets(
         .filter_map(|(dimension, target)| Some((catalog.scaling_resource(&dimension)?.index, target)))
 }
 
-/// Makes a target as another region has it.
-pub(super) fn take(catalog: &mut Catalog, dimension: ScalableDimension, shared: Option<SharedTarget>, at: &Stamp) {
+/// Creates, updates or removes a scalable target to match another region's settings.
+pub(super) fn adopt_shared_target(
+    catalog: &mut Catalog,
+    dimension: ScalableDimension,
+    shared: Option<SharedTarget>,
+    at: &Stamp,
+) {
     let Some(SharedTarget { min, max, role_arn, suspended, policies }) = shared else {
         catalog.scalable_targets.remove(&dimension);
         return;
@@ -57,10 +64,10 @@ pub(super) fn take(catalog: &mut Catalog, dimension: ScalableDimension, shared: 
     if let Some(target) = catalog.scalable_targets.get_mut(&dimension) {
         target.policies.retain(|name, _| policies.contains_key(name));
     }
-    let asked =
+    let request =
         Registration { min: Some(min), max: Some(max), role_arn, suspended: Some(suspended), tags: BTreeMap::new() };
-    // That region has checked the same. What is refused all the same is left out, and keeps no other setting waiting.
-    let _ = catalog.register(dimension, asked, at);
+    // Ignore errors so that they do not block other settings. The originating region has already run the same checks.
+    let _ = catalog.register(dimension, request, at);
     for (name, tracking) in policies {
         let _ = catalog.put_policy(dimension, name, tracking, at);
     }
@@ -71,8 +78,8 @@ impl Catalog {
         match change {
             ScalingChange::Register { resource, min, max, role_arn, suspended, tags } => {
                 let dimension = self.existing_dimension(&resource)?;
-                let asked = Registration { min, max, role_arn, suspended, tags };
-                self.register(dimension, asked, at)
+                let request = Registration { min, max, role_arn, suspended, tags };
+                self.register(dimension, request, at)
             }
             ScalingChange::Deregister { resource } => {
                 let dimension = self.registered_dimension(&resource)?;
@@ -108,19 +115,19 @@ impl Catalog {
     fn register(
         &mut self,
         dimension: ScalableDimension,
-        asked: Registration,
+        request: Registration,
         at: &Stamp,
     ) -> Result<Outcome, CatalogRefusal> {
         let known = self.scalable_targets.get(&dimension);
-        let min = asked.min.or(known.map(|target| target.min));
-        let max = asked.max.or(known.map(|target| target.max));
+        let min = request.min.or(known.map(|target| target.min));
+        let max = request.max.or(known.map(|target| target.max));
         let (Some(min), Some(max)) = (min, max) else {
             return invalid("MinCapacity and MaxCapacity must both be specified for a new scalable target");
         };
         if min > max {
             return invalid("Maximum capacity cannot be less than minimum capacity");
         }
-        if known.is_some() && !asked.tags.is_empty() {
+        if known.is_some() && !request.tags.is_empty() {
             return invalid(
                 "Tags can only be specified when creating a scalable target. Use the TagResource API instead",
             );
@@ -136,7 +143,7 @@ impl Catalog {
                     role_arn: None,
                     created_ms: at.now_ms,
                     suspended: SuspendedState::default(),
-                    tags: asked.tags,
+                    tags: request.tags,
                     policies: BTreeMap::new(),
                     activities: VecDeque::new(),
                     last_out_ms: None,
@@ -146,9 +153,10 @@ impl Catalog {
             }
         };
         (target.min, target.max) = (min, max);
-        target.role_arn = asked.role_arn.or(target.role_arn);
-        target.suspended = asked.suspended.unwrap_or(target.suspended);
-        // Do not wait with the next scaling: it may succeed with the new limits.
+        target.role_arn = request.role_arn.or(target.role_arn);
+        target.suspended = request.suspended.unwrap_or(target.suspended);
+        // Let a failed scaling attempt be retried without the usual delay, because it may succeed with the new minimum
+        // and maximum.
         target.last_failed_ms = None;
         self.scalable_targets.insert(dimension, target);
         Ok(Outcome::Done)
@@ -194,7 +202,8 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    /// Changes a capacity as UpdateTable would. A refusal is recorded as a failed activity. Does nothing while the table is busy.
+    /// Changes provisioned capacity as UpdateTable would. A rejected change is recorded as a failed scaling activity.
+    /// Does nothing while the table is busy.
     fn scale(
         &mut self,
         dimension: ScalableDimension,
@@ -203,8 +212,11 @@ impl Catalog {
         at: &Stamp,
     ) -> Outcome {
         let Some(table) = self.tables.get(&dimension.table).cloned() else { return Outcome::Unchanged };
-        let is_as_seen = provisioned(&table, &dimension) == Some(from);
-        if !self.scalable_targets.contains_key(&dimension) || !is_as_seen || table.status != TableStatus::Active {
+        let is_expected_capacity = provisioned(&table, &dimension) == Some(from);
+        if !self.scalable_targets.contains_key(&dimension)
+            || !is_expected_capacity
+            || table.status != TableStatus::Active
+        {
             return Outcome::Unchanged;
         }
         let Some(update) = update(&table, &dimension, to) else { return Outcome::Unchanged };
@@ -222,7 +234,7 @@ impl Catalog {
     }
 }
 
-/// What RegisterScalableTarget asks for.
+/// The parameters of a RegisterScalableTarget request.
 struct Registration {
     min: Option<u64>,
     max: Option<u64>,
@@ -253,12 +265,12 @@ fn throughput(table: &TableDescription, dimension: &ScalableDimension) -> Option
     }
 }
 
-/// Units of a provisioned capacity; `None` if the table or index is on-demand or not active.
+/// Returns the provisioned capacity units of `dimension`, or `None` in on-demand mode or if the index is not ACTIVE.
 pub(crate) fn provisioned(table: &TableDescription, dimension: &ScalableDimension) -> Option<u64> {
     throughput(table, dimension).map(|throughput| units_of(&throughput, dimension.capacity_kind))
 }
 
-/// The UpdateTable that gives a capacity `to` units.
+/// Builds the UpdateTable request that sets the capacity of `dimension` to `to` units.
 fn update(table: &TableDescription, dimension: &ScalableDimension, to: u64) -> Option<TableUpdate> {
     let mut throughput = throughput(table, dimension)?;
     match dimension.capacity_kind {

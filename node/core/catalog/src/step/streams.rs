@@ -1,4 +1,5 @@
-//! Enables and disables streams, and removes them a day later, even if their table was deleted.
+//! Enables and disables streams. A disabled stream is removed after 24 hours, even if its table was deleted in the
+//! meantime.
 
 use crate::{
     Catalog, CatalogRefusal, DeletedTable, Outcome, Stamp, StreamDescription, StreamLabel, StreamStatus, StreamUpdate,
@@ -7,7 +8,8 @@ use crate::{
 use stator_item::TableId;
 use std::sync::Arc;
 
-/// Most streams of a table that may be read at once: one that is enabled and disabled again and again would grow without bound.
+/// Maximum number of readable streams per table. Without a limit, repeatedly enabling and disabling a stream would grow
+/// the catalog without bound.
 const STREAMS_MAX: usize = 32;
 
 impl Catalog {
@@ -38,22 +40,23 @@ impl Catalog {
         view: StreamView,
         at: &Stamp,
     ) -> Result<(), CatalogRefusal> {
-        table.streams.retain(|stream| !stream.is_over(at.now_ms));
+        table.streams.retain(|stream| !stream.is_expired(at.now_ms));
         if table.streams.len() >= STREAMS_MAX {
             return Err(CatalogRefusal::LimitExceeded(format!(
-                "Subscriber limit exceeded: A table can have {STREAMS_MAX} streams within 24 hours"
+                "Subscriber limit exceeded: A table can have at most {STREAMS_MAX} streams within 24 hours"
             )));
         }
-        // A stream's ARN has the table's name and this label, so no earlier stream of a table of that name may have the same label.
+        // A stream's ARN consists of the table name and the label, so the label must differ from those of all earlier
+        // streams under that table name.
         let deleted =
-            self.deleted_tables.values().map(|gone| &*gone.description).filter(|gone| gone.name == table.name);
+            self.deleted_tables.values().map(|entry| &*entry.description).filter(|entry| entry.name == table.name);
         let earlier = deleted.chain([&*table]).flat_map(|table| &table.streams).map(|stream| stream.label.0).max();
         let label = StreamLabel(earlier.map_or(at.now_ms, |earlier| at.now_ms.max(earlier.saturating_add(1))));
         table.streams.push(StreamDescription { label, view, status: StreamStatus::Enabling });
         Ok(())
     }
 
-    /// Keeps the description and partitions of a deleted table, as its streams can be read for another day.
+    /// Keeps the description and partitions of a deleted table, because its streams stay readable for 24 hours.
     pub(super) fn keep_streams_of(&mut self, table: Arc<TableDescription>, at: &Stamp) {
         let mut description = Arc::unwrap_or_clone(table);
         ready(&mut description, at);
@@ -61,34 +64,36 @@ impl Catalog {
         self.deleted_tables.insert(deleted.description.id, deleted);
     }
 
-    /// Removes streams that were disabled a day ago. Partitions drop the old records by themselves.
+    /// Removes the table's streams that were disabled at least 24 hours ago. Partitions drop the old records on their
+    /// own.
     pub(super) fn forget_streams(&mut self, id: TableId, now_ms: u64) -> Outcome {
         let forget = |table: &TableDescription| {
-            let mut left = table.clone();
-            left.streams.retain(|stream| !stream.is_over(now_ms));
-            (left.streams.len() != table.streams.len()).then_some(left)
+            let mut pruned = table.clone();
+            pruned.streams.retain(|stream| !stream.is_expired(now_ms));
+            (pruned.streams.len() != table.streams.len()).then_some(pruned)
         };
         if let Some(table) = self.tables.get(&id) {
             return match forget(table) {
-                Some(left) => {
-                    self.mappings.delete_without_stream(&left, now_ms);
-                    Outcome::Table(self.put_table(left))
+                Some(pruned) => {
+                    self.mappings.delete_without_stream(&pruned, now_ms);
+                    Outcome::Table(self.put_table(pruned))
                 }
                 None => Outcome::Unchanged,
             };
         }
         let Some(deleted) = self.deleted_tables.get_mut(&id) else { return Outcome::Unchanged };
-        let Some(left) = forget(&deleted.description) else { return Outcome::Unchanged };
-        if left.streams.is_empty() {
+        let Some(pruned) = forget(&deleted.description) else { return Outcome::Unchanged };
+        if pruned.streams.is_empty() {
             self.deleted_tables.remove(&id);
-            // The positions of mappings are in the partitions, which are removed as well.
+            // Remove the table's event source mappings too, because their stream positions are stored in the removed
+            // partitions.
             self.mappings.0.retain(|_, mapping| mapping.table != id);
             self.remove_partitions(id);
         } else {
-            deleted.description = Arc::new(left.clone());
-            self.mappings.delete_without_stream(&left, now_ms);
+            deleted.description = Arc::new(pruned.clone());
+            self.mappings.delete_without_stream(&pruned, now_ms);
         }
-        self.resource_policies.remove_without_stream(&left);
+        self.resource_policies.remove_without_stream(&pruned);
         Outcome::Done
     }
 }
@@ -100,7 +105,7 @@ pub(super) fn disable(table: &mut TableDescription) {
     }
 }
 
-/// Called when all partitions have the table's description.
+/// Completes the enabling or disabling of streams, once all partitions have the table's description.
 pub(super) fn ready(table: &mut TableDescription, at: &Stamp) {
     for stream in &mut table.streams {
         stream.status = match stream.status {

@@ -6,13 +6,13 @@ use crate::{
     TableUpdate, Throughput,
 };
 
-/// The greater read units and the greater write units of both.
+/// Returns the component-wise maximum of two throughputs.
 pub(super) fn max_throughput(one: Throughput, other: Throughput) -> Throughput {
     Throughput { read_units: one.read_units.max(other.read_units), write_units: one.write_units.max(other.write_units) }
 }
 
 pub(super) fn apply(table: &mut TableDescription, update: &TableUpdate, at: &Stamp) -> Result<(), CatalogRefusal> {
-    check_together(table, update)?;
+    check_exclusive_changes(table, update)?;
     change_billing(table, update, at)?;
     set_on_demand_limits(&mut table.billing, update.on_demand_read, update.on_demand_write)?;
     raise_warm_throughput(&mut table.warm_throughput, update.warm_read_units, update.warm_write_units, "table")?;
@@ -37,18 +37,18 @@ fn invalid<T>(text: &str) -> Result<T, CatalogRefusal> {
     Err(CatalogRefusal::Invalid(format!("One or more parameter values were invalid: {text}")))
 }
 
-/// Refuses an update that changes more than one of: indexes, the stream, capacity.
-fn check_together(table: &TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
-    let is_made_or_dropped = |change: &IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
-    let (indexes, stream) = (update.indexes.iter().any(is_made_or_dropped), update.stream.is_some());
-    // Declarative clients also send unchanged capacity.
+/// Rejects an update that does more than one of these: create or delete an index, change the stream, change capacity.
+fn check_exclusive_changes(table: &TableDescription, update: &TableUpdate) -> Result<(), CatalogRefusal> {
+    let is_create_or_delete = |change: &IndexUpdate| !matches!(change, IndexUpdate::Update { .. });
+    let (indexes, stream) = (update.indexes.iter().any(is_create_or_delete), update.stream.is_some());
+    // Unchanged capacity does not count as a change, because infrastructure-as-code tools send it with every update.
     let capacity = match &table.billing {
         Billing::OnDemand { .. } => {
             update.billing_mode == Some(BillingMode::Provisioned) || update.throughput.is_some()
         }
         Billing::Provisioned { throughput, .. } => {
             update.billing_mode == Some(BillingMode::OnDemand)
-                || update.throughput.is_some_and(|asked| asked != *throughput)
+                || update.throughput.is_some_and(|requested| requested != *throughput)
         }
     };
     match (indexes, stream, capacity) {
@@ -80,45 +80,47 @@ fn change_billing(table: &mut TableDescription, update: &TableUpdate, at: &Stamp
         }
         (_, BillingMode::Provisioned, None) => Ok(()),
         (_, BillingMode::Provisioned, Some(throughput)) => {
-            // Unchanged throughput is an error only if nothing else changes: declarative clients always send it.
-            let alone =
+            // Unchanged throughput is an error only if nothing else changes, because infrastructure-as-code tools
+            // always send it.
+            let is_only_change =
                 TableUpdate { billing_mode: None, throughput: None, ..update.clone() } == TableUpdate::default();
             let changed = set_provisioned(&mut table.billing, &mut table.warm_throughput, throughput, at)?;
-            if !changed && alone { Err(unchanged_throughput(throughput)) } else { Ok(()) }
+            if !changed && is_only_change { Err(unchanged_throughput(throughput)) } else { Ok(()) }
         }
     }
 }
 
-/// The billing of a table or index that becomes provisioned.
+/// Returns the initial billing state of a table or index that switches to provisioned mode.
 pub(super) fn provisioned(throughput: Throughput) -> Billing {
     Billing::Provisioned { throughput, last_increase_ms: None, last_decrease_ms: None, decreases_today: 0 }
 }
 
-/// Sets the provisioned throughput of a table or index. `false`: it is unchanged.
+/// Sets the provisioned throughput of a table or index. Returns whether it changed.
 pub(super) fn set_provisioned(
     billing: &mut Billing,
     warm: &mut Throughput,
-    asked: Throughput,
+    requested: Throughput,
     at: &Stamp,
 ) -> Result<bool, CatalogRefusal> {
-    let warmed = max_throughput(*warm, asked);
-    let Billing::Provisioned { throughput: now, last_increase_ms, last_decrease_ms, decreases_today } = billing else {
+    let warmed = max_throughput(*warm, requested);
+    let Billing::Provisioned { throughput: current, last_increase_ms, last_decrease_ms, decreases_today } = billing
+    else {
         *warm = warmed;
-        *billing = provisioned(asked);
+        *billing = provisioned(requested);
         return Ok(true);
     };
-    if *now == asked {
+    if *current == requested {
         return Ok(false);
     }
-    // If read and write units fall together, that is one decrease.
-    if asked.read_units < now.read_units || asked.write_units < now.write_units {
+    // Lowering read and write units in one request counts as one decrease.
+    if requested.read_units < current.read_units || requested.write_units < current.write_units {
         *decreases_today = capacity::count_decrease(*last_decrease_ms, *decreases_today, at)?;
         *last_decrease_ms = Some(at.now_ms);
     }
-    if asked.read_units > now.read_units || asked.write_units > now.write_units {
+    if requested.read_units > current.read_units || requested.write_units > current.write_units {
         *last_increase_ms = Some(at.now_ms);
     }
-    *now = asked;
+    *current = requested;
     *warm = warmed;
     Ok(true)
 }
@@ -132,7 +134,7 @@ fn unchanged_throughput(Throughput { read_units, write_units }: Throughput) -> C
     ))
 }
 
-/// Sets the on-demand limits of a table or index. `None` leaves one as it is.
+/// Sets the on-demand read and write limits of a table or index. `None` leaves that limit unchanged.
 pub(super) fn set_on_demand_limits(
     billing: &mut Billing,
     read: Option<OnDemandLimit>,
@@ -151,24 +153,24 @@ pub(super) fn set_on_demand_limits(
     Ok(())
 }
 
-/// Warm throughput of a table or index never falls.
+/// Raises the warm throughput of a table or index. Fails if a requested value is below the current one.
 pub(super) fn raise_warm_throughput(
     warm: &mut Throughput,
     read: Option<u64>,
     write: Option<u64>,
-    what: &str,
+    resource_kind: &str,
 ) -> Result<(), CatalogRefusal> {
-    for (name, asked, now) in
+    for (name, requested, current) in
         [("ReadUnitsPerSecond", read, &mut warm.read_units), ("WriteUnitsPerSecond", write, &mut warm.write_units)]
     {
-        let Some(asked) = asked else { continue };
-        if asked < *now {
+        let Some(requested) = requested else { continue };
+        if requested < *current {
             return invalid(&format!(
-                "Requested {name} for WarmThroughput for {what} is lower than current WarmThroughput, decreasing \
+                "Requested {name} for WarmThroughput for {resource_kind} is lower than current WarmThroughput, decreasing \
                  WarmThroughput is not supported"
             ));
         }
-        *now = asked;
+        *current = requested;
     }
     Ok(())
 }

@@ -2,14 +2,14 @@
 
 use super::{capacity::Resource, global_indexes, global_tables, streams, table_update};
 use crate::{
-    Accelerated, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, LocalIndex,
+    AcceleratorView, Billing, BillingSpec, Catalog, CatalogRefusal, ContributorInsights, InsightsMode, LocalIndex,
     LocalIndexSpec, ON_DEMAND_WARM, Outcome, Stamp, SystemTable, TABLES_BUSY_MAX, TABLES_MAX, TableDescription,
     TableSpec, TableStatus, TableUpdate, Throughput, TimeToLive, TimeToLiveStatus, TokenRange, placement,
 };
 use stator_item::{IndexNumber, NodeId, TableId};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most tags of a table.
+/// Maximum number of tags per table.
 const TAGS_MAX: usize = 50;
 const TOO_MANY_TAGS: &str = "Number of Tags exceed the current limit for the provided ResourceArn";
 
@@ -22,11 +22,11 @@ impl Catalog {
         avoid: &[NodeId],
         at: &Stamp,
     ) -> Result<Arc<TableDescription>, CatalogRefusal> {
-        let tables_max = tables_max.map_or(TABLES_MAX, |most| usize::try_from(most).unwrap_or(usize::MAX));
+        let tables_max = tables_max.map_or(TABLES_MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
         if self.table_ids.contains_key(&spec.name) {
             return Err(CatalogRefusal::TableExists(spec.name));
         }
-        debug_assert!(!SystemTable::is_name(&spec.name), "names of clients' tables are checked before");
+        debug_assert!(!SystemTable::is_name(&spec.name), "request validation rejects system table names");
         if self.table_ids.len() >= tables_max {
             return Err(CatalogRefusal::LimitExceeded(format!(
                 "Subscriber limit exceeded: There is a limit of {tables_max} tables per subscriber"
@@ -55,13 +55,13 @@ impl Catalog {
         }
         if self.format < table.format() {
             return Err(CatalogRefusal::Invalid(
-                "Some nodes of the cluster run an older program, which does not know this yet".to_owned(),
+                "Some nodes in the cluster run an older release that does not support this operation".to_owned(),
             ));
         }
         let expires = table.expires();
         let mut table = self.add_table(table.spec(), None, avoid, at)?;
         if expires {
-            // No partition has the table's description yet, so time to live is enabled from the start.
+            // No partition has the table's description yet, so time to live can be added to its first version.
             let mut described = TableDescription::clone(&table);
             let (attribute, status) = (SystemTable::EXPIRES.to_owned(), TimeToLiveStatus::Enabling);
             described.time_to_live = Some(TimeToLive { attribute, status, changed_ms: at.now_ms });
@@ -85,7 +85,7 @@ impl Catalog {
             self.enable_stream(&mut table, view, at)?;
         }
         for index in global_indexes {
-            // The table's own id comes first.
+            // The indexes get the ids directly after the table's id.
             let id = TableId(table.id.0 + 1 + table.global_indexes.len() as u64);
             global_indexes::add(&mut table, id, index, self.quotas())?;
         }
@@ -105,21 +105,23 @@ impl Catalog {
                 quotas.check_provisioned(Resource::Table, throughput)?;
             }
             BillingSpec::OnDemand { throughput } => {
-                quotas.check_on_demand(Resource::Table, throughput.unwrap_or_default().known())?;
+                quotas.check_on_demand(Resource::Table, throughput.unwrap_or_default().to_throughput())?;
             }
         }
         quotas.check_warm(Resource::Table, spec.warm_throughput)
     }
 
-    /// Makes the partitions of a new table or index. `setting` overrides their number.
+    /// Creates the partitions of a new table or index. If `count_override` is given, it overrides the computed number
+    /// of partitions.
     pub(super) fn place_partitions(
         &mut self,
         table: TableId,
         warm: Throughput,
-        setting: Option<u64>,
+        count_override: Option<u64>,
         placer: &mut placement::ReplicaPlacer,
     ) {
-        let count = placement::partitions_of_new_table(warm, Accelerated(self).storing_nodes().count(), setting);
+        let count =
+            placement::partitions_of_new_table(warm, AcceleratorView(self).storage_nodes().count(), count_override);
         for number in 0..count {
             placer.add_partition(self, table, TokenRange::slice(number, count), number);
         }
@@ -189,13 +191,13 @@ impl Catalog {
             self.update_stream(&mut table, stream, at)?;
         }
         let next = TableId(self.last_ids.table.0 + 1);
-        let made = global_indexes::update(&mut table, update, next, (quotas, at))?;
+        let new_index = global_indexes::update(&mut table, update, next, (quotas, at))?;
         if is_switched {
             self.record_on_demand_switch(table.id, at);
         }
         table.status = TableStatus::Updating;
         table.version += 1;
-        if let Some((id, warm)) = made {
+        if let Some((id, warm)) = new_index {
             self.last_ids.table = id;
             let mut placer = placement::ReplicaPlacer::of(self, avoid);
             self.place_partitions(id, warm, partitions, &mut placer);
@@ -221,7 +223,7 @@ impl Catalog {
             return Err(CatalogRefusal::TableBusy { name: name.to_owned(), status: TableStatus::Updating });
         }
         let table = TableDescription::clone(table);
-        if global_tables::leave(self, table.id)? {
+        if global_tables::start_replica_deletion(self, table.id)? {
             return Ok(Outcome::Table(Arc::new(TableDescription { status: TableStatus::Deleting, ..table })));
         }
         Ok(begin_deletion(self, table))
@@ -253,12 +255,12 @@ impl Catalog {
             self.system_table_ids.remove(&table.name);
             self.insights.remove(&id);
             self.accelerations.remove(&id);
-            // From that format on, the policy stays until the table's backups are gone.
+            // In newer cluster formats, the table's resource policy is kept until the table's backups are deleted.
             if self.format < crate::archive::SAFEGUARDS_FORMAT {
                 self.resource_policies.0.remove(&(id, None));
             }
             self.on_demand_switches.remove(&id);
-            global_tables::left(self, id);
+            global_tables::on_table_deleted(self, id);
             self.scalable_targets.retain(|dimension, _| dimension.table != id);
             for index in &table.global_indexes {
                 self.insights.remove(&index.id);
@@ -274,7 +276,7 @@ impl Catalog {
         Outcome::Done
     }
 
-    /// The description's version stays, as partitions do not use tags.
+    /// Adds and removes a table's tags. The table's version is not incremented, because partitions do not use tags.
     pub(super) fn change_tags(
         &mut self,
         name: &str,
@@ -311,7 +313,7 @@ impl Catalog {
         let id = match index {
             None => table.id,
             Some(index) => {
-                let found = table.global_index(index).filter(|index| index.is_fed());
+                let found = table.global_index(index).filter(|index| index.is_maintained());
                 found.ok_or_else(|| CatalogRefusal::NoSuchIndex(index.to_owned()))?.id
             }
         };
@@ -324,7 +326,7 @@ impl Catalog {
 }
 
 fn description(id: TableId, spec: TableSpec, at: &Stamp) -> TableDescription {
-    let least = match spec.billing {
+    let min_warm = match spec.billing {
         BillingSpec::OnDemand { .. } => ON_DEMAND_WARM,
         BillingSpec::Provisioned { throughput } => throughput,
     };
@@ -344,7 +346,7 @@ fn description(id: TableId, spec: TableSpec, at: &Stamp) -> TableDescription {
         local_indexes: spec.local_indexes.into_iter().enumerate().map(numbered).collect(),
         on_demand_since_ms: matches!(billing, Billing::OnDemand { .. }).then_some(at.now_ms),
         billing,
-        warm_throughput: table_update::max_throughput(least, spec.warm_throughput),
+        warm_throughput: table_update::max_throughput(min_warm, spec.warm_throughput),
         class: spec.class,
         class_changed_ms: None,
         deletion_protection: spec.deletion_protection,
@@ -362,7 +364,7 @@ fn numbered((position, index): (usize, LocalIndexSpec)) -> LocalIndex {
     LocalIndex { number: IndexNumber(number), name: index.name, range: index.range, projection: index.projection }
 }
 
-/// The table's partitions are to be closed; then it is gone.
+/// Marks a table as DELETING and disables its stream. The table is removed once its partitions are closed.
 pub(crate) fn begin_deletion(catalog: &mut Catalog, mut table: TableDescription) -> Outcome {
     table.status = TableStatus::Deleting;
     table.version += 1;

@@ -1,4 +1,5 @@
-//! What each change does and when it is refused; ids, coverage and determinism under random changes.
+//! Tests the effect of each catalog change and when it is rejected. Tests with random changes check id assignment,
+//! token range coverage and determinism.
 
 mod access_keys;
 mod authority;
@@ -52,7 +53,7 @@ pub(crate) fn create(table: TableSpec) -> Change {
     Change::CreateTable { table: Box::new(table), partitions: None, tables_max: None, avoid: Vec::new() }
 }
 
-/// A cluster of so many nodes, each in a zone of its own.
+/// Returns the catalog of a cluster with `nodes_count` nodes, each in its own zone.
 pub(crate) fn cluster(nodes_count: u64) -> Catalog {
     let mut catalog = Catalog::default();
     let identity = ClusterIdentity {
@@ -71,38 +72,40 @@ pub(crate) fn cluster(nodes_count: u64) -> Catalog {
     catalog
 }
 
-/// Makes a change at that time, and checks what holds for every change.
+/// Applies a change at `now_ms` and checks the invariants that hold for every change.
 pub(crate) fn step(catalog: &mut Catalog, now_ms: u64, change: Change) -> Result<Outcome, CatalogRefusal> {
     let before = catalog.clone();
     let outcome = catalog.step(change, &Stamp { now_ms });
     match outcome {
-        Err(_) | Ok(Outcome::Unchanged) => assert_eq!(*catalog, before, "nodes hear of no change: {outcome:?}"),
+        Err(_) | Ok(Outcome::Unchanged) => {
+            assert_eq!(*catalog, before, "a rejected or no-op change must not modify the catalog: {outcome:?}")
+        }
         Ok(_) => invariants::check(&before, catalog),
     }
     outcome
 }
 
 pub(crate) fn done(catalog: &mut Catalog, change: Change) -> Outcome {
-    step(catalog, 1_000, change).expect("the change is made")
+    step(catalog, 1_000, change).expect("the change should be accepted")
 }
 
 pub(crate) fn refused(catalog: &mut Catalog, change: Change) -> CatalogRefusal {
-    step(catalog, 1_000, change).expect_err("the change is refused")
+    step(catalog, 1_000, change).expect_err("the change should be rejected")
 }
 
-/// Without checks, for the many changes that only lead up to a limit.
+/// Applies many changes without checking invariants, to bring the catalog up to a limit quickly.
 fn fill_up(catalog: &mut Catalog, changes: impl IntoIterator<Item = Change>) {
     for change in changes {
-        catalog.step(change, &Stamp { now_ms: 1_000 }).expect("there is room");
+        catalog.step(change, &Stamp { now_ms: 1_000 }).expect("the limit should not be reached yet");
     }
 }
 
-/// Makes so many tables, which stay CREATING.
-fn make_busy(catalog: &mut Catalog, count: usize) {
+/// Creates `count` tables and leaves them in the CREATING status.
+fn create_busy_tables(catalog: &mut Catalog, count: usize) {
     fill_up(catalog, (0..count).map(|number| create(spec(&format!("t{number:04}")))));
 }
 
-fn make(catalog: &mut Catalog, table: TableSpec) -> TableId {
+fn create_table(catalog: &mut Catalog, table: TableSpec) -> TableId {
     match done(catalog, create(table)) {
         Outcome::Table(table) => table.id,
         other => panic!("{other:?}"),
@@ -110,24 +113,24 @@ fn make(catalog: &mut Catalog, table: TableSpec) -> TableId {
 }
 
 fn ready(catalog: &mut Catalog, id: TableId) {
-    let version = catalog.table_by_id(id).expect("the table is there").version;
+    let version = catalog.table_by_id(id).expect("the table exists").version;
     done(catalog, Change::TableReady { id, version });
 }
 
-/// A cluster of three nodes with that table, ACTIVE.
+/// Returns the catalog of a three-node cluster in which `table` is ACTIVE, and the table's id.
 fn cluster_with(table: TableSpec) -> (Catalog, TableId) {
     let mut catalog = cluster(3);
-    let id = make(&mut catalog, table);
+    let id = create_table(&mut catalog, table);
     ready(&mut catalog, id);
     (catalog, id)
 }
 
-/// The table `t`.
-fn described(catalog: &Catalog) -> TableDescription {
-    TableDescription::clone(catalog.table("t").expect("the table is there"))
+/// Returns the description of the table named `t`.
+fn description_of_t(catalog: &Catalog) -> TableDescription {
+    TableDescription::clone(catalog.table("t").expect("the table exists"))
 }
 
-/// The default, with what the function sets.
+/// Returns `T::default()` modified by `set`.
 fn with<T: Default>(set: impl FnOnce(&mut T)) -> T {
     edited(T::default(), set)
 }
@@ -145,8 +148,8 @@ fn attribute(name: &str, key_type: KeyType) -> KeyAttribute {
     KeyAttribute { name: name.into(), key_type }
 }
 
-/// Each partition of a table or index, by the nodes of its members.
-fn placed(catalog: &Catalog, id: TableId) -> Vec<BTreeSet<u64>> {
+/// Returns the node ids of the members of each partition of a table or index.
+fn partition_nodes(catalog: &Catalog, id: TableId) -> Vec<BTreeSet<u64>> {
     let nodes = |members: &[Member]| members.iter().map(|member| member.node.0).collect();
     catalog.routing().partitions(id).map(|partition| nodes(&partition.members)).collect()
 }
@@ -165,22 +168,22 @@ fn units(read_units: u64, write_units: u64) -> Throughput {
 }
 
 #[test]
-fn nothing_happens_before_the_first_start_and_that_happens_once() {
+fn cluster_must_be_initialised_first_and_only_once() {
     let mut empty = Catalog::default();
     assert_eq!(refused(&mut empty, create(spec("t"))), CatalogRefusal::NotInitialised);
     let mut catalog = cluster(1);
-    let identity = catalog.identity().expect("made").clone();
+    let identity = catalog.identity().expect("the cluster is initialised").clone();
     let again = Change::InitCluster { identity, node: node(2, 1) };
     assert_eq!(refused(&mut catalog, again), CatalogRefusal::AlreadyInitialised);
-    let group = catalog.partition(PartitionId::CATALOG).expect("the catalog's own group");
+    let group = catalog.partition(PartitionId::CATALOG).expect("the catalog partition exists");
     assert_eq!(group.members, [Member { replica: FIRST_REPLICA, node: FIRST_NODE, role: Role::Voter }]);
 }
 
 #[test]
-fn members_change_by_plan_report_and_epoch() {
+fn membership_change_is_validated_and_completes_only_if_reported_members_match_the_plan() {
     let mut catalog = cluster(3);
-    make(&mut catalog, spec("t"));
-    let partition = catalog.partition(PartitionId::CATALOG).expect("there").clone();
+    create_table(&mut catalog, spec("t"));
+    let partition = catalog.partition(PartitionId::CATALOG).expect("the catalog partition exists").clone();
     let own = partition.members[0];
     let voter = |number| (NodeId(number), Role::Voter);
     let plan = |epoch, keep: &[Member], add: &[(NodeId, Role)]| {
@@ -194,14 +197,18 @@ fn members_change_by_plan_report_and_epoch() {
     let stale = CatalogRefusal::StaleEpoch { partition: partition.id, current: 1 };
     assert_eq!(refused(&mut catalog, plan(2, &[own], &[voter(2)])), stale);
     let bad = CatalogRefusal::BadPlan(partition.id);
-    assert_eq!(refused(&mut catalog, plan(1, &[], &[voter(2)])), bad, "somebody must hand the data on");
-    assert_eq!(refused(&mut catalog, plan(1, &[own], &[voter(1)])), bad, "two on one node");
-    assert_eq!(refused(&mut catalog, plan(1, &[own], &[voter(9)])), bad, "no such node");
+    assert_eq!(refused(&mut catalog, plan(1, &[], &[voter(2)])), bad, "a plan must keep a member that has the data");
+    assert_eq!(refused(&mut catalog, plan(1, &[own], &[voter(1)])), bad, "a node cannot have two members");
+    assert_eq!(refused(&mut catalog, plan(1, &[own], &[voter(9)])), bad, "the node does not exist");
     assert_eq!(refused(&mut catalog, plan(1, &[Member { replica: ReplicaId(99), ..own }], &[])), bad);
-    assert_eq!(refused(&mut catalog, plan(1, &[Member { role: Role::Learner, ..own }], &[])), bad, "no voter");
+    assert_eq!(
+        refused(&mut catalog, plan(1, &[Member { role: Role::Learner, ..own }], &[])),
+        bad,
+        "a plan needs a voter"
+    );
 
     let Outcome::Planned(planned) = done(&mut catalog, plan(1, &[own], &[voter(2), voter(3)])) else {
-        panic!("a plan");
+        panic!("expected a membership plan");
     };
     assert_eq!(planned.members.len(), 3);
     assert_eq!(catalog.plan(partition.id), Some(&planned));
@@ -213,70 +220,106 @@ fn members_change_by_plan_report_and_epoch() {
         epoch,
         members: members.to_vec(),
     };
-    assert_eq!(done(&mut catalog, report(1, &planned.members)), Outcome::Unchanged, "not higher");
-    assert_eq!(done(&mut catalog, report(2, &planned.members[1..])), Outcome::Unchanged, "not as planned");
+    assert_eq!(done(&mut catalog, report(1, &planned.members)), Outcome::Unchanged, "the report's epoch is not higher");
+    assert_eq!(
+        done(&mut catalog, report(2, &planned.members[1..])),
+        Outcome::Unchanged,
+        "the reported members differ from the plan"
+    );
     assert_eq!(done(&mut catalog, report(2, &planned.members)), Outcome::Done);
     assert_eq!((catalog.plan(partition.id), catalog.is_lost(own.replica)), (None, true));
-    assert_eq!(done(&mut catalog, report(3, &planned.members[1..])), Outcome::Unchanged, "nobody planned it");
+    assert_eq!(
+        done(&mut catalog, report(3, &planned.members[1..])),
+        Outcome::Unchanged,
+        "there is no plan for this report"
+    );
     done(&mut catalog, plan(2, &planned.members[1..], &[]));
     assert_eq!(done(&mut catalog, report(3, &planned.members[1..])), Outcome::Done);
-    assert!(!catalog.is_lost(own.replica), "it is no member any more");
+    assert!(!catalog.is_lost(own.replica), "a removed replica is no longer marked as lost");
 
     let Outcome::Planned(dropped) = done(&mut catalog, plan(3, &planned.members[1..], &[voter(1)])) else {
-        panic!("a plan");
+        panic!("expected a membership plan");
     };
     assert_eq!(done(&mut catalog, Change::DropPlan { partition: partition.id, epoch: 2 }), Outcome::Unchanged);
     assert_eq!(done(&mut catalog, Change::DropPlan { partition: partition.id, epoch: 3 }), Outcome::Done);
-    assert_eq!(done(&mut catalog, report(4, &dropped.members)), Outcome::Unchanged, "late news of a dropped plan");
+    assert_eq!(
+        done(&mut catalog, report(4, &dropped.members)),
+        Outcome::Unchanged,
+        "a late report for a dropped plan is ignored"
+    );
     done(&mut catalog, plan(3, &planned.members[1..], &[voter(1)]));
 }
 
 #[test]
-fn only_the_report_of_the_last_direction_ends_a_plan() {
+fn reversed_membership_change_ignores_completion_reports_for_earlier_epochs() {
     for reversals in 0..4 {
         let mut catalog = cluster(1);
         done(&mut catalog, Change::AddNode { node: node(2, 0), token: None });
         let (partition, add) = (PartitionId::CATALOG, vec![(NodeId(2), Role::Learner)]);
-        let former = catalog.partition(partition).expect("the cluster is made").members.clone();
+        let former = catalog.partition(partition).expect("the cluster is initialised").members.clone();
         let plan = |epoch| {
             Change::PlanMembers(MembershipProposal { partition, epoch, keep: former.clone(), add: add.clone() })
         };
-        let Outcome::Planned(planned) = done(&mut catalog, plan(1)) else { panic!("a plan") };
+        let Outcome::Planned(planned) = done(&mut catalog, plan(1)) else { panic!("expected a membership plan") };
         let targets = |epoch: u64| if epoch % 2 == 1 { planned.members.clone() } else { former.clone() };
         let report = |epoch, members| Change::MembersChanged { partition, epoch: epoch + 1, members };
         let last = 1 + reversals;
         for epoch in 1..last {
             assert_eq!(done(&mut catalog, Change::ReversePlan { partition, epoch }), Outcome::Done);
-            assert_eq!(done(&mut catalog, Change::ReversePlan { partition, epoch }), Outcome::Unchanged, "twice");
+            assert_eq!(
+                done(&mut catalog, Change::ReversePlan { partition, epoch }),
+                Outcome::Unchanged,
+                "a repeated reversal is ignored"
+            );
         }
         for epoch in 1..last {
-            assert_eq!(done(&mut catalog, report(epoch, targets(epoch))), Outcome::Unchanged, "late");
+            assert_eq!(
+                done(&mut catalog, report(epoch, targets(epoch))),
+                Outcome::Unchanged,
+                "a report for an earlier epoch is ignored"
+            );
         }
-        assert_eq!(done(&mut catalog, report(last, targets(last + 1))), Outcome::Unchanged, "the other way");
-        assert_eq!(done(&mut catalog, report(last + 2, targets(last))), Outcome::Unchanged, "nobody planned it");
+        assert_eq!(
+            done(&mut catalog, report(last, targets(last + 1))),
+            Outcome::Unchanged,
+            "a report for the opposite direction is ignored"
+        );
+        assert_eq!(
+            done(&mut catalog, report(last + 2, targets(last))),
+            Outcome::Unchanged,
+            "there is no plan for this epoch"
+        );
         assert_eq!(done(&mut catalog, report(last, targets(last))), Outcome::Done);
-        let ended = catalog.partition(partition).expect("it stays");
+        let ended = catalog.partition(partition).expect("the partition still exists");
         assert_eq!((&ended.members, ended.epoch, catalog.plan(partition)), (&targets(last), last + 1, None));
-        assert!(matches!(refused(&mut catalog, plan(last)), CatalogRefusal::StaleEpoch { .. }), "an epoch came again");
+        assert!(matches!(refused(&mut catalog, plan(last)), CatalogRefusal::StaleEpoch { .. }), "an epoch was reused");
     }
 }
 
 #[test]
-fn a_repeated_attempt_gets_the_outcome_of_the_first() {
+fn retried_change_returns_the_outcome_of_the_first_attempt() {
     let mut catalog = cluster(1);
     let attempt = |number, change: Change| change.once(ChangeId(number));
     let again = |catalog: &mut Catalog, number, change: Change| {
         let first = done(catalog, attempt(number, change.clone()));
         let before = catalog.clone();
         assert_eq!(done(catalog, attempt(number, change.clone())), first, "{change:?}");
-        assert_eq!(*catalog, before, "a repeated attempt changes nothing");
+        assert_eq!(*catalog, before, "a retry must not modify the catalog");
         first
     };
-    let Outcome::Table(table) = again(&mut catalog, 1, create(spec("t"))) else { panic!("a table") };
+    let Outcome::Table(table) = again(&mut catalog, 1, create(spec("t"))) else { panic!("expected a table") };
     let exists = CatalogRefusal::TableExists("t".into());
-    assert_eq!(refused(&mut catalog, attempt(2, create(spec("t")))), exists, "somebody else's");
+    assert_eq!(
+        refused(&mut catalog, attempt(2, create(spec("t")))),
+        exists,
+        "a change with a different id is not a retry"
+    );
     ready(&mut catalog, table.id);
-    assert_eq!(done(&mut catalog, attempt(1, create(spec("t")))), Outcome::Table(table.clone()), "later as well");
+    assert_eq!(
+        done(&mut catalog, attempt(1, create(spec("t")))),
+        Outcome::Table(table.clone()),
+        "a later retry also returns the first outcome"
+    );
     let protect = |on| update("t", TableUpdate { deletion_protection: Some(on), ..TableUpdate::default() });
     again(&mut catalog, 3, protect(false));
     ready(&mut catalog, table.id);
@@ -286,11 +329,11 @@ fn a_repeated_attempt_gets_the_outcome_of_the_first() {
     again(&mut catalog, 5, create(spec("t")));
 
     let key = new_key("k", "s");
-    assert_eq!(attempt(6, key.clone()), key, "it changes nothing when it is sent again");
+    assert_eq!(attempt(6, key.clone()), key, "an idempotent change needs no change id");
     done(&mut catalog, key);
     again(&mut catalog, 7, Change::DeleteAccessKey { id: "k".into() });
 
-    // The first of them is forgotten in the end, and a catalog from a snapshot remembers the others.
+    // The oldest outcomes are eventually evicted. The remaining ones survive encoding and decoding the catalog.
     for number in 0..256 {
         let id = format!("k{number}");
         done(&mut catalog, new_key(&id, "s"));
@@ -302,7 +345,7 @@ fn a_repeated_attempt_gets_the_outcome_of_the_first() {
 }
 
 #[test]
-fn access_keys_are_made_disabled_and_deleted() {
+fn access_key_can_be_created_disabled_and_deleted() {
     let mut catalog = cluster(1);
     let create = |secret: &str| new_key("AK", secret);
     assert_eq!(done(&mut catalog, create("s")), Outcome::Done);
@@ -312,18 +355,21 @@ fn access_keys_are_made_disabled_and_deleted() {
     assert_eq!(done(&mut catalog, set(true)), Outcome::Done);
     assert_eq!(done(&mut catalog, set(true)), Outcome::Unchanged);
     assert!(catalog.access_keys().get("AK").is_some_and(|key| key.disabled));
-    assert!(!format!("{catalog:?}").contains("\"s\""), "secrets are not shown");
+    assert!(!format!("{catalog:?}").contains("\"s\""), "debug output must not contain secrets");
     assert_eq!(done(&mut catalog, Change::DeleteAccessKey { id: "AK".into() }), Outcome::Done);
     assert_eq!(refused(&mut catalog, set(false)), CatalogRefusal::NoSuchAccessKey("AK".into()));
 }
 
 #[test]
-fn other_formats_and_damage_are_told_apart() {
+fn decode_distinguishes_unknown_version_from_corruption() {
     let catalog = cluster(3);
     let mut bytes = catalog.encode();
     assert_eq!(Catalog::decode(&bytes), Ok(catalog));
-    for cut in 0..bytes.len() {
-        assert!(matches!(Catalog::decode(&bytes[..cut]), Err(FormatError::Damaged { .. })), "cut at {cut}");
+    for length in 0..bytes.len() {
+        assert!(
+            matches!(Catalog::decode(&bytes[..length]), Err(FormatError::Damaged { .. })),
+            "truncated to {length} bytes"
+        );
     }
     bytes.push(0);
     assert!(matches!(Catalog::decode(&bytes), Err(FormatError::Damaged { .. })));
@@ -375,7 +421,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn random_changes_keep_what_is_promised(changes in proptest::collection::vec(changes(), 1..60)) {
+    fn random_changes_are_deterministic_and_preserve_invariants(changes in proptest::collection::vec(changes(), 1..60)) {
         let mut catalog = cluster(1);
         let mut other = Catalog::decode(&catalog.encode()).expect("just encoded");
         for (number, mut change) in changes.into_iter().enumerate() {

@@ -3,12 +3,12 @@
 use crate::{Catalog, CatalogRefusal, Outcome, Stamp, TableDescription, TableStatus, TimeToLive, TimeToLiveStatus};
 use stator_item::TableId;
 
-/// "Any additional UpdateTimeToLive calls for the same table during this one hour duration result in a ValidationException"
-/// (AWS API reference, UpdateTimeToLive).
+/// Minimum time between two time to live changes of a table. "Any additional UpdateTimeToLive calls for the same table
+/// during this one hour duration result in a ValidationException" (AWS API reference, UpdateTimeToLive).
 const CHANGE_INTERVAL_MS_MIN: u64 = 60 * 60 * 1_000;
 
 impl Catalog {
-    /// The table stays ACTIVE while its partitions take over the change one by one.
+    /// Enables or disables time to live. The table stays ACTIVE while its partitions apply the change.
     pub(super) fn change_time_to_live(
         &mut self,
         name: &str,
@@ -24,7 +24,8 @@ impl Catalog {
         check(before, &attribute, enabled)?;
         let is_interval_over =
             |before: &TimeToLive| before.changed_ms.saturating_add(CHANGE_INTERVAL_MS_MIN) <= at.now_ms;
-        // Partitions can take over only one change at a time, whatever the setting.
+        // Partitions apply one time to live change at a time, so a change in progress blocks the next one, even if
+        // `at_any_time` waives the one-hour interval.
         if before.is_some_and(|before| before.is_changing() || !at_any_time && !is_interval_over(before)) {
             return invalid("Time to live has been modified multiple times within a fixed interval".to_owned());
         }
@@ -35,7 +36,8 @@ impl Catalog {
         Ok(Outcome::Table(self.put_table(table)))
     }
 
-    /// The description's version stays, as partitions need not know this.
+    /// Completes a time to live change once all partitions have applied it. The table's version is not incremented,
+    /// because partitions do not need the final status.
     pub(super) fn time_to_live_ready(&mut self, id: TableId, changed_ms: u64) -> Outcome {
         let Some(table) = self.tables.get(&id).filter(|table| table.status == TableStatus::Active) else {
             return Outcome::Unchanged;
@@ -55,9 +57,9 @@ impl Catalog {
     }
 }
 
-/// Time to live as it is enabled or disabled now.
+/// Returns the time to live state that results from enabling or disabling it at `at`.
 pub(super) fn changed(before: Option<&TimeToLive>, attribute: String, enabled: bool, at: &Stamp) -> TimeToLive {
-    // `changed_ms` identifies the change, so it must differ from that of the last one.
+    // `changed_ms` identifies the change, so it must differ from the previous change's timestamp.
     let changed_ms = before.map_or(at.now_ms, |before| at.now_ms.max(before.changed_ms.saturating_add(1)));
     let status = if enabled { TimeToLiveStatus::Enabling } else { TimeToLiveStatus::Disabling };
     TimeToLive { attribute, status, changed_ms }

@@ -1,11 +1,11 @@
-//! What only vector indexes must keep to; their lives are those of global secondary indexes.
+//! Validation rules specific to vector indexes. Their lifecycle is the same as that of global secondary indexes.
 //!
 //! Source: Amazon DynamoDB Developer Guide, "Creating and searching vector indexes", "Quotas in Amazon DynamoDB".
 
 use super::global_indexes::invalid;
 use crate::{Billing, CatalogRefusal, TableDescription, VECTOR_INDEXES_MAX, VectorSchema};
 
-/// Refuses a vector index that the table cannot have.
+/// Checks a new vector index against the table's billing mode, index limit and existing attributes.
 pub(super) fn check_new(table: &TableDescription, vector: &VectorSchema) -> Result<(), CatalogRefusal> {
     if !matches!(table.billing, Billing::OnDemand { .. }) {
         return needs_on_demand();

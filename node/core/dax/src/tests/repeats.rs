@@ -1,4 +1,5 @@
-//! The limit on repeated uses of values, and the counts that are taken before a request is parsed.
+//! Tests the limit on repeated uses of a value in expressions, and the value counts that are computed before a request
+//! is parsed.
 
 use super::bytes;
 use crate::{
@@ -8,10 +9,10 @@ use crate::{
 use ::bytes::Bytes;
 use stator_expression::{ExpressionError, Kind, Problem, REPEATED_BYTES_MAX};
 
-/// Sixteen repeats of a value of this size reach the limit.
+/// Sixteen repeated uses of a value of this size reach the limit on repeated bytes in a request.
 const VALUE_BYTES: usize = REPEATED_BYTES_MAX / 16;
 
-/// `a IN (:v, :v, ...)`
+/// Encodes the condition `a IN (:v, :v, ...)` with `uses` references to the value.
 fn condition(uses: usize) -> Vec<u8> {
     let mut out = bytes("8301 830a 82126161");
     write_head(Head::Array(Some(uses as u64)), &mut out);
@@ -19,7 +20,7 @@ fn condition(uses: usize) -> Vec<u8> {
     with_value(out)
 }
 
-/// `SET a0 = :v, a1 = :v, ...`
+/// Encodes the update `SET a0 = :v, a1 = :v, ...` with `uses` references to the value.
 fn update(uses: u64) -> Vec<u8> {
     let mut out = bytes("8301");
     write_head(Head::Array(Some(uses)), &mut out);
@@ -37,7 +38,7 @@ fn with_value(mut tree: Vec<u8>) -> Vec<u8> {
     tree
 }
 
-/// An argument that has the prefix, and then each part as a byte string.
+/// Builds a request argument from the hex bytes in `prefix`, followed by each part as a CBOR byte string.
 fn argument(prefix: &str, parts: &[&[u8]]) -> Bytes {
     let mut out = bytes(prefix);
     for part in parts {
@@ -47,12 +48,12 @@ fn argument(prefix: &str, parts: &[&[u8]]) -> Bytes {
 }
 
 fn too_large(kind: Kind) -> Option<WireError> {
-    let problem = Problem::SubstitutesTooLarge { bytes_max: REPEATED_BYTES_MAX };
+    let problem = Problem::ExpandedPlaceholdersTooLarge { bytes_max: REPEATED_BYTES_MAX };
     Some(ExpressionError::Invalid { kind, problem }.into())
 }
 
 #[test]
-fn an_expression_is_refused_if_its_repeats_exceed_the_limit() {
+fn expression_is_rejected_if_repeated_values_exceed_the_limit() {
     assert_eq!(read_condition(&condition(17), Kind::Filter).err(), None);
     assert_eq!(read_condition(&condition(18), Kind::Filter).err(), too_large(Kind::Filter));
     assert_eq!(read_update(&update(17)).err(), None);
@@ -60,10 +61,10 @@ fn an_expression_is_refused_if_its_repeats_exceed_the_limit() {
 }
 
 #[test]
-fn a_transaction_is_refused_if_the_repeats_of_all_its_expressions_exceed_the_limit() {
+fn repeated_value_limit_is_shared_by_all_expressions_of_a_transaction() {
     let plain = |hex: &str| Bytes::from(bytes(hex));
     for (uses, expected) in [(9, None), (10, too_large(Kind::Update))] {
-        // A condition check with eight repeats, and an update.
+        // The transaction has a condition check that repeats its value eight times, and an update.
         let arguments = [
             plain("82 0c 09"),
             plain("82 63746162 63746162"),
@@ -80,22 +81,22 @@ fn a_transaction_is_refused_if_the_repeats_of_all_its_expressions_exceed_the_lim
 }
 
 #[test]
-fn count_values_counts_inside_arguments_but_not_inside_binary_values() {
+fn counting_request_values_includes_nested_cbor_but_not_the_content_of_binary_values() {
     // A byte string that holds a list of a number, a text and a binary value.
     let nested = argument("", &[&bytes("83 01 6161 43010203")]);
     assert_eq!(count_values(&[nested, bytes("82 01 02").into()]), ValueCounts { values: 5 + 3, repeated_bytes: 0 });
-    // Counting stops at a string that is cut short.
+    // Counting stops at a truncated string.
     assert_eq!(count_values(&[bytes("82 01 45 0102").into()]).values, 3);
 }
 
 #[test]
-fn count_values_charges_the_expression_for_each_repeat_up_to_twice_the_limit() {
+fn memory_estimate_grows_by_expression_size_per_repeated_value_up_to_twice_the_repeat_limit() {
     let repeated_bytes = |expression: &[u8]| count_values(&[argument("", &[expression])]).repeated_bytes;
     assert_eq!(repeated_bytes(&condition(1)), 0);
     assert_eq!(repeated_bytes(&condition(4)), 3 * condition(4).len());
     assert_eq!(repeated_bytes(&update(4)), 3 * update(4).len());
     assert_eq!(repeated_bytes(&condition(100)), 2 * REPEATED_BYTES_MAX);
-    // Only the first 64 values are tracked, so any use of a later one counts.
+    // Only the first 64 values are tracked, so any use of a later value counts as a repeat.
     assert_eq!(repeated_bytes(&bytes("82 821100 8211183f")), 0);
     assert_eq!(repeated_bytes(&bytes("82 821100 82111840")), 8);
 }

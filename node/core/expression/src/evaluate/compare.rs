@@ -1,9 +1,10 @@
-//! How values compare. Equality is that of `Value`: same type, same content, sets as sets.
+//! Comparison of attribute values. Equality is `Value`'s `==`: same type and same content, ignoring order in sets.
 
 use stator_item::Value;
 use std::cmp::Ordering;
 
-/// The order of two values; none between types, and none but among strings, numbers and binaries (by unsigned bytes).
+/// Compares two strings, two numbers or two binaries. Strings and binaries compare by unsigned bytes. Returns `None`
+/// for any other pair of types.
 pub(crate) fn order(first: &Value, second: &Value) -> Option<Ordering> {
     match (first, second) {
         (Value::String(first), Value::String(second)) => Some(first.as_bytes().cmp(second.as_bytes())),
@@ -13,7 +14,8 @@ pub(crate) fn order(first: &Value, second: &Value) -> Option<Ordering> {
     }
 }
 
-/// `size`: UTF-16 units of a string, bytes of a binary, elements of the rest; numbers, booleans and null have none.
+/// Implements the `size` function: UTF-16 code units of a string, bytes of a binary, or elements of a collection.
+/// Returns `None` for numbers, booleans and null.
 pub(crate) fn size(value: &Value) -> Option<u64> {
     let size = match value {
         Value::String(text) => text.encode_utf16().count(),
@@ -29,7 +31,7 @@ pub(crate) fn size(value: &Value) -> Option<u64> {
     u64::try_from(size).ok()
 }
 
-/// `begins_with`, of strings and of binaries.
+/// Implements the `begins_with` function for strings and binaries.
 pub(super) fn begins_with(whole: &Value, start: &Value) -> bool {
     match (whole, start) {
         (Value::String(whole), Value::String(start)) => whole.starts_with(start.as_str()),
@@ -38,7 +40,7 @@ pub(super) fn begins_with(whole: &Value, start: &Value) -> bool {
     }
 }
 
-/// `contains`: a piece of a string or binary, an element of a set or list.
+/// Implements the `contains` function: substring search in a string or binary, or membership in a set or list.
 pub(super) fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::String(whole), Value::String(part)) => whole.contains(part.as_str()),
@@ -52,8 +54,8 @@ pub(super) fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// Linear in both lengths (Knuth, Morris, Pratt): both come from clients, and a partition evaluates one command at a
-/// time.
+/// Searches for `part` in `whole` in linear time (Knuth-Morris-Pratt). Clients control both inputs, and a slow search
+/// would block the partition, which evaluates one command at a time.
 fn contains_bytes(whole: &[u8], part: &[u8]) -> bool {
     let mut borders = vec![0_usize; part.len()];
     let extend = |borders: &[usize], mut matched: usize, byte: u8| {
@@ -68,9 +70,9 @@ fn contains_bytes(whole: &[u8], part: &[u8]) -> bool {
         }
     };
     let mut matched = 0;
-    for (place, byte) in part.iter().enumerate().skip(1) {
+    for (index, byte) in part.iter().enumerate().skip(1) {
         matched = extend(&borders, matched, *byte);
-        if let Some(border) = borders.get_mut(place) {
+        if let Some(border) = borders.get_mut(index) {
             *border = matched;
         }
     }

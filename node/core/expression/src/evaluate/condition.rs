@@ -1,4 +1,4 @@
-//! Conditions over an item.
+//! Evaluates a condition against an item.
 
 use crate::evaluate::compare::{begins_with, contains, order, size};
 use crate::plan::condition::{Comparator, Condition, ConditionStep, Operand, Test, ValueType};
@@ -7,15 +7,16 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 impl Condition {
-    /// Whether the item fulfils the condition; an item that does not exist has no attributes. A plan that is no
-    /// condition (possible only if it did not come from parsing) is fulfilled by nothing.
+    /// Returns whether the item satisfies the condition. Pass an empty item if the item does not exist. A malformed
+    /// condition, which the parser never produces, evaluates to false.
     pub fn evaluate(&self, item: &Item) -> bool {
-        holds(&self.steps, |test| test.evaluate(item))
+        evaluate_postfix(&self.steps, |test| test.evaluate(item))
     }
 }
 
-/// Whether tests joined in postfix order hold, by the truth of each; steps that are no condition do not.
-pub(super) fn holds<T>(steps: &[ConditionStep<T>], evaluate: impl Fn(&T) -> bool) -> bool {
+/// Evaluates a boolean expression in postfix order, calling `evaluate` for each predicate. Returns false if the steps
+/// are malformed.
+pub(super) fn evaluate_postfix<T>(steps: &[ConditionStep<T>], evaluate: impl Fn(&T) -> bool) -> bool {
     let mut truths = Vec::new();
     for step in steps {
         let truth = match step {
@@ -35,9 +36,9 @@ impl Test {
         match self {
             Test::Exists(path) => path.find(item).is_some(),
             Test::NotExists(path) => path.find(item).is_none(),
-            Test::HasType(path, wanted) => path.find(item).is_some_and(|value| ValueType::of(&value) == *wanted),
-            Test::BeginsWith(whole, start) => both(whole, start, item, begins_with),
-            Test::Contains(whole, part) => both(whole, part, item, contains),
+            Test::HasType(path, expected) => path.find(item).is_some_and(|value| ValueType::of(&value) == *expected),
+            Test::BeginsWith(whole, start) => test_operands(whole, start, item, begins_with),
+            Test::Contains(whole, part) => test_operands(whole, part, item, contains),
             Test::Compare(comparator, first, second) => compare(*comparator, first, second, item),
             Test::Between(operand, lower, upper) => {
                 compare(Comparator::GreaterOrEqual, operand, lower, item)
@@ -61,20 +62,20 @@ impl Operand {
     }
 }
 
-/// A relation of two operands; false if one is missing.
-fn both(first: &Operand, second: &Operand, item: &Item, relation: impl Fn(&Value, &Value) -> bool) -> bool {
+/// Applies `relation` to the values of two operands. Returns false if either value is missing from the item.
+fn test_operands(first: &Operand, second: &Operand, item: &Item, relation: impl Fn(&Value, &Value) -> bool) -> bool {
     first.find(item).zip(second.find(item)).is_some_and(|(first, second)| relation(&first, &second))
 }
 
-/// A comparison. A missing operand equals nothing, not even another missing one; so `<>` is then true, as it is between
-/// different types, and all others are false.
+/// Evaluates a comparison. If an operand is missing (even if both are) or the types differ, `<>` is true and every
+/// other comparator is false.
 fn compare(comparator: Comparator, first: &Operand, second: &Operand, item: &Item) -> bool {
-    let ordered = |wanted: fn(Ordering) -> bool| {
-        both(first, second, item, |first, second| order(first, second).is_some_and(wanted))
+    let ordered = |accepts: fn(Ordering) -> bool| {
+        test_operands(first, second, item, |first, second| order(first, second).is_some_and(accepts))
     };
     match comparator {
-        Comparator::Equal => both(first, second, item, |first, second| first == second),
-        Comparator::NotEqual => !both(first, second, item, |first, second| first == second),
+        Comparator::Equal => test_operands(first, second, item, |first, second| first == second),
+        Comparator::NotEqual => !test_operands(first, second, item, |first, second| first == second),
         Comparator::Less => ordered(Ordering::is_lt),
         Comparator::LessOrEqual => ordered(Ordering::is_le),
         Comparator::Greater => ordered(Ordering::is_gt),

@@ -1,18 +1,18 @@
-//! Projections of items.
+//! Applies a projection to an item.
 
 use crate::plan::path::{Path, Step};
 use crate::plan::projection::Projection;
 use stator_item::{Item, Value};
 
 impl Projection {
-    /// What the item has at the paths, inside the maps and lists that lead there. Elements of a list are packed, in the
-    /// order of their indexes; what the item lacks is left out.
+    /// Returns the item's values at the projected paths, inside their enclosing maps and lists. Selected list elements
+    /// keep their order, without gaps. Paths that the item lacks are omitted.
     pub fn project(&self, item: &Item) -> Item {
         project_paths(self.paths(), item)
     }
 }
 
-/// As [`Projection::project`], for paths from anywhere.
+/// Like [`Projection::project`], but takes any collection of paths.
 pub(super) fn project_paths<'p>(paths: impl IntoIterator<Item = &'p Path>, item: &Item) -> Item {
     let mut sorted: Vec<&Path> = paths.into_iter().collect();
     sorted.sort();
@@ -27,7 +27,7 @@ pub(super) fn project_paths<'p>(paths: impl IntoIterator<Item = &'p Path>, item:
     projected
 }
 
-/// The parts of a value at these steps, which are sorted. Recurses once a step; paths are bounded.
+/// Returns the parts of `value` at `paths`, which must be sorted. The recursion is bounded by the path depth limit.
 fn project_value(value: &Value, paths: &[&[Step]]) -> Option<Value> {
     if paths.iter().any(|steps| steps.is_empty()) {
         return Some(value.clone());

@@ -1,31 +1,31 @@
-//! Filters of vector searches over an item.
+//! Evaluates the filter of a vector search against an item.
 
-use crate::evaluate::condition::holds;
-use crate::plan::search_condition::{SearchFilter, SearchTest, Wanted};
+use crate::evaluate::condition::evaluate_postfix;
+use crate::plan::search_condition::{SearchFilter, SearchTest, ValueMatcher};
 use stator_item::{Item, Value};
 
 impl SearchFilter {
-    /// Whether the item may be found. A plan that is no condition (possible only if it did not come from parsing) lets
-    /// nothing through.
+    /// Returns whether the item passes the filter. A malformed filter, which the parser never produces, rejects every
+    /// item.
     pub fn evaluate(&self, item: &Item) -> bool {
-        holds(&self.steps, |test| test.evaluate(item))
+        evaluate_postfix(&self.steps, |test| test.evaluate(item))
     }
 }
 
 impl SearchTest {
     fn evaluate(&self, item: &Item) -> bool {
-        item.get(&self.name).is_some_and(|value| match &self.wanted {
-            Wanted::Anything => true,
-            Wanted::Values(values) => values.contains(value),
-            Wanted::Numbers(ranges) => double(value)
+        item.get(&self.name).is_some_and(|value| match &self.matcher {
+            ValueMatcher::Any => true,
+            ValueMatcher::Values(values) => values.contains(value),
+            ValueMatcher::Numbers(ranges) => number_as_f64(value)
                 .is_some_and(|number| ranges.iter().any(|(lower, upper)| (*lower..=*upper).contains(&number))),
         })
     }
 }
 
-/// The double nearest to a number, ties to even: as such SearchVectors compares them (Developer Guide, "Number comparison
-/// precision"). `None`: the value is no number.
-pub(crate) fn double(value: &Value) -> Option<f64> {
+/// Converts a number to the nearest `f64` (ties to even), or returns `None` for other types. SearchVectors compares
+/// numbers at this precision (Developer Guide, "Number comparison precision").
+pub(crate) fn number_as_f64(value: &Value) -> Option<f64> {
     match value {
         Value::Number(number) => Some(number.to_f64()),
         _ => None,

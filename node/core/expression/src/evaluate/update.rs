@@ -1,8 +1,7 @@
-//! Updates of items.
+//! Applies an update expression to an item.
 //!
-//! Every operand sees the old item, whatever the same update does. List indexes are those of the old list: elements are
-//! set in place or, beyond its end, appended in the order of their indexes; those to remove go last, highest index
-//! first.
+//! All operands and list indexes refer to the old item, regardless of the other actions in the same update. List
+//! elements are set in index order, and an index past the end appends. Removals are applied last, highest index first.
 
 use crate::error::UpdateError;
 use crate::evaluate::projection::project_paths;
@@ -15,14 +14,16 @@ use stator_item::{Item, Number, NumberError, Value};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// An item after an update.
+/// The result of applying an update.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Updated {
+    /// The complete item after the update.
     pub item: Item,
 }
 
 impl Update {
-    /// The item after the update. A new item's old one holds its key attributes only.
+    /// Returns the item that results from applying the update to `old`. If the item does not exist yet, `old` must hold
+    /// only the key attributes.
     pub fn apply(&self, old: &Item) -> Result<Updated, UpdateError> {
         let mut writes = Writes::default();
         let mut removes: Vec<&Path> = self.removes.iter().collect();
@@ -40,7 +41,7 @@ impl Update {
                 None => check_parent(path, old)?,
             }
         }
-        // An element appended early would shift the place of those after it; in this order none comes before its turn.
+        // Write in path order, so that elements set past the end of a list are appended in the order of their indexes.
         writes.values.sort_by_key(|(path, _)| *path);
         removes.sort_by(|first, second| second.cmp(first));
         let mut item = old.clone();
@@ -56,20 +57,20 @@ impl Update {
         Ok(Updated { item })
     }
 
-    /// `UPDATED_OLD`: what the old item has at the paths that the update names.
+    /// Returns the attributes for `ReturnValues: UPDATED_OLD`: the old item's values at the updated paths.
     pub fn updated_old(&self, old: &Item) -> Item {
         project_paths(self.touched_paths(), old)
     }
 
-    /// `UPDATED_NEW`: what the new item has at the paths that the update names. Where an element of a list was removed,
-    /// that is the one that took its place.
+    /// Returns the attributes for `ReturnValues: UPDATED_NEW`: the new item's values at the updated paths. For a
+    /// removed list element, this is the element that moved to its index.
     pub fn updated_new(&self, new: &Item) -> Item {
         project_paths(self.touched_paths(), new)
     }
 }
 
-/// Values on their way into the item. Together they fit into one, so that an expression which names a large attribute a
-/// hundred times costs no memory.
+/// The values that an update is about to write. Their total size is capped at the item size limit, so that an
+/// expression cannot exhaust memory by copying a large attribute many times.
 #[derive(Default)]
 struct Writes<'u> {
     values: Vec<(&'u Path, Value)>,
@@ -92,7 +93,8 @@ impl<'u> Writes<'u> {
 
 type Operand<'v> = Result<Cow<'v, Value>, UpdateError>;
 
-/// A right-hand side over the old item. A default that is not needed is not missed.
+/// Evaluates the right-hand side of an assignment against the old item. An error in an `if_not_exists` default is
+/// ignored if the default is not needed.
 fn right_hand_side<'v>(steps: &'v [ValueStep], old: &'v Item) -> Operand<'v> {
     if let [ValueStep::Value(value)] = steps {
         return Ok(Cow::Borrowed(value));
@@ -112,7 +114,8 @@ fn right_hand_side<'v>(steps: &'v [ValueStep], old: &'v Item) -> Operand<'v> {
         };
         operands.push(operand);
     }
-    // More or less than one can be left only if the plan did not come from parsing.
+    // Exactly one operand remains on the stack, unless the parsed expression is malformed. The parser never produces
+    // such an expression.
     let operand = operands.pop().filter(|_| operands.is_empty());
     operand.unwrap_or(Err(UpdateError::OperandType))
 }
@@ -137,7 +140,7 @@ fn list_append(first: Cow<'_, Value>, second: Cow<'_, Value>) -> Result<Value, U
     match (first.into_owned().into_expanded(), second.into_owned().into_expanded()) {
         (Value::List(mut first), Value::List(second)) => {
             first.extend(second);
-            // Encoded again, because nested calls keep several results at once.
+            // Re-encode the list to save memory, because nested calls hold several results at once.
             Ok(Value::List(first).into_encoded())
         }
         _ => Err(UpdateError::OperandType),
@@ -155,7 +158,7 @@ fn sum(
     }
 }
 
-/// ADD to a value that is there.
+/// Applies an `ADD` action to an existing number or set.
 fn add(value: &Value, operand: &Value) -> Result<Value, UpdateError> {
     let (first, second) = (value.expanded(), operand.expanded());
     Ok(match (&*first, &*second) {
@@ -167,21 +170,22 @@ fn add(value: &Value, operand: &Value) -> Result<Value, UpdateError> {
     })
 }
 
-/// DELETE from a set that is there; none if nothing is left of it, as there are no empty sets.
+/// Applies a `DELETE` action to an existing set. Returns `None` if no element remains, because DynamoDB has no empty
+/// sets.
 fn subtract(value: &Value, operand: &Value) -> Result<Option<Value>, UpdateError> {
-    fn left<T>(set: BTreeSet<T>, value: fn(BTreeSet<T>) -> Value) -> Option<Value> {
+    fn non_empty<T>(set: BTreeSet<T>, value: fn(BTreeSet<T>) -> Value) -> Option<Value> {
         (!set.is_empty()).then(|| value(set))
     }
     let (first, second) = (value.expanded(), operand.expanded());
     Ok(match (&*first, &*second) {
-        (Value::StringSet(set), Value::StringSet(less)) => left(set - less, Value::StringSet),
-        (Value::NumberSet(set), Value::NumberSet(less)) => left(set - less, Value::NumberSet),
-        (Value::BinarySet(set), Value::BinarySet(less)) => left(set - less, Value::BinarySet),
+        (Value::StringSet(set), Value::StringSet(less)) => non_empty(set - less, Value::StringSet),
+        (Value::NumberSet(set), Value::NumberSet(less)) => non_empty(set - less, Value::NumberSet),
+        (Value::BinarySet(set), Value::BinarySet(less)) => non_empty(set - less, Value::BinarySet),
         _ => return Err(UpdateError::OperandType),
     })
 }
 
-/// The map or list that the path's last step goes into, which must be there and of the step's kind.
+/// Checks that the parent of the path's last step exists, and is a map for a name step or a list for an index step.
 fn check_parent(path: &Path, item: &Item) -> Result<(), UpdateError> {
     let Some((last, before)) = path.steps().split_last() else { return Ok(()) };
     let parent = item.get(path.name()).and_then(|value| follow(value, before));
@@ -191,23 +195,23 @@ fn check_parent(path: &Path, item: &Item) -> Result<(), UpdateError> {
     }
 }
 
-/// The same as `check_parent`, to change it. Decodes the collections on the way, one level each.
+/// Returns a mutable reference to the parent of the path's last step. Decodes one level of each collection on the path.
 fn parent_mut<'i>(item: &'i mut Item, path: &Path, before: &[Step]) -> Option<&'i mut Value> {
-    let mut place = item.get_mut(path.name())?;
+    let mut slot = item.get_mut(path.name())?;
     for step in before {
-        place = match (place.expand(), step) {
+        slot = match (slot.expand(), step) {
             (Value::Map(map), Step::Name(name)) => map.get_mut(name)?,
             (Value::List(list), Step::Index(index)) => list.get_mut(*index as usize)?,
             _ => return None,
         };
     }
-    Some(place.expand())
+    Some(slot.expand())
 }
 
 fn put(item: &mut Item, path: &Path, value: Value) -> Result<(), UpdateError> {
     let Some((last, before)) = path.steps().split_last() else {
         match item.get_mut(path.name()) {
-            Some(place) => *place = value,
+            Some(slot) => *slot = value,
             None => {
                 item.insert(path.name().to_owned(), value);
             }

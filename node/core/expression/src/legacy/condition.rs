@@ -1,4 +1,4 @@
-//! Comparisons of attributes with given values: `Expected`, `QueryFilter`, `ScanFilter`, `KeyConditions`.
+//! Converts the legacy condition parameters: `Expected`, `QueryFilter`, `ScanFilter` and `KeyConditions`.
 
 use super::LegacyError;
 use crate::check::is_ordered;
@@ -11,39 +11,55 @@ use stator_item::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// `ComparisonOperator`.
+/// The legacy `ComparisonOperator` parameter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operator {
+    /// `EQ`, `NE`, `LT`, `LE`, `GT` or `GE`.
     Compare(Comparator),
+    /// `BETWEEN`: the attribute is within two inclusive bounds.
     Between,
+    /// `IN`: the attribute equals one of the values.
     In,
+    /// `NULL`: the attribute does not exist.
     Null,
+    /// `NOT_NULL`: the attribute exists.
     NotNull,
+    /// `CONTAINS`: the attribute contains the value as a substring or element.
     Contains,
+    /// `NOT_CONTAINS`: the attribute exists and does not contain the value.
     NotContains,
+    /// `BEGINS_WITH`: the value is a prefix of the attribute.
     BeginsWith,
 }
 
-/// `ConditionalOperator`.
+/// The legacy `ConditionalOperator` parameter, which combines the conditions on several attributes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConditionalOperator {
+    /// All conditions must be true.
     And,
+    /// At least one condition must be true.
     Or,
 }
 
-/// What `QueryFilter`, `ScanFilter` and `KeyConditions` say of an attribute.
+/// The condition on one attribute in `QueryFilter`, `ScanFilter` or `KeyConditions`.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AttributeCondition {
+    /// The request's `ComparisonOperator` field.
     pub operator: Operator,
+    /// The request's `AttributeValueList` field.
     pub values: Vec<Value>,
 }
 
-/// What `Expected` says of an attribute.
+/// The condition on one attribute in the legacy `Expected` parameter.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ExpectedAttribute {
+    /// The request's `Value` field.
     pub value: Option<Value>,
+    /// The request's `Exists` field.
     pub exists: Option<bool>,
+    /// The request's `ComparisonOperator` field.
     pub operator: Option<Operator>,
+    /// The request's `AttributeValueList` field.
     pub values: Option<Vec<Value>>,
 }
 
@@ -64,12 +80,12 @@ const OPERATORS: [(&str, Operator); 13] = [
 ];
 
 impl Operator {
-    /// The operator of that name on the wire.
+    /// Parses an operator from its API name, such as `EQ`.
     pub fn named(name: &str) -> Option<Operator> {
         OPERATORS.iter().find(|(known, _)| *known == name).map(|(_, operator)| *operator)
     }
 
-    fn takes(self, values_count: usize) -> bool {
+    fn accepts_count(self, values_count: usize) -> bool {
         match self {
             Operator::Null | Operator::NotNull => values_count == 0,
             Operator::Between => values_count == 2,
@@ -78,7 +94,7 @@ impl Operator {
         }
     }
 
-    fn fits(self, value: &Value) -> bool {
+    fn accepts_type(self, value: &Value) -> bool {
         match self {
             Operator::Compare(Comparator::Equal | Comparator::NotEqual) => true,
             Operator::BeginsWith => matches!(value, Value::String(_) | Value::Binary(_)),
@@ -93,7 +109,7 @@ impl fmt::Display for Operator {
     }
 }
 
-/// The condition of `QueryFilter` or `ScanFilter`; `None` if it is empty.
+/// Converts `QueryFilter` or `ScanFilter` into a condition. Returns `None` if the parameter is empty.
 pub fn filter(
     conditions: BTreeMap<String, AttributeCondition>,
     joined: Option<ConditionalOperator>,
@@ -102,7 +118,7 @@ pub fn filter(
     join(conditions.collect::<Result<_, _>>()?, joined)
 }
 
-/// The condition of `Expected`; `None` if it is empty.
+/// Converts `Expected` into a condition. Returns `None` if the parameter is empty.
 pub fn expected(
     attributes: BTreeMap<String, ExpectedAttribute>,
     joined: Option<ConditionalOperator>,
@@ -111,7 +127,7 @@ pub fn expected(
     join(conditions.collect::<Result<_, _>>()?, joined)
 }
 
-/// `KeyConditions`. Which attribute is which key is for [`KeyCondition::resolve`] to find.
+/// Converts `KeyConditions` into a key condition. [`KeyCondition::resolve`] later matches it to the key schema.
 pub fn key_condition(conditions: BTreeMap<String, AttributeCondition>) -> Result<KeyCondition, LegacyError> {
     if conditions.is_empty() {
         return Err(LegacyError::KeyConditionsMissing);
@@ -139,11 +155,11 @@ fn join(conditions: Vec<Condition>, joined: Option<ConditionalOperator>) -> Resu
 impl AttributeCondition {
     fn check(&self) -> Result<(), LegacyError> {
         let AttributeCondition { operator, values } = self;
-        if !operator.takes(values.len()) {
+        if !operator.accepts_count(values.len()) {
             return Err(LegacyError::ArgumentsCount(*operator));
         }
-        if let Some(unfit) = values.iter().find(|value| !operator.fits(value)) {
-            return Err(LegacyError::ArgumentType { operator: *operator, value_type: unfit.type_name() });
+        if let Some(invalid) = values.iter().find(|value| !operator.accepts_type(value)) {
+            return Err(LegacyError::ArgumentType { operator: *operator, value_type: invalid.type_name() });
         }
         if values.windows(2).any(|pair| matches!(pair, [one, two] if one.type_name() != two.type_name())) {
             return Err(LegacyError::ArgumentTypesDiffer);
@@ -167,7 +183,7 @@ impl AttributeCondition {
             Operator::Compare(comparator) => Test::Compare(comparator, Operand::Path(path), next()?),
             Operator::Between => Test::Between(Operand::Path(path), next()?, next()?),
             Operator::In => {
-                // There may be many thousands of them: a set finds one without a look at each.
+                // The list may have thousands of values, so use a set to avoid a linear search.
                 let set = Value::set_of(values.collect()).ok_or(LegacyError::ArgumentTypesDiffer)?;
                 Test::Contains(Operand::Value(set), Operand::Path(path))
             }
@@ -207,7 +223,7 @@ impl ExpectedAttribute {
             return if values.is_some() {
                 Err(LegacyError::ListWithoutOperator(name))
             } else {
-                plain(name, value, exists)
+                value_or_exists_condition(name, value, exists)
             };
         };
         if exists.is_some() {
@@ -223,12 +239,16 @@ impl ExpectedAttribute {
     }
 }
 
-/// `Value` and `Exists`, as they were before there were operators.
-fn plain(name: String, value: Option<Value>, exists: Option<bool>) -> Result<Condition, LegacyError> {
+/// Converts an `Expected` entry in the oldest form, which has only `Value` and `Exists` and no operator.
+fn value_or_exists_condition(
+    name: String,
+    value: Option<Value>,
+    exists: Option<bool>,
+) -> Result<Condition, LegacyError> {
     let missing = |exists| LegacyError::ValueMissing { exists, name: name.clone() };
     match (exists, value) {
         (Some(false), None) => Ok(Condition::test(Test::NotExists(Path::attribute(name)))),
-        (Some(false), Some(_)) => Err(LegacyError::ValueNotWanted(name)),
+        (Some(false), Some(_)) => Err(LegacyError::ValueNotAllowed(name)),
         (Some(true), None) => Err(missing("true")),
         (None, None) => Err(missing("null")),
         (Some(true) | None, Some(value)) => {

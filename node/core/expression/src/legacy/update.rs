@@ -1,4 +1,4 @@
-//! `AttributeUpdates`.
+//! Converts the legacy `AttributeUpdates` parameter into a parsed update expression.
 
 use super::LegacyError;
 use crate::plan::path::Path;
@@ -6,17 +6,20 @@ use crate::plan::update::{Assignment, Update, ValueStep};
 use stator_item::Value;
 use std::collections::BTreeMap;
 
-/// What is done with an attribute.
+/// The `Action` field of an `AttributeUpdates` entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Action {
+    /// `PUT`: sets the attribute.
     #[default]
     Put,
+    /// `ADD`: adds to a number, adds elements to a set, or appends to a list.
     Add,
+    /// `DELETE`: removes the attribute, or removes the given elements from a set.
     Delete,
 }
 
 impl Action {
-    /// The action of that name on the wire.
+    /// Parses an action from its API name, such as `PUT`.
     pub fn named(name: &str) -> Option<Action> {
         Some(match name {
             "PUT" => Action::Put,
@@ -27,14 +30,16 @@ impl Action {
     }
 }
 
-/// What `AttributeUpdates` says of an attribute.
+/// The change to one attribute in the legacy `AttributeUpdates` parameter.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct AttributeUpdate {
+    /// The request's `Action` field.
     pub action: Action,
+    /// The request's `Value` field. Only `DELETE` may omit it.
     pub value: Option<Value>,
 }
 
-/// The update that `AttributeUpdates` stands for.
+/// Converts `AttributeUpdates` into the equivalent parsed update expression.
 pub fn update(updates: BTreeMap<String, AttributeUpdate>) -> Result<Update, LegacyError> {
     let mut update = Update::default();
     for (name, AttributeUpdate { action, value }) in updates {
@@ -47,7 +52,7 @@ pub fn update(updates: BTreeMap<String, AttributeUpdate>) -> Result<Update, Lega
             (Action::Add, Some(value)) if value.is_set() || matches!(value, Value::Number(_)) => {
                 update.adds.push((path, value));
             }
-            (Action::Add, Some(list)) if list.type_name() == "L" => update.sets.push(appended(path, list)),
+            (Action::Add, Some(list)) if list.type_name() == "L" => update.sets.push(append_assignment(path, list)),
             (Action::Add, Some(value)) => return Err(LegacyError::AddType(value.type_name())),
             (Action::Put | Action::Add, None) => return Err(LegacyError::ActionWithoutValue),
         }
@@ -55,8 +60,8 @@ pub fn update(updates: BTreeMap<String, AttributeUpdate>) -> Result<Update, Lega
     Ok(update)
 }
 
-/// A list at the end of the list that is there, if one is.
-fn appended(path: Path, list: Value) -> Assignment {
+/// Returns an assignment that appends `list` to the list at `path`, treating a missing attribute as an empty list.
+fn append_assignment(path: Path, list: Value) -> Assignment {
     let value = vec![
         ValueStep::Value(Value::List(Vec::new())),
         ValueStep::IfNotExists(path.clone()),

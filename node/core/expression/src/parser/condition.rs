@@ -1,56 +1,56 @@
-//! ConditionExpression and FilterExpression: tests joined by AND, OR, NOT and parentheses.
+//! Parses ConditionExpression and FilterExpression: predicates combined with `AND`, `OR`, `NOT` and parentheses.
 
-mod test;
+mod predicate;
 
 use crate::check;
 use crate::error::{ExpressionError, Kind};
-use crate::parser::{Parsed, Parser, parse_whole};
+use crate::parser::{ParseResult, Parser, parse_whole};
 use crate::placeholders::Placeholders;
 use crate::plan::condition::Condition;
-use crate::plan::joining::Joining;
+use crate::plan::condition_builder::ConditionBuilder;
 
 impl Condition {
-    /// Parses and checks a ConditionExpression or FilterExpression; the kind is for the error's text.
+    /// Parses and validates a ConditionExpression or FilterExpression. `kind` selects the name used in error messages.
     pub fn parse(text: &str, kind: Kind, placeholders: &Placeholders<'_>) -> Result<Condition, ExpressionError> {
         parse_whole(text, kind, placeholders, Parser::condition)
     }
 }
 
 impl Parser<'_, '_> {
-    pub(super) fn condition(&mut self) -> Parsed<Condition> {
-        let mut joining = Joining::default();
+    pub(super) fn condition(&mut self) -> ParseResult<Condition> {
+        let mut builder = ConditionBuilder::default();
         loop {
-            self.openings(&mut joining);
-            let test = self.test(&mut joining)?;
+            self.predicate_prefix(&mut builder);
+            let test = self.test(&mut builder)?;
             let checked = match self.kind {
                 Kind::SearchCondition => check::search_test(&test),
                 _ => check::test(&test),
             };
-            self.noting(checked, ());
-            joining.test(test);
+            self.unwrap_or_defer(checked, ());
+            builder.test(test);
             while self.at_symbol(')') {
-                let opening = joining.close().ok_or_else(|| self.syntax_error())?;
+                let opening = builder.close().ok_or_else(|| self.syntax_error())?;
                 self.close_pair(opening)?;
             }
             match () {
-                () if self.eat_keyword("AND") => joining.and(),
-                () if self.eat_keyword("OR") => joining.or(),
+                () if self.eat_keyword("AND") => builder.and(),
+                () if self.eat_keyword("OR") => builder.or(),
                 () => break,
             }
             self.count_operator();
         }
-        joining.finish().ok_or_else(|| self.syntax_error())
+        builder.finish().ok_or_else(|| self.syntax_error())
     }
 
-    /// NOTs and parentheses before a test.
-    fn openings(&mut self, joining: &mut Joining) {
+    /// Consumes any `NOT` keywords and opening parentheses before a predicate.
+    fn predicate_prefix(&mut self, builder: &mut ConditionBuilder) {
         loop {
             if self.at_symbol('(') {
-                joining.open(self.position);
+                builder.open(self.position);
                 self.advance();
             } else if self.eat_keyword("NOT") {
                 self.count_operator();
-                joining.not();
+                builder.not();
             } else {
                 return;
             }

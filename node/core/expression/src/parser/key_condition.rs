@@ -1,4 +1,4 @@
-//! KeyConditionExpression: the grammar of conditions, of which little may be used; then which attribute is which key.
+//! Parses KeyConditionExpression, a small subset of the condition grammar, and matches it to a key schema.
 
 use crate::error::{ExpressionError, Kind};
 use crate::parser::{Parser, parse_whole};
@@ -8,12 +8,12 @@ use crate::plan::key_condition::{KeyCondition, KeyTest, RangeCondition, Resolved
 use stator_item::Value;
 
 impl KeyCondition {
-    /// Parses a KeyConditionExpression and checks what can be checked without the key's names.
+    /// Parses a KeyConditionExpression and runs the checks that do not need the key schema.
     pub fn parse(text: &str, placeholders: &Placeholders<'_>) -> Result<KeyCondition, ExpressionError> {
         KeyCondition::of(parse_whole(text, Kind::KeyCondition, placeholders, Parser::condition)?)
     }
 
-    /// A condition as one over a key, of which little may be used.
+    /// Converts a general condition into a key condition. Rejects operators that key conditions do not support.
     pub fn of(condition: Condition) -> Result<KeyCondition, ExpressionError> {
         let mut tests: Vec<(String, KeyTest)> = Vec::new();
         for step in condition.steps {
@@ -24,18 +24,18 @@ impl KeyCondition {
                 ConditionStep::Test(test) => tests.push(key_test(test)?),
             }
         }
-        let repeated = |place: usize, name: &String| tests.iter().take(place).any(|(other, _)| other == name);
-        if tests.iter().enumerate().any(|(place, (name, _))| repeated(place, name)) {
+        let repeated = |index: usize, name: &String| tests.iter().take(index).any(|(other, _)| other == name);
+        if tests.iter().enumerate().any(|(index, (name, _))| repeated(index, name)) {
             return Err(ExpressionError::KeyRepeated);
         }
         Ok(KeyCondition { tests })
     }
 
-    /// Finds the partition key's value and the sort key's range among the tests. Types are the caller's to check.
+    /// Extracts the partition key value and the sort key range from the predicates. The caller must check their types.
     pub fn resolve(&self, hash_name: &str, range_name: Option<&str>) -> Result<ResolvedKeyCondition, ExpressionError> {
         self.check_count(1 + usize::from(range_name.is_some()))?;
         let missing = |name: &str| ExpressionError::KeyMissing(name.to_owned());
-        let find = |wanted: &str| self.tests.iter().find(|(name, _)| name == wanted).map(|(_, test)| test);
+        let find = |key_name: &str| self.tests.iter().find(|(name, _)| name == key_name).map(|(_, test)| test);
         let hash = match find(hash_name).ok_or_else(|| missing(hash_name))? {
             KeyTest::Compare(Comparator::Equal, value) => value.clone(),
             _ => return Err(ExpressionError::KeyConditionNotSupported),
@@ -55,8 +55,8 @@ impl KeyCondition {
         Ok(())
     }
 
-    /// As [`resolve`](KeyCondition::resolve), of a key of several attributes: all hash attributes by equality, range
-    /// attributes from the left by equality, then at most one condition of another kind.
+    /// Like [`resolve`](KeyCondition::resolve), but for a multi-attribute key. Every partition key attribute needs an
+    /// equality. A prefix of the sort key attributes may have equalities, followed by at most one other predicate.
     pub fn resolve_compound(
         &self,
         hash_names: &[&str],
@@ -67,7 +67,7 @@ impl KeyCondition {
             return Ok(ResolvedCompound { hash: vec![hash], equal: Vec::new(), range });
         }
         self.check_count(hash_names.len() + range_names.len())?;
-        let find = |wanted: &str| self.tests.iter().find(|(name, _)| name == wanted).map(|(_, test)| test);
+        let find = |key_name: &str| self.tests.iter().find(|(name, _)| name == key_name).map(|(_, test)| test);
         let mut hash = Vec::new();
         for name in hash_names {
             match find(name).ok_or_else(|| ExpressionError::KeyMissing((*name).to_owned()))? {
@@ -88,10 +88,11 @@ impl KeyCondition {
         if hash.len() + equal.len() + usize::from(range.is_some()) == self.tests.len() {
             return Ok(ResolvedCompound { hash, equal, range });
         }
-        // What is left names a range attribute behind the one that ends the equalities, or no key attribute.
+        // A leftover predicate is either on a sort key attribute after the first one without an equality, or on a
+        // non-key attribute.
         let mut not_equal = range_names.iter().skip(equal.len());
         Err(match not_equal.next() {
-            Some(name) if not_equal.any(|behind| find(behind).is_some()) => {
+            Some(name) if not_equal.any(|later| find(later).is_some()) => {
                 ExpressionError::KeyRangeNotEqual((*name).to_owned())
             }
             _ => ExpressionError::KeyConditionNotSupported,

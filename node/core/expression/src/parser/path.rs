@@ -1,16 +1,16 @@
-//! Document paths and values: what placeholders stand for, reserved words, depth.
+//! Parses document paths and values. Substitutes placeholders, and checks for reserved words and excessive depth.
 
 use crate::error::Problem;
 use crate::lexer::TokenKind;
-use crate::parser::{Parsed, Parser};
+use crate::parser::{ParseResult, Parser};
 use crate::plan::path::{Path, PathTooDeep, Step};
 use crate::reserved::is_reserved;
 use stator_item::Value;
 use stator_item::size::value_size;
 
 impl<'t, 'p> Parser<'t, 'p> {
-    /// A document path.
-    pub(super) fn path(&mut self) -> Parsed<Path> {
+    /// Parses a document path, such as `a.b[3]`.
+    pub(super) fn path(&mut self) -> ParseResult<Path> {
         let name = self.path_name()?;
         let mut steps = Vec::new();
         loop {
@@ -25,21 +25,21 @@ impl<'t, 'p> Parser<'t, 'p> {
         }
         let path = Path::new(name, steps);
         let path = path.map_err(|PathTooDeep { elements_count }| Problem::PathTooDeep(elements_count));
-        Ok(self.noting(path, Path::attribute("")))
+        Ok(self.unwrap_or_defer(path, Path::attribute("")))
     }
 
-    fn path_name(&mut self) -> Parsed<String> {
+    fn path_name(&mut self) -> ParseResult<String> {
         let token = self.token;
         match token.kind {
             TokenKind::NamePlaceholder => {
                 self.advance();
                 let name = self.substitute_name(token.text);
-                Ok(self.noting(name, "").to_owned())
+                Ok(self.unwrap_or_defer(name, "").to_owned())
             }
             TokenKind::Word if !self.at_any_keyword() => {
                 self.advance();
                 if is_reserved(token.text) {
-                    self.note(Problem::ReservedWord(token.text.to_owned()));
+                    self.defer_error(Problem::ReservedWord(token.text.to_owned()));
                 }
                 Ok(token.text.to_owned())
             }
@@ -47,38 +47,38 @@ impl<'t, 'p> Parser<'t, 'p> {
         }
     }
 
-    fn substitute_name(&mut self, placeholder: &str) -> Parsed<&'p str> {
+    fn substitute_name(&mut self, placeholder: &str) -> ParseResult<&'p str> {
         let name = self.placeholders.name(placeholder);
         let name = name.ok_or_else(|| Problem::NameNotDefined(placeholder.to_owned()))?;
-        self.count_substitute(name.len())?;
+        self.count_substitution(name.len())?;
         Ok(name)
     }
 
-    fn list_index(&mut self) -> Parsed<u32> {
+    fn list_index(&mut self) -> ParseResult<u32> {
         let token = self.token;
         if token.kind != TokenKind::Digits {
             return Err(self.syntax_error());
         }
         self.advance();
         let index = token.text.parse().map_err(|_| Problem::IndexOutOfRange(token.text.to_owned()));
-        Ok(self.noting(index, 0))
+        Ok(self.unwrap_or_defer(index, 0))
     }
 
-    /// A `:value`.
-    pub(super) fn value(&mut self) -> Parsed<Value> {
+    /// Parses a `:value` placeholder and returns its value.
+    pub(super) fn value(&mut self) -> ParseResult<Value> {
         let token = self.token;
         if token.kind != TokenKind::ValuePlaceholder {
             return Err(self.syntax_error());
         }
         self.advance();
         let value = self.substitute_value(token.text);
-        Ok(self.noting(value, &Value::Null).clone())
+        Ok(self.unwrap_or_defer(value, &Value::Null).clone())
     }
 
-    fn substitute_value(&mut self, placeholder: &str) -> Parsed<&'p Value> {
+    fn substitute_value(&mut self, placeholder: &str) -> ParseResult<&'p Value> {
         let value = self.placeholders.value(placeholder);
         let value = value.ok_or_else(|| Problem::ValueNotDefined(placeholder.to_owned()))?;
-        self.count_substitute(value_size(value))?;
+        self.count_substitution(value_size(value))?;
         Ok(value)
     }
 
@@ -86,8 +86,11 @@ impl<'t, 'p> Parser<'t, 'p> {
         self.token.kind == TokenKind::ValuePlaceholder
     }
 
-    /// One or more of something, with commas between.
-    pub(super) fn comma_separated<T>(&mut self, mut element: impl FnMut(&mut Self) -> Parsed<T>) -> Parsed<Vec<T>> {
+    /// Parses one or more comma-separated elements.
+    pub(super) fn comma_separated<T>(
+        &mut self,
+        mut element: impl FnMut(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<Vec<T>> {
         let mut elements = Vec::new();
         loop {
             elements.push(element(self)?);

@@ -1,6 +1,6 @@
-//! ProjectionExpression: document paths with commas between.
+//! Parses ProjectionExpression, a comma-separated list of document paths.
 
-use crate::check::paths_apart;
+use crate::check::check_paths_disjoint;
 use crate::error::{ExpressionError, Kind};
 use crate::parser::{Parser, parse_whole};
 use crate::placeholders::Placeholders;
@@ -12,7 +12,7 @@ impl Projection {
         parse_whole(text, Kind::Projection, placeholders, |parser| {
             let paths = parser.comma_separated(Parser::path)?;
             parser.end()?;
-            paths_apart(paths.iter().enumerate())?;
+            check_paths_disjoint(paths.iter().enumerate())?;
             Ok(Projection::of(paths))
         })
     }

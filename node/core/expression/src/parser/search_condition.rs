@@ -1,6 +1,8 @@
-//! SearchConditionExpression: the grammar of conditions, with few functions; then which attribute is what in a vector index.
+//! Parses SearchConditionExpression (the condition grammar with fewer functions) and matches it to the schema of a
+//! vector index.
 //!
-//! Rules, texts and their order are those of the Developer Guide, "SearchConditionExpression reference for vector indexes".
+//! The rules, the error messages and the order of the checks follow the Developer Guide, "SearchConditionExpression
+//! reference for vector indexes".
 
 use crate::error::{ExpressionError, Kind, Problem};
 use crate::parser::parse_whole;
@@ -9,17 +11,18 @@ use crate::plan::condition::{Comparator, Condition, ConditionStep, Operand, Test
 use crate::plan::search_condition::{ResolvedSearch, SearchCondition, SearchFilter, SearchSchema};
 use stator_item::{KeyPart, KeyType, Value};
 
-/// Most tests of a search condition. DynamoDB has such a limit but does not tell it; the figure is ours.
+/// Maximum number of predicates in a search condition. DynamoDB does not publish its limit, so the value is Stator's
+/// own.
 const SEARCH_CONDITIONS_MAX: usize = 100;
 
 impl SearchCondition {
-    /// Parses a SearchConditionExpression and checks what can be checked without the schema.
+    /// Parses a SearchConditionExpression and runs the checks that do not need the index schema.
     pub fn parse(text: &str, placeholders: &Placeholders<'_>) -> Result<SearchCondition, ExpressionError> {
         let mut condition = parse_whole(text, Kind::SearchCondition, placeholders, |parser| {
             let condition = parser.condition()?;
             let (conditions_count, conditions_max) = (condition.tests().count(), SEARCH_CONDITIONS_MAX);
             if conditions_count > conditions_max {
-                parser.note(Problem::TooManyConditions { conditions_count, conditions_max });
+                parser.defer_error(Problem::TooManyConditions { conditions_count, conditions_max });
             }
             Ok(condition)
         })?;
@@ -32,14 +35,16 @@ impl SearchCondition {
         Ok(SearchCondition { condition })
     }
 
-    /// Finds the partition key's value; what else is asked becomes the filter.
+    /// Extracts the partition key value and turns the remaining predicates into the filter.
     pub fn resolve(self, schema: &SearchSchema<'_>) -> Result<ResolvedSearch, ExpressionError> {
-        // "An alias that resolves to" a nested path is refused as one, unless an attribute really has that name.
+        // Reject a `#name` alias that resolves to a nested path, unless the schema has an attribute with exactly that
+        // name.
         let nested = |name: &str| name.contains(['.', '[']) && schema.type_of(name).is_none();
         if self.condition.paths().any(|path| nested(path.name())) {
             return Err(ExpressionError::Invalid { kind: Kind::SearchCondition, problem: Problem::SearchNested });
         }
-        // In the order of the expression, but told only if nothing is wrong with the partition key.
+        // Check the attributes in expression order now, but report an error only after the partition key has passed its
+        // checks.
         let attributes_checked = self.condition.tests().try_for_each(|test| schema.check(test));
         let mut conjuncts = self.condition.into_conjuncts();
         let hash = schema.hash.map(|(name, _)| take_hash(&mut conjuncts, name)).transpose()?;
@@ -51,18 +56,19 @@ impl SearchCondition {
     }
 }
 
-/// Takes out the one test of the partition key: an equality to which everything else is joined by AND.
+/// Removes the partition key predicate from `conjuncts` and returns its value. There must be exactly one, and it must
+/// be an equality.
 fn take_hash(conjuncts: &mut Vec<Condition>, hash_name: &str) -> Result<Value, ExpressionError> {
-    let found = conjuncts.iter().enumerate().find_map(|(place, conjunct)| match conjunct.steps() {
+    let found = conjuncts.iter().enumerate().find_map(|(index, conjunct)| match conjunct.steps() {
         [ConditionStep::Test(Test::Compare(Comparator::Equal, Operand::Path(path), Operand::Value(value)))]
             if path.name() == hash_name =>
         {
-            Some((place, value.clone()))
+            Some((index, value.clone()))
         }
         _ => None,
     });
-    if let Some((place, _)) = found {
-        conjuncts.remove(place);
+    if let Some((index, _)) = found {
+        conjuncts.remove(index);
     }
     let named_elsewhere = conjuncts.iter().flat_map(Condition::paths).any(|path| path.name() == hash_name);
     match found {
@@ -78,7 +84,8 @@ impl SearchSchema<'_> {
         self.hash.iter().chain(&self.filters).find(|(declared, _)| *declared == name).map(|(_, key_type)| *key_type)
     }
 
-    /// Refuses a test that does not fit the type of its attribute.
+    /// Rejects a predicate whose attribute is not in the schema, or whose operator or values do not match the
+    /// attribute's type.
     fn check(&self, test: &Test) -> Result<(), ExpressionError> {
         let name = test.attribute_name().to_owned();
         let Some(key_type) = self.type_of(&name) else { return Err(ExpressionError::SearchAttributeUnknown(name)) };

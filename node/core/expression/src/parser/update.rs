@@ -1,16 +1,16 @@
-//! UpdateExpression: sections SET, REMOVE, ADD and DELETE, each at most once, in any order.
+//! Parses UpdateExpression: the sections `SET`, `REMOVE`, `ADD` and `DELETE`, each at most once, in any order.
 
-use crate::check::paths_apart;
+use crate::check::check_paths_disjoint;
 use crate::error::{ExpressionError, Kind, Problem};
 use crate::lexer::TokenKind;
-use crate::parser::{OPERATORS_MAX, Parsed, Parser, parse_whole};
+use crate::parser::{OPERATORS_MAX, ParseResult, Parser, parse_whole};
 use crate::placeholders::Placeholders;
 use crate::plan::condition::Comparator;
 use crate::plan::path::Path;
 use crate::plan::update::{Assignment, Update, ValueStep};
 use stator_item::Value;
 
-/// A section of the expression, once it has been met.
+/// One section of an update expression, or `None` if the parser has not seen it.
 type Section<T> = Option<Actions<T>>;
 
 struct Actions<T> {
@@ -40,48 +40,53 @@ impl Update {
 }
 
 impl Sections {
-    /// Refuses paths that overlap, in whatever sections they stand.
-    fn check(&self) -> Parsed<()> {
-        let sets = placed(&self.sets, |assignment| &assignment.path);
-        let operands = placed(&self.adds, |(path, _)| path).chain(placed(&self.deletes, |(path, _)| path));
-        paths_apart(sets.chain(placed(&self.removes, |path| path)).chain(operands))
+    /// Rejects overlapping paths, within a section or across sections.
+    fn check(&self) -> ParseResult<()> {
+        let sets = numbered_paths(&self.sets, |assignment| &assignment.path);
+        let operands =
+            numbered_paths(&self.adds, |(path, _)| path).chain(numbered_paths(&self.deletes, |(path, _)| path));
+        check_paths_disjoint(sets.chain(numbered_paths(&self.removes, |path| path)).chain(operands))
     }
 
     fn into_update(self) -> Update {
-        fn plain<T>(section: Section<T>) -> Vec<T> {
+        fn into_actions<T>(section: Section<T>) -> Vec<T> {
             section.map(|section| section.actions).unwrap_or_default()
         }
         Update {
-            sets: plain(self.sets),
-            removes: plain(self.removes),
-            adds: plain(self.adds),
-            deletes: plain(self.deletes),
+            sets: into_actions(self.sets),
+            removes: into_actions(self.removes),
+            adds: into_actions(self.adds),
+            deletes: into_actions(self.deletes),
         }
     }
 }
 
-/// A section's paths with numbers that have the order of the text: no section has more actions than tokens.
-fn placed<'s, T>(section: &'s Section<T>, path: impl Fn(&'s T) -> &'s Path) -> impl Iterator<Item = (usize, &'s Path)> {
+/// Returns a section's paths, each with a number that sorts in source order. The numbers of different sections cannot
+/// collide, because a section has no more actions than tokens.
+fn numbered_paths<'s, T>(
+    section: &'s Section<T>,
+    path: impl Fn(&'s T) -> &'s Path,
+) -> impl Iterator<Item = (usize, &'s Path)> {
     section
         .iter()
         .flat_map(|section| (section.start..).zip(&section.actions))
-        .map(move |(place, action)| (place, path(action)))
+        .map(move |(position, action)| (position, path(action)))
 }
 
 const LIST_APPEND: &str = "list_append";
 const FUNCTIONS: [&str; 2] = [LIST_APPEND, "if_not_exists"];
 
-/// What can be said about a right-hand side before there is an item.
+/// The type of a `SET` operand, as far as it is known at parse time.
 #[derive(Clone, Copy)]
-enum Shape {
-    /// Depends on the item.
-    Open,
-    /// A value of this type, given or computed.
-    Typed(&'static str),
+enum StaticType {
+    /// The type depends on the item.
+    Unknown,
+    /// The operand is a literal or a computed value of the named type.
+    Known(&'static str),
 }
 
 impl Parser<'_, '_> {
-    fn sections(&mut self) -> Parsed<Sections> {
+    fn sections(&mut self) -> ParseResult<Sections> {
         let mut sections = Sections::default();
         loop {
             if self.eat_keyword("SET") {
@@ -107,29 +112,29 @@ impl Parser<'_, '_> {
         &mut self,
         name: &'static str,
         section: &mut Section<T>,
-        action: impl FnMut(&mut Self) -> Parsed<T>,
-    ) -> Parsed<()> {
+        action: impl FnMut(&mut Self) -> ParseResult<T>,
+    ) -> ParseResult<()> {
         let start = self.position;
         let actions = self.comma_separated(action)?;
         if section.is_some() {
-            self.note(Problem::SectionRepeated(name));
+            self.defer_error(Problem::SectionRepeated(name));
         }
         *section = Some(Actions { start, actions });
         Ok(())
     }
 
-    fn path_and_value(&mut self, section: &'static str) -> Parsed<(Path, Value)> {
+    fn path_and_value(&mut self, section: &'static str) -> ParseResult<(Path, Value)> {
         let path = self.path()?;
         let value = self.value()?;
         self.count_operator();
         let fits = value.is_set() || (section == "ADD" && matches!(value, Value::Number(_)));
         if !fits {
-            self.note(Problem::SectionOperandType { operator: section, operand_type: long_type_name(&value) });
+            self.defer_error(Problem::SectionOperandType { operator: section, operand_type: long_type_name(&value) });
         }
         Ok((path, value))
     }
 
-    fn assignment(&mut self) -> Parsed<Assignment> {
+    fn assignment(&mut self) -> ParseResult<Assignment> {
         let path = self.path()?;
         self.expect(TokenKind::Comparator(Comparator::Equal))?;
         let mut value = Vec::new();
@@ -137,8 +142,8 @@ impl Parser<'_, '_> {
         Ok(Assignment { path, value })
     }
 
-    /// An operand, or two with `+` or `-` between.
-    fn sum(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> Parsed<Shape> {
+    /// Parses one operand, or two operands joined by `+` or `-`.
+    fn sum(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<StaticType> {
         let first = self.set_operand(steps, depth)?;
         let (operator, step) = match () {
             () if self.eat_symbol('+') => ("+", ValueStep::Plus),
@@ -149,90 +154,91 @@ impl Parser<'_, '_> {
         let second = self.set_operand(steps, depth)?;
         self.expect_types(operator, "N", [first, second]);
         steps.push(step);
-        Ok(Shape::Typed("N"))
+        Ok(StaticType::Known("N"))
     }
 
-    /// A path, a value, a function, or a sum in parentheses.
-    fn set_operand(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> Parsed<Shape> {
-        // Every level of nesting has an operator or a function, unless it has parentheses for nothing.
+    /// Parses an operand of `SET`: a path, a value, a function call, or a sum in parentheses.
+    fn set_operand(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<StaticType> {
+        // The operator limit also bounds the depth: each nesting level has an operator or function, unless its
+        // parentheses are redundant.
         if depth > OPERATORS_MAX {
             return Err(Problem::TooManyOperators { operators_count: depth });
         }
         if self.at_value() {
             let value = self.value()?;
-            let shape = Shape::Typed(value.type_name());
+            let static_type = StaticType::Known(value.type_name());
             steps.push(ValueStep::Value(value));
-            return Ok(shape);
+            return Ok(static_type);
         }
         let opening = self.position;
         if self.eat_symbol('(') {
-            let shape = self.sum(steps, depth + 1)?;
+            let static_type = self.sum(steps, depth + 1)?;
             self.close_pair(opening)?;
-            return Ok(shape);
+            return Ok(static_type);
         }
         if self.at_call() {
             return self.set_function(steps, depth + 1);
         }
         steps.push(ValueStep::Path(self.path()?));
-        Ok(Shape::Open)
+        Ok(StaticType::Unknown)
     }
 
-    fn set_function(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> Parsed<Shape> {
+    fn set_function(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<StaticType> {
         let name = self.advance().text;
         let function = FUNCTIONS.into_iter().find(|function| *function == name);
-        let function = self.noting(function.ok_or_else(|| unknown_or_misplaced(name)), LIST_APPEND);
+        let function = self.unwrap_or_defer(function.ok_or_else(|| unknown_or_misplaced(name)), LIST_APPEND);
         self.count_operator();
         self.advance();
         let steps_before = steps.len();
         let operands = self.comma_separated(|parser| Ok((parser.set_operand(steps, depth)?, steps.len())))?;
         self.expect_symbol(')')?;
         if steps.iter().skip(steps_before).any(|step| matches!(step, ValueStep::ListAppend)) {
-            // Of functions in functions there is if_not_exists only.
-            self.note(Problem::FunctionMisplaced(LIST_APPEND));
+            // Only `if_not_exists` may be nested in another function.
+            self.defer_error(Problem::FunctionMisplaced(LIST_APPEND));
         }
         let &[(first, first_end), (second, _)] = operands.as_slice() else {
-            self.note(Problem::OperandsCount { operator: function, operands_count: operands.len() });
-            return Ok(Shape::Open);
+            self.defer_error(Problem::OperandsCount { operator: function, operands_count: operands.len() });
+            return Ok(StaticType::Unknown);
         };
         if function == LIST_APPEND {
             self.expect_types(function, "L", [first, second]);
             steps.push(ValueStep::ListAppend);
-            return Ok(Shape::Typed("L"));
+            return Ok(StaticType::Known("L"));
         }
-        // The path is taken out again: in postfix order the default comes first.
+        // Move the path into the `IfNotExists` step, which follows the default value in postfix order.
         match steps.get(steps_before..first_end) {
             Some([ValueStep::Path(path)]) => {
                 let path = path.clone();
                 steps.remove(steps_before);
                 steps.push(ValueStep::IfNotExists(path));
             }
-            _ => self.note(Problem::PathRequired(function)),
+            _ => self.defer_error(Problem::PathRequired(function)),
         }
-        Ok(Shape::Open)
+        Ok(StaticType::Unknown)
     }
 
-    fn expect_types(&mut self, operator: &'static str, wanted: &'static str, shapes: [Shape; 2]) {
-        for shape in shapes {
-            match shape {
-                Shape::Typed(operand_type) if operand_type != wanted => {
-                    self.note(Problem::OperandType { operator, operand_type });
+    fn expect_types(&mut self, operator: &'static str, expected: &'static str, static_types: [StaticType; 2]) {
+        for static_type in static_types {
+            match static_type {
+                StaticType::Known(operand_type) if operand_type != expected => {
+                    self.defer_error(Problem::OperandType { operator, operand_type });
                 }
-                Shape::Typed(_) | Shape::Open => {}
+                StaticType::Known(_) | StaticType::Unknown => {}
             }
         }
     }
 }
 
 fn unknown_or_misplaced(name: &str) -> Problem {
-    const FUNCTIONS_OF_CONDITIONS: [&str; 6] =
+    const CONDITION_FUNCTIONS: [&str; 6] =
         ["attribute_exists", "attribute_not_exists", "attribute_type", "begins_with", "contains", "size"];
-    match FUNCTIONS_OF_CONDITIONS.iter().find(|function| **function == name) {
+    match CONDITION_FUNCTIONS.iter().find(|function| **function == name) {
         Some(function) => Problem::FunctionNotAllowed { kind: Kind::Update, function },
         None => Problem::UnknownFunction(name.to_owned()),
     }
 }
 
-/// The names that the texts about ADD and DELETE use.
+/// Returns the type name used in the error messages for `ADD` and `DELETE`.
 fn long_type_name(value: &Value) -> &'static str {
     match value {
         Value::String(_) => "STRING",

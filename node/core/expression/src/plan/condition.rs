@@ -1,4 +1,4 @@
-//! What a ConditionExpression or FilterExpression becomes: tests, joined in postfix order.
+//! The parsed form of a ConditionExpression or FilterExpression: predicates and boolean operators in postfix order.
 
 use crate::error::Problem;
 use crate::plan::path::Path;
@@ -6,57 +6,77 @@ use serde::{Deserialize, Serialize};
 use stator_item::Value;
 use std::collections::BTreeSet;
 
-/// A condition over one item. Built by parsing, or from tests with [`Condition::and`], [`Condition::or`],
-/// [`Condition::not`].
+/// A boolean condition on one item. Create it by parsing, or by combining predicates with [`Condition::and`],
+/// [`Condition::or`] and [`Condition::not`].
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Condition {
     pub(crate) steps: Vec<ConditionStep>,
 }
 
-/// One step of a condition in postfix order: a test pushes a truth, a connective replaces what it connects.
+/// One step of a condition in postfix order. The steps operate on a stack of booleans.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum ConditionStep<T = Test> {
+    /// Pushes the result of a predicate.
     Test(T),
+    /// Replaces the top two booleans with their logical AND.
     And,
+    /// Replaces the top two booleans with their logical OR.
     Or,
+    /// Negates the top boolean.
     Not,
 }
 
-/// One test of an item, true or false.
+/// A single predicate of a condition, which is true or false for an item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Test {
+    /// `attribute_exists(path)`.
     Exists(Path),
+    /// `attribute_not_exists(path)`.
     NotExists(Path),
+    /// `attribute_type(path, type)`.
     HasType(Path, ValueType),
+    /// `begins_with(operand, prefix)`.
     BeginsWith(Operand, Operand),
+    /// `contains(operand, part)`.
     Contains(Operand, Operand),
+    /// A comparison of two operands, such as `a < b`.
     Compare(Comparator, Operand, Operand),
-    /// Operand, lower bound, upper bound; both bounds belong to the range.
+    /// `operand BETWEEN lower AND upper`. Both bounds are inclusive.
     Between(Operand, Operand, Operand),
+    /// `operand IN (list)`.
     In(Operand, Vec<Operand>),
 }
 
-/// What a test looks at.
+/// An operand of a predicate.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Operand {
+    /// The item's value at a document path.
     Path(Path),
+    /// A literal value.
     Value(Value),
-    /// `size(path)`.
+    /// `size(path)`: the size of the item's value at a document path.
     Size(Path),
 }
 
+/// A comparison operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Comparator {
+    /// The `=` operator.
     Equal,
+    /// The `<>` operator.
     NotEqual,
+    /// The `<` operator.
     Less,
+    /// The `<=` operator.
     LessOrEqual,
+    /// The `>` operator.
     Greater,
+    /// The `>=` operator.
     GreaterOrEqual,
 }
 
 impl Comparator {
-    /// The operator as it is written.
+    /// Returns the operator as it is written in an expression.
     pub fn symbol(self) -> &'static str {
         match self {
             Comparator::Equal => "=",
@@ -68,7 +88,7 @@ impl Comparator {
         }
     }
 
-    /// The same comparison with its sides exchanged.
+    /// Returns the equivalent comparator for swapped operands, such as `>` for `<`.
     pub fn mirrored(self) -> Comparator {
         match self {
             Comparator::Less => Comparator::Greater,
@@ -80,23 +100,33 @@ impl Comparator {
     }
 }
 
-/// What `attribute_type` asks for.
+/// An attribute type, as tested by the `attribute_type` function.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ValueType {
+    /// Type `S`.
     String,
+    /// Type `N`.
     Number,
+    /// Type `B`.
     Binary,
+    /// Type `BOOL`.
     Bool,
+    /// Type `NULL`.
     Null,
+    /// Type `L`.
     List,
+    /// Type `M`.
     Map,
+    /// Type `SS`.
     StringSet,
+    /// Type `NS`.
     NumberSet,
+    /// Type `BS`.
     BinarySet,
 }
 
 impl ValueType {
-    /// The type of a descriptor as on the wire (`S`, `NS`, ...).
+    /// Parses a DynamoDB type descriptor, such as `S` or `NS`.
     pub fn named(name: &str) -> Option<ValueType> {
         Some(match name {
             "S" => ValueType::String,
@@ -113,8 +143,8 @@ impl ValueType {
         })
     }
 
-    /// The type that the second operand of `attribute_type` names.
-    pub fn wanted(operand: &Operand) -> Result<ValueType, Problem> {
+    /// Parses the type named by the second operand of `attribute_type`, which must be a string literal.
+    pub fn from_operand(operand: &Operand) -> Result<ValueType, Problem> {
         match operand {
             Operand::Value(Value::String(name)) => {
                 ValueType::named(name).ok_or_else(|| Problem::UnknownType(name.to_owned()))
@@ -128,6 +158,7 @@ impl ValueType {
         }
     }
 
+    /// Returns the type of `value`.
     pub fn of(value: &Value) -> ValueType {
         match value {
             Value::String(_) => ValueType::String,
@@ -146,19 +177,23 @@ impl ValueType {
 }
 
 impl Condition {
+    /// Creates a condition that consists of a single predicate.
     pub fn test(test: Test) -> Condition {
         Condition { steps: vec![ConditionStep::Test(test)] }
     }
 
+    /// Returns `self AND other`.
     pub fn and(self, other: Condition) -> Condition {
         self.join(other, ConditionStep::And)
     }
 
+    /// Returns `self OR other`.
     pub fn or(self, other: Condition) -> Condition {
         self.join(other, ConditionStep::Or)
     }
 
-    #[expect(clippy::should_implement_trait, reason = "belongs beside `and` and `or`")]
+    /// Returns `NOT self`.
+    #[expect(clippy::should_implement_trait, reason = "an inherent method, for consistency with `and` and `or`")]
     pub fn not(mut self) -> Condition {
         self.steps.push(ConditionStep::Not);
         self
@@ -170,35 +205,36 @@ impl Condition {
         self
     }
 
-    /// All of these conditions at once; `None` if there are none.
+    /// Combines the conditions with `AND`. Returns `None` if there are none.
     pub fn all(conditions: impl IntoIterator<Item = Condition>) -> Option<Condition> {
         conditions.into_iter().reduce(Condition::and)
     }
 
-    /// A condition from its steps in postfix order; `None` if they are no condition.
+    /// Creates a condition from steps in postfix order. Returns `None` if the steps are malformed.
     pub fn from_steps(steps: Vec<ConditionStep>) -> Option<Condition> {
-        let mut truths_count: usize = 0;
+        let mut stack_depth: usize = 0;
         for step in &steps {
-            truths_count = match step {
-                ConditionStep::Test(_) => truths_count + 1,
-                ConditionStep::Not => truths_count.checked_sub(1)? + 1,
-                ConditionStep::And | ConditionStep::Or => truths_count.checked_sub(2)? + 1,
+            stack_depth = match step {
+                ConditionStep::Test(_) => stack_depth + 1,
+                ConditionStep::Not => stack_depth.checked_sub(1)? + 1,
+                ConditionStep::And | ConditionStep::Or => stack_depth.checked_sub(2)? + 1,
             };
         }
-        (truths_count == 1).then_some(Condition { steps })
+        (stack_depth == 1).then_some(Condition { steps })
     }
 
-    /// The steps in postfix order.
+    /// Returns the steps in postfix order.
     pub fn steps(&self) -> &[ConditionStep] {
         &self.steps
     }
 
-    /// The conditions that are joined by AND outside of everything else, from left to right: all of them hold if and only
-    /// if this one does.
+    /// Splits the condition at its top-level `AND` operators, and returns the parts from left to right. The condition
+    /// is true if and only if all parts are true.
     pub fn into_conjuncts(mut self) -> Vec<Condition> {
         let starts = self.starts();
         let mut conjuncts = Vec::new();
-        // What is not taken apart yet, the rightmost on top: each is a condition, by the place behind its last step.
+        // Stack of the subconditions still to split, rightmost on top. Each entry is the exclusive end index of the
+        // subcondition's steps.
         let mut ends = vec![self.steps.len()];
         while let Some(end) = ends.pop() {
             let (last, before) = (end.wrapping_sub(1), end.wrapping_sub(2));
@@ -217,17 +253,18 @@ impl Condition {
         conjuncts
     }
 
-    /// For each step, where the condition begins that it completes.
+    /// Returns, for each step, the start index of the subcondition that ends with that step.
     fn starts(&self) -> Vec<usize> {
         let mut starts = Vec::with_capacity(self.steps.len());
         let mut open: Vec<usize> = Vec::new();
-        for (place, step) in self.steps.iter().enumerate() {
+        for (index, step) in self.steps.iter().enumerate() {
             let start = match step {
-                ConditionStep::Test(_) => Some(place),
+                ConditionStep::Test(_) => Some(index),
                 ConditionStep::Not => open.pop(),
                 ConditionStep::And | ConditionStep::Or => open.pop().and_then(|_| open.pop()),
             };
-            // Only of a plan that is no condition and holds for nothing; so do its parts.
+            // The start index is missing only in a malformed condition. Such a condition is always false, and so are
+            // its parts.
             let start = start.unwrap_or(0);
             open.push(start);
             starts.push(start);
@@ -235,7 +272,7 @@ impl Condition {
         starts
     }
 
-    /// The tests, from left to right as they were written.
+    /// Returns the predicates in source order.
     pub fn tests(&self) -> impl Iterator<Item = &Test> {
         self.steps.iter().filter_map(|step| match step {
             ConditionStep::Test(test) => Some(test),
@@ -243,24 +280,25 @@ impl Condition {
         })
     }
 
-    /// The document paths, from left to right, repeated as they are written.
+    /// Returns the document paths in source order, including duplicates.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
         self.tests().flat_map(Test::paths)
     }
 
-    /// Names of the top-level attributes referred to.
+    /// Returns the names of the top-level attributes that the condition reads.
     pub fn attribute_names(&self) -> BTreeSet<&str> {
         self.paths().map(Path::name).collect()
     }
 }
 
 impl Test {
-    /// The test, unless its given values can never be fit for it. Parsing checks this; who builds tests may.
+    /// Validates the operands and returns the predicate. The parser already does this, so it is only useful for
+    /// predicates that are built directly.
     pub fn checked(self) -> Result<Test, Problem> {
         crate::check::test(&self).map(|()| self)
     }
 
-    /// The first top-level attribute that the test refers to; no name if it refers to none.
+    /// Returns the name of the first top-level attribute that the predicate reads, or an empty string if it reads none.
     pub(crate) fn attribute_name(&self) -> &str {
         self.paths().first().map_or("", |path| path.name())
     }
@@ -272,7 +310,7 @@ impl Test {
         }
     }
 
-    /// The given values, from left to right.
+    /// Returns the literal operands from left to right.
     pub(crate) fn values(&self) -> Vec<&Value> {
         self.operands().into_iter().filter_map(Operand::value).collect()
     }
@@ -290,7 +328,7 @@ impl Test {
 }
 
 impl Operand {
-    /// The document path that the operand reads, if it reads one.
+    /// Returns the document path that the operand reads, or `None` for a literal.
     pub fn path(&self) -> Option<&Path> {
         match self {
             Operand::Path(path) | Operand::Size(path) => Some(path),

@@ -1,57 +1,68 @@
-//! What a KeyConditionExpression becomes: tests of attributes, then, with the key's names, one key value and a range.
+//! The parsed form of a KeyConditionExpression, and its resolved form: a partition key value and a sort key range.
 
 use crate::plan::condition::Comparator;
 use serde::{Deserialize, Serialize};
 use stator_item::Value;
 
-/// A parsed KeyConditionExpression. Which attribute is which is not known yet: see [`KeyCondition::resolve`].
+/// A parsed KeyConditionExpression that [`KeyCondition::resolve`] has not yet matched to a key schema.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct KeyCondition {
-    /// All of them must hold; at least one.
+    /// Attribute names with their predicates. There is at least one, and all must be true.
     pub tests: Vec<(String, KeyTest)>,
 }
 
-/// What is asked of one attribute.
+/// The predicate on one attribute in a key condition.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum KeyTest {
+    /// A comparison of the attribute with a value.
     Compare(Comparator, Value),
+    /// `BETWEEN lower AND upper`. Both bounds are inclusive.
     Between(Value, Value),
+    /// `begins_with(attribute, prefix)`.
     BeginsWith(Value),
 }
 
-/// One item collection, and the part of it that is asked for.
+/// A key condition matched to a key schema. It selects an item collection and optionally a range within it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ResolvedKeyCondition {
+    /// The partition key value.
     pub hash: Value,
+    /// The condition on the sort key, or `None` for the whole item collection.
     pub range: Option<RangeCondition>,
 }
 
-/// The part that is asked for of a key of several attributes.
+/// A key condition matched to a multi-attribute key schema.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ResolvedCompound {
-    /// One value for each hash attribute.
+    /// One value for each partition key attribute.
     pub hash: Vec<Value>,
-    /// Values of range attributes from the left on.
+    /// Values of the leading sort key attributes, which are compared with `=`.
     pub equal: Vec<Value>,
-    /// Of the range attribute behind those.
+    /// The condition on the first sort key attribute after those in `equal`, if any.
     pub range: Option<RangeCondition>,
 }
 
-/// Which sort keys are asked for.
+/// A condition that selects a range of sort keys.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum RangeCondition {
+    /// The sort key equals the value.
     Equal(Value),
+    /// The sort key is less than the value.
     Less(Value),
+    /// The sort key is at most the value.
     LessOrEqual(Value),
+    /// The sort key is greater than the value.
     Greater(Value),
+    /// The sort key is at least the value.
     GreaterOrEqual(Value),
-    /// Lower and upper bound; both belong to the range.
+    /// The sort key is between a lower and an upper bound, both inclusive.
     Between(Value, Value),
+    /// The sort key starts with the value.
     BeginsWith(Value),
 }
 
 impl RangeCondition {
-    /// The values compared with, for the check against the key's type: one, or the two bounds.
+    /// Returns the condition's one or two values, so that the caller can check them against the sort key's type.
     pub fn values(&self) -> impl Iterator<Item = &Value> {
         let (first, second) = match self {
             RangeCondition::Equal(value)

@@ -1,4 +1,5 @@
-//! The memory that plans hold, for the node that admits a forwarded command. All figures are bytes, and approximate.
+//! Estimates the memory use of parsed expressions in bytes. A node uses the estimates for admission control of commands
+//! that other nodes forward to it.
 
 use crate::plan::condition::{Condition, Operand, Test};
 use crate::plan::path::{Path, Step};
@@ -7,7 +8,7 @@ use crate::plan::update::{Update, ValueStep};
 use stator_item::Value;
 use stator_item::size::heap_bytes;
 
-/// An operand or step in a vector that may be half empty, with its smallest allocation.
+/// Estimated overhead of one operand or step: its slot in a possibly half-empty vector, plus a minimal heap allocation.
 const OPERAND_BYTES: usize = 128;
 
 fn path_bytes(path: &Path) -> usize {
@@ -23,7 +24,7 @@ fn value_bytes(value: &Value) -> usize {
 }
 
 impl Condition {
-    /// The bytes of memory that this plan holds.
+    /// Returns the approximate memory use of this condition in bytes.
     pub fn memory_bytes(&self) -> usize {
         let operand_bytes = |operand: &Operand| match operand {
             Operand::Path(path) | Operand::Size(path) => path_bytes(path),
@@ -38,7 +39,7 @@ impl Condition {
 }
 
 impl Update {
-    /// The bytes of memory that this plan holds.
+    /// Returns the approximate memory use of this update in bytes.
     pub fn memory_bytes(&self) -> usize {
         let step_bytes = |step: &ValueStep| match step {
             ValueStep::Path(path) | ValueStep::IfNotExists(path) => path_bytes(path),
@@ -52,7 +53,7 @@ impl Update {
 }
 
 impl Projection {
-    /// The bytes of memory that this plan holds.
+    /// Returns the approximate memory use of this projection in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.paths().iter().map(path_bytes).sum()
     }

@@ -1,22 +1,24 @@
-//! Document paths: `a.b[3].c`, with every placeholder already replaced by the name that it stands for.
+//! Document paths such as `a.b[3].c`, with all `#name` placeholders already resolved.
 
 use serde::{Deserialize, Serialize};
 use stator_item::{Item, Value};
 use std::borrow::Cow;
 use std::fmt;
 
-/// Most elements of a document path, its attribute's name included.
+/// Maximum number of elements in a document path, including the top-level attribute name.
 pub const PATH_DEPTH_MAX: usize = 32;
 
-/// One step from a map or list into it.
+/// One step of a document path, which selects an element of a list or map.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Step {
+    /// A zero-based list index, as in `[3]`.
     Index(u32),
+    /// A map key, as in `.name`.
     Name(String),
 }
 
-/// Where in an item: an attribute's name, then steps into its value. At most [`PATH_DEPTH_MAX`] elements, decoded ones
-/// too.
+/// A location in an item: a top-level attribute name, followed by steps into its value. A path has at most
+/// [`PATH_DEPTH_MAX`] elements, and deserialization enforces this too.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(try_from = "(String, Vec<Step>)", into = "(String, Vec<Step>)")]
 pub struct Path {
@@ -24,19 +26,21 @@ pub struct Path {
     steps: Vec<Step>,
 }
 
-/// A path of more than [`PATH_DEPTH_MAX`] elements.
+/// The error for a path with more than [`PATH_DEPTH_MAX`] elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a document path of {elements_count} elements")]
+#[error("the document path has too many elements: {elements_count}")]
 pub struct PathTooDeep {
+    /// Number of elements in the rejected path, including the attribute name.
     pub elements_count: usize,
 }
 
 impl Path {
-    /// The path of a whole attribute.
+    /// Returns the path of a top-level attribute.
     pub fn attribute(name: impl Into<String>) -> Path {
         Path { name: name.into(), steps: Vec::new() }
     }
 
+    /// Creates a path. Fails if it would have more than [`PATH_DEPTH_MAX`] elements.
     pub fn new(name: impl Into<String>, steps: Vec<Step>) -> Result<Path, PathTooDeep> {
         let elements_count = steps.len() + 1;
         if elements_count > PATH_DEPTH_MAX {
@@ -45,23 +49,24 @@ impl Path {
         Ok(Path { name: name.into(), steps })
     }
 
-    /// The top-level attribute's name.
+    /// Returns the name of the top-level attribute.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The steps below the attribute; empty for a whole attribute.
+    /// Returns the steps after the attribute name. The slice is empty for a top-level attribute.
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 
-    /// The value at this path, if the item has one there.
+    /// Returns the item's value at this path, if it exists.
     pub fn find<'i>(&self, item: &'i Item) -> Option<Cow<'i, Value>> {
         follow(item.get(&self.name)?, &self.steps)
     }
 }
 
-/// The value that `steps` lead to inside `value`. Of an encoded collection, only that value is decoded.
+/// Returns the value that `steps` lead to inside `value`. In an encoded collection, only the selected element is
+/// decoded.
 pub(crate) fn follow<'v>(value: &'v Value, steps: &[Step]) -> Option<Cow<'v, Value>> {
     let Some((step, rest)) = steps.split_first() else { return Some(Cow::Borrowed(value)) };
     let inner = match (value, step) {
@@ -92,7 +97,7 @@ impl From<Path> for (String, Vec<Step>) {
     }
 }
 
-/// As DynamoDB's error texts show a path: `[a, b, [3]]`.
+/// Formats the path as in DynamoDB's error messages: `[a, b, [3]]`.
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}", self.name)?;

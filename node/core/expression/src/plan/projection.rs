@@ -1,35 +1,36 @@
-//! What a ProjectionExpression becomes: the paths to keep.
+//! The parsed form of a ProjectionExpression.
 
 use crate::error::{ExpressionError, Kind};
 use crate::plan::path::Path;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Document paths to keep of an item; none lies inside another if they come from text.
+/// The document paths to return from an item. In a parsed projection, no two paths overlap.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Projection {
     paths: Vec<Path>,
 }
 
 impl Projection {
-    /// A projection onto paths that need no check, such as whole attributes (`AttributesToGet`, an index's projection).
+    /// Creates a projection without checking for overlap. Use it for paths that cannot overlap, such as the top-level
+    /// attributes of `AttributesToGet` or of an index projection.
     pub fn of(paths: Vec<Path>) -> Projection {
         Projection { paths }
     }
 
-    /// As [`of`](Projection::of), unless the paths overlap.
+    /// Like [`of`](Projection::of), but rejects overlapping paths.
     pub fn checked(paths: Vec<Path>) -> Result<Projection, ExpressionError> {
         let invalid = |problem| ExpressionError::Invalid { kind: Kind::Projection, problem };
-        crate::check::paths_apart(paths.iter().enumerate()).map_err(invalid)?;
+        crate::check::check_paths_disjoint(paths.iter().enumerate()).map_err(invalid)?;
         Ok(Projection { paths })
     }
 
-    /// The paths, in the order of the expression.
+    /// Returns the paths in source order.
     pub fn paths(&self) -> &[Path] {
         &self.paths
     }
 
-    /// Names of the top-level attributes referred to.
+    /// Returns the names of the top-level attributes that the projection reads.
     pub fn attribute_names(&self) -> BTreeSet<&str> {
         self.paths.iter().map(Path::name).collect()
     }

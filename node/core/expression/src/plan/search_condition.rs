@@ -1,57 +1,60 @@
-//! What a SearchConditionExpression becomes: a condition, then, with the vector index's schema, one key value and a filter.
+//! The parsed form of a SearchConditionExpression, and its resolved form: a partition key value and a filter.
 
-use crate::evaluate::double;
+use crate::evaluate::number_as_f64;
 use crate::plan::condition::{Comparator, Condition, ConditionStep, Test};
 use serde::{Deserialize, Serialize};
 use stator_item::{KeyPart, KeyType, Value};
 
-/// A parsed SearchConditionExpression. Which attribute is which is not known yet: see [`SearchCondition::resolve`].
+/// A parsed SearchConditionExpression that [`SearchCondition::resolve`] has not yet matched to an index schema.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SearchCondition {
-    /// Each test has one whole attribute, which comes first, and given values.
+    /// Each predicate has one top-level attribute as its first operand. All other operands are literals.
     pub(crate) condition: Condition,
 }
 
 /// `SearchSchema` of a vector index: names and types of its partition key and its inline filter attributes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SearchSchema<'a> {
+    /// Name and type of the partition key, if the index has one.
     pub hash: Option<(&'a str, KeyType)>,
+    /// Names and types of the inline filter attributes.
     pub filters: Vec<(&'a str, KeyType)>,
 }
 
-/// The part of a vector index that is searched, and which of its items may be found.
+/// A search condition matched to a vector index's schema: the partition key value to search, and a filter on items.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ResolvedSearch {
-    /// There if the schema has a partition key.
+    /// The partition key value. It is present if the schema has a partition key.
     pub hash: Option<KeyPart>,
+    /// The filter that result items must pass, if any.
     pub filter: Option<SearchFilter>,
 }
 
-/// A condition over inline filter attributes, in postfix order. It differs from a [`Condition`] in how numbers compare:
-/// as doubles.
+/// A condition on the inline filter attributes of a vector index, in postfix order. Unlike a [`Condition`], it compares
+/// numbers as `f64`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct SearchFilter {
     pub(crate) steps: Vec<ConditionStep<SearchTest>>,
 }
 
-/// What one attribute must be; an item without it fails.
+/// A predicate on one attribute in a search filter. It is false if the item lacks the attribute.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct SearchTest {
     pub(crate) name: String,
-    pub(crate) wanted: Wanted,
+    pub(crate) matcher: ValueMatcher,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum Wanted {
-    Anything,
-    /// One of these strings or binaries.
+pub(crate) enum ValueMatcher {
+    Any,
+    /// Matches any of these strings or binaries.
     Values(Vec<Value>),
-    /// A number in one of these ranges; both bounds belong to a range.
+    /// Matches a number in any of these inclusive ranges.
     Numbers(Vec<(f64, f64)>),
 }
 
 impl SearchFilter {
-    /// Of a [`SearchCondition`] that fits its schema.
+    /// Builds the filter from the predicates of a [`SearchCondition`] that has been validated against its schema.
     pub(crate) fn of(condition: Condition) -> SearchFilter {
         let mut steps = Vec::with_capacity(condition.steps.len());
         for step in condition.steps {
@@ -61,7 +64,7 @@ impl SearchFilter {
                 ConditionStep::Not => steps.push(ConditionStep::Not),
                 ConditionStep::Test(test) => {
                     let name = test.attribute_name().to_owned();
-                    steps.push(ConditionStep::Test(SearchTest { name, wanted: Wanted::by(&test) }));
+                    steps.push(ConditionStep::Test(SearchTest { name, matcher: ValueMatcher::from_test(&test) }));
                     if matches!(test, Test::NotExists(_) | Test::Compare(Comparator::NotEqual, ..)) {
                         steps.push(ConditionStep::Not);
                     }
@@ -72,23 +75,23 @@ impl SearchFilter {
     }
 }
 
-impl Wanted {
-    /// What the test asks for, or the opposite of what `<>` and `attribute_not_exists` ask for.
-    fn by(test: &Test) -> Wanted {
+impl ValueMatcher {
+    /// Returns the matcher for a predicate. For `<>` and `attribute_not_exists`, the caller must negate the match.
+    fn from_test(test: &Test) -> ValueMatcher {
         let values = test.values();
-        let numbers: Vec<f64> = values.iter().copied().filter_map(double).collect();
+        let numbers: Vec<f64> = values.iter().copied().filter_map(number_as_f64).collect();
         match (test, numbers.as_slice()) {
-            (Test::Exists(_) | Test::NotExists(_), _) => Wanted::Anything,
-            (_, []) => Wanted::Values(values.into_iter().cloned().collect()),
-            (Test::Between(..), [lower, upper]) => Wanted::Numbers(vec![(*lower, *upper)]),
-            (Test::Compare(comparator, ..), [bound]) => Wanted::Numbers(vec![match comparator {
+            (Test::Exists(_) | Test::NotExists(_), _) => ValueMatcher::Any,
+            (_, []) => ValueMatcher::Values(values.into_iter().cloned().collect()),
+            (Test::Between(..), [lower, upper]) => ValueMatcher::Numbers(vec![(*lower, *upper)]),
+            (Test::Compare(comparator, ..), [bound]) => ValueMatcher::Numbers(vec![match comparator {
                 Comparator::Equal | Comparator::NotEqual => (*bound, *bound),
                 Comparator::Less => (f64::NEG_INFINITY, bound.next_down()),
                 Comparator::LessOrEqual => (f64::NEG_INFINITY, *bound),
                 Comparator::Greater => (bound.next_up(), f64::INFINITY),
                 Comparator::GreaterOrEqual => (*bound, f64::INFINITY),
             }]),
-            (_, numbers) => Wanted::Numbers(numbers.iter().map(|number| (*number, *number)).collect()),
+            (_, numbers) => ValueMatcher::Numbers(numbers.iter().map(|number| (*number, *number)).collect()),
         }
     }
 }

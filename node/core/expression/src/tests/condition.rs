@@ -19,7 +19,7 @@ fn check(table: &str) {
 }
 
 #[test]
-fn comparisons() {
+fn comparison_operators_give_expected_results() {
     check(
         "n = :five => true
          n <> :five => false
@@ -62,7 +62,7 @@ fn comparisons() {
 }
 
 #[test]
-fn between_and_in() {
+fn between_and_in_operators_give_expected_results() {
     check(
         "n BETWEEN :five AND :ten => true
          n between :zero and :one => false
@@ -81,7 +81,7 @@ fn between_and_in() {
 }
 
 #[test]
-fn functions() {
+fn condition_functions_give_expected_results() {
     check(
         "attribute_exists(a) => true
          attribute_exists(absent) => false
@@ -129,7 +129,7 @@ fn functions() {
 }
 
 #[test]
-fn connectives_and_parentheses() {
+fn boolean_operators_respect_precedence_and_parentheses() {
     check(
         "n = :one OR n = :two OR n = :five => true
          n = :five OR n = :one AND a = :b => true
@@ -148,7 +148,7 @@ fn connectives_and_parentheses() {
 }
 
 #[test]
-fn syntax_errors_show_the_token_with_its_neighbours() {
+fn syntax_error_quotes_the_token_and_adjacent_tokens() {
     check(
         r#"a = => ! Syntax error; token: "<EOF>", near: "="
            a => ! Syntax error; token: "<EOF>", near: "a"
@@ -180,7 +180,7 @@ fn syntax_errors_show_the_token_with_its_neighbours() {
 }
 
 #[test]
-fn mistakes_beyond_syntax() {
+fn semantic_errors_in_conditions_return_dynamodb_messages() {
     check(
         "name = :a => ! Attribute name is a reserved keyword; reserved keyword: name
          a.Status = :a => ! Attribute name is a reserved keyword; reserved keyword: Status
@@ -230,7 +230,7 @@ fn mistakes_beyond_syntax() {
 }
 
 #[test]
-fn syntax_errors_come_before_other_mistakes() {
+fn syntax_errors_are_reported_before_semantic_errors() {
     check(
         r#"name = VALUE 1 => ! Syntax error; token: "1", near: "VALUE 1"
            #nope = :nope AND => ! Syntax error; token: "<EOF>", near: "AND"
@@ -242,14 +242,14 @@ fn syntax_errors_come_before_other_mistakes() {
 }
 
 #[test]
-fn the_kind_stands_before_the_mistake() {
+fn error_message_starts_with_the_name_of_the_expression_parameter() {
     with_placeholders(|placeholders| {
-        for (kind, wanted) in [
+        for (kind, expected) in [
             (Kind::Condition, "Invalid ConditionExpression: The expression can not be empty;"),
             (Kind::Filter, "Invalid FilterExpression: The expression can not be empty;"),
         ] {
             let error = Condition::parse("", kind, placeholders).expect_err("empty");
-            assert_eq!(error.to_string(), wanted);
+            assert_eq!(error.to_string(), expected);
         }
     });
 }

@@ -1,8 +1,8 @@
 use super::{check_lines, with_placeholders};
 use crate::{Comparator, ExpressionError, KeyCondition, KeyTest};
 
-/// For a key of `pk` and `sk`.
-fn shown(text: &str, range_name: Option<&str>) -> String {
+/// Resolves a key condition against the partition key `pk` and an optional sort key, and formats the result or error.
+fn resolve_to_string(text: &str, range_name: Option<&str>) -> String {
     let resolved = with_placeholders(|placeholders| KeyCondition::parse(text, placeholders)?.resolve("pk", range_name));
     match resolved {
         Ok(resolved) => format!("{:?} {:?}", resolved.hash, resolved.range),
@@ -11,7 +11,7 @@ fn shown(text: &str, range_name: Option<&str>) -> String {
 }
 
 #[test]
-fn of_a_table_with_a_sort_key() {
+fn key_condition_yields_partition_key_and_range_or_an_error_for_table_with_sort_key() {
     check_lines(
         r#"pk = :a => String("a") None
            :a = pk => String("a") None
@@ -47,23 +47,23 @@ fn of_a_table_with_a_sort_key() {
            pk = :a AND begins_with(sk, :five) => Invalid KeyConditionExpression: Incorrect operand type for operator or \
              function; operator or function: begins_with, operand type: N
            pk = [object Object] => Invalid KeyConditionExpression: Syntax error; token: "[", near: "= [object" "#,
-        |text| shown(text, Some("sk")),
+        |text| resolve_to_string(text, Some("sk")),
     );
 }
 
 #[test]
-fn of_a_table_without_one() {
+fn key_condition_yields_partition_key_or_an_error_for_table_without_sort_key() {
     check_lines(
         r#"pk = :a => String("a") None
            pk = :a AND sk = :b => The number of query conditions (2) exceeds the number of key attributes defined in the \
              schema (1)
            sk = :b => Query condition missed key schema element: pk"#,
-        |text| shown(text, None),
+        |text| resolve_to_string(text, None),
     );
 }
 
 #[test]
-fn a_plan_that_was_not_parsed_resolves_or_refuses() {
+fn matching_an_unusual_hand_built_key_condition_to_a_key_schema_does_not_panic() {
     let none = KeyCondition { tests: Vec::new() };
     assert_eq!(none.resolve("pk", None), Err(ExpressionError::KeyMissing("pk".to_owned())));
     let test = KeyTest::Compare(Comparator::Equal, stator_item::Value::Null);
@@ -72,8 +72,8 @@ fn a_plan_that_was_not_parsed_resolves_or_refuses() {
 }
 
 #[test]
-fn of_a_key_of_several_attributes() {
-    let shown = |text: &str| {
+fn key_condition_yields_key_values_and_range_or_an_error_for_multi_attribute_key() {
+    let resolve_compound_to_string = |text: &str| {
         let resolved = with_placeholders(|placeholders| {
             KeyCondition::parse(text, placeholders)?.resolve_compound(&["h1", "h2"], &["r1", "r2", "r3"])
         });
@@ -99,6 +99,6 @@ fn of_a_key_of_several_attributes() {
            h1 = :a AND h2 = :b AND r1 = :a AND r2 = :a AND r3 = :a AND x = :a => The number of query conditions (6) exceeds \
              the number of key attributes defined in the schema (5)
            h1 = :a AND h2 = :b AND elsewhere = :b => Query key condition not supported"#,
-        shown,
+        resolve_compound_to_string,
     );
 }

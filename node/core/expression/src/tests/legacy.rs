@@ -1,4 +1,5 @@
-//! Legacy parameters by example: what they become, or DynamoDB's words.
+//! Tests that legacy parameters convert to the equivalent parsed expressions, or are rejected with DynamoDB's error
+//! messages.
 
 use super::{item, json};
 use crate::legacy::*;
@@ -11,11 +12,11 @@ const ITEM: &str = r#"{
     "null": {"NULL": true}, "b": {"B": "AQID"}, "m": {"M": {"x": {"N": "1"}}}
 }"#;
 
-/// The values of `[...]`.
+/// Parses a JSON array of DynamoDB attribute values.
 fn values(json: &str) -> Vec<Value> {
     match item(&format!(r#"{{"l": {{"L": {json}}}}}"#)).remove("l") {
         Some(Value::List(values)) => values,
-        other => panic!("no list: {other:?}"),
+        other => panic!("expected a list, got {other:?}"),
     }
 }
 
@@ -24,7 +25,7 @@ fn condition(operator: &str, json: &str) -> AttributeCondition {
 }
 
 #[test]
-fn operators_compare() {
+fn legacy_comparison_operators_give_expected_results() {
     let stored = item(ITEM);
     for (name, operator, list, holds) in [
         ("s", "EQ", r#"[{"S": "abc"}]"#, true),
@@ -68,13 +69,13 @@ fn operators_compare() {
         ("b", "BEGINS_WITH", r#"[{"B": "AQ=="}]"#, true),
     ] {
         let conditions = BTreeMap::from([(name.to_owned(), condition(operator, list))]);
-        let filter = filter(conditions, None).expect(operator).expect("a condition");
+        let filter = filter(conditions, None).expect(operator).expect("the filter is not empty");
         assert_eq!(filter.evaluate(&stored), holds, "{name} {operator} {list}");
     }
 }
 
 #[test]
-fn arguments_are_checked() {
+fn legacy_operator_with_invalid_arguments_is_rejected() {
     const INVALID: &str = "One or more parameter values were invalid: ";
     for (operator, list, refusal) in [
         ("EQ", "[]", "Invalid number of argument(s) for the EQ ComparisonOperator"),
@@ -95,10 +96,11 @@ fn arguments_are_checked() {
 }
 
 #[test]
-fn in_takes_thousands_of_values() {
+fn legacy_in_operator_accepts_thousands_of_values() {
     let numbers = (0..27_500_i64).map(|number| Value::Number(number.into())).collect();
     let conditions = |values| BTreeMap::from([("n".to_owned(), AttributeCondition { operator: Operator::In, values })]);
-    let filter = filter(conditions(numbers), None).expect("as many as there are").expect("a condition");
+    let filter =
+        filter(conditions(numbers), None).expect("IN accepts any number of values").expect("the filter is not empty");
     for (number, holds) in [(0, true), (27_499, true), (27_500, false)] {
         let item = Item::from([("n".to_owned(), Value::Number(i64::into(number)))]);
         assert_eq!(filter.evaluate(&item), holds, "{number}");
@@ -106,7 +108,7 @@ fn in_takes_thousands_of_values() {
 }
 
 #[test]
-fn conditions_are_joined() {
+fn conditional_operator_combines_conditions_and_checks_their_count() {
     let stored = item(ITEM);
     let both = || {
         let conditions = [("s", condition("NOT_NULL", "[]")), ("none", condition("NOT_NULL", "[]"))];
@@ -115,7 +117,7 @@ fn conditions_are_joined() {
     for (joined, holds) in
         [(None, false), (Some(ConditionalOperator::And), false), (Some(ConditionalOperator::Or), true)]
     {
-        let filter = filter(both(), joined).expect("two conditions").expect("a condition");
+        let filter = filter(both(), joined).expect("two conditions can be combined").expect("the filter is not empty");
         assert_eq!(filter.evaluate(&stored), holds, "{joined:?}");
     }
     assert_eq!(filter(BTreeMap::new(), None), Ok(None));
@@ -128,14 +130,14 @@ fn conditions_are_joined() {
 }
 
 #[test]
-fn expectations_hold_or_are_refused() {
+fn legacy_expected_parameter_is_evaluated_if_valid_and_rejected_otherwise() {
     let stored = item(ITEM);
     let given = || Some(Value::String("abc".into()));
     let named = |name: &str| Operator::named(name);
     let none = ExpectedAttribute::default;
     let outcome = |name: &str, attribute: ExpectedAttribute| {
         let condition = expected(BTreeMap::from([(name.to_owned(), attribute)]), None)?;
-        Ok::<_, LegacyError>(condition.expect("one condition").evaluate(&stored))
+        Ok::<_, LegacyError>(condition.expect("Expected is not empty").evaluate(&stored))
     };
     for (name, attribute, holds) in [
         ("s", ExpectedAttribute { value: given(), ..none() }, true),
@@ -178,7 +180,7 @@ fn expectations_hold_or_are_refused() {
     }
 }
 
-/// Applies one action to attribute `name` of an item.
+/// Applies one `AttributeUpdates` action to the attribute `name`, and returns the new item as JSON.
 fn updated(old: &str, name: &str, action: Action, value: Option<&str>) -> Result<String, String> {
     let value = value.map(|json| values(&format!("[{json}]")).remove(0));
     let update = update(BTreeMap::from([(name.to_owned(), AttributeUpdate { action, value })]));
@@ -187,7 +189,7 @@ fn updated(old: &str, name: &str, action: Action, value: Option<&str>) -> Result
 }
 
 #[test]
-fn updates_change_items() {
+fn attribute_updates_apply_valid_actions_and_reject_invalid_ones() {
     use Action::{Add, Delete, Put};
     for (old, action, value, new) in [
         ("{}", Put, Some(r#"{"S": "x"}"#), r#"{"a":{"S":"x"}}"#),
@@ -217,12 +219,12 @@ fn updates_change_items() {
 }
 
 #[test]
-fn key_conditions_resolve() {
+fn legacy_key_conditions_are_matched_to_the_key_schema() {
     let conditions = |list: &[(&str, &str, &str)]| {
         list.iter().map(|(name, operator, values)| ((*name).to_owned(), condition(operator, values))).collect()
     };
     let both = key_condition(conditions(&[("pk", "EQ", r#"[{"S": "a"}]"#), ("sk", "BEGINS_WITH", r#"[{"S": "b"}]"#)]));
-    let both = both.expect("a key condition");
+    let both = both.expect("the key conditions are valid");
     assert!(matches!(both.tests.last(), Some((name, KeyTest::BeginsWith(_))) if name == "sk"));
     assert!(both.resolve("pk", Some("sk")).is_ok());
     assert_eq!(both.resolve("pk", Some("other")), Err(ExpressionError::KeyMissing("other".into())));
@@ -234,21 +236,23 @@ fn key_conditions_resolve() {
     assert_eq!(key_condition(BTreeMap::new()), Err(LegacyError::KeyConditionsMissing));
     let equal = |name| (name, "EQ", r#"[{"S": "a"}]"#);
     let several = key_condition(conditions(&[equal("h1"), equal("h2"), equal("r1"), ("r2", "GT", r#"[{"S": "b"}]"#)]));
-    let resolved =
-        several.expect("a key condition").resolve_compound(&["h1", "h2"], &["r1", "r2"]).expect("all of the key");
+    let resolved = several
+        .expect("the key conditions are valid")
+        .resolve_compound(&["h1", "h2"], &["r1", "r2"])
+        .expect("the conditions match the key");
     assert_eq!((resolved.hash.len(), resolved.equal.len(), resolved.range.is_some()), (2, 1, true));
 }
 
 #[test]
-fn the_rest() {
+fn attributes_to_get_acts_as_a_projection_and_mixing_legacy_with_expressions_is_rejected() {
     let stored: Item = item(ITEM);
-    let projected = attributes_to_get(["n", "none"]).expect("two names").project(&stored);
+    let projected = attributes_to_get(["n", "none"]).expect("the names are distinct").project(&stored);
     assert_eq!(json(&projected), r#"{"n":{"N":"5"}}"#);
     assert_eq!(attributes_to_get(["n", "s", "n"]), Err(LegacyError::DuplicateName("n".into())));
     assert_eq!(refuse_mixed(vec![], vec!["UpdateExpression"]), Ok(()));
     let mixed = refuse_mixed(vec!["AttributeUpdates", "Expected"], vec!["UpdateExpression", "ConditionExpression"]);
     assert_eq!(
-        mixed.expect_err("both kinds").to_string(),
+        mixed.expect_err("mixing legacy and expression parameters must fail").to_string(),
         "Can not use both expression and non-expression parameters in the same request: Non-expression parameters: \
          {AttributeUpdates, Expected} Expression parameters: {UpdateExpression, ConditionExpression}"
     );

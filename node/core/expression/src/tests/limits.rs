@@ -10,7 +10,7 @@ fn condition(text: &str) -> Result<(), String> {
 }
 
 #[test]
-fn size_of_an_expression() {
+fn expression_longer_than_4096_bytes_is_rejected() {
     let exact = format!("a = :a{}", " ".repeat(4096 - 6));
     assert_eq!(condition(&exact), Ok(()));
     assert_eq!(
@@ -28,8 +28,8 @@ fn size_of_an_expression() {
 }
 
 #[test]
-fn operators_and_functions_together() {
-    // 150 comparisons and 149 connectives are 299.
+fn expression_with_more_than_300_operators_is_rejected() {
+    // 150 comparisons and 149 `AND`s make 299 operators.
     let tests = vec!["a=:a"; 150].join(" AND ");
     assert_eq!(condition(&tests), Ok(()));
     assert_eq!(condition(&format!("NOT {tests}")), Ok(()));
@@ -40,14 +40,14 @@ fn operators_and_functions_together() {
 }
 
 #[test]
-fn operands_of_in() {
+fn in_list_with_more_than_100_operands_is_rejected() {
     let list = |count: usize| format!("b IN ({})", vec![":a"; count].join(","));
     assert_eq!(condition(&list(100)), Ok(()));
     assert!(condition(&list(101)).unwrap_err().ends_with("operator or function: IN, number of operands: 101"));
 }
 
 #[test]
-fn depth_of_a_path() {
+fn path_with_more_than_32_elements_is_rejected() {
     let path = |elements: usize| vec!["a"; elements].join(".");
     assert_eq!(condition(&format!("{} = :a", path(32))), Ok(()));
     assert_eq!(
@@ -57,8 +57,9 @@ fn depth_of_a_path() {
 }
 
 #[test]
-fn depth_of_parentheses_costs_no_stack() {
-    // What is nested as deeply as 4,096 bytes allow, on a stack that recursion would leave soon.
+fn deeply_nested_expression_does_not_overflow_the_stack() {
+    // Parse the deepest nesting that fits in 4,096 bytes, on a stack so small that unbounded recursion would overflow
+    // it.
     let texts = [
         "(".repeat(4096),
         ")".repeat(4096),
@@ -83,25 +84,25 @@ fn depth_of_parentheses_costs_no_stack() {
             }
         });
     };
-    let thread = std::thread::Builder::new().stack_size(512 * 1024).spawn(parse_all).expect("a thread");
-    thread.join().expect("no overflow, no panic");
+    let thread = std::thread::Builder::new().stack_size(512 * 1024).spawn(parse_all).expect("the thread starts");
+    thread.join().expect("parsing must not overflow the stack or panic");
 }
 
 #[test]
-fn many_paths_are_compared_quickly() {
+fn update_with_hundreds_of_paths_is_accepted() {
     let paths: Vec<String> = (0..900).map(|number| format!("p{number}")).collect();
     let text = format!("REMOVE {}", paths.join(","));
     let text = text.get(..text.len().min(4096)).expect("ASCII").trim_end_matches(',');
     assert!(with_placeholders(|placeholders| Update::parse(text, placeholders)).is_ok());
 }
 
-/// A list of this many bytes, nearly.
+/// Returns a list value whose size is approximately `bytes`.
 fn large_list(bytes: usize) -> Value {
     Value::List(vec![Value::String("x".repeat(bytes))])
 }
 
 #[test]
-fn a_large_value_is_not_multiplied_by_the_text() {
+fn repeating_large_placeholder_beyond_size_limit_is_rejected() {
     let names = BTreeMap::from([("#n".to_owned(), "n".repeat(100_000))]);
     let values = BTreeMap::from([(":v".to_owned(), large_list(500_000))]);
     let placeholders = Placeholders::new(&names, &values);
@@ -113,7 +114,7 @@ fn a_large_value_is_not_multiplied_by_the_text() {
 }
 
 #[test]
-fn a_large_attribute_is_not_multiplied_by_the_text() {
+fn copying_large_attribute_beyond_item_size_limit_is_rejected() {
     let old = Item::from([("l".to_owned(), large_list(300_000))]);
     let refused = |text: &str| {
         let update = with_placeholders(|placeholders| Update::parse(text, placeholders)).expect(text);
@@ -121,14 +122,14 @@ fn a_large_attribute_is_not_multiplied_by_the_text() {
     };
     refused("SET l = list_append(l, l)");
     refused("SET a = l, b = l");
-    // What no text can say, but a plan.
+    // Build the update without the parser, which rejects `list_append` inside `if_not_exists`.
     let default = [ValueStep::Path(Path::attribute("l")), ValueStep::Path(Path::attribute("l")), ValueStep::ListAppend];
     let value = [&default[..], &[ValueStep::IfNotExists(Path::attribute("b"))]].concat();
     let sets = vec![Assignment { path: Path::attribute("a"), value }];
     let unused = Update { sets, removes: vec![Path::attribute("l")], ..Update::default() };
     assert_eq!(unused.apply(&old), Err(UpdateError::ItemTooLarge));
     let item = Item::from([("b".to_owned(), Value::Null), ("l".to_owned(), large_list(300_000))]);
-    assert!(unused.apply(&item).is_ok(), "a default that is not needed costs nothing");
+    assert!(unused.apply(&item).is_ok(), "an unused default must not count toward the size limit");
     let value = vec![ValueStep::Path(Path::attribute("l"))];
     let sets = vec![Assignment { path: Path::attribute("a"), value }];
     assert!(Update { sets, ..Update::default() }.apply(&old).is_ok());

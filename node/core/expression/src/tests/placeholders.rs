@@ -3,7 +3,7 @@ use crate::{Condition, Expressions, Kind, Placeholders, Projection, check_names,
 use std::collections::BTreeMap;
 
 #[test]
-fn unused_ones_are_refused_over_all_expressions_of_a_request() {
+fn placeholder_unused_by_every_expression_of_request_is_rejected() {
     let names =
         BTreeMap::from([("#a", "a"), ("#b", "b"), ("#c", "c")].map(|(key, name)| (key.to_owned(), name.to_owned())));
     let values = item(r#"{":v": {"S": "v"}, ":w": {"S": "w"}}"#);
@@ -13,28 +13,28 @@ fn unused_ones_are_refused_over_all_expressions_of_a_request() {
         unused(&placeholders).unwrap_err(),
         "Value provided in ExpressionAttributeNames unused in expressions: keys: {#a, #b, #c}"
     );
-    Projection::parse("#a.#c", &placeholders).expect("a projection");
+    Projection::parse("#a.#c", &placeholders).expect("the projection is valid");
     assert_eq!(
         unused(&placeholders).unwrap_err(),
         "Value provided in ExpressionAttributeNames unused in expressions: keys: {#b}"
     );
-    Condition::parse("#b = :v", Kind::Condition, &placeholders).expect("a condition");
+    Condition::parse("#b = :v", Kind::Condition, &placeholders).expect("the condition is valid");
     assert_eq!(
         unused(&placeholders).unwrap_err(),
         "Value provided in ExpressionAttributeValues unused in expressions: keys: {:w}"
     );
-    Condition::parse("#b = :w", Kind::Filter, &placeholders).expect("a condition");
+    Condition::parse("#b = :w", Kind::Filter, &placeholders).expect("the filter is valid");
     assert_eq!(unused(&placeholders), Ok(()));
 }
 
-fn check_name_key(key: &str, wanted: &str) {
+fn check_name_key(key: &str, expected: &str) {
     let names = BTreeMap::from([(key.to_owned(), "a".to_owned())]);
-    let shown = check_names(&names, Expressions::Present).map_or_else(|error| error.to_string(), |()| "ok".to_owned());
-    assert_eq!(shown, wanted, "{key}");
+    let actual = check_names(&names, Expressions::Present).map_or_else(|error| error.to_string(), |()| "ok".to_owned());
+    assert_eq!(actual, expected, "{key}");
 }
 
 #[test]
-fn keys_are_checked() {
+fn malformed_or_too_long_placeholder_key_is_rejected() {
     for key in ["#a", "#1", "#_", "#a_b9"] {
         check_name_key(key, "ok");
     }
@@ -48,7 +48,7 @@ fn keys_are_checked() {
 }
 
 #[test]
-fn maps_are_checked() {
+fn empty_oversized_or_invalid_placeholder_map_is_rejected() {
     let none = BTreeMap::new();
     let nothing = item("{}");
     let text = |result: Result<(), crate::ExpressionError>| result.unwrap_err().to_string();
@@ -74,7 +74,7 @@ fn maps_are_checked() {
     assert_eq!(check_values(&large, &none, Expressions::Present), Ok(()));
     let too_large = item(&format!(r#"{{":v": {{"S": "{}"}}}}"#, "x".repeat(2 * 1024 * 1024 - 1)));
     assert!(check_values(&too_large, &none, Expressions::Present).is_err());
-    // Names and values have one limit together.
+    // Names and values share one size limit.
     let name = BTreeMap::from([("#n".to_owned(), "n".to_owned())]);
     assert_eq!(check_names(&name, Expressions::Present), Ok(()));
     assert!(check_values(&large, &name, Expressions::Present).is_err());

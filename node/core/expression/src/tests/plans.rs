@@ -1,39 +1,41 @@
-//! Plans as other crates and other nodes meet them: built without text, encoded, decoded, malformed.
+//! Tests of parsed expressions (plans) as other crates and nodes use them: built directly, serialized, deserialized or
+//! malformed.
 
 use super::{item, with_placeholders};
-use crate::plan::search_condition::{SearchTest, Wanted};
+use crate::plan::search_condition::{SearchTest, ValueMatcher};
 use crate::*;
 use serde::{Serialize, de::DeserializeOwned};
 use stator_item::{KeyType, Value};
 use std::fmt::Debug;
 
-fn travels<T: Serialize + DeserializeOwned + PartialEq + Debug>(plan: &T) {
+fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(plan: &T) {
     let bytes = postcard::to_stdvec(plan).expect("encodes");
     assert_eq!(&postcard::from_bytes::<T>(&bytes).expect("decodes"), plan);
 }
 
 #[test]
-fn every_plan_travels() {
+fn every_kind_of_parsed_expression_round_trips_through_serialization() {
     with_placeholders(|placeholders| {
         let text =
             "NOT (a = :a OR size(l[0].x) < :five) AND n IN (:one) AND attribute_type(a, :S) AND contains(l, :map)";
-        travels(&Condition::parse(text, Kind::Condition, placeholders).expect(text));
-        travels(&Projection::parse("a, l[0].x", placeholders).expect("a projection"));
+        assert_round_trips(&Condition::parse(text, Kind::Condition, placeholders).expect(text));
+        assert_round_trips(&Projection::parse("a, l[0].x", placeholders).expect("the projection is valid"));
         let text =
             "SET a = if_not_exists(a, :zero) + :one, b = list_append(b, :list) REMOVE l[0] ADD n :one DELETE ss :ss";
-        travels(&Update::parse(text, placeholders).expect(text));
-        let key = KeyCondition::parse("pk = :a AND sk BETWEEN :a AND :b", placeholders).expect("a key condition");
-        travels(&key);
-        travels(&key.resolve("pk", Some("sk")).expect("resolves"));
+        assert_round_trips(&Update::parse(text, placeholders).expect(text));
+        let key =
+            KeyCondition::parse("pk = :a AND sk BETWEEN :a AND :b", placeholders).expect("the key condition is valid");
+        assert_round_trips(&key);
+        assert_round_trips(&key.resolve("pk", Some("sk")).expect("resolves"));
         let text = "NOT a = :a AND (n > :one OR n IN (:zero, :two)) AND attribute_not_exists(a)";
         let schema = SearchSchema { hash: None, filters: vec![("a", KeyType::String), ("n", KeyType::Number)] };
         let search = SearchCondition::parse(text, placeholders).expect(text).resolve(&schema).expect(text);
-        travels(&search.filter.expect("a filter"));
+        assert_round_trips(&search.filter.expect("the search has a filter"));
     });
 }
 
 #[test]
-fn a_path_too_deep_does_not_decode() {
+fn deserializing_too_deep_path_fails() {
     let deep: (String, Vec<Step>) = ("a".to_owned(), vec![Step::Index(0); PATH_DEPTH_MAX]);
     let bytes = postcard::to_stdvec(&deep).expect("encodes");
     assert!(postcard::from_bytes::<Path>(&bytes).is_err());
@@ -41,7 +43,7 @@ fn a_path_too_deep_does_not_decode() {
 }
 
 #[test]
-fn conditions_are_built_without_text() {
+fn hand_built_conditions_evaluate_correctly() {
     let exists = |name: &str| Condition::test(Test::Exists(Path::attribute(name)));
     let item = item(r#"{"a": {"S": "x"}}"#);
     assert!(exists("a").and(exists("b").not()).evaluate(&item));
@@ -50,7 +52,7 @@ fn conditions_are_built_without_text() {
 }
 
 #[test]
-fn malformed_plans_answer_without_panic() {
+fn evaluating_a_malformed_parsed_expression_does_not_panic() {
     let test = ConditionStep::Test(Test::Exists(Path::attribute("a")));
     let item = item(r#"{"a": {"S": "x"}}"#);
     for steps in [
@@ -62,14 +64,14 @@ fn malformed_plans_answer_without_panic() {
     ] {
         assert!(!Condition { steps: steps.clone() }.evaluate(&item), "{steps:?}");
     }
-    let test = |name: &str, wanted| ConditionStep::Test(SearchTest { name: name.to_owned(), wanted });
+    let test = |name: &str, matcher| ConditionStep::Test(SearchTest { name: name.to_owned(), matcher });
     for steps in [
         vec![],
         vec![ConditionStep::Not],
-        vec![test("a", Wanted::Anything), ConditionStep::And],
-        vec![test("a", Wanted::Anything), test("a", Wanted::Anything)],
-        vec![test("a", Wanted::Numbers(vec![(f64::NAN, f64::NAN), (1.0, 0.0)]))],
-        vec![test("a", Wanted::Values(vec![]))],
+        vec![test("a", ValueMatcher::Any), ConditionStep::And],
+        vec![test("a", ValueMatcher::Any), test("a", ValueMatcher::Any)],
+        vec![test("a", ValueMatcher::Numbers(vec![(f64::NAN, f64::NAN), (1.0, 0.0)]))],
+        vec![test("a", ValueMatcher::Values(vec![]))],
     ] {
         assert!(!SearchFilter { steps: steps.clone() }.evaluate(&item), "{steps:?}");
     }
@@ -88,7 +90,7 @@ fn malformed_plans_answer_without_panic() {
 }
 
 #[test]
-fn an_update_does_not_nest_deeper_than_items_may() {
+fn update_exceeding_nesting_limit_is_rejected() {
     let map = |levels: usize| (0..levels).fold(Value::Null, |value, _| Value::Map([("a".to_owned(), value)].into()));
     let old = stator_item::Item::from([("a".to_owned(), map(32))]);
     let set = |steps: usize, levels: usize| {
@@ -100,7 +102,8 @@ fn an_update_does_not_nest_deeper_than_items_may() {
     assert_eq!(set(0, 32), Err(UpdateError::TooDeep));
     assert_eq!(set(31, 0), Ok(()));
     assert_eq!(set(31, 1), Err(UpdateError::TooDeep));
-    // The old item was stored when one level more was taken: it can be changed, but that attribute not be copied.
+    // The old item was stored when the nesting limit was one level higher. The item can still be updated, but the
+    // attribute that is nested too deeply cannot be copied.
     let copy = |from: &str| {
         let value = vec![ValueStep::Path(Path::attribute(from))];
         let sets = vec![Assignment { path: Path::attribute("c"), value }];
@@ -111,7 +114,7 @@ fn an_update_does_not_nest_deeper_than_items_may() {
 }
 
 #[test]
-fn conditions_are_taken_apart() {
+fn condition_is_split_into_conjuncts_only_at_top_level_and_operators() {
     let exists = |name: &str| Condition::test(Test::Exists(Path::attribute(name)));
     let parts = |condition: Condition| -> Vec<Vec<String>> {
         let names = |part: &Condition| part.attribute_names().into_iter().map(str::to_owned).collect();
@@ -130,7 +133,7 @@ fn conditions_are_taken_apart() {
 }
 
 #[test]
-fn each_type_is_known_by_its_descriptor() {
+fn attribute_type_function_recognizes_every_dynamodb_type_name() {
     let every_type = super::values();
     for value in every_type.values() {
         let item = stator_item::Item::from([("x".to_owned(), value.clone())]);
@@ -144,7 +147,7 @@ fn each_type_is_known_by_its_descriptor() {
 }
 
 #[test]
-fn an_update_that_was_built_is_checked_as_one_that_was_read() {
+fn hand_built_update_with_overlapping_paths_is_rejected() {
     let removing = |names: [&str; 2]| crate::Update {
         removes: names.map(crate::Path::attribute).into(),
         ..crate::Update::default()

@@ -7,7 +7,7 @@ const ITEM: &str = r#"{
 }"#;
 
 #[test]
-fn projections() {
+fn projection_returns_selected_paths_or_dynamodb_error() {
     let item = item(ITEM);
     check_lines(
         r#"s => {"s":{"S":"x"}}

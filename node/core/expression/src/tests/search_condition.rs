@@ -20,8 +20,8 @@ fn resolved(
     SearchCondition::parse(text, placeholders)?.resolve(&SearchSchema { hash, filters: FILTERS.to_vec() })
 }
 
-/// The partition key's value and whether the item passes the rest, or the refusal.
-fn shown(text: &str, hash: Option<(&str, KeyType)>, item: &Item) -> String {
+/// Resolves a search condition, and formats the partition key value and the filter's result for `item`, or the error.
+fn evaluate_to_string(text: &str, hash: Option<(&str, KeyType)>, item: &Item) -> String {
     match with_placeholders(|placeholders| resolved(text, hash, placeholders)) {
         Ok(ResolvedSearch { hash: None, filter: Some(filter) }) => filter.evaluate(item).to_string(),
         Ok(ResolvedSearch { hash, filter }) => format!("{hash:?} {:?}", filter.map(|filter| filter.evaluate(item))),
@@ -31,11 +31,11 @@ fn shown(text: &str, hash: Option<(&str, KeyType)>, item: &Item) -> String {
 
 fn check(hash: Option<(&str, KeyType)>, table: &str) {
     let item = item(r#"{"brand": {"S": "abc"}, "price": {"N": "5"}, "code": {"B": "AQID"}}"#);
-    check_lines(table, |text| shown(text, hash, &item));
+    check_lines(table, |text| evaluate_to_string(text, hash, &item));
 }
 
 #[test]
-fn filters_let_items_through() {
+fn search_filter_operators_give_expected_results() {
     check(
         None,
         "brand = :abc => true
@@ -69,9 +69,9 @@ fn filters_let_items_through() {
 }
 
 #[test]
-fn what_is_missing_or_of_another_type_is_only_different() {
-    let strange = item(r#"{"rating": {"S": "5"}, "code": {"L": [{"B": "AQ=="}]}}"#);
-    for item in [item("{}"), strange] {
+fn missing_or_mistyped_attribute_satisfies_only_not_equal_comparison() {
+    let mistyped = item(r#"{"rating": {"S": "5"}, "code": {"L": [{"B": "AQ=="}]}}"#);
+    for item in [item("{}"), mistyped] {
         check_lines(
             "rating = :five => false
              rating <> :five => true
@@ -85,13 +85,13 @@ fn what_is_missing_or_of_another_type_is_only_different() {
              code <> :byte => true
              brand <> :a AND attribute_exists(brand) => false
              attribute_not_exists(brand) => true",
-            |text| shown(text, None, &item),
+            |text| evaluate_to_string(text, None, &item),
         );
     }
 }
 
 #[test]
-fn expressions_are_refused() {
+fn invalid_search_conditions_return_dynamodb_messages() {
     check(
         None,
         r#"brand = :a AND => ! Syntax error; token: "<EOF>", near: "AND"
@@ -123,7 +123,7 @@ fn expressions_are_refused() {
            price BETWEEN :five AND :a => ! The BETWEEN operator requires same data type for lower and upper bounds; \
              lower bound operand: AttributeValue: {N:5}, upper bound operand: AttributeValue: {S:a}"#,
     );
-    assert_eq!(shown("", None, &Item::new()), "! The expression can not be empty;");
+    assert_eq!(evaluate_to_string("", None, &Item::new()), "! The expression can not be empty;");
     assert_eq!(
         ExpressionError::SearchConditionMissing.to_string(),
         "SearchConditionExpression must be provided when SearchSchema has a HASH key"
@@ -131,16 +131,17 @@ fn expressions_are_refused() {
 }
 
 #[test]
-fn an_alias_may_stand_for_a_declared_name_with_a_dot() {
+fn name_placeholder_may_refer_to_schema_attribute_containing_a_dot() {
     let names = BTreeMap::from([("#n".to_owned(), "x.y".to_owned())]);
     let values = item(r#"{":v": {"S": "v"}}"#);
-    let search = resolved("#n = :v", None, &Placeholders::new(&names, &values)).expect("it is declared");
-    assert!(search.filter.expect("a filter").evaluate(&item(r#"{"x.y": {"S": "v"}}"#)));
+    let search =
+        resolved("#n = :v", None, &Placeholders::new(&names, &values)).expect("the attribute is in the schema");
+    assert!(search.filter.expect("the search has a filter").evaluate(&item(r#"{"x.y": {"S": "v"}}"#)));
 }
 
 #[test]
-fn sizes_are_bounded() {
-    let refused = |text: &str| shown(text, None, &Item::new());
+fn search_condition_over_operand_or_operator_limits_is_rejected() {
+    let refused = |text: &str| evaluate_to_string(text, None, &Item::new());
     let list = |count: usize| format!("brand IN ({})", vec![":a"; count].join(","));
     assert_eq!(refused(&list(100)), "false");
     assert_eq!(refused(&list(101)), "! The IN operator is provided with too many operands; number of operands: 101");
@@ -157,7 +158,7 @@ fn sizes_are_bounded() {
 }
 
 #[test]
-fn the_partition_key_is_asked_for_once_and_by_equality() {
+fn search_requires_exactly_one_equality_on_partition_key() {
     const WANTED: &str =
         "SearchConditionExpression must use = on the HASH attribute, not inside OR or NOT; HASH attribute: cat";
     const ONCE: &str = "SearchConditionExpression must contain only one condition on the HASH attribute; to search more \
@@ -187,7 +188,7 @@ fn the_partition_key_is_asked_for_once_and_by_equality() {
 }
 
 #[test]
-fn attributes_are_checked_in_the_order_of_the_expression() {
+fn search_condition_reports_the_first_invalid_attribute_in_the_expression() {
     check(
         Some(("cat", KeyType::Number)),
         "cat = :one AND color = :a => SearchConditionExpression must not contain any attributes that is not in SearchSchema. \
@@ -210,7 +211,7 @@ fn attributes_are_checked_in_the_order_of_the_expression() {
 }
 
 #[test]
-fn expression_then_partition_key_then_attributes() {
+fn search_condition_reports_expression_errors_then_partition_key_errors_then_attribute_errors() {
     check(
         Some(("cat", KeyType::String)),
         "color = :a AND brand.x = :a => ! SearchConditionExpression cannot have conditions on nested attributes
@@ -221,17 +222,17 @@ fn expression_then_partition_key_then_attributes() {
     );
 }
 
-/// Whether a stored price passes the comparison with a given one.
+/// Returns whether the search filter `price <comparator> given` accepts an item whose price is `stored`.
 fn passes(stored: &str, comparator: &str, given: &str) -> bool {
     let values = item(&format!(r#"{{":p": {{"N": "{given}"}}}}"#));
     let text = format!("price {comparator} :p");
     let search = resolved(&text, None, &Placeholders::new(&BTreeMap::new(), &values)).expect("well-formed");
-    search.filter.expect("a filter").evaluate(&item(&format!(r#"{{"price": {{"N": "{stored}"}}}}"#)))
+    search.filter.expect("the search has a filter").evaluate(&item(&format!(r#"{{"price": {{"N": "{stored}"}}}}"#)))
 }
 
 #[test]
-fn numbers_compare_as_doubles() {
-    for (stored, comparator, given, wanted) in [
+fn search_filter_compares_numbers_as_f64() {
+    for (stored, comparator, given, expected) in [
         ("19.999999999999999", "=", "20", true),
         ("20.000000000000001", "=", "20", true),
         ("19.99999999999999", "=", "20", false),
@@ -246,7 +247,7 @@ fn numbers_compare_as_doubles() {
         ("-1E-130", "<", "0", true),
         ("9.9E125", "<=", "9.9E125", true),
     ] {
-        assert_eq!(passes(stored, comparator, given), wanted, "{stored} {comparator} {given}");
+        assert_eq!(passes(stored, comparator, given), expected, "{stored} {comparator} {given}");
     }
 }
 
@@ -264,10 +265,10 @@ const TESTS: [&str; 10] = [
 ];
 
 proptest! {
-    /// "Both methods return the same items whenever the stored value and the expression value each have 15 or fewer
-    /// significant digits."
+    /// AWS documents that search filters and Query filters agree: "Both methods return the same items whenever the
+    /// stored value and the expression value each have 15 or fewer significant digits."
     #[test]
-    fn short_numbers_are_filtered_as_by_query(
+    fn search_filter_agrees_with_query_filter_for_numbers_of_up_to_15_digits(
         first in proptest::sample::select(&TESTS[..]),
         others in proptest::collection::vec(
             (proptest::sample::select(&TESTS[..]), proptest::sample::select(&["AND", "OR"][..]), any::<bool>()),
@@ -282,13 +283,14 @@ proptest! {
         let brand = brand.map(|brand| format!(r#""brand": {{"S": "{brand}"}}"#));
         let price = price.map(|price| format!(r#""price": {{"N": "{price}"}}"#));
         let item = item(&format!("{{{}}}", Vec::from_iter(brand.into_iter().chain(price)).join(",")));
-        let wanted = with_placeholders(|placeholders| Condition::parse(&text, Kind::Filter, placeholders));
-        prop_assert_eq!(shown(&text, None, &item), wanted.expect("well-formed").evaluate(&item).to_string(), "{}", text);
+        let expected = with_placeholders(|placeholders| Condition::parse(&text, Kind::Filter, placeholders));
+        prop_assert_eq!(evaluate_to_string(&text, None, &item), expected.expect("well-formed").evaluate(&item).to_string(), "{}", text);
     }
 
-    /// Numbers of which many share a double, in range of an integer and beyond, against Rust's own reading of them.
+    /// Compares search filter results with Rust's own `f64` parsing. Many of the generated numbers round to the same
+    /// `f64`, and they range both within and beyond the integer types.
     #[test]
-    fn any_two_numbers_compare_as_their_doubles(
+    fn search_filter_compares_arbitrary_numbers_like_f64(
         whole in -3_i128..3,
         offsets in (-600_i128..600, -600_i128..600),
         exponent in -40_i32..40,
@@ -296,10 +298,10 @@ proptest! {
         let text = |offset: i128| format!("{}e{exponent}", whole * 1_234_567_890_123_456_789 + offset);
         let (stored, given) = (text(offsets.0), text(offsets.1));
         let (one, two): (f64, f64) = (stored.parse().expect("a number"), given.parse().expect("a number"));
-        for (comparator, wanted) in
+        for (comparator, expected) in
             [("=", one == two), ("<>", one != two), ("<", one < two), ("<=", one <= two), (">", one > two), (">=", one >= two)]
         {
-            prop_assert_eq!(passes(&stored, comparator, &given), wanted, "{} {} {}", stored, comparator, given);
+            prop_assert_eq!(passes(&stored, comparator, &given), expected, "{} {} {}", stored, comparator, given);
         }
     }
 }

@@ -6,7 +6,7 @@ const OLD: &str = r#"{
     "m": {"M": {"x": {"N": "1"}, "l": {"L": [{"M": {"y": {"S": "deep"}}}]}}}, "ss": {"SS": ["a", "b"]}, "ns": {"NS": ["1"]}
 }"#;
 
-/// Only what the update changed: attributes that differ, and `-` for those that are gone.
+/// Applies an update and formats its changes: the modified attributes as JSON, then `-name` for each removed attribute.
 fn changes(text: &str) -> String {
     let old = item(OLD);
     let update = match with_placeholders(|placeholders| Update::parse(text, placeholders)) {
@@ -18,9 +18,9 @@ fn changes(text: &str) -> String {
         Err(error) => return format!("? {error}"),
     };
     let changed = new.iter().filter(|(name, value)| old.get(*name) != Some(value));
-    let mut shown = vec![json(&changed.map(|(name, value)| (name.clone(), value.clone())).collect())];
-    shown.extend(old.keys().filter(|name| !new.contains_key(*name)).map(|name| format!("-{name}")));
-    shown.join(" ")
+    let mut output = vec![json(&changed.map(|(name, value)| (name.clone(), value.clone())).collect())];
+    output.extend(old.keys().filter(|name| !new.contains_key(*name)).map(|name| format!("-{name}")));
+    output.join(" ")
 }
 
 fn check(table: &str) {
@@ -28,7 +28,7 @@ fn check(table: &str) {
 }
 
 #[test]
-fn set() {
+fn set_actions_write_expected_values() {
     check(
         r#"SET s = :a => {"s":{"S":"a"}}
            set s = :a, t = n => {"s":{"S":"a"},"t":{"N":"5"}}
@@ -59,7 +59,7 @@ fn set() {
 }
 
 #[test]
-fn remove_add_and_delete() {
+fn remove_add_and_delete_actions_give_expected_items() {
     check(
         r#"REMOVE s => {} -s
            REMOVE s, absent => {} -s
@@ -81,7 +81,7 @@ fn remove_add_and_delete() {
 }
 
 #[test]
-fn mistakes_that_only_the_item_shows() {
+fn update_that_cannot_be_applied_to_the_item_returns_dynamodb_error() {
     check(
         "SET t = absent => ? The provided expression refers to an attribute that does not exist in the item
          SET t = absent + :one => ? The provided expression refers to an attribute that does not exist in the item
@@ -104,7 +104,7 @@ fn mistakes_that_only_the_item_shows() {
 }
 
 #[test]
-fn mistakes_in_the_text() {
+fn invalid_update_expressions_return_dynamodb_messages() {
     check(
         r#"UPDATE s => ! Syntax error; token: "UPDATE", near: "UPDATE s"
            SET => ! Syntax error; token: "<EOF>", near: "SET"
@@ -163,8 +163,8 @@ fn mistakes_in_the_text() {
 }
 
 #[test]
-fn returned_values_are_the_touched_paths() {
-    for (text, wanted_old, wanted_new) in [
+fn updated_old_and_updated_new_return_only_updated_paths() {
+    for (text, expected_old, expected_new) in [
         ("SET s = :a", r#"{"s":{"S":"old"}}"#, r#"{"s":{"S":"a"}}"#),
         ("SET t = :a", "{}", r#"{"t":{"S":"a"}}"#),
         ("SET m.x = :two", r#"{"m":{"M":{"x":{"N":"1"}}}}"#, r#"{"m":{"M":{"x":{"N":"2"}}}}"#),
@@ -184,13 +184,13 @@ fn returned_values_are_the_touched_paths() {
         let old = item(OLD);
         let update = with_placeholders(|placeholders| Update::parse(text, placeholders)).expect(text);
         let new = update.apply(&old).expect(text).item;
-        assert_eq!(json(&update.updated_old(&old)), wanted_old, "{text}");
-        assert_eq!(json(&update.updated_new(&new)), wanted_new, "{text}");
+        assert_eq!(json(&update.updated_old(&old)), expected_old, "{text}");
+        assert_eq!(json(&update.updated_new(&new)), expected_new, "{text}");
     }
 }
 
 #[test]
-fn touched_names_are_top_level() {
+fn update_lists_the_top_level_attributes_that_it_changes() {
     let text = "SET m.x = :a, s = :b REMOVE l[0] ADD n :one DELETE ss :ss";
     let update = with_placeholders(|placeholders| Update::parse(text, placeholders)).expect(text);
     assert_eq!(Vec::from_iter(update.touched_names()), ["l", "m", "n", "s", "ss"]);

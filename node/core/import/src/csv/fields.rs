@@ -1,12 +1,13 @@
 //! Splits CSV into rows and fields.
 //!
-//! Only a delimiter or a line end may follow a closing quote (RFC 4180). A lenient parser takes a stray quote for the
-//! start of a field, and merges all rows up to the next quote into it. A quote inside an unquoted field loses nothing,
-//! and is an ordinary character. Lines end with LF, CRLF or CR; empty lines are skipped.
+//! Only a delimiter or a line break may follow a closing quote (RFC 4180). This is enforced because a lenient parser
+//! would treat a stray quote as the start of a field, and merge all rows up to the next quote into it. A quote inside
+//! an unquoted field is harmless, and is treated as an ordinary character. Lines end with LF, CRLF or CR. Empty lines
+//! are skipped.
 
-use crate::record::Fault;
+use crate::record::ParseError;
 
-/// The most bytes of a row's fields: more than an item has, in base64.
+/// The maximum total size of a row's fields. It exceeds the size of the largest item in base64.
 const ROW_BYTES_MAX: usize = 1 << 20;
 const COLUMNS_MAX: usize = 16_384;
 
@@ -16,7 +17,7 @@ enum State {
     FieldStart,
     Unquoted,
     Quoted,
-    /// After a quote in a quoted field. It closes the field unless another quote follows.
+    /// After a quote in a quoted field. The quote closes the field unless another quote follows.
     AfterQuote,
 }
 
@@ -24,11 +25,11 @@ pub(super) struct Fields {
     delimiter: u8,
     has_quoting: bool,
     state: State,
-    /// The current row's fields without their quotes, and where each ends.
+    /// The concatenated fields of the current row, without their quotes. `ends` holds the end offset of each field.
     text: Vec<u8>,
     ends: Vec<usize>,
     is_too_large: bool,
-    /// The current line, and the line in which the last quoted field began. The first is 1.
+    /// The current line number, starting at 1. `quote_line` is the line on which the last quoted field began.
     line: u64,
     quote_line: u64,
     is_after_cr: bool,
@@ -49,8 +50,9 @@ impl Fields {
         }
     }
 
-    /// Consumes `rest` up to the end of the next row, which [`Fields::row`] then returns. `None`: more text is needed.
-    pub fn read_row(&mut self, rest: &mut &[u8]) -> Option<Result<(), Fault>> {
+    /// Consumes `rest` up to the end of the next row, which [`Fields::row`] then returns. Returns `None` if more text
+    /// is needed.
+    pub fn read_row(&mut self, rest: &mut &[u8]) -> Option<Result<(), ParseError>> {
         loop {
             let byte = *rest.split_off_first()?;
             let is_line_end = matches!(byte, b'\r' | b'\n');
@@ -97,26 +99,28 @@ impl Fields {
         self.state = next;
     }
 
-    fn text_after_quote(&self) -> Fault {
-        Fault::Quoting(format!(
+    fn text_after_quote(&self) -> ParseError {
+        ParseError::Quoting(format!(
             "A field begins with a quote in line {}, and text follows its closing quote in line {}. Put the field in \
              quotes, and double each quote inside it",
             self.quote_line, self.line
         ))
     }
 
-    /// The error, if the file ends here inside a quoted field.
-    pub fn unclosed_quote(&self) -> Option<Fault> {
+    /// Returns an error if the parser is inside a quoted field. Called at the end of the file.
+    pub fn unclosed_quote(&self) -> Option<ParseError> {
         let text = format!("The quote in line {} is not closed before the end of the file", self.quote_line);
-        (self.state == State::Quoted).then_some(Fault::Quoting(text))
+        (self.state == State::Quoted).then_some(ParseError::Quoting(text))
     }
 
-    /// The fields of the row that has just ended.
-    pub fn row(&self) -> Result<Vec<&str>, Fault> {
+    /// Returns the fields of the row that has just ended.
+    pub fn row(&self) -> Result<Vec<&str>, ParseError> {
         if self.is_too_large {
-            return Err(Fault::too_large());
+            return Err(ParseError::too_large());
         }
         let fields = std::iter::once(&0).chain(&self.ends).zip(&self.ends).map(|(start, end)| &self.text[*start..*end]);
-        fields.map(|field| std::str::from_utf8(field).map_err(|_| Fault::invalid("A field is not in UTF-8"))).collect()
+        fields
+            .map(|field| std::str::from_utf8(field).map_err(|_| ParseError::invalid("A field is not valid UTF-8")))
+            .collect()
     }
 }

@@ -1,4 +1,4 @@
-//! Recognises the layouts of DynamoDB JSON by the beginning of a file, which may end anywhere.
+//! Detects the layout of a DynamoDB JSON file from a sample of its start, which may be truncated at any byte.
 //!
 //! An object counts as a typed item only if all its members look like `"name":{"S":...}`. Such an object cannot be an
 //! item in plain JSON, because a key attribute cannot be a map.
@@ -8,20 +8,20 @@ use Token::{Close, Open, OpenArray, Text};
 
 const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
 
-/// Commas and colons are left out.
+/// A JSON token. Commas and colons produce no tokens.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Token<'t> {
     Open,
     OpenArray,
-    /// Of an object or an array.
+    /// The closing bracket of an object or an array.
     Close,
-    /// A string, with its escapes as they are written.
+    /// The content of a string, with escape sequences not decoded.
     Text(&'t [u8]),
     /// A number, a boolean or null.
     Scalar,
 }
 
-/// `None`: the text is not DynamoDB JSON.
+/// Detects the DynamoDB JSON layout of `text`. Returns `None` if the text is not DynamoDB JSON.
 pub(super) fn guess(text: &[u8]) -> Option<Format> {
     let tokens = tokens(text);
     let is_write = |name: &[u8]| name == b"PutRequest" || name == b"DeleteRequest";
@@ -41,7 +41,7 @@ pub(super) fn guess(text: &[u8]) -> Option<Format> {
     Some(Format::TypedJson(layout))
 }
 
-/// Leaves out a string that the text ends in.
+/// Splits `text` into JSON tokens. An unterminated string at the end is dropped.
 fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
     let is_scalar = |byte: &u8| !byte.is_ascii_whitespace() && !b"{}[],:\"".contains(byte);
     let mut tokens = Vec::new();
@@ -65,7 +65,7 @@ fn tokens(mut text: &[u8]) -> Vec<Token<'_>> {
     tokens
 }
 
-/// The number of bytes before the closing quote.
+/// Returns the number of bytes before the closing quote, or `None` if the string is unterminated.
 fn string_length(text: &[u8]) -> Option<usize> {
     let mut at = 0;
     loop {
@@ -77,7 +77,7 @@ fn string_length(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// The tokens that follow the first value. Empty if they end inside it.
+/// Returns the tokens that follow the first JSON value, or an empty slice if that value is truncated.
 fn after_value<'a, 't>(mut tokens: &'a [Token<'t>]) -> &'a [Token<'t>] {
     let mut depth = 0_i64;
     while let Some(token) = tokens.split_off_first() {
@@ -93,7 +93,7 @@ fn is_one_of(names: &[&str], name: &[u8]) -> bool {
     names.iter().any(|known| known.as_bytes() == name)
 }
 
-/// Whether the tokens begin with an object that has typed attributes, and no other members as far as they reach.
+/// Returns whether the tokens start with an object whose members are all typed attributes. The object may be truncated.
 fn is_item(tokens: &[Token<'_>]) -> bool {
     let Some((Open, mut members)) = tokens.split_first() else { return false };
     let mut has_attribute = false;
@@ -109,7 +109,7 @@ fn is_item(tokens: &[Token<'_>]) -> bool {
     }
 }
 
-/// Whether the members of an object are those of a page of Scan, with typed items or none.
+/// Returns whether an object's members are those of a Scan response whose `Items` are typed or empty.
 fn is_scan_page(mut members: &[Token<'_>]) -> bool {
     let mut has_items = false;
     while let [Text(name), value @ ..] = members {

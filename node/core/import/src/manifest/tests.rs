@@ -4,7 +4,7 @@ fn md5(content: &[u8]) -> String {
     STANDARD.encode(Md5::digest(content))
 }
 
-/// An export with the data files `a.gz` and `b.gz`, of three items each.
+/// Returns the metadata files of an export with the data files `a.gz` and `b.gz`, which have three items each.
 fn export() -> BTreeMap<&'static str, Vec<u8>> {
     let line = |name: &str| {
         let (checksum, key) = (md5(name.as_bytes()), format!("p/AWSDynamoDB/1/data/{name}"));
@@ -17,8 +17,8 @@ fn export() -> BTreeMap<&'static str, Vec<u8>> {
 }
 
 #[test]
-fn a_listing_must_have_exactly_the_files_of_the_manifest() {
-    let manifest = Manifest::parse(&export()).expect("it is intact").expect("it is an export");
+fn export_is_rejected_unless_its_data_files_are_exactly_those_in_the_manifest() {
+    let manifest = Manifest::parse(&export()).expect("the manifests are valid").expect("the folder is an export");
     assert_eq!(manifest.file("other/a.gz"), Some(DataFile { items: 3, md5: Md5::digest(b"a.gz").into() }));
     let check = |found: &[(&str, u64)]| manifest.check_listing(found.iter().copied());
     assert_eq!(check(&[("data/", 0), ("data/a.gz", 9), ("data/b.gz", 9)]), Ok(()));
@@ -29,7 +29,7 @@ fn a_listing_must_have_exactly_the_files_of_the_manifest() {
 }
 
 #[test]
-fn missing_damaged_or_inconsistent_manifests_are_refused() {
+fn missing_damaged_or_inconsistent_manifests_are_rejected() {
     assert_eq!(Manifest::parse(&BTreeMap::new()), Ok(None));
     let only_started = [(STARTED, vec![])].into();
     assert_eq!(Manifest::parse(&only_started), Err(ManifestError::NoManifest(SUMMARY)));
@@ -51,6 +51,6 @@ fn missing_damaged_or_inconsistent_manifests_are_refused() {
 }
 
 #[test]
-fn an_error_names_ten_files_and_counts_the_rest() {
+fn error_message_lists_ten_files_and_counts_the_rest() {
     assert!(name_list(&["a"; 12]).ends_with("a, a and 2 more"));
 }

@@ -1,10 +1,10 @@
-//! DynamoDB JSON in the layouts of other tools.
+//! Tests the detection and parsing of DynamoDB JSON in the layouts that other tools write.
 
 use super::*;
 
 const ITEM: &str = r#"{"Id":{"N":"101"},"s":{"S":"]}\""},"t":{"BOOL":true}}"#;
 
-/// Each layout, with `ITEM` in the place of two items.
+/// Sample files of each layout. Each has two items, for which `ITEM` is the placeholder.
 const FILES: [(Layout, &str); 8] = [
     (Layout::Items, "ITEM\nITEM"),
     (Layout::Items, "[ITEM, ITEM]"),
@@ -21,12 +21,12 @@ const FILES: [(Layout, &str); 8] = [
 ];
 
 fn guessed(text: &str) -> Format {
-    guess_format(text.as_bytes(), true, Compression::None).expect("the file is whole")
+    guess_format(text.as_bytes(), true, Compression::None).expect("detection succeeds on a complete file")
 }
 
 #[test]
-fn each_layout_is_detected_and_read() {
-    // The second item is longer than the sample that detection looks at.
+fn each_dynamodb_json_file_layout_is_detected_and_read() {
+    // The second test item is longer than the sample that format detection examines.
     for one in [ITEM.to_owned(), format!(r#"{{"Id":{{"S":"{}"}}}}"#, "a".repeat(5_000))] {
         for (layout, text) in FILES {
             let text = text.replace("ITEM", &one);
@@ -37,7 +37,7 @@ fn each_layout_is_detected_and_read() {
 }
 
 #[test]
-fn an_attribute_that_is_named_like_a_wrapper_or_a_type_does_not_mislead_detection() {
+fn format_detection_is_not_misled_by_an_attribute_named_like_a_wrapper_field_or_type_descriptor() {
     for (text, format) in [
         (r#"{"Item":{"S":"soap"},"id":{"N":"1"}}"#, Format::TypedJson(Layout::Items)),
         (r#"{"Items":{"L":[]},"Count":{"N":"1"}}"#, Format::TypedJson(Layout::Items)),
@@ -53,18 +53,18 @@ fn an_attribute_that_is_named_like_a_wrapper_or_a_type_does_not_mislead_detectio
 }
 
 #[test]
-fn a_document_that_is_truncated_anywhere_is_an_error() {
+fn json_document_truncated_at_any_byte_is_an_error() {
     let documents = FILES[1..].iter().map(|(layout, text)| (Format::TypedJson(*layout), text.replace("ITEM", ITEM)));
     for (format, text) in documents.chain([(Format::Json, r#"[{"a":1}, {"a":2}]"#.to_owned())]) {
         for length in 1..text.len() {
             let end = read_stored(format.clone(), Compression::None, &text.as_bytes()[..length]).1;
-            assert_ne!(end, Next::Ended, "{}", &text[..length]);
+            assert_ne!(end, ReadStep::Ended, "{}", &text[..length]);
         }
     }
 }
 
 #[test]
-fn items_that_a_document_has_beside_its_records_are_reported() {
+fn json_document_is_rejected_if_importing_it_would_silently_miss_items() {
     const PUT: &str = r#"{"PutRequest":{"Item":ITEM}}"#;
     for (layout, text, expected) in [
         (Layout::ScanOutput, r#"{"Items":[ITEM],"NextToken":"abc"}"#, ".!"),

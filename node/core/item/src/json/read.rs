@@ -1,4 +1,4 @@
-//! DynamoDB JSON to values.
+//! Converts DynamoDB JSON into attribute values.
 
 use super::ValueError;
 use super::tree::{Entries, Json};
@@ -10,25 +10,26 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::convert::identity;
 
-/// An attribute value. Members that are no data type are ignored, members that are null count as absent.
+/// Converts JSON into an attribute value. Unknown JSON fields are ignored, and null fields count as absent.
 pub fn value_from_json(json: &Json<'_>) -> Result<Value, ValueError> {
     read_value(json, NESTING_LEVELS_MAX, identity)
 }
 
-/// Like [`value_from_json`], but a list, map or set is a [`Value::Encoded`]. The whole tree is never in memory.
+/// Like [`value_from_json`], but returns a list, map or set as a [`Value::Encoded`]. The fully decoded tree of values
+/// is never held in memory.
 pub fn encoded_value_from_json(json: &Json<'_>) -> Result<Value, ValueError> {
     read_value(json, NESTING_LEVELS_MAX, Value::into_encoded)
 }
 
-/// Applied to every value as soon as it is read, innermost first.
+/// A transformation that is applied to every value as soon as it has been read, innermost first.
 type Finish = fn(Value) -> Value;
 
-/// An item: attribute names to attribute values.
+/// Converts a JSON object of attribute names and attribute values into an item.
 pub fn item_from_json(json: &Entries<'_>) -> Result<Item, ValueError> {
     read_item(json, NESTING_LEVELS_MAX, identity)
 }
 
-/// A blob: the bytes of a base64 string.
+/// Decodes a binary value from a base64 JSON string.
 pub fn binary_from_json(json: &Json<'_>) -> Result<Bytes, ValueError> {
     match json {
         Json::String(text) => read_base64(text),
@@ -46,7 +47,7 @@ fn read_item(json: &Entries<'_>, levels_left: usize, finish: Finish) -> Result<I
     json.iter().map(entry).collect()
 }
 
-/// A value that may have `levels_left` values inside of one another, itself counted.
+/// Reads an attribute value that may have at most `levels_left` nesting levels, including its own.
 fn read_value(json: &Json<'_>, levels_left: usize, finish: Finish) -> Result<Value, ValueError> {
     let levels_inside = levels_left.checked_sub(1).ok_or(ValueError::NestedTooDeep)?;
     let members = match json {
@@ -128,7 +129,7 @@ fn read_base64(text: &str) -> Result<Bytes, ValueError> {
     }
     STANDARD.decode(text).map(Bytes::from).map_err(|error| match error {
         DecodeError::InvalidByte(offset, byte) => {
-            // The byte may be within a character.
+            // The invalid byte may be part of a multi-byte character, so report the whole character if possible.
             ValueError::Base64Character(text.get(offset..).and_then(|rest| rest.chars().next()).unwrap_or(byte as char))
         }
         DecodeError::InvalidLastSymbol(..) => ValueError::Base64LastCharacter,
@@ -171,7 +172,7 @@ fn object<'j, 'a>(json: &'j Json<'a>) -> Result<&'j Entries<'a>, ValueError> {
     }
 }
 
-/// What DynamoDB's parser calls a JSON scalar.
+/// Returns the name that DynamoDB's error messages use for this kind of JSON token.
 fn token_name(json: &Json<'_>) -> &'static str {
     match json {
         Json::Null => "NULL_VALUE",

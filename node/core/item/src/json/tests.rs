@@ -4,10 +4,10 @@ use crate::value::{Item, NameError, Value};
 use proptest::prelude::*;
 
 fn read(json: &str) -> Result<Value, ValueError> {
-    value_from_json(&Json::parse(json.as_bytes()).expect("the test's JSON"))
+    value_from_json(&Json::parse(json.as_bytes()).expect("the test input is valid JSON"))
 }
 
-fn written(value: &Value) -> String {
+fn to_json(value: &Value) -> String {
     let mut out = Vec::new();
     write_value_json(value, &mut out);
     String::from_utf8(out).expect("JSON is UTF-8")
@@ -17,22 +17,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn items_round_trip(item in arbitrary::item()) {
+    fn items_round_trip_through_json(item in arbitrary::item()) {
         let mut out = Vec::new();
         write_item_json(&item, &mut out);
-        let Some(Json::Object(json)) = Json::parse(&out) else { panic!("an item is an object") };
+        let Some(Json::Object(json)) = Json::parse(&out) else { panic!("the item must be a JSON object") };
         prop_assert_eq!(item_from_json(&json), Ok(item));
     }
 
     #[test]
-    fn strings_are_escaped_as_json_has_it(text in prop_oneof![arbitrary::text(), ".{28,140}", "[\\x00-\\x7f]{0,140}", "[ -~]{28,70}é?"]) {
+    fn write_string_escapes_like_serde_json(text in prop_oneof![arbitrary::text(), ".{28,140}", "[\\x00-\\x7f]{0,140}", "[ -~]{28,70}é?"]) {
         let mut out = Vec::new();
         write_string(&text, &mut out);
         prop_assert_eq!(String::from_utf8(out).unwrap(), serde_json::to_string(&text).unwrap());
     }
 
     #[test]
-    fn any_json_is_a_value_or_an_error(text in "[\\[\\]{}\":,SNBOLMUtrue0-9 ]{0,40}") {
+    fn reading_arbitrary_json_does_not_panic(text in "[\\[\\]{}\":,SNBOLMUtrue0-9 ]{0,40}") {
         if let Some(json) = Json::parse(text.as_bytes()) {
             let _ = value_from_json(&json);
         }
@@ -56,12 +56,12 @@ fn values_are_written_in_normal_form() {
         (r#"{"BS":["Ag==","AQ=="]}"#, r#"{"BS":["AQ==","Ag=="]}"#),
     ];
     for (json, expected) in cases {
-        assert_eq!(read(json).map(|value| written(&value)), Ok(expected.to_owned()), "{json}");
+        assert_eq!(read(json).map(|value| to_json(&value)), Ok(expected.to_owned()), "{json}");
     }
 }
 
 #[test]
-fn wrong_values_are_validation_errors() {
+fn invalid_attribute_values_are_validation_errors() {
     let invalid = "One or more parameter values were invalid: ";
     let cases = [
         ("{}", "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes"),
@@ -105,7 +105,7 @@ fn wrong_values_are_validation_errors() {
 }
 
 #[test]
-fn wrong_shapes_are_serialization_errors() {
+fn json_of_wrong_shape_is_serialization_error() {
     let cases = [
         (r#"{"S":1}"#, "NUMBER_VALUE cannot be converted to String"),
         (r#"{"S":1.5}"#, "DECIMAL_VALUE cannot be converted to String"),
@@ -144,10 +144,10 @@ fn check_error(json: &str, kind: ErrorKind, text: &str) {
 }
 
 #[test]
-fn nesting_has_a_limit() {
+fn item_nested_beyond_32_levels_is_rejected() {
     let item = |depth| {
-        let text = format!(r#"{{"a":{}}}"#, written(&arbitrary::nested_lists(depth)));
-        let Some(Json::Object(json)) = Json::parse(text.as_bytes()) else { panic!("an item is an object") };
+        let text = format!(r#"{{"a":{}}}"#, to_json(&arbitrary::nested_lists(depth)));
+        let Some(Json::Object(json)) = Json::parse(text.as_bytes()) else { panic!("the item must be a JSON object") };
         item_from_json(&json)
     };
     assert_eq!(item(31), Ok(Item::from([("a".to_owned(), arbitrary::nested_lists(31))])));
@@ -156,7 +156,7 @@ fn nesting_has_a_limit() {
 }
 
 #[test]
-fn every_kind_of_nesting_counts() {
+fn lists_and_maps_both_count_toward_nesting_limit() {
     let nested = |kinds: &[(&str, &str)], levels: usize| {
         let wrap = |inner: String, (open, close): &(&str, &str)| format!("{open}{inner}{close}");
         read(&kinds.iter().cycle().take(levels).fold(r#"{"N":"1"}"#.to_owned(), wrap))
@@ -169,19 +169,20 @@ fn every_kind_of_nesting_counts() {
 }
 
 #[test]
-fn names_have_a_length_at_every_depth() {
+fn attribute_name_length_is_checked_at_every_depth() {
     let named = |name: &str| format!(r#"{{"{name}":{{"S":""}}}}"#);
-    for (bytes, wanted) in [(0, Some(NameError::Empty)), (1, None), (65_535, None), (65_536, Some(NameError::TooLong))]
+    for (bytes, expected) in
+        [(0, Some(NameError::Empty)), (1, None), (65_535, None), (65_536, Some(NameError::TooLong))]
     {
-        // Of characters that take two bytes: bytes count.
+        // Use two-byte characters to show that the limit counts bytes, not characters.
         let name = format!("{}{}", "é".repeat(bytes / 2), "n".repeat(bytes % 2));
         let map = format!(r#"{{"M":{}}}"#, named(&name));
         for value in [map.clone(), format!(r#"{{"L":[{{"NULL":true}},{map}]}}"#), format!(r#"{{"M":{{"a":{map}}}}}"#)] {
-            assert_eq!(read(&value).err(), wanted.map(ValueError::Name), "{bytes}");
+            assert_eq!(read(&value).err(), expected.map(ValueError::Name), "{bytes}");
         }
         let item = named(&name);
-        let Some(Json::Object(item)) = Json::parse(item.as_bytes()) else { panic!("an item is an object") };
-        assert_eq!(item_from_json(&item).err(), wanted.map(ValueError::Name), "{bytes}");
+        let Some(Json::Object(item)) = Json::parse(item.as_bytes()) else { panic!("the item must be a JSON object") };
+        assert_eq!(item_from_json(&item).err(), expected.map(ValueError::Name), "{bytes}");
     }
     assert_eq!(NameError::Empty.to_string(), "Empty attribute name");
     assert_eq!(
@@ -191,7 +192,7 @@ fn names_have_a_length_at_every_depth() {
 }
 
 #[test]
-fn the_writer_of_stored_bytes_takes_back_what_it_began() {
+fn writing_corrupt_row_as_json_leaves_output_unchanged() {
     let mut encoding = crate::row::item_encoding(&Item::from([("a".to_owned(), Value::String("x".repeat(100)))]));
     encoding.push(0);
     let mut out = b"kept".to_vec();

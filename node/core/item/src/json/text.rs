@@ -1,14 +1,14 @@
-//! JSON strings and base64, appended to bytes.
+//! Appends JSON strings and base64 strings to a byte buffer.
 
 use crate::plain::is_plain;
 use crate::row::{RowError, view::utf8};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// Bytes of a text with something to escape that are looked at together. Clean ones are copied at once.
+/// Chunk size for scanning a string that may need escaping. Chunks with nothing to escape are copied in bulk.
 const CHUNK_BYTES: usize = 64;
 
-/// A text on its way into JSON.
+/// A string to write as JSON. `Plain` is ASCII that needs no escaping, and `Other` is any other UTF-8.
 #[derive(Clone, Copy)]
 pub(super) enum Text<'a> {
     Plain(&'a [u8]),
@@ -16,7 +16,7 @@ pub(super) enum Text<'a> {
 }
 
 impl<'a> Text<'a> {
-    /// Stored bytes, if they are a text.
+    /// Wraps the bytes of a stored string. Fails if they are not valid UTF-8.
     pub(super) fn stored(bytes: &'a [u8]) -> Result<Text<'a>, RowError> {
         if is_plain(bytes) { Ok(Text::Plain(bytes)) } else { utf8(bytes).map(Text::Other) }
     }
@@ -33,12 +33,13 @@ pub fn write_string(text: &str, out: &mut Vec<u8>) {
     write_text(text.into(), out);
 }
 
-/// As [`write_string`].
+/// Like [`write_string`], for a string that is already classified as plain or not.
 pub(super) fn write_text(text: Text<'_>, out: &mut Vec<u8>) {
     write_text_between(b"\"", text, b"\"", out);
 }
 
-/// A text and what stands around it, quotes included: inlined, each is written in one piece.
+/// Appends `before`, the escaped text and `after`. The caller includes the quotes in `before` and `after`. The function
+/// is inlined so that each of these constants is copied in one operation.
 #[inline(always)]
 pub(super) fn write_text_between(before: &[u8], text: Text<'_>, after: &[u8], out: &mut Vec<u8>) {
     match text {
@@ -89,11 +90,13 @@ fn write_escaped(byte: u8, out: &mut Vec<u8>) {
     }
 }
 
-/// Appends bytes as a JSON string of base64, quotes included.
+/// Appends `bytes` as a base64 JSON string, including the quotes.
 pub(super) fn write_base64(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     let start = out.len();
     out.resize(start + bytes.len().div_ceil(3) * 4, 0);
-    STANDARD.encode_slice(bytes, &mut out[start..]).expect("base64 has four characters for each three bytes begun");
+    STANDARD
+        .encode_slice(bytes, &mut out[start..])
+        .expect("the buffer has four bytes for every three input bytes, rounded up");
     out.push(b'"');
 }

@@ -1,38 +1,44 @@
-//! JSON text as a tree that borrows from it: what bodies are read through.
+//! A JSON tree that borrows from its input. Request bodies are parsed into it.
 
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Number;
 use std::borrow::Cow;
 use std::fmt;
 
-/// A JSON value. Strings without escapes are pieces of the text.
+/// A JSON value. Strings without escape sequences borrow from the input.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Json<'a> {
+    /// JSON `null`.
     Null,
+    /// JSON `true` or `false`.
     Bool(bool),
+    /// A JSON number, held as a 64-bit integer or float.
     Number(Number),
+    /// A JSON string, with escape sequences decoded.
     String(Cow<'a, str>),
+    /// A JSON array.
     Array(Vec<Json<'a>>),
+    /// A JSON object.
     Object(Entries<'a>),
 }
 
-/// What is in a JSON object. Names ascend; of one that came more than once the last counts.
+/// The members of a JSON object, sorted by name. If a name is repeated, the last member wins.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Entries<'a> {
     entries: Vec<(Cow<'a, str>, Json<'a>)>,
 }
 
-/// Those that serde_json reads.
+/// Maximum nesting depth that serde_json accepts.
 const LEVELS_MAX: usize = 127;
 
-/// How deep lists and objects nest in a JSON text.
-fn levels(text: &[u8]) -> usize {
+/// Returns the maximum nesting depth of arrays and objects in a JSON text.
+fn nesting_depth(text: &[u8]) -> usize {
     let (mut level, mut deepest, mut is_in_string) = (0_usize, 0, false);
     let mut bytes = text.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_in_string = !is_in_string,
-            // An escaped quote ends nothing.
+            // Skip the escaped character, so that an escaped quote does not end the string.
             b'\\' => drop(bytes.next()),
             b'[' | b'{' if !is_in_string => {
                 level += 1;
@@ -46,30 +52,34 @@ fn levels(text: &[u8]) -> usize {
 }
 
 impl<'a> Json<'a> {
-    /// Reads a whole text. `None`: it is not UTF-8, no JSON, or nests deeper than 127 levels.
+    /// Parses a complete JSON text. Returns `None` if it is not UTF-8, is not JSON, or nests deeper than 127 levels.
     pub fn parse(text: &'a [u8]) -> Option<Json<'a>> {
-        // Once for all strings is cheaper than serde_json's check of each.
+        // Validating UTF-8 once for the whole input is cheaper than letting serde_json validate each string.
         serde_json::from_str(std::str::from_utf8(text).ok()?).ok()
     }
 
-    /// Whether a text that [`parse`](Json::parse) does not take is JSON all the same, and only nests too deep.
+    /// Returns whether a text that [`parse`](Json::parse) rejected is valid JSON that only nests too deeply.
     pub fn is_too_deep(text: &[u8]) -> bool {
-        // What is ignored is passed over without recursion, but with less care: hence the count.
-        levels(text) > LEVELS_MAX && serde_json::from_slice::<IgnoredAny>(text).is_ok()
+        // `IgnoredAny` skips values without a depth limit, but also validates less strictly, so check the depth too.
+        nesting_depth(text) > LEVELS_MAX && serde_json::from_slice::<IgnoredAny>(text).is_ok()
     }
 
+    /// Returns whether this is JSON `null`.
     pub fn is_null(&self) -> bool {
         matches!(self, Json::Null)
     }
 
+    /// Returns the string, or `None` for other JSON types.
     pub fn as_str(&self) -> Option<&str> {
         if let Json::String(text) = self { Some(text) } else { None }
     }
 
+    /// Returns the elements of an array, or `None` for other JSON types.
     pub fn as_array(&self) -> Option<&[Json<'a>]> {
         if let Json::Array(elements) = self { Some(elements) } else { None }
     }
 
+    /// Returns the members of an object, or `None` for other JSON types.
     pub fn as_object(&self) -> Option<&Entries<'a>> {
         if let Json::Object(object) = self { Some(object) } else { None }
     }
@@ -78,7 +88,7 @@ impl<'a> Json<'a> {
 impl<'a> Entries<'a> {
     fn new(mut entries: Vec<(Cow<'a, str>, Json<'a>)>) -> Entries<'a> {
         if !entries.is_sorted_by(|(name, _), (next, _)| name < next) {
-            // Equal names stay in their order, so the last is now the first and is kept.
+            // The last duplicate must win. Reverse first, because the sort is stable and `dedup_by` keeps the first.
             entries.reverse();
             entries.sort_by(|(name, _), (other, _)| name.cmp(other));
             entries.dedup_by(|(name, _), (kept, _)| name == kept);
@@ -86,30 +96,35 @@ impl<'a> Entries<'a> {
         Entries { entries }
     }
 
-    /// Sets entries, in place of those of their names.
+    /// Inserts members, replacing existing members with the same names.
     pub fn set_all(&mut self, entries: impl IntoIterator<Item = (&'a str, Json<'a>)>) {
         let mut all = std::mem::take(&mut self.entries);
         all.extend(entries.into_iter().map(|(name, json)| (Cow::Borrowed(name), json)));
         *self = Entries::new(all);
     }
 
+    /// Returns the value of the member `name`.
     pub fn get(&self, name: &str) -> Option<&Json<'a>> {
-        let place = self.entries.binary_search_by(|(other, _)| other.as_ref().cmp(name)).ok()?;
-        self.entries.get(place).map(|(_, json)| json)
+        let index = self.entries.binary_search_by(|(other, _)| other.as_ref().cmp(name)).ok()?;
+        self.entries.get(index).map(|(_, json)| json)
     }
 
+    /// Returns the number of members.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
+    /// Returns whether the object has no members.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
+    /// Iterates over the members in name order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Json<'a>)> {
         self.entries.iter().map(|(name, json)| (name.as_ref(), json))
     }
 
+    /// Iterates over the member values in name order.
     pub fn values(&self) -> impl ExactSizeIterator<Item = &Json<'a>> {
         self.entries.iter().map(|(_, json)| json)
     }
@@ -125,7 +140,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Entries<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entries<'a>, D::Error> {
         match Json::deserialize(deserializer)? {
             Json::Object(entries) => Ok(entries),
-            _ => Err(D::Error::custom("no object")),
+            _ => Err(D::Error::custom("expected a JSON object")),
         }
     }
 }
@@ -170,7 +185,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json<'de>, A::Error> {
         let mut elements: Vec<Json<'de>> = Vec::new();
         while let Some(element) = access.next_element()? {
-            // Room for four, the default, would double the tree of deeply nested lists.
+            // Reserve one slot, because `Vec`'s default of four would double the memory of deeply nested arrays.
             if elements.is_empty() {
                 elements.reserve_exact(1);
             }
@@ -180,7 +195,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Json<'de>, A::Error> {
-        // Most objects are attribute values, of one member.
+        // Most objects are attribute values, which have a single member.
         let mut entries = Vec::with_capacity(1);
         while let Some((Name(name), json)) = access.next_entry()? {
             entries.push((name, json));
@@ -189,7 +204,7 @@ impl<'de> Visitor<'de> for JsonVisitor {
     }
 }
 
-/// A member's name; `Cow`'s own way of reading would copy it.
+/// The name of an object member. This wrapper borrows from the input, whereas deserializing a `Cow` always copies.
 struct Name<'a>(Cow<'a, str>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Name<'a> {
@@ -204,7 +219,7 @@ impl<'de> Visitor<'de> for NameVisitor {
     type Value = Name<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
+        f.write_str("an object member name")
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Name<'de>, E> {
@@ -222,32 +237,32 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::Value;
 
-    fn plain(json: &Json<'_>) -> Value {
+    fn to_serde_value(json: &Json<'_>) -> Value {
         match json {
             Json::Null => Value::Null,
             Json::Bool(value) => Value::Bool(*value),
             Json::Number(number) => Value::Number(number.clone()),
             Json::String(text) => Value::String(text.clone().into_owned()),
-            Json::Array(elements) => Value::Array(elements.iter().map(plain).collect()),
+            Json::Array(elements) => Value::Array(elements.iter().map(to_serde_value).collect()),
             Json::Object(object) => {
                 assert!(object.iter().all(|(name, json)| object.get(name) == Some(json)), "{object:?}");
-                Value::Object(object.iter().map(|(name, json)| (name.to_owned(), plain(json))).collect())
+                Value::Object(object.iter().map(|(name, json)| (name.to_owned(), to_serde_value(json))).collect())
             }
         }
     }
 
-    /// Takes and refuses what serde_json's own tree does, and means the same.
+    /// Asserts that `Json::parse` accepts and rejects the same input as `serde_json::Value`, with an equal result.
     #[track_caller]
     fn check(text: &[u8]) {
         let expected = serde_json::from_slice::<Value>(text).ok();
-        assert_eq!(Json::parse(text).as_ref().map(plain), expected, "{}", String::from_utf8_lossy(text));
-        // Entries ascend as a map's do, so both are written alike.
-        let order = |json: &Json<'_>| format!("{:?}", plain(json));
+        assert_eq!(Json::parse(text).as_ref().map(to_serde_value), expected, "{}", String::from_utf8_lossy(text));
+        // Both types sort members by name, so their debug output must match too.
+        let order = |json: &Json<'_>| format!("{:?}", to_serde_value(json));
         assert_eq!(Json::parse(text).as_ref().map(order), expected.map(|value| format!("{value:?}")));
     }
 
     #[test]
-    fn odd_texts_are_taken_or_refused_as_serde_json_does() {
+    fn parse_agrees_with_serde_json_on_edge_cases() {
         for text in [
             "",
             " ",
@@ -276,18 +291,18 @@ mod tests {
                 let text = format!(r#"{}"\"]]"{}"#, open.repeat(depth), close.repeat(depth));
                 check(text.as_bytes());
                 assert_eq!(Json::is_too_deep(text.as_bytes()), depth > LEVELS_MAX, "{depth}");
-                assert!(!Json::is_too_deep(&text.as_bytes()[1..]), "it is no JSON");
+                assert!(!Json::is_too_deep(&text.as_bytes()[1..]), "invalid JSON must not be reported as too deep");
             }
         }
     }
 
     #[test]
-    fn clean_strings_are_borrowed() {
+    fn strings_without_escapes_are_borrowed() {
         let json = Json::parse(br#"{"name":"text","escaped\n":"\t"}"#);
-        let Some(Json::Object(object)) = &json else { panic!("an object") };
+        let Some(Json::Object(object)) = &json else { panic!("expected a JSON object") };
         let borrowed = |text: &Cow<'_, str>| matches!(text, Cow::Borrowed(_));
         let found = object.entries.iter().map(|(name, json)| {
-            let Json::String(text) = json else { panic!("a string") };
+            let Json::String(text) = json else { panic!("expected a JSON string") };
             (borrowed(name), borrowed(text))
         });
         assert_eq!(found.collect::<Vec<_>>(), [(false, false), (true, true)]);
@@ -297,12 +312,12 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(512))]
 
         #[test]
-        fn any_text_is_read_as_serde_json_reads_it(text in "[\\[\\]{}\":,abu0-9\\\\.eE+ntrulfas \u{e9}-]{0,40}") {
+        fn parse_agrees_with_serde_json_on_arbitrary_text(text in "[\\[\\]{}\":,abu0-9\\\\.eE+ntrulfas \u{e9}-]{0,40}") {
             check(text.as_bytes());
         }
 
         #[test]
-        fn documents_are_read_whole_and_broken(
+        fn parse_agrees_with_serde_json_on_valid_and_corrupted_documents(
             value in document(), at: prop::sample::Index, byte: u8, indented: bool,
         ) {
             let mut text = if indented { serde_json::to_vec_pretty(&value) } else { serde_json::to_vec(&value) }.unwrap();

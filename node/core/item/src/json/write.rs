@@ -1,10 +1,11 @@
-//! Values to DynamoDB JSON. Every piece that `write_encoded` writes too is written by a function of this file.
+//! Writes attribute values as DynamoDB JSON. The writer for encoded rows shares these helpers, so both produce the same
+//! output.
 
 use super::text::{Text, write_base64, write_text, write_text_between};
 use crate::number::Number;
 use crate::value::{Item, Value};
 
-/// Appends an item as an object of attribute values, names ascending.
+/// Appends an item to `out` as a DynamoDB JSON object, with the attributes sorted by name.
 pub fn write_item_json(item: &Item, out: &mut Vec<u8>) {
     out.push(b'{');
     let mut comma = Comma::default();
@@ -16,7 +17,7 @@ pub fn write_item_json(item: &Item, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// Appends an attribute value.
+/// Appends an attribute value to `out` as DynamoDB JSON.
 pub fn write_value_json(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::String(text) => write_s(text.as_str().into(), out),
@@ -41,7 +42,7 @@ pub(super) const SS: &[u8] = b"{\"SS\":[";
 pub(super) const NS: &[u8] = b"{\"NS\":[";
 pub(super) const BS: &[u8] = b"{\"BS\":[";
 
-/// Writes a comma each time but the first.
+/// Separates JSON elements: writes a comma on every call except the first.
 #[derive(Default)]
 pub(super) struct Comma {
     due: bool,

@@ -1,4 +1,4 @@
-//! Stored bytes to DynamoDB JSON, without a tree between: what reads spend their time on.
+//! Writes an encoded item as DynamoDB JSON without decoding it into values first. This is the hot path of reads.
 
 use super::text::{Text, write_base64, write_text};
 use super::write::{BS, Comma, NS, SS, write_b, write_bool, write_n, write_name, write_null, write_number, write_s};
@@ -6,15 +6,17 @@ use crate::row::decode::one_level_less;
 use crate::row::view::{Attributes, Elements, Reader, View, utf8};
 use crate::row::{DECODED_LEVELS_MAX, RowError, decode_item};
 
-/// Appends an encoded item as `write_item_json` would append the decoded one. After an error `out` is as long as before.
+/// Appends an encoded item as DynamoDB JSON, with the same output as `write_item_json` for the decoded item. On an
+/// error, `out` is restored to its original length.
 ///
-/// A string that is tagged as plain is not looked at again, as that would be almost half of the work: who encoded it has done so.
+/// Strings tagged as plain (needing no escapes) are not checked again. The encoder has checked them, and a second check
+/// would be almost half of the work.
 pub fn write_row_item_json(encoded_item: &[u8], out: &mut Vec<u8>) -> Result<(), RowError> {
     let start = out.len();
     let written = Attributes::of(encoded_item).and_then(|attributes| write_map(attributes, out, DECODED_LEVELS_MAX));
     written.map_err(|error| {
         out.truncate(start);
-        // Of several damages, all readers name the first.
+        // If the row has several defects, report the first one, as the other decoders do.
         decode_item(encoded_item).err().unwrap_or(error)
     })
 }

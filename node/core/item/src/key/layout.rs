@@ -1,18 +1,20 @@
-//! Row keys: `table id (8 bytes) | index number (2) | token (8) | partition key | sort key`, integers big endian.
+//! The layout of row keys: `table id (8 bytes) | index number (2) | token (8) | partition key | sort key`. Integers are
+//! big-endian.
 //!
-//! A partition's rows lie between two bounds under each index number, an item collection's rows lie together and in order,
-//! and a sort key condition is a range of row keys. Starts of bounds are inclusive, ends exclusive; no end means all that follows.
+//! With this layout, a partition's rows are contiguous within each index number, an item collection's rows are
+//! contiguous and sorted, and a sort key condition is a range of row keys. Range starts are inclusive and ends are
+//! exclusive. A missing end means that the range is unbounded.
 
 use super::{Key, KeyError, KeyPart, KeyType, Token};
 use crate::id::{IndexNumber, TableId};
 
-/// A range of row keys: the first one inside, and the first one outside.
+/// A range of row keys: an inclusive start and an exclusive end. An end of `None` means unbounded.
 pub type Bounds = (Vec<u8>, Option<Vec<u8>>);
 
-/// Length of what all row keys of a token begin with: table, index number, token.
+/// Length in bytes of a row key's fixed prefix: table ID, index number and token.
 pub const TOKEN_PREFIX_BYTES: usize = 8 + 2 + 8;
 
-/// The row key of an item.
+/// Returns the row key of an item.
 pub fn row_key(table: TableId, index: IndexNumber, key: &Key) -> Vec<u8> {
     match &key.range {
         None => encode(table, index, &[&key.hash]),
@@ -20,7 +22,8 @@ pub fn row_key(table: TableId, index: IndexNumber, key: &Key) -> Vec<u8> {
     }
 }
 
-/// The row key of an item under a local secondary index. Several items may share the index's sort key, so the table's follows.
+/// Returns the row key of an item's entry in a local secondary index. The table's sort key is appended, because several
+/// items may share the index's sort key.
 pub fn index_row_key(
     table: TableId,
     index: IndexNumber,
@@ -31,19 +34,20 @@ pub fn index_row_key(
     encode(table, index, &[hash, index_range, base_range])
 }
 
-/// What all row keys with this partition key begin with. An encoded sort key appended to it gives the item's row key.
+/// Returns the common prefix of all row keys with this partition key. Appending an encoded sort key gives an item's row
+/// key.
 pub fn hash_prefix(table: TableId, index: IndexNumber, hash: &KeyPart) -> Vec<u8> {
     encode(table, index, &[hash])
 }
 
-/// The row key of an entry under a global secondary index: the parts of its hash key decide the token together.
+/// Returns the row key of an entry in a global secondary index. The token is the hash of all partition key parts.
 pub fn compound_row_key(table: TableId, hash: &[KeyPart], rest: &[&KeyPart]) -> Vec<u8> {
     let mut out = compound_hash_prefix(table, hash);
     rest.iter().for_each(|part| part.encode_into(&mut out));
     out
 }
 
-/// What all row keys under a global secondary index with this hash key begin with.
+/// Returns the common prefix of all row keys with this partition key in a global secondary index.
 pub fn compound_hash_prefix(table: TableId, hash: &[KeyPart]) -> Vec<u8> {
     let capacity = hash.iter().map(KeyPart::encoded_capacity).sum::<usize>();
     let mut out = Vec::with_capacity(TOKEN_PREFIX_BYTES + capacity);
@@ -54,7 +58,7 @@ pub fn compound_hash_prefix(table: TableId, hash: &[KeyPart]) -> Vec<u8> {
     out
 }
 
-/// The table and the token that a row key says it has.
+/// Reads the table ID and the token from a row key, without verifying the token.
 pub fn row_key_token(row_key: &[u8]) -> Result<(TableId, Token), KeyError> {
     let mut rest = row_key;
     let table = TableId(u64::from_be_bytes(take(&mut rest)?));
@@ -62,7 +66,7 @@ pub fn row_key_token(row_key: &[u8]) -> Result<(TableId, Token), KeyError> {
     Ok((table, Token(u64::from_be_bytes(take(&mut rest)?))))
 }
 
-/// The index number that a row key says it has.
+/// Reads the index number from a row key. Returns `None` if the key is too short.
 pub fn row_key_index(row_key: &[u8]) -> Option<IndexNumber> {
     let number = row_key.get(8..10)?;
     Some(IndexNumber(u16::from_be_bytes(number.try_into().ok()?)))
@@ -75,7 +79,7 @@ fn encode(table: TableId, index: IndexNumber, parts: &[&KeyPart]) -> Vec<u8> {
     for (position, part) in parts.iter().enumerate() {
         part.encode_into(&mut out);
         if position == 0 {
-            // The token is the hash of what stands behind it.
+            // Fill in the token, which is the hash of the partition key that was just encoded after it.
             let token = Token::of_encoded(&out[TOKEN_PREFIX_BYTES..]);
             out[TOKEN_PREFIX_BYTES - 8..TOKEN_PREFIX_BYTES].copy_from_slice(&token.0.to_be_bytes());
         }
@@ -89,12 +93,12 @@ fn write_prefix(table: TableId, index: IndexNumber, token: Token, out: &mut Vec<
     out.extend_from_slice(&token.0.to_be_bytes());
 }
 
-/// All rows of a table, under all index numbers.
+/// Returns the key range of all rows of a table, including its local secondary indexes.
 pub fn table_bounds(table: TableId) -> Bounds {
     prefix_bounds(table.0.to_be_bytes().to_vec())
 }
 
-/// All rows whose token is from `first` to `last`, both included.
+/// Returns the key range of the rows with tokens from `first` to `last`, both inclusive.
 pub fn token_bounds(table: TableId, index: IndexNumber, first: Token, last: Token) -> Bounds {
     let (mut start, mut end) = (Vec::with_capacity(TOKEN_PREFIX_BYTES), Vec::with_capacity(TOKEN_PREFIX_BYTES));
     write_prefix(table, index, first, &mut start);
@@ -102,18 +106,18 @@ pub fn token_bounds(table: TableId, index: IndexNumber, first: Token, last: Toke
     (start, prefix_end(&end))
 }
 
-/// All rows of one item collection.
+/// Returns the key range of one item collection.
 pub fn hash_bounds(table: TableId, index: IndexNumber, hash: &KeyPart) -> Bounds {
     prefix_bounds(hash_prefix(table, index, hash))
 }
 
-/// All row keys that begin with `prefix`.
+/// Returns the range of all row keys that start with `prefix`.
 pub fn prefix_bounds(prefix: Vec<u8>) -> Bounds {
     let end = prefix_end(&prefix);
     (prefix, end)
 }
 
-/// The first row key behind all that begin with `prefix`; none if there is no such key.
+/// Returns the smallest key that is greater than all keys starting with `prefix`, or `None` if there is no such key.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xff)?;
     let mut end = prefix[..=last].to_vec();
@@ -121,7 +125,7 @@ pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-/// The first row key behind this one: where a page goes on after it.
+/// Returns the smallest key that is greater than `row_key`. A paginated read resumes there.
 pub fn successor(row_key: &[u8]) -> Vec<u8> {
     let mut next = Vec::with_capacity(row_key.len() + 1);
     next.extend_from_slice(row_key);
@@ -129,22 +133,26 @@ pub fn successor(row_key: &[u8]) -> Vec<u8> {
     next
 }
 
-/// A row key taken apart.
+/// A decoded row key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RowKey {
+    /// The table that the row belongs to.
     pub table: TableId,
+    /// 0 for an item, or the number of a local secondary index.
     pub index: IndexNumber,
+    /// The hash of the partition key.
     pub token: Token,
-    /// As many as there were types: partition key, sort key, and under a local index the table's sort key.
+    /// One value for each key type passed to the decoder: the partition key, the sort key and, in a local secondary
+    /// index, the table's sort key.
     pub parts: Vec<KeyPart>,
 }
 
-/// Takes a row key apart and checks all of it, the token too.
+/// Decodes a row key whose parts have the given `types`. Validates the whole key, including the token.
 pub fn decode_row_key(row_key: &[u8], types: &[KeyType]) -> Result<RowKey, KeyError> {
     decode_compound_row_key(row_key, types, 1)
 }
 
-/// As [`decode_row_key`], where the first `hash_parts` parts are the hash key.
+/// Like [`decode_row_key`], for a partition key that consists of the first `hash_parts` parts.
 pub fn decode_compound_row_key(row_key: &[u8], types: &[KeyType], hash_parts: usize) -> Result<RowKey, KeyError> {
     let mut rest = row_key;
     let table = TableId(u64::from_be_bytes(take(&mut rest)?));

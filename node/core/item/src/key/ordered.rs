@@ -1,6 +1,7 @@
-//! The ordered encoding of key parts: byte order is key order, and no encoding is another one's beginning.
+//! The order-preserving encoding of key values: byte order equals key order, and no encoding is a prefix of another.
 //!
-//! A string or binary has its zero bytes followed by 0xff, and ends with 0x00 0x01; a number is as in `number`.
+//! In a string or binary, each zero byte is followed by 0xff, and the value ends with 0x00 0x01. Numbers use
+//! `Number::encode_ordered`.
 
 use super::{KeyError, KeyPart, KeyType};
 use crate::number::Number;
@@ -10,7 +11,7 @@ const ESCAPED_ZERO: u8 = 0xff;
 const END: u8 = 0x01;
 
 impl KeyPart {
-    /// Appends the ordered encoding.
+    /// Appends the order-preserving encoding of this key value to `out`.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         self.encode_prefix_into(out);
         if !matches!(self, KeyPart::Number(_)) {
@@ -18,8 +19,8 @@ impl KeyPart {
         }
     }
 
-    /// Appends what the encodings of all strings (or binaries) begin with that begin with this one: for `begins_with`.
-    /// A number begins no other, so all of it is appended.
+    /// Appends the encoding without its terminator, for `begins_with`. The result is a prefix of the encoding of every
+    /// string or binary that starts with this value. A number is never a prefix of another, so it is encoded in full.
     pub fn encode_prefix_into(&self, out: &mut Vec<u8>) {
         match self {
             KeyPart::String(text) => escape(text.as_bytes(), out),
@@ -28,7 +29,8 @@ impl KeyPart {
         }
     }
 
-    /// Takes one encoded part of this type off the front of `input`. Leaves `input` as it was on an error.
+    /// Decodes one key value of type `key_type` from the start of `input`, and advances `input`. On an error, `input`
+    /// is unchanged.
     pub fn decode(key_type: KeyType, input: &mut &[u8]) -> Result<KeyPart, KeyError> {
         match key_type {
             KeyType::String => {
@@ -42,7 +44,7 @@ impl KeyPart {
         }
     }
 
-    /// Bytes to set aside for the encoding: enough unless there are zero bytes inside.
+    /// Returns the buffer capacity to reserve for the encoding. It is sufficient unless the value contains zero bytes.
     pub(super) fn encoded_capacity(&self) -> usize {
         match self {
             KeyPart::Number(_) => 22,

@@ -27,7 +27,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn byte_order_is_key_order((left, right) in pair_of_one_type(), (left_range, right_range) in pair_of_one_type()) {
+    fn encoded_byte_order_equals_key_order((left, right) in pair_of_one_type(), (left_range, right_range) in pair_of_one_type()) {
         prop_assert_eq!(encoded(&left).cmp(&encoded(&right)), left.cmp(&right));
         let both = |part: &KeyPart, range: &KeyPart| [encoded(part), encoded(range)].concat();
         let expected = left.cmp(&right).then(left_range.cmp(&right_range));
@@ -35,7 +35,7 @@ proptest! {
     }
 
     #[test]
-    fn prefixes_find_what_begins_with_them((prefix, other) in (arbitrary::text(), arbitrary::text())) {
+    fn prefix_range_contains_exactly_the_strings_with_that_prefix((prefix, other) in (arbitrary::text(), arbitrary::text())) {
         let joined = KeyPart::String(format!("{prefix}{other}"));
         let mut start = Vec::new();
         KeyPart::String(prefix.clone()).encode_prefix_into(&mut start);
@@ -45,7 +45,7 @@ proptest! {
     }
 
     #[test]
-    fn parts_round_trip(part in arbitrary::key_part(), tail in prop::collection::vec(any::<u8>(), 0..4)) {
+    fn key_part_encoding_round_trips(part in arbitrary::key_part(), tail in prop::collection::vec(any::<u8>(), 0..4)) {
         let bytes = [encoded(&part), tail.clone()].concat();
         let mut input = bytes.as_slice();
         prop_assert_eq!(KeyPart::decode(part.key_type(), &mut input), Ok(part.clone()));
@@ -54,7 +54,7 @@ proptest! {
     }
 
     #[test]
-    fn row_keys_round_trip_and_lie_in_their_bounds(
+    fn row_keys_round_trip_and_fall_within_the_key_ranges_of_their_table_and_partition_key(
         hash in arbitrary::key_part(), range in arbitrary::key_part(), base in arbitrary::key_part(), index in 0..6_u16
     ) {
         let index = IndexNumber(index);
@@ -83,7 +83,7 @@ proptest! {
     }
 
     #[test]
-    fn decoders_take_any_bytes_and_only_what_is_encoded(bytes in prop::collection::vec(
+    fn key_decoders_accept_only_canonical_encodings_and_never_panic(bytes in prop::collection::vec(
         prop_oneof![Just(0_u8), Just(1), Just(0xff), any::<u8>()], 0..40)
     ) {
         for key_type in [KeyType::String, KeyType::Number, KeyType::Binary] {
@@ -98,30 +98,30 @@ proptest! {
 }
 
 #[test]
-fn bounds_without_an_end() {
+fn end_of_a_prefix_range_skips_trailing_0xff_bytes_and_is_unbounded_if_all_bytes_are_0xff() {
     assert_eq!(table_bounds(TableId(u64::MAX)).1, None);
     assert_eq!(prefix_end(&[]), None);
     assert_eq!(prefix_end(&[1, 0xff, 0xff]), Some(vec![2]));
     assert_eq!(prefix_end(&[1, 2]), Some(vec![1, 3]));
-    // The last token's end is the next index number's beginning.
+    // The range up to the highest token ends where the next index number starts.
     let (_, end) = token_bounds(TABLE, IndexNumber(1), Token::MIN, Token::MAX);
     assert_eq!(end, Some([&7_u64.to_be_bytes()[..], &[0, 2]].concat()));
 }
 
 #[test]
-fn the_successor_is_next() {
+fn successor_is_smallest_greater_key() {
     assert!(successor(b"a").as_slice() > b"a".as_slice());
     assert!(successor(b"a").as_slice() <= b"a\0".as_slice());
 }
 
 #[test]
-fn a_row_key_without_parts_is_refused() {
+fn decoding_row_key_without_partition_key_fails() {
     assert_eq!(decode_row_key(&[0; 18], &[]), Err(KeyError::NoParts));
 }
 
-/// Tokens and row keys are on disk: a change here is a new format version.
+/// Tokens and row keys are persisted, so changing these expected bytes requires a new format version.
 #[test]
-fn row_keys_stay_what_they_are() {
+fn row_key_encoding_is_stable() {
     let hash = KeyPart::String("a\0b".to_owned());
     let key = Key { hash, range: Some(KeyPart::Number(Number::from_i64(5))) };
     let token = 0xd714_4e7d_d067_41a0_u64;
@@ -133,7 +133,7 @@ fn row_keys_stay_what_they_are() {
 
 proptest! {
     #[test]
-    fn types_have_the_names_that_json_gives_them(part in arbitrary::key_part(), value in arbitrary::value()) {
+    fn type_names_match_dynamodb_json_descriptors(part in arbitrary::key_part(), value in arbitrary::value()) {
         prop_assert_eq!(part.key_type().name(), part.to_value().type_name());
         prop_assert_eq!(KeyType::from_name(part.key_type().name()), Some(part.key_type()));
         let mut json = Vec::new();
@@ -143,14 +143,14 @@ proptest! {
     }
 
     #[test]
-    fn a_set_is_of_scalars_of_one_type(first in arbitrary::key_part(), second in arbitrary::key_part()) {
+    fn building_set_requires_scalars_of_one_type(first in arbitrary::key_part(), second in arbitrary::key_part()) {
         let set = crate::Value::set_of(vec![first.to_value(), second.to_value()]);
         let expected = (first.key_type() == second.key_type()).then(|| format!("{}S", first.key_type().name()));
         prop_assert_eq!(set.as_ref().map(crate::Value::type_name), expected.as_deref());
     }
 
     #[test]
-    fn rows_of_a_compound_hash_key_lie_together_under_its_token(
+    fn rows_with_the_same_multi_attribute_partition_key_have_the_same_hash_and_row_key_prefix(
         hash in proptest::collection::vec(arbitrary::key_part(), 1..4),
         rest in arbitrary::key_part(),
     ) {

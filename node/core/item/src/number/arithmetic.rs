@@ -4,7 +4,8 @@ use super::{Number, NumberError};
 use std::cmp::Ordering;
 
 impl Number {
-    /// The exact sum. `TooManyDigits` where it has more than 38 digits: DynamoDB does not round.
+    /// Returns the exact sum. Fails with `TooManyDigits` if it has more than 38 digits, because DynamoDB does not
+    /// round.
     pub fn checked_add(self, other: Number) -> Result<Number, NumberError> {
         if self.coefficient == 0 {
             return Ok(other);
@@ -14,8 +15,8 @@ impl Number {
         }
         let (high, low) = if self.exponent >= other.exponent { (self, other) } else { (other, self) };
         let shift = i32::from(high.exponent) - i32::from(low.exponent);
-        // Where the scaled coefficient leaves 128 bits it is above 3.4E38 and the other one below 1E38,
-        // so the result has 39 digits or more, and the last of them is not zero.
+        // If the scaled coefficient overflows `u128`, it is above 3.4E38 while the other coefficient is below 1E38. The
+        // result then has at least 39 digits and a nonzero last digit, so `TooManyDigits` is correct.
         let scaled = u32::try_from(shift)
             .ok()
             .and_then(|shift| 10_u128.checked_pow(shift))
@@ -33,7 +34,7 @@ impl Number {
         }
     }
 
-    /// The exact difference; see `checked_add`.
+    /// Returns the exact difference. Fails in the same cases as `checked_add`.
     pub fn checked_sub(self, other: Number) -> Result<Number, NumberError> {
         self.checked_add(other.negated())
     }

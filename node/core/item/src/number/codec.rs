@@ -1,23 +1,24 @@
-//! Two encodings of numbers: one ordered as bytes for keys, one short and quick for rows and messages.
+//! Two binary encodings of numbers: an order-preserving one for keys, and a compact, fast one for rows and messages.
 //!
-//! Both decoders take hostile bytes, and accept only what the encoders write.
+//! Both decoders are safe on untrusted input, and accept only the canonical bytes that the encoders produce.
 
 use super::{DIGITS_MAX, MAGNITUDE_MAX, MAGNITUDE_MIN, Number};
 
-/// First byte of an ordered encoding.
+/// The sign byte of a negative number. Every order-preserving encoding starts with a sign byte.
 const NEGATIVE: u8 = 1;
 const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 
-/// The longest compact encoding: head, exponent, coefficient.
+/// Maximum length in bytes of the compact encoding: header byte, exponent and coefficient.
 pub(super) const COMPACT_BYTES_MAX: usize = 1 + 2 + 16;
 
 const _: () = assert!(MAGNITUDE_MAX - MAGNITUDE_MIN <= 255, "a magnitude must fit one byte");
 
 impl Number {
-    /// Appends the ordered encoding: byte order is numeric order, and no encoding is another one's beginning.
+    /// Appends the order-preserving encoding: byte order equals numeric order, and no encoding is a prefix of another.
     ///
-    /// Sign; magnitude plus 130; digits in pairs, each plus one; a zero byte. Below zero all but the sign is inverted.
+    /// The layout is a sign byte, the magnitude plus 130, one byte for each pair of digits (its value plus 1), and a
+    /// zero byte. For a negative number, all bytes after the sign are inverted.
     pub fn encode_ordered(&self, out: &mut Vec<u8>) {
         if self.coefficient == 0 {
             out.push(ZERO);
@@ -35,7 +36,8 @@ impl Number {
         }
     }
 
-    /// Takes one ordered encoding off the front of `input`.
+    /// Decodes one order-preserving encoding from the start of `input`, and advances `input`. Returns `None` if it is
+    /// invalid.
     pub fn decode_ordered(input: &mut &[u8]) -> Option<Number> {
         let (&sign, mut rest) = input.split_first()?;
         let inverted = match sign {
@@ -74,8 +76,8 @@ impl Number {
         Some(number)
     }
 
-    /// Appends the compact encoding: sign bit and coefficient's length in bytes; unless that is zero, the exponent
-    /// (zigzag, base 128) and the coefficient (little endian).
+    /// Appends the compact encoding. The first byte holds the sign bit and the coefficient's length in bytes. Unless
+    /// the number is zero, the exponent (a zigzag varint) and the coefficient (little-endian) follow.
     pub fn encode_compact(&self, out: &mut Vec<u8>) {
         let length = 16 - self.coefficient.leading_zeros() as usize / 8;
         out.push(length as u8 | (u8::from(self.negative) << 7));
@@ -91,7 +93,7 @@ impl Number {
         out.extend_from_slice(&self.coefficient.to_le_bytes()[..length]);
     }
 
-    /// Takes one compact encoding off the front of `input`.
+    /// Decodes one compact encoding from the start of `input`, and advances `input`. Returns `None` if it is invalid.
     pub fn decode_compact(input: &mut &[u8]) -> Option<Number> {
         let (&head, rest) = input.split_first()?;
         if head == 0 {

@@ -1,9 +1,10 @@
-//! Numbers against a model: fixed-point decimals, one byte a digit, wide enough for every number and every sum.
+//! Tests numbers against a reference model: fixed-point decimals with one byte per digit, wide enough for every number
+//! and every sum.
 
 use super::*;
 use proptest::prelude::*;
 
-/// Weights of the model's digits, first and last.
+/// `TOP` and `BOTTOM` are the decimal exponents of the model's most and least significant digits.
 const TOP: i32 = 160;
 const BOTTOM: i32 = -220;
 const WIDTH: usize = (TOP - BOTTOM + 1) as usize;
@@ -15,7 +16,7 @@ struct Model {
 }
 
 impl Model {
-    /// `digits * 10^exponent`
+    /// Creates the model of the number `digits * 10^exponent`.
     fn new(negative: bool, digits: &[u8], exponent: i32) -> Model {
         let mut model = Model { negative, digits: vec![0; WIDTH] };
         for (position, digit) in digits.iter().rev().enumerate() {
@@ -42,7 +43,7 @@ impl Model {
         Some((TOP - first as i32, TOP - last as i32))
     }
 
-    /// The normal form, or what is wrong with the number.
+    /// Returns the number's normalized string, or the limit that the number exceeds.
     fn text(&self) -> Result<String, NumberError> {
         let Some((first, last)) = self.first_and_last() else { return Ok("0".to_owned()) };
         if first > 125 {
@@ -104,8 +105,8 @@ fn difference(left: &[u8], right: &[u8]) -> Vec<u8> {
     digits
 }
 
-/// A spelling of `digits * 10^exponent` with the point `fraction` digits from the right.
-fn spell(negative: bool, digits: &[u8], exponent: i32, fraction: usize) -> String {
+/// Formats `digits * 10^exponent` in scientific notation, with `fraction` digits after the decimal point.
+fn format_scientific(negative: bool, digits: &[u8], exponent: i32, fraction: usize) -> String {
     let text = digits.iter().map(|digit| (b'0' + digit) as char).collect::<String>();
     let (whole, rest) = text.split_at(text.len().saturating_sub(fraction));
     let exponent = exponent + rest.len() as i32;
@@ -120,17 +121,20 @@ fn parts(digits_max: usize, exponents: std::ops::Range<i32>) -> impl Strategy<Va
 
 fn number_of((negative, digits, exponent): &Parts) -> (Number, Model) {
     let model = Model::new(*negative, digits, *exponent);
-    (spell(*negative, digits, *exponent, 0).parse().expect("at most 38 digits"), model)
+    (
+        format_scientific(*negative, digits, *exponent, 0).parse().expect("the generated number has at most 38 digits"),
+        model,
+    )
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn parse_and_print_agree_with_the_model(
+    fn parsing_and_formatting_numbers_agree_with_the_reference_model(
         (negative, digits, exponent) in parts(50, -175..95), fraction in 0..50_usize
     ) {
-        let parsed = Number::parse(&spell(negative, &digits, exponent, fraction));
+        let parsed = Number::parse(&format_scientific(negative, &digits, exponent, fraction));
         let expected = Model::new(negative, &digits, exponent).text();
         prop_assert_eq!(parsed.map(|number| number.to_string()), expected.clone());
         if let Ok(text) = expected {
@@ -139,7 +143,7 @@ proptest! {
     }
 
     #[test]
-    fn arithmetic_agrees_with_the_model(left in parts(38, -25..25), right in parts(38, -25..25)) {
+    fn arithmetic_agrees_with_the_reference_model(left in parts(38, -25..25), right in parts(38, -25..25)) {
         let ((left, left_model), (right, right_model)) = (number_of(&left), number_of(&right));
         let text = |result: Result<Number, NumberError>| result.map(|number| number.to_string());
         prop_assert_eq!(text(left.checked_add(right)), left_model.add(&right_model).text());
@@ -148,7 +152,7 @@ proptest! {
     }
 
     #[test]
-    fn arithmetic_at_the_limits_agrees_with_the_model(
+    fn arithmetic_at_the_number_limits_agrees_with_the_reference_model(
         left in parts(3, 121..124), right in parts(3, 121..124), small in parts(3, -130..-127)
     ) {
         let ((left, left_model), (right, right_model)) = (number_of(&left), number_of(&right));
@@ -159,7 +163,7 @@ proptest! {
     }
 
     #[test]
-    fn order_is_numeric(left in parts(6, -6..6), right in parts(6, -6..6)) {
+    fn numbers_and_their_key_encodings_sort_in_numeric_order(left in parts(6, -6..6), right in parts(6, -6..6)) {
         let ((left, left_model), (right, right_model)) = (number_of(&left), number_of(&right));
         let expected = left_model.cmp(&right_model);
         prop_assert_eq!(left.cmp(&right), expected);
@@ -169,7 +173,7 @@ proptest! {
     }
 
     #[test]
-    fn encodings_round_trip(parts in parts(38, -130..88)) {
+    fn number_encodings_round_trip(parts in parts(38, -130..88)) {
         let (number, model) = number_of(&parts);
         let (mut ordered, mut compact) = (Vec::new(), Vec::new());
         number.encode_ordered(&mut ordered);
@@ -192,7 +196,7 @@ proptest! {
     }
 
     #[test]
-    fn decoders_take_any_bytes_and_only_what_is_encoded(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
+    fn number_decoders_accept_only_canonical_encodings_and_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..24)) {
         let mut rest = bytes.as_slice();
         if let Some(number) = Number::decode_ordered(&mut rest) {
             let mut again = Vec::new();
@@ -208,7 +212,7 @@ proptest! {
     }
 
     #[test]
-    fn integers_are_themselves(value in any::<i64>(), unsigned in any::<u64>()) {
+    fn integer_conversions_are_exact(value in any::<i64>(), unsigned in any::<u64>()) {
         prop_assert_eq!(Number::from_i64(value).to_string(), value.to_string());
         prop_assert_eq!(Number::from_i64(value).to_i64(), Some(value));
         prop_assert_eq!(Number::from_u64(unsigned).to_string(), unsigned.to_string());
@@ -216,7 +220,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_a_number_or_an_error(text in "[-+0-9.eE ]{0,12}|.{0,8}") {
+    fn parsing_arbitrary_text_round_trips_or_returns_error(text in "[-+0-9.eE ]{0,12}|.{0,8}") {
         if let Ok(number) = Number::parse(&text) {
             prop_assert_eq!(Number::parse(&number.to_string()), Ok(number));
         }
@@ -224,7 +228,7 @@ proptest! {
 }
 
 #[test]
-fn texts_and_their_normal_forms() {
+fn parse_normalizes_valid_numbers_and_rejects_invalid_ones() {
     let nines = "9".repeat(38);
     let cases = [
         ("0", Ok("0".to_owned())),
@@ -261,7 +265,7 @@ fn texts_and_their_normal_forms() {
 }
 
 #[test]
-fn sizes_count_base_100_digits() {
+fn number_size_counts_base_100_digits() {
     let cases = [
         ("0", 1),
         ("1", 2),
@@ -283,9 +287,9 @@ fn sizes_count_base_100_digits() {
     }
 }
 
-/// Both encodings are on disk: a change here is a new format version.
+/// Both number encodings are persisted, so changing these expected bytes requires a new format version.
 #[test]
-fn encodings_stay_what_they_are() {
+fn number_encodings_are_stable() {
     let check = |text: &str, ordered: &[u8], compact: &[u8]| {
         let number = Number::parse(text).unwrap();
         let (mut written_ordered, mut written_compact) = (Vec::new(), Vec::new());
@@ -302,10 +306,14 @@ fn encodings_stay_what_they_are() {
 }
 
 #[test]
-fn the_ceiling_is_the_least_integer_that_is_not_below() {
+fn to_i64_ceil_rounds_toward_positive_infinity() {
     for (text, expected) in
         [("0", 0), ("2.0", 2), ("2.01", 3), ("-2.99", -2), ("1E-100", 1), ("-1E-100", 0), ("17E2", 1_700)]
     {
-        assert_eq!(text.parse::<Number>().expect("a number").to_i64_ceil(), Some(expected), "{text}");
+        assert_eq!(
+            text.parse::<Number>().expect("the test input is a valid number").to_i64_ceil(),
+            Some(expected),
+            "{text}"
+        );
     }
 }

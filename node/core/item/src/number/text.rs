@@ -1,13 +1,14 @@
-//! Numbers as decimal text: what DynamoDB accepts, and the normal form that it answers with.
+//! Parses the decimal syntax that DynamoDB accepts, and formats numbers in the normal form that DynamoDB returns.
 
 use super::{DIGITS_MAX, Number, NumberError};
 use std::fmt;
 use std::str::FromStr;
 
-/// Exponents beyond this are clamped: whatever the digits, the number is out of range. A text has fewer digits than that.
+/// Parsed exponents are clamped to this value. No input has that many digits, so a nonzero number with a larger
+/// exponent is out of range either way.
 const EXPONENT_CLAMP: i64 = 1 << 40;
 
-/// Digits of a coefficient, most significant first.
+/// The decimal digits of a coefficient, most significant first.
 pub(super) struct Digits {
     buffer: [u8; 40],
     start: usize,
@@ -20,8 +21,8 @@ impl Digits {
 }
 
 impl Number {
-    /// Reads `[+-] digits [. digits] [e|E [+-] digits]` with at least one digit before the exponent.
-    /// Zeros before and after the significant digits do not count.
+    /// Parses `[+-] digits [. digits] [e|E [+-] digits]`, with at least one digit before the exponent. Leading and
+    /// trailing zeros do not count toward the limit of 38 digits.
     pub fn parse(text: &str) -> Result<Number, NumberError> {
         let bytes = text.as_bytes();
         let (negative, bytes) = split_sign(bytes);
@@ -46,7 +47,7 @@ impl Number {
         mantissa.finish(negative, exponent)
     }
 
-    /// Appends the normal form: plain notation without needless zeros.
+    /// Appends the number in normal form: no exponent and no redundant zeros.
     pub fn write_text(&self, out: &mut Vec<u8>) {
         if self.negative {
             out.push(b'-');
@@ -70,18 +71,18 @@ impl Number {
         }
     }
 
-    /// The coefficient's digits (0 to 9, not characters); zero has the single digit 0.
+    /// Returns the coefficient's digits as values from 0 to 9, not ASCII. Zero has the single digit 0.
     pub(super) fn decimal_digits(&self) -> Digits {
         const HALF: u128 = 10_u128.pow(19);
         let mut digits = Digits { buffer: [0; 40], start: 40 };
-        // Division of 128 bits is slow and nearly all numbers are short.
+        // Use 64 bits where possible, because 128-bit division is slow and nearly all coefficients are small.
         if let Ok(short) = u64::try_from(self.coefficient) {
             digits.prepend(short);
             return digits;
         }
         let mut low = (self.coefficient % HALF) as u64;
         let high = (self.coefficient / HALF) as u64;
-        // The lower half with its leading zeros.
+        // Write the low 19 digits, including their leading zeros.
         for _ in 0..19 {
             digits.start -= 1;
             digits.buffer[digits.start] = (low % 10) as u8;
@@ -105,7 +106,8 @@ impl Digits {
     }
 }
 
-/// The digits read so far, without the zeros before them. Zeros behind them wait until another digit follows.
+/// Accumulates the digits of a number during parsing. Leading zeros are dropped. Other zeros are only counted until a
+/// nonzero digit follows.
 #[derive(Default)]
 struct Mantissa {
     coefficient: u128,
@@ -114,7 +116,7 @@ struct Mantissa {
     any_digit: bool,
     in_fraction: bool,
     too_long: bool,
-    /// Significant digits including those that were too many to keep.
+    /// Number of significant digits, including any beyond the limit that were not stored.
     length: i64,
 }
 
@@ -148,13 +150,13 @@ impl Mantissa {
             let exponent = exponent.clamp(-EXPONENT_I32, EXPONENT_I32) as i32;
             return Number::new(negative, self.coefficient, exponent);
         }
-        // Out of range comes before too long: only the magnitude is asked for here.
+        // Overflow and underflow take precedence over `TooManyDigits`, so check the magnitude alone first.
         let magnitude = (exponent + self.length - 1).clamp(-EXPONENT_I32, EXPONENT_I32) as i32;
         Number::new(negative, 1, magnitude).and(Err(NumberError::TooManyDigits))
     }
 }
 
-/// Far outside every number's range, far inside `i32`.
+/// A bound for exponents that is far outside the range of valid numbers but fits in an `i32`.
 const EXPONENT_I32: i64 = 1 << 20;
 
 fn split_sign(bytes: &[u8]) -> (bool, &[u8]) {

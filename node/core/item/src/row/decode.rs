@@ -1,4 +1,4 @@
-//! Bytes to items.
+//! Decodes items from the row encoding.
 
 use super::view::{Attributes, Elements, Reader, View, tagged_string, utf8};
 use super::{DECODED_LEVELS_MAX, Damage, RowError};
@@ -6,12 +6,12 @@ use crate::value::{Item, Value};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
-/// The item of an encoding that has nothing behind it.
+/// Decodes and validates an encoded item. Trailing bytes are an error.
 pub fn decode_item(encoded_item: &[u8]) -> Result<Item, RowError> {
     build_item(Attributes::of(encoded_item)?, DECODED_LEVELS_MAX)
 }
 
-/// One top-level attribute of an encoded item. The rest is skipped, and not checked.
+/// Decodes one top-level attribute of an encoded item. The other attributes are skipped without validation.
 pub fn get_item_attribute(encoded_item: &[u8], name: &str) -> Result<Option<Value>, RowError> {
     match Attributes::of(encoded_item)?.find(name)? {
         Some(view) => build_value(view, DECODED_LEVELS_MAX).map(Some),
@@ -19,7 +19,8 @@ pub fn get_item_attribute(encoded_item: &[u8], name: &str) -> Result<Option<Valu
     }
 }
 
-/// The bytes of a top-level attribute of an encoded item; `None`: it has none that is binary. The rest is skipped, and not checked.
+/// Returns the bytes of a top-level binary attribute of an encoded item, or `None` if the attribute is missing or not
+/// binary. The other attributes are skipped without validation.
 pub fn get_binary<'i>(encoded_item: &'i [u8], name: &str) -> Result<Option<&'i [u8]>, RowError> {
     Ok(match Attributes::of(encoded_item)?.find(name)? {
         Some(View::Binary(bytes)) => Some(bytes),
@@ -54,7 +55,7 @@ pub(super) fn build_value(view: View<'_>, levels_left: usize) -> Result<Value, R
 }
 
 fn build_list(mut elements: Elements<'_>, levels_left: usize) -> Result<Vec<Value>, RowError> {
-    // A value takes far more memory than the byte that it may be encoded in: what is set aside beforehand is bounded.
+    // Cap the preallocation, because a `Value` takes far more memory than its smallest encoding of one byte.
     let mut values = Vec::with_capacity(elements.left().min(64));
     while let Some(reader) = elements.next()? {
         values.push(build_value(reader.value()?, levels_left)?);
@@ -74,7 +75,7 @@ fn build_set<'a, T: PartialOrd + Copy, E: Ord>(
     Ok(set)
 }
 
-/// What may still follow inside a list or map.
+/// Returns the nesting levels that remain inside a list or map, or an error if the limit has been reached.
 pub(crate) fn one_level_less(levels_left: usize) -> Result<usize, RowError> {
     levels_left.checked_sub(1).ok_or(RowError::Damaged(Damage::TooDeep))
 }

@@ -1,21 +1,24 @@
-//! Items to bytes.
+//! Encodes items in the row encoding.
 //!
-//! item: count, then for each attribute its name and its value, names ascending. name: length, bytes. value: a tag, then
-//! for strings and binaries length and bytes; for numbers their compact encoding; for lists, maps and sets the length in
-//! bytes of what follows, the count, the elements (of sets ascending). Counts and lengths are varints (base 128, low first).
+//! - An item is an attribute count, then each attribute's name and value, sorted by name.
+//! - A name is a length, then the bytes.
+//! - A value is a type tag, then a payload. A string or binary has a length and the bytes. A number has its compact
+//!   encoding. A list, map or set has the byte length of the rest, a count and the elements (sorted, in a set).
+//!
+//! Counts and lengths are varints (base 128, least significant group first).
 
 use super::view::tag;
 use crate::plain::is_plain;
 use crate::value::{Item, Value};
 
-/// The encoded item, alone.
+/// Encodes an item without a row header.
 pub fn item_encoding(item: &Item) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     encode_item_into(item, &mut out);
     out
 }
 
-/// Appends the encoded item.
+/// Appends the encoded item to `out`, without a row header.
 pub fn encode_item_into(item: &Item, out: &mut Vec<u8>) {
     write_varint(item.len(), out);
     for (name, value) in item {
@@ -70,7 +73,7 @@ fn tag_of(value: &Value) -> u8 {
     }
 }
 
-/// Appends what `write` appends, with its length before it.
+/// Calls `write`, and prefixes the bytes that it appends with their length.
 fn write_body(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     write(out);

@@ -1,8 +1,8 @@
 //! Lists, maps and sets that stay in the row encoding while they are in memory.
 //!
-//! A tree of values can take 400 times the size that DynamoDB counts for it: a set with one empty string counts one
-//! byte in a list, and allocates a B-tree node. Requests and stored items therefore keep their collections encoded,
-//! and code that looks inside one decodes a single level. See `docs/design/memory.md`.
+//! A decoded tree of values can use 400 times as much memory as the size that DynamoDB counts. For example, a set with
+//! one empty string counts as one byte in a list, but allocates a B-tree node. Requests and stored items therefore keep
+//! their collections encoded, and code that looks inside one decodes a single level. See `docs/design/memory.md`.
 
 use super::decode::build_value;
 use super::encode::write_value;
@@ -13,8 +13,8 @@ use crate::value::{Item, Value};
 use bytes::Bytes;
 use std::fmt;
 
-/// A set with more members than this is decoded when it arrives from another node, because a filter looks up a member
-/// for every item that it reads.
+/// Sets with more members than this are decoded when they arrive from another node, because a filter may search the set
+/// once for every item that it reads.
 const ENCODED_SET_MEMBERS_MAX: usize = 64;
 
 /// A list, map or set in the row encoding. Clones share the bytes.
@@ -23,10 +23,10 @@ const ENCODED_SET_MEMBERS_MAX: usize = 64;
 #[derive(Clone, PartialEq, Eq)]
 pub struct EncodedValue(Bytes);
 
-/// Like [`decode_item`](super::decode_item), but every list, map and set is a [`Value::Encoded`].
+/// Like [`decode_item`](super::decode_item), but returns every list, map and set as a [`Value::Encoded`].
 ///
 /// # Errors
-/// The encoding is damaged, at any depth.
+/// Fails if the encoding is corrupt at any depth.
 pub fn decode_item_shallow(encoded_item: &[u8]) -> Result<Item, RowError> {
     let (mut attributes, mut item) = (Attributes::of(encoded_item)?, Item::new());
     while let Some((name, reader)) = attributes.next()? {
@@ -35,19 +35,19 @@ pub fn decode_item_shallow(encoded_item: &[u8]) -> Result<Item, RowError> {
     Ok(item)
 }
 
-/// Decodes a value of a command from another node.
+/// Decodes an attribute value in a command from another node. Collections stay encoded, except for large sets.
 pub(super) fn decode_value_shallow(encoded_value: &[u8]) -> Result<Value, RowError> {
-    let mut reader = Reader::over(encoded_value);
+    let mut reader = Reader::new(encoded_value);
     let value = read_validated(&mut reader)?;
     if !reader.is_at_end() {
-        return Err(RowError::Damaged(Damage::LongValue));
+        return Err(RowError::Damaged(Damage::BytesAfterValue));
     }
     let is_large_set =
         matches!(&value, Value::Encoded(encoded) if value.is_set() && encoded.count() > ENCODED_SET_MEMBERS_MAX);
     Ok(if is_large_set { value.into_expanded() } else { value })
 }
 
-/// Reads the next value from bytes that may be damaged.
+/// Reads and validates the next value from bytes that may be corrupt.
 fn read_validated(reader: &mut Reader<'_>) -> Result<Value, RowError> {
     let (view, bytes) = reader.value_with_bytes()?;
     if !is_collection(&view) {
@@ -62,15 +62,15 @@ fn is_collection(view: &View<'_>) -> bool {
 }
 
 impl EncodedValue {
-    /// `collection` must be a list, map or set that nests no deeper than an item may.
+    /// Encodes `collection`, which must be a list, map or set within the nesting limit for items.
     pub(crate) fn of(collection: &Value) -> EncodedValue {
         let mut encoded = Vec::with_capacity(128);
         write_value(collection, &mut encoded);
-        // Copied, so that the value does not keep the buffer's spare capacity.
+        // Copy the bytes, so that the value does not keep the buffer's spare capacity.
         EncodedValue(Bytes::copy_from_slice(&encoded))
     }
 
-    /// The length of the encoding in bytes.
+    /// Returns the length of the encoding in bytes.
     pub(crate) fn encoded_bytes(&self) -> usize {
         self.0.len()
     }
@@ -79,16 +79,16 @@ impl EncodedValue {
         self.0.first().copied().unwrap_or(tag::NULL)
     }
 
-    /// The encoding after the tag.
+    /// Returns the encoding without its leading type tag.
     pub(super) fn body(&self) -> &[u8] {
         self.0.get(1..).unwrap_or_default()
     }
 
     fn view(&self) -> View<'_> {
-        Reader::over(&self.0).value().unwrap_or(View::Null)
+        Reader::new(&self.0).value().unwrap_or(View::Null)
     }
 
-    /// An empty collection of the same type, for code that only matches on the type.
+    /// Returns an empty collection of the same type, for code that only matches on the type.
     pub fn empty(&self) -> Value {
         match self.tag() {
             tag::LIST => Value::List(Vec::new()),
@@ -99,7 +99,7 @@ impl EncodedValue {
         }
     }
 
-    /// The number of elements, attributes or members.
+    /// Returns the number of list elements, map attributes or set members.
     pub fn count(&self) -> usize {
         match self.view() {
             View::Map(attributes) => attributes.left(),
@@ -111,12 +111,12 @@ impl EncodedValue {
         }
     }
 
-    /// The size in bytes as DynamoDB counts it.
+    /// Returns the size in bytes as DynamoDB counts it.
     pub(crate) fn size(&self) -> usize {
         view_size(self.view(), DECODED_LEVELS_MAX).unwrap_or_default()
     }
 
-    /// See [`Value::nests_deeper`].
+    /// Returns whether the collection has more than `levels` nesting levels, like [`Value::nests_deeper`].
     pub(crate) fn nests_deeper(&self, levels: usize) -> bool {
         nests_deeper(self.view(), levels).unwrap_or(true)
     }
@@ -146,7 +146,7 @@ impl EncodedValue {
         }
     }
 
-    /// Reads the next value from `reader`, which reads these bytes.
+    /// Reads the next nested value from `reader`, which must point into this value's bytes.
     fn read_inner(&self, reader: &mut Reader<'_>) -> Result<Value, RowError> {
         let (view, bytes) = reader.value_with_bytes()?;
         if is_collection(&view) {
@@ -155,7 +155,7 @@ impl EncodedValue {
         build_value(view, DECODED_LEVELS_MAX)
     }
 
-    /// An element of a list. `None` if the list is shorter, or this is not a list.
+    /// Returns the list element at `index`, or `None` if the index is out of range or this is not a list.
     pub fn element(&self, index: usize) -> Option<Value> {
         let View::List(mut elements) = self.view() else { return None };
         if index >= elements.left() {
@@ -167,12 +167,12 @@ impl EncodedValue {
         self.read_inner(elements.next().ok()??).ok()
     }
 
-    /// An attribute of a map. `None` if the map lacks it, or this is not a map.
-    pub fn attribute(&self, wanted: &str) -> Option<Value> {
+    /// Returns the map attribute with the given name, or `None` if it is missing or this is not a map.
+    pub fn attribute(&self, attribute_name: &str) -> Option<Value> {
         let View::Map(mut attributes) = self.view() else { return None };
         loop {
             let (name, reader) = attributes.next().ok()??;
-            if name == wanted.as_bytes() {
+            if name == attribute_name.as_bytes() {
                 return self.read_inner(reader).ok();
             }
             reader.skip_value().ok()?;
@@ -188,11 +188,11 @@ impl EncodedValue {
         let mut found = false;
         match (self.view(), part) {
             (View::List(mut elements), _) => {
-                // Equal values have equal encodings.
-                let mut wanted = Vec::new();
-                write_value(part, &mut wanted);
+                // Compare the bytes, because equal values have equal encodings.
+                let mut encoded_part = Vec::new();
+                write_value(part, &mut encoded_part);
                 while let Some(reader) = elements.next()? {
-                    if reader.value_with_bytes()?.1 == wanted.as_slice() {
+                    if reader.value_with_bytes()?.1 == encoded_part.as_slice() {
                         return Ok(true);
                     }
                 }
@@ -257,7 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_encoded_value_behaves_like_its_tree(tree in arbitrary::value(), other in arbitrary::value()) {
+        fn encoded_value_behaves_like_decoded_value(tree in arbitrary::value(), other in arbitrary::value()) {
             let encoded = tree.clone().into_encoded();
             prop_assert_eq!(&encoded, &tree);
             prop_assert_eq!(encoded == other, tree == other);
@@ -272,7 +272,7 @@ mod tests {
         }
 
         #[test]
-        fn an_encoded_collection_finds_its_parts(map in arbitrary::item(), other in arbitrary::value()) {
+        fn encoded_collection_lookups_match_decoded_collection(map in arbitrary::item(), other in arbitrary::value()) {
             let list: Vec<Value> = map.values().cloned().collect();
             let encoded_map = EncodedValue::of(&Value::Map(map.clone()));
             let encoded_list = EncodedValue::of(&Value::List(list.clone()));
@@ -286,11 +286,11 @@ mod tests {
         }
 
         #[test]
-        fn shallow_decoding_accepts_the_same_bytes_as_full_decoding(
+        fn decoding_that_leaves_collections_encoded_accepts_the_same_bytes_as_full_decoding(
             item in arbitrary::item(), at: prop::sample::Index, byte: u8,
         ) {
             let mut bytes = item_encoding(&item);
-            prop_assert_eq!(&item_encoding(&decode_item_shallow(&bytes).expect("it is not damaged")), &bytes);
+            prop_assert_eq!(&item_encoding(&decode_item_shallow(&bytes).expect("a freshly encoded item is valid")), &bytes);
             let at = at.index(bytes.len());
             bytes[at] = byte;
             prop_assert_eq!(decode_item_shallow(&bytes).ok(), decode_item(&bytes).ok());

@@ -1,6 +1,7 @@
-//! Values inside other encodings: between nodes and in logs a value travels as bytes, in the encoding of rows.
+//! Serde support for `Value`. In messages between nodes and in logs, a value is serialized as bytes in the row
+//! encoding.
 //!
-//! A derived decoder would recurse as deep as hostile bytes nest; the one of rows follows only so many levels.
+//! A derived deserializer would recurse as deeply as malicious input nests, whereas the row decoder has a depth limit.
 
 use super::{encode::write_value, encoded::decode_value_shallow};
 use crate::value::Value;
@@ -17,17 +18,17 @@ impl Serialize for Value {
 
 impl<'de> Deserialize<'de> for Value {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_bytes(Encoded)
+        deserializer.deserialize_bytes(EncodedValueVisitor)
     }
 }
 
-struct Encoded;
+struct EncodedValueVisitor;
 
-impl de::Visitor<'_> for Encoded {
+impl de::Visitor<'_> for EncodedValueVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the bytes of a value")
+        f.write_str("the bytes of an encoded attribute value")
     }
 
     fn visit_bytes<E: de::Error>(self, encoded: &[u8]) -> Result<Value, E> {
@@ -44,13 +45,13 @@ mod tests {
     }
 
     #[test]
-    fn values_travel_and_do_not_nest_without_end() {
+    fn value_round_trips_through_serde_and_excessive_nesting_is_rejected() {
         let value = nested(32);
-        let bytes = postcard::to_stdvec(&value).expect("a value is encoded");
+        let bytes = postcard::to_stdvec(&value).expect("the value serializes");
         assert_eq!(postcard::from_bytes::<Value>(&bytes), Ok(value));
-        let bytes = postcard::to_stdvec(&nested(2_000)).expect("a value is encoded");
+        let bytes = postcard::to_stdvec(&nested(2_000)).expect("the value serializes");
         assert!(postcard::from_bytes::<Value>(&bytes).is_err());
-        let bytes = postcard::to_stdvec(&[0u8; 2][..]).expect("bytes are encoded");
-        assert!(postcard::from_bytes::<Value>(&bytes).is_err(), "two values are not one");
+        let bytes = postcard::to_stdvec(&[0u8; 2][..]).expect("the bytes serialize");
+        assert!(postcard::from_bytes::<Value>(&bytes).is_err(), "trailing bytes after a value must be rejected");
     }
 }

@@ -6,14 +6,14 @@ use proptest::prelude::*;
 
 const HEADER: RowHeader = RowHeader { written: Timestamp { wall_ms: 0x0102, counter: 3, node: 4 }, origin: 5 };
 
-/// All that reads encoded items agrees about these bytes.
+/// Asserts that the decoder, the JSON writer and the size counter agree on `bytes`.
 fn check_readers_agree(bytes: &[u8]) {
     let mut json = b"before".to_vec();
     let written = write_row_item_json(bytes, &mut json);
     let size = item_size_encoded(bytes);
     match decode_item(bytes) {
         Ok(item) => {
-            assert_eq!(item_encoding(&item), bytes, "an encoding that is not ours was accepted");
+            assert_eq!(item_encoding(&item), bytes, "the decoder accepted a non-canonical encoding");
             let mut expected = b"before".to_vec();
             write_item_json(&item, &mut expected);
             assert_eq!((written, json), (Ok(()), expected));
@@ -32,7 +32,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(192))]
 
     #[test]
-    fn rows_round_trip(item in arbitrary::item(), absent in arbitrary::text()) {
+    fn row_encoding_round_trips(item in arbitrary::item(), absent in arbitrary::text()) {
         let row = encode_row(&HEADER, &item);
         prop_assert_eq!(encode_row_of(&HEADER, item_size(&item), &item_encoding(&item)), row.clone());
         prop_assert_eq!(decode_row(&row), Ok((HEADER, item.clone())));
@@ -47,14 +47,14 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_row_is_an_error(item in arbitrary::item(), cut in any::<prop::sample::Index>()) {
+    fn decoding_truncated_row_fails(item in arbitrary::item(), cut in any::<prop::sample::Index>()) {
         let row = encode_row(&HEADER, &item);
         let cut = &row[..cut.index(row.len())];
         prop_assert!(matches!(decode_row(cut), Err(RowError::Damaged(_))));
     }
 
     #[test]
-    fn a_changed_item_is_an_error_or_another_item(
+    fn all_decoders_agree_on_corrupted_item(
         item in arbitrary::item(), changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)
     ) {
         let mut bytes = item_encoding(&item);
@@ -67,7 +67,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_an_item_or_an_error(bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(prop_oneof![0..16_u8, any::<u8>()], 0..64)) {
         check_readers_agree(&bytes);
         let _ = get_item_attribute(&bytes, "a");
         let _ = decode_row(&bytes);
@@ -76,7 +76,7 @@ proptest! {
 }
 
 #[test]
-fn an_unknown_version_is_named() {
+fn decoding_row_of_unknown_version_reports_the_version() {
     let mut row = encode_row(&HEADER, &Item::new());
     row[0] = 9;
     assert_eq!(decode_row(&row), Err(RowError::UnknownVersion(9)));
@@ -84,7 +84,7 @@ fn an_unknown_version_is_named() {
 }
 
 #[test]
-fn a_row_that_tells_another_size_is_damaged() {
+fn decoding_row_with_wrong_item_size_fails() {
     let item = Item::from([("a".to_owned(), Value::Null)]);
     let mut row = encode_row(&HEADER, &item);
     assert_eq!(decode_row(&row), Ok((HEADER, item)));
@@ -93,7 +93,7 @@ fn a_row_that_tells_another_size_is_damaged() {
 }
 
 #[test]
-fn nesting_is_followed_as_far_as_it_is_said() {
+fn decoder_accepts_nesting_only_up_to_its_depth_limit() {
     let encoding = |depth| item_encoding(&Item::from([("a".to_owned(), arbitrary::nested_lists(depth))]));
     assert!(decode_item(&encoding(NESTING_LEVELS_MAX)).is_ok());
     assert!(decode_item(&encoding(DECODED_LEVELS_MAX)).is_ok());
@@ -103,7 +103,7 @@ fn nesting_is_followed_as_far_as_it_is_said() {
 }
 
 #[test]
-fn counts_beyond_the_bytes_are_refused() {
+fn attribute_count_exceeding_input_length_is_rejected() {
     for item in [&[0xff, 0xff, 0xff, 0xff, 0x0f][..], &[0xff, 0xff, 0xff, 0xff, 0xff, 0x01], &[0x80, 0x00], &[2, 0, 0]]
     {
         assert!(matches!(decode_item(item), Err(RowError::Damaged(_))), "{item:?}");
@@ -111,9 +111,9 @@ fn counts_beyond_the_bytes_are_refused() {
     }
 }
 
-/// Two halves of a character are two damaged texts.
+/// Each string is validated alone: two adjacent strings that each hold half of a UTF-8 character are both invalid.
 #[test]
-fn texts_do_not_complete_each_other() {
+fn utf8_character_split_across_two_strings_is_rejected() {
     let reason = Damage::Utf8;
     let list = |texts: &[u8]| [&[1, 1, b'l', 6, texts.len() as u8 + 1, 2][..], texts].concat();
     assert!(decode_item(&list(&[11, 2, 0xc3, 0xa9, 3, 0])).is_ok());
@@ -126,7 +126,7 @@ fn texts_do_not_complete_each_other() {
 }
 
 #[test]
-fn strings_are_tagged_as_what_they_are() {
+fn string_with_wrong_type_tag_is_rejected() {
     for text in [&b"\xc3\xa9"[..], b"\"", b"a"] {
         let tagged = |tag| [&[1, 1, b's', tag, text.len() as u8][..], text].concat();
         let (right, wrong) = if text == b"a" { (3, 11) } else { (11, 3) };
@@ -137,7 +137,7 @@ fn strings_are_tagged_as_what_they_are() {
 }
 
 #[test]
-fn only_ascending_names_and_elements_are_accepted() {
+fn unsorted_or_duplicate_names_and_set_members_are_rejected() {
     let a_then = |name| [2, 1, b'a', 0, 1, name, 0];
     let set = |elements: [u8; 4]| [&[1, 1, b's', 8, 5, 2][..], &elements].concat();
     for good in [&a_then(b'b')[..], &set([1, b'a', 1, b'b'])] {
@@ -157,9 +157,9 @@ fn only_ascending_names_and_elements_are_accepted() {
     }
 }
 
-/// Rows are on disk: a change here is a new row version.
+/// Rows are persisted, so changing these expected bytes requires a new row version.
 #[test]
-fn rows_stay_what_they_are() {
+fn row_encoding_is_stable() {
     let item = Item::from([
         ("b".to_owned(), Value::Bool(true)),
         ("l".to_owned(), Value::List(vec![Value::String("e".to_owned()), Value::String("é".to_owned())])),

@@ -1,18 +1,18 @@
-//! Looking at encoded items in place: one value at a time, nothing copied.
+//! Zero-copy access to encoded items, one value at a time.
 //!
-//! The tree decoder, the JSON writer and the size counter all read through this, so they agree about what is damaged.
+//! The item decoder, the JSON writer and the size counter all use this module, so they agree on which input is corrupt.
 
 use super::{Damage, RowError};
 use crate::number::Number;
 use crate::plain::is_plain;
 
-/// First bytes of encoded values. Stored: a tag gets another meaning only with new versions of all that bears items, which are rows,
-/// change records, and what `stator-partition` encodes.
+/// Type tags, the first byte of each encoded value. Tags are persisted, so changing one requires new versions of every
+/// format that contains items: rows, change records and the records of `stator-partition`.
 pub(crate) mod tag {
     pub const NULL: u8 = 0;
     pub const FALSE: u8 = 1;
     pub const TRUE: u8 = 2;
-    /// One that is plain: readers need not look at it again.
+    /// A string of ASCII that needs no JSON escaping, so readers can skip checking it.
     pub const PLAIN_STRING: u8 = 3;
     pub const NUMBER: u8 = 4;
     pub const BINARY: u8 = 5;
@@ -21,11 +21,11 @@ pub(crate) mod tag {
     pub const STRING_SET: u8 = 8;
     pub const NUMBER_SET: u8 = 9;
     pub const BINARY_SET: u8 = 10;
-    /// One that is not plain.
+    /// A string that needs JSON escaping or is not ASCII.
     pub const STRING: u8 = 11;
 }
 
-/// An encoded value. What is inside a list, map or set is not yet looked at, nor whether a string is what its tag says.
+/// A borrowed view of an encoded value. The contents of collections and the tags of strings are not validated yet.
 pub(crate) enum View<'a> {
     Null,
     Bool(bool),
@@ -40,26 +40,28 @@ pub(crate) enum View<'a> {
     BinarySet(Elements<'a>),
 }
 
-/// The text that a string or name is, if it is one.
+/// Validates the bytes of a string or attribute name as UTF-8.
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, RowError> {
     simdutf8::basic::from_utf8(bytes).map_err(|_| RowError::Damaged(Damage::Utf8))
 }
 
-/// The string behind one of the two tags for strings.
+/// Validates a string as UTF-8, and checks that `plain` (from the string's type tag) is true exactly if the string is
+/// ASCII that needs no JSON escaping.
 pub(crate) fn tagged_string(bytes: &[u8], plain: bool) -> Result<&str, RowError> {
     if is_plain(bytes) == plain { utf8(bytes) } else { Err(RowError::Damaged(Damage::WrongTag)) }
 }
 
-const SHORT: RowError = RowError::Damaged(Damage::Short);
+const TRUNCATED: RowError = RowError::Damaged(Damage::Truncated);
 
-/// Bytes not yet read. What is called for every attribute is inlined: that takes a quarter off the time to write an item as JSON.
+/// A cursor over encoded bytes. The methods that run for every attribute are inlined, which makes writing an item as
+/// JSON take 25% less time.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn over(bytes: &'a [u8]) -> Reader<'a> {
+    pub(super) fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes }
     }
 
@@ -68,12 +70,12 @@ impl<'a> Reader<'a> {
     }
 
     fn byte(&mut self) -> Result<u8, RowError> {
-        let (&byte, rest) = self.rest.split_first().ok_or(SHORT)?;
+        let (&byte, rest) = self.rest.split_first().ok_or(TRUNCATED)?;
         self.rest = rest;
         Ok(byte)
     }
 
-    /// Inlined: most take one byte.
+    /// Reads a varint. The common one-byte case is inlined.
     #[inline(always)]
     fn varint(&mut self) -> Result<usize, RowError> {
         let first = self.byte()?;
@@ -90,7 +92,7 @@ impl<'a> Reader<'a> {
                 1..0x80 => return Ok(value as usize),
                 _ => shift += 7,
             }
-            // No row has four gigabytes.
+            // Five varint bytes are enough, because no row reaches 4 GiB.
             if shift > 28 {
                 return Err(RowError::Damaged(Damage::LengthOutOfRange));
             }
@@ -100,7 +102,7 @@ impl<'a> Reader<'a> {
     #[inline(always)]
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], RowError> {
         let length = self.varint()?;
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(SHORT)?;
+        let (bytes, rest) = self.rest.split_at_checked(length).ok_or(TRUNCATED)?;
         self.rest = rest;
         Ok(bytes)
     }
@@ -113,7 +115,7 @@ impl<'a> Reader<'a> {
         Number::decode_compact(&mut self.rest).ok_or(RowError::Damaged(Damage::Number))
     }
 
-    /// Inlined: who matches on the view needs none in memory.
+    /// Reads the next value. Inlining lets a caller match on the `View` without constructing it in memory.
     #[inline(always)]
     pub(crate) fn value(&mut self) -> Result<View<'a>, RowError> {
         Ok(match self.byte()? {
@@ -133,14 +135,14 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// The next value, and its whole encoding.
+    /// Reads the next value, and returns it with its complete encoding.
     pub(super) fn value_with_bytes(&mut self) -> Result<(View<'a>, &'a [u8]), RowError> {
         let before = self.rest;
         let view = self.value()?;
         Ok((view, before.split_at(before.len() - self.rest.len()).0))
     }
 
-    /// Goes behind a value without looking into it.
+    /// Skips the next value without validating its contents.
     pub(super) fn skip_value(&mut self) -> Result<(), RowError> {
         match self.byte()? {
             tag::NULL | tag::FALSE | tag::TRUE => Ok(()),
@@ -150,7 +152,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Elements of a list or set, counted beforehand.
+/// A cursor over the elements of an encoded list or set, whose count is known up front.
 pub(crate) struct Elements<'a> {
     reader: Reader<'a>,
     left: usize,
@@ -160,9 +162,10 @@ impl<'a> Elements<'a> {
     pub(crate) fn of(bytes: &'a [u8]) -> Result<Elements<'a>, RowError> {
         let mut reader = Reader { rest: bytes };
         let left = reader.varint()?;
-        // Each element has at least one byte, so a count cannot make anybody set aside more than the input's length.
+        // Each element takes at least one byte. This check stops a forged count from causing an allocation beyond the
+        // input length.
         if left > reader.rest.len() {
-            return Err(SHORT);
+            return Err(TRUNCATED);
         }
         Ok(Elements { reader, left })
     }
@@ -171,17 +174,18 @@ impl<'a> Elements<'a> {
         self.left
     }
 
-    /// The reader standing before the next element; `None` behind the last, where the bytes must end as well.
+    /// Returns the reader positioned at the next element, or `None` after the last one. Trailing bytes are an error.
     #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<&mut Reader<'a>>, RowError> {
         if self.left > 0 {
             self.left -= 1;
             return Ok(Some(&mut self.reader));
         }
-        if self.reader.rest.is_empty() { Ok(None) } else { Err(RowError::Damaged(Damage::LongElements)) }
+        if self.reader.rest.is_empty() { Ok(None) } else { Err(RowError::Damaged(Damage::BytesAfterElements)) }
     }
 
-    /// Calls `each` for all elements of a set, read by `read`; they must ascend.
+    /// Reads every member of a set with `read` and passes it to `each`. Fails unless the members are strictly
+    /// ascending.
     pub(crate) fn for_each_of_set<T: PartialOrd + Copy>(
         mut self,
         read: impl Fn(&mut Reader<'a>) -> Result<T, RowError>,
@@ -200,7 +204,7 @@ impl<'a> Elements<'a> {
     }
 }
 
-/// Most names differ in their first byte, which is compared without a call.
+/// Returns whether `one` sorts before `next`. Most names differ in the first byte, so compare that inline first.
 #[inline(always)]
 fn are_ascending(one: &[u8], next: &[u8]) -> bool {
     match (one.first(), next.first()) {
@@ -209,7 +213,7 @@ fn are_ascending(one: &[u8], next: &[u8]) -> bool {
     }
 }
 
-/// Attributes of an item or map: names ascend, and are not yet checked for UTF-8.
+/// A cursor over the attributes of an encoded item or map. It checks that names ascend, but not that they are UTF-8.
 pub(crate) struct Attributes<'a> {
     elements: Elements<'a>,
     last: Option<&'a [u8]>,
@@ -224,7 +228,7 @@ impl<'a> Attributes<'a> {
         self.elements.left()
     }
 
-    /// The next attribute's name, and the reader standing before its value.
+    /// Returns the next attribute's name and the reader positioned at its value.
     #[inline(always)]
     pub(crate) fn next(&mut self) -> Result<Option<(&'a [u8], &mut Reader<'a>)>, RowError> {
         let Some(reader) = self.elements.next()? else { return Ok(None) };
@@ -236,7 +240,7 @@ impl<'a> Attributes<'a> {
         Ok(Some((name, reader)))
     }
 
-    /// The value of this attribute. Reads no further than where its name would stand.
+    /// Returns the value of the attribute `name`. Names are sorted, so the search stops at the first greater name.
     pub(crate) fn find(mut self, name: &str) -> Result<Option<View<'a>>, RowError> {
         while let Some(reader) = self.elements.next()? {
             match reader.bytes()?.cmp(name.as_bytes()) {

@@ -3,9 +3,10 @@ use crate::json::Json;
 use crate::key::KeyPart;
 use crate::row::item_encoding;
 
-/// Sizes by the rules of the developer guide, counted by hand. That the encoded item counts the same is a property in `row`.
+/// The expected sizes are computed by hand from the Developer Guide's rules. A property test in `row` checks that
+/// encoded items give the same sizes.
 #[test]
-fn sizes_are_counted_as_dynamodb_counts() {
+fn item_size_follows_dynamodb_rules() {
     let cases = [
         (r#"{}"#, 0),
         (r#"{"abc": {"S": ""}}"#, 3),
@@ -22,7 +23,7 @@ fn sizes_are_counted_as_dynamodb_counts() {
         (r#"{"s": {"BS": ["AQID", "AQ=="]}}"#, 1 + 4),
     ];
     for (json, size) in cases {
-        let Some(Json::Object(json)) = Json::parse(json.as_bytes()) else { panic!("an item is an object") };
+        let Some(Json::Object(json)) = Json::parse(json.as_bytes()) else { panic!("the item must be a JSON object") };
         let item = crate::json::item_from_json(&json).unwrap();
         assert_eq!(item_size(&item), size, "{item:?}");
         assert_eq!(item_size_encoded(&item_encoding(&item)), Ok(size), "{item:?}");
@@ -30,7 +31,7 @@ fn sizes_are_counted_as_dynamodb_counts() {
 }
 
 #[test]
-fn keys_count_their_values() {
+fn key_size_is_sum_of_key_value_sizes() {
     let key = Key { hash: KeyPart::String("abc".to_owned()), range: Some(KeyPart::Binary(vec![1, 2].into())) };
     assert_eq!(key_size(&key), 5);
     assert_eq!(key_size(&Key { range: None, ..key }), 3);

@@ -8,7 +8,7 @@ use crate::{
     error_table::LambdaError,
     names::FunctionReference,
     patterns,
-    request::{HttpRequest, InQuery, QueryType},
+    request::{HttpRequest, QueryMembers, QueryType},
 };
 use serde_json::{Value, json};
 use stator_api::{
@@ -50,13 +50,15 @@ static LIST: Structure = Structure {
     name: "ListAliasesRequest",
     members: &[FUNCTION, Member::optional("FunctionVersion", &patterns::VERSION), MARKER, MAX_ITEMS],
 };
-const LIST_IN_QUERY: InQuery =
+const LIST_IN_QUERY: QueryMembers =
     &[("FunctionVersion", QueryType::Text), ("Marker", QueryType::Text), ("MaxItems", QueryType::Number)];
 
-/// CreateAlias.
+/// A validated CreateAlias request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateAlias {
+    /// The function that the request refers to.
     pub function: FunctionReference,
+    /// The name of the alias.
     pub name: String,
     version: Option<u64>,
     description: String,
@@ -64,6 +66,7 @@ pub struct CreateAlias {
 }
 
 impl CreateAlias {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<CreateAlias, LambdaError> {
         let read = request.read(&[], &CREATE)?;
         let members = read.members();
@@ -76,7 +79,7 @@ impl CreateAlias {
         })
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that creates the alias. `revision` is the new, random `RevisionId`.
     pub fn change(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::CreateAlias {
             alias: self.name.clone(),
@@ -88,16 +91,19 @@ impl CreateAlias {
     }
 }
 
-/// UpdateAlias.
+/// A validated UpdateAlias request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateAlias {
+    /// The function that the request refers to.
     pub function: FunctionReference,
+    /// The name of the alias.
     pub name: String,
     update: AliasUpdate,
     expected_revision: Option<u128>,
 }
 
 impl UpdateAlias {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<UpdateAlias, LambdaError> {
         let read = request.read(&[], &UPDATE)?;
         let members = read.members();
@@ -113,7 +119,7 @@ impl UpdateAlias {
         })
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that updates the alias. `revision` is the new, random `RevisionId`.
     pub fn change(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::UpdateAlias { alias: self.name.clone(), update: self.update.clone() };
         FunctionChange {
@@ -125,7 +131,8 @@ impl UpdateAlias {
     }
 }
 
-/// The other version of a `RoutingConfig` and its weight; the inner `None`: one is there, and names none.
+/// Reads the additional version and its weight from `RoutingConfig`. Returns `None` if the request has no
+/// `RoutingConfig`, and `Some(None)` if the `RoutingConfig` lists no version.
 fn read_routing(members: Members<'_>) -> Result<Option<Option<(u64, f64)>>, LambdaError> {
     let Some(routing) = members.structure("RoutingConfig") else { return Ok(None) };
     let Some(weights) = routing.map("AdditionalVersionWeights") else { return Ok(Some(None)) };
@@ -147,14 +154,17 @@ fn read_routing(members: Members<'_>) -> Result<Option<Option<(u64, f64)>>, Lamb
     Ok(Some(version(number)?.map(|number| (number, weight))))
 }
 
-/// GetAlias and DeleteAlias.
+/// A validated GetAlias or DeleteAlias request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AliasReference {
+    /// The function that the request refers to.
     pub function: FunctionReference,
+    /// The name of the alias.
     pub name: String,
 }
 
 impl AliasReference {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<AliasReference, LambdaError> {
         let read = request.read_head(&[], &REFERENCE)?;
         let members = read.members();
@@ -162,22 +172,25 @@ impl AliasReference {
         Ok(AliasReference { function: function(members)?.unqualified()?, name })
     }
 
+    /// Returns the catalog change that deletes the alias.
     pub fn delete(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::DeleteAlias { alias: self.name.clone() };
         FunctionChange { function: self.function.name.clone(), kind, revision, expected_revision: None }
     }
 }
 
-/// ListAliases.
+/// A validated ListAliases request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListAliases {
+    /// The function that the request refers to.
     pub function: FunctionReference,
-    /// The inner `None` is `$LATEST`.
+    /// If set, only aliases that point to this version are listed. `Some(None)` means `$LATEST`.
     version: Option<Option<u64>>,
     paging: Paging,
 }
 
 impl ListAliases {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<ListAliases, LambdaError> {
         let read = request.read_head(LIST_IN_QUERY, &LIST)?;
         let members = read.members();
@@ -188,6 +201,7 @@ impl ListAliases {
         })
     }
 
+    /// Returns the response body with one page of the matching aliases.
     pub fn json(&self, function: &Function, owner: &Owner) -> Value {
         let named = function.aliases.iter().filter(|(_, alias)| {
             self.version.is_none_or(|version| {
@@ -199,18 +213,18 @@ impl ListAliases {
     }
 }
 
-/// `AliasConfiguration`.
+/// Renders an alias as Lambda's `AliasConfiguration` JSON.
 pub fn alias_json(function: &Function, name: &str, alias: &Alias, owner: &Owner) -> Value {
-    let mut shown = json!({
+    let mut body = json!({
         "AliasArn": owner.function_arn(&function.name, Some(name)),
         "Name": name,
         "FunctionVersion": version_text(alias.version),
         "Description": alias.description,
         "RevisionId": revision_text(alias.revision),
     });
-    if let (Some((number, weight)), Some(members)) = (alias.additional, shown.as_object_mut()) {
+    if let (Some((number, weight)), Some(members)) = (alias.additional, body.as_object_mut()) {
         let weights = json!({ "AdditionalVersionWeights": { number.to_string(): weight } });
         members.insert("RoutingConfig".to_owned(), weights);
     }
-    shown
+    body
 }

@@ -1,4 +1,5 @@
-//! PutFunctionConcurrency; GetFunctionConcurrency and DeleteFunctionConcurrency name a function and nothing else.
+//! Reserved concurrency. Only PutFunctionConcurrency needs its own input type, because the get and delete requests
+//! contain just a function name.
 
 use super::{FUNCTION, function};
 use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
@@ -12,14 +13,16 @@ static INPUT: Structure = Structure {
     members: &[FUNCTION, Member::required("ReservedConcurrentExecutions", &RESERVED)],
 };
 
-/// PutFunctionConcurrency.
+/// A validated PutFunctionConcurrency request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PutFunctionConcurrency {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     reserved: u32,
 }
 
 impl PutFunctionConcurrency {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<PutFunctionConcurrency, LambdaError> {
         let read = request.read(&[], &INPUT)?;
         let members = read.members();
@@ -30,18 +33,19 @@ impl PutFunctionConcurrency {
         })
     }
 
+    /// Returns the catalog change that sets the reserved concurrency.
     pub fn change(&self, revision: u128) -> FunctionChange {
         PutFunctionConcurrency::reserve(&self.function, Some(self.reserved), revision)
     }
 
-    /// `None`: nothing is reserved any more.
+    /// Returns the catalog change that sets a function's reserved concurrency. `None` removes the reservation.
     pub fn reserve(function: &FunctionReference, reserved: Option<u32>, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::ReserveConcurrency(reserved);
         FunctionChange { function: function.name.clone(), kind, revision, expected_revision: None }
     }
 }
 
-/// `Concurrency`.
+/// Renders a function's reserved concurrency as Lambda's `Concurrency` JSON.
 pub fn concurrency_json(function: &Function) -> Value {
     match function.reserved_concurrency {
         Some(reserved) => json!({ "ReservedConcurrentExecutions": reserved }),

@@ -1,4 +1,5 @@
-//! A version's configuration: read for CreateFunction and UpdateFunctionConfiguration, and shown.
+//! The configuration of a function version: parsed for CreateFunction and UpdateFunctionConfiguration, and rendered in
+//! responses.
 
 use super::{FUNCTION, REVISION, destination::check_destination, function, revision, revision_text, version_text};
 use crate::{error_table::LambdaError, names::FunctionReference, patterns, request::HttpRequest};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use stator_api::{
     arn::Owner,
     date_time,
-    reader::{Member, Members, Names, Shape, Structure},
+    reader::{Member, Members, Shape, StringRule, Structure},
 };
 use stator_catalog::{
     Function, FunctionChange, FunctionChangeKind, FunctionConfiguration, FunctionUpdate, FunctionVersion,
@@ -15,8 +16,8 @@ use stator_catalog::{
 };
 use std::collections::BTreeMap;
 
-/// All runtimes of the model, and one of Stator's own.
-pub(super) static RUNTIMES: Shape = Shape::String(Names::Enum(&[
+/// All runtime identifiers in Lambda's API model, plus Stator's own `provided.wasm`.
+pub(super) static RUNTIMES: Shape = Shape::String(StringRule::Enum(&[
     "nodejs18.x",
     "nodejs20.x",
     "nodejs22.x",
@@ -70,19 +71,19 @@ pub(super) static RUNTIMES: Shape = Shape::String(Names::Enum(&[
     "ruby2.5",
     "ruby2.7",
 ]));
-/// Beginnings of those that can be run here.
-const RUNTIMES_SERVED: [&str; 4] = ["nodejs1", "nodejs2", "python3.", "provided"];
-/// Beginnings of runtimes that would be taken for them.
-const RUNTIMES_OVER: [&str; 6] = ["nodejs10", "nodejs12", "nodejs14", "nodejs16", "python3.6", "python3.7"];
+/// Name prefixes of the supported runtimes.
+const SUPPORTED_RUNTIME_PREFIXES: [&str; 4] = ["nodejs1", "nodejs2", "python3.", "provided"];
+/// Name prefixes of old runtimes that are unsupported although they match a supported prefix.
+const RETIRED_RUNTIME_PREFIXES: [&str; 6] = ["nodejs10", "nodejs12", "nodejs14", "nodejs16", "python3.6", "python3.7"];
 const TIMEOUT_S_MAX: i64 = 900;
 const MEMORY_MB_MAX: i64 = 10_240;
 const EPHEMERAL_MB_MAX: i64 = 10_240;
-const TIMEOUT_S: u32 = 3;
-const MEMORY_MB: u32 = 128;
-const EPHEMERAL_MB: u32 = 512;
-/// Names and values of all variables.
+const DEFAULT_TIMEOUT_S: u32 = 3;
+const DEFAULT_MEMORY_MB: u32 = 128;
+const DEFAULT_EPHEMERAL_MB: u32 = 512;
+/// Maximum total size in bytes of the names and values of a function's environment variables.
 const ENVIRONMENT_BYTES_MAX: usize = 4_096;
-/// Variables that the runtime sets.
+/// Environment variables that the runtime sets and that users may not override.
 const RESERVED_VARIABLES: [&str; 17] = [
     "_HANDLER",
     "_X_AMZN_TRACE_ID",
@@ -106,7 +107,7 @@ const RESERVED_VARIABLES: [&str; 17] = [
 pub(super) static TIMEOUT: Shape = Shape::Integer { min: Some(1), max: Some(5_400) };
 pub(super) static MEMORY: Shape = Shape::Integer { min: Some(128), max: Some(32_768) };
 static EPHEMERAL: Shape = Shape::Integer { min: Some(512), max: Some(32_768) };
-pub(super) static DESCRIPTION: Shape = Shape::String(Names::Length(0, 256));
+pub(super) static DESCRIPTION: Shape = Shape::String(StringRule::Length(0, 256));
 pub(super) static ENVIRONMENT: Shape = Shape::Structure(&Structure {
     name: "Environment",
     members: &[Member::optional("Variables", &Shape::map(&patterns::VARIABLE, &Shape::TEXT))],
@@ -115,7 +116,7 @@ pub(super) static EPHEMERAL_STORAGE: Shape =
     Shape::Structure(&Structure { name: "EphemeralStorage", members: &[Member::required("Size", &EPHEMERAL)] });
 pub(super) static TRACING: Shape = Shape::Structure(&Structure {
     name: "TracingConfig",
-    members: &[Member::optional("Mode", &Shape::String(Names::Enum(&["Active", "PassThrough"])))],
+    members: &[Member::optional("Mode", &Shape::String(StringRule::Enum(&["Active", "PassThrough"])))],
 });
 pub(super) static DEAD_LETTER: Shape = Shape::Structure(&Structure {
     name: "DeadLetterConfig",
@@ -123,21 +124,21 @@ pub(super) static DEAD_LETTER: Shape = Shape::Structure(&Structure {
 });
 pub(super) static SNAP_START: Shape = Shape::Structure(&Structure {
     name: "SnapStart",
-    members: &[Member::optional("ApplyOn", &Shape::String(Names::Enum(&["PublishedVersions", "None"])))],
+    members: &[Member::optional("ApplyOn", &Shape::String(StringRule::Enum(&["PublishedVersions", "None"])))],
 });
 pub(super) static LOGGING: Shape = Shape::Structure(&Structure {
     name: "LoggingConfig",
     members: &[
-        Member::optional("LogFormat", &Shape::String(Names::Enum(&["JSON", "Text"]))),
+        Member::optional("LogFormat", &Shape::String(StringRule::Enum(&["JSON", "Text"]))),
         Member::optional(
             "ApplicationLogLevel",
-            &Shape::String(Names::Enum(&["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"])),
+            &Shape::String(StringRule::Enum(&["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"])),
         ),
-        Member::optional("SystemLogLevel", &Shape::String(Names::Enum(&["DEBUG", "INFO", "WARN"]))),
+        Member::optional("SystemLogLevel", &Shape::String(StringRule::Enum(&["DEBUG", "INFO", "WARN"]))),
         Member::optional("LogGroup", &patterns::LOG_GROUP),
     ],
 });
-/// Clients send empty ones to say that there is none.
+/// VPCs are not supported, but the request field is accepted because clients send empty lists to mean "no VPC".
 pub(super) static VPC: Shape = Shape::Structure(&Structure {
     name: "VpcConfig",
     members: &[
@@ -148,7 +149,7 @@ pub(super) static VPC: Shape = Shape::Structure(&Structure {
 });
 pub(super) static EMPTY_LIST: Shape = Shape::list(&Shape::Anything);
 
-/// The members that both operations know.
+/// Expands to the given request fields, plus those that CreateFunction and UpdateFunctionConfiguration share.
 macro_rules! configuration_members {
     ($($own:expr),* $(,)?) => {
         &[
@@ -181,15 +182,17 @@ static INPUT: Structure = Structure {
     members: configuration_members![FUNCTION, REVISION, Member::optional("Role", &patterns::ROLE)],
 };
 
-/// UpdateFunctionConfiguration.
+/// A validated UpdateFunctionConfiguration request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateFunctionConfiguration {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     update: FunctionUpdate,
     expected_revision: Option<u128>,
 }
 
 impl UpdateFunctionConfiguration {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<UpdateFunctionConfiguration, LambdaError> {
         let read = request.read(&[], &INPUT)?;
         let members = read.members();
@@ -201,17 +204,17 @@ impl UpdateFunctionConfiguration {
         })
     }
 
-    /// The new runtime, if there is one.
+    /// Returns the new runtime, if the request sets one.
     pub fn runtime(&self) -> Option<&str> {
         self.update.runtime.as_deref()
     }
 
-    /// The ARN of a dead letter target, to be looked for.
+    /// Returns the ARN of the dead-letter target, if any. The caller must check that the target exists.
     pub fn dead_letter(&self) -> Option<&str> {
         self.update.dead_letter.as_deref().filter(|arn| !arn.is_empty())
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that updates the configuration. `revision` is the new, random `RevisionId`.
     pub fn change(&self, revision: u128) -> FunctionChange {
         FunctionChange {
             function: self.function.name.clone(),
@@ -222,16 +225,16 @@ impl UpdateFunctionConfiguration {
     }
 }
 
-/// What a request says of a configuration.
+/// Reads and validates the request fields that configure a function.
 pub(super) fn read_update(members: Members<'_>, owner: &Owner) -> Result<FunctionUpdate, LambdaError> {
-    refuse_unserved(members)?;
+    reject_unsupported_members(members)?;
     let runtime = members.text("Runtime").map(str::to_owned);
     if let Some(runtime) = &runtime {
         check_runtime(runtime)?;
     }
-    let bounded = |members: Members<'_>, name: &str, shown: &str, max: i64| match members.integer(name) {
+    let bounded = |members: Members<'_>, name: &str, member_path: &str, max: i64| match members.integer(name) {
         Some(number) if number > max => Err(LambdaError::invalid(format!(
-            "'{shown}' value failed to satisfy constraint: Member must have value less than or equal to {max}"
+            "'{member_path}' value failed to satisfy constraint: Member must have value less than or equal to {max}"
         ))),
         number => Ok(number.and_then(|number| u32::try_from(number).ok())),
     };
@@ -259,7 +262,7 @@ pub(super) fn read_update(members: Members<'_>, owner: &Owner) -> Result<Functio
     })
 }
 
-/// A new function's configuration: defaults for what is not said.
+/// Builds the configuration of a new function, using defaults for omitted request fields.
 pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, LambdaError> {
     let (Some(runtime), Some(handler)) = (update.runtime, update.handler) else {
         return Err(LambdaError::invalid(
@@ -272,9 +275,9 @@ pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, 
         role: update.role.unwrap_or_default(),
         handler,
         description: update.description.unwrap_or_default(),
-        timeout_s: update.timeout_s.unwrap_or(TIMEOUT_S),
-        memory_mb: update.memory_mb.unwrap_or(MEMORY_MB),
-        ephemeral_mb: update.ephemeral_mb.unwrap_or(EPHEMERAL_MB),
+        timeout_s: update.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S),
+        memory_mb: update.memory_mb.unwrap_or(DEFAULT_MEMORY_MB),
+        ephemeral_mb: update.ephemeral_mb.unwrap_or(DEFAULT_EPHEMERAL_MB),
         environment: update.environment.filter(|variables| !variables.0.is_empty()),
         is_traced: update.is_traced.unwrap_or_default(),
         logging: update.logging.unwrap_or(logging),
@@ -282,7 +285,7 @@ pub(super) fn complete(update: FunctionUpdate) -> Result<FunctionConfiguration, 
     })
 }
 
-fn refuse_unserved(members: Members<'_>) -> Result<(), LambdaError> {
+fn reject_unsupported_members(members: Members<'_>) -> Result<(), LambdaError> {
     let refused = |name: &str| Err(LambdaError::invalid(format!("The parameter {name} is not supported yet")));
     let is_listed = |members: Members<'_>, name: &str| members.list(name).is_some_and(|list| !list.is_empty());
     if let Some(vpc) = members.structure("VpcConfig")
@@ -306,12 +309,11 @@ fn refuse_unserved(members: Members<'_>) -> Result<(), LambdaError> {
 
 fn check_runtime(runtime: &str) -> Result<(), LambdaError> {
     let begins = |names: &[&str]| names.iter().any(|name| runtime.starts_with(name));
-    if begins(&RUNTIMES_SERVED) && !begins(&RUNTIMES_OVER) {
+    if begins(&SUPPORTED_RUNTIME_PREFIXES) && !begins(&RETIRED_RUNTIME_PREFIXES) {
         return Ok(());
     }
     Err(LambdaError::invalid(format!(
-        "The runtime parameter of {runtime} is not supported for creating or updating functions here. Served are \
-         provided.*, python3.8 and later, and nodejs18.x and later."
+        "The runtime parameter of {runtime} is not supported for creating or updating functions here. Supported runtimes are provided.*, python3.8 and later, and nodejs18.x and later."
     )))
 }
 
@@ -352,23 +354,26 @@ fn read_logging(logging: Members<'_>) -> Result<LoggingConfig, LambdaError> {
     Ok(LoggingConfig { is_json, application_level, system_level, group: text("LogGroup") })
 }
 
-/// One version of a function, as replies show it.
+/// One version of a function, with the context needed to render it in a response.
 #[derive(Clone, Copy, Debug)]
 pub struct VersionView<'a> {
+    /// The function that the version belongs to.
     pub function: &'a Function,
-    /// `None`: `$LATEST`.
+    /// The version number, or `None` for `$LATEST`.
     pub number: Option<u64>,
+    /// The version's code and configuration.
     pub version: &'a FunctionVersion,
-    /// At the end of its ARN.
+    /// The qualifier to append to the function's ARN, if any.
     pub qualifier: Option<&'a str>,
+    /// The region and account to use in ARNs.
     pub owner: &'a Owner,
 }
 
 impl VersionView<'_> {
-    /// `FunctionConfiguration`.
+    /// Renders the version as Lambda's `FunctionConfiguration` JSON.
     pub fn json(&self) -> Value {
         let FunctionVersion { configuration, code, is_arm, modified_ms, revision } = self.version;
-        let mut shown = json!({
+        let mut body = json!({
             "FunctionName": self.function.name,
             "FunctionArn": self.owner.function_arn(&self.function.name, self.qualifier),
             "Runtime": configuration.runtime,
@@ -391,7 +396,7 @@ impl VersionView<'_> {
             "SnapStart": { "ApplyOn": "None", "OptimizationStatus": "Off" },
             "LoggingConfig": logging_json(&configuration.logging, &self.function.name),
         });
-        if let Some(members) = shown.as_object_mut() {
+        if let Some(members) = body.as_object_mut() {
             if let Some(variables) = &configuration.environment {
                 members.insert("Environment".to_owned(), json!({ "Variables": variables.0 }));
             }
@@ -399,17 +404,17 @@ impl VersionView<'_> {
                 members.insert("DeadLetterConfig".to_owned(), json!({ "TargetArn": arn }));
             }
         }
-        shown
+        body
     }
 }
 
 fn logging_json(logging: &LoggingConfig, function: &str) -> Value {
     let group = logging.group.clone().unwrap_or_else(|| format!("/aws/lambda/{function}"));
-    let mut shown = json!({ "LogFormat": if logging.is_json { "JSON" } else { "Text" }, "LogGroup": group });
-    if let (true, Some(members)) = (logging.is_json, shown.as_object_mut()) {
+    let mut body = json!({ "LogFormat": if logging.is_json { "JSON" } else { "Text" }, "LogGroup": group });
+    if let (true, Some(members)) = (logging.is_json, body.as_object_mut()) {
         let level = |given: &Option<String>| given.clone().unwrap_or_else(|| "INFO".to_owned());
         members.insert("ApplicationLogLevel".to_owned(), level(&logging.application_level).into());
         members.insert("SystemLogLevel".to_owned(), level(&logging.system_level).into());
     }
-    shown
+    body
 }

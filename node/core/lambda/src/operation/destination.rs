@@ -1,18 +1,20 @@
-//! Where failed or answered events are sent: another function, or a table with a string hash key alone.
+//! Destinations for the results and failures of events: another function, or a table whose only key is a string
+//! partition key.
 
 use crate::{error_table::LambdaError, names::FunctionReference};
 use stator_api::arn::{self, Owner};
 
-/// A destination of this cluster.
+/// An event destination in this cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Destination {
+    /// A function, which is invoked with the record.
     Function(FunctionReference),
-    /// By its name.
+    /// The table with this name.
     Table(String),
 }
 
 impl Destination {
-    /// What an ARN names; `None`: nothing that events can be sent to here.
+    /// Parses a destination ARN. Returns `None` unless it refers to a function or table in this region and account.
     pub fn parse(arn: &str, owner: &Owner) -> Option<Destination> {
         if arn.starts_with("arn:") && arn.split(':').nth(2) == Some("lambda") {
             let function = FunctionReference::parse(arn)?;
@@ -28,8 +30,7 @@ impl Destination {
 pub(super) fn check_destination(member: &str, arn: &str, owner: &Owner) -> Result<Destination, LambdaError> {
     Destination::parse(arn, owner).ok_or_else(|| {
         LambdaError::invalid(format!(
-            "The destination {arn} in {member} is not supported: it must be the ARN of a function, or of a table with a \
-             string hash key alone, of this region and account"
+            "The destination {arn} in {member} is not supported: it must be the ARN of a function, or of a table whose only key is a string hash key, in this region and account"
         ))
     })
 }
@@ -39,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn functions_and_tables_are_destinations() {
+    fn destination_must_be_a_function_or_table_in_this_region_and_account() {
         let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
         let parse = |arn: &str| Destination::parse(arn, &owner);
         assert!(matches!(parse(&owner.function_arn("f", Some("live"))), Some(Destination::Function(_))));

@@ -1,4 +1,5 @@
-//! What becomes of events: Put-, Update-, Get-, Delete- and ListFunctionEventInvokeConfig.
+//! The FunctionEventInvokeConfig operations (Put, Update, Get, Delete and List), which configure retries and
+//! destinations for asynchronous invocations.
 
 use super::{
     FUNCTION, IN_QUERY_PAGE, IN_QUERY_QUALIFIER, MARKER, Paging, QUALIFIER, destination::check_destination, function,
@@ -45,14 +46,16 @@ fn qualifier(function: &FunctionReference) -> String {
     function.qualifier.clone().unwrap_or_else(|| LATEST.to_owned())
 }
 
-/// PutFunctionEventInvokeConfig and UpdateFunctionEventInvokeConfig.
+/// A validated PutFunctionEventInvokeConfig or UpdateFunctionEventInvokeConfig request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConfigureEvents {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     update: EventInvokeConfigUpdate,
 }
 
 impl ConfigureEvents {
+    /// Parses a PutFunctionEventInvokeConfig request, which replaces the whole configuration.
     pub fn parse_put(request: &HttpRequest<'_>, owner: &Owner) -> Result<ConfigureEvents, LambdaError> {
         let input = ConfigureEvents::parse(request, owner, true)?;
         let EventInvokeConfigUpdate { retries_max, age_s_max, on_success, on_failure, .. } = &input.update;
@@ -64,6 +67,7 @@ impl ConfigureEvents {
         Ok(input)
     }
 
+    /// Parses an UpdateFunctionEventInvokeConfig request, which changes only the settings that it contains.
     pub fn parse_update(request: &HttpRequest<'_>, owner: &Owner) -> Result<ConfigureEvents, LambdaError> {
         ConfigureEvents::parse(request, owner, false)
     }
@@ -85,12 +89,13 @@ impl ConfigureEvents {
         Ok(ConfigureEvents { function, update })
     }
 
-    /// ARNs of destinations, to be looked for.
+    /// Returns the ARNs of the destinations. The caller must check that the destinations exist.
     pub fn destinations(&self) -> impl Iterator<Item = &str> {
         let all = [&self.update.on_success, &self.update.on_failure];
         all.into_iter().flatten().map(String::as_str).filter(|arn| !arn.is_empty())
     }
 
+    /// Returns the catalog change that stores the configuration.
     pub fn change(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::PutEventInvokeConfig {
             qualifier: qualifier(&self.function),
@@ -100,7 +105,8 @@ impl ConfigureEvents {
     }
 }
 
-/// The destination of that name, an empty one where it is named without an ARN.
+/// Reads the ARN of the destination `name` (`OnSuccess` or `OnFailure`). Returns an empty string if the request has
+/// that field but no ARN in it.
 fn read_target(destinations: Option<Members<'_>>, name: &str, owner: &Owner) -> Result<Option<String>, LambdaError> {
     let Some(target) = destinations.and_then(|destinations| destinations.structure(name)) else { return Ok(None) };
     let arn = target.text("Destination").unwrap_or_default();
@@ -110,36 +116,41 @@ fn read_target(destinations: Option<Members<'_>>, name: &str, owner: &Owner) -> 
     Ok(Some(arn.to_owned()))
 }
 
-/// GetFunctionEventInvokeConfig and DeleteFunctionEventInvokeConfig.
+/// A validated GetFunctionEventInvokeConfig or DeleteFunctionEventInvokeConfig request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct EventsReference {
+    /// The function that the request refers to.
     pub function: FunctionReference,
 }
 
 impl EventsReference {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<EventsReference, LambdaError> {
         Ok(EventsReference { function: super::read_function(request, IN_QUERY_QUALIFIER, &REFERENCE)? })
     }
 
-    /// `$LATEST`, a version or an alias.
+    /// Returns the version or alias of the request, or `$LATEST` if it has none.
     pub fn qualifier(&self) -> String {
         qualifier(&self.function)
     }
 
-    pub fn forget(&self, revision: u128) -> FunctionChange {
+    /// Returns the catalog change that deletes the configuration.
+    pub fn delete(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::DeleteEventInvokeConfig { qualifier: self.qualifier() };
         FunctionChange { function: self.function.name.clone(), kind, revision, expected_revision: None }
     }
 }
 
-/// ListFunctionEventInvokeConfigs.
+/// A validated ListFunctionEventInvokeConfigs request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListFunctionEventInvokeConfigs {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     paging: Paging,
 }
 
 impl ListFunctionEventInvokeConfigs {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<ListFunctionEventInvokeConfigs, LambdaError> {
         let read = request.read_head(IN_QUERY_PAGE, &LIST)?;
         let members = read.members();
@@ -147,6 +158,7 @@ impl ListFunctionEventInvokeConfigs {
         Ok(ListFunctionEventInvokeConfigs { function, paging: Paging::read(members) })
     }
 
+    /// Returns the response body with one page of the function's configurations.
     pub fn json(&self, function: &Function, owner: &Owner) -> Value {
         let all = function.event_invoke_configs.iter();
         let rows =
@@ -155,19 +167,19 @@ impl ListFunctionEventInvokeConfigs {
     }
 }
 
-/// `FunctionEventInvokeConfig`.
+/// Renders a configuration as Lambda's `FunctionEventInvokeConfig` JSON.
 pub fn event_invoke_json(function: &Function, qualifier: &str, events: &EventInvokeConfig, owner: &Owner) -> Value {
     let target = |arn: &Option<String>| match arn {
         Some(arn) => json!({ "Destination": arn }),
         None => json!({}),
     };
-    let mut shown = json!({
-        // Seconds since 1970, as the protocol has timestamps.
+    let mut body = json!({
+        // The protocol encodes timestamps as seconds since the Unix epoch.
         "LastModified": events.modified_ms as f64 / 1_000.0,
         "FunctionArn": owner.function_arn(&function.name, Some(qualifier)),
         "DestinationConfig": { "OnSuccess": target(&events.on_success), "OnFailure": target(&events.on_failure) },
     });
-    if let Some(members) = shown.as_object_mut() {
+    if let Some(members) = body.as_object_mut() {
         if let Some(retries) = events.retries_max {
             members.insert("MaximumRetryAttempts".to_owned(), retries.into());
         }
@@ -175,5 +187,5 @@ pub fn event_invoke_json(function: &Function, qualifier: &str, events: &EventInv
             members.insert("MaximumEventAgeInSeconds".to_owned(), age.into());
         }
     }
-    shown
+    body
 }

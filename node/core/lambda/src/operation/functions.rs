@@ -2,7 +2,7 @@
 
 use super::{
     FUNCTION, IN_QUERY_QUALIFIER, MARKER, MAX_ITEMS, Paging, QUALIFIER, VersionView,
-    code::{self, CODE_MEMBERS_REFUSED},
+    code::{self, UNSUPPORTED_CODE_MEMBERS},
     configuration::{self, configuration_members},
     function, read_function, sortable, tags,
 };
@@ -10,12 +10,12 @@ use crate::{
     error_table::LambdaError,
     names::FunctionReference,
     patterns,
-    request::{HttpRequest, InQuery, QueryType},
+    request::{HttpRequest, QueryMembers, QueryType},
 };
 use serde_json::{Value, json};
 use stator_api::{
     arn::Owner,
-    reader::{Member, Names, Shape, Structure},
+    reader::{Member, Shape, StringRule, Structure},
 };
 use stator_catalog::{Catalog, Function, FunctionChange, FunctionChangeKind, FunctionSpec, LATEST, UploadedCode};
 
@@ -23,12 +23,12 @@ static CODE: Shape = Shape::Structure(&Structure {
     name: "FunctionCode",
     members: &[
         Member::optional("ZipFile", &Shape::Binary),
-        CODE_MEMBERS_REFUSED[0],
-        CODE_MEMBERS_REFUSED[1],
-        CODE_MEMBERS_REFUSED[2],
-        CODE_MEMBERS_REFUSED[3],
-        CODE_MEMBERS_REFUSED[4],
-        CODE_MEMBERS_REFUSED[5],
+        UNSUPPORTED_CODE_MEMBERS[0],
+        UNSUPPORTED_CODE_MEMBERS[1],
+        UNSUPPORTED_CODE_MEMBERS[2],
+        UNSUPPORTED_CODE_MEMBERS[3],
+        UNSUPPORTED_CODE_MEMBERS[4],
+        UNSUPPORTED_CODE_MEMBERS[5],
     ],
 });
 static INPUT: Structure = Structure {
@@ -38,7 +38,7 @@ static INPUT: Structure = Structure {
         Member::required("Role", &patterns::ROLE),
         Member::required("Code", &CODE),
         Member::optional("Publish", &Shape::Boolean),
-        Member::optional("PackageType", &Shape::String(Names::Enum(&["Zip", "Image"]))),
+        Member::optional("PackageType", &Shape::String(StringRule::Enum(&["Zip", "Image"]))),
         Member::optional("Architectures", &code::ARCHITECTURES),
         Member::optional("Tags", &tags::TAGS),
         Member::not_yet("PublishTo"),
@@ -47,17 +47,19 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// CreateFunction.
+/// A validated CreateFunction request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateFunction {
+    /// The function to create.
     pub function: FunctionReference,
-    /// The zip as it was sent.
+    /// The uploaded zip file, decoded from base64.
     pub zip: Vec<u8>,
     spec: FunctionSpec,
     publish: bool,
 }
 
 impl CreateFunction {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<CreateFunction, LambdaError> {
         let read = request.read(&[], &INPUT)?;
         let members = read.members();
@@ -79,16 +81,18 @@ impl CreateFunction {
         Ok(CreateFunction { function, zip, spec, publish: members.flag("Publish").unwrap_or_default() })
     }
 
+    /// Returns the runtime identifier, such as `python3.12`.
     pub fn runtime(&self) -> &str {
         &self.spec.configuration.runtime
     }
 
-    /// The ARN of a dead letter target, to be looked for.
+    /// Returns the ARN of the dead-letter target, if any. The caller must check that the target exists.
     pub fn dead_letter(&self) -> Option<&str> {
         self.spec.configuration.dead_letter.as_deref()
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that creates the function. `revision` is the new, random `RevisionId`.
+    /// `code_bytes_max` overrides the default limit on code storage.
     pub fn change(&self, code: UploadedCode, code_bytes_max: Option<u64>, revision: u128) -> FunctionChange {
         FunctionChange {
             function: self.function.name.clone(),
@@ -103,14 +107,14 @@ impl CreateFunction {
         }
     }
 
-    /// The reply's body: `$LATEST`, or the version that was published.
+    /// Returns the response body: the configuration of the published version, or else of `$LATEST`.
     pub fn json(&self, function: &Function, owner: &Owner) -> Value {
-        made_json(function, self.publish, owner)
+        published_or_latest_json(function, self.publish, owner)
     }
 }
 
-/// What was made of `$LATEST`: the version published last, or itself.
-pub(super) fn made_json(function: &Function, publish: bool, owner: &Owner) -> Value {
+/// Renders the most recently published version if `publish` is set, and `$LATEST` otherwise.
+pub(super) fn published_or_latest_json(function: &Function, publish: bool, owner: &Owner) -> Value {
     let published = function.versions.get(&function.last_version).filter(|_| publish);
     let number = function.last_version.to_string();
     match published {
@@ -124,24 +128,27 @@ pub(super) fn made_json(function: &Function, publish: bool, owner: &Owner) -> Va
 
 static REFERENCE: Structure = Structure { name: "GetFunctionRequest", members: &[FUNCTION, QUALIFIER] };
 
-/// A request that names a function, and maybe what of it, and nothing else.
+/// A validated request that contains only a function name and an optional qualifier.
 #[derive(Clone, PartialEq, Debug)]
 pub struct FunctionRequest {
+    /// The function that the request refers to.
     pub function: FunctionReference,
 }
 
 impl FunctionRequest {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<FunctionRequest, LambdaError> {
         Ok(FunctionRequest { function: read_function(request, IN_QUERY_QUALIFIER, &REFERENCE)? })
     }
 
-    /// The same of an operation that takes no qualifier.
+    /// Parses the request of an operation that does not accept a qualifier.
     pub fn parse_unqualified(request: &HttpRequest<'_>) -> Result<FunctionRequest, LambdaError> {
         let FunctionRequest { function } = FunctionRequest::parse(request)?;
         Ok(FunctionRequest { function: function.unqualified()? })
     }
 
-    /// DeleteFunction.
+    /// Returns the catalog change for DeleteFunction, which deletes the function or one version. Rejects `$LATEST` and
+    /// aliases.
     pub fn delete(&self, revision: u128) -> Result<FunctionChange, LambdaError> {
         let version = match self.function.qualifier.as_deref() {
             None => None,
@@ -157,7 +164,7 @@ impl FunctionRequest {
     }
 }
 
-/// GetFunction's reply. `location`: where the zip is to be had.
+/// Returns the response body of GetFunction. `location` is the download URL of the zip file.
 pub fn get_function_json(view: &VersionView<'_>, location: &str) -> Value {
     let function = view.function;
     let mut body = json!({
@@ -179,19 +186,19 @@ static LIST: Structure = Structure {
     name: "ListFunctionsRequest",
     members: &[
         Member::optional("MasterRegion", &Shape::TEXT),
-        Member::optional("FunctionVersion", &Shape::String(Names::Enum(&["ALL"]))),
+        Member::optional("FunctionVersion", &Shape::String(StringRule::Enum(&["ALL"]))),
         MARKER,
         MAX_ITEMS,
     ],
 };
-const LIST_IN_QUERY: InQuery = &[
+const LIST_IN_QUERY: QueryMembers = &[
     ("MasterRegion", QueryType::Text),
     ("FunctionVersion", QueryType::Text),
     ("Marker", QueryType::Text),
     ("MaxItems", QueryType::Number),
 ];
 
-/// ListFunctions.
+/// A validated ListFunctions request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListFunctions {
     all_versions: bool,
@@ -199,12 +206,14 @@ pub struct ListFunctions {
 }
 
 impl ListFunctions {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<ListFunctions, LambdaError> {
         let read = request.read_head(LIST_IN_QUERY, &LIST)?;
         let members = read.members();
         Ok(ListFunctions { all_versions: members.has("FunctionVersion"), paging: Paging::read(members) })
     }
 
+    /// Returns the response body with one page of functions, including their versions if requested.
     pub fn json(&self, catalog: &Catalog, owner: &Owner) -> Value {
         let rows = catalog.functions().iter().flat_map(|function| {
             let latest = VersionView { function, number: None, version: &function.latest, qualifier: None, owner };
@@ -212,7 +221,7 @@ impl ListFunctions {
             let versions = function.versions.iter().filter(|_| self.all_versions).map(move |(number, version)| {
                 let text = number.to_string();
                 let view = VersionView { function, number: Some(*number), version, qualifier: Some(&text), owner };
-                // Sorts behind its function and before the next name.
+                // The space in the sort key makes a version sort after its function and before the next function name.
                 (format!("{} {}", function.name, sortable(*number)), view.json())
             });
             first.chain(versions)

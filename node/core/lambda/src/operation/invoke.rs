@@ -1,17 +1,17 @@
-//! Invoke: all but the payload stands in headers.
+//! The Invoke operation. The body is the payload, so all other parameters are in the URL or in headers.
 
 use super::{FUNCTION, IN_QUERY_QUALIFIER, QUALIFIER, function};
 use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use stator_api::reader::{Member, Names, Request, Shape, Structure};
+use stator_api::reader::{Member, Request, Shape, StringRule, Structure};
 use stator_item::json::Json;
 use std::borrow::Cow;
 
-/// Most bytes of a payload, in both directions (6 MB).
+/// Maximum size in bytes of a request or response payload (6 MB).
 pub const PAYLOAD_BYTES_MAX: usize = 6 << 20;
-/// The same of an event (1 MB).
+/// Maximum size in bytes of the payload of an asynchronous invocation (1 MB).
 pub const EVENT_PAYLOAD_BYTES_MAX: usize = 1 << 20;
-/// Most characters of a client context as it is sent.
+/// Maximum length of the base64-encoded client context.
 const CONTEXT_CHARACTERS_MAX: usize = 3_583;
 
 static INPUT: Structure = Structure {
@@ -19,14 +19,14 @@ static INPUT: Structure = Structure {
     members: &[
         FUNCTION,
         QUALIFIER,
-        Member::optional("InvocationType", &Shape::String(Names::Enum(&["Event", "RequestResponse", "DryRun"]))),
-        Member::optional("LogType", &Shape::String(Names::Enum(&["None", "Tail"]))),
-        Member::optional("ClientContext", &Shape::String(Names::Length(0, CONTEXT_CHARACTERS_MAX))),
+        Member::optional("InvocationType", &Shape::String(StringRule::Enum(&["Event", "RequestResponse", "DryRun"]))),
+        Member::optional("LogType", &Shape::String(StringRule::Enum(&["None", "Tail"]))),
+        Member::optional("ClientContext", &Shape::String(StringRule::Length(0, CONTEXT_CHARACTERS_MAX))),
         Member::not_yet("DurableExecutionName"),
         Member::not_yet("TenantId"),
     ],
 };
-/// Header, and member of the model.
+/// Maps each request header to its field name in the API model.
 const IN_HEADERS: [(&str, &str); 5] = [
     ("x-amz-invocation-type", "InvocationType"),
     ("x-amz-log-type", "LogType"),
@@ -38,26 +38,29 @@ const IN_HEADERS: [(&str, &str); 5] = [
 /// How a function is invoked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InvocationType {
-    /// The reply is the function's.
+    /// Synchronous: the response contains the function's result.
     RequestResponse,
-    /// The event is accepted, and the function gets it later.
+    /// Asynchronous: the event is accepted now and delivered to the function later.
     Event,
-    /// Only looked at.
+    /// The request is validated, but the function does not run.
     DryRun,
 }
 
-/// Invoke and InvokeAsync. The payload is the request's body.
+/// A validated Invoke or InvokeAsync request. The payload stays in the request body.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Invoke {
+    /// The function to invoke.
     pub function: FunctionReference,
+    /// The mode from the `X-Amz-Invocation-Type` header.
     pub invocation_type: InvocationType,
-    /// The end of the log is wanted.
+    /// Whether the response should include the tail of the log (`LogType` is `Tail`).
     pub with_log: bool,
-    /// JSON, as the runtime hands it to the function.
+    /// The client context, decoded from base64 into the JSON that the runtime passes to the function.
     pub client_context: Option<String>,
 }
 
 impl Invoke {
+    /// Parses and validates an Invoke request, including its payload.
     pub fn parse(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
         let read = read(request)?;
         let members = read.members();
@@ -76,7 +79,7 @@ impl Invoke {
         })
     }
 
-    /// InvokeAsync: an event.
+    /// Parses an InvokeAsync request as an invocation of type `Event`.
     pub fn parse_async(request: &HttpRequest<'_>) -> Result<Invoke, LambdaError> {
         let read = read(request)?;
         check_payload(request.body, InvocationType::Event)?;
@@ -107,7 +110,7 @@ fn check_payload(payload: &[u8], invocation_type: InvocationType) -> Result<(), 
     if payload.len() > bytes_max {
         return Err(LambdaError::PayloadTooLarge { bytes: payload.len(), bytes_max });
     }
-    // An absent payload is `{}` to the function.
+    // An empty payload is valid: the function receives `{}`.
     if !payload.is_empty() && serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_err() {
         return Err(LambdaError::InvalidRequestContent(
             "Could not parse request body into json: Could not parse payload into json".to_owned(),

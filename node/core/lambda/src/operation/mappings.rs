@@ -1,17 +1,18 @@
-//! Event source mappings: Create-, Get-, List-, Update- and DeleteEventSourceMapping, for streams of tables.
+//! The EventSourceMapping operations (Create, Get, List, Update and Delete). The event source is always a table's
+//! stream.
 
 use super::{FUNCTION, IN_QUERY_PAGE, MARKER, MAX_ITEMS, Paging, Reply, destination, function, tags};
 use crate::{
     error_table::LambdaError,
     names::FunctionReference,
     patterns,
-    request::{HttpRequest, InQuery, QueryType},
+    request::{HttpRequest, QueryMembers, QueryType},
 };
 use serde_json::{Value, json};
 use stator_api::{
     arn::Owner,
     operation::streams::{StreamReference, label_text},
-    reader::{Member, Members, Names, Shape, Structure},
+    reader::{Member, Members, Shape, StringRule, Structure},
 };
 use stator_catalog::{
     Catalog, CatalogRefusal, Destination, Mapping, MappingChange, MappingId, MappingSettings, StartingPosition,
@@ -25,8 +26,8 @@ static PARALLELIZATION: Shape = Shape::Integer { min: Some(1), max: Some(10) };
 static AGE: Shape = Shape::Integer { min: Some(-1), max: Some(604_800) };
 static RETRIES: Shape = Shape::Integer { min: Some(-1), max: Some(10_000) };
 static TUMBLING_WINDOW: Shape = Shape::Integer { min: Some(0), max: Some(900) };
-static POSITION: Shape = Shape::String(Names::Enum(&["TRIM_HORIZON", "LATEST", "AT_TIMESTAMP"]));
-static PATTERN: Shape = Shape::String(Names::Length(0, 4_096));
+static POSITION: Shape = Shape::String(StringRule::Enum(&["TRIM_HORIZON", "LATEST", "AT_TIMESTAMP"]));
+static PATTERN: Shape = Shape::String(StringRule::Length(0, 4_096));
 static FILTERS: Shape =
     Shape::list(&Shape::Structure(&Structure { name: "Filter", members: &[Member::optional("Pattern", &PATTERN)] }));
 static FILTER_CRITERIA: Shape =
@@ -40,10 +41,10 @@ static DESTINATIONS: Shape = Shape::Structure(&Structure {
     members: &[Member::not_yet("OnSuccess"), Member::optional("OnFailure", &ON_FAILURE)],
 });
 static RESPONSE_TYPES: Shape =
-    Shape::List { of: &Shape::String(Names::Enum(&["ReportBatchItemFailures"])), min: 0, max: 1 };
+    Shape::List { of: &Shape::String(StringRule::Enum(&["ReportBatchItemFailures"])), min: 0, max: 1 };
 static METRICS: Shape = Shape::Structure(&Structure {
     name: "EventSourceMappingMetricsConfig",
-    members: &[Member::optional("Metrics", &Shape::list(&Shape::String(Names::Enum(&["EventCount"]))))],
+    members: &[Member::optional("Metrics", &Shape::list(&Shape::String(StringRule::Enum(&["EventCount"]))))],
 });
 
 const ENABLED: Member = Member::optional("Enabled", &Shape::Boolean);
@@ -81,7 +82,7 @@ static CREATE: Structure = Structure {
         TUMBLING,
         RESPONSES,
         METRICS_CONFIG,
-        // Of other sources, and keys of a service that is not there.
+        // Unsupported: these request fields are for other event sources or need AWS KMS.
         Member::not_yet("Topics"),
         Member::not_yet("Queues"),
         Member::not_yet("SourceAccessConfigurations"),
@@ -127,16 +128,16 @@ static LIST: Structure = Structure {
     name: "ListEventSourceMappingsRequest",
     members: &[EVENT_SOURCE, Member::optional("FunctionName", &patterns::FUNCTION), MARKER, MAX_ITEMS],
 };
-const IN_QUERY_LIST: InQuery =
+const IN_QUERY_LIST: QueryMembers =
     &[("EventSourceArn", QueryType::Text), ("FunctionName", QueryType::Text), IN_QUERY_PAGE[0], IN_QUERY_PAGE[1]];
 
-/// What is asked for of a mapping's settings; what is not named stays, or is as by default.
+/// The mapping settings in a request. A setting that is `None` keeps its current or default value.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct MappingInput {
     batch_size: Option<u32>,
     batching_window_s: Option<u32>,
     parallelization: Option<u32>,
-    /// -1 on the wire is `None` within.
+    /// The retry limit. `Some(None)` means unlimited, which the API encodes as -1.
     retries_max: Option<Option<u32>>,
     age_max_s: Option<Option<u32>>,
     bisects: Option<bool>,
@@ -150,7 +151,7 @@ struct MappingInput {
 impl MappingInput {
     fn read(members: Members<'_>, owner: &Owner) -> Result<MappingInput, LambdaError> {
         let number = |name| members.integer(name).and_then(|number| u32::try_from(number).ok());
-        // -1: without end.
+        // The value -1 means unlimited and becomes `None`.
         let or_none = |name| members.integer(name).map(|number| u32::try_from(number).ok());
         let age_max_s = or_none("MaximumRecordAgeInSeconds");
         if matches!(age_max_s, Some(Some(0..=59))) {
@@ -176,7 +177,7 @@ impl MappingInput {
         })
     }
 
-    /// The settings, changed.
+    /// Applies the requested changes to `settings` and validates the result.
     fn apply(&self, settings: MappingSettings) -> Result<MappingSettings, LambdaError> {
         let input = self.clone();
         let changed = MappingSettings {
@@ -228,20 +229,20 @@ fn filters(criteria: Members<'_>) -> Result<Vec<String>, LambdaError> {
     }
 }
 
-/// The ARN of a function that is there.
+/// Returns the ARN of the referenced function. Fails if the function, version or alias does not exist.
 fn function_arn(function: &FunctionReference, catalog: &Catalog, owner: &Owner) -> Result<String, LambdaError> {
     function.check(owner)?;
     let known = catalog.functions().get(&function.name);
-    let is_there = known.is_some_and(|known| {
+    let exists = known.is_some_and(|known| {
         function.qualifier.as_deref().is_none_or(|qualifier| known.resolve_qualifier(qualifier).is_some())
     });
-    if !is_there {
+    if !exists {
         return Err(LambdaError::invalid("Function does not exist"));
     }
     Ok(owner.function_arn(&function.name, function.qualifier.as_deref()))
 }
 
-/// CreateEventSourceMapping.
+/// A validated CreateEventSourceMapping request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateEventSourceMapping {
     function: FunctionReference,
@@ -254,6 +255,7 @@ pub struct CreateEventSourceMapping {
 }
 
 impl CreateEventSourceMapping {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<CreateEventSourceMapping, LambdaError> {
         let read = request.read(&[], &CREATE)?;
         let members = read.members();
@@ -281,7 +283,7 @@ impl CreateEventSourceMapping {
         })
     }
 
-    /// What the catalog is asked for. `random`: of which the mapping's id is made.
+    /// Returns the catalog change that creates the mapping. The mapping's id is derived from `random`.
     pub fn change(
         &self,
         catalog: &Catalog,
@@ -306,7 +308,7 @@ impl CreateEventSourceMapping {
         LambdaError::invalid(format!("Stream not found: {}", self.source_arn))
     }
 
-    /// Why the catalog refuses it.
+    /// Converts the catalog's rejection of this request into a Lambda error that names the stream or function.
     pub fn refusal(&self, refusal: CatalogRefusal) -> LambdaError {
         match refusal {
             CatalogRefusal::NoSuchStream => self.no_stream(),
@@ -325,18 +327,20 @@ fn id(members: Members<'_>) -> Result<MappingId, LambdaError> {
     text.parse().map_err(|_| LambdaError::no_such_mapping())
 }
 
-/// GetEventSourceMapping and DeleteEventSourceMapping.
+/// A validated GetEventSourceMapping or DeleteEventSourceMapping request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MappingReference {
+    /// The mapping's `UUID`.
     pub id: MappingId,
 }
 
 impl MappingReference {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<MappingReference, LambdaError> {
         Ok(MappingReference { id: id(request.read_head(&[], &REFERENCE)?.members())? })
     }
 
-    /// The mapping's JSON.
+    /// Returns the response body that describes the mapping. Fails if the mapping does not exist.
     pub fn json(&self, catalog: &Catalog, owner: &Owner) -> Result<Value, LambdaError> {
         catalog
             .mappings()
@@ -345,14 +349,16 @@ impl MappingReference {
             .ok_or_else(LambdaError::no_such_mapping)
     }
 
+    /// Returns the catalog change that deletes the mapping.
     pub fn delete(&self) -> MappingChange {
         MappingChange::Delete { id: self.id }
     }
 }
 
-/// UpdateEventSourceMapping.
+/// A validated UpdateEventSourceMapping request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct UpdateEventSourceMapping {
+    /// The mapping's `UUID`.
     pub id: MappingId,
     function: Option<FunctionReference>,
     enabled: Option<bool>,
@@ -360,6 +366,7 @@ pub struct UpdateEventSourceMapping {
 }
 
 impl UpdateEventSourceMapping {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<UpdateEventSourceMapping, LambdaError> {
         let read = request.read(&[], &UPDATE)?;
         let members = read.members();
@@ -371,6 +378,7 @@ impl UpdateEventSourceMapping {
         })
     }
 
+    /// Returns the catalog change that updates the mapping. Fails if the mapping or its new function does not exist.
     pub fn change(&self, catalog: &Catalog, owner: &Owner) -> Result<MappingChange, LambdaError> {
         let mut settings = catalog.mappings().get(self.id).ok_or_else(LambdaError::no_such_mapping)?.settings.clone();
         if let Some(function) = &self.function {
@@ -381,7 +389,7 @@ impl UpdateEventSourceMapping {
     }
 }
 
-/// ListEventSourceMappings.
+/// A validated ListEventSourceMappings request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListEventSourceMappings {
     source_arn: Option<String>,
@@ -390,6 +398,7 @@ pub struct ListEventSourceMappings {
 }
 
 impl ListEventSourceMappings {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<ListEventSourceMappings, LambdaError> {
         let read = request.read_head(IN_QUERY_LIST, &LIST)?;
         let members = read.members();
@@ -400,15 +409,16 @@ impl ListEventSourceMappings {
         })
     }
 
+    /// Returns the response body with one page of the matching mappings.
     pub fn json(&self, catalog: &Catalog, owner: &Owner) -> Value {
         let arn = self.function.as_ref().map(|of| owner.function_arn(&of.name, of.qualifier.as_deref()));
-        let is_asked = |mapping: &&std::sync::Arc<Mapping>| {
+        let is_match = |mapping: &&std::sync::Arc<Mapping>| {
             self.source_arn.as_ref().is_none_or(|arn| *arn == source_arn(mapping, owner))
                 && arn.as_ref().is_none_or(|arn| *arn == mapping.settings.function)
         };
-        let asked = catalog.mappings().iter().filter(is_asked);
-        let shown = asked.map(|mapping| (mapping.id.to_string(), mapping_json(mapping, owner)));
-        self.paging.page("EventSourceMappings", shown)
+        let matching = catalog.mappings().iter().filter(is_match);
+        let rows = matching.map(|mapping| (mapping.id.to_string(), mapping_json(mapping, owner)));
+        self.paging.page("EventSourceMappings", rows)
     }
 }
 
@@ -416,22 +426,22 @@ fn source_arn(mapping: &Mapping, owner: &Owner) -> String {
     owner.stream_arn(&mapping.table_name, &label_text(mapping.stream))
 }
 
-/// The reply to what changed a mapping.
+/// Returns the `202 Accepted` response to a request that changed a mapping.
 pub fn mapping_reply(mapping: &Mapping, owner: &Owner) -> Reply {
     Reply::json(202, &mapping_json(mapping, owner))
 }
 
-/// `EventSourceMappingConfiguration`.
+/// Renders a mapping as Lambda's `EventSourceMappingConfiguration` JSON.
 pub fn mapping_json(mapping: &Mapping, owner: &Owner) -> Value {
     let settings = &mapping.settings;
-    let or_endless = |number: Option<u32>| number.map_or(-1, i64::from);
+    let or_unlimited = |number: Option<u32>| number.map_or(-1, i64::from);
     let target = match &settings.on_failure {
         None => json!({}),
         Some(Destination::Function(arn)) => json!({ "Destination": arn }),
         Some(Destination::Table(table)) => json!({ "Destination": owner.table_arn(table) }),
     };
     let types: &[&str] = if settings.reports_failures { &["ReportBatchItemFailures"] } else { &[] };
-    let mut shown = json!({
+    let mut body = json!({
         "UUID": mapping.id.to_string(),
         "EventSourceMappingArn": format!(
             "arn:aws:lambda:{}:{}:event-source-mapping:{}", owner.region, owner.account_id, mapping.id
@@ -442,13 +452,13 @@ pub fn mapping_json(mapping: &Mapping, owner: &Owner) -> Value {
         "BatchSize": settings.batch_size,
         "MaximumBatchingWindowInSeconds": settings.batching_window_s,
         "ParallelizationFactor": settings.parallelization,
-        "MaximumRecordAgeInSeconds": or_endless(settings.age_max_s),
-        "MaximumRetryAttempts": or_endless(settings.retries_max),
+        "MaximumRecordAgeInSeconds": or_unlimited(settings.age_max_s),
+        "MaximumRetryAttempts": or_unlimited(settings.retries_max),
         "BisectBatchOnFunctionError": settings.bisects,
         "TumblingWindowInSeconds": settings.tumbling_window_s,
         "FunctionResponseTypes": types,
         "DestinationConfig": { "OnFailure": target },
-        // Seconds since 1970, as the protocol has timestamps.
+        // The protocol encodes timestamps as seconds since the Unix epoch.
         "LastModified": mapping.modified_ms as f64 / 1_000.0,
         "LastProcessingResult": mapping.result.text(),
         "State": mapping.state.name(),
@@ -456,7 +466,7 @@ pub fn mapping_json(mapping: &Mapping, owner: &Owner) -> Value {
     });
     let filters = settings.filters.iter().map(|pattern| json!({ "Pattern": pattern }));
     let filters: Vec<Value> = filters.collect();
-    if let Some(members) = shown.as_object_mut() {
+    if let Some(members) = body.as_object_mut() {
         if !filters.is_empty() {
             members.insert("FilterCriteria".to_owned(), json!({ "Filters": filters }));
         }
@@ -464,5 +474,5 @@ pub fn mapping_json(mapping: &Mapping, owner: &Owner) -> Value {
             members.insert("MetricsConfig".to_owned(), json!({ "Metrics": ["EventCount"] }));
         }
     }
-    shown
+    body
 }

@@ -1,17 +1,17 @@
-//! AddPermission, RemovePermission and GetPolicy. Policies are kept and shown; access keys may call every function of their
-//! cluster.
+//! AddPermission, RemovePermission and GetPolicy. Function policies are stored and returned but not enforced: an access
+//! key may invoke any function in its cluster.
 
 use super::{FUNCTION, IN_QUERY_QUALIFIER, QUALIFIER, REVISION, function, revision, revision_text};
 use crate::{
     error_table::LambdaError,
     names::FunctionReference,
     patterns,
-    request::{HttpRequest, InQuery, QueryType},
+    request::{HttpRequest, QueryMembers, QueryType},
 };
 use serde_json::{Map, Value, json};
 use stator_api::{
     arn::Owner,
-    reader::{Member, Names, Shape, Structure},
+    reader::{Member, Shape, StringRule, Structure},
 };
 use stator_catalog::{Function, FunctionChange, FunctionChangeKind, FunctionRefusal, LATEST};
 
@@ -27,7 +27,7 @@ static ADD: Structure = Structure {
         Member::optional("SourceAccount", &patterns::ACCOUNT),
         Member::optional("EventSourceToken", &patterns::EVENT_TOKEN),
         Member::optional("PrincipalOrgID", &patterns::ORGANIZATION),
-        Member::optional("FunctionUrlAuthType", &Shape::String(Names::Enum(&["NONE", "AWS_IAM"]))),
+        Member::optional("FunctionUrlAuthType", &Shape::String(StringRule::Enum(&["NONE", "AWS_IAM"]))),
         Member::optional("InvokedViaFunctionUrl", &Shape::Boolean),
         REVISION,
     ],
@@ -36,10 +36,10 @@ static REMOVE: Structure = Structure {
     name: "RemovePermissionRequest",
     members: &[FUNCTION, QUALIFIER, Member::required("StatementId", &patterns::STATEMENT_ID), REVISION],
 };
-const REMOVE_IN_QUERY: InQuery = &[("Qualifier", QueryType::Text), ("RevisionId", QueryType::Text)];
+const REMOVE_IN_QUERY: QueryMembers = &[("Qualifier", QueryType::Text), ("RevisionId", QueryType::Text)];
 
-/// The policy's place: of the function itself, of a version or of an alias.
-fn place(function: &FunctionReference) -> Result<String, LambdaError> {
+/// Returns the key under which a policy is stored: the version or alias, or an empty string for the function itself.
+fn policy_qualifier(function: &FunctionReference) -> Result<String, LambdaError> {
     match function.qualifier.as_deref() {
         None => Ok(String::new()),
         Some(LATEST) => Err(LambdaError::invalid("We currently do not support adding policies for $LATEST.")),
@@ -47,9 +47,10 @@ fn place(function: &FunctionReference) -> Result<String, LambdaError> {
     }
 }
 
-/// AddPermission.
+/// A validated AddPermission request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct AddPermission {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     qualifier: String,
     statement_id: String,
@@ -58,11 +59,12 @@ pub struct AddPermission {
 }
 
 impl AddPermission {
+    /// Parses and validates the request, and builds the policy statement.
     pub fn parse(request: &HttpRequest<'_>, owner: &Owner) -> Result<AddPermission, LambdaError> {
         let read = request.read(IN_QUERY_QUALIFIER, &ADD)?;
         let members = read.members();
         let function = function(members)?;
-        let qualifier = place(&function)?;
+        let qualifier = policy_qualifier(&function)?;
         let text = |name: &str| members.text(name).map(str::to_owned);
         let statement_id = text("StatementId").unwrap_or_default();
         let mut conditions = Map::new();
@@ -98,7 +100,7 @@ impl AddPermission {
         Ok(AddPermission { function, qualifier, statement_id, statement, expected_revision: revision(members) })
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that adds the statement. `revision` is the new, random `RevisionId`.
     pub fn change(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::AddPermission {
             qualifier: self.qualifier.clone(),
@@ -113,12 +115,13 @@ impl AddPermission {
         }
     }
 
+    /// Returns the response body, which contains the new statement.
     pub fn json(&self) -> Value {
         json!({ "Statement": self.statement })
     }
 }
 
-/// A service, an account or somebody of it, or everybody.
+/// Renders the `Principal` element of a statement from `*`, an account id, an ARN or a service name.
 fn principal(given: &str) -> Value {
     if given == "*" {
         return json!("*");
@@ -129,9 +132,10 @@ fn principal(given: &str) -> Value {
     if given.starts_with("arn:") { json!({ "AWS": given }) } else { json!({ "Service": given }) }
 }
 
-/// RemovePermission.
+/// A validated RemovePermission request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RemovePermission {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     qualifier: String,
     statement_id: String,
@@ -139,19 +143,20 @@ pub struct RemovePermission {
 }
 
 impl RemovePermission {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<RemovePermission, LambdaError> {
         let read = request.read_head(REMOVE_IN_QUERY, &REMOVE)?;
         let members = read.members();
         let function = function(members)?;
         Ok(RemovePermission {
-            qualifier: place(&function)?,
+            qualifier: policy_qualifier(&function)?,
             function,
             statement_id: members.text("StatementId").unwrap_or_default().to_owned(),
             expected_revision: revision(members),
         })
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that removes the statement. `revision` is the new, random `RevisionId`.
     pub fn change(&self, revision: u128) -> FunctionChange {
         let kind = FunctionChangeKind::RemovePermission {
             qualifier: self.qualifier.clone(),
@@ -166,14 +171,14 @@ impl RemovePermission {
     }
 }
 
-/// GetPolicy's reply.
+/// Returns the response body of GetPolicy. Fails if the function, version or alias has no policy.
 pub fn policy_json(function: &Function, qualifier: Option<&str>) -> Result<Value, LambdaError> {
     let Some(policy) = function.policies.get(qualifier.unwrap_or_default()) else {
         return Err(LambdaError::Refused(FunctionRefusal::NotFound(
             "The resource you requested does not exist.".to_owned(),
         )));
     };
-    // Each is JSON as AddPermission made it.
+    // AddPermission stored each statement as JSON text, so the statements can simply be joined.
     let statements: Vec<&str> = policy.statements.values().map(String::as_str).collect();
     let text = format!(r#"{{"Version":"2012-10-17","Id":"default","Statement":[{}]}}"#, statements.join(","));
     Ok(json!({ "Policy": text, "RevisionId": revision_text(policy.revision) }))

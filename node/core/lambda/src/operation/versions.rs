@@ -2,7 +2,7 @@
 
 use super::{
     FUNCTION, IN_QUERY_PAGE, MARKER, MAX_ITEMS, Paging, REVISION, VersionView, configuration::DESCRIPTION, function,
-    functions::made_json, revision, sortable,
+    functions::published_or_latest_json, revision, sortable,
 };
 use crate::{error_table::LambdaError, names::FunctionReference, request::HttpRequest};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -24,9 +24,10 @@ static PUBLISH: Structure = Structure {
     ],
 };
 
-/// PublishVersion.
+/// A validated PublishVersion request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct PublishVersion {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     sha256: Option<[u8; 32]>,
     description: Option<String>,
@@ -34,10 +35,11 @@ pub struct PublishVersion {
 }
 
 impl PublishVersion {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<PublishVersion, LambdaError> {
         let read = request.read(&[], &PUBLISH)?;
         let members = read.members();
-        // What is no hash is that of no code.
+        // A malformed hash becomes all zeros, so it matches no code.
         let sha256 = members.text("CodeSha256").filter(|text| !text.is_empty()).map(|text| {
             let bytes = STANDARD.decode(text).ok();
             bytes.and_then(|bytes| bytes.try_into().ok()).unwrap_or_default()
@@ -50,7 +52,8 @@ impl PublishVersion {
         })
     }
 
-    /// `revision`: random.
+    /// Returns the catalog change that publishes a version. `revision` is the new, random `RevisionId`.
+    /// `code_bytes_max` overrides the default limit on code storage.
     pub fn change(&self, code_bytes_max: Option<u64>, revision: u128) -> FunctionChange {
         let (sha256, description) = (self.sha256, self.description.clone());
         FunctionChange {
@@ -61,27 +64,31 @@ impl PublishVersion {
         }
     }
 
+    /// Returns the response body: the configuration of the published version.
     pub fn json(&self, function: &Function, owner: &Owner) -> Value {
-        made_json(function, true, owner)
+        published_or_latest_json(function, true, owner)
     }
 }
 
 static LIST: Structure = Structure { name: "ListVersionsByFunctionRequest", members: &[FUNCTION, MARKER, MAX_ITEMS] };
 
-/// ListVersionsByFunction.
+/// A validated ListVersionsByFunction request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListVersionsByFunction {
+    /// The function that the request refers to.
     pub function: FunctionReference,
     paging: Paging,
 }
 
 impl ListVersionsByFunction {
+    /// Parses and validates the request.
     pub fn parse(request: &HttpRequest<'_>) -> Result<ListVersionsByFunction, LambdaError> {
         let read = request.read_head(IN_QUERY_PAGE, &LIST)?;
         let members = read.members();
         Ok(ListVersionsByFunction { function: function(members)?, paging: Paging::read(members) })
     }
 
+    /// Returns the response body with one page of versions, starting with `$LATEST`.
     pub fn json(&self, function: &Function, owner: &Owner) -> Value {
         let latest = VersionView { function, number: None, version: &function.latest, qualifier: Some(LATEST), owner };
         let versions = function.versions.iter().map(|(number, version)| {

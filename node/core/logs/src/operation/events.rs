@@ -1,21 +1,21 @@
-//! Events: GetLogEvents of one stream, FilterLogEvents of many.
+//! The operations that read log events: GetLogEvents for one stream, and FilterLogEvents for several.
 
 use crate::{
     Event,
-    cursor::{Cursor, Direction, Place, PlaceToken, StreamToken},
+    cursor::{Cursor, Direction, GroupCursor, SearchToken, StreamToken},
     error_table::LogsError,
-    names::{self, GROUP_IDENTIFIER, GROUP_NAME, MOMENT, NEXT_TOKEN, STREAM},
+    names::{self, GROUP_IDENTIFIER, GROUP_NAME, NEXT_TOKEN, STREAM, TIMESTAMP},
     pattern::FilterPattern,
 };
 use serde_json::{Value, json};
-use stator_api::reader::{self, Member, Members, Names, Shape, Structure};
+use stator_api::reader::{self, Member, Members, Shape, StringRule, Structure};
 
-/// Most events of a reply.
+/// The maximum number of events in a response.
 const EVENTS_MAX: usize = 10_000;
-/// Most bytes of their messages (AWS: 1 MB).
+/// The maximum total size of the events in a response (1 MB, as on AWS).
 const BYTES_MAX: usize = 1 << 20;
-/// What each event counts beside its message, as AWS counts it.
-const EVENT_BYTES: usize = 26;
+/// The number of bytes that AWS adds to each event's message when it computes the size of a response.
+const EVENT_OVERHEAD_BYTES: usize = 26;
 
 static LIMIT: Shape = Shape::Integer { min: Some(1), max: Some(10_000) };
 
@@ -25,8 +25,8 @@ static GET: Structure = Structure {
         GROUP_NAME,
         GROUP_IDENTIFIER,
         Member::required("logStreamName", &STREAM),
-        Member::optional("startTime", &MOMENT),
-        Member::optional("endTime", &MOMENT),
+        Member::optional("startTime", &TIMESTAMP),
+        Member::optional("endTime", &TIMESTAMP),
         NEXT_TOKEN,
         Member::optional("limit", &LIMIT),
         Member::optional("startFromHead", &Shape::Boolean),
@@ -41,9 +41,9 @@ static FILTER: Structure = Structure {
         GROUP_IDENTIFIER,
         Member::optional("logStreamNames", &Shape::List { of: &STREAM, min: 1, max: 100 }),
         Member::optional("logStreamNamePrefix", &STREAM),
-        Member::optional("startTime", &MOMENT),
-        Member::optional("endTime", &MOMENT),
-        Member::optional("filterPattern", &Shape::String(Names::Length(0, 1_024))),
+        Member::optional("startTime", &TIMESTAMP),
+        Member::optional("endTime", &TIMESTAMP),
+        Member::optional("filterPattern", &Shape::String(StringRule::Length(0, 1_024))),
         NEXT_TOKEN,
         Member::optional("limit", &LIMIT),
         Member::optional("startFromHead", &Shape::Boolean),
@@ -52,26 +52,30 @@ static FILTER: Structure = Structure {
     ],
 };
 
-/// A checked GetLogEvents. `unmask` has no effect, as nothing is masked.
+/// A validated GetLogEvents request. `unmask` is ignored, because log data is never masked.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GetLogEvents {
+    /// The name of the log group.
     pub group: String,
+    /// The name of the log stream (`logStreamName`).
     pub stream: String,
+    /// The direction of reading, from the token or else from `startFromHead`.
     pub direction: Direction,
-    /// Where reading begins, by the token; `None`: at the beginning or the end.
+    /// The position to continue from (`nextToken`). If `None`, reading starts at the first or the last event.
     pub token: Option<StreamToken>,
-    /// The first moment that is asked for.
+    /// The start of the requested time range (`startTime`), inclusive.
     start_ms: u64,
-    /// The first that is not.
+    /// The end of the requested time range (`endTime`), exclusive.
     end_ms: Option<u64>,
     limit: usize,
 }
 
 impl GetLogEvents {
+    /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<GetLogEvents, LogsError> {
         let request = reader::read(body, &GET)?;
         let members = request.members();
-        let token = members.text("nextToken").map(StreamToken::read).transpose()?;
+        let token = members.text("nextToken").map(StreamToken::parse).transpose()?;
         let direction = match (token, members.flag("startFromHead")) {
             (Some(token), _) => token.direction,
             (None, Some(true)) => Direction::Forward,
@@ -88,9 +92,10 @@ impl GetLogEvents {
         })
     }
 
-    /// An empty page between the bounds that the request has; `kept_since_ms`: what was before is not shown any more.
-    pub fn page(&self, kept_since_ms: u64) -> StreamPage {
-        let from = Cursor::at(self.start_ms.max(kept_since_ms));
+    /// Returns an empty page with the request's bounds. Events before `retention_cutoff_ms` have expired and are
+    /// excluded.
+    pub fn page(&self, retention_cutoff_ms: u64) -> StreamPage {
+        let from = Cursor::at(self.start_ms.max(retention_cutoff_ms));
         let to = self.end_ms.map(Cursor::at);
         let (from, to) = match self.token {
             None => (from, to),
@@ -99,57 +104,59 @@ impl GetLogEvents {
                 (from, Some(to.map_or(cursor, |to| to.min(cursor))))
             }
         };
-        StreamPage { from, to, direction: self.direction, room: Room::new(self.limit), events: Vec::new() }
+        StreamPage { from, to, direction: self.direction, budget: ResponseBudget::new(self.limit), events: Vec::new() }
     }
 
-    /// Tokens stay the same where nothing is left in their direction.
+    /// Builds the response body. If no events are left in a token's direction, the same token is returned again.
     pub fn reply(&self, page: StreamPage) -> Value {
         let StreamPage { from, mut events, direction, .. } = page;
         if direction == Direction::Backward {
             events.reverse();
         }
-        let nowhere = self.token.map_or(from, |token| token.cursor);
-        let backward = events.first().map_or(nowhere, |event| event.at);
-        let forward = events.last().map_or(nowhere, |event| event.at.next());
-        let shown: Vec<Value> = events
+        let unchanged = self.token.map_or(from, |token| token.cursor);
+        let backward = events.first().map_or(unchanged, |event| event.at);
+        let forward = events.last().map_or(unchanged, |event| event.at.next());
+        let entries: Vec<Value> = events
             .iter()
             .map(|event| {
                 json!({ "timestamp": event.at.at_ms, "message": event.message, "ingestionTime": event.ingested_ms })
             })
             .collect();
-        let token = |direction, cursor| StreamToken { direction, cursor }.text();
+        let token = |direction, cursor| StreamToken { direction, cursor }.encode();
         json!({
-            "events": shown,
+            "events": entries,
             "nextForwardToken": token(Direction::Forward, forward),
             "nextBackwardToken": token(Direction::Backward, backward),
         })
     }
 }
 
-/// What GetLogEvents has gathered of a stream, and from where to where it reads.
+/// Collects the events of one GetLogEvents response, within a range of the stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StreamPage {
-    /// The first place that is read.
+    /// The start of the range to read, inclusive.
     pub from: Cursor,
-    /// Behind the last one; `None`: up to the end.
+    /// The end of the range to read, exclusive. `None` means the end of the stream.
     pub to: Option<Cursor>,
+    /// The direction in which the range is read.
     pub direction: Direction,
-    room: Room,
-    /// In the order in which they were read.
+    budget: ResponseBudget,
+    /// The collected events, in the order in which they were read.
     events: Vec<Event>,
 }
 
 impl StreamPage {
-    /// Takes an event, the next one in the direction; `false`: there is no room, or it is beyond the bounds, and so is what follows.
-    pub fn take(&mut self, event: Event) -> bool {
-        let (is_before, is_behind) = (event.at < self.from, self.to.is_some_and(|to| event.at >= to));
+    /// Offers the next event in reading order. Returns `false` if reading should stop, because the page is full or the
+    /// event is past the end of the range.
+    pub fn offer(&mut self, event: Event) -> bool {
+        let (is_before, is_after) = (event.at < self.from, self.to.is_some_and(|to| event.at >= to));
         match self.direction {
             Direction::Forward if is_before => return true,
-            Direction::Backward if is_behind => return true,
-            _ if is_before || is_behind => return false,
+            Direction::Backward if is_after => return true,
+            _ if is_before || is_after => return false,
             _ => {}
         }
-        if !self.room.takes(&event.message) {
+        if !self.budget.try_reserve(&event.message) {
             return false;
         }
         self.events.push(event);
@@ -157,23 +164,26 @@ impl StreamPage {
     }
 }
 
-/// A checked FilterLogEvents. `interleaved` and `startFromHead` have no effect: events are always told in the order of their times,
-/// from the first one on; nor has `unmask`, as nothing is masked.
+/// A validated FilterLogEvents request. `interleaved` and `startFromHead` are ignored, because events are always
+/// returned oldest first. `unmask` is ignored, because log data is never masked.
 #[derive(Clone, PartialEq, Debug)]
 pub struct FilterLogEvents {
+    /// The name of the log group.
     pub group: String,
-    /// The streams that are asked for; `None`: all.
+    /// The streams to search (`logStreamNames`), or `None` for all.
     pub names: Option<Vec<String>>,
+    /// Restricts the search to streams whose names start with this prefix (`logStreamNamePrefix`).
     pub prefix: Option<String>,
     start_ms: u64,
-    /// The last moment that is asked for.
+    /// The end of the requested time range (`endTime`), inclusive.
     end_ms: Option<u64>,
     pattern: FilterPattern,
-    from: Place,
+    from: GroupCursor,
     limit: usize,
 }
 
 impl FilterLogEvents {
+    /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<FilterLogEvents, LogsError> {
         let request = reader::read(body, &FILTER)?;
         let members = request.members();
@@ -190,7 +200,7 @@ impl FilterLogEvents {
         if end_ms.is_some_and(|end_ms| end_ms < start_ms) {
             return Err(LogsError::invalid("End time should not be less than start time"));
         }
-        let from = members.text("nextToken").map(PlaceToken::read).transpose()?;
+        let from = members.text("nextToken").map(SearchToken::parse).transpose()?;
         Ok(FilterLogEvents {
             group: names::group(members)?,
             names,
@@ -203,14 +213,14 @@ impl FilterLogEvents {
         })
     }
 
-    /// The same as no request's body: of all streams of a group.
-    pub fn of_group(
+    /// Builds a search of all streams of a group directly, without a request body.
+    pub fn for_group(
         group: &str,
         pattern: &str,
         start_ms: u64,
         token: Option<&str>,
     ) -> Result<FilterLogEvents, LogsError> {
-        let from = token.map(PlaceToken::read).transpose()?;
+        let from = token.map(SearchToken::parse).transpose()?;
         Ok(FilterLogEvents {
             group: group.to_owned(),
             names: None,
@@ -223,58 +233,65 @@ impl FilterLogEvents {
         })
     }
 
-    /// Whether a stream is asked for.
-    pub fn takes_stream(&self, name: &str) -> bool {
-        self.names.as_ref().is_none_or(|names| names.iter().any(|asked| asked == name))
+    /// Returns whether the request includes the stream with this name.
+    pub fn includes_stream(&self, name: &str) -> bool {
+        self.names.as_ref().is_none_or(|names| names.iter().any(|requested| requested == name))
             && self.prefix.as_ref().is_none_or(|prefix| name.starts_with(prefix))
     }
 
-    /// Where the search begins. `kept_since_ms`: what was before is not shown any more.
-    pub fn begin(&self, kept_since_ms: u64) -> Searched<'_> {
-        let start = Place { at_ms: self.start_ms.max(kept_since_ms), ..Place::default() };
-        Searched { input: self, place: self.from.clone().max(start), room: Room::new(self.limit), events: Vec::new() }
+    /// Starts the search. Events before `retention_cutoff_ms` have expired and are excluded.
+    pub fn begin(&self, retention_cutoff_ms: u64) -> EventSearch<'_> {
+        let start = GroupCursor { at_ms: self.start_ms.max(retention_cutoff_ms), ..GroupCursor::default() };
+        EventSearch {
+            input: self,
+            position: self.from.clone().max(start),
+            budget: ResponseBudget::new(self.limit),
+            events: Vec::new(),
+        }
     }
 }
 
-/// What a search has found so far, and how far it has come.
+/// A FilterLogEvents search in progress: the matching events so far, and the position reached.
 #[derive(Clone, Debug)]
-pub struct Searched<'i> {
+pub struct EventSearch<'i> {
     input: &'i FilterLogEvents,
-    /// All in front of it was looked at.
-    place: Place,
-    room: Room,
+    /// All events before this position have been examined.
+    position: GroupCursor,
+    budget: ResponseBudget,
     events: Vec<(String, String, Event)>,
 }
 
-impl Searched<'_> {
-    pub fn place(&self) -> &Place {
-        &self.place
+impl EventSearch<'_> {
+    /// Returns the position before which all events have been examined.
+    pub fn position(&self) -> &GroupCursor {
+        &self.position
     }
 
-    /// The last moment that is asked for.
+    /// Returns the inclusive end of the requested time range, in milliseconds since the Unix epoch.
     pub fn end_ms(&self) -> u64 {
         self.input.end_ms.unwrap_or(u64::MAX)
     }
 
-    /// Looks at the next event of all streams; `false`: there is no room for it.
-    pub fn look(&mut self, stream: &str, stream_id: &str, event: Event) -> bool {
-        let at = Place { at_ms: event.at.at_ms, stream: stream.to_owned(), number: event.at.number };
-        debug_assert!(at >= self.place, "events are looked at in their order");
+    /// Examines the next event, in the merged order of all streams. Returns `false` if it matches but the response is
+    /// full.
+    pub fn offer(&mut self, stream: &str, stream_id: &str, event: Event) -> bool {
+        let at = GroupCursor { at_ms: event.at.at_ms, stream: stream.to_owned(), number: event.at.number };
+        debug_assert!(at >= self.position, "events must be offered in order");
         if self.input.pattern.matches(&event.message) {
-            if !self.room.takes(&event.message) {
-                self.place = at;
+            if !self.budget.try_reserve(&event.message) {
+                self.position = at;
                 return false;
             }
             let id = event.at.event_id(stream_id);
             self.events.push((stream.to_owned(), id, event));
         }
-        self.place = Place { number: at.number + 1, ..at };
+        self.position = GroupCursor { number: at.number + 1, ..at };
         true
     }
 
-    /// What was found; each with its stream and its id. `is_done`: there is nothing more to look at.
+    /// Builds the response body from the matching events. Unless `is_done` is set, it includes a `nextToken`.
     pub fn reply(&self, is_done: bool) -> Value {
-        let shown: Vec<Value> = self
+        let entries: Vec<Value> = self
             .events
             .iter()
             .map(|(stream, id, event)| {
@@ -287,19 +304,19 @@ impl Searched<'_> {
                 })
             })
             .collect();
-        let mut body = json!({ "events": shown, "searchedLogStreams": [] });
+        let mut body = json!({ "events": entries, "searchedLogStreams": [] });
         if let Some(token) = self.next_token(is_done) {
             body["nextToken"] = token.into();
         }
         body
     }
 
-    /// The token with which the search goes on.
+    /// Returns the token for continuing the search, or `None` if the search is done.
     pub fn next_token(&self, is_done: bool) -> Option<String> {
-        (!is_done).then(|| PlaceToken(self.place.clone()).text())
+        (!is_done).then(|| SearchToken(self.position.clone()).encode())
     }
 
-    /// Streams, ids and events that were found.
+    /// Returns the matching events as (stream name, event ID, event).
     pub fn into_events(self) -> Vec<(String, String, Event)> {
         self.events
     }
@@ -309,21 +326,21 @@ fn limit(members: Members<'_>) -> usize {
     members.unsigned("limit").and_then(|limit| usize::try_from(limit).ok()).unwrap_or(EVENTS_MAX).min(EVENTS_MAX)
 }
 
-/// How much more a reply takes.
+/// The number of events and bytes that still fit in a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Room {
+struct ResponseBudget {
     events: usize,
     bytes: usize,
 }
 
-impl Room {
-    fn new(events: usize) -> Room {
-        Room { events, bytes: BYTES_MAX }
+impl ResponseBudget {
+    fn new(events: usize) -> ResponseBudget {
+        ResponseBudget { events, bytes: BYTES_MAX }
     }
 
-    fn takes(&mut self, message: &str) -> bool {
-        let bytes = message.len() + EVENT_BYTES;
-        // No event is longer than a reply may be.
+    fn try_reserve(&mut self, message: &str) -> bool {
+        let bytes = message.len() + EVENT_OVERHEAD_BYTES;
+        // A single event is never larger than a response, so the first event always fits.
         if self.events == 0 || bytes > self.bytes {
             return false;
         }

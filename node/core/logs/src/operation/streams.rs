@@ -9,13 +9,14 @@ use crate::{
 use serde_json::{Value, json};
 use stator_api::{
     arn::Owner,
-    reader::{self, Member, Names, Shape, Structure},
+    reader::{self, Member, Shape, StringRule, Structure},
 };
 
-/// Most streams of a group that are put in the order of their last events, or searched without a prefix.
+/// The maximum number of a group's streams that are loaded to sort them by last event, or to search them without a
+/// prefix.
 pub const STREAMS_MAX: usize = 50_000;
 
-static ORDER: Shape = Shape::String(Names::Enum(&["LogStreamName", "LastEventTime"]));
+static ORDER: Shape = Shape::String(StringRule::Enum(&["LogStreamName", "LastEventTime"]));
 
 static DESCRIBE: Structure = Structure {
     name: "DescribeLogStreamsRequest",
@@ -35,19 +36,22 @@ static DELETE: Structure = Structure {
     members: &[GROUP_NAME_REQUIRED, Member::required("logStreamName", &STREAM)],
 };
 
-/// A checked DescribeLogStreams.
+/// A validated DescribeLogStreams request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DescribeLogStreams {
+    /// The name of the log group.
     pub group: String,
+    /// Restricts the result to streams whose names start with this prefix (`logStreamNamePrefix`).
     pub prefix: Option<String>,
     by_last_event: bool,
     descending: bool,
-    /// Time, if they are ordered by it, and name of the last that was shown.
+    /// The sort key of the previous page's last stream: its last event time (0 when sorting by name) and its name.
     after: Option<(u64, String)>,
     limit: usize,
 }
 
 impl DescribeLogStreams {
+    /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<DescribeLogStreams, LogsError> {
         let request = reader::read(body, &DESCRIBE)?;
         let members = request.members();
@@ -71,7 +75,7 @@ impl DescribeLogStreams {
         (if self.by_last_event { stream.last_ms } else { 0 }, stream.name.clone())
     }
 
-    /// `streams`: all with the prefix.
+    /// Builds the response body. `streams` must contain all of the group's streams that match the prefix.
     pub fn reply(&self, streams: Vec<Stream>, owner: &Owner) -> Value {
         let mut ordered: Vec<((u64, String), Stream)> = streams
             .into_iter()
@@ -83,8 +87,8 @@ impl DescribeLogStreams {
         ordered.sort_by(|(one, _), (other, _)| if self.descending { other.cmp(one) } else { one.cmp(other) });
         let more = ordered.len() > self.limit;
         ordered.truncate(self.limit);
-        let shown: Vec<Value> = ordered.iter().map(|(_, stream)| shown(stream, &self.group, owner)).collect();
-        let mut body = json!({ "logStreams": shown });
+        let entries: Vec<Value> = ordered.iter().map(|(_, stream)| stream_json(stream, &self.group, owner)).collect();
+        let mut body = json!({ "logStreams": entries });
         if let (true, Some(((at_ms, name), _))) = (more, ordered.last()) {
             body["nextToken"] = format!("{at_ms}/{name}").into();
         }
@@ -100,7 +104,7 @@ fn read_token(text: &str) -> Result<(u64, String), LogsError> {
     read().ok_or_else(LogsError::bad_token)
 }
 
-fn shown(stream: &Stream, group: &str, owner: &Owner) -> Value {
+fn stream_json(stream: &Stream, group: &str, owner: &Owner) -> Value {
     json!({
         "logStreamName": stream.name,
         "creationTime": stream.created_ms,
@@ -108,19 +112,22 @@ fn shown(stream: &Stream, group: &str, owner: &Owner) -> Value {
         "lastEventTimestamp": stream.last_ms,
         "lastIngestionTime": stream.ingested_ms,
         "arn": format!("{}:log-stream:{}", group_arn(group, owner), stream.name),
-        // "always reported as zero" (AWS API reference, LogStream).
+        // The AWS API reference (LogStream) says that `storedBytes` is "always reported as zero".
         "storedBytes": 0,
     })
 }
 
-/// A checked DeleteLogStream.
+/// A validated DeleteLogStream request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteLogStream {
+    /// The name of the log group (`logGroupName`).
     pub group: String,
+    /// The name of the stream to delete (`logStreamName`).
     pub stream: String,
 }
 
 impl DeleteLogStream {
+    /// Parses and validates the request body.
     pub fn parse(body: &[u8]) -> Result<DeleteLogStream, LogsError> {
         let request = reader::read(body, &DELETE)?;
         let own = |name: &str| request.members().text(name).unwrap_or_default().to_owned();

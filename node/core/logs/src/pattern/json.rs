@@ -1,20 +1,23 @@
-//! Patterns of fields: `{ ($.user.id = 1) && ($.paths[0] = "/a*") }`.
+//! Filter patterns for the fields of JSON log events, such as `{ ($.user.id = 1) && ($.paths[0] = "/a*") }`.
 
 use super::{PatternError, terms::unquote};
 use serde_json::Value;
 
-/// How deep parentheses may go.
+/// The maximum nesting depth of parentheses.
 const DEPTH_MAX: usize = 32;
 
-/// A pattern between braces.
+/// A parsed JSON filter pattern, which is written between braces.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Expression {
+    /// Matches if all operands match (`&&`).
     All(Vec<Expression>),
+    /// Matches if any operand matches (`||`).
     Any(Vec<Expression>),
+    /// Matches if the selected fields satisfy the test.
     Test(Selector, Test),
 }
 
-/// Steps from the root of a message.
+/// A path from the root of a JSON message to one or more fields, such as `$.user.id`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Selector(Vec<Step>);
 
@@ -22,30 +25,42 @@ pub struct Selector(Vec<Step>);
 enum Step {
     Member(String),
     Element(usize),
-    /// `*`: whatever is there.
+    /// The wildcard `*`, which selects every member or element.
     Each,
 }
 
-/// What is asked of a field.
+/// A condition on a JSON field.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Test {
+    /// The field equals the literal (`=`).
     Equals(Literal),
+    /// The field is a string, number or boolean that differs from the literal (`!=`).
     Differs(Literal),
+    /// The field is a number that compares with this bound as specified.
     Compare(Comparison, f64),
+    /// The field is null (`IS NULL`).
     IsNull,
+    /// The field is this boolean (`IS TRUE` or `IS FALSE`).
     Is(bool),
+    /// The field is absent (`NOT EXISTS`).
     NotExists,
 }
 
+/// An operator that compares numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Comparison {
+    /// The operator `<`.
     Less,
+    /// The operator `<=`.
     LessOrEqual,
+    /// The operator `>`.
     Greater,
+    /// The operator `>=`.
     GreaterOrEqual,
 }
 
-/// What a field is held against: a text, in which `*` stands for anything, and the number that it is, if it stood without quotes.
+/// The value that a field is compared with: a text in which `*` is a wildcard, and also its numeric value if it is an
+/// unquoted number.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Literal {
     text: String,
@@ -55,12 +70,12 @@ pub struct Literal {
 impl Expression {
     pub(super) fn parse(text: &str) -> Result<Expression, PatternError> {
         let inner = text.strip_prefix('{').and_then(|text| text.strip_suffix('}'));
-        let inner = inner.ok_or(PatternError::Invalid("a brace has no end"))?;
+        let inner = inner.ok_or(PatternError::Invalid("missing closing brace"))?;
         let mut parser = Parser { rest: inner.trim() };
-        let expression = parser.any(0)?;
+        let expression = parser.disjunction(0)?;
         match parser.rest {
             "" => Ok(expression),
-            _ => Err(PatternError::Invalid("something stands behind the expression")),
+            _ => Err(PatternError::Invalid("unexpected text after the expression")),
         }
     }
 
@@ -75,24 +90,25 @@ impl Expression {
 }
 
 impl Selector {
-    /// Whether one of the fields that are selected is so.
-    fn any(&self, message: &Value, is_so: &dyn Fn(&Value) -> bool) -> bool {
-        any_field(&self.0, message, is_so)
+    /// Returns whether any selected field satisfies the predicate.
+    fn any(&self, message: &Value, predicate: &dyn Fn(&Value) -> bool) -> bool {
+        any_field(&self.0, message, predicate)
     }
 }
 
-/// As deep as the selector is long, which is no longer than a pattern.
-fn any_field(steps: &[Step], value: &Value, is_so: &dyn Fn(&Value) -> bool) -> bool {
-    let Some((step, rest)) = steps.split_first() else { return is_so(value) };
+/// Applies the predicate to the fields that `steps` select. The recursion depth is bounded by the length limit of
+/// patterns.
+fn any_field(steps: &[Step], value: &Value, predicate: &dyn Fn(&Value) -> bool) -> bool {
+    let Some((step, rest)) = steps.split_first() else { return predicate(value) };
     match (step, value) {
         (Step::Member(name), Value::Object(members)) => {
-            members.get(name).is_some_and(|inner| any_field(rest, inner, is_so))
+            members.get(name).is_some_and(|inner| any_field(rest, inner, predicate))
         }
         (Step::Element(at), Value::Array(elements)) => {
-            elements.get(*at).is_some_and(|inner| any_field(rest, inner, is_so))
+            elements.get(*at).is_some_and(|inner| any_field(rest, inner, predicate))
         }
-        (Step::Each, Value::Object(members)) => members.values().any(|inner| any_field(rest, inner, is_so)),
-        (Step::Each, Value::Array(elements)) => elements.iter().any(|inner| any_field(rest, inner, is_so)),
+        (Step::Each, Value::Object(members)) => members.values().any(|inner| any_field(rest, inner, predicate)),
+        (Step::Each, Value::Array(elements)) => elements.iter().any(|inner| any_field(rest, inner, predicate)),
         _ => false,
     }
 }
@@ -116,22 +132,22 @@ impl Test {
 }
 
 impl Literal {
-    /// `None`: the field is nothing that a text or a number could be compared with.
+    /// Compares the literal with a field. Returns `None` if the field is null, an array or an object.
     fn equals(&self, field: &Value) -> Option<bool> {
         match field {
-            Value::String(text) => Some(is_like(&self.text, text)),
+            Value::String(text) => Some(matches_wildcard(&self.text, text)),
             Value::Number(number) => {
                 let is_same = self.number.is_some_and(|own| number.as_f64() == Some(own));
-                Some(is_same || is_like(&self.text, &number.to_string()))
+                Some(is_same || matches_wildcard(&self.text, &number.to_string()))
             }
-            Value::Bool(flag) => Some(is_like(&self.text, if *flag { "true" } else { "false" })),
+            Value::Bool(flag) => Some(matches_wildcard(&self.text, if *flag { "true" } else { "false" })),
             Value::Null | Value::Array(_) | Value::Object(_) => None,
         }
     }
 }
 
-/// Whether a text is as the pattern says, in which `*` stands for any number of characters. No backtracking beyond the last one.
-fn is_like(pattern: &str, text: &str) -> bool {
+/// Returns whether `text` matches `pattern`, in which `*` stands for any number of characters. It does not backtrack.
+fn matches_wildcard(pattern: &str, text: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = text.strip_prefix(first) else { return false };
@@ -151,14 +167,14 @@ struct Parser<'t> {
 }
 
 impl Parser<'_> {
-    fn takes(&mut self, word: &str) -> bool {
+    fn consume(&mut self, word: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(word) else { return false };
         self.rest = rest.trim_start();
         true
     }
 
-    /// A word of the language, of which no other begins so.
-    fn takes_word(&mut self, word: &str) -> bool {
+    /// Consumes a keyword, ignoring case, unless it is only the start of a longer word.
+    fn consume_keyword(&mut self, word: &str) -> bool {
         let Some((begin, rest)) = self.rest.split_at_checked(word.len()) else { return false };
         let ends = rest.chars().next().is_none_or(|next| !next.is_alphanumeric());
         let taken = begin.eq_ignore_ascii_case(word) && ends;
@@ -168,29 +184,33 @@ impl Parser<'_> {
         taken
     }
 
-    fn any(&mut self, depth: usize) -> Result<Expression, PatternError> {
-        let mut parts = vec![self.all(depth)?];
-        while self.takes("||") {
-            parts.push(self.all(depth)?);
+    fn disjunction(&mut self, depth: usize) -> Result<Expression, PatternError> {
+        let mut parts = vec![self.conjunction(depth)?];
+        while self.consume("||") {
+            parts.push(self.conjunction(depth)?);
         }
         Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::Any(parts) })
     }
 
-    fn all(&mut self, depth: usize) -> Result<Expression, PatternError> {
-        let mut parts = vec![self.one(depth)?];
-        while self.takes("&&") {
-            parts.push(self.one(depth)?);
+    fn conjunction(&mut self, depth: usize) -> Result<Expression, PatternError> {
+        let mut parts = vec![self.operand(depth)?];
+        while self.consume("&&") {
+            parts.push(self.operand(depth)?);
         }
         Ok(if parts.len() == 1 { parts.remove(0) } else { Expression::All(parts) })
     }
 
-    fn one(&mut self, depth: usize) -> Result<Expression, PatternError> {
+    fn operand(&mut self, depth: usize) -> Result<Expression, PatternError> {
         if depth == DEPTH_MAX {
-            return Err(PatternError::Invalid("parentheses go too deep"));
+            return Err(PatternError::Invalid("parentheses are nested too deeply"));
         }
-        if self.takes("(") {
-            let inner = self.any(depth + 1)?;
-            return if self.takes(")") { Ok(inner) } else { Err(PatternError::Invalid("a parenthesis has no end")) };
+        if self.consume("(") {
+            let inner = self.disjunction(depth + 1)?;
+            return if self.consume(")") {
+                Ok(inner)
+            } else {
+                Err(PatternError::Invalid("missing closing parenthesis"))
+            };
         }
         let selector = self.selector()?;
         let test = self.test()?;
@@ -198,20 +218,20 @@ impl Parser<'_> {
     }
 
     fn selector(&mut self) -> Result<Selector, PatternError> {
-        self.rest = self.rest.strip_prefix('$').ok_or(PatternError::Invalid("a field begins with $"))?;
+        self.rest = self.rest.strip_prefix('$').ok_or(PatternError::Invalid("a field selector must start with $"))?;
         let mut steps = Vec::new();
         loop {
             if let Some(rest) = self.rest.strip_prefix('.') {
                 // `$.[0]` is the same as `$[0]`.
                 if !rest.starts_with('[') {
                     let end = rest.find(|next: char| next.is_whitespace() || ".[=!<>()&|{}\"".contains(next));
-                    let (name, behind) = rest.split_at(end.unwrap_or(rest.len()));
+                    let (name, tail) = rest.split_at(end.unwrap_or(rest.len()));
                     steps.push(match name {
-                        "" => return Err(PatternError::Invalid("a field has no name")),
+                        "" => return Err(PatternError::Invalid("missing field name")),
                         "*" => Step::Each,
                         name => Step::Member(name.to_owned()),
                     });
-                    self.rest = behind;
+                    self.rest = tail;
                     continue;
                 }
                 self.rest = rest;
@@ -221,14 +241,14 @@ impl Parser<'_> {
             steps.push(self.element()?);
         }
         if steps.is_empty() {
-            return Err(PatternError::Invalid("a field has no name"));
+            return Err(PatternError::Invalid("missing field name"));
         }
         self.rest = self.rest.trim_start();
         Ok(Selector(steps))
     }
 
     fn element(&mut self) -> Result<Step, PatternError> {
-        const NO_END: PatternError = PatternError::Invalid("a bracket has no end");
+        const NO_END: PatternError = PatternError::Invalid("missing closing bracket");
         if let Some(quoted) = self.rest.strip_prefix('"') {
             let (name, rest) = unquote(quoted)?;
             self.rest = rest.strip_prefix(']').ok_or(NO_END)?;
@@ -238,27 +258,30 @@ impl Parser<'_> {
         self.rest = rest;
         match inner {
             "*" => Ok(Step::Each),
-            digits => digits.parse().map(Step::Element).map_err(|_| PatternError::Invalid("a place is no number")),
+            digits => digits
+                .parse()
+                .map(Step::Element)
+                .map_err(|_| PatternError::Invalid("an array index must be a number or *")),
         }
     }
 
     fn test(&mut self) -> Result<Test, PatternError> {
-        if self.takes_word("IS") {
+        if self.consume_keyword("IS") {
             return match () {
-                () if self.takes_word("NULL") => Ok(Test::IsNull),
-                () if self.takes_word("TRUE") => Ok(Test::Is(true)),
-                () if self.takes_word("FALSE") => Ok(Test::Is(false)),
-                () => Err(PatternError::Invalid("behind IS stands NULL, TRUE or FALSE")),
+                () if self.consume_keyword("NULL") => Ok(Test::IsNull),
+                () if self.consume_keyword("TRUE") => Ok(Test::Is(true)),
+                () if self.consume_keyword("FALSE") => Ok(Test::Is(false)),
+                () => Err(PatternError::Invalid("IS must be followed by NULL, TRUE or FALSE")),
             };
         }
-        if self.takes_word("NOT") {
-            return if self.takes_word("EXISTS") {
+        if self.consume_keyword("NOT") {
+            return if self.consume_keyword("EXISTS") {
                 Ok(Test::NotExists)
             } else {
-                Err(PatternError::Invalid("behind NOT stands EXISTS"))
+                Err(PatternError::Invalid("NOT must be followed by EXISTS"))
             };
         }
-        if self.takes("!=") {
+        if self.consume("!=") {
             return self.literal().map(Test::Differs);
         }
         for (operator, comparison) in [
@@ -267,15 +290,18 @@ impl Parser<'_> {
             ("<", Comparison::Less),
             (">", Comparison::Greater),
         ] {
-            if self.takes(operator) {
+            if self.consume(operator) {
                 let number = self.literal()?.number;
-                return Ok(Test::Compare(comparison, number.ok_or(PatternError::Invalid("only numbers are ordered"))?));
+                return Ok(Test::Compare(
+                    comparison,
+                    number.ok_or(PatternError::Invalid("the operators <, <=, > and >= require a number"))?,
+                ));
             }
         }
-        if self.takes("=") {
+        if self.consume("=") {
             return self.literal().map(Test::Equals);
         }
-        Err(PatternError::Invalid("a field has no operator"))
+        Err(PatternError::Invalid("missing operator after a field selector"))
     }
 
     fn literal(&mut self) -> Result<Literal, PatternError> {
@@ -287,10 +313,10 @@ impl Parser<'_> {
         let end = self.rest.find(|next: char| next.is_whitespace() || "()&|{}\"".contains(next));
         let (text, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
         if text.is_empty() {
-            return Err(PatternError::Invalid("there is no value"));
+            return Err(PatternError::Invalid("missing value after an operator"));
         }
         if text.starts_with('%') {
-            return Err(PatternError::NotYet("regular expressions"));
+            return Err(PatternError::Unsupported("regular expressions"));
         }
         self.rest = rest.trim_start();
         let number = text.parse().ok().filter(|number: &f64| number.is_finite());
@@ -313,8 +339,8 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_selected_and_compared() {
-        for (pattern, is_taken) in [
+    fn json_pattern_selects_and_compares_fields() {
+        for (pattern, expected) in [
             (r#"{ $.eventType = "UpdateTrail" }"#, true),
             (r#"{ $.eventType = UpdateTrail }"#, true),
             (r#"{ $.eventType = "Update" }"#, false),
@@ -345,17 +371,17 @@ mod tests {
             (r#"{ $.empty = "" }"#, true),
             (r#"{ $.* = 400 }"#, true),
             (r#"{ $.objectList = "*" }"#, false),
-            // && binds closer than ||.
+            // `&&` has higher precedence than `||`.
             (r#"{ $.open IS TRUE || $.open IS FALSE && $.open IS FALSE }"#, true),
             (r#"{ ($.open IS TRUE || $.open IS FALSE) && $.open IS FALSE }"#, false),
         ] {
-            assert_eq!(matches(pattern, MESSAGE), is_taken, "{pattern}");
+            assert_eq!(matches(pattern, MESSAGE), expected, "{pattern}");
         }
         assert!(!matches("{ $.a NOT EXISTS }", "no JSON"));
     }
 
     #[test]
-    fn what_is_no_pattern_is_told() {
+    fn invalid_json_patterns_are_rejected() {
         for pattern in [
             "{",
             "{}",
@@ -374,28 +400,28 @@ mod tests {
         ] {
             assert!(matches!(FilterPattern::parse(pattern), Err(PatternError::Invalid(_))), "{pattern}");
         }
-        assert_eq!(FilterPattern::parse("{ $.a = %x% }"), Err(PatternError::NotYet("regular expressions")));
+        assert_eq!(FilterPattern::parse("{ $.a = %x% }"), Err(PatternError::Unsupported("regular expressions")));
         let deep = format!("{{ {}$.a = 1{} }}", "(".repeat(200), ")".repeat(200));
-        assert_eq!(FilterPattern::parse(&deep), Err(PatternError::Invalid("parentheses go too deep")));
+        assert_eq!(FilterPattern::parse(&deep), Err(PatternError::Invalid("parentheses are nested too deeply")));
     }
 
-    /// The meaning of `*`, by trying everything.
-    fn is_like_by_trying(pattern: &[u8], text: &[u8]) -> bool {
+    /// A brute-force reference implementation of `*` wildcard matching.
+    fn reference_wildcard_match(pattern: &[u8], text: &[u8]) -> bool {
         match pattern.split_first() {
             None => text.is_empty(),
-            Some((b'*', rest)) => (0..=text.len()).any(|at| is_like_by_trying(rest, &text[at..])),
-            Some((byte, rest)) => text.first() == Some(byte) && is_like_by_trying(rest, &text[1..]),
+            Some((b'*', rest)) => (0..=text.len()).any(|at| reference_wildcard_match(rest, &text[at..])),
+            Some((byte, rest)) => text.first() == Some(byte) && reference_wildcard_match(rest, &text[1..]),
         }
     }
 
     proptest! {
         #[test]
-        fn asterisks_stand_for_anything(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
-            prop_assert_eq!(is_like(&pattern, &text), is_like_by_trying(pattern.as_bytes(), text.as_bytes()));
+        fn wildcard_matching_agrees_with_reference_implementation(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
+            prop_assert_eq!(matches_wildcard(&pattern, &text), reference_wildcard_match(pattern.as_bytes(), text.as_bytes()));
         }
 
         #[test]
-        fn reading_ends_for_any_text(pattern in r#"\{[ $.a1=!<>&|()\[\]"*-]{0,40}\}"#, message in ".{0,30}") {
+        fn arbitrary_json_pattern_is_parsed_and_matched_without_panic(pattern in r#"\{[ $.a1=!<>&|()\[\]"*-]{0,40}\}"#, message in ".{0,30}") {
             if let Ok(pattern) = FilterPattern::parse(&pattern) {
                 pattern.matches(&message);
             }

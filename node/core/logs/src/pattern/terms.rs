@@ -1,13 +1,14 @@
-//! Patterns of terms: `all of "these words" -without ?or ?any`.
+//! Filter patterns made of terms, such as `required "exact phrase" -excluded ?either ?or`.
 
 use super::PatternError;
 
-/// What a message must have, and must not.
+/// The terms that a log message must or must not contain.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
     all: Vec<String>,
     none: Vec<String>,
-    /// One of these is enough; not looked at beside others, as at AWS.
+    /// Optional (`?`) terms, of which a message must contain one. As on AWS, they are ignored if the pattern has other
+    /// terms.
     any: Vec<String>,
 }
 
@@ -16,14 +17,14 @@ impl Terms {
         let mut terms = Terms::default();
         let mut rest = text.trim_start();
         while !rest.is_empty() {
-            let (kind, behind) = match rest.as_bytes()[0] {
+            let (kind, tail) = match rest.as_bytes()[0] {
                 b'-' => (&mut terms.none, &rest[1..]),
                 b'?' => (&mut terms.any, &rest[1..]),
                 _ => (&mut terms.all, rest),
             };
-            let (term, behind) = term(behind)?;
+            let (term, tail) = term(tail)?;
             kind.push(term);
-            rest = behind.trim_start();
+            rest = tail.trim_start();
         }
         Ok(terms)
     }
@@ -37,30 +38,31 @@ impl Terms {
     }
 }
 
-/// The term at the beginning, and what stands behind it.
+/// Parses the term at the start of `text`, and returns it with the remaining text.
 fn term(text: &str) -> Result<(String, &str), PatternError> {
     if let Some(quoted) = text.strip_prefix('"') {
         let (term, rest) = unquote(quoted)?;
         if !rest.is_empty() && !rest.starts_with(char::is_whitespace) {
-            return Err(PatternError::Invalid("behind a phrase there is no blank"));
+            return Err(PatternError::Invalid("a quoted phrase must be followed by a space"));
         }
         return Ok((term, rest));
     }
     let end = text.find(char::is_whitespace).unwrap_or(text.len());
     let (term, rest) = text.split_at(end);
     if term.is_empty() {
-        return Err(PatternError::Invalid("behind - or ? there is no term"));
+        return Err(PatternError::Invalid("- or ? must be followed by a term"));
     }
     if term.len() > 1 && term.starts_with('%') && term.ends_with('%') {
-        return Err(PatternError::NotYet("regular expressions"));
+        return Err(PatternError::Unsupported("regular expressions"));
     }
     if term.contains('"') {
-        return Err(PatternError::Invalid("a quotation mark stands inside of a term"));
+        return Err(PatternError::Invalid("unexpected quotation mark inside a term"));
     }
     Ok((term.to_owned(), rest))
 }
 
-/// The text up to the next quotation mark, and what stands behind that. A backslash takes the next character as it is.
+/// Returns the text up to the next quotation mark, and the text after that mark. A backslash escapes the next
+/// character.
 pub(super) fn unquote(text: &str) -> Result<(String, &str), PatternError> {
     let mut unquoted = String::new();
     let mut characters = text.char_indices();
@@ -71,7 +73,7 @@ pub(super) fn unquote(text: &str) -> Result<(String, &str), PatternError> {
             character => unquoted.push(character),
         }
     }
-    Err(PatternError::Invalid("a phrase has no end"))
+    Err(PatternError::Invalid("missing closing quotation mark"))
 }
 
 #[cfg(test)]
@@ -84,10 +86,10 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_the_guide() {
+    fn term_patterns_match_as_in_the_aws_user_guide() {
         let requests =
             ["[ERROR 400] BAD REQUEST", "[ERROR 401] UNAUTHORIZED REQUEST", "[INFO] REQUEST DONE", "[WARN] x"];
-        for (pattern, taken) in [
+        for (pattern, expected_matches) in [
             ("", [true, true, true, true]),
             ("  ", [true, true, true, true]),
             ("ERROR", [true, true, false, false]),
@@ -102,30 +104,30 @@ mod tests {
             ("?INFO REQUEST", [true, true, true, false]),
             ("\"[WARN]\"", [false, false, false, true]),
         ] {
-            assert_eq!(requests.map(|message| matches(pattern, message)), taken, "{pattern}");
+            assert_eq!(requests.map(|message| matches(pattern, message)), expected_matches, "{pattern}");
         }
         assert!(matches(r#""say \"no\"""#, r#"they say "no" again"#));
     }
 
     #[test]
-    fn what_is_no_pattern_is_told() {
+    fn invalid_or_unsupported_term_patterns_are_rejected() {
         for (pattern, error) in [
-            ("\"no end", PatternError::Invalid("a phrase has no end")),
-            ("-", PatternError::Invalid("behind - or ? there is no term")),
-            ("a\"b\"", PatternError::Invalid("a quotation mark stands inside of a term")),
-            ("\"a\"b", PatternError::Invalid("behind a phrase there is no blank")),
-            ("%a.b%", PatternError::NotYet("regular expressions")),
-            ("a %b%", PatternError::NotYet("regular expressions")),
-            ("[a, b]", PatternError::NotYet("space-delimited fields")),
+            ("\"no end", PatternError::Invalid("missing closing quotation mark")),
+            ("-", PatternError::Invalid("- or ? must be followed by a term")),
+            ("a\"b\"", PatternError::Invalid("unexpected quotation mark inside a term")),
+            ("\"a\"b", PatternError::Invalid("a quoted phrase must be followed by a space")),
+            ("%a.b%", PatternError::Unsupported("regular expressions")),
+            ("a %b%", PatternError::Unsupported("regular expressions")),
+            ("[a, b]", PatternError::Unsupported("space-delimited fields")),
         ] {
             assert_eq!(FilterPattern::parse(pattern), Err(error), "{pattern}");
         }
     }
 
     proptest! {
-        /// Against the meaning, said once more.
+        /// Compares term matching with an independent implementation of its rules.
         #[test]
-        fn terms_mean_what_they_say(
+        fn term_matching_agrees_with_reference_implementation(
             terms in prop::collection::vec(("[-?]?", "[ab]{1,2}", any::<bool>()), 1..4),
             message in "[ab ]{0,6}",
         ) {
@@ -145,7 +147,7 @@ mod tests {
         }
 
         #[test]
-        fn reading_ends_for_any_text(pattern in ".{0,60}", message in ".{0,30}") {
+        fn arbitrary_pattern_is_parsed_and_matched_without_panic(pattern in ".{0,60}", message in ".{0,30}") {
             if let Ok(pattern) = FilterPattern::parse(&pattern) {
                 pattern.matches(&message);
             }

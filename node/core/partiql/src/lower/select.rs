@@ -1,4 +1,4 @@
-//! SELECT: a Query for each hash key that is asked for, or a Scan.
+//! Plans a SELECT as one Query for each requested partition key, or as a Scan.
 
 use super::{KeyNames, alternatives, key_test};
 use crate::error::PartiqlError;
@@ -7,36 +7,43 @@ use stator_expression::{Comparator, Condition, KeyCondition, KeyTest, Path, Prob
 use stator_item::{Item, Value};
 use std::collections::BTreeSet;
 
-/// Most hash keys that one statement may ask for.
+/// Maximum number of partition keys that one SELECT may request.
 const HASH_KEYS_MAX: usize = 50;
 
-/// What a SELECT asks of a table or an index.
+/// The execution plan of a SELECT on a table or index.
 #[derive(Clone, PartialEq, Debug)]
 pub struct SelectPlan {
+    /// Whether the items are found by queries or by a scan.
     pub access: Access,
-    /// What the access does not cover. May name key attributes.
+    /// The part of the WHERE clause that the key conditions do not cover. It may refer to key attributes.
     pub filter: Option<Condition>,
+    /// Whether to read in descending sort key order.
     pub backward: bool,
-    /// `None`: whole items.
+    /// The selected columns, or `None` for whole items (`SELECT *`).
     pub columns: Option<Vec<Column>>,
 }
 
-/// How the items are found.
+/// The access method of a SELECT.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Access {
-    /// A Query each, one after the other.
+    /// One Query for each key condition, run in this order.
     Query(Vec<KeyCondition>),
+    /// A Scan of the whole table or index.
     Scan,
 }
 
-/// One column of the result.
+/// One column in the result of a SELECT.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Column {
+    /// The attribute name under which the column is returned.
     pub name: String,
+    /// The document path of the value in the stored item.
     pub path: Path,
 }
 
 impl Select {
+    /// Plans the SELECT for a table or index with these key attributes. Fails if ORDER BY is invalid or if too many
+    /// partition keys are requested.
     pub fn plan(self, names: &KeyNames<'_>) -> Result<SelectPlan, PartiqlError> {
         if !self.order.is_empty() && self.condition.is_none() {
             return Err(PartiqlError::OrderWithoutWhere);
@@ -54,7 +61,7 @@ impl Select {
                 columns,
             });
         };
-        let mut hashes = combined(hashes)?;
+        let mut hashes = cartesian_product(hashes)?;
         let backward = order(&self.order, names, &mut hashes)?;
         let ranges = take_ranges(&mut conjuncts, names.range);
         let key_condition = |hash: Vec<Value>| {
@@ -69,19 +76,20 @@ impl Select {
 }
 
 impl SelectPlan {
-    /// The attributes that the columns are taken from.
+    /// Returns the projection of the top-level attributes that the columns need, or `None` for `SELECT *`.
     pub fn projection(&self) -> Option<Projection> {
         let columns = self.columns.as_ref()?;
         let names: BTreeSet<&str> = columns.iter().map(|column| column.path.name()).collect();
         Some(Projection::of(names.into_iter().map(Path::attribute).collect()))
     }
 
-    /// Whether a projected item is not yet what the statement asks for: see [`SelectPlan::shape`].
+    /// Returns whether a column has a nested path, in which case projected items must be passed through
+    /// [`SelectPlan::shape`].
     pub fn reshapes(&self) -> bool {
         self.columns.iter().flatten().any(|column| !column.path.steps().is_empty())
     }
 
-    /// The columns of an item that has the attributes of the projection. What it lacks is left out.
+    /// Builds a result row from a projected item. Omits columns that the item does not have.
     pub fn shape(&self, item: &Item) -> Item {
         let columns = self.columns.iter().flatten();
         columns.filter_map(|column| Some((column.name.clone(), column.path.find(item)?.into_owned()))).collect()
@@ -89,7 +97,8 @@ impl SelectPlan {
 }
 
 impl Column {
-    /// A column has the name of its path from the last name on: `a.b[0]` is `b[0]`.
+    /// Creates the column for `path`, named after the path's last name and any indexes after it: `a.b[0]` becomes
+    /// `b[0]`.
     fn of(path: Path) -> Column {
         let mut name = path.name().to_owned();
         for step in path.steps() {
@@ -102,47 +111,50 @@ impl Column {
     }
 }
 
-/// Takes out the conditions that give the hash key: for each of its attributes, the values that will do.
+/// Removes the partition key conditions from `conjuncts` and returns the allowed values of each key attribute. Returns
+/// `None` and removes nothing if an attribute has no such condition.
 fn take_hashes(conjuncts: &mut Vec<Condition>, names: &[&str]) -> Option<Vec<Vec<Value>>> {
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     let mut hashes = Vec::new();
     for name in names {
-        let alternatives = |(place, conjunct)| Some((place, alternatives(conjunct, name)?));
-        let (place, values) = conjuncts.iter().enumerate().find_map(alternatives)?;
-        places.push(place);
+        let alternatives = |(position, conjunct)| Some((position, alternatives(conjunct, name)?));
+        let (position, values) = conjuncts.iter().enumerate().find_map(alternatives)?;
+        positions.push(position);
         hashes.push(values);
     }
-    remove(conjuncts, places);
+    remove(conjuncts, positions);
     Some(hashes)
 }
 
-/// Takes out the conditions on range attributes that a Query can have: equalities from the left, the last one of any kind.
+/// Removes and returns the sort key conditions that a Query supports: equalities on the leading attributes, then at
+/// most one test of another kind.
 fn take_ranges(conjuncts: &mut Vec<Condition>, names: &[&str]) -> Vec<(String, KeyTest)> {
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     let mut tests = Vec::new();
     for name in names {
-        let test = |(place, conjunct)| Some((place, key_test(conjunct, name)?));
-        let Some((place, test)) = conjuncts.iter().enumerate().find_map(test) else { break };
+        let test = |(position, conjunct)| Some((position, key_test(conjunct, name)?));
+        let Some((position, test)) = conjuncts.iter().enumerate().find_map(test) else { break };
         let last = !matches!(test, KeyTest::Compare(Comparator::Equal, _));
-        places.push(place);
+        positions.push(position);
         tests.push(((*name).to_owned(), test));
         if last {
             break;
         }
     }
-    remove(conjuncts, places);
+    remove(conjuncts, positions);
     tests
 }
 
-fn remove(conjuncts: &mut Vec<Condition>, mut places: Vec<usize>) {
-    places.sort_unstable();
-    for place in places.into_iter().rev() {
-        conjuncts.remove(place);
+fn remove(conjuncts: &mut Vec<Condition>, mut positions: Vec<usize>) {
+    positions.sort_unstable();
+    for position in positions.into_iter().rev() {
+        conjuncts.remove(position);
     }
 }
 
-/// All hash keys that can be made of the values of their attributes, each once.
-fn combined(attributes: Vec<Vec<Value>>) -> Result<Vec<Vec<Value>>, PartiqlError> {
+/// Returns every distinct partition key that the attributes' values can form (their Cartesian product). Fails if there
+/// are more than `HASH_KEYS_MAX`.
+fn cartesian_product(attributes: Vec<Vec<Value>>) -> Result<Vec<Vec<Value>>, PartiqlError> {
     let mut keys: Vec<Vec<Value>> = vec![Vec::new()];
     for values in attributes {
         let mut seen = BTreeSet::new();
@@ -159,7 +171,7 @@ fn combined(attributes: Vec<Vec<Value>>) -> Result<Vec<Vec<Value>>, PartiqlError
     Ok(keys)
 }
 
-/// Puts the hash keys into the order that is asked for. Whether their items are to be read backwards.
+/// Sorts the partition keys as ORDER BY requires. Returns whether items must be read in descending sort key order.
 fn order(order: &[OrderKey], names: &KeyNames<'_>, hashes: &mut [Vec<Value>]) -> Result<bool, PartiqlError> {
     let mut backward = false;
     for OrderKey { name, direction } in order {
@@ -172,7 +184,7 @@ fn order(order: &[OrderKey], names: &KeyNames<'_>, hashes: &mut [Vec<Value>]) ->
         } else if names.range.contains(&name.as_str()) {
             backward = descending;
         } else {
-            return Err(PartiqlError::OrderByOther(name.clone()));
+            return Err(PartiqlError::OrderByNonKey(name.clone()));
         }
     }
     Ok(backward)

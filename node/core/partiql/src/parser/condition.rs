@@ -1,25 +1,25 @@
-//! WHERE: tests joined by AND, OR, NOT and parentheses.
+//! Parses WHERE clauses: predicates combined with AND, OR, NOT and parentheses.
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::error::PartiqlError;
 use crate::lexer::{Keyword, TokenKind};
-use stator_expression::{Comparator, Condition, Joining, Operand, Path, Problem, Test, ValueType};
+use stator_expression::{Comparator, Condition, ConditionBuilder, Operand, Path, Problem, Test, ValueType};
 use stator_item::Value;
 
-/// A test as it is written, or its opposite.
-struct Written {
+/// A parsed predicate, and whether it is negated (as in `NOT IN`).
+struct ParsedTest {
     test: Test,
     negated: bool,
 }
 
 impl Parser<'_> {
-    /// A WHERE clause, if there is one.
-    pub(super) fn where_clause(&mut self) -> Parsed<Option<Condition>> {
+    /// Parses an optional WHERE clause.
+    pub(super) fn where_clause(&mut self) -> ParseResult<Option<Condition>> {
         if self.eat_keyword(Keyword::Where) { self.condition().map(Some) } else { Ok(None) }
     }
 
-    fn condition(&mut self) -> Parsed<Condition> {
-        let mut joining = Joining::default();
+    fn condition(&mut self) -> ParseResult<Condition> {
+        let mut joining = ConditionBuilder::default();
         loop {
             loop {
                 match () {
@@ -28,12 +28,12 @@ impl Parser<'_> {
                     () => break,
                 }
             }
-            let Written { test, negated } = self.test()?;
+            let ParsedTest { test, negated } = self.test()?;
             if negated {
                 joining.not();
             }
             joining.test(test.checked()?);
-            // A parenthesis that is not ours closes what the condition stands in.
+            // Leave an unmatched `)` to the caller: it closes the enclosing construct, such as `EXISTS(...)`.
             while self.at_symbol(")") && joining.close().is_some() {
                 self.advance();
             }
@@ -46,15 +46,15 @@ impl Parser<'_> {
         joining.finish().ok_or_else(|| self.unexpected())
     }
 
-    fn test(&mut self) -> Parsed<Written> {
+    fn test(&mut self) -> ParseResult<ParsedTest> {
         if let Some(function) = self.at_call().filter(|function| !function.eq_ignore_ascii_case("size")) {
             self.enter_call();
-            return Ok(Written { test: self.function_test(function)?, negated: false });
+            return Ok(ParsedTest { test: self.function_test(function)?, negated: false });
         }
         let operand = self.operand()?;
         if let Some(comparator) = self.comparator() {
             self.advance();
-            return Ok(Written { test: Test::Compare(comparator, operand, self.operand()?), negated: false });
+            return Ok(ParsedTest { test: Test::Compare(comparator, operand, self.operand()?), negated: false });
         }
         if self.eat_keyword(Keyword::Is) {
             return self.is_test(operand);
@@ -63,35 +63,35 @@ impl Parser<'_> {
         if self.eat_keyword(Keyword::Between) {
             let lower = self.operand()?;
             self.expect_keyword(Keyword::And)?;
-            return Ok(Written { test: Test::Between(operand, lower, self.operand()?), negated });
+            return Ok(ParsedTest { test: Test::Between(operand, lower, self.operand()?), negated });
         }
         self.expect_keyword(Keyword::In)?;
         let list = self.list()?.into_iter().map(Operand::Value).collect();
-        Ok(Written { test: Test::In(operand, list), negated })
+        Ok(ParsedTest { test: Test::In(operand, list), negated })
     }
 
-    /// `IS [NOT] MISSING` or `IS [NOT] NULL`.
-    fn is_test(&mut self, operand: Operand) -> Parsed<Written> {
+    /// Parses the rest of `IS [NOT] MISSING` or `IS [NOT] NULL`, after `IS`.
+    fn is_test(&mut self, operand: Operand) -> ParseResult<ParsedTest> {
         let Operand::Path(path) = operand else { return Err(self.unexpected()) };
         let negated = self.eat_keyword(Keyword::Not);
         if self.eat_keyword(Keyword::Missing) {
             let test = if negated { Test::Exists(path) } else { Test::NotExists(path) };
-            return Ok(Written { test, negated: false });
+            return Ok(ParsedTest { test, negated: false });
         }
         self.expect_keyword(Keyword::Null)?;
-        Ok(Written { test: Test::HasType(path, ValueType::Null), negated })
+        Ok(ParsedTest { test: Test::HasType(path, ValueType::Null), negated })
     }
 
-    /// What follows IN: `(...)`, `[...]`, `<<...>>`, or a parameter that is a list.
-    fn list(&mut self) -> Parsed<Vec<Value>> {
+    /// Parses the list after IN: `(...)`, `[...]`, `<<...>>`, or a parameter that is a list.
+    fn list(&mut self) -> ParseResult<Vec<Value>> {
         let list = match () {
             () if self.eat_symbol("(") => self.elements_until(")")?,
             () if self.eat_symbol("[") => self.elements_until("]")?,
             () if self.eat_symbol("<<") => self.elements_until(">>")?,
             () if self.at_symbol("?") => match self.value()?.into_expanded() {
                 Value::List(values) => values,
-                // Told later, as there are too few parameters.
-                _ if self.parameters_lack => vec![Value::Null],
+                // Use a dummy value. The missing parameter is reported after the whole statement is parsed.
+                _ if self.too_few_parameters => vec![Value::Null],
                 value => {
                     return Err(Problem::OperandType { operator: "IN", operand_type: value.type_name() }.into());
                 }
@@ -104,8 +104,8 @@ impl Parser<'_> {
         Ok(list)
     }
 
-    /// A path, a value or a size.
-    fn operand(&mut self) -> Parsed<Operand> {
+    /// Parses an operand: a path, a value or `size(path)`.
+    fn operand(&mut self) -> ParseResult<Operand> {
         if self.at_value() {
             return Ok(Operand::Value(self.value()?));
         }
@@ -119,8 +119,8 @@ impl Parser<'_> {
         Ok(Operand::Size(path))
     }
 
-    /// A test by a function, behind its parenthesis.
-    fn function_test(&mut self, name: &str) -> Parsed<Test> {
+    /// Parses a boolean function call, such as `begins_with`, after its opening parenthesis.
+    fn function_test(&mut self, name: &str) -> ParseResult<Test> {
         let is = |function: &str| name.eq_ignore_ascii_case(function);
         let test = match () {
             () if is("begins_with") => {
@@ -132,8 +132,8 @@ impl Parser<'_> {
                 Test::Contains(Operand::Path(path), Operand::Value(value))
             }
             () if is("attribute_type") => {
-                let (path, wanted) = self.path_and_value()?;
-                Test::HasType(path, wanted_type(&wanted)?)
+                let (path, type_name) = self.path_and_value()?;
+                Test::HasType(path, parse_value_type(&type_name)?)
             }
             () => return Err(Problem::UnknownFunction(name.to_owned()).into()),
         };
@@ -141,7 +141,7 @@ impl Parser<'_> {
         Ok(test)
     }
 
-    fn path_and_value(&mut self) -> Parsed<(Path, Value)> {
+    fn path_and_value(&mut self) -> ParseResult<(Path, Value)> {
         let path = self.path()?;
         self.expect_symbol(",")?;
         Ok((path, self.value()?))
@@ -163,8 +163,8 @@ impl Parser<'_> {
     }
 }
 
-fn wanted_type(wanted: &Value) -> Result<ValueType, PartiqlError> {
-    match wanted {
+fn parse_value_type(type_name: &Value) -> Result<ValueType, PartiqlError> {
+    match type_name {
         Value::String(name) => ValueType::named(name).ok_or_else(|| Problem::UnknownType(name.clone()).into()),
         value => Err(Problem::OperandType { operator: "attribute_type", operand_type: value.type_name() }.into()),
     }

@@ -1,14 +1,14 @@
-//! SELECT.
+//! Parses SELECT statements.
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::error::PartiqlError;
 use crate::lexer::Keyword;
 use crate::statement::{Direction, OrderKey, Select};
 use stator_expression::Path;
 
 impl Parser<'_> {
-    /// A SELECT, behind its first word.
-    pub(super) fn select(&mut self) -> Parsed<Select> {
+    /// Parses a SELECT statement after the `SELECT` keyword.
+    pub(super) fn select(&mut self) -> ParseResult<Select> {
         let columns = if self.eat_symbol("*") { None } else { Some(self.comma_separated(Parser::column)?) };
         self.expect_keyword(Keyword::From)?;
         let source = self.source()?;
@@ -21,13 +21,13 @@ impl Parser<'_> {
         Ok(Select { columns, source, condition, order })
     }
 
-    fn column(&mut self) -> Parsed<Path> {
+    fn column(&mut self) -> ParseResult<Path> {
         let Some(function) = self.at_call() else { return self.path() };
-        let (line, column) = self.place_of(self.peek());
+        let (line, column) = self.position_of(self.peek());
         Err(PartiqlError::FunctionAsColumn { line, column, length: function.len() })
     }
 
-    fn order_key(&mut self) -> Parsed<OrderKey> {
+    fn order_key(&mut self) -> ParseResult<OrderKey> {
         let path = self.path()?;
         if !path.steps().is_empty() {
             return Err(self.unexpected());

@@ -1,6 +1,6 @@
-//! Values: literals and parameters.
+//! Parses values, which are literals or `?` parameters.
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::error::PartiqlError;
 use crate::lexer::{Keyword, TokenKind};
 use stator_item::value::{NESTING_LEVELS_MAX, check_name};
@@ -8,7 +8,7 @@ use stator_item::{Item, Number, Value};
 use std::collections::BTreeSet;
 
 impl Parser<'_> {
-    /// Whether a value begins here, rather than a path.
+    /// Returns whether the current token starts a value rather than a path.
     pub(super) fn at_value(&self) -> bool {
         match self.peek().kind {
             TokenKind::Text | TokenKind::Number => true,
@@ -18,12 +18,12 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn value(&mut self) -> Parsed<Value> {
+    pub(super) fn value(&mut self) -> ParseResult<Value> {
         self.nested_value(NESTING_LEVELS_MAX)
     }
 
-    /// A value that may have `levels_left` values inside of one another, itself counted.
-    fn nested_value(&mut self, levels_left: usize) -> Parsed<Value> {
+    /// Parses a value that is nested at most `levels_left` levels deep, counting the value itself.
+    fn nested_value(&mut self, levels_left: usize) -> ParseResult<Value> {
         let levels_inside = levels_left.checked_sub(1).ok_or(PartiqlError::NestedTooDeep)?;
         let token = self.peek();
         match token.kind {
@@ -47,8 +47,8 @@ impl Parser<'_> {
         }
     }
 
-    /// What begins with a symbol: parameters, signed numbers, lists, maps, sets.
-    fn composite(&mut self, symbol: &str, levels_inside: usize) -> Parsed<Value> {
+    /// Parses a value that starts with a symbol: a parameter, signed number, list, map or set.
+    fn composite(&mut self, symbol: &str, levels_inside: usize) -> ParseResult<Value> {
         if !matches!(symbol, "?" | "[" | "{" | "<<" | "-" | "+") {
             return Err(self.unexpected());
         }
@@ -63,18 +63,19 @@ impl Parser<'_> {
         }
     }
 
-    /// A member of a set, which has no values of its own.
-    fn member(&mut self) -> Parsed<Value> {
+    /// Parses a set member, which cannot be a list, map or set.
+    fn member(&mut self) -> ParseResult<Value> {
         if ["[", "{", "<<"].iter().any(|open| self.at_symbol(open)) {
             return Err(PartiqlError::SetMixed);
         }
         self.nested_value(1)
     }
 
-    /// What a `?` stands for. One too many is told when the statement has been read.
-    fn parameter(&mut self, levels_left: usize) -> Parsed<Value> {
+    /// Returns the value for a `?`. If no parameter is left, returns null, and the error is reported after the whole
+    /// statement is parsed.
+    fn parameter(&mut self, levels_left: usize) -> ParseResult<Value> {
         let Some(value) = self.parameters.next() else {
-            self.parameters_lack = true;
+            self.too_few_parameters = true;
             return Ok(Value::Null);
         };
         if levels_left < NESTING_LEVELS_MAX && value.nests_deeper(levels_left) {
@@ -83,7 +84,7 @@ impl Parser<'_> {
         Ok(value.clone())
     }
 
-    fn number(&mut self) -> Parsed<Number> {
+    fn number(&mut self) -> ParseResult<Number> {
         let token = self.peek();
         if token.kind != TokenKind::Number {
             return Err(self.unexpected());
@@ -92,12 +93,16 @@ impl Parser<'_> {
         Number::parse(token.text).map_err(PartiqlError::Number)
     }
 
-    /// The values up to a closing symbol, which is eaten.
-    pub(super) fn elements_until(&mut self, close: &str) -> Parsed<Vec<Value>> {
+    /// Parses comma-separated values and consumes the closing symbol `close`.
+    pub(super) fn elements_until(&mut self, close: &str) -> ParseResult<Vec<Value>> {
         self.elements(close, Parser::value)
     }
 
-    fn elements(&mut self, close: &str, element: impl FnMut(&mut Self) -> Parsed<Value>) -> Parsed<Vec<Value>> {
+    fn elements(
+        &mut self,
+        close: &str,
+        element: impl FnMut(&mut Self) -> ParseResult<Value>,
+    ) -> ParseResult<Vec<Value>> {
         if self.eat_symbol(close) {
             return Ok(Vec::new());
         }
@@ -106,8 +111,8 @@ impl Parser<'_> {
         Ok(elements)
     }
 
-    /// Members of a map, behind its brace. A name that comes again counts as it came last.
-    pub(super) fn map(&mut self, levels_inside: usize) -> Parsed<Item> {
+    /// Parses the entries of a map after its opening brace. If a name is repeated, the last value wins.
+    pub(super) fn map(&mut self, levels_inside: usize) -> ParseResult<Item> {
         let mut map = Item::new();
         if self.eat_symbol("}") {
             return Ok(map);
@@ -131,7 +136,7 @@ impl Parser<'_> {
     }
 }
 
-fn set(members: Vec<Value>) -> Parsed<Value> {
+fn set(members: Vec<Value>) -> ParseResult<Value> {
     if members.is_empty() {
         return Err(PartiqlError::SetEmpty("string"));
     }

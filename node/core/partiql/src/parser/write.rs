@@ -1,6 +1,6 @@
-//! INSERT, UPDATE, DELETE.
+//! Parses INSERT, UPDATE and DELETE statements.
 
-use super::{Parsed, Parser};
+use super::{ParseResult, Parser};
 use crate::error::{PartiqlError, Problem};
 use crate::lexer::Keyword;
 use crate::statement::{Delete, Insert, Returning, Update};
@@ -8,12 +8,12 @@ use stator_expression::{Assignment, Path, ValueStep};
 use stator_item::Value;
 use stator_item::value::NESTING_LEVELS_MAX;
 
-/// Deepest nesting of functions in what an attribute is set to.
+/// Maximum nesting depth of function calls on the right-hand side of a SET.
 const FUNCTIONS_DEPTH_MAX: usize = 32;
 
 impl Parser<'_> {
-    /// An INSERT, behind its first word.
-    pub(super) fn insert(&mut self) -> Parsed<Insert> {
+    /// Parses an INSERT statement after the `INSERT` keyword.
+    pub(super) fn insert(&mut self) -> ParseResult<Insert> {
         if !self.eat_keyword(Keyword::Into) {
             return Err(self.problem(Problem::DataManipulation));
         }
@@ -22,7 +22,7 @@ impl Parser<'_> {
             return Err(self.problem(Problem::Keyword));
         }
         if self.at_symbol("<<") || self.at_symbol("[") {
-            return Err(PartiqlError::InsertsSeveral);
+            return Err(PartiqlError::InsertMultipleItems);
         }
         if self.eat_symbol("{") {
             return Ok(Insert { table, item: self.map(NESTING_LEVELS_MAX)? });
@@ -30,14 +30,14 @@ impl Parser<'_> {
         let token = self.peek();
         match self.value()?.into_expanded() {
             Value::Map(item) => Ok(Insert { table, item }),
-            // Told later, as there are too few parameters.
-            _ if self.parameters_lack => Ok(Insert { table, item: stator_item::Item::new() }),
+            // Use an empty item. The missing parameter is reported after the whole statement is parsed.
+            _ if self.too_few_parameters => Ok(Insert { table, item: stator_item::Item::new() }),
             _ => Err(self.unexpected_token(token)),
         }
     }
 
-    /// A DELETE, behind its first word.
-    pub(super) fn delete(&mut self) -> Parsed<Delete> {
+    /// Parses a DELETE statement after the `DELETE` keyword.
+    pub(super) fn delete(&mut self) -> ParseResult<Delete> {
         if !self.eat_keyword(Keyword::From) {
             return Err(self.problem(Problem::DataManipulation));
         }
@@ -46,12 +46,12 @@ impl Parser<'_> {
         let returning = self.returning()?;
         match returning {
             None | Some(Returning::AllOld) => Ok(Delete { table, condition, returning }),
-            Some(_) => Err(PartiqlError::ReturningOfDelete),
+            Some(_) => Err(PartiqlError::InvalidDeleteReturning),
         }
     }
 
-    /// An UPDATE, behind its first word.
-    pub(super) fn update(&mut self) -> Parsed<Update> {
+    /// Parses an UPDATE statement after the `UPDATE` keyword.
+    pub(super) fn update(&mut self) -> ParseResult<Update> {
         let table = self.table()?;
         let mut update = stator_expression::Update::default();
         loop {
@@ -72,7 +72,7 @@ impl Parser<'_> {
         Ok(Update { table, update, condition, returning })
     }
 
-    fn returning(&mut self) -> Parsed<Option<Returning>> {
+    fn returning(&mut self) -> ParseResult<Option<Returning>> {
         if !self.eat_keyword(Keyword::Returning) {
             return Ok(None);
         }
@@ -93,8 +93,8 @@ impl Parser<'_> {
         }))
     }
 
-    /// `path = value`.
-    fn set(&mut self, update: &mut stator_expression::Update) -> Parsed<()> {
+    /// Parses one `path = value` assignment of a SET clause.
+    fn set(&mut self, update: &mut stator_expression::Update) -> ParseResult<()> {
         let path = self.path()?;
         self.expect_symbol("=")?;
         match self.at_call() {
@@ -113,8 +113,9 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// `set_add(path, set)` or `set_delete(path, set)`: of the attribute that is set, as nothing else can be done at once.
-    fn set_function(&mut self, function: &'static str, path: Path) -> Parsed<(Path, Value)> {
+    /// Parses `set_add(path, set)` or `set_delete(path, set)`. The path must equal the assignment's target, because
+    /// these become ADD and DELETE actions, which work in place.
+    fn set_function(&mut self, function: &'static str, path: Path) -> ParseResult<(Path, Value)> {
         self.enter_call();
         if self.path()? != path {
             return Err(stator_expression::Problem::FunctionMisplaced(function).into());
@@ -123,7 +124,7 @@ impl Parser<'_> {
         let set = self.value()?;
         self.expect_symbol(")")?;
         match set {
-            _ if set.is_set() || self.parameters_lack => Ok((path, set)),
+            _ if set.is_set() || self.too_few_parameters => Ok((path, set)),
             other => {
                 let operand_type = other.type_name();
                 Err(stator_expression::Problem::OperandType { operator: function, operand_type }.into())
@@ -131,8 +132,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Operands with `+` and `-` between, from the left.
-    fn sum(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> Parsed<()> {
+    /// Parses operands joined by `+` and `-`, which are left-associative.
+    fn sum(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<()> {
         self.set_operand(steps, depth)?;
         loop {
             let operator = match () {
@@ -145,8 +146,8 @@ impl Parser<'_> {
         }
     }
 
-    /// A path, a value or `list_append(first, second)`.
-    fn set_operand(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> Parsed<()> {
+    /// Parses an operand of a SET assignment: a path, a value or `list_append(first, second)`.
+    fn set_operand(&mut self, steps: &mut Vec<ValueStep>, depth: usize) -> ParseResult<()> {
         if self.at_value() {
             steps.push(ValueStep::Value(self.value()?));
             return Ok(());

@@ -1,10 +1,10 @@
-//! Whatever arrives: an answer, the same each time, and no panic.
+//! Tests that the parser is deterministic and never panics, for any input.
 
 use crate::fuzz::parse_any;
 use proptest::prelude::*;
 use stator_item::Value;
 
-const PIECES: [&str; 56] = [
+const FRAGMENTS: [&str; 56] = [
     "SELECT ",
     "* ",
     "FROM ",
@@ -74,45 +74,45 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_text(text in ".{0,80}") {
+    fn parsing_arbitrary_text_is_deterministic(text in ".{0,80}") {
         prop_assert_eq!(parse_any(&text, &[]), parse_any(&text, &[]));
     }
 
     #[test]
-    fn any_soup_of_tokens(pieces in proptest::collection::vec(proptest::sample::select(&PIECES[..]), 0..24)) {
-        let text = pieces.concat();
+    fn parsing_random_token_sequences_is_deterministic(fragments in proptest::collection::vec(proptest::sample::select(&FRAGMENTS[..]), 0..24)) {
+        let text = fragments.concat();
         let parameters = [Value::Null, Value::List(vec![Value::Bool(true)])];
         prop_assert_eq!(parse_any(&text, &parameters), parse_any(&text, &parameters));
     }
 
     #[test]
-    fn any_statement_with_a_strange_character(
-        place in 0_usize..120,
-        strange in proptest::sample::select(vec!['é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-']),
+    fn statement_with_an_inserted_special_character_does_not_panic(
+        position in 0_usize..120,
+        inserted in proptest::sample::select(vec!['é', '🦀', '\u{0}', '\'', '"', '\\', '\u{a0}', '(', '<', '?', '.', '-']),
     ) {
         for text in STATEMENTS {
             let mut text: Vec<char> = text.chars().collect();
-            text.insert(place.min(text.len()), strange);
+            text.insert(position.min(text.len()), inserted);
             let _ = parse_any(&text.into_iter().collect::<String>(), &[Value::Null]);
         }
     }
 
     #[test]
-    fn any_statement_cut_short(length in 0_usize..140) {
+    fn truncated_statement_does_not_panic(length in 0_usize..140) {
         for text in STATEMENTS {
             let _ = parse_any(&text.chars().take(length).collect::<String>(), &[Value::Null]);
         }
     }
 }
 
-/// As deep as a statement can be written: refused or read, but not at the cost of the stack.
+/// Statements with extreme nesting are either parsed or rejected, but never overflow the stack.
 #[test]
-fn depth_is_bounded() {
+fn deeply_nested_statements_do_not_overflow_the_stack() {
     let depth = |open: &str, inner: &str, close: &str, count: usize| {
         format!("{}{inner}{}", open.repeat(count), close.repeat(count))
     };
     let too_deep = |text: String| {
-        let error = parse_any(&text, &[]).expect_err("it is too deep").to_string();
+        let error = parse_any(&text, &[]).expect_err("the statement should exceed the nesting limit").to_string();
         assert!(error.starts_with("Nesting Levels"), "{error}");
     };
     for (open, close) in [("[", "]"), ("{'a':", "}")] {

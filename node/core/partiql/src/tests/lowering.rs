@@ -1,19 +1,20 @@
-//! What statements ask of a table with the hash key `pk` and the range key `sk`.
+//! Tests the plans of statements on a table with the partition key `pk` and the sort key `sk`.
 
 use super::{NAMES, item, json, parse, print, text};
-use crate::{Access, KeyNames, PartiqlError, SelectPlan, Statement, keyed};
+use crate::{Access, KeyNames, PartiqlError, SelectPlan, Statement, extract_key};
 use stator_expression::{KeyCondition, KeyTest};
 use stator_item::Value;
 
 fn plan(statement: &str) -> Result<SelectPlan, PartiqlError> {
     match parse(statement)? {
         Statement::Select(select) => select.plan(&NAMES),
-        other => panic!("no SELECT: {other:?}"),
+        other => panic!("expected a SELECT, got {other:?}"),
     }
 }
 
-/// The plan as text: `scan` or key conditions; `| filter`; `back`.
-fn shown(plan: &SelectPlan) -> String {
+/// Formats a plan as `scan` or its key conditions, followed by `| filter` if it has a filter and `back` if it reads
+/// backward.
+fn format_plan(plan: &SelectPlan) -> String {
     let condition = |KeyCondition { tests }: &KeyCondition| {
         let test = |(name, test): &(String, KeyTest)| match test {
             KeyTest::Compare(comparator, value) => format!("{name}{}{}", comparator.symbol(), print::value(value)),
@@ -22,19 +23,19 @@ fn shown(plan: &SelectPlan) -> String {
         };
         tests.iter().map(test).collect::<Vec<_>>().join(" ")
     };
-    let mut shown = match &plan.access {
+    let mut formatted = match &plan.access {
         Access::Scan => "scan".to_owned(),
         Access::Query(conditions) => conditions.iter().map(condition).collect::<Vec<_>>().join("; "),
     };
     if let Some(filter) = &plan.filter {
-        shown += &format!(" | {}", print::condition(filter));
+        formatted += &format!(" | {}", print::condition(filter));
     }
-    shown + if plan.backward { " back" } else { "" }
+    formatted + if plan.backward { " back" } else { "" }
 }
 
 #[test]
-fn conditions_become_queries_or_scans() {
-    for (wanted, expected) in [
+fn where_clause_is_planned_as_query_or_scan() {
+    for (clause, expected) in [
         ("", "scan"),
         ("WHERE pk > 'a'", r#"scan | "pk" > 'a'"#),
         ("WHERE sk = 1", r#"scan | "sk" = 1"#),
@@ -61,36 +62,36 @@ fn conditions_become_queries_or_scans() {
         ("WHERE pk IN ('b', 'a', 'c') ORDER BY pk", "pk='a'; pk='b'; pk='c'"),
         ("WHERE pk IN ('b', 'a') ORDER BY pk DESC, sk DESC", "pk='b'; pk='a' back"),
     ] {
-        let statement = format!("SELECT * FROM t {wanted}");
-        assert_eq!(shown(&plan(&statement).expect(wanted)), expected, "{wanted}");
+        let statement = format!("SELECT * FROM t {clause}");
+        assert_eq!(format_plan(&plan(&statement).expect(clause)), expected, "{clause}");
     }
 }
 
 #[test]
-fn keys_of_several_attributes() {
+fn select_is_planned_for_multi_attribute_keys() {
     let names = KeyNames { hash: &["a", "b"], range: &["c", "d", "e"] };
-    for (wanted, expected) in [
+    for (clause, expected) in [
         ("a = 1 AND c = 2", r#"scan | (("a" = 1) AND ("c" = 2))"#),
         ("b = 2 AND a = 1", "a=1 b=2"),
         ("a = 1 AND b IN (2, 3)", "a=1 b=2; a=1 b=3"),
         ("a = 1 AND b = 2 AND c = 3 AND d > 4 AND e = 5", r#"a=1 b=2 c=3 d>4 | "e" = 5"#),
         ("a = 1 AND b = 2 AND d = 4", r#"a=1 b=2 | "d" = 4"#),
     ] {
-        let Ok(Statement::Select(select)) = parse(&format!("SELECT * FROM t WHERE {wanted}")) else {
-            panic!("{wanted}")
+        let Ok(Statement::Select(select)) = parse(&format!("SELECT * FROM t WHERE {clause}")) else {
+            panic!("{clause}")
         };
-        assert_eq!(shown(&select.plan(&names).expect(wanted)), expected, "{wanted}");
+        assert_eq!(format_plan(&select.plan(&names).expect(clause)), expected, "{clause}");
     }
 }
 
 #[test]
-fn orders_need_keys() {
-    for (wanted, refusal) in [
+fn order_by_requires_a_key_condition_and_an_in_list_allows_at_most_50_keys() {
+    for (clause, refusal) in [
         ("ORDER BY pk", PartiqlError::OrderWithoutWhere),
         ("WHERE sk = 1 ORDER BY sk", PartiqlError::OrderWithoutHash),
-        ("WHERE pk = 'a' ORDER BY x", PartiqlError::OrderByOther("x".into())),
+        ("WHERE pk = 'a' ORDER BY x", PartiqlError::OrderByNonKey("x".into())),
     ] {
-        assert_eq!(plan(&format!("SELECT * FROM t {wanted}")), Err(refusal), "{wanted}");
+        assert_eq!(plan(&format!("SELECT * FROM t {clause}")), Err(refusal), "{clause}");
     }
     let many: Vec<String> = (0..51).map(|number| number.to_string()).collect();
     let all = plan(&format!("SELECT * FROM t WHERE pk IN ({})", many.join(",")));
@@ -99,7 +100,7 @@ fn orders_need_keys() {
 }
 
 #[test]
-fn columns_have_their_last_name() {
+fn column_is_named_after_the_last_name_in_its_path() {
     let found = item(
         r#"{"pk": {"S": "x"}, "a": {"M": {"b": {"L": [{"N": "1"}, {"N": "2"}]}, "c d": {"S": "y"}}}, "l": {"L": [{"N": "7"}]}}"#,
     );
@@ -114,18 +115,18 @@ fn columns_have_their_last_name() {
         assert_eq!(json(&plan.shape(&projected)), expected, "{columns}");
         assert!(plan.reshapes() || projected == plan.shape(&projected));
     }
-    assert_eq!(plan("SELECT * FROM t").expect("a plan").projection(), None);
+    assert_eq!(plan("SELECT * FROM t").expect("the statement should be valid").projection(), None);
 }
 
 #[test]
-fn writes_name_one_item() {
+fn delete_requires_an_equality_on_every_key_attribute() {
     for (condition, expected) in [
         ("WHERE pk = 'a' AND sk = 1", r#"{"pk":{"S":"a"},"sk":{"N":"1"}}"#),
         ("WHERE sk = 1 AND x > 2 AND 'a' = pk", r#"{"pk":{"S":"a"},"sk":{"N":"1"}} "x" > 2"#),
         ("WHERE pk = 'a' AND sk = 1 AND sk = 2", r#"{"pk":{"S":"a"},"sk":{"N":"1"}} "sk" = 2"#),
     ] {
         let Ok(Statement::Delete(delete)) = parse(&format!("DELETE FROM t {condition}")) else { panic!("{condition}") };
-        let found = keyed(delete.condition, &NAMES).expect(condition);
+        let found = extract_key(delete.condition, &NAMES).expect(condition);
         let rest = found.rest.map_or(String::new(), |rest| format!(" {}", print::condition(&rest)));
         assert_eq!(json(&found.key) + &rest, expected, "{condition}");
     }
@@ -133,12 +134,12 @@ fn writes_name_one_item() {
         ["", "WHERE pk = 'a'", "WHERE pk = 'a' AND sk > 1", "WHERE pk = 'a' OR sk = 1", "WHERE pk IN ('a') AND sk = 1"]
     {
         let Ok(Statement::Delete(delete)) = parse(&format!("DELETE FROM t {condition}")) else { panic!("{condition}") };
-        assert_eq!(keyed(delete.condition, &NAMES), Err(PartiqlError::KeyNotGiven), "{condition}");
+        assert_eq!(extract_key(delete.condition, &NAMES), Err(PartiqlError::KeyNotGiven), "{condition}");
     }
 }
 
 #[test]
-fn updates_change_items() {
+fn update_statement_applies_set_and_remove_clauses() {
     let old = r#"{"d":{"N":"0"},"l":{"L":[{"N":"1"}]},"m":{"M":{"a":{"N":"1"}}},"n":{"N":"1"},"s":{"SS":["x"]}}"#;
     for (clauses, changed, to) in [
         ("SET n = n + 1", r#""n":{"N":"1"}"#, r#""n":{"N":"2"}"#),

@@ -1,4 +1,4 @@
-//! Statements as text, for the round trip.
+//! Prints statements as PartiQL text, for the round-trip tests.
 
 use crate::statement::{Delete, Direction, Insert, Returning, Select, Source, Statement, Update};
 use stator_expression::{Assignment, Condition, ConditionStep, Operand, Path, Step, Test, ValueStep, ValueType};
@@ -20,10 +20,10 @@ pub fn statement(statement: &Statement) -> String {
             for (target, set) in &update.deletes {
                 clauses.push(format!("SET {0} = set_delete({0}, {1})", path(target), value(set)));
             }
-            format!("UPDATE {} {}{}{}", name(table), clauses.join(" "), wherever(condition), returning(it))
+            format!("UPDATE {} {}{}{}", name(table), clauses.join(" "), where_clause(condition), returning(it))
         }
         Statement::Delete(Delete { table, condition, returning: it }) => {
-            format!("DELETE FROM {}{}{}", name(table), wherever(condition), returning(it))
+            format!("DELETE FROM {}{}{}", name(table), where_clause(condition), returning(it))
         }
     }
 }
@@ -38,10 +38,10 @@ fn select(Select { columns, source, condition, order }: &Select) -> String {
     });
     let keys = keys.collect::<Vec<_>>().join(", ");
     let order = if keys.is_empty() { String::new() } else { format!(" ORDER BY {keys}") };
-    format!("SELECT {columns} FROM {}{index}{}{order}", name(table), wherever(condition))
+    format!("SELECT {columns} FROM {}{index}{}{order}", name(table), where_clause(condition))
 }
 
-fn wherever(condition: &Option<Condition>) -> String {
+fn where_clause(condition: &Option<Condition>) -> String {
     condition.as_ref().map_or(String::new(), |condition| format!(" WHERE {}", self::condition(condition)))
 }
 
@@ -55,7 +55,7 @@ fn returning(returning: &Option<Returning>) -> &'static str {
     }
 }
 
-/// All connectives in parentheses, so that the steps come back in their order.
+/// Prints a condition with every AND, OR and NOT parenthesized, so that parsing it yields the same step order.
 pub fn condition(condition: &Condition) -> String {
     let mut parts: Vec<String> = Vec::new();
     for step in condition.steps() {
@@ -111,7 +111,7 @@ fn assignment(Assignment { path: target, value: steps }: &Assignment) -> String 
         let part = match step {
             ValueStep::Path(it) => path(it),
             ValueStep::Value(it) => value(it),
-            ValueStep::IfNotExists(_) => unreachable!("there is no such function"),
+            ValueStep::IfNotExists(_) => unreachable!("PartiQL has no if_not_exists function"),
             ValueStep::ListAppend => two(&|first, second| format!("list_append({first}, {second})")),
             ValueStep::Plus => two(&|first, second| format!("{first} + {second}")),
             ValueStep::Minus => two(&|first, second| format!("{first} - {second}")),
@@ -154,6 +154,8 @@ pub fn value(it: &Value) -> String {
         Value::StringSet(set) => format!("<<{}>>", all(set, quoted)),
         Value::NumberSet(set) => format!("<<{}>>", all(set, |number| number.to_string())),
         Value::Encoded(encoded) => value(&encoded.expand()),
-        Value::Binary(_) | Value::BinarySet(_) => unreachable!("binaries are parameters"),
+        Value::Binary(_) | Value::BinarySet(_) => {
+            unreachable!("binary values have no literal syntax and must be passed as parameters")
+        }
     }
 }

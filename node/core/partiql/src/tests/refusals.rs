@@ -1,11 +1,11 @@
-//! What is no statement, and why.
+//! Tests the errors for invalid statements.
 
 use super::{parse, text};
 use crate::{PartiqlError, Problem, STATEMENT_BYTES_MAX, Statement};
 use stator_item::Value;
 
 #[test]
-fn refusals_have_their_words() {
+fn invalid_statements_are_rejected_with_the_expected_messages() {
     const MALFORMED: &str = "Statement wasn't well formed, can't be processed: ";
     for (statement, refusal) in [
         ("", "!Expected data manipulation"),
@@ -75,7 +75,7 @@ fn refusals_have_their_words() {
 }
 
 #[test]
-fn a_refusal_knows_its_place() {
+fn syntax_error_reports_line_and_column() {
     for (statement, line, column) in
         [("nothing", 1, 1), ("SELECT * FROM t\nWHERE a = 1 bé", 2, 13), ("SELECT \"é\" FROM t WHERE", 1, 24)]
     {
@@ -89,7 +89,7 @@ fn a_refusal_knows_its_place() {
 }
 
 #[test]
-fn as_many_parameters_as_places() {
+fn parameter_count_must_match_placeholder_count() {
     let statement = "SELECT * FROM t WHERE a = ? AND b IN (?, ?)";
     let three = [text("x"), text("y"), Value::Null];
     assert!(Statement::parse(statement, &three).is_ok());
@@ -99,7 +99,7 @@ fn as_many_parameters_as_places() {
 }
 
 #[test]
-fn a_statement_has_a_greatest_length() {
+fn statement_over_the_length_limit_is_rejected() {
     let filled = |bytes: usize| {
         let start = "SELECT * FROM t WHERE a = '";
         format!("{start}{}'", "x".repeat(bytes - start.len() - 1))

@@ -1,4 +1,4 @@
-//! Whatever statement there is: its text is that statement again, and its values may as well be parameters.
+//! Property tests: printing and parsing any statement yields the same statement, and parameters behave like literals.
 
 use super::print;
 use crate::statement::{Delete, Direction, Insert, OrderKey, Returning, Select, Source, Statement, Update};
@@ -14,11 +14,15 @@ fn name() -> impl Strategy<Value = String> {
 
 fn path() -> impl Strategy<Value = Path> {
     let step = prop_oneof![name().prop_map(Step::Name), (0_u32..9).prop_map(Step::Index)];
-    (name(), vec(step, 0..3)).prop_map(|(name, steps)| Path::new(name, steps).expect("it is short"))
+    (name(), vec(step, 0..3))
+        .prop_map(|(name, steps)| Path::new(name, steps).expect("the path should be within the depth limit"))
 }
 
 fn number() -> impl Strategy<Value = Number> {
-    prop_oneof![any::<i64>().prop_map(Number::from), Just(Number::parse("-1.5e-20").expect("a number"))]
+    prop_oneof![
+        any::<i64>().prop_map(Number::from),
+        Just(Number::parse("-1.5e-20").expect("the number should be valid"))
+    ]
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -55,7 +59,7 @@ fn test() -> impl Strategy<Value = Test> {
         (operand(), given(), given()).prop_map(|(path, lower, upper)| Test::Between(path, lower, upper)),
         (operand(), vec(given(), 1..4)).prop_map(|(path, list)| Test::In(path, list)),
     ]
-    .prop_filter("parsing refuses what can never hold", |test| test.clone().checked().is_ok())
+    .prop_filter("the test must be one that the parser accepts", |test| test.clone().checked().is_ok())
 }
 
 fn condition() -> impl Strategy<Value = Condition> {
@@ -85,7 +89,7 @@ fn update() -> impl Strategy<Value = stator_expression::Update> {
     let parts = (vec(assignment(), 0..3), vec(path(), 0..3), vec((path(), set()), 0..2), vec((path(), set()), 0..2));
     let update =
         parts.prop_map(|(sets, removes, adds, deletes)| stator_expression::Update { sets, removes, adds, deletes });
-    update.prop_filter("some change, and no two at one place", |update| {
+    update.prop_filter("the update must have at least one action and no overlapping paths", |update| {
         update.touched_paths().next().is_some() && update.check_paths().is_ok()
     })
 }
@@ -121,21 +125,21 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
     #[test]
-    fn text_is_the_statement_again(statement in statement()) {
+    fn printed_statement_parses_back_to_the_same_statement(statement in statement()) {
         let text = print::statement(&statement);
         prop_assert_eq!(Statement::parse(&text, &[]), Ok(statement), "{}", text);
     }
 
     #[test]
-    fn parameters_are_as_good_as_literals(first in value(), second in value()) {
-        let shown = [&first, &second].map(print::value);
-        let literal = format!("INSERT INTO t VALUE {{'a': [{}], 'b': {}}}", shown[0], shown[1]);
+    fn parameters_parse_to_the_same_statement_as_literals(first in value(), second in value()) {
+        let printed = [&first, &second].map(print::value);
+        let literal = format!("INSERT INTO t VALUE {{'a': [{}], 'b': {}}}", printed[0], printed[1]);
         let bound = Statement::parse("INSERT INTO t VALUE {'a': [?], 'b': ?}", &[first, second]);
         prop_assert_eq!(bound, Statement::parse(&literal, &[]));
     }
 
     #[test]
-    fn conjuncts_are_the_condition_again(condition in condition()) {
+    fn splitting_a_condition_into_conjuncts_preserves_its_meaning(condition in condition()) {
         let conjuncts = condition.clone().into_conjuncts();
         let item = stator_item::Item::new();
         let all = conjuncts.iter().all(|conjunct| conjunct.evaluate(&item));

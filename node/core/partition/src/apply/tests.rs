@@ -1,4 +1,4 @@
-//! The change log of a partition, as it is read and trimmed.
+//! Tests of reading and trimming a partition's change log.
 
 use crate::{
     Command, FamilyKind,
@@ -25,40 +25,44 @@ fn with_changes(count: u32) -> Leader {
 fn changes(leader: &Leader, after: u64, bytes_max: u64) -> Vec<u64> {
     let state = leader.replica.state.for_reads();
     let records = changes_after(SequenceNumber(after), bytes_max, &state, &leader.replica.store);
-    records.expect("maps can be read").iter().map(|record| record.sequence.0).collect()
+    records.expect("reading the in-memory store cannot fail").iter().map(|record| record.sequence.0).collect()
 }
 
 #[test]
-fn changes_are_read_from_a_place_on_and_in_pieces() {
+fn change_log_read_starts_after_the_given_record_and_respects_the_byte_limit() {
     let leader = with_changes(5);
     assert_eq!(changes(&leader, 0, u64::MAX), [1, 2, 3, 4, 5]);
     assert_eq!(changes(&leader, 3, u64::MAX), [4, 5]);
     assert!(changes(&leader, 5, u64::MAX).is_empty());
     assert!(changes(&leader, 99, u64::MAX).is_empty());
-    assert_eq!(changes(&leader, 1, 0), [2], "at least one");
+    assert_eq!(changes(&leader, 1, 0), [2], "at least one record is returned, even with a byte limit of 0");
     let stored = leader.replica.store.family(FamilyKind::Changes).nth(1).unwrap().1.len() as u64;
     assert_eq!(changes(&leader, 1, stored), [2]);
     assert_eq!(changes(&leader, 1, stored + 1), [2, 3]);
 }
 
-/// What waits for indexes is tested with them (`global_indexes/tests/ends.rs`).
+/// Retention of change records for global indexes is covered by the tests of global indexes.
 #[test]
-fn records_go_with_the_shard_that_shows_them() {
+fn change_records_are_deleted_with_their_stream_shard() {
     let mut leader = with_changes(3);
     let keep = |leader: &mut Leader, roll_before_ms, drop_before_ms| {
         leader.now_ms += 1;
         leader.write(&Command::KeepStreams(KeepStreams { roll_before_ms, drop_before_ms })).unwrap();
         changes(leader, 0, u64::MAX)
     };
-    assert_eq!(keep(&mut leader, u64::MAX, 0), [1, 2, 3], "the shard is closed and still listed");
+    assert_eq!(keep(&mut leader, u64::MAX, 0), [1, 2, 3], "a closed shard that is still listed keeps its records");
     leader.write(&command("put a=2")).unwrap();
-    assert_eq!(keep(&mut leader, 0, u64::MAX), [4], "the shard is gone, its child is not");
+    assert_eq!(
+        keep(&mut leader, 0, u64::MAX),
+        [4],
+        "the dropped shard's records are deleted, but its child's are kept"
+    );
     leader.write(&command("put a=3")).unwrap();
-    assert_eq!(changes(&leader, 0, u64::MAX), [4, 5], "numbers go on");
+    assert_eq!(changes(&leader, 0, u64::MAX), [4, 5], "sequence numbers continue after trimming");
 }
 
 #[test]
-fn a_missing_record_is_noticed() {
+fn change_log_read_fails_if_a_record_is_missing() {
     let mut leader = with_changes(3);
     let second = leader.replica.store.family(FamilyKind::Changes).nth(1).unwrap().0.clone();
     leader.replica.store.rows.get_mut(&FamilyKind::Changes).unwrap().remove(&second);
@@ -67,7 +71,7 @@ fn a_missing_record_is_noticed() {
 }
 
 #[test]
-fn records_of_the_next_partition_are_neither_read_nor_taken_for_missing_ones() {
+fn change_log_read_ignores_records_of_the_next_partition() {
     let mut leader = with_changes(3);
     let rows = leader.replica.store.rows.get_mut(&FamilyKind::Changes).unwrap();
     let (last, record) = rows.last_key_value().map(|(key, record)| (key.clone(), record.clone())).unwrap();
@@ -78,8 +82,8 @@ fn records_of_the_next_partition_are_neither_read_nor_taken_for_missing_ones() {
     assert!(changes_after(SequenceNumber(2), u64::MAX, &state, &leader.replica.store).is_err());
 }
 
-/// The records that are stored, which the state must tell alike.
-fn kept(leader: &Leader) -> Vec<u64> {
+/// Returns the sequence numbers of the stored change records, and asserts that the partition state agrees with them.
+fn stored_sequences(leader: &Leader) -> Vec<u64> {
     let (state, records) = (&leader.replica.state, records(leader));
     let ends = records.first().zip(records.last()).map(|(first, last)| (first.sequence, last.sequence));
     assert_eq!(state.changes(), ends);
@@ -96,7 +100,7 @@ fn move_feed(to: u64) -> Command {
 }
 
 #[test]
-fn the_log_is_kept_for_the_slowest_of_all_consumers() {
+fn change_log_is_retained_for_the_slowest_consumer() {
     for [index, region, chain] in [[1, 2, 3], [3, 1, 2], [2, 3, 1], [3, 3, 2], [3, 3, 3]] {
         let mut leader = Leader::of(indexed());
         [replicate(), keep_chain()].iter().for_each(|command| drop(leader.write(command).unwrap()));
@@ -107,37 +111,40 @@ fn the_log_is_kept_for_the_slowest_of_all_consumers() {
             MoveRegionFeed { region: THERE, to: SequenceNumber(region), watermark_ms: None, copy: 0, copied }.into(),
             MoveChain::Log { chain: CHAIN, from, to: LogProgress { up_to: SequenceNumber(chain), ..from } }.into(),
         ] {
-            assert_eq!(kept(&leader), [1, 2, 3]);
+            assert_eq!(stored_sequences(&leader), [1, 2, 3]);
             leader.write(&moved).unwrap();
         }
-        assert_eq!(kept(&leader), (index.min(region).min(chain) + 1..=3).collect::<Vec<_>>());
+        assert_eq!(stored_sequences(&leader), (index.min(region).min(chain) + 1..=3).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn the_log_is_owed_until_its_last_consumer_has_it_or_is_gone() {
+fn partition_reports_unconsumed_changes_until_consumers_catch_up_or_are_removed() {
     let mut leader = Leader::of(indexed());
-    assert!(!leader.replica.state.owes_consumers(), "an index that came with its table has nothing to fill in");
+    assert!(!leader.replica.state.has_unconsumed_changes(), "an index created with its table needs no backfill");
     written(&mut leader, "put a=1");
     let stored = leader.replica.store.family(FamilyKind::Changes).map(|(_, record)| record.len() as u64).sum();
-    assert_eq!((leader.replica.state.change_log_bytes(), leader.replica.state.owes_consumers()), (stored, true));
+    assert_eq!(
+        (leader.replica.state.change_log_bytes(), leader.replica.state.has_unconsumed_changes()),
+        (stored, true)
+    );
     leader.evaluate(&move_feed(1));
     written(&mut leader, "put a=2");
-    assert_eq!(kept(&leader), [2], "it is trimmed, whatever follows in the entry");
+    assert_eq!(stored_sequences(&leader), [2], "the log is trimmed even if another command follows in the same entry");
     leader.write(&TableDescription { version: 2, ..table(false, false) }.into()).unwrap();
-    assert_eq!((kept(&leader), leader.replica.state.owes_consumers()), (vec![], false));
+    assert_eq!((stored_sequences(&leader), leader.replica.state.has_unconsumed_changes()), (vec![], false));
     leader.write(&TableDescription { version: 3, ..indexed() }.into()).unwrap();
-    assert!(leader.replica.state.owes_consumers(), "a later index lacks the items");
+    assert!(leader.replica.state.has_unconsumed_changes(), "an index that is added later needs a backfill");
 }
 
 #[test]
-fn the_size_of_a_long_log_falls_as_it_is_trimmed() {
+fn reported_change_log_size_shrinks_as_the_log_is_trimmed() {
     let mut leader = Leader::of(indexed());
     (1..=7).for_each(|a| drop(written(&mut leader, &put_of_size(&format!("a={a}"), 400_000))));
     for to in 1..=7 {
         leader.write(&move_feed(to)).unwrap();
         let stored: u64 = leader.replica.store.family(FamilyKind::Changes).map(|(_, record)| record.len() as u64).sum();
-        let told = leader.replica.state.change_log_bytes();
-        assert!((stored..stored + (1 << 20)).contains(&told), "{told} for {stored}");
+        let reported = leader.replica.state.change_log_bytes();
+        assert!((stored..stored + (1 << 20)).contains(&reported), "reported {reported} bytes, but {stored} are stored");
     }
 }

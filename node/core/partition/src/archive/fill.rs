@@ -1,10 +1,10 @@
-//! The items of a restore or an import come into a table that serves nobody yet.
+//! Loads the items of a restore or an import into a table that does not serve clients yet.
 
 use super::{ArchiveChange, changed};
 use crate::{
-    command::{Write, answered},
+    command::{Write, impl_ask},
     effects::Effects,
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     items::{
         WriteOptions,
         image::Image,
@@ -21,30 +21,34 @@ use stator_catalog::TableDescription;
 use stator_item::Key;
 use stator_mutants::{Mutant, is};
 
-/// Most items of one command, and their encoded bytes. One item may always come.
+/// Maximum number of items in one [`Fill`] command.
 pub const FILL_ITEMS_MAX: usize = 1_024;
+/// Maximum encoded size in bytes of the items in one [`Fill`] command. A single item may exceed it.
 pub const FILL_BYTES_MAX: usize = 512 * 1024;
-/// Most bytes of the effects of several items. The command does not bound them, as they include replaced items.
+/// Maximum size in bytes of the effects of a [`Fill`] with several items. The command's size does not bound its
+/// effects, because they include the replaced items.
 const EFFECTS_BYTES_MAX: usize = 8 << 20;
 
-/// Puts items, encoded as `stator_item::row` does, in their order. They are not checked again, and consume no capacity.
+/// Bulk-writes items for a restore or an import, in order. The items are not validated again and consume no capacity.
 ///
-/// Refused with `TooLargeForOne` if the effects do not fit one entry. Those of a single item always do.
+/// Refused with `TooLargeForOne` if the effects do not fit in one Raft entry. The effects of a single item always fit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Fill {
+    /// Each item's key, and the item in the encoding of `stator_item::row`.
     pub items: Vec<(Key, Bytes)>,
 }
 
-/// The table has its items. A [`Fill`] that comes later, from a node that does not know of its successor, would undo what clients write.
+/// Marks a restore or import as complete, so that later [`Fill`] commands are ignored. Otherwise a late `Fill` from a
+/// node that does not know it was replaced could overwrite clients' writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Seal;
 
-answered!(Fill, Done);
-answered!(Seal, Done);
+impl_ask!(Fill, Done);
+impl_ask!(Seal, Done);
 
 impl Write for Seal {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        Ok(changed(turn, reading, ArchiveChange::Seal))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        Ok(changed(ctx, reader, ArchiveChange::Seal))
     }
 }
 
@@ -53,44 +57,44 @@ impl Write for Fill {
         written_rows(self.items.iter().map(|(key, _)| key), table)
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        write::ended(turn, fill(turn, reading, self))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        write::into_outcome(ctx, fill(ctx, reader, self))
     }
 }
 
-fn fill(turn: &Turn<'_>, reading: &mut Reading<'_>, fill: &Fill) -> Result<Outcome, WriteError> {
-    let state = reading.state();
-    let seals = reading.in_flight().archive.seals.inspect(|entry| reading.saw(*entry));
-    // Whoever sealed it had written these items, too.
+fn fill(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, fill: &Fill) -> Result<Outcome, WriteError> {
+    let state = reader.state();
+    let seals = reader.in_flight().archive.seals.inspect(|entry| reader.depend_on(*entry));
+    // Report success without writing: the node that completed the restore or import has already written these items.
     if (seals.is_some() || state.parts.archive.is_sealed) && !is(Mutant::FillAfterSeal) {
-        return Ok(turn.done(Ok(None)));
+        return Ok(ctx.done(Ok(None)));
     }
     let bytes: usize = fill.items.iter().map(|(_, item)| item.len()).sum();
     if fill.items.len() > FILL_ITEMS_MAX || (bytes > FILL_BYTES_MAX && fill.items.len() > 1) {
-        return Err(Refusal::Invalid("a command fills in fewer items".to_owned()).into());
+        return Err(Refusal::Invalid("the Fill command exceeds its limit on items or bytes".to_owned()).into());
     }
-    reading.check_change_log_room()?;
+    reader.check_change_log_quota()?;
     let (mut effects, options) = (Effects::default(), &WriteOptions::default());
     let mut effects_bytes = 0;
     for (key, item) in &fill.items {
-        let table = reading.table_for(key.token())?;
+        let table = reader.table_for(key.token())?;
         let row_key = item_row_key(table, key);
-        let (replaced, old) = write::old_image(reading, &row_key)?;
+        let (replaced, old) = write::old_image(reader, &row_key)?;
         let new = Image::of_encoded(item.clone()).map_err(|error| Refusal::Invalid(error.to_string()))?;
         let images = Images { old, new: Some(new) };
         if images.are_equal() {
             continue;
         }
-        let version = reading.version(turn.timestamp, replaced);
+        let version = reader.version(ctx.timestamp, replaced);
         let target = Target { table, key, row_key, replaced, version, options, is_accepted: true };
-        let of_item = images.effects_of(target, reading)?.effects;
-        effects_bytes += of_item.bytes();
+        let item_effects = images.effects_of(target, reader)?.effects;
+        effects_bytes += item_effects.bytes();
         if effects_bytes > EFFECTS_BYTES_MAX && fill.items.len() > 1 {
             return Err(Refusal::TooLargeForOne.into());
         }
-        reading.wrote(&of_item.rows);
-        effects.items.push(of_item.into());
+        reader.record_writes(&item_effects.rows);
+        effects.items.push(item_effects.into());
     }
     let has_effects = !effects.items.is_empty();
-    Ok((has_effects.then_some(effects), turn.timestamp, Ok(Reply::Done)))
+    Ok((has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Done)))
 }

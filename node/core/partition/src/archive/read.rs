@@ -1,9 +1,9 @@
-//! What the archive reads of a partition: its items, its changes, and how far each chain has them.
+//! Commands with which the backup archive reads a partition's items and changes, and each backup chain's progress.
 
 use super::ChainCursor;
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     items::{item_row_key, key_of_record},
     regions,
     reply::Reply,
@@ -17,89 +17,108 @@ use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
 use stator_item::{IndexNumber, Timestamp, key, row};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// Bytes of a row key before its token: table and index.
+/// Length in bytes of the row key prefix before the token: the table id and the index number.
 const BEFORE_TOKEN_BYTES: usize = key::TOKEN_PREFIX_BYTES - size_of::<u64>();
 
-/// An item, apart from any table.
+/// An item as the archive stores it, independent of any table id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Row {
-    /// Its row key from the token on: so the rows of all partitions have one order.
+    /// The item's row key, starting at the token, so that the rows of all partitions share one sort order.
     pub key: Bytes,
-    /// As `stator_item::row` encodes items.
+    /// The item in the encoding of `stator_item::row`.
     pub item: Bytes,
 }
 
-/// What happened to an item.
+/// One change to an item, as the archive stores it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ItemChange {
-    /// As in a [`Row`].
+    /// The item's row key, starting at the token.
     pub key: Bytes,
-    /// In milliseconds since 1970. The same for all items of a transaction, so it may fall along a log.
+    /// Time of the change, in milliseconds since the Unix epoch. All items of a transaction have the same time, so
+    /// times may decrease along a log.
     pub at_ms: u64,
+    /// The encoded item before the change, or `None` for an insert.
     pub old: Option<Bytes>,
+    /// The encoded item after the change, or `None` for a delete.
     pub new: Option<Bytes>,
 }
 
 impl ItemChange {
-    /// Of its key and images.
+    /// Returns the total size in bytes of the key and the old and new images.
     pub fn bytes(&self) -> usize {
         self.key.len() + [&self.old, &self.new].into_iter().flatten().map(Bytes::len).sum::<usize>()
     }
 }
 
-/// The next items behind a key, as they are now. Ends with the one that makes `bytes_max` full.
+/// Reads the next page of current items for a backup's base snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReadCopy {
+pub struct ReadBaseSnapshot {
+    /// The page starts after this [key](Row::key). Empty for the first page.
     pub after: Bytes,
+    /// The page ends with the item at which its stored size reaches this many bytes.
     pub bytes_max: u64,
 }
 
+/// One page of items for a backup's base snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct CopyPage {
+pub struct BaseSnapshotPage {
+    /// The items, in key order.
     pub rows: Vec<Row>,
-    /// When each was last written, in milliseconds since 1970, with the bit [`CopyPage::FOREIGN`].
+    /// The last write time of each row, in milliseconds since the Unix epoch, combined with the flag
+    /// [`BaseSnapshotPage::FOREIGN`].
     pub written_ms: Vec<u64>,
+    /// Whether the scan reached the end of the partition.
     pub is_last: bool,
-    /// The partition's last record then.
+    /// The partition's last change record at the time of the read.
     pub read_at: SequenceNumber,
 }
 
-impl CopyPage {
-    /// Set in `written_ms` if another region wrote the item. It arrived here at some unknown later time.
+impl BaseSnapshotPage {
+    /// Flag in `written_ms`: another region wrote the item, and it arrived in this region at an unknown later time.
     pub const FOREIGN: u64 = 1 << 63;
 }
 
-/// The changes behind a record. Ends with the one that makes `bytes_max` full.
+/// Reads item changes from the change log for the backup archive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadChanges {
+    /// The read starts after this change record.
     pub after: SequenceNumber,
+    /// The read ends with the record at which the stored size reaches this many bytes.
     pub bytes_max: u64,
 }
 
+/// The reply to [`ReadChanges`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Changes {
+    /// The item changes, in log order. Records that change no item are omitted.
     pub changes: Vec<ItemChange>,
+    /// The last change record that was read, or the request's `after` if there was none.
     pub up_to: SequenceNumber,
 }
 
+/// Reads the partition's [`ArchiveStatus`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowArchive;
 
+/// A partition's backup progress.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ArchiveStatus {
+    /// The progress of each active backup chain.
     pub chains: BTreeMap<ChainId, ChainCursor>,
-    /// A time before all changes that some chain lacks, in milliseconds since 1970; `None`: there are none.
+    /// The time just before the first change that the most advanced backup chain has not stored, in milliseconds since
+    /// the Unix epoch. `None` if there is no such change.
     pub stored_ms: Option<u64>,
+    /// Number of items in the partition.
     pub items: u64,
-    /// Whether the global indexes have all changes.
-    pub are_indexes_whole: bool,
+    /// Whether all global indexes have received all of the partition's changes.
+    pub are_indexes_caught_up: bool,
 }
 
-answered!(ReadCopy, CopyPage(CopyPage));
-answered!(ReadChanges, Changes(Changes));
-answered!(ShowArchive, Archive(Box<ArchiveStatus>));
+impl_ask!(ReadBaseSnapshot, CopyPage(BaseSnapshotPage));
+impl_ask!(ReadChanges, Changes(Changes));
+impl_ask!(ShowArchive, Archive(Box<ArchiveStatus>));
 
-impl Read for ReadCopy {
+impl Read for ReadBaseSnapshot {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         let table = match state.table() {
             Ok(table) => table,
@@ -108,8 +127,12 @@ impl Read for ReadCopy {
         let tokens = state.progress.tokens;
         let (first, end) = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
         let start = key::successor(&[&first[..BEFORE_TOKEN_BYTES], &self.after[..]].concat()).max(first);
-        let mut page =
-            CopyPage { rows: Vec::new(), written_ms: Vec::new(), is_last: true, read_at: state.progress.last_change };
+        let mut page = BaseSnapshotPage {
+            rows: Vec::new(),
+            written_ms: Vec::new(),
+            is_last: true,
+            read_at: state.progress.last_change,
+        };
         if end.as_ref().is_some_and(|end| start >= *end) {
             return Ok(Ok(Reply::CopyPage(page)));
         }
@@ -118,7 +141,8 @@ impl Read for ReadCopy {
             let row = row::split_row(stored)?;
             let item = Bytes::copy_from_slice(row.encoded_item);
             let written = row.header.written;
-            page.written_ms.push(written.wall_ms | if is_foreign(written, state) { CopyPage::FOREIGN } else { 0 });
+            page.written_ms
+                .push(written.wall_ms | if is_foreign(written, state) { BaseSnapshotPage::FOREIGN } else { 0 });
             page.rows.push(Row { key: from_token(row_key), item });
             bytes += (row_key.len() + stored.len()) as u64;
             page.is_last = bytes < self.bytes_max;
@@ -152,15 +176,18 @@ impl Read for ReadChanges {
 
 fn item_change(record: ChangeRecord, table: &TableDescription, state: &ReadState) -> Result<ItemChange, ReadError> {
     let key = key_of_record(table, &record)?;
-    let (key, at_ms) = (from_token(&item_row_key(table, &key)), happened_ms(&record, state));
+    let (key, at_ms) = (from_token(&item_row_key(table, &key)), change_time_ms(&record, state));
     Ok(ItemChange { key, at_ms, old: record.old_image, new: record.new_image })
 }
 
-/// A write happens at its version, so that all items of a transaction have the time of its decision. In a global table
-/// some versions only order conflicting writes and may be much older than the change. Those changes happen when they
-/// are applied: expiries, backdated writes, and writes of other regions. A version that was raised above one in the
-/// future is later than the decision, so its transaction may be torn: `docs/design/archive.md`, "Cuts".
-fn happened_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
+/// Returns the time of a change for the archive, in milliseconds since the Unix epoch.
+///
+/// Normally this is the write's version, so that all items of a transaction have the time of its commit decision. In a
+/// global table, some versions only order conflicting writes and may be much older than the change: expiries, backdated
+/// writes and writes of other regions. These changes are dated when they are applied. A version that was raised above a
+/// version in the future is later than the decision, so a restore may contain only part of its transaction (see
+/// `docs/design/archive.md`).
+fn change_time_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
     if is_foreign(record.timestamp, state)
         || record.by == ChangedBy::TimeToLive
         || record.origin == ChangeRecord::BACKDATED
@@ -172,7 +199,7 @@ fn happened_ms(record: &ChangeRecord, state: &ReadState) -> u64 {
 }
 
 fn is_foreign(version: Timestamp, state: &ReadState) -> bool {
-    state.parts.regions.region().is_some_and(|own| !regions::is_of(own, version))
+    state.parts.regions.region().is_some_and(|own| !regions::is_written_by(own, version))
 }
 
 impl Read for ShowArchive {
@@ -181,7 +208,7 @@ impl Read for ShowArchive {
             chains: state.parts.archive.chains.clone(),
             stored_ms: None,
             items: state.counts.get(&IndexNumber::ITEMS).map_or(0, |count| count.items),
-            are_indexes_whole: !crate::parts::Part::is_waiting(&state.parts.feeds, state.last_change()),
+            are_indexes_caught_up: !crate::parts::Part::has_pending_work(&state.parts.feeds, state.last_change()),
         }));
     }
 
@@ -190,11 +217,13 @@ impl Read for ShowArchive {
             return Ok(Err(refusal));
         }
         let mut status = state.parts.archive.clone().unwrap_or_default();
-        // Of the furthest chain among those with a whole copy, if there is one: a new chain begins at the last change, and has nothing.
-        let standings = status.chains.values().map(|cursor| (cursor.copied_at().is_some(), cursor.log.up_to));
-        if let Some((_, stored)) = standings.max() {
-            let lacking = changes_after(stored, 1, state, rows)?;
-            status.stored_ms = lacking.first().map(|record| happened_ms(record, state).saturating_sub(1));
+        // Use the most advanced backup chain, preferring chains with a complete base snapshot: a new chain starts at
+        // the last change, but has stored nothing yet.
+        let positions =
+            status.chains.values().map(|cursor| (cursor.snapshot_consistent_at().is_some(), cursor.log.up_to));
+        if let Some((_, stored)) = positions.max() {
+            let unstored = changes_after(stored, 1, state, rows)?;
+            status.stored_ms = unstored.first().map(|record| change_time_ms(record, state).saturating_sub(1));
         }
         Ok(Ok(Reply::Archive(status)))
     }

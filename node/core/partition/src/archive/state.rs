@@ -1,12 +1,13 @@
-//! How far each chain has the partition.
+//! The progress of each backup chain in a partition.
 //!
-//! Bounds: a table has at most a few chains at a time, and a copy has a file for each some megabytes of the partition.
+//! The state stays small: a table has only a few chains at a time, and a base snapshot has one file per several
+//! megabytes of the partition.
 
 use super::{KeepChains, MoveChain};
 use crate::{
     effects::EntryNumber,
     keys::tag,
-    parts::{Applying, InFlight, Part, Split, stored},
+    parts::{ApplyContext, InFlight, Part, Split, stored},
     rows::ReadError,
     state::PartitionState,
 };
@@ -17,78 +18,98 @@ use stator_changelog::SequenceNumber;
 use stator_format::first_version;
 use std::collections::BTreeMap;
 
-/// A file of a copy, as it is stored.
+/// Checksum and size of one stored file of a base snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct CopyFile {
+pub struct BaseSnapshotFile {
+    /// SHA-256 of the file as it is stored.
     pub sha256: [u8; 32],
+    /// Size of the stored file in bytes.
     pub bytes: u64,
 }
 
+/// The progress of a backup chain's base snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum CopyProgress {
-    /// The files have the items up to this [key](super::Row).
+pub enum BaseSnapshotProgress {
+    /// The snapshot files contain the items up to this [key](super::Row).
     UpTo(Bytes),
-    /// No item was read later than at that record.
+    /// The snapshot is complete. No item in it is newer than the change record `read_at`.
     Done { read_at: SequenceNumber },
 }
 
-/// What a chain's segments have.
+/// The part of the change log that a backup chain has stored in its segment files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct LogProgress {
+    /// The last change record that is stored.
     pub up_to: SequenceNumber,
-    /// Whatever has happened at or before this millisecond is among them.
-    pub settled_ms: u64,
-    /// The time of the latest change among them: until that is settled, no moment that has it can be restored from the files alone.
+    /// The resolved timestamp, in milliseconds since the Unix epoch: all changes at or before it are stored.
+    pub resolved_ms: u64,
+    /// Time of the latest stored change, in milliseconds since the Unix epoch. Until this time is resolved, no point in
+    /// time that includes the change can be restored from the files alone.
     pub latest_ms: u64,
+    /// Number of stored segment files.
     pub segments: u64,
+    /// Total size of the segment files in bytes.
     pub bytes: u64,
 }
 
+/// The progress of one backup chain in this partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChainCursor {
-    /// The chain has the records behind this one.
+    /// The backup chain contains the change records after this one.
     pub after: SequenceNumber,
+    /// The stored part of the change log.
     pub log: LogProgress,
-    pub files: Vec<CopyFile>,
-    pub copy: CopyProgress,
+    /// The base snapshot's files, in key order.
+    pub files: Vec<BaseSnapshotFile>,
+    /// The progress of the base snapshot.
+    pub base_snapshot: BaseSnapshotProgress,
 }
 
 impl ChainCursor {
-    /// Bytes of the partition's change records that the chain has not stored, roughly.
+    /// Returns the approximate size in bytes of the change records that the backup chain has not stored yet.
     pub fn unstored_bytes(&self, state: &PartitionState) -> u64 {
-        state.change_log().estimate_behind(self.log.up_to, state.last_change())
+        state.change_log().estimate_after(self.log.up_to, state.last_change())
     }
 
-    /// The record up to which a reader needs the log, whatever moment he wants; `None` until the copy and that much of the log are stored.
-    pub fn copied_at(&self) -> Option<SequenceNumber> {
-        match self.copy {
-            CopyProgress::Done { read_at } if read_at <= self.log.up_to => Some(read_at),
-            CopyProgress::Done { .. } | CopyProgress::UpTo(_) => None,
+    /// Returns the change record up to which every restore must replay the log to make the base snapshot consistent.
+    /// Returns `None` until the snapshot and that much of the log are stored.
+    pub fn snapshot_consistent_at(&self) -> Option<SequenceNumber> {
+        match self.base_snapshot {
+            BaseSnapshotProgress::Done { read_at } if read_at <= self.log.up_to => Some(read_at),
+            BaseSnapshotProgress::Done { .. } | BaseSnapshotProgress::UpTo(_) => None,
         }
     }
 }
 
+/// A partition's replicated state for backups, restores and imports.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Archive {
-    /// The latest chain that the partition has heard of.
+    /// The highest backup chain id that the partition has seen.
     last: ChainId,
+    /// The progress of each active backup chain.
     pub chains: BTreeMap<ChainId, ChainCursor>,
-    /// The time of the latest cut, in milliseconds since 1970.
-    pub cut_ms: u64,
+    /// Time of the latest backup barrier, in milliseconds since the Unix epoch.
+    pub barrier_ms: u64,
     pub(super) is_sealed: bool,
 }
 
+/// A replicated change to a partition's [`Archive`] state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ArchiveChange {
+    /// Starts and ends backup chains.
     Keep(KeepChains),
-    Cut(u64),
+    /// Records a backup barrier at this time, in milliseconds since the Unix epoch.
+    Barrier(u64),
+    /// Saves a backup chain's progress.
     Move(MoveChain),
+    /// Marks a restore or import as complete.
     Seal,
 }
 
-first_version!(1, Archive => "partition's chains", ArchiveChange => "change of a partition's chains");
+first_version!(1, Archive => "partition's archive state", ArchiveChange => "change of a partition's archive state");
 
-/// The last entries in flight that begin a chain, and that seal the partition.
+/// The latest unapplied Raft entry that may start a backup chain, and the latest one that completes a restore or
+/// import.
 #[derive(Debug, Default)]
 pub struct ArchiveInFlight {
     pub(super) keeps: Option<EntryNumber>,
@@ -100,7 +121,7 @@ impl InFlight<ArchiveChange> for ArchiveInFlight {
         match change {
             ArchiveChange::Keep(keep) if !keep.chains.is_empty() => self.keeps = Some(entry),
             ArchiveChange::Seal => self.seals = Some(entry),
-            ArchiveChange::Keep(_) | ArchiveChange::Cut(_) | ArchiveChange::Move(_) => {}
+            ArchiveChange::Keep(_) | ArchiveChange::Barrier(_) | ArchiveChange::Move(_) => {}
         }
     }
 
@@ -111,6 +132,7 @@ impl InFlight<ArchiveChange> for ArchiveInFlight {
 }
 
 impl PartitionState {
+    /// Returns the partition's state for backups, restores and imports.
     pub fn archive(&self) -> &Archive {
         &self.parts.archive
     }
@@ -120,22 +142,22 @@ impl Archive {
     fn keep(&mut self, KeepChains { last, chains }: KeepChains, after: SequenceNumber) {
         self.chains.retain(|chain, _| *chain > last || chains.contains(chain));
         for chain in chains.into_iter().filter(|chain| *chain > self.last) {
-            let (log, copy) =
-                (LogProgress { up_to: after, ..LogProgress::default() }, CopyProgress::UpTo(Bytes::new()));
-            self.chains.insert(chain, ChainCursor { after, log, files: Vec::new(), copy });
+            let (log, base_snapshot) =
+                (LogProgress { up_to: after, ..LogProgress::default() }, BaseSnapshotProgress::UpTo(Bytes::new()));
+            self.chains.insert(chain, ChainCursor { after, log, files: Vec::new(), base_snapshot });
         }
         self.last = self.last.max(last);
     }
 
     fn move_chain(&mut self, moved: MoveChain) {
         match moved {
-            MoveChain::Copy { chain, files, file, to } => {
-                let goes_on = |cursor: &&mut ChainCursor| {
-                    cursor.files.len() == files && matches!(cursor.copy, CopyProgress::UpTo(_))
+            MoveChain::BaseSnapshot { chain, files, file, to } => {
+                let is_continuation = |cursor: &&mut ChainCursor| {
+                    cursor.files.len() == files && matches!(cursor.base_snapshot, BaseSnapshotProgress::UpTo(_))
                 };
-                if let Some(cursor) = self.chains.get_mut(&chain).filter(goes_on) {
+                if let Some(cursor) = self.chains.get_mut(&chain).filter(is_continuation) {
                     cursor.files.extend(file);
-                    cursor.copy = to;
+                    cursor.base_snapshot = to;
                 }
             }
             MoveChain::Log { chain, from, to } => {
@@ -151,7 +173,7 @@ impl Part for Archive {
     const TAGS: &'static [u8] = &[tag::ARCHIVE];
     type Change = ArchiveChange;
     type InFlight = ArchiveInFlight;
-    /// Only for the read that asks for it.
+    /// Filled in only for a `ShowArchive` read, and `None` for all other reads.
     type Read = Option<Box<super::ArchiveStatus>>;
 
     fn load_row(&mut self, _tag: u8, _rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
@@ -163,34 +185,37 @@ impl Part for Archive {
         None
     }
 
-    fn apply(&mut self, change: ArchiveChange, at: &mut Applying<'_>) {
+    fn apply(&mut self, change: ArchiveChange, at: &mut ApplyContext<'_>) {
         match change {
             ArchiveChange::Keep(keep) => self.keep(keep, at.progress.last_change),
-            ArchiveChange::Cut(at_ms) => self.cut_ms = self.cut_ms.max(at_ms),
+            ArchiveChange::Barrier(at_ms) => self.barrier_ms = self.barrier_ms.max(at_ms),
             ArchiveChange::Move(moved) => self.move_chain(moved),
             ArchiveChange::Seal => self.is_sealed = true,
         }
         at.put(tag::ARCHIVE, &[], self);
     }
 
-    fn close(&mut self, at: &mut Applying<'_>) {
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         if std::mem::take(self) != Archive::default() {
             at.delete(tag::ARCHIVE, &[]);
         }
     }
 
-    fn passed(&self) -> Option<SequenceNumber> {
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         self.chains.values().map(|cursor| cursor.log.up_to).min()
     }
 
-    fn is_waiting(&self, last_change: SequenceNumber) -> bool {
+    fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
         self.chains.values().any(|cursor| {
-            let LogProgress { up_to, settled_ms, latest_ms, .. } = cursor.log;
-            cursor.copied_at().is_none() || up_to < last_change || settled_ms < self.cut_ms.max(latest_ms)
+            let LogProgress { up_to, resolved_ms, latest_ms, .. } = cursor.log;
+            cursor.snapshot_consistent_at().is_none()
+                || up_to < last_change
+                || resolved_ms < self.barrier_ms.max(latest_ms)
         })
     }
 
-    /// A manifest names the partitions of its chain: the halves begin a new one.
+    /// Both halves of a split start without backup chains and need a new chain, because a chain's manifest has a fixed
+    /// list of partitions.
     fn split(&self, _at: &Split) -> (Archive, Archive) {
         let half = Archive { chains: BTreeMap::new(), ..*self };
         (half.clone(), half)

@@ -1,4 +1,4 @@
-//! Chains keep the log, cuts end milliseconds, and fills end with their seal.
+//! Tests of change log retention for backup chains, backup barriers, and the bulk load of a restore or import.
 
 mod chains;
 mod items;
@@ -6,9 +6,9 @@ mod items;
 use super::*;
 use crate::{
     Ask, Command,
-    asking::*,
+    test_helpers::*,
     testing::{Leader, command, table},
-    transactions::{Finish, Place, Prepare, TransactionId, TransactionWrite},
+    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use bytes::Bytes;
 use stator_changelog::SequenceNumber;
@@ -18,24 +18,24 @@ fn keep(last: u64, chains: &[u64]) -> Command {
     KeepChains { last: ChainId(last), chains: chains.iter().copied().map(ChainId).collect() }.into()
 }
 
-fn kept(leader: &Leader) -> Vec<u64> {
+fn chain_ids(leader: &Leader) -> Vec<u64> {
     leader.replica.state.archive().chains.keys().map(|chain| chain.0).collect()
 }
 
-fn times(leader: &Leader) -> Vec<u64> {
+fn change_times(leader: &Leader) -> Vec<u64> {
     let read = ask(leader, ReadChanges { after: SequenceNumber(0), bytes_max: u64::MAX });
     read.changes.iter().map(|change| change.at_ms).collect()
 }
 
-/// Of items as `a=1 n=5`.
+/// Builds a `Fill` command from items in the test syntax, such as `a=1 n=5`.
 fn fill_of(items: impl IntoIterator<Item = impl std::fmt::Display>) -> Fill {
     Fill { items: items.into_iter().map(|item| put(&format!("put {item}"))).map(|put| (put.key, put.item)).collect() }
 }
 
 #[test]
-fn a_late_message_neither_ends_a_chain_nor_brings_one_back() {
+fn delayed_list_of_backup_chains_neither_ends_nor_restarts_a_chain() {
     let mut leader = Leader::of(table(false, false));
-    for (message, then) in [
+    for (message, expected) in [
         (keep(5, &[5]), vec![5]),
         (keep(6, &[5, 6]), vec![5, 6]),
         (keep(5, &[5]), vec![5, 6]),
@@ -45,60 +45,64 @@ fn a_late_message_neither_ends_a_chain_nor_brings_one_back() {
         (keep(7, &[7]), vec![]),
     ] {
         leader.write(&message).unwrap();
-        assert_eq!(kept(&leader), then, "{message:?}");
+        assert_eq!(chain_ids(&leader), expected, "{message:?}");
     }
 }
 
 #[test]
-fn the_log_is_kept_from_the_beginning_of_a_chain_until_it_is_stored() {
+fn changes_after_a_backup_chain_starts_are_retained_until_archived() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&command("put a=1")).unwrap();
-    // The write is evaluated while the beginning is in flight.
+    // The next write is evaluated before the Raft entry that starts the backup chain is applied.
     leader.evaluate(&keep(1, &[1]));
     leader.write(&command("put a=2")).unwrap();
     leader.write(&command("put a=3")).unwrap();
-    assert_eq!(times(&leader).len(), 2);
-    assert!(leader.replica.state.owes_consumers());
+    assert_eq!(change_times(&leader).len(), 2);
+    assert!(leader.replica.state.has_unconsumed_changes());
     assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(999));
 
     let (chain, from) = (ChainId(1), LogProgress::default());
     let to = LogProgress { up_to: SequenceNumber(1), ..from };
     leader.write(&MoveChain::Log { chain, from, to }.into()).unwrap();
-    // Of a leader that was deposed.
+    // A stale progress update from a deposed leader must be ignored.
     leader.write(&MoveChain::Log { chain, from, to: LogProgress { up_to: SequenceNumber(2), ..to } }.into()).unwrap();
     assert_eq!(leader.replica.state.changes(), Some((SequenceNumber(2), SequenceNumber(2))));
     assert_eq!(leader.read(&ReadChanges { after: SequenceNumber(0), bytes_max: 1 }.into()), Err(Refusal::Trimmed));
     leader.write(&keep(1, &[])).unwrap();
     assert_eq!(leader.replica.state.changes(), None);
-    assert!(!leader.replica.state.owes_consumers());
+    assert!(!leader.replica.state.has_unconsumed_changes());
 }
 
 #[test]
-fn after_a_cut_only_a_prepared_transaction_happens_before_it() {
+fn only_already_prepared_transactions_can_commit_with_a_timestamp_before_a_backup_barrier() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&keep(1, &[1])).unwrap();
-    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
-    let (home, writes) =
-        (Place { table: leader.replica.state.table(), token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let (home, writes) = (
+        ItemLocation { table: leader.replica.state.table(), token: Token::MIN },
+        vec![TransactionWrite::Put(put("put a=1"))],
+    );
     leader.write(&Prepare { transaction, home, writes, request: None }.into()).unwrap();
     assert_eq!(
-        leader.write(&Cut { at_ms: 5_000 }.into()),
-        Ok(Reply::Moment(Moment { at_ms: 5_000, items: 0, bytes: 0 }))
+        leader.write(&ArchiveBarrier { at_ms: 5_000 }.into()),
+        Ok(Reply::Barrier(PointInTime { at_ms: 5_000, items: 0, bytes: 0 }))
     );
     leader.write(&command("put a=2")).unwrap();
     let committed = Some(Timestamp { wall_ms: 1_002, counter: 0, node: 2 });
     leader.write(&Finish { transaction, committed }.into()).unwrap();
-    assert_eq!(times(&leader), [5_001, 1_002]);
-    let earlier = Cut::answered(leader.write(&Cut { at_ms: 2_000 }.into())).unwrap();
-    assert_eq!((earlier.at_ms, earlier.items), (5_001, 2), "whoever wants all that was written learns its time");
+    assert_eq!(change_times(&leader), [5_001, 1_002]);
+    let earlier = ArchiveBarrier::parse_outcome(leader.write(&ArchiveBarrier { at_ms: 2_000 }.into())).unwrap();
+    assert_eq!((earlier.at_ms, earlier.items), (5_001, 2), "an earlier barrier returns the time of the latest write");
 }
 
 #[test]
-fn a_copy_is_read_in_pages_and_fills_another_table_until_that_is_sealed() {
+fn restore_writes_snapshot_items_to_another_table_only_until_marked_complete() {
     let (mut source, mut target) = (Leader::of(table(true, false)), Leader::of(table(true, false)));
     (0..5).for_each(|number| drop(source.write(&command(&format!("put a={number} r=1 n={number}")))));
     let (mut rows, mut after) = (Vec::new(), Bytes::new());
-    while let CopyPage { rows: page, is_last: false, .. } = ask(&source, ReadCopy { after, bytes_max: 1 }) {
+    while let BaseSnapshotPage { rows: page, is_last: false, .. } =
+        ask(&source, ReadBaseSnapshot { after, bytes_max: 1 })
+    {
         after = page[0].key.clone();
         rows.extend(page);
     }

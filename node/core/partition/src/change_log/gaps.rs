@@ -1,14 +1,16 @@
-//! Gaps in the change log: records that belong to no stream, and that all other consumers have passed.
+//! Gaps in the change log: records that belong to no stream, and that all other consumers have processed.
 //!
-//! A disabled stream keeps its records for a day, while indexes, other regions and the archive add new ones. Trimming
-//! the log's start cannot drop those, so the leader has them dropped with [`TrimGaps`].
+//! A disabled stream keeps its records for a day, while new records are written for indexes, other regions and the
+//! archive. Trimming the start of the log cannot delete the newer records, so the leader deletes them with
+//! [`TrimGaps`].
 //!
-//! Guarantees: before [`contiguous_from`] the log has exactly the records of listed shards. From there on it has all.
+//! Guarantees: before [`contiguous_from`], the log contains exactly the records of listed stream shards. From there on,
+//! it contains all records.
 
 use crate::{
-    command::{Write, answered},
+    command::{Write, impl_ask},
     effects::{Effects, StateChange},
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     keys::{self, tag},
     reply::Reply,
     rows::{FamilyKind, ReadError, RowWrites},
@@ -18,42 +20,42 @@ use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
 use stator_format::first_version;
 
-/// The first cluster format whose nodes know [`TrimGaps`].
+/// The first cluster format in which all nodes support [`TrimGaps`].
 pub const TRIM_GAPS_FORMAT: u32 = 6;
 
-/// Drops the change records that belong to no stream, and that all other consumers have passed.
+/// Deletes the change records that belong to no stream, and that all other consumers have processed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrimGaps;
 
-/// The last record that [`TrimGaps`] dropped, as it is stored.
+/// The stored sequence number of the last change record that [`TrimGaps`] deleted.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LastGapEnd(pub SequenceNumber);
 
 first_version!(1, LastGapEnd => "end of a change log's last gap");
-answered!(TrimGaps, Done);
+impl_ask!(TrimGaps, Done);
 
 impl TrimGaps {
-    /// Whether the command would drop any record.
+    /// Returns whether a `TrimGaps` command would delete any change record.
     pub fn is_due(state: &PartitionState) -> bool {
         gaps(state).last().is_some_and(|(_, last)| *last > state.last_gap_end)
     }
 }
 
 impl Write for TrimGaps {
-    /// The gaps are found again when the entry is applied, as entries in flight may add consumers.
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let is_due = TrimGaps::is_due(reading.state());
+    /// The gaps are computed again when the entry is applied, because in-flight entries may add consumers.
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let is_due = TrimGaps::is_due(reader.state());
         let effects = is_due.then(|| Effects { state: Some(StateChange::TrimGaps), ..Effects::default() });
-        Ok((effects, turn.timestamp, Ok(Reply::Done)))
+        Ok((effects, ctx.timestamp, Ok(Reply::Done)))
     }
 }
 
-/// The record from which the log is complete.
+/// Returns the sequence number from which the change log has no gaps.
 pub(crate) fn contiguous_from(state: &PartitionState) -> SequenceNumber {
     state.progress.first_change.max(state.last_gap_end.next())
 }
 
-/// The first and last record of each stretch that the log holds, in order.
+/// Returns the first and last record of each range that the change log retains, in order.
 pub(crate) fn kept_ranges(state: &PartitionState) -> Vec<(SequenceNumber, SequenceNumber)> {
     let (from, last_change) = (contiguous_from(state), state.last_change());
     let mut ranges: Vec<_> = state.parts.streams.ranges(last_change).filter(|(_, last)| *last < from).collect();
@@ -62,10 +64,11 @@ pub(crate) fn kept_ranges(state: &PartitionState) -> Vec<(SequenceNumber, Sequen
     ranges
 }
 
-/// The first and last record of each stretch that no consumer needs, dropped or not, in order.
+/// Returns the first and last record of each range that no consumer needs, in order. Includes ranges that are already
+/// deleted.
 fn gaps(state: &PartitionState) -> Vec<(SequenceNumber, SequenceNumber)> {
     let last_change = state.last_change();
-    let end = state.parts.passed_by_cursors().map_or(last_change, |passed| passed.min(last_change)).next();
+    let end = state.parts.consumed_by_cursors().map_or(last_change, |passed| passed.min(last_change)).next();
     let mut streams: Vec<_> = state.parts.streams.ranges(last_change).collect();
     streams.sort();
     let (mut gaps, mut from) = (Vec::new(), state.progress.first_change);

@@ -9,10 +9,12 @@
 //! | Other regions | | whole |
 //! | Archive | whole | whole |
 //!
-//! An image always has the table's key and is an ordinary encoded item, so readers need not know what was left out.
+//! An image always contains the table's key and is an ordinary encoded item, so readers need not know which attributes
+//! were omitted.
 //!
-//! A consumer starts after the last record that was applied before the entry that adds it, and every later write is
-//! evaluated with that entry in view, applied or not. So no consumer reads a record that was reduced without it.
+//! A consumer starts after the last record that was applied before the entry that adds the consumer. Every later write
+//! is evaluated with that entry visible, whether it is applied or not. So a consumer never reads a record that lacks
+//! attributes it needs.
 
 use crate::rows::ReadError;
 use bytes::Bytes;
@@ -23,7 +25,7 @@ use stator_item::{Item, row};
 /// The consumers of a partition's change log.
 #[derive(Clone, Copy)]
 pub(crate) struct Consumers<'a> {
-    /// Has the stream and the global indexes.
+    /// The table description, which lists the stream and the global indexes.
     pub table: &'a TableDescription,
     /// Whether the table has replicas in other regions.
     pub is_global: bool,
@@ -32,7 +34,7 @@ pub(crate) struct Consumers<'a> {
 }
 
 impl Consumers<'_> {
-    /// Whether a write must leave a change record.
+    /// Returns whether the log has any consumer, so that a write must produce a change record.
     pub fn exist(self) -> bool {
         self.is_global || self.is_archived || self.table.has_consumer()
     }
@@ -42,8 +44,9 @@ impl Consumers<'_> {
         let (needs_whole_old, needs_whole_new) = self.whole_images();
         if !needs_whole_old && let Some(old) = &record.old_image {
             let reduced = self.indexed_attributes(old)?;
-            // An index with the projection `ALL` skips a record whose images are equal. They would be if the write
-            // removed all other attributes.
+            // An index with the projection `ALL` skips a record whose old and new images are equal. So keep the whole
+            // old image if dropping its unused attributes would make the images equal. This happens when the write
+            // removed all those attributes.
             if record.new_image.as_ref() != Some(&reduced) || self.full_indexes().next().is_none() {
                 record.old_image = Some(reduced);
             }
@@ -54,7 +57,7 @@ impl Consumers<'_> {
         Ok(record)
     }
 
-    /// Whether a consumer reads the whole old image, and whether one reads the whole new image.
+    /// Returns whether any consumer reads the whole old image, and whether any reads the whole new image.
     fn whole_images(self) -> (bool, bool) {
         let view = self.table.stream().map(|stream| stream.view);
         let shows_old = matches!(view, Some(StreamView::OldImage | StreamView::NewAndOldImages));
@@ -67,14 +70,17 @@ impl Consumers<'_> {
 
     /// The global indexes with the projection `ALL`.
     fn full_indexes(&self) -> impl Iterator<Item = &GlobalIndex> {
-        self.table.global_indexes.iter().filter(|index| index.is_fed() && index.projection == IndexProjection::All)
+        self.table
+            .global_indexes
+            .iter()
+            .filter(|index| index.is_maintained() && index.projection == IndexProjection::All)
     }
 
-    /// The attributes of an encoded item that are in the table's key, or that a global index names.
+    /// Reduces an encoded item to the table's key and the attributes that a global index names.
     fn indexed_attributes(self, image: &Bytes) -> Result<Bytes, ReadError> {
         let key = &self.table.key;
         let mut names: Vec<&String> = [&key.hash].into_iter().chain(&key.range).map(|part| &part.name).collect();
-        for index in self.table.global_indexes.iter().filter(|index| index.is_fed()) {
+        for index in self.table.global_indexes.iter().filter(|index| index.is_maintained()) {
             names.extend(index.key().map(|part| &part.name).chain(index.projection.included()));
             if let Some(vector) = &index.vector {
                 names.extend(vector.filters.iter().map(|filter| &filter.name).chain([&vector.attribute]));

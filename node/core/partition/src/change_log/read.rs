@@ -1,4 +1,4 @@
-//! Reading the change log: records in order of their sequence numbers, without gaps but for those trimmed before the first.
+//! Reads change records in sequence order. Only trimmed records before the first returned one may be missing.
 
 use crate::{
     keys::{change_key, change_sequence, changes_bounds},
@@ -8,7 +8,8 @@ use crate::{
 use stator_changelog::{ChangeRecord, SequenceNumber, decode_record};
 use std::ops::ControlFlow;
 
-/// Records behind `after`. Ends with the record whose stored bytes make `bytes_max` full, so there is at least one, if any.
+/// Returns the change records after `after`. Stops with the record at which the stored size reaches `bytes_max`, so at
+/// least one record is returned if any exists.
 pub(crate) fn changes_after(
     after: SequenceNumber,
     bytes_max: u64,
@@ -35,7 +36,6 @@ pub(crate) fn changes_after(
 }
 
 pub(crate) fn record(key: &[u8], stored: &[u8]) -> Result<ChangeRecord, ReadError> {
-    let sequence =
-        change_sequence(key).ok_or_else(|| ReadError::damaged("change record", "its key has another form"))?;
+    let sequence = change_sequence(key).ok_or_else(|| ReadError::damaged("change record", "its key is malformed"))?;
     decode_record(sequence, stored).map_err(|error| ReadError::damaged("change record", error))
 }

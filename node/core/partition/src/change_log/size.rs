@@ -1,29 +1,29 @@
-//! How many bytes of change records are kept, without reading them: the quota of a change log is counted here.
+//! Tracks the size of the retained change records without reading them, for the change log's quota.
 
 use stator_changelog::SequenceNumber;
 use std::collections::BTreeMap;
 
-/// Bytes between two marks, and by so much at most the figure is too large.
-const MARK_EVERY_BYTES: u64 = 1024 * 1024;
+/// Minimum bytes of change records between two size marks. Reported log sizes may be too large by about this much.
+const MARK_INTERVAL_BYTES: u64 = 1024 * 1024;
 
-/// The size of a change log, as marks along it: at such a record, so many bytes were written before it.
+/// Tracks the size of a change log with sparse size marks. A mark maps a record to the total bytes written before it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogSize {
     marks: BTreeMap<SequenceNumber, u64>,
 }
 
 impl LogSize {
-    /// A record is written behind `written_bytes` of others. The mark to store, if there is to be one.
+    /// Registers a new record, given the total bytes written before it. Returns a size mark to store, if one is due.
     pub(crate) fn write(&mut self, record: SequenceNumber, written_bytes: u64) -> Option<(SequenceNumber, u64)> {
-        let due = self.marks.last_key_value().is_none_or(|(_, marked)| written_bytes - marked >= MARK_EVERY_BYTES);
+        let due = self.marks.last_key_value().is_none_or(|(_, marked)| written_bytes - marked >= MARK_INTERVAL_BYTES);
         due.then(|| {
             self.marks.insert(record, written_bytes);
             (record, written_bytes)
         })
     }
 
-    /// The records before `first_kept` are gone, and it comes after `last`, the last one, if none is kept. The marks that are
-    /// needed no more.
+    /// Removes and returns the size marks that are obsolete once the records before `first_kept` are deleted. If no
+    /// record is retained, `first_kept` is greater than `last`, the log's last record.
     pub(crate) fn trim(&mut self, first_kept: SequenceNumber, last: SequenceNumber) -> Vec<SequenceNumber> {
         if first_kept > last {
             return std::mem::take(&mut self.marks).into_keys().collect();
@@ -33,8 +33,8 @@ impl LogSize {
         std::mem::replace(&mut self.marks, kept).into_keys().collect()
     }
 
-    /// The records from `first` to `last` are gone. Returns the marks that are needed no more: all among them but the
-    /// outer two, which bound the sizes of the neighbouring records.
+    /// Removes and returns the size marks that are obsolete once the records from `first` to `last` are deleted. The
+    /// two outermost marks in the range stay, because they bound the sizes of the adjacent records.
     pub(crate) fn trim_gap(&mut self, first: SequenceNumber, last: SequenceNumber) -> Vec<SequenceNumber> {
         let mut inner: Vec<SequenceNumber> =
             self.marks.range(first..=last).skip(1).map(|(record, _)| *record).collect();
@@ -45,26 +45,28 @@ impl LogSize {
         inner
     }
 
-    /// Bytes of the records from `first` to `last`, at most a mark too many at each end.
+    /// Returns the size in bytes of the records from `first` to `last`. May overestimate by one mark interval at each
+    /// end.
     pub(crate) fn bytes_between(&self, first: SequenceNumber, last: SequenceNumber, written_bytes: u64) -> u64 {
         let end = self.marks.range(last.next()..).next().map_or(written_bytes, |(_, before)| *before);
         let start = self.marks.range(..=first).next_back().or(self.marks.first_key_value());
         start.map_or(0, |(_, before)| end - before)
     }
 
-    /// Bytes kept, where so many were ever written.
+    /// Returns the size in bytes of the retained records, given the total bytes ever written.
     pub(crate) fn kept_bytes(&self, written_bytes: u64) -> u64 {
         self.marks.first_key_value().map_or(0, |(_, before)| written_bytes - before)
     }
 
-    /// Bytes of the records behind that one, at most a mark too many.
-    pub(crate) fn bytes_behind(&self, record: SequenceNumber, written_bytes: u64) -> u64 {
+    /// Returns the size in bytes of the records after `record`. May overestimate by one mark interval.
+    pub(crate) fn bytes_after(&self, record: SequenceNumber, written_bytes: u64) -> u64 {
         let before = self.marks.range(..=record.next()).next_back().or(self.marks.first_key_value());
         before.map_or(0, |(_, before)| written_bytes - before)
     }
 
-    /// About the bytes of the records behind that one and up to the `last`: those between two marks are taken to be of one size.
-    pub(crate) fn estimate_behind(&self, record: SequenceNumber, (last, written_bytes): (SequenceNumber, u64)) -> u64 {
+    /// Estimates the size in bytes of the records after `record`, up to `last`. Assumes that all records between two
+    /// size marks are equally large.
+    pub(crate) fn estimate_after(&self, record: SequenceNumber, (last, written_bytes): (SequenceNumber, u64)) -> u64 {
         let (first, end) = (record.next(), last.next());
         let Some((from, before)) = self.marks.range(..=first).next_back().filter(|_| first < end) else {
             return if first < end { self.kept_bytes(written_bytes) } else { 0 };
@@ -83,19 +85,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn between_marks_the_size_is_estimated() {
-        let (mut size, each) = (LogSize::default(), MARK_EVERY_BYTES / 4);
+    fn change_log_size_is_interpolated_between_sampled_records() {
+        let (mut size, each) = (LogSize::default(), MARK_INTERVAL_BYTES / 4);
         for record in 1..=10 {
             size.write(SequenceNumber(record), (record - 1) * each);
         }
         for record in 0..=10 {
-            let behind = size.estimate_behind(SequenceNumber(record), (SequenceNumber(10), 10 * each));
+            let behind = size.estimate_after(SequenceNumber(record), (SequenceNumber(10), 10 * each));
             assert_eq!(behind, (10 - record) * each);
         }
     }
 
     #[test]
-    fn the_size_is_known_to_a_mark() {
+    fn change_log_size_is_overestimated_by_at_most_one_sampling_interval() {
         let mut size = LogSize::default();
         let record_bytes = 400 * 1024;
         let mut written = 0;
@@ -107,21 +109,27 @@ mod tests {
         for first_kept in [2, 3, 4, 50, 99] {
             size.trim(SequenceNumber(first_kept), SequenceNumber(100));
             let exact = (101 - first_kept) * record_bytes;
-            let told = size.kept_bytes(written);
-            assert!(told >= exact && told < exact + MARK_EVERY_BYTES + record_bytes, "{told} for {exact}");
+            let reported = size.kept_bytes(written);
+            assert!(
+                reported >= exact && reported < exact + MARK_INTERVAL_BYTES + record_bytes,
+                "reported {reported} bytes, exact size is {exact}"
+            );
         }
         for behind in [99, 100] {
             let exact = (100 - behind) * record_bytes;
-            let told = size.bytes_behind(SequenceNumber(behind), written);
-            assert!(told >= exact && told < exact + MARK_EVERY_BYTES + record_bytes, "{told} for {exact}");
+            let reported = size.bytes_after(SequenceNumber(behind), written);
+            assert!(
+                reported >= exact && reported < exact + MARK_INTERVAL_BYTES + record_bytes,
+                "reported {reported} bytes, exact size is {exact}"
+            );
         }
         size.trim(SequenceNumber(101), SequenceNumber(100));
         assert_eq!(size.kept_bytes(written), 0);
     }
 
     #[test]
-    fn sizes_are_exact_where_each_record_has_a_mark() {
-        let sizes = [1, 3, 1, 2, 5].map(|marks| marks * MARK_EVERY_BYTES);
+    fn change_log_size_is_exact_if_every_record_is_sampled() {
+        let sizes = [1, 3, 1, 2, 5].map(|marks| marks * MARK_INTERVAL_BYTES);
         let (mut size, written, last) = (LogSize::default(), sizes.iter().sum(), SequenceNumber(5));
         for record in 0..5 {
             size.write(SequenceNumber(record as u64 + 1), sizes[..record].iter().sum());
@@ -131,8 +139,8 @@ mod tests {
             assert_eq!(size.kept_bytes(written), sizes[trimmed..].iter().sum::<u64>());
             for record in 0..5 {
                 let (exact, record) = (sizes[record.max(trimmed)..].iter().sum(), SequenceNumber(record as u64));
-                let told = (size.bytes_behind(record, written), size.estimate_behind(record, (last, written)));
-                assert_eq!(told, (exact, exact), "behind {record:?}, of which {trimmed} are gone");
+                let reported = (size.bytes_after(record, written), size.estimate_after(record, (last, written)));
+                assert_eq!(reported, (exact, exact), "size after {record:?}, with {trimmed} records trimmed");
             }
         }
     }

@@ -1,7 +1,7 @@
-//! A partition of a global index: each entry by itself, and all of them against the counters. Whether they are the items is
-//! known only together with the table's partitions.
+//! Checks the integrity of a global index partition: each entry on its own, and all entries against the counters.
+//! Whether the entries match the items can only be checked together with the table's partitions.
 
-use super::{Checked, hex};
+use super::{CheckReport, hex};
 use crate::{
     global_indexes::entry::parse_row_key,
     items::IndexCount,
@@ -16,34 +16,34 @@ pub(super) fn check_entries(
     state: &PartitionState,
     table: &TableDescription,
     rows: &dyn ReadRows,
-    checked: &mut Checked,
+    report: &mut CheckReport,
 ) -> Result<(), ReadError> {
     let Some(index) = state.global_index() else { return Ok(()) };
     let tokens = state.tokens();
     let bounds = key::token_bounds(index.id, IndexNumber::ITEMS, tokens.first, tokens.last);
     let mut found = IndexCount::default();
     rows.scan(FamilyKind::Items, &bounds, Direction::Forward, &mut |row_key, stored| {
-        checked.index_entries += 1;
+        report.index_entries += 1;
         found.items += 1;
         match entry_bytes(row_key, stored, table, index) {
             Ok(bytes) => found.bytes += bytes,
-            Err(reason) => checked.find(|| format!("entry at {}: {reason}", hex(row_key))),
+            Err(reason) => report.add_finding(|| format!("entry at {}: {reason}", hex(row_key))),
         }
         ControlFlow::Continue(())
     })?;
-    let told = state.counts().into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
-    if told != found {
-        checked.find(|| {
+    let recorded = state.counts().into_iter().find(|count| count.index == IndexNumber::ITEMS).unwrap_or_default();
+    if recorded != found {
+        report.add_finding(|| {
             format!(
-                "index {}: the counters say {} entries of {} bytes, there are {} of {}",
-                index.name, told.items, told.bytes, found.items, found.bytes
+                "index {}: the counters say {} entries of {} bytes, but there are {} entries of {} bytes",
+                index.name, recorded.items, recorded.bytes, found.items, found.bytes
             )
         });
     }
     Ok(())
 }
 
-/// The entry's size, if its attributes are what its key says.
+/// Returns an index entry's size in bytes, or an error if its key attributes do not match its row key.
 fn entry_bytes(row_key: &[u8], stored: &[u8], table: &TableDescription, index: &GlobalIndex) -> Result<u64, String> {
     let (index_key, item_key) = parse_row_key(table, index, row_key).map_err(|error| error.to_string())?;
     let (_, entry) = row::decode_row(stored).map_err(|error| error.to_string())?;
@@ -51,7 +51,7 @@ fn entry_bytes(row_key: &[u8], stored: &[u8], table: &TableDescription, index: &
     let attributes = index.key().chain([&table.key.hash]).chain(&table.key.range);
     for (attribute, part) in attributes.zip(parts) {
         if entry.get(&attribute.name).and_then(KeyPart::from_value).as_ref() != Some(part) {
-            return Err(format!("its attribute {} is not what its key says", attribute.name));
+            return Err(format!("its attribute {} does not match its row key", attribute.name));
         }
     }
     Ok(size::item_size(&entry) as u64)

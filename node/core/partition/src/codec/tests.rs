@@ -1,11 +1,11 @@
-//! Bytes that are kept or sent: those of today, which every later release must read, and those that are nothing.
+//! Tests of the binary encoding: the current format, which every later release must read, and invalid input.
 
 use super::*;
 use crate::parts::PartChange;
 use crate::{
     CommandId, EntryNumber,
-    effects::{CountChange, Effects, ItemEffects, Remembered, RowWrite, StateChange},
-    items::Written,
+    effects::{CountChange, DedupRecord, Effects, ItemEffects, RowWrite, StateChange},
+    items::WriteReply,
     testing::{Leader, command, table},
     transactions::TransactionChange,
 };
@@ -14,11 +14,12 @@ use proptest::prelude::*;
 use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
 use stator_item::{IndexNumber, Timestamp};
 
-/// If this fails, entries in the logs of running clusters have become unreadable: write a new version beside the old one.
+/// If this test fails, the Raft logs of running clusters have become unreadable. Add a new format version instead of
+/// changing the old one.
 #[test]
-fn entries_are_written_as_version_10() {
+fn raft_entries_are_encoded_in_format_version_10() {
     let timestamp = Timestamp { wall_ms: 300, counter: 2, node: 1 };
-    let written = Written { attributes: Some(Bytes::from_static(b"at")), old_bytes: 1, ..Written::default() };
+    let written = WriteReply { attributes: Some(Bytes::from_static(b"at")), old_bytes: 1, ..WriteReply::default() };
     let change = ChangeRecord {
         sequence: SequenceNumber(0),
         kind: ChangeKind::Modify,
@@ -33,12 +34,12 @@ fn entries_are_written_as_version_10() {
         rows: vec![RowWrite { key: Bytes::from_static(b"key"), value: None }],
         counts: vec![CountChange { index: IndexNumber(1), items: -1, bytes: 5 }],
         change: Some(change),
-        remembered: Some(Remembered {
+        dedup_record: Some(DedupRecord {
             id: CommandId(9),
-            birth: timestamp,
+            start_ts: timestamp,
             outcome: encode_outcome(&Ok(Reply::Written(written))).into(),
         }),
-        state: Some(StateChange::RaiseMark { birth_ms: 7 }),
+        state: Some(StateChange::AdvanceLowWaterMark { start_ms: 7 }),
         parts: vec![PartChange::Transactions(TransactionChange::ForgetRequests { before_ms: 8 })],
         items: vec![ItemEffects::default()],
     };
@@ -51,7 +52,7 @@ fn entries_are_written_as_version_10() {
 }
 
 #[test]
-fn a_newer_format_is_named() {
+fn decode_rejects_unknown_version_and_trailing_bytes() {
     let mut bytes = encode_command(&command("put a=1"));
     bytes[0] = Command::VERSION + 1;
     assert_eq!(
@@ -65,7 +66,7 @@ fn a_newer_format_is_named() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_something_or_an_error(mut bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(mut bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Some(first) = bytes.first_mut() {
             *first = Command::VERSION;
         }
@@ -73,15 +74,15 @@ proptest! {
     }
 
     #[test]
-    fn damaged_entries_are_something_or_an_error(place in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn decoding_corrupt_or_truncated_entries_never_panics(offset in any::<prop::sample::Index>(), byte in any::<u8>()) {
         let mut leader = Leader::of(table(false, true));
         leader.evaluate(&command("put a=1 n=5 x=word"));
         let entry = leader.propose().unwrap();
         let mut bytes = encode_entry(&entry);
         prop_assert_eq!(decode_entry(&bytes), Ok(entry));
-        let place = place.index(bytes.len());
-        bytes[place] = byte;
+        let offset = offset.index(bytes.len());
+        bytes[offset] = byte;
         let _ = decode_entry(&bytes);
-        let _ = decode_entry(&bytes[..place]);
+        let _ = decode_entry(&bytes[..offset]);
     }
 }

@@ -1,11 +1,14 @@
-//! Entries are bounded by what effects say of their size: so that must be about what they take.
+//! Tests that the size estimate of effects is close to their encoded size, because the estimate limits the size of Raft
+//! entries.
 
 use super::*;
 use crate::{
     codec::encode_entry,
     testing::TABLE,
-    transactions::{Committed, Decision, IntendedChange, Intent, Place, Replaced, TransactionChange, TransactionId},
-    triggers::{Retry, Stretch, TriggerChange, TriggerPosition, TriggerWindow},
+    transactions::{
+        CommitRecord, Decision, IntendedChange, Intent, ItemLocation, ReplacedItem, TransactionChange, TransactionId,
+    },
+    triggers::{Retry, SequenceRange, TriggerChange, TriggerPosition, TriggerWindow},
 };
 use stator_catalog::MappingId;
 use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber};
@@ -17,21 +20,21 @@ fn large() -> Bytes {
     vec![7; LARGE].into()
 }
 
-/// Effects of which one part is large, for each part that can be.
+/// Returns one `Effects` value for each field that can be large, with that field made large.
 fn large_effects() -> Vec<Effects> {
     let rows = vec![RowWrite { key: large(), value: Some(large()) }];
-    let remembered = Remembered { id: CommandId(1), birth: Timestamp::MIN, outcome: large() };
-    let (transaction, home) = (TransactionId::default(), Place { table: TABLE, token: Token::MAX });
+    let dedup_record = DedupRecord { id: CommandId(1), start_ts: Timestamp::MIN, outcome: large() };
+    let (transaction, home) = (TransactionId::default(), ItemLocation { table: TABLE, token: Token::MAX });
     let key = Key { hash: KeyPart::String("a".to_owned()), range: None };
     let intent =
         Intent { transaction, home, key, change: IntendedChange::Put(large()), request: None, by: ChangedBy::Client };
-    let committed = Committed { timestamp: Timestamp::MIN, participants: vec![home; 2_000] };
+    let committed = CommitRecord { timestamp: Timestamp::MIN, participants: vec![home; 2_000] };
     let of_transactions = [
-        TransactionChange::Intend { row_key: Bytes::new(), intent: Box::new(intent), replaced: None },
-        TransactionChange::Settle { row_key: large() },
+        TransactionChange::AddIntent { row_key: Bytes::new(), intent: Box::new(intent), replaced: None },
+        TransactionChange::RemoveIntent { row_key: large() },
         TransactionChange::Decide { transaction, decision: Decision::Committed(committed) },
     ];
-    let records = Stretch { first: SequenceNumber(u64::MAX), last: SequenceNumber(u64::MAX) };
+    let records = SequenceRange { first: SequenceNumber(u64::MAX), last: SequenceNumber(u64::MAX) };
     let at = TriggerPosition::at(None, SequenceNumber(0));
     let positions = [
         TriggerPosition { window: Some(TriggerWindow { start_ms: 0, state: large() }), ..at.clone() },
@@ -42,7 +45,7 @@ fn large_effects() -> Vec<Effects> {
     let parts = of_transactions.map(PartChange::Transactions).into_iter();
     let parts = parts.chain(positions.map(moved).map(PartChange::Triggers));
     let mut all: Vec<Effects> = parts.map(|part| Effects { parts: vec![part], ..Effects::default() }).collect();
-    all.push(Effects { remembered: Some(remembered), ..Effects::default() });
+    all.push(Effects { dedup_record: Some(dedup_record), ..Effects::default() });
     all.push(Effects {
         items: vec![ItemEffects { rows: rows.clone(), ..ItemEffects::default() }],
         ..Effects::default()
@@ -65,13 +68,16 @@ fn large_effects() -> Vec<Effects> {
 }
 
 #[test]
-fn effects_take_about_what_they_say() {
-    for (place, effects) in large_effects().into_iter().enumerate() {
-        let (said, number) = (effects.bytes(), EntryNumber(1));
+fn size_estimate_of_effects_is_close_to_encoded_size() {
+    for (case, effects) in large_effects().into_iter().enumerate() {
+        let (estimated, number) = (effects.bytes(), EntryNumber(1));
         let entry = Entry { term: 1, number, after: number, timestamp: Timestamp::MIN, effects: vec![effects] };
-        let taken = encode_entry(&entry).len();
-        assert!((taken..2 * taken).contains(&said), "number {place} says {said} bytes and takes {taken}");
+        let encoded = encode_entry(&entry).len();
+        assert!(
+            (encoded..2 * encoded).contains(&estimated),
+            "case {case}: estimated {estimated} bytes, but encoded {encoded}"
+        );
     }
-    let replaced = Replaced { version: Timestamp::MIN, item: Some(large()) };
+    let replaced = ReplacedItem { version: Timestamp::MIN, item: Some(large()) };
     assert!((LARGE..2 * LARGE).contains(&replaced.bytes()));
 }

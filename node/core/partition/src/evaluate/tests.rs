@@ -1,7 +1,7 @@
-//! Commands and what comes of them.
+//! Tests of the effects and replies of item commands.
 
 mod model;
-mod repeats;
+mod retries;
 
 use crate::{
     Close, Command, FamilyKind, Refusal, Reply,
@@ -12,7 +12,7 @@ use crate::{
 use stator_item::{IndexNumber, KeyPart, Number, key, row};
 
 #[test]
-fn conditions_and_change_records() {
+fn writes_check_conditions_and_produce_change_records() {
     check_partition(
         &mut Leader::of(table(false, true)),
         "put a=1 n=5                              -> ok log insert
@@ -32,12 +32,12 @@ fn conditions_and_change_records() {
 }
 
 #[test]
-fn a_table_without_a_stream_logs_nothing() {
+fn table_without_a_stream_writes_no_change_records() {
     check_partition(&mut Leader::of(table(false, false)), "put a=1 n=5 -> ok\n delete a=1 -> ok");
 }
 
 #[test]
-fn returned_values() {
+fn writes_return_the_attributes_selected_by_return_values() {
     check_partition(
         &mut Leader::of(table(false, false)),
         "put a=1 n=5 x=7 returns ALL_OLD               -> ok
@@ -57,7 +57,7 @@ fn returned_values() {
 }
 
 #[test]
-fn updates_of_what_is_not_there() {
+fn updates_of_missing_items_and_attributes_behave_as_in_dynamodb() {
     check_partition(
         &mut Leader::of(table(false, true)),
         "update a=1 REMOVE n returns ALL_NEW         -> ok
@@ -77,7 +77,7 @@ fn updates_of_what_is_not_there() {
 }
 
 #[test]
-fn index_keys_are_checked() {
+fn write_with_invalid_index_key_is_rejected() {
     check_partition(
         &mut Leader::of(table(true, false)),
         "put a=1 r=1 n=5 s=x        -> ok
@@ -88,16 +88,18 @@ fn index_keys_are_checked() {
     );
 }
 
-/// What stands in a local index, in order.
+/// Returns the entries of a local index as text, in index order.
 fn entries(leader: &Leader, index: u16) -> Vec<String> {
     let (start, end) = key::token_bounds(TABLE, IndexNumber(index), stator_item::Token::MIN, stator_item::Token::MAX);
     let rows = leader.replica.store.family(FamilyKind::Items);
     let inside = rows.filter(|(key, _)| **key >= start && end.as_ref().is_none_or(|end| *key < end));
-    inside.map(|(_, stored)| show_item(row::split_row(stored).expect("a row is stored").encoded_item)).collect()
+    inside
+        .map(|(_, stored)| show_item(row::split_row(stored).expect("the stored row should be valid").encoded_item))
+        .collect()
 }
 
 #[test]
-fn indexes_follow_their_items() {
+fn local_indexes_reflect_puts_updates_and_deletes() {
     let mut leader = Leader::of(table(true, false));
     check_partition(
         &mut leader,
@@ -105,9 +107,9 @@ fn indexes_follow_their_items() {
          put a=1 r=2 n=4                  -> ok
          put a=1 r=3                      -> ok",
     );
-    assert_eq!(entries(&leader, 1), ["a=1 n=4 r=2", "a=1 n=5 r=1"], "keys only");
-    assert_eq!(entries(&leader, 2), ["a=1 i=1 n=5 r=1 s=x x=7 y=8"], "all");
-    assert_eq!(entries(&leader, 3), ["a=1 i=1 r=1 x=7"], "included");
+    assert_eq!(entries(&leader, 1), ["a=1 n=4 r=2", "a=1 n=5 r=1"], "projection KEYS_ONLY");
+    assert_eq!(entries(&leader, 2), ["a=1 i=1 n=5 r=1 s=x x=7 y=8"], "projection ALL");
+    assert_eq!(entries(&leader, 3), ["a=1 i=1 r=1 x=7"], "projection INCLUDE");
     check_partition(&mut leader, "update a=1 r=1 SET n = :3 REMOVE i -> ok\n delete a=1 r=2 -> ok");
     assert_eq!(entries(&leader, 1), ["a=1 n=3 r=1"]);
     assert_eq!(entries(&leader, 2), ["a=1 n=3 r=1 s=x x=7 y=8"]);
@@ -119,38 +121,43 @@ fn only_changed_index_entries_are_written_and_reported() {
     let mut leader = Leader::of(table(true, false));
     leader.write(&command("put a=1 r=1 n=5 s=x i=1 y=8")).unwrap();
     let evaluated = leader.evaluate(&command("update a=1 r=1 SET y = :9"));
-    let Ok(Reply::Written(written)) = evaluated.reply else { panic!("an update is written") };
+    let Ok(Reply::Written(written)) = evaluated.reply else { panic!("the update should succeed") };
     assert_eq!(written.old_bytes, written.new_bytes);
     let indexes: Vec<u16> = written.index_bytes.iter().map(|(index, _, _)| index.0).collect();
-    assert_eq!(indexes, [2], "only the index that holds y");
+    assert_eq!(indexes, [2], "only the index that projects y is written");
     let effects = evaluated.effects.expect("an update has effects");
-    assert_eq!(effects.rows.len(), 2, "item and one entry; the collection keeps its size");
+    assert_eq!(
+        effects.rows.len(),
+        2,
+        "only the item and one index entry are written, as the collection size is unchanged"
+    );
     assert!(effects.counts.is_empty());
 
     let evaluated = leader.evaluate(&command("update a=1 r=1 SET n = :6"));
-    let Ok(Reply::Written(written)) = evaluated.reply else { panic!("an update is written") };
+    let Ok(Reply::Written(written)) = evaluated.reply else { panic!("the update should succeed") };
     let moved: Vec<(bool, bool)> = written
         .index_bytes
         .iter()
         .filter(|(index, _, _)| index.0 == 1)
         .map(|(_, old_bytes, new_bytes)| (*old_bytes > 0, *new_bytes > 0))
         .collect();
-    assert_eq!(moved, [(true, false), (false, true)], "an entry that moves is deleted and put");
+    assert_eq!(moved, [(true, false), (false, true)], "an index entry whose key changes is deleted and then put");
 }
 
 #[test]
-fn counters_and_collection_sizes() {
+fn writes_update_counters_and_item_collection_sizes() {
     let mut leader = Leader::of(table(true, false));
-    // Sizes: a name and a number of up to two digits count 1 + 2 bytes, "s" and "x" count 2.
+    // Expected sizes: a one-character name with a number of up to two digits takes 1 + 2 bytes, and `s=x` takes 2
+    // bytes.
     check_partition(&mut leader, "put a=1 r=1 n=5 -> ok\n put a=1 r=2 s=x -> ok\n put a=2 r=1 -> ok");
     let counts = |leader: &Leader| match leader.read(&Command::Count(Count)) {
-        Ok(Reply::Counted(counts)) => counts,
+        Ok(Reply::Counts(counts)) => counts,
         other => panic!("{other:?}"),
     };
     let count = |index, items, bytes| IndexCount { index: IndexNumber(index), items, bytes };
     assert_eq!(counts(&leader), [count(0, 3, 9 + 8 + 6), count(1, 1, 9), count(2, 1, 8), count(3, 0, 0)]);
     let collection = |leader: &mut Leader| {
-        let Command::Update(mut update) = command("update a=1 r=1") else { panic!("an update") };
+        let Command::Update(mut update) = command("update a=1 r=1") else { panic!("expected an update") };
         update.options.collection_size = true;
         match leader.write(&Command::Update(update)) {
             Ok(Reply::Written(written)) => written.collection_bytes,
@@ -162,11 +169,15 @@ fn counters_and_collection_sizes() {
     assert_eq!(collection(&mut leader), Some(6));
     check_partition(&mut leader, "delete a=1 r=1 -> ok\n delete a=2 r=1 -> ok");
     assert!(counts(&leader).iter().all(|count| count.items == 0 && count.bytes == 0));
-    assert_eq!(leader.replica.store.family(FamilyKind::Items).count(), 0, "an empty collection has no size");
+    assert_eq!(
+        leader.replica.store.family(FamilyKind::Items).count(),
+        0,
+        "an empty item collection leaves no size row"
+    );
 }
 
 #[test]
-fn a_full_collection_takes_nothing_more() {
+fn put_into_full_item_collection_is_rejected() {
     let mut leader = Leader::of(table(true, false));
     leader.write(&command("put a=1 r=1")).unwrap();
     let hash = KeyPart::Number(Number::from_u64(1));
@@ -178,7 +189,7 @@ fn a_full_collection_takes_nothing_more() {
 }
 
 #[test]
-fn items_have_a_greatest_size() {
+fn write_above_maximum_item_size_is_rejected() {
     let mut leader = Leader::of(table(false, false));
     let text = "x".repeat(200_000);
     check_partition(&mut leader, &format!("put a=1 x={text} -> ok"));
@@ -189,9 +200,9 @@ fn items_have_a_greatest_size() {
 }
 
 #[test]
-fn tokens_of_others_are_refused() {
+fn key_outside_the_token_range_is_rejected_with_stale_epoch() {
     let mut leader = Leader::of(table(false, false));
-    let Command::Put(put) = command("put a=1") else { panic!("a put") };
+    let Command::Put(put) = command("put a=1") else { panic!("expected a put") };
     let token = put.key.token();
     leader.replica.state.progress.tokens.last = stator_item::Token(token.0 - 1);
     assert_eq!(leader.write(&Command::Put(put)), Err(Refusal::StaleEpoch { current: 1 }));
@@ -199,36 +210,40 @@ fn tokens_of_others_are_refused() {
 }
 
 #[test]
-fn descriptions_only_get_newer() {
+fn table_description_is_applied_only_if_its_version_is_newer() {
     let mut leader = Leader::of(table(false, false));
     let described = |version, stream| {
         let mut description = table(false, stream);
         description.version = version;
         Command::Describe(Box::new(description))
     };
-    for (version, stream, taken) in [(1, true, false), (3, true, true), (2, false, false), (3, false, false)] {
-        assert_eq!(leader.evaluate(&described(version, stream)).effects.is_some(), taken, "{version}");
+    for (version, stream, is_accepted) in [(1, true, false), (3, true, true), (2, false, false), (3, false, false)] {
+        assert_eq!(leader.evaluate(&described(version, stream)).effects.is_some(), is_accepted, "{version}");
     }
-    // The description in flight counts already.
+    // The in-flight description already applies to this put, so the put writes a stream record.
     let evaluated = leader.evaluate(&command("put a=1"));
     assert!(evaluated.effects.expect("a put has effects").change.is_some());
-    let entry = leader.propose().expect("effects wait");
+    let entry = leader.propose().expect("there should be effects to propose");
     leader.commit(&entry);
     assert_eq!(leader.replica.state.description().unwrap().version, 3);
 }
 
 #[test]
-fn a_closed_partition_is_empty_and_answers_nothing() {
+fn closed_partition_deletes_its_items_and_rejects_requests() {
     let mut leader = Leader::of(table(true, true));
     leader.write(&command("put a=1 r=1 n=5 s=x")).unwrap();
     assert!(leader.evaluate(&Command::Close(Close)).effects.is_some());
     let refused = leader.evaluate(&command("put a=1 r=1"));
     assert_eq!((refused.reply, refused.effects), (Err(Refusal::NoSuchTable), None));
     assert_eq!(refused.based_on, Some(leader.overlay.last_entry()), "the refusal must wait for the closing entry");
-    let entry = leader.propose().expect("the closing waits");
+    let entry = leader.propose().expect("the Close command should have effects to propose");
     leader.commit(&entry);
     assert_eq!(leader.replica.store.family(FamilyKind::Items).count(), 0);
-    assert_eq!(leader.replica.store.family(FamilyKind::Changes).count(), 1, "the change log is still owed");
+    assert_eq!(
+        leader.replica.store.family(FamilyKind::Changes).count(),
+        1,
+        "the change log is retained for its consumers"
+    );
     assert_eq!(leader.read(&command("get a=1 r=1")), Err(Refusal::NoSuchTable));
     assert_eq!(leader.write(&Command::Close(Close)), Ok(Reply::Done));
     assert_eq!(leader.write(&Command::Describe(Box::new(table(true, true)))), Err(Refusal::NoSuchTable));

@@ -1,13 +1,17 @@
-//! Items that have expired are deleted, and items that were there before time to live are put in the order of their expiry.
+//! Evaluates the TTL commands: deleting expired items, and backfilling the expiry index.
 //!
-//! Guarantees: an item is deleted only if it is due as it stands now, whatever stood when it was looked for; its deletion is a
-//! write like others, under the same limits; an item under an intent stays for now.
+//! Guarantees:
+//! - An item is deleted only if its current version has expired, regardless of its state when it was found.
+//! - The deletion is an ordinary write, subject to the same limits.
+//! - An item with a transaction intent is skipped for now.
 
-use super::{EXPIRE_ITEMS_MAX, Expire, INDEX_ITEMS_MAX, IndexExpiries, item_of, row_of, second_of, state::Order};
+use super::{
+    EXPIRE_ITEMS_MAX, Expire, INDEX_ITEMS_MAX, IndexExpiries, expiry_second, item_of, row_of, state::ExpiryIndex,
+};
 use crate::{
     command::Write,
     effects::Effects,
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     items::{
         WriteOptions, collection_row_key,
         image::Image,
@@ -26,11 +30,11 @@ use stator_item::{Key, Timestamp, key, row};
 use stator_mutants::Mutant;
 use std::collections::BTreeMap;
 
-/// A command ends early when its effects have reached this size.
+/// An `Expire` command stops deleting items once its effects reach this size in bytes.
 const EFFECTS_BYTES_FULL: usize = 1 << 20;
 
 /// An item that has expired.
-struct Expired {
+struct ExpiredItem {
     key: Key,
     row_key: Bytes,
     replaced: Timestamp,
@@ -48,8 +52,8 @@ impl Write for Expire {
         rows
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        expire(turn, reading, self)
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        expire(ctx, reader, self)
     }
 }
 
@@ -58,44 +62,44 @@ impl Write for IndexExpiries {
         self.0.row_keys.iter().map(|row_key| row_key.to_vec()).collect()
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        index(turn, reading, self)
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        index(ctx, reader, self)
     }
 }
 
-/// Deletes what has expired of the items that a command names.
-fn expire(turn: &Turn<'_>, reading: &mut Reading<'_>, expire: &Expire) -> Result<Outcome, ReadError> {
+/// Deletes those of the command's items that have expired.
+fn expire(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, expire: &Expire) -> Result<Outcome, ReadError> {
     if expire.due.len() > EXPIRE_ITEMS_MAX {
-        return Ok(turn.refused(Refusal::Invalid("a command deletes fewer items".to_owned())));
+        return Ok(ctx.refused(Refusal::Invalid("the Expire command has too many items".to_owned())));
     }
-    let table = match described(reading) {
+    let table = match table_description(reader) {
         Ok(table) => table,
-        Err(refusal) => return Ok(turn.refused(refusal)),
+        Err(refusal) => return Ok(ctx.refused(refusal)),
     };
     let Some(attribute) = table.expiry_attribute() else {
-        return Ok((None, turn.timestamp, Ok(Reply::Expired(0))));
+        return Ok((None, ctx.timestamp, Ok(Reply::Expired(0))));
     };
-    // By row key: whoever names an item twice deletes it once.
+    // Collect the items by row key, so that an item that is listed twice is deleted once.
     let mut expired = BTreeMap::new();
     for row_key in &expire.due {
-        let Some(item) = plan(reading, table, (attribute, expire), row_key)? else { continue };
+        let Some(item) = find_expired_item(reader, table, (attribute, expire), row_key)? else { continue };
         expired.insert(item.row_key.clone(), item);
     }
     let mut effects = Effects::default();
     let mut bytes = 0;
-    for Expired { key, row_key, replaced, image } in expired.into_values() {
+    for ExpiredItem { key, row_key, replaced, image } in expired.into_values() {
         let options = &WriteOptions { by: ChangedBy::TimeToLive, ..WriteOptions::default() };
         let row_key = row_key.to_vec();
-        let version = reading.region().map_or(turn.timestamp, |region| expiry_version(replaced, region));
+        let version = reader.region().map_or(ctx.timestamp, |region| expiry_version(replaced, region));
         let target = Target { table, key: &key, row_key, replaced, version, options, is_accepted: false };
-        match (Images { old: Some(image), new: None }).effects_of(target, reading) {
-            Ok(WriteEffects { effects: of_item, .. }) => {
-                reading.wrote(&of_item.rows);
-                bytes += of_item.bytes();
-                effects.items.push(of_item.into());
+        match (Images { old: Some(image), new: None }).effects_of(target, reader) {
+            Ok(WriteEffects { effects: item_effects, .. }) => {
+                reader.record_writes(&item_effects.rows);
+                bytes += item_effects.bytes();
+                effects.items.push(item_effects.into());
             }
-            // The change log is full: for all of them alike.
-            Err(WriteError::Refused(refusal)) if effects.items.is_empty() => return Ok(turn.refused(refusal)),
+            // A refusal means that the change log is full, which applies to all remaining items too.
+            Err(WriteError::Refused(refusal)) if effects.items.is_empty() => return Ok(ctx.refused(refusal)),
             Err(WriteError::Refused(_)) => break,
             Err(WriteError::Failed(error)) => return Err(error),
         }
@@ -105,71 +109,71 @@ fn expire(turn: &Turn<'_>, reading: &mut Reading<'_>, expire: &Expire) -> Result
     }
     let items = effects.items.len() as u64;
     match items {
-        0 => Ok((None, turn.timestamp, Ok(Reply::Expired(0)))),
-        _ => Ok((Some(effects), turn.timestamp, Ok(Reply::Expired(items)))),
+        0 => Ok((None, ctx.timestamp, Ok(Reply::Expired(0)))),
+        _ => Ok((Some(effects), ctx.timestamp, Ok(Reply::Expired(items)))),
     }
 }
 
-/// The item of a row in the order of expiry, if it is to be deleted.
-fn plan(
-    reading: &mut Reading<'_>,
+/// Looks up the item of an expiry index row, and returns it if it must be deleted now.
+fn find_expired_item(
+    reader: &mut EvalReader<'_>,
     table: &TableDescription,
     (attribute, expire): (&str, &Expire),
     due: &[u8],
-) -> Result<Option<Expired>, ReadError> {
+) -> Result<Option<ExpiredItem>, ReadError> {
     let Some((_, row_key)) = item_of(due) else { return Ok(None) };
     let Some(key) = key_of_row(table, &row_key) else { return Ok(None) };
-    let is_here = key::row_key_token(&row_key)
-        .is_ok_and(|(of, token)| of == table.id && reading.state().tokens().contains(token));
-    // Its transaction decides; the row is due until then.
-    if !is_here || reading.intent(&row_key).is_some() {
+    let is_here =
+        key::row_key_token(&row_key).is_ok_and(|(of, token)| of == table.id && reader.state().tokens().contains(token));
+    // Skip an item with an intent until its transaction is decided. Its expiry row stays due, so it is tried again.
+    if !is_here || reader.intent(&row_key).is_some() {
         return Ok(None);
     }
-    let (replaced, Some(image)) = write::old_image(reading, &row_key)? else { return Ok(None) };
-    let second = second_of(attribute, image.encoded())?;
+    let (replaced, Some(image)) = write::old_image(reader, &row_key)? else { return Ok(None) };
+    let second = expiry_second(attribute, image.encoded())?;
     let is_due = second.is_some_and(|second| expire.window.contains(second));
     let is_due = is_due || stator_mutants::is(Mutant::TtlUnconditional);
-    Ok(is_due.then_some(Expired { key, row_key, replaced, image }))
+    Ok(is_due.then_some(ExpiredItem { key, row_key, replaced, image }))
 }
 
-/// Puts items as they stand now in the order of their expiry.
+/// Adds the current versions of a backfill page's items to the expiry index.
 fn index(
-    turn: &Turn<'_>,
-    reading: &mut Reading<'_>,
+    ctx: &EvalContext<'_>,
+    reader: &mut EvalReader<'_>,
     IndexExpiries(page): &IndexExpiries,
 ) -> Result<Outcome, ReadError> {
     if page.row_keys.len() > INDEX_ITEMS_MAX {
-        return Ok(turn.refused(Refusal::Invalid("a command names fewer items".to_owned())));
+        return Ok(ctx.refused(Refusal::Invalid("the IndexExpiries command has too many items".to_owned())));
     }
-    let table = match described(reading) {
+    let table = match table_description(reader) {
         Ok(table) => table,
-        Err(refusal) => return Ok(turn.refused(refusal)),
+        Err(refusal) => return Ok(ctx.refused(refusal)),
     };
     if table.expiry_attribute() != Some(&page.attribute) {
-        // It was disabled since, or another attribute is enabled, whose backfill begins anew.
-        return Ok((None, turn.timestamp, Ok(Reply::Done)));
+        // The page is stale: TTL has since been disabled, or enabled on another attribute, which restarts the backfill.
+        return Ok((None, ctx.timestamp, Ok(Reply::Done)));
     }
-    let tokens = reading.state().tokens();
+    let tokens = reader.state().tokens();
     let mut effects = Effects::default();
     for row_key in &page.row_keys {
         let is_here = key::row_key_token(row_key).is_ok_and(|(of, token)| of == table.id && tokens.contains(token));
-        let Some(stored) = (if is_here { reading.row(row_key)? } else { None }) else { continue };
+        let Some(stored) = (if is_here { reader.row(row_key)? } else { None }) else { continue };
         let encoded = row::split_row(&stored)?.encoded_item;
         effects.rows.extend(row_of(&page.attribute, tokens.first, row_key, encoded)?);
     }
     let (attribute, backfill) = (page.attribute.clone(), page.backfill.clone());
-    effects.parts.push(PartChange::Expiries(Order { attribute, backfill }));
-    Ok((Some(effects), turn.timestamp, Ok(Reply::Done)))
+    effects.parts.push(PartChange::Expiries(ExpiryIndex { attribute, backfill }));
+    Ok((Some(effects), ctx.timestamp, Ok(Reply::Done)))
 }
 
-/// The description of a partition that has items.
-fn described<'a>(reading: &mut Reading<'a>) -> Result<&'a TableDescription, Refusal> {
-    if reading.is_closed() {
+/// Returns the table description. Refuses if the partition is closed, has no description yet, or belongs to an index.
+fn table_description<'a>(reader: &mut EvalReader<'a>) -> Result<&'a TableDescription, Refusal> {
+    if reader.is_closed() {
         return Err(Refusal::NoSuchTable);
     }
-    let table = reading.description().ok_or_else(|| Refusal::Unavailable("the table is being made".to_owned()))?;
-    match table.id == reading.state().table() {
+    let table = reader.description().ok_or_else(|| Refusal::Unavailable("the table is being created".to_owned()))?;
+    match table.id == reader.state().table() {
         true => Ok(table),
-        false => Err(Refusal::Invalid("entries of an index do not expire".to_owned())),
+        false => Err(Refusal::Invalid("TTL does not apply to index entries".to_owned())),
     }
 }

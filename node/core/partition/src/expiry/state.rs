@@ -1,13 +1,13 @@
-//! Time to live in a partition's state: begun and ended by the table's description, filled page by page.
+//! A partition's TTL state. The table description enables and disables TTL, and the backfill advances page by page.
 //!
-//! Guarantees: without it, no row stands in the order of expiry.
+//! Guarantees: while TTL is disabled, the expiry index has no rows.
 
 use super::{ExpiriesStatus, ShowExpiries, bounds};
 use crate::{
     command::{Answer, Read},
     global_indexes::Backfill,
     keys::tag,
-    parts::{Applying, Part, Split, stored},
+    parts::{ApplyContext, Part, Split, stored},
     reply::Reply,
     rows::{EXPIRIES, ReadError, ReadRows},
     state::{PartitionState, ReadState},
@@ -19,56 +19,58 @@ use stator_format::first_version;
 use stator_item::IndexNumber;
 use std::sync::Arc;
 
-/// By which attribute items stand in the order of their expiry, and how many of those that were there before.
+/// The TTL attribute of a partition's expiry index, and the progress of the index's backfill.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Order {
+pub struct ExpiryIndex {
+    /// Name of the TTL attribute.
     pub attribute: String,
+    /// Progress of indexing the items that existed before TTL was enabled.
     pub backfill: Backfill,
 }
 
-/// `None`: nothing expires.
+/// A partition's TTL state. Holds `None` if TTL is disabled.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Expiries(Option<Arc<Order>>);
+pub struct Expiries(Option<Arc<ExpiryIndex>>);
 
-// As a change it says how far the backfill has come.
-first_version!(1, Order => "order of expiry");
+// `ExpiryIndex` is both the stored state and the replicated change that saves the backfill's new progress.
+first_version!(1, ExpiryIndex => "expiry index state");
 
 impl Read for ShowExpiries {
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {
-        let status = |order: &Order| ExpiriesStatus {
-            attribute: Some(order.attribute.clone()),
-            is_filled: order.backfill == Backfill::Done,
+        let status = |expiry_index: &ExpiryIndex| ExpiriesStatus {
+            attribute: Some(expiry_index.attribute.clone()),
+            is_backfilled: expiry_index.backfill == Backfill::Done,
         };
-        Ok(Ok(Reply::Expiries(state.parts.expiries.order().map(status).unwrap_or_default())))
+        Ok(Ok(Reply::Expiries(state.parts.expiries.expiry_index().map(status).unwrap_or_default())))
     }
 }
 
 impl PartitionState {
-    /// Whether items expire here.
+    /// Returns whether TTL is enabled in this partition.
     pub fn has_expiries(&self) -> bool {
         self.parts.expiries.0.is_some()
     }
 
-    /// Whether items that were there before time to live are still to be put in the order of their expiry.
+    /// Returns whether items that existed before TTL was enabled still have to be added to the expiry index.
     pub fn is_filling_expiries(&self) -> bool {
-        self.parts.expiries.order().is_some_and(|order| order.backfill != Backfill::Done)
+        self.parts.expiries.expiry_index().is_some_and(|expiry_index| expiry_index.backfill != Backfill::Done)
     }
 }
 
 impl Expiries {
-    pub(crate) fn order(&self) -> Option<&Order> {
+    pub(crate) fn expiry_index(&self) -> Option<&ExpiryIndex> {
         self.0.as_deref()
     }
 
-    fn put(&mut self, order: Order, at: &mut Applying<'_>) {
-        at.put(tag::EXPIRIES, &[], &order);
-        self.0 = Some(Arc::new(order));
+    fn put(&mut self, expiry_index: ExpiryIndex, at: &mut ApplyContext<'_>) {
+        at.put(tag::EXPIRIES, &[], &expiry_index);
+        self.0 = Some(Arc::new(expiry_index));
     }
 }
 
 impl Part for Expiries {
     const TAGS: &'static [u8] = &[tag::EXPIRIES];
-    type Change = Order;
+    type Change = ExpiryIndex;
     type InFlight = ();
     type Read = Expiries;
 
@@ -81,19 +83,22 @@ impl Part for Expiries {
         self.clone()
     }
 
-    fn apply(&mut self, change: Order, at: &mut Applying<'_>) {
-        // It may have ended since this was evaluated.
-        let Some(order) = self.order().filter(|order| order.attribute == change.attribute) else { return };
-        let backfill = order.backfill.clone().max(change.backfill);
-        self.put(Order { attribute: change.attribute, backfill }, at);
+    fn apply(&mut self, change: ExpiryIndex, at: &mut ApplyContext<'_>) {
+        // TTL may have been disabled, or moved to another attribute, since this change was evaluated.
+        let Some(expiry_index) = self.expiry_index().filter(|expiry_index| expiry_index.attribute == change.attribute)
+        else {
+            return;
+        };
+        let backfill = expiry_index.backfill.clone().max(change.backfill);
+        self.put(ExpiryIndex { attribute: change.attribute, backfill }, at);
     }
 
-    fn follow(&mut self, table: &TableDescription, is_first: bool, at: &mut Applying<'_>) {
+    fn apply_description(&mut self, table: &TableDescription, is_first: bool, at: &mut ApplyContext<'_>) {
         if table.id != at.progress.table {
             return;
         }
         let attribute = table.expiry_attribute();
-        if attribute == self.order().map(|order| order.attribute.as_str()) {
+        if attribute == self.expiry_index().map(|expiry_index| expiry_index.attribute.as_str()) {
             return;
         }
         if self.0.is_some() {
@@ -102,11 +107,11 @@ impl Part for Expiries {
         }
         if let Some(attribute) = attribute {
             let backfill = if is_first { Backfill::Done } else { Backfill::UpTo(Bytes::new()) };
-            self.put(Order { attribute: attribute.to_owned(), backfill }, at);
+            self.put(ExpiryIndex { attribute: attribute.to_owned(), backfill }, at);
         }
     }
 
-    fn close(&mut self, at: &mut Applying<'_>) {
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         if self.0.take().is_some() {
             at.delete(tag::EXPIRIES, &[]);
         }
@@ -117,9 +122,10 @@ impl Part for Expiries {
     }
 
     fn split(&self, at: &Split) -> (Expiries, Expiries) {
-        let Some(order) = self.order() else { return Default::default() };
-        let (left, right) = order.backfill.split(at);
-        let half = |backfill| Expiries(Some(Arc::new(Order { attribute: order.attribute.clone(), backfill })));
+        let Some(expiry_index) = self.expiry_index() else { return Default::default() };
+        let (left, right) = expiry_index.backfill.split(at);
+        let half =
+            |backfill| Expiries(Some(Arc::new(ExpiryIndex { attribute: expiry_index.attribute.clone(), backfill })));
         (half(left), half(right))
     }
 }

@@ -1,4 +1,5 @@
-//! Items leave when they have expired, and as they stand then; their order is always that of the items.
+//! Tests of TTL: items are deleted only if their current version has expired, and the expiry index always matches the
+//! items.
 
 mod limits;
 
@@ -11,7 +12,7 @@ use crate::{
     rows::RowWrites,
     streams::ShowShards,
     testing::{Leader, PARTITION, Replica, STREAM, Store, TABLE, command, table},
-    transactions::{Finish, Place, Prepare, TransactionId, TransactionWrite},
+    transactions::{Finish, ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use proptest::prelude::*;
 use stator_catalog::{TimeToLive, TimeToLiveStatus};
@@ -19,7 +20,7 @@ use stator_changelog::ChangedBy;
 use stator_item::{KeyPart, Number, Timestamp};
 use std::collections::BTreeMap;
 
-/// Half a century: old enough for the rule of five years.
+/// The tests' current time: 50 years after the Unix epoch, late enough to test the five-year limit on expiry.
 const NOW_S: u64 = 1_577_836_800;
 
 fn described(version: u64, attribute: Option<&str>, local_indexes: bool) -> TableDescription {
@@ -43,24 +44,24 @@ fn leader_of(tokens: TokenRange, local_indexes: bool) -> Leader {
 }
 
 fn write(leader: &mut Leader, line: &str) {
-    leader.write(&command(line)).expect("the write is taken");
+    leader.write(&command(line)).expect("the write should succeed");
 }
 
 fn describe(leader: &mut Leader, attribute: Option<&str>, local_indexes: bool) {
     let version = leader.replica.state.description().map_or(1, |table| table.version + 1);
     let description = described(version, attribute, local_indexes);
-    leader.write(&Command::Describe(Box::new(description))).expect("a newer description is taken");
+    leader.write(&Command::Describe(Box::new(description))).expect("a newer description is accepted");
 }
 
-fn look(leader: &Leader, window: Window, at_most: usize) -> Due {
+fn find_due(leader: &Leader, window: Window, at_most: usize) -> DueItems {
     let state = &leader.replica.state;
-    due(TABLE, state.tokens(), window, at_most, &leader.replica.store).expect("maps can be read")
+    due(TABLE, state.tokens(), window, at_most, &leader.replica.store).expect("in-memory reads cannot fail")
 }
 
-/// Looks for what is due now, and has it deleted.
+/// Finds the items that have expired by now, deletes them, and returns their number.
 fn sweep(leader: &mut Leader) -> u64 {
     let window = Window::at(leader.now_ms);
-    let due = look(leader, window, EXPIRE_ITEMS_MAX).row_keys;
+    let due = find_due(leader, window, EXPIRE_ITEMS_MAX).row_keys;
     expire(leader, due, window)
 }
 
@@ -71,28 +72,28 @@ fn expire(leader: &mut Leader, due: Vec<Bytes>, window: Window) -> u64 {
     }
 }
 
-/// One page of the backfill. Whether that was the last one.
+/// Runs one page of the TTL backfill. Returns whether it was the last page.
 fn fill(leader: &mut Leader) -> bool {
     let Ok(Reply::Unindexed(page)) = leader.read(&Command::ReadUnindexed(ReadUnindexed)) else {
-        panic!("there is a page")
+        panic!("expected a backfill page")
     };
     let is_last = page.backfill == Backfill::Done;
-    leader.write(&Command::IndexExpiries(Box::new(IndexExpiries(*page)))).expect("the page is taken");
+    leader.write(&Command::IndexExpiries(Box::new(IndexExpiries(*page)))).expect("the page is accepted");
     is_last
 }
 
-fn sound(leader: &Leader) {
+fn assert_intact(leader: &Leader) {
     let checked = check(&leader.replica.state, &leader.replica.store).expect("rows can be read");
     assert!(checked.findings.is_empty(), "{checked:?}");
 }
 
 fn keys(leader: &Leader) -> Vec<String> {
-    let table = leader.replica.state.description().expect("it is described");
+    let table = leader.replica.state.description().expect("the table has a description");
     let items = leader.replica.store.family(FamilyKind::Items);
     let items = items.filter(|(row_key, _)| row_key[8..10] == [0, 0]);
     let mut found: Vec<String> = items
         .map(|(row_key, _)| {
-            let key = key_of_row(table, row_key).expect("it has a key");
+            let key = key_of_row(table, row_key).expect("the row key is valid");
             let KeyPart::Number(number) = key.hash else { panic!("keys are numbers") };
             number.to_i64().expect("keys are small").to_string()
         })
@@ -102,8 +103,8 @@ fn keys(leader: &Leader) -> Vec<String> {
 }
 
 #[test]
-fn a_second_is_a_number_at_the_top_from_1_on() {
-    let number = |text: &str| Value::Number(text.parse::<Number>().expect("a number"));
+fn ttl_attribute_must_be_a_positive_top_level_number() {
+    let number = |text: &str| Value::Number(text.parse::<Number>().expect("the number is valid"));
     for (value, expected) in [
         (number("1"), Some(1)),
         (number("1700000000"), Some(1_700_000_000)),
@@ -120,13 +121,13 @@ fn a_second_is_a_number_at_the_top_from_1_on() {
         (Value::Map([("n".to_owned(), number("1"))].into()), None),
     ] {
         let encoded = row::item_encoding(&[("n".to_owned(), value.clone())].into());
-        assert_eq!(second_of("n", &encoded), Ok(expected), "{value:?}");
-        assert_eq!(second_of("m", &encoded), Ok(None));
+        assert_eq!(expiry_second("n", &encoded), Ok(expected), "{value:?}");
+        assert_eq!(expiry_second("m", &encoded), Ok(None));
     }
 }
 
 #[test]
-fn what_has_expired_leaves_and_says_who_took_it() {
+fn expired_items_are_deleted_and_change_records_name_ttl_as_the_cause() {
     let mut leader = leader(true);
     for line in ["put a=1 r=1 n=100", "put a=2 r=1 n=7 s=p"] {
         write(&mut leader, line);
@@ -135,83 +136,87 @@ fn what_has_expired_leaves_and_says_who_took_it() {
     write(&mut leader, &format!("put a=3 r=1 n={second} s=p"));
     write(&mut leader, &format!("put a=3 r=2 n={NOW_S} i=4"));
     write(&mut leader, &format!("put a=3 r=3 n={} i=4", NOW_S + 1));
-    sound(&leader);
-    assert_eq!(look(&leader, Window::at(leader.now_ms), 10).soonest_s, Some(second), "100 and 7 are years ago");
+    assert_intact(&leader);
+    assert_eq!(
+        find_due(&leader, Window::at(leader.now_ms), 10).soonest_s,
+        Some(second),
+        "100 and 7 are over five years ago"
+    );
     assert_eq!(sweep(&mut leader), 2);
     assert_eq!(keys(&leader), ["1", "2", "3"]);
-    sound(&leader);
+    assert_intact(&leader);
     leader.now_ms += 1_000;
     assert_eq!(sweep(&mut leader), 1);
     assert_eq!(sweep(&mut leader), 0);
-    sound(&leader);
+    assert_intact(&leader);
     let records = crate::change_log::changes_after(
         stator_changelog::SequenceNumber(5),
         1 << 20,
         &leader.replica.state.for_reads(),
         &leader.replica.store,
     )
-    .expect("maps can be read");
+    .expect("in-memory reads cannot fail");
     assert_eq!(records.len(), 3);
     assert!(records.iter().all(|record| record.by == ChangedBy::TimeToLive && record.new_image.is_none()));
     let Ok(Reply::Shards(shards)) =
         leader.read(&Command::ShowShards(ShowShards { stream: STREAM, after: None, shards_max: 9 }))
     else {
-        panic!("there is a shard")
+        panic!("expected a list of shards")
     };
     let from = stator_changelog::SequenceNumber(1);
     let read = crate::streams::ReadShard { stream: STREAM, shard: shards[0].id, from, records_max: 99, wait_ms: 0 };
-    let Ok(Reply::ShardRecords(read)) = leader.read(&Command::ReadShard(Box::new(read))) else { panic!("it is read") };
+    let Ok(Reply::ShardRecords(read)) = leader.read(&Command::ReadShard(Box::new(read))) else { panic!("no records") };
     let by: Vec<ChangedBy> = read.records.iter().map(|record| record.by).collect();
     assert_eq!(by[..5], [ChangedBy::Client; 5]);
     assert_eq!(by[5..], [ChangedBy::TimeToLive; 3]);
 }
 
 #[test]
-fn an_item_that_was_renewed_a_moment_ago_stays() {
+fn item_whose_ttl_was_extended_after_the_scan_is_not_deleted() {
     let mut leader = leader(false);
     for line in ["put a=1 n=1577836799", "put a=2 n=1577836799", "put a=3 n=1577836799", "put a=4 n=1577836799"] {
         write(&mut leader, line);
     }
     let window = Window::at(leader.now_ms);
-    let due = look(&leader, window, 10).row_keys;
+    let due = find_due(&leader, window, 10).row_keys;
     assert_eq!(due.len(), 4);
-    // One is on its way when the command is evaluated, the others are applied.
+    // The last of these writes is still in flight when `Expire` is evaluated. The others are applied.
     write(&mut leader, "update a=1 SET n = :1577836801");
     write(&mut leader, "update a=2 REMOVE n");
     write(&mut leader, "delete a=4");
     leader.evaluate(&command("put a=3 n=1577836901"));
     assert_eq!(expire(&mut leader, due.clone(), window), 0);
     assert_eq!(keys(&leader), ["1", "2", "3"]);
-    sound(&leader);
-    // Another second that is over is as good, and whoever is named twice goes once.
+    assert_intact(&leader);
+    // An item is also deleted if its TTL changed to another past time. An item that is listed twice is deleted once.
     write(&mut leader, "put a=3 n=1577836000");
     assert_eq!(expire(&mut leader, [due.clone(), due].concat(), window), 1);
-    sound(&leader);
+    assert_intact(&leader);
 }
 
 #[test]
-fn an_item_under_an_intent_is_tried_again() {
+fn expired_item_locked_by_a_transaction_is_deleted_only_after_the_transaction_ends() {
     let mut leader = leader(false);
     write(&mut leader, "put a=1 n=1577836799");
     write(&mut leader, "put a=2 n=1577836799");
-    let birth = Timestamp { wall_ms: leader.now_ms, counter: 0, node: 1 };
-    let transaction = TransactionId { birth, number: 7 };
-    let Command::Put(put) = command("put a=1 n=1577836800 x=1") else { panic!("a put") };
-    let home = Place { table: TABLE, token: Token::MIN };
+    let start_ts = Timestamp { wall_ms: leader.now_ms, counter: 0, node: 1 };
+    let transaction = TransactionId { start_ts, number: 7 };
+    let Command::Put(put) = command("put a=1 n=1577836800 x=1") else { panic!("expected a put") };
+    let home = ItemLocation { table: TABLE, token: Token::MIN };
     let writes = vec![TransactionWrite::Put(put)];
     leader.write(&Command::Prepare(Box::new(Prepare { transaction, home, writes, request: None }))).expect("prepared");
     assert_eq!(sweep(&mut leader), 1);
     assert_eq!(keys(&leader), ["1"]);
-    assert_eq!(look(&leader, Window::at(leader.now_ms), 10).count, 1, "it is still due");
+    assert_eq!(find_due(&leader, Window::at(leader.now_ms), 10).count, 1, "the skipped item is still due");
     let committed = Some(Timestamp { wall_ms: leader.now_ms + 9, counter: 0, node: 1 });
     leader.write(&Command::Finish(Finish { transaction, committed })).expect("finished");
-    sound(&leader);
+    assert_intact(&leader);
     assert_eq!(sweep(&mut leader), 1);
     assert_eq!(keys(&leader), Vec::<String>::new());
 }
 
 #[test]
-fn time_to_live_begins_ends_and_changes_its_attribute() {
+fn expiry_index_follows_enabling_changing_and_disabling_ttl() {
     let mut leader = Leader::with(Replica::new(), described(1, None, false));
     leader.now_ms = NOW_S * 1_000 + 1;
     let status = |leader: &Leader| match leader.read(&Command::ShowExpiries(ShowExpiries)) {
@@ -224,41 +229,44 @@ fn time_to_live_begins_ends_and_changes_its_attribute() {
     assert!(matches!(leader.read(&Command::ReadUnindexed(ReadUnindexed)), Err(Refusal::Invalid(_))));
     assert_eq!((sweep(&mut leader), status(&leader)), (0, ExpiriesStatus::default()));
     describe(&mut leader, Some("n"), false);
-    assert_eq!(status(&leader), ExpiriesStatus { attribute: Some("n".into()), is_filled: false });
+    assert_eq!(status(&leader), ExpiriesStatus { attribute: Some("n".into()), is_backfilled: false });
     let Ok(Reply::Unindexed(page)) = leader.read(&Command::ReadUnindexed(ReadUnindexed)) else {
-        panic!("there is a page")
+        panic!("expected a backfill page")
     };
     assert_eq!(page.row_keys.len(), INDEX_ITEMS_MAX);
-    // What is written ahead of the backfill has its row at once, and another when the backfill has come: the same.
+    // An item written ahead of the backfill gets its expiry row at once. The backfill later writes the same row again.
     write(&mut leader, "put a=77 n=9 i=1");
-    sound(&leader);
+    assert_intact(&leader);
     assert!(!fill(&mut leader));
-    sound(&leader);
+    assert_intact(&leader);
     assert!(!fill(&mut leader));
     assert!(fill(&mut leader));
-    assert!(fill(&mut leader), "nothing is left to do");
-    assert_eq!(status(&leader), ExpiriesStatus { attribute: Some("n".into()), is_filled: true });
-    sound(&leader);
-    assert_eq!(look(&leader, Window::at(leader.now_ms), 10).count, 1_299);
-    // A page of an attribute that is not the one any more changes nothing.
+    assert!(fill(&mut leader), "the backfill is already complete");
+    assert_eq!(status(&leader), ExpiriesStatus { attribute: Some("n".into()), is_backfilled: true });
+    assert_intact(&leader);
+    assert_eq!(find_due(&leader, Window::at(leader.now_ms), 10).count, 1_299);
+    // A backfill page for a former TTL attribute changes nothing.
     describe(&mut leader, Some("i"), false);
-    leader.write(&Command::IndexExpiries(Box::new(IndexExpiries(*page)))).expect("it is late");
-    sound(&leader);
-    assert_eq!(look(&leader, Window::at(leader.now_ms + 9_000), 10).count, 0);
+    leader.write(&Command::IndexExpiries(Box::new(IndexExpiries(*page)))).expect("a stale page is not an error");
+    assert_intact(&leader);
+    assert_eq!(find_due(&leader, Window::at(leader.now_ms + 9_000), 10).count, 0);
     while !fill(&mut leader) {}
-    sound(&leader);
-    assert_eq!(look(&leader, Window::at(leader.now_ms + 9_000), 10).count, 1_299);
+    assert_intact(&leader);
+    assert_eq!(find_due(&leader, Window::at(leader.now_ms + 9_000), 10).count, 1_299);
     describe(&mut leader, None, false);
-    assert_eq!((look(&leader, Window::at(u64::MAX), 1), status(&leader)), (Due::default(), ExpiriesStatus::default()));
-    sound(&leader);
+    assert_eq!(
+        (find_due(&leader, Window::at(u64::MAX), 1), status(&leader)),
+        (DueItems::default(), ExpiriesStatus::default())
+    );
+    assert_intact(&leader);
     describe(&mut leader, Some("n"), false);
-    leader.write(&Command::Close(Close)).expect("the table goes");
-    sound(&leader);
+    leader.write(&Command::Close(Close)).expect("closing should succeed");
+    assert_intact(&leader);
     assert!(leader.replica.store.family(FamilyKind::Items).next().is_none());
 }
 
 #[test]
-fn long_row_keys_are_found_in_several_looks() {
+fn expiry_scan_limits_total_size_of_returned_keys() {
     let mut rows = RowWrites::default();
     for slice in slices(TokenRange::ALL).take(2) {
         for number in 0..1_000_u32 {
@@ -268,19 +276,19 @@ fn long_row_keys_are_found_in_several_looks() {
     }
     let mut store = Store::default();
     store.write(&rows);
-    let due = due(TABLE, TokenRange::ALL, Window::at(NOW_S * 1_000 + 1), 10_000, &store).expect("maps can be read");
+    let due = due(TABLE, TokenRange::ALL, Window::at(NOW_S * 1_000 + 1), 10_000, &store).expect("the scan succeeds");
     let bytes: usize = due.row_keys.iter().map(Bytes::len).sum();
     assert_eq!(due.count, 2_000);
     assert!((4 << 20..5 << 20).contains(&bytes), "{bytes}");
 }
 
 #[test]
-fn each_slice_has_its_share_and_the_oldest_come_first() {
+fn expiry_scan_divides_its_limit_among_token_ranges_and_returns_oldest_items_first() {
     let mut leader = leader(false);
     for number in 0..300 {
         write(&mut leader, &format!("put a={number} n={}", NOW_S - number % 7));
     }
-    let due = look(&leader, Window::at(leader.now_ms), 128);
+    let due = find_due(&leader, Window::at(leader.now_ms), 128);
     assert_eq!((due.count, due.soonest_s), (300, Some(NOW_S - 6)));
     assert!((128..=192).contains(&due.row_keys.len()), "{}", due.row_keys.len());
     assert!(due.row_keys.is_sorted_by_key(|row_key| second_of_row(row_key)));
@@ -291,7 +299,7 @@ fn each_slice_has_its_share_and_the_oldest_come_first() {
 }
 
 #[test]
-fn rows_of_a_partition_lie_between_its_bounds() {
+fn ttl_index_subranges_stay_within_the_partitions_token_range() {
     for count in [1, 3, 7, 64, 200] {
         for number in 0..count {
             let tokens = TokenRange::slice(number, count);
@@ -322,7 +330,7 @@ enum Step {
         key: u8,
     },
     Pass(u8),
-    /// Looks for what is due, lets a write come between, and deletes.
+    /// Finds the expired items, optionally evaluates a concurrent TTL update, and then deletes them.
     Sweep {
         between: Option<(u8, u8)>,
     },
@@ -348,13 +356,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// What is there is what a map says that knows of no order: an item goes in a sweep exactly if it is due then.
+    /// Compares the partition with a map that has no expiry index: a sweep deletes an item exactly if it has expired by
+    /// then.
     #[test]
-    fn items_leave_exactly_when_they_are_due(steps in steps(), part in 0..3u64, local_indexes in any::<bool>()) {
+    fn items_are_deleted_exactly_when_their_ttl_has_expired(steps in steps(), part in 0..3u64, local_indexes in any::<bool>()) {
         let tokens = TokenRange::slice(part, 3);
         let mut leader = leader_of(tokens, local_indexes);
         let (mut attribute, mut filled) = (Some("n"), true);
-        // By key: the seconds of both attributes.
+        // Maps each item's key to the expiry seconds in its attributes `n` and `i`.
         let mut model: BTreeMap<u8, (Option<u64>, u64)> = BTreeMap::new();
         let is_here = |key: u8| tokens.contains(Token::of(&KeyPart::Number(Number::from_u64(key.into()))));
         let name = |key: u8| format!("a={key}{}", if local_indexes { " r=1" } else { "" });
@@ -378,13 +387,14 @@ proptest! {
                 Step::Pass(seconds) => leader.now_ms += u64::from(seconds) * 1_000,
                 Step::Sweep { between } => {
                     let window = Window::at(leader.now_ms);
-                    let found = look(&leader, window, EXPIRE_ITEMS_MAX).row_keys;
+                    let found = find_due(&leader, window, EXPIRE_ITEMS_MAX).row_keys;
                     let mut seen: Vec<u8> = Vec::new();
                     if filled {
                         seen.extend(model.keys());
                     } else {
-                        // Before the backfill is done, some rows are not there yet: only of those that are can be said what happens.
-                        let table = leader.replica.state.description().cloned().expect("it is described");
+                        // During the backfill, some expiry rows are missing, so only the items that were found can be
+                        // deleted.
+                        let table = leader.replica.state.description().cloned().expect("the table has a description");
                         for (_, item) in found.iter().filter_map(|row_key| item_of(row_key)) {
                             let KeyPart::Number(number) = key_of_row(&table, &item).expect("a key").hash else { panic!() };
                             seen.push(number.to_i64().expect("keys are small") as u8);
@@ -392,7 +402,7 @@ proptest! {
                     }
                     if let Some((key, n)) = between.filter(|(key, _)| is_here(*key) && model.contains_key(key)) {
                         let n = NOW_S + u64::from(n);
-                        // In flight, where the sweep's evaluation meets it.
+                        // Leave this update in flight, so that the evaluation of `Expire` sees it in the overlay.
                         leader.evaluate(&command(&format!("update {} SET n = :{n}", name(key))));
                         let was_due = |item: &(Option<u64>, u64)| match attribute {
                             Some("n") => item.0.is_some_and(|second| window.contains(second)),
@@ -435,24 +445,24 @@ proptest! {
 }
 
 #[test]
-fn what_changes_nothing_takes_no_entry() {
+fn ttl_deletion_writes_no_raft_entry_if_no_item_has_expired() {
     let mut leader = leader(false);
     let evaluated = leader.evaluate(&Expire { due: Vec::new(), window: Window::at(leader.now_ms) }.into());
     assert_eq!((evaluated.effects, evaluated.reply), (None, Ok(Reply::Expired(0))));
 }
 
 #[test]
-fn a_page_of_the_backfill_is_as_large_as_it_may_be() {
+fn ttl_backfill_page_ends_at_the_byte_limit() {
     let mut leader = Leader::of(described(1, None, false));
     let text = "x".repeat(PAGE_BYTES_MAX / 4);
     (0..6).for_each(|a| write(&mut leader, &format!("put a={a} n=1 s={text}")));
     describe(&mut leader, Some("n"), false);
-    let Ok(Reply::Unindexed(page)) = leader.read(&ReadUnindexed.into()) else { panic!("there is a page") };
+    let Ok(Reply::Unindexed(page)) = leader.read(&ReadUnindexed.into()) else { panic!("expected a backfill page") };
     assert_eq!(page.row_keys.len(), 4);
 }
 
 #[test]
-fn a_page_of_the_backfill_brings_nothing_of_other_partitions() {
+fn ttl_backfill_ignores_items_of_other_partitions() {
     let (mut whole, mut half) = (leader(false), leader_of(TokenRange::slice(0, 2), false));
     (0..20).for_each(|a| write(&mut whole, &format!("put a={a} n=1")));
     let rows = whole.replica.store.family(FamilyKind::Items).filter(|(row_key, _)| row_key[8..10] == [0, 0]);
@@ -462,7 +472,7 @@ fn a_page_of_the_backfill_brings_nothing_of_other_partitions() {
     let own = row_keys.iter().filter(is_own).count();
     // The partitions of a node share one store.
     half.replica.store.rows.insert(FamilyKind::Items, rows);
-    let page = Unindexed { attribute: "n".to_owned(), row_keys, backfill: Backfill::Done };
-    let effects = half.evaluate(&IndexExpiries(page).into()).effects.expect("the page is taken");
+    let page = ExpiryBackfillPage { attribute: "n".to_owned(), row_keys, backfill: Backfill::Done };
+    let effects = half.evaluate(&IndexExpiries(page).into()).effects.expect("the page is accepted");
     assert!((1..20).contains(&own) && effects.rows.len() == own, "{} rows for {own} items", effects.rows.len());
 }

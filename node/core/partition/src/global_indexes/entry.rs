@@ -1,8 +1,10 @@
-//! An item's entry in a global index, and what a change record changes there. Nothing but arithmetic.
+//! Pure functions that compute an item's entry in a global index, and the index changes that a change record causes.
 //!
-//! Guarantees: an item is in an index exactly if it has every attribute of the index's key, of the right type, not empty and
-//! not too long, and in a vector index if its vector fits as well; an entry holds the keys of index and table and what the index
-//! projects; an entry that stays the same is not written.
+//! Guarantees:
+//! - An item is in an index exactly if it has every attribute of the index's key, with the right type, not empty and
+//!   not too long. For a vector index, its vector must also be valid.
+//! - An entry contains the index's key, the table's key and the projected attributes.
+//! - An unchanged entry is not written.
 
 use crate::{rows::ReadError, vectors::vector};
 use bytes::Bytes;
@@ -14,23 +16,25 @@ use stator_item::{
     size::{self, HASH_KEY_BYTES_MAX, RANGE_KEY_BYTES_MAX},
 };
 
-/// A row of an index that is put or, without a value, deleted.
+/// A put or delete of one row of a global index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct IndexRow {
-    /// The place in the source's change log at which this is so.
+    /// The position in the table partition's change log that this row reflects.
     pub sequence: SequenceNumber,
+    /// The index entry's row key.
     pub key: Bytes,
+    /// The encoded row, or `None` to delete the entry.
     pub value: Option<Bytes>,
 }
 
 impl IndexRow {
-    /// About how many bytes it takes in a message.
+    /// Returns the approximate size in bytes of this row in a message.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + 16
     }
 }
 
-/// What an item leaves in an index.
+/// An item's entry in a global index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Entry {
     pub row_key: Vec<u8>,
@@ -38,7 +42,8 @@ pub(crate) struct Entry {
     pub size: usize,
 }
 
-/// The parts of an item's key in the index, hash parts first; `None`: it lacks one, or has one that no key may have.
+/// Returns the values of an item's index key, hash attributes first. Returns `None` if one is missing or is not a valid
+/// key value.
 fn index_key(index: &GlobalIndex, item: &Item) -> Option<Vec<KeyPart>> {
     let part = |attribute: &KeyAttribute| {
         let part = item.get(&attribute.name).and_then(KeyPart::from_value)?;
@@ -47,11 +52,11 @@ fn index_key(index: &GlobalIndex, item: &Item) -> Option<Vec<KeyPart>> {
     let parts = index.key().map(part).collect::<Option<Vec<KeyPart>>>()?;
     let bytes = |parts: &[KeyPart]| parts.iter().map(KeyPart::size).sum::<usize>();
     let (hash, range) = parts.split_at(index.hash.len());
-    // A write with such a key is refused; an older item may have it.
+    // New writes with an oversized index key are refused, but an item that predates the index may have one.
     (bytes(hash) <= HASH_KEY_BYTES_MAX && bytes(range) <= RANGE_KEY_BYTES_MAX).then_some(parts)
 }
 
-/// An item's entry; `None`: it is not in the index. `encoded` is the item in its encoding.
+/// Returns an item's index entry, or `None` if the item is not in the index. `encoded` is the encoding of `item`.
 pub(crate) fn entry(
     table: &TableDescription,
     index: &GlobalIndex,
@@ -63,7 +68,7 @@ pub(crate) fn entry(
     let item_key = item_key
         .map(|attribute| item.get(&attribute.name).and_then(KeyPart::from_value))
         .collect::<Option<Vec<KeyPart>>>()
-        .ok_or_else(|| ReadError::damaged("item", "it lacks its key"))?;
+        .ok_or_else(|| ReadError::damaged("item", "a key attribute is missing"))?;
     let parts: Vec<KeyPart> = parts.into_iter().chain(item_key).collect();
     let (hash, rest) = parts.split_at(index.token_parts());
     let row_key = key::compound_row_key(index.id, hash, &rest.iter().collect::<Vec<_>>());
@@ -82,7 +87,7 @@ pub(crate) fn entry(
     Ok(Some(Entry { row_key, encoded: row::item_encoding(&kept).into(), size: size::item_size(&kept) }))
 }
 
-/// What an index holds of an item, without its vector.
+/// Returns the attributes of an item that the index stores, except for the vector.
 fn projected(table: &TableDescription, index: &GlobalIndex, item: &Item) -> Item {
     let kept = |(name, value): (&String, &Value)| {
         let is_vector = index.vector.as_ref().is_some_and(|vector| vector.attribute == *name);
@@ -106,7 +111,8 @@ fn entry_of_image(
     entry(table, index, &row::decode_item_shallow(encoded)?, encoded)
 }
 
-/// What a change record changes in an index: first what goes, then what comes.
+/// Returns the index row changes that a change record causes: first the delete of the old entry, then the put of the
+/// new one.
 pub(crate) fn changes(
     table: &TableDescription,
     index: &GlobalIndex,
@@ -136,16 +142,17 @@ pub(crate) fn changes(
     Ok(changes)
 }
 
-/// What a backfill finds of an item.
+/// The result of computing an existing item's index entry during a backfill.
 pub(crate) enum BackfillEntry {
     Entry(IndexRow),
-    /// It lacks an attribute of the index's key.
-    Nothing,
-    /// It has them all, and one of them is of another type, empty or too long: no write could leave that once the index is there.
-    Unfit,
+    /// The item lacks an attribute of the index's key, so it has no entry.
+    NotIndexed,
+    /// The item has all index key attributes, but one has the wrong type, is empty or is too long. Only items that
+    /// predate the index can be in this state.
+    KeyViolation,
 }
 
-/// The entry of the item of a stored row.
+/// Computes the index entry for a stored item row, for the backfill.
 pub(crate) fn row_of_item(
     table: &TableDescription,
     index: &GlobalIndex,
@@ -157,13 +164,13 @@ pub(crate) fn row_of_item(
     let item = row::decode_item_shallow(&encoded)?;
     Ok(match entry(table, index, &item, &encoded)? {
         Some(entry) => BackfillEntry::Entry(put(sequence, &row.header, entry)),
-        None if has_all(index, &item) => BackfillEntry::Unfit,
-        None => BackfillEntry::Nothing,
+        None if has_required_attributes(index, &item) => BackfillEntry::KeyViolation,
+        None => BackfillEntry::NotIndexed,
     })
 }
 
-/// Whether the item has every attribute without which it is not in the index.
-fn has_all(index: &GlobalIndex, item: &Item) -> bool {
+/// Returns whether the item has all attributes that the index requires: its key attributes and any vector.
+fn has_required_attributes(index: &GlobalIndex, item: &Item) -> bool {
     let vector = index.vector.iter().map(|vector| &vector.attribute);
     index.key().map(|attribute| &attribute.name).chain(vector).all(|name| item.contains_key(name))
 }
@@ -173,13 +180,13 @@ fn put(sequence: SequenceNumber, header: &RowHeader, entry: Entry) -> IndexRow {
     IndexRow { sequence, key: entry.row_key.into(), value: Some(value) }
 }
 
-/// The types of the parts of a row key of the index, in their order.
+/// Returns the types of the components of an index row key, in order.
 pub(crate) fn key_types(table: &TableDescription, index: &GlobalIndex) -> Vec<KeyType> {
     let item_key = [&table.key.hash].into_iter().chain(&table.key.range);
     index.key().chain(item_key).map(|attribute| attribute.key_type).collect()
 }
 
-/// A row key of the index taken apart: the parts of the index's key, and the item's key.
+/// Splits an index row key into the values of the index's key and the item's primary key.
 pub(crate) fn parse_row_key(
     table: &TableDescription,
     index: &GlobalIndex,
@@ -189,6 +196,6 @@ pub(crate) fn parse_row_key(
     let decoded = key::decode_compound_row_key(row_key, &key_types(table, index), index.token_parts());
     let mut parts = decoded.map_err(|error| damaged(&error))?.parts;
     let mut item_key = parts.split_off(index.key().count()).into_iter();
-    let hash = item_key.next().ok_or_else(|| damaged(&"it has too few parts"))?;
+    let hash = item_key.next().ok_or_else(|| damaged(&"it has too few key attributes"))?;
     Ok((parts, Key { hash, range: item_key.next() }))
 }

@@ -1,14 +1,14 @@
-//! The source's end: how far each index has the table's changes, and the next ones to bring to it.
+//! The table partition's side: reads the next batch of changes to deliver to a global index.
 //!
-//! During a backfill every batch also has a page of items, however many records wait. The page shows the items as they
-//! are now, so it may be newer than the batch's records. Later batches replay the records in between, and the last
-//! record that touches an index row leaves it as the page did. Until then the index may hold outdated rows, so the
-//! backfill is done only when the records have caught up with its last page.
+//! During a backfill, every batch also contains a page of items, no matter how many records are waiting. The page
+//! contains the current items, so it may be newer than the batch's records. Later batches replay the records in
+//! between, and the last record that touches an index row restores the value that the page wrote. Until then the index
+//! may hold outdated rows, so the backfill is done only when the records have caught up with its last page.
 
 use super::entry::{self, BackfillEntry, IndexRow};
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     reply::{Refusal, Reply},
     rows::{Direction, FamilyKind, ReadError, ReadRows, visit_until},
     state::ReadState,
@@ -21,60 +21,70 @@ use stator_item::{IndexNumber, TableId, Timestamp, Token, key};
 use stator_mutants::Mutant;
 use std::ops::ControlFlow;
 
-/// The smallest size at which a page of a backfill ends, in stored bytes of items.
+/// Lower bound for the size limit of a backfill page, in stored bytes of items.
 const PAGE_BYTES_MIN: u64 = 256 * 1024;
 
-/// How much of what was there before the index has come into it. Only rises.
+/// The progress of a backfill, which processes the items that existed before an index was added. It never moves
+/// backwards.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Backfill {
-    /// Items up to this row key; empty: none.
+    /// The items up to this row key are processed. An empty key means that none are.
     UpTo(Bytes),
+    /// All existing items are processed.
     Done,
 }
 
-/// The next of what an index is to be brought.
+/// The next batch of changes and backfill rows to deliver to a global index.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Feed {
-    pub begun: SequenceNumber,
-    /// The records behind `after` and up to `up_to` are in `changes`, whole.
+    /// The partition's last change record before it learned of the index.
+    pub start_sequence: SequenceNumber,
+    /// `changes` contains all index changes of the records after this one, up to `up_to`.
     pub after: SequenceNumber,
+    /// The last change record that the batch covers.
     pub up_to: SequenceNumber,
-    /// In the order of their records.
+    /// The changed index rows, in the order of their change records.
     pub changes: Vec<IndexRow>,
-    /// The partition's last record when this was read.
+    /// The partition's last change record when this batch was read.
     pub last_change: SequenceNumber,
-    /// Rows of items as they stand at `last_change`, and how far the backfill has come with them.
+    /// During a backfill: the index rows of a page of items as of `last_change`, and the backfill's progress after that
+    /// page.
     pub page: Option<(Vec<IndexRow>, Backfill)>,
-    /// Items of the page that are left out, as what they have of the index's key cannot be one.
-    pub unfit: u64,
-    /// When the first of the records was written.
+    /// Number of items omitted from the backfill page because their index key attributes are invalid.
+    pub key_violations: u64,
+    /// Timestamp of the batch's first change record.
     pub oldest: Option<Timestamp>,
-    /// There is more behind.
+    /// Whether more change records or backfill pages follow this batch.
     pub more: bool,
 }
 
-/// How an index stands at one source.
+/// The progress of one global index in one table partition.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FeedStatus {
+    /// The global index.
     pub index: TableId,
-    /// Everything up to there has reached all partitions of the index, for sure.
+    /// All changes up to this record are known to have reached every partition of the index.
     pub cursor: SequenceNumber,
+    /// The saved progress of the index's backfill.
     pub backfill: Backfill,
 }
 
-/// What is to be brought to a global index next: behind `after` or, without one, behind its cursor. Only the node that
-/// leads the partition asks, so neither this nor [`Feed`] is stored or sent to another node.
+/// Reads the next batch to deliver to a global index. Only the partition's leader node sends this command, so neither
+/// it nor [`Feed`] is stored or sent to another node.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReadFeed {
+    /// The global index to read changes for.
     pub index: TableId,
+    /// The batch starts after this change record, or after the index's saved cursor if `None`.
     pub after: Option<SequenceNumber>,
-    /// How far the backfill has come, if the session is ahead of the saved state.
+    /// The backfill's progress, if the caller is ahead of the progress saved in the partition.
     pub backfill: Option<Backfill>,
-    /// The records end when they or their index rows reach this size. So does the page, but not below 256 KiB.
+    /// The batch ends when its records or their index rows reach this size in bytes. The limit also applies to the
+    /// backfill page, with a minimum of 256 KiB.
     pub bytes_max: u64,
 }
 
-answered!(ReadFeed, Feed(Box<Feed>));
+impl_ask!(ReadFeed, Feed(Box<Feed>));
 
 impl Read for ReadFeed {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -86,71 +96,82 @@ impl Read for ReadFeed {
 }
 
 fn read(
-    asked: &ReadFeed,
+    request: &ReadFeed,
     state: &ReadState,
     table: &TableDescription,
     rows: &dyn ReadRows,
 ) -> Result<Result<Feed, Refusal>, ReadError> {
-    let gone = || Refusal::Invalid("this partition does not feed the index".to_owned());
-    let Some(index) = table.global_index_by_id(asked.index) else { return Ok(Err(gone())) };
-    let Some(feed) = state.parts.feeds.get(index.id) else { return Ok(Err(gone())) };
-    let after = asked.after.unwrap_or(feed.cursor);
+    let not_fed = || Refusal::Invalid("this partition does not feed the index".to_owned());
+    let Some(index) = table.global_index_by_id(request.index) else { return Ok(Err(not_fed())) };
+    let Some(feed) = state.parts.feeds.get(index.id) else { return Ok(Err(not_fed())) };
+    let after = request.after.unwrap_or(feed.cursor);
     if after < feed.cursor || after.next() < state.contiguous_from {
-        // The asker's place is that of an earlier leader; the cursor is beyond it.
-        return Ok(Err(Refusal::Invalid("the feed has gone on from there".to_owned())));
+        // The requested change log position dates from an earlier leader, and the saved cursor is already past it.
+        return Ok(Err(Refusal::Invalid("the index's cursor is already past the requested position".to_owned())));
     }
-    let records = changes_after(after, asked.bytes_max, state, rows)?;
+    let records = changes_after(after, request.bytes_max, state, rows)?;
     let (mut changes, mut up_to, mut bytes) = (Vec::new(), after, 0);
     for record in &records {
         let of_record = entry::changes(table, index, record)?;
         bytes += of_record.iter().map(|row| row.bytes() as u64).sum::<u64>();
         changes.extend(of_record);
         up_to = record.sequence;
-        if bytes >= asked.bytes_max {
+        if bytes >= request.bytes_max {
             break;
         }
     }
-    let (page, unfit) = match asked.backfill.as_ref().unwrap_or(&feed.backfill).max(&feed.backfill) {
+    let (page, key_violations) = match request.backfill.as_ref().unwrap_or(&feed.backfill).max(&feed.backfill) {
         Backfill::UpTo(row_key) => {
-            let (page, unfit) = page(table, index, row_key, asked.bytes_max.max(PAGE_BYTES_MIN), state, rows)?;
-            (Some(page), unfit)
+            let (page, key_violations) =
+                page(table, index, row_key, request.bytes_max.max(PAGE_BYTES_MIN), state, rows)?;
+            (Some(page), key_violations)
         }
         Backfill::Done => (None, 0),
     };
     let (oldest, last_change) = (records.first().map(|record| record.timestamp), state.progress.last_change);
     let more = up_to < last_change || page.as_ref().is_some_and(|(_, backfill)| *backfill != Backfill::Done);
-    Ok(Ok(Feed { begun: feed.begun, after, up_to, changes, last_change, page, unfit, oldest, more }))
+    Ok(Ok(Feed {
+        start_sequence: feed.start_sequence,
+        after,
+        up_to,
+        changes,
+        last_change,
+        page,
+        key_violations,
+        oldest,
+        more,
+    }))
 }
 
-/// The next page of a backfill, and how many of its items are unfit.
+/// Returns the next backfill page, and the number of its items that were omitted because of an invalid index key.
 fn page(
     table: &TableDescription,
     index: &GlobalIndex,
-    behind: &Bytes,
+    last_key: &Bytes,
     bytes_max: u64,
     state: &ReadState,
     rows: &dyn ReadRows,
 ) -> Result<((Vec<IndexRow>, Backfill), u64), ReadError> {
     let (tokens, sequence) = (state.progress.tokens, state.progress.last_change);
     let mut bounds = key::token_bounds(table.id, IndexNumber::ITEMS, tokens.first, tokens.last);
-    if !behind.is_empty() {
-        bounds.0 = key::successor(behind);
+    if !last_key.is_empty() {
+        bounds.0 = key::successor(last_key);
     }
     if stator_mutants::is(Mutant::SkipRangeInBackfill) {
         let middle = Token(tokens.first.0 + (tokens.last.0 - tokens.first.0) / 2);
         bounds.0 = key::token_bounds(table.id, IndexNumber::ITEMS, middle, tokens.last).0;
     }
-    let (mut page, mut unfit, mut last, mut bytes) = (Vec::new(), 0, Backfill::Done, 0);
+    let (mut page, mut key_violations, mut last, mut bytes) = (Vec::new(), 0, Backfill::Done, 0);
     visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
         let mut item_bytes = row_key.len() + stored.len();
         match entry::row_of_item(table, index, sequence, stored)? {
             BackfillEntry::Entry(row) => {
-                // A row repeats its keys, so it can be larger than its item.
+                // An index row repeats its keys, so it can be larger than its item.
                 item_bytes = item_bytes.max(row.bytes());
                 page.push(row);
             }
-            BackfillEntry::Nothing => {}
-            BackfillEntry::Unfit => unfit += 1,
+            BackfillEntry::NotIndexed => {}
+            BackfillEntry::KeyViolation => key_violations += 1,
         }
         bytes += item_bytes as u64;
         if bytes >= bytes_max {
@@ -159,5 +180,5 @@ fn page(
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    Ok(((page, last), unfit))
+    Ok(((page, last), key_violations))
 }

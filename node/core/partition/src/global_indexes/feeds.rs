@@ -1,13 +1,13 @@
-//! What a table's partition remembers of the global indexes that it feeds: begun and ended by the table's description, moved by whoever
-//! brings them the changes.
+//! A table partition's progress in sending changes to each global index (the index's feed). A new table description
+//! adds and removes feeds, and the consumer that delivers the changes advances them.
 
 use super::{Backfill, FeedStatus};
 use crate::{
     change_log::ChangeLog,
-    command::{Answer, Read, Write, answered},
-    evaluate::{Outcome, Reading, Turn},
+    command::{Answer, Read, Write, impl_ask},
+    evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{Applying, Part, PartChange, Split, number, stored},
+    parts::{ApplyContext, Part, PartChange, Split, number, stored},
     reply::{Refusal, Reply},
     rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
@@ -23,52 +23,58 @@ use std::{
     sync::Arc,
 };
 
-/// Size of the records that a change log may hold for indexes: then the table's writes are throttled.
+/// Maximum size in bytes of the change records that a partition retains for global indexes. At this size, writes to the
+/// table are throttled.
 pub const CHANGE_LOG_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// What a source remembers of an index that it feeds.
+/// A table partition's saved progress for one global index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct IndexFeed {
-    /// The last record before the source knew of the index: nothing up to it concerns the index.
-    pub begun: SequenceNumber,
-    /// Up to there all partitions of the index have everything.
+    /// The last change record before the partition learned of the index. Records up to this one are not sent to the
+    /// index.
+    pub start_sequence: SequenceNumber,
+    /// All partitions of the index have received the changes up to this record.
     pub cursor: SequenceNumber,
+    /// Progress of indexing the items that existed before the index.
     pub backfill: Backfill,
 }
 
-/// The global indexes that a partition feeds.
+/// The global indexes to which a table partition sends its changes, each with its progress.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Feeds(Arc<BTreeMap<TableId, IndexFeed>>);
 
-/// All partitions of a global index durably have everything up to `to`, and that much of its backfill. Never moves backwards.
+/// Saves the progress that all partitions of a global index have durably reached. Never moves the progress backwards.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct MoveFeed {
+    /// The global index.
     pub index: TableId,
+    /// The last change record that all partitions of the index have received.
     pub to: SequenceNumber,
+    /// The backfill progress that all partitions of the index have received.
     pub backfill: Backfill,
 }
 
-/// How the global indexes stand that this partition feeds.
+/// Reads how far each global index has received this partition's changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowFeeds;
 
-first_version!(1, IndexFeed => "feed of an index", MoveFeed => "move of a feed");
-answered!(MoveFeed, Done);
-answered!(ShowFeeds, Feeds(Vec<FeedStatus>));
+first_version!(1, IndexFeed => "index feed", MoveFeed => "index feed update");
+impl_ask!(MoveFeed, Done);
+impl_ask!(ShowFeeds, Feeds(Vec<FeedStatus>));
 
 impl Write for MoveFeed {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        // Whoever moves it has seen applied records only, so the applied state can judge it.
-        let state = reading.state();
-        let refused = |reason: &str| Ok(turn.refused(Refusal::Invalid(reason.to_owned())));
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        // The command's sender has seen only applied change records, so the applied state is enough to validate it.
+        let state = reader.state();
+        let refused = |reason: &str| Ok(ctx.refused(Refusal::Invalid(reason.to_owned())));
         let Some(feed) = state.parts.feeds.get(self.index) else {
             return refused("this partition does not feed the index");
         };
         if self.to > state.last_change() {
-            return refused("the cursor would lie behind the last change record");
+            return refused("the cursor cannot move past the last change record");
         }
         let moves = feed.cursor < self.to || feed.backfill < self.backfill;
-        Ok(turn.done(Ok(moves.then(|| PartChange::Feeds(self.clone())))))
+        Ok(ctx.done(Ok(moves.then(|| PartChange::Feeds(self.clone())))))
     }
 }
 
@@ -88,17 +94,17 @@ impl Feeds {
         self.0.get(&index)
     }
 
-    /// The cursor of the index that is furthest behind; `None`: none is fed.
+    /// Returns the cursor of the global index that lags the most, or `None` if there is no global index.
     fn slowest(&self) -> Option<SequenceNumber> {
         self.0.values().map(|feed| feed.cursor).min()
     }
 
-    fn put(&mut self, index: TableId, feed: IndexFeed, at: &mut Applying<'_>) {
+    fn put(&mut self, index: TableId, feed: IndexFeed, at: &mut ApplyContext<'_>) {
         at.put(tag::FEED, &index.0.to_be_bytes(), &feed);
         Arc::make_mut(&mut self.0).insert(index, feed);
     }
 
-    fn end(&mut self, index: TableId, at: &mut Applying<'_>) {
+    fn end(&mut self, index: TableId, at: &mut ApplyContext<'_>) {
         Arc::make_mut(&mut self.0).remove(&index);
         at.delete(tag::FEED, &index.0.to_be_bytes());
     }
@@ -119,63 +125,66 @@ impl Part for Feeds {
         self.clone()
     }
 
-    fn apply(&mut self, change: MoveFeed, at: &mut Applying<'_>) {
-        // It may have ended since this was evaluated.
+    fn apply(&mut self, change: MoveFeed, at: &mut ApplyContext<'_>) {
+        // The index may have been deleted since this change was evaluated.
         let Some(feed) = self.get(change.index) else { return };
         let moved = IndexFeed {
-            begun: feed.begun,
+            start_sequence: feed.start_sequence,
             cursor: feed.cursor.max(change.to),
             backfill: feed.backfill.clone().max(change.backfill),
         };
         self.put(change.index, moved, at);
     }
 
-    fn follow(&mut self, table: &TableDescription, is_first: bool, at: &mut Applying<'_>) {
+    fn apply_description(&mut self, table: &TableDescription, is_first: bool, at: &mut ApplyContext<'_>) {
         if table.id != at.progress.table {
             return;
         }
-        let fed: BTreeSet<TableId> =
-            table.global_indexes.iter().filter(|index| index.is_fed()).map(|index: &GlobalIndex| index.id).collect();
+        let fed: BTreeSet<TableId> = table
+            .global_indexes
+            .iter()
+            .filter(|index| index.is_maintained())
+            .map(|index: &GlobalIndex| index.id)
+            .collect();
         let ended: Vec<TableId> = self.0.keys().copied().filter(|index| !fed.contains(index)).collect();
         ended.into_iter().for_each(|index| self.end(index, at));
         for index in fed {
             if !self.0.contains_key(&index) {
-                let begun = at.progress.last_change;
+                let start_sequence = at.progress.last_change;
                 let backfill = if is_first { Backfill::Done } else { Backfill::UpTo(Bytes::new()) };
-                self.put(index, IndexFeed { begun, cursor: begun, backfill }, at);
+                self.put(index, IndexFeed { start_sequence, cursor: start_sequence, backfill }, at);
             }
         }
     }
 
-    fn close(&mut self, at: &mut Applying<'_>) {
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         let indexes: Vec<TableId> = self.0.keys().copied().collect();
         indexes.into_iter().for_each(|index| self.end(index, at));
     }
 
-    fn passed(&self) -> Option<SequenceNumber> {
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         self.slowest()
     }
 
-    fn is_waiting(&self, last_change: SequenceNumber) -> bool {
+    fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
         self.0.values().any(|feed| feed.cursor < last_change || feed.backfill != Backfill::Done)
     }
 
-    fn check_room(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
+    fn check_change_log_quota(&self, log: &ChangeLog<'_>) -> Result<(), Refusal> {
         match self.slowest() {
-            Some(cursor) if log.bytes_behind(cursor) >= CHANGE_LOG_BYTES_MAX => Err(Refusal::ChangeLogFull),
+            Some(cursor) if log.bytes_after(cursor) >= CHANGE_LOG_BYTES_MAX => Err(Refusal::ChangeLogFull),
             _ => Ok(()),
         }
     }
 
-    /// Both go on with what was there before the index, each with its own items. What was changed until now, the partition that is split
-    /// brings to the index.
+    /// After a split, each half continues the backfill for its own items. The parent partition delivers the changes
+    /// that were made before the split.
     fn split(&self, at: &Split) -> (Feeds, Feeds) {
-        let begun = at.progress.last_change;
+        let start_sequence = at.progress.last_change;
         let half = |backfill: &dyn Fn(&Backfill) -> Backfill| {
-            let feeds = self
-                .0
-                .iter()
-                .map(|(index, feed)| (*index, IndexFeed { begun, cursor: begun, backfill: backfill(&feed.backfill) }));
+            let feeds = self.0.iter().map(|(index, feed)| {
+                (*index, IndexFeed { start_sequence, cursor: start_sequence, backfill: backfill(&feed.backfill) })
+            });
             Feeds(Arc::new(feeds.collect()))
         };
         (half(&|backfill| backfill.split(at).0), half(&|backfill| backfill.split(at).1))
@@ -183,7 +192,7 @@ impl Part for Feeds {
 }
 
 impl Backfill {
-    /// What of it is left to each half of a partition.
+    /// Returns the backfill progress of the left and the right half of a split partition.
     pub(crate) fn split(&self, at: &Split) -> (Backfill, Backfill) {
         match self {
             Backfill::Done => (Backfill::Done, Backfill::Done),
@@ -196,12 +205,12 @@ impl Backfill {
 }
 
 impl PartitionState {
-    /// The indexes that this partition feeds.
+    /// Returns the ids of the global indexes to which this partition sends its changes.
     pub fn feeds(&self) -> impl Iterator<Item = TableId> {
         self.parts.feeds.0.keys().copied()
     }
 
-    /// Whether it feeds any index.
+    /// Returns whether this partition sends its changes to any global index.
     pub fn is_feeding(&self) -> bool {
         !self.parts.feeds.0.is_empty()
     }

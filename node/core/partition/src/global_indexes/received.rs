@@ -1,10 +1,11 @@
-//! What an index's partition has of each source: the fence.
+//! An index partition's position in the change log of each table partition (source). It fences off stale and duplicate
+//! deliveries.
 
 use crate::{
     effects::EntryNumber,
-    evaluate::Reading,
+    evaluate::EvalReader,
     keys::tag,
-    parts::{self, Applying, Part, Split, number, stored},
+    parts::{self, ApplyContext, Part, Split, number, stored},
     rows::ReadError,
 };
 use serde::{Deserialize, Serialize};
@@ -14,45 +15,50 @@ use stator_format::first_version;
 use stator_item::Token;
 use std::collections::{BTreeMap, VecDeque};
 
-/// An index's partition has everything of that source up to there.
+/// A state change that advances an index partition's position in the change log of one table partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Receive {
+pub struct DeliveryReceipt {
+    /// The table partition's token range.
     pub source: TokenRange,
+    /// The last change record that the index partition has received from that table partition.
     pub up_to: SequenceNumber,
 }
 
-first_version!(1, Receive => "receipt of a delivery", ReceivedUpTo => "position of a source");
+first_version!(1, DeliveryReceipt => "delivery receipt", ReceivedUpTo => "position of a source");
 
-/// Up to where a receiver has everything, by token range of the source.
+/// An index partition's position in the change log of each table partition, by that partition's token range.
 ///
-/// Guarantees: ranges do not overlap; a position never falls. A part of a range, which a split of the source makes, begins
-/// where the whole stood.
+/// Guarantees: ranges do not overlap, and a position never decreases. When a table partition splits, each new range
+/// starts at the position of the old range.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Received {
-    /// By the range's first token: its last one, and the position.
+pub struct SourcePositions {
+    /// Maps the first token of each range to its last token and its position.
     by_first: BTreeMap<Token, ReceivedUpTo>,
 }
 
-/// The stored form of one range's position; its first token is in the row's key.
+/// The stored change log position for one table partition's token range. The first token is in the row key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReceivedUpTo {
+    /// The last token of the range.
     pub last: Token,
+    /// The last change record received from the range.
     pub up_to: SequenceNumber,
 }
 
-impl Received {
-    /// Up to where everything of that source is here; `None`: nothing has come from it.
+impl SourcePositions {
+    /// Returns the last change record received from a table partition, or `None` if nothing has been received from it.
     pub fn position(&self, source: TokenRange) -> Option<SequenceNumber> {
         let (_, known) = self.by_first.range(..=source.first).next_back()?;
         (source.last <= known.last).then_some(known.up_to)
     }
 
-    /// Everything of that source up to there has come. Which ranges have another position now, by their first token.
+    /// Advances the position in a table partition's change log. Returns the token ranges whose stored position changed,
+    /// by their first token.
     fn receive(&mut self, source: TokenRange, up_to: SequenceNumber) -> Vec<(Token, ReceivedUpTo)> {
         let around = self.by_first.range(..=source.first).next_back().map(|(first, known)| (*first, *known));
         let mut changed = vec![(source.first, ReceivedUpTo { last: source.last, up_to })];
         if let Some((first, known)) = around.filter(|(_, known)| source.last <= known.last) {
-            debug_assert!(known.up_to <= up_to, "a position never falls");
+            debug_assert!(known.up_to <= up_to, "a position must never decrease");
             let before = source.first.0.checked_sub(1).filter(|before| *before >= first.0);
             let behind = source.last.0.checked_add(1).filter(|behind| *behind <= known.last.0);
             changed.extend(before.map(|last| (first, ReceivedUpTo { last: Token(last), ..known })));
@@ -62,14 +68,15 @@ impl Received {
         changed
     }
 
+    /// Returns whether no delivery has been received from any table partition.
     pub fn is_empty(&self) -> bool {
         self.by_first.is_empty()
     }
 }
 
-impl Part for Received {
+impl Part for SourcePositions {
     const TAGS: &'static [u8] = &[tag::RECEIVED];
-    type Change = Receive;
+    type Change = DeliveryReceipt;
     type InFlight = InFlight;
     type Read = ();
 
@@ -80,29 +87,30 @@ impl Part for Received {
 
     fn for_reads(&self) {}
 
-    fn apply(&mut self, Receive { source, up_to }: Receive, at: &mut Applying<'_>) {
+    fn apply(&mut self, DeliveryReceipt { source, up_to }: DeliveryReceipt, at: &mut ApplyContext<'_>) {
         for (first, known) in self.receive(source, up_to) {
             at.put(tag::RECEIVED, &first.0.to_be_bytes(), &known);
         }
     }
 
-    fn close(&mut self, at: &mut Applying<'_>) {
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         at.delete_below(tag::RECEIVED, None);
         self.by_first.clear();
     }
 
-    /// Its ranges are those of its sources, which are not split: both halves have everything of them.
-    fn split(&self, _at: &Split) -> (Received, Received) {
+    /// Both halves of a split index partition keep all change log positions, because the token ranges belong to the
+    /// table's partitions, which this split does not affect.
+    fn split(&self, _at: &Split) -> (SourcePositions, SourcePositions) {
         (self.clone(), self.clone())
     }
 }
 
-/// Deliveries in flight, in the order of their entries.
+/// The deliveries that are evaluated but not yet applied, in entry order.
 #[derive(Debug, Default)]
-pub struct InFlight(VecDeque<(EntryNumber, Receive)>);
+pub struct InFlight(VecDeque<(EntryNumber, DeliveryReceipt)>);
 
-impl parts::InFlight<Receive> for InFlight {
-    fn add(&mut self, entry: EntryNumber, change: &Receive) {
+impl parts::InFlight<DeliveryReceipt> for InFlight {
+    fn add(&mut self, entry: EntryNumber, change: &DeliveryReceipt) {
         self.0.push_back((entry, *change));
     }
 
@@ -112,7 +120,8 @@ impl parts::InFlight<Receive> for InFlight {
 }
 
 impl InFlight {
-    /// What the newest delivery in flight of a source, or of the one that it was split from, brought it to.
+    /// Returns the change log position and the Raft entry of the newest unapplied delivery from a table partition or
+    /// from its parent before a split.
     fn position(&self, source: TokenRange) -> Option<(SequenceNumber, EntryNumber)> {
         let covers = |range: &TokenRange| range.first <= source.first && source.last <= range.last;
         let (entry, newest) = self.0.iter().rev().find(|(_, received)| covers(&received.source))?;
@@ -120,12 +129,12 @@ impl InFlight {
     }
 }
 
-impl Reading<'_> {
-    /// Up to where everything of a source is here, as the commands before this one have left it.
+impl EvalReader<'_> {
+    /// Returns the last change record received from a table partition, including in-flight deliveries.
     pub fn received(&mut self, source: TokenRange) -> Option<SequenceNumber> {
         match self.in_flight().received.position(source) {
             Some((up_to, entry)) => {
-                self.saw(entry);
+                self.depend_on(entry);
                 Some(up_to)
             }
             None => self.state().parts.received.position(source),
@@ -142,8 +151,8 @@ mod tests {
     }
 
     #[test]
-    fn a_part_begins_where_the_whole_stood() {
-        let mut received = Received::default();
+    fn halves_of_a_split_table_partition_inherit_its_index_delivery_position() {
+        let mut received = SourcePositions::default();
         assert_eq!(received.position(range(0, 99)), None);
         assert_eq!(received.receive(range(0, 99), SequenceNumber(5)).len(), 1);
         assert_eq!(received.position(range(0, 99)), Some(SequenceNumber(5)));
@@ -155,7 +164,7 @@ mod tests {
         for (part, up_to) in [(range(0, 9), 5), (range(20, 49), 5), (range(60, 70), 8), (range(10, 12), 8)] {
             assert_eq!(received.position(part), Some(SequenceNumber(up_to)), "{part:?}");
         }
-        assert_eq!(received.position(range(0, 19)), None, "its parts do not stand at one place");
+        assert_eq!(received.position(range(0, 19)), None, "the sub-ranges of this range have different positions");
         assert_eq!(received.position(range(90, 100)), None);
     }
 }

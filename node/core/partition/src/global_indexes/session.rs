@@ -1,10 +1,15 @@
-//! Carrying a source's changes to the partitions of an index: which delivery goes to whom, and when the cursor may move. The
-//! consumer around it does nothing but send what this says and tell it the replies.
+//! Delivers a table partition's changes to the partitions of a global index (the receivers). A session decides which
+//! delivery goes to which receiver, and when the cursor may advance. The consumer that drives it only sends the
+//! deliveries and passes back the replies.
 //!
-//! Guarantees: a delivery to a receiver joins on to the one before; the cursor moves only to where every receiver has
-//! everything, those too to which nothing of late was for; a page of a backfill counts only if every receiver of a row of it
-//! took it; the backfill is done only when the records have caught up with its last page. One batch is on its way at a
-//! time. A session is worth nothing once its leader is deposed: the next one begins at the cursor.
+//! Guarantees:
+//! - Each delivery to a receiver continues from the previous one.
+//! - The cursor advances only to a position that every receiver has reached, including those without recent changes.
+//! - A backfill page counts only if every receiver of one of its rows accepted it.
+//! - The backfill is done only when the change records have caught up with its last page.
+//!
+//! One batch is in flight at a time. A session is discarded when its leader is deposed, and the next one starts at the
+//! saved cursor.
 
 use super::{
     delivery::Delivery,
@@ -17,64 +22,68 @@ use stator_item::{PartitionId, TableId, key};
 use stator_mutants::{Mutant, is};
 use std::collections::BTreeMap;
 
-/// A partition of an index.
+/// A partition of a global index, as the destination of deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receiver {
+    /// The index partition's id.
     pub partition: PartitionId,
+    /// The tokens of the index rows that the partition holds.
     pub tokens: TokenRange,
 }
 
-/// Why a session is over: it has to begin anew at the cursor.
+/// An error that ends a delivery session. A new session must start at the saved cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SessionError {
-    #[error("a receiver lacks what was before the delivery")]
+    /// An index partition is missing changes that precede the delivery.
+    #[error("an index partition is missing changes that precede the delivery")]
     Gap,
-    #[error("no receiver holds the token of a row, or the row has no token")]
+    /// An index row could not be routed to any index partition.
+    #[error("an index row has an invalid key, or no index partition covers its token")]
     NoReceiver,
 }
 
-/// A batch on its way.
+/// A batch of deliveries that is in flight.
 #[derive(Clone, Debug)]
 struct Batch {
     up_to: SequenceNumber,
-    /// How far its page brings the backfill, and the source's last record when the page was read.
+    /// The backfill's progress after this batch's page, and the table partition's last record when the page was read.
     page: Option<(Backfill, SequenceNumber)>,
-    /// Who is waited for, and what was sent to them.
-    waiting: BTreeMap<PartitionId, Sent>,
+    /// The index partitions that have not replied yet, with a summary of the delivery sent to each.
+    waiting: BTreeMap<PartitionId, SentDelivery>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct SentDelivery {
     after: SequenceNumber,
     has_page: bool,
 }
 
-/// One index's changes on their way from one source.
+/// The state of delivering one table partition's changes to one global index.
 #[derive(Clone, Debug)]
 pub struct Session {
     index: TableId,
     source: TokenRange,
-    begun: SequenceNumber,
-    /// As the source's state has them.
+    start_sequence: SequenceNumber,
+    /// The cursor and the backfill progress that are saved in the table partition's state.
     saved: (SequenceNumber, Backfill),
-    /// What every receiver has of what concerns it.
+    /// The change record up to which every index partition has received the changes that belong to it.
     position: SequenceNumber,
     backfill: Backfill,
-    /// Set once the last page is delivered: the source's last record when that page was read.
+    /// The table partition's last record when the last backfill page was read. Set once that page is delivered.
     last_page_at: Option<SequenceNumber>,
-    /// What receivers were told beyond the cursor.
+    /// The change log positions beyond the saved cursor that index partitions have confirmed.
     confirmed: BTreeMap<PartitionId, SequenceNumber>,
     batch: Option<Batch>,
 }
 
 impl Session {
-    /// Begins where the source's state says.
+    /// Starts a session at the cursor and backfill progress that the table partition has saved.
     pub fn new(source: TokenRange, status: FeedStatus) -> Session {
         let FeedStatus { index, cursor, backfill } = status;
         Session {
             index,
             source,
-            begun: cursor,
+            start_sequence: cursor,
             saved: (cursor, backfill.clone()),
             position: cursor,
             backfill,
@@ -84,22 +93,23 @@ impl Session {
         }
     }
 
-    /// What every receiver has of what concerns it.
+    /// Returns the change record up to which every index partition has received the changes that belong to it.
     pub fn position(&self) -> SequenceNumber {
         self.position
     }
 
-    /// Whether a batch is on its way.
+    /// Returns whether a batch is in flight.
     pub fn is_waiting(&self) -> bool {
         self.batch.is_some()
     }
 
-    /// How far pages have been delivered. `Done` once the last one is, even while its records are still catching up.
+    /// Returns the progress of delivered backfill pages. This is `Done` once the last page is delivered, even if the
+    /// change records have not caught up with it.
     pub fn pages_delivered(&self) -> Backfill {
         if self.last_page_at.is_some() { Backfill::Done } else { self.backfill.clone() }
     }
 
-    /// Asks for what comes next.
+    /// Returns the command that reads the next batch from the table partition.
     pub fn read(&self, bytes_max: u64) -> ReadFeed {
         ReadFeed { index: self.index, after: Some(self.position), backfill: Some(self.pages_delivered()), bytes_max }
     }
@@ -108,15 +118,16 @@ impl Session {
         self.confirmed.get(&receiver).copied().unwrap_or(self.saved.0).max(self.saved.0)
     }
 
-    /// What is to be sent for the source's answer to [`read`](Session::read). None: there is nothing new for anybody.
+    /// Splits the reply to [`read`](Session::read) into one delivery per affected index partition. The result is empty
+    /// if there are no rows to deliver.
     pub fn deliver(
         &mut self,
         feed: Feed,
         receivers: &[Receiver],
     ) -> Result<Vec<(PartitionId, Delivery)>, SessionError> {
-        debug_assert_eq!(feed.after, self.position, "the answer is to another question");
-        debug_assert!(!self.is_waiting(), "one batch is on its way at a time");
-        self.begun = feed.begun;
+        debug_assert_eq!(feed.after, self.position, "the feed must start at the session's position");
+        debug_assert!(!self.is_waiting(), "only one batch may be in flight at a time");
+        self.start_sequence = feed.start_sequence;
         let (page, backfill) = feed.page.unzip();
         let page = page.unwrap_or_default();
         let mut deliveries: BTreeMap<PartitionId, Delivery> = BTreeMap::new();
@@ -132,8 +143,9 @@ impl Session {
         Ok(self.send(deliveries, feed.up_to, backfill.map(|backfill| (backfill, feed.last_change))))
     }
 
-    /// Tells the receivers for which there was nothing of late that there was nothing, so that the cursor may move.
-    pub fn tell_others(&mut self, receivers: &[Receiver]) -> Vec<(PartitionId, Delivery)> {
+    /// Returns empty deliveries for the index partitions that had no recent changes. The deliveries advance those
+    /// partitions' change log positions, so that the saved cursor can advance too.
+    pub fn advance_idle_receivers(&mut self, receivers: &[Receiver]) -> Vec<(PartitionId, Delivery)> {
         let up_to = self.position;
         let others = receivers.iter().map(|receiver| receiver.partition);
         let others = others.filter(|receiver| self.after(*receiver) < up_to);
@@ -143,7 +155,15 @@ impl Session {
 
     fn delivery(&self, after: SequenceNumber, up_to: SequenceNumber) -> Delivery {
         let (changes, page) = (Vec::new(), Vec::new());
-        Delivery { index: self.index, source: self.source, begun: self.begun, after, up_to, changes, page }
+        Delivery {
+            index: self.index,
+            source: self.source,
+            start_sequence: self.start_sequence,
+            after,
+            up_to,
+            changes,
+            page,
+        }
     }
 
     fn send(
@@ -152,14 +172,15 @@ impl Session {
         up_to: SequenceNumber,
         page: Option<(Backfill, SequenceNumber)>,
     ) -> Vec<(PartitionId, Delivery)> {
-        let sent = |delivery: &Delivery| Sent { after: delivery.after, has_page: !delivery.page.is_empty() };
+        let sent = |delivery: &Delivery| SentDelivery { after: delivery.after, has_page: !delivery.page.is_empty() };
         let waiting = deliveries.iter().map(|(receiver, delivery)| (*receiver, sent(delivery))).collect();
         self.batch = Some(Batch { up_to, page, waiting });
         self.finish_batch();
         deliveries.into_iter().collect()
     }
 
-    /// A receiver has answered a delivery: up to there it has everything.
+    /// Records an index partition's reply to a delivery: it has all changes up to `up_to`. Fails if the reply reveals a
+    /// gap.
     pub fn confirm(&mut self, receiver: PartitionId, up_to: SequenceNumber) -> Result<(), SessionError> {
         let Some(batch) = &mut self.batch else { return Ok(()) };
         let Some(sent) = batch.waiting.remove(&receiver) else { return Ok(()) };
@@ -167,7 +188,8 @@ impl Session {
             return Err(SessionError::Gap);
         }
         if sent.has_page && up_to != batch.up_to {
-            // An earlier session brought the receiver further, so it ignored the page. The next batch reads it again.
+            // An earlier delivery session had already sent later changes to this index partition, so the partition
+            // ignored the backfill page. The next batch reads the page again.
             batch.page = None;
         }
         let known = self.confirmed.entry(receiver).or_default();
@@ -177,7 +199,7 @@ impl Session {
     }
 
     fn finish_batch(&mut self) {
-        if let Some(batch) = self.batch.take_if(|batch| batch.waiting.is_empty() || is(Mutant::MoveCursorEarly)) {
+        if let Some(batch) = self.batch.take_if(|batch| batch.waiting.is_empty() || is(Mutant::AdvanceCursorEarly)) {
             self.position = batch.up_to;
             match batch.page {
                 Some((Backfill::Done, read_at)) => self.last_page_at = Some(read_at),
@@ -190,26 +212,27 @@ impl Session {
         }
     }
 
-    /// Whether the source's state is behind.
+    /// Returns whether the session has made progress that the table partition has not saved yet.
     pub fn is_ahead(&self) -> bool {
         (self.position, &self.backfill) != (self.saved.0, &self.saved.1)
     }
 
-    /// Whether the backfill is done and the source's state does not say so yet.
+    /// Returns whether the backfill is done, but the table partition has not saved that yet.
     pub fn is_done_unsaved(&self) -> bool {
         self.backfill == Backfill::Done && self.saved.1 != Backfill::Done
     }
 
-    /// The cursor's move, once all receivers have been told up to there ([`tell_others`](Session::tell_others)); `None`: it
-    /// stands there, or may not move yet.
+    /// Returns the command that saves the session's progress. Returns `None` if there is no new progress, a batch is in
+    /// flight, or an index partition has not confirmed the change log position yet (see
+    /// [`advance_idle_receivers`](Session::advance_idle_receivers)).
     pub fn save(&self, receivers: &[Receiver]) -> Option<MoveFeed> {
-        let is_told = |receiver: &Receiver| self.after(receiver.partition) >= self.position;
-        let may = self.is_ahead() && self.batch.is_none() && receivers.iter().all(is_told);
+        let has_confirmed = |receiver: &Receiver| self.after(receiver.partition) >= self.position;
+        let can_save = self.is_ahead() && self.batch.is_none() && receivers.iter().all(has_confirmed);
         let command = MoveFeed { index: self.index, to: self.position, backfill: self.backfill.clone() };
-        (may || is(Mutant::MoveCursorEarly)).then_some(command)
+        (can_save || is(Mutant::AdvanceCursorEarly)).then_some(command)
     }
 
-    /// The cursor has moved as [`save`](Session::save) said.
+    /// Records that the command returned by [`save`](Session::save) was applied.
     pub fn saved(&mut self) {
         self.saved = (self.position, self.backfill.clone());
         self.confirmed.retain(|_, confirmed| *confirmed > self.position);

@@ -1,24 +1,25 @@
-//! Both ends with everything between them that can go wrong, against the projection of the items.
+//! Model test of global indexes: despite lost, repeated and reordered deliveries, an index must equal the projection of
+//! the items.
 
 mod comparison;
 mod disabled_streams;
-mod ends;
 mod receiving;
 mod search;
 mod sessions;
+mod source_and_receiver;
 mod sources;
 
 use super::{
-    Backfill, CHANGE_LOG_BYTES_MAX, Delivered, Delivery, Feed, FeedStatus, IndexRow, MoveFeed, ReadFeed, Receiver,
+    Backfill, CHANGE_LOG_BYTES_MAX, Delivery, DeliveryReply, Feed, FeedStatus, IndexRow, MoveFeed, ReadFeed, Receiver,
     Session,
 };
 use crate::{
     Close, Command, FamilyKind, Outcome, Refusal, Reply,
-    asking::*,
     capacity::Units,
-    check::{Compared, Stored, check, compare_index},
+    check::{IndexComparison, StoredPartition, check, compare_index},
     global_indexes::ShowFeeds,
     items::IndexCount,
+    test_helpers::*,
     testing::{Leader, Replica, TABLE, command, item, table},
     vectors::vector,
 };
@@ -34,9 +35,9 @@ use std::collections::BTreeMap;
 
 const BY_N: TableId = TableId(10);
 const BY_SI: TableId = TableId(11);
-/// Vectors under `v`, partitioned by `s`, filtered by `i`.
+/// A vector index on `v`, partitioned by `s` and filtered by `i`.
 const NEAR: TableId = TableId(12);
-/// The same of the whole table.
+/// A vector index on `v` over the whole table, filtered by `i`.
 const NEAR_ALL: TableId = TableId(13);
 const INDEXES: [TableId; 4] = [BY_N, BY_SI, NEAR, NEAR_ALL];
 const SOURCES: u64 = 2;
@@ -86,28 +87,28 @@ fn range(first: u64, last: u64) -> TokenRange {
     TokenRange { first: Token(first), last: Token(last) }
 }
 
-/// A row of `BY_N` at that token, of so many bytes.
+/// Returns a row of the index `BY_N` at `token`, with an entry of size `bytes`, or a delete if `bytes` is `None`.
 fn index_row(sequence: u64, token: u64, bytes: Option<usize>) -> IndexRow {
     let (key, _) = stator_item::key::token_bounds(BY_N, IndexNumber::ITEMS, Token(token), Token(token));
     let value = bytes.map(|bytes| row::encode_row(&Default::default(), &item(&format!("s={}", "x".repeat(bytes - 1)))));
     IndexRow { sequence: SequenceNumber(sequence), key: key.into(), value: value.map(Bytes::from) }
 }
 
-/// The only partition of an index.
+/// Returns the leader of an index that has a single partition.
 fn index_of(table: &TableDescription, index: TableId) -> Leader {
     Leader::with(Replica::of(PartitionId(9), index, TokenRange::ALL), table.clone())
 }
 
-/// Brings the only partition of an index all that is behind the source's cursor, which stays.
-fn bring(source: &Leader, receiver: &mut Leader) {
+/// Delivers all changes after the source's cursor to a single-partition index, without advancing the cursor.
+fn deliver_all(source: &Leader, receiver: &mut Leader) {
     let (index, tokens) = (receiver.replica.state.table(), source.replica.state.tokens());
     let feed = ask(source, ReadFeed { index, after: None, backfill: None, bytes_max: u64::MAX });
-    let Feed { begun, after, up_to, changes, page, .. } = *feed;
+    let Feed { start_sequence, after, up_to, changes, page, .. } = *feed;
     let page = page.map(|(rows, _)| rows).unwrap_or_default();
-    tell(receiver, Delivery { index, source: tokens, begun, after, up_to, changes, page });
+    send_write(receiver, Delivery { index, source: tokens, start_sequence, after, up_to, changes, page });
 }
 
-/// What an index must hold of an item, by this test's own reckoning.
+/// Returns the expected index entry of an item, computed independently of the production code.
 fn projected(index: &GlobalIndex, item: &Item) -> Option<Item> {
     let typed = |attribute: &KeyAttribute| match (item.get(&attribute.name)?, attribute.key_type) {
         (Value::Number(_), KeyType::Number) => Some(()),
@@ -129,20 +130,20 @@ fn projected(index: &GlobalIndex, item: &Item) -> Option<Item> {
     Some(item.iter().filter(|(name, _)| kept(name)).map(|(n, v)| (n.clone(), v.clone())).collect())
 }
 
-/// What a row of an index says of an item.
+/// Decodes an index row into an item, including its vector.
 fn entry(index: &GlobalIndex, stored: &[u8]) -> Item {
-    let (_, mut item) = row::decode_row(stored).expect("a row");
+    let (_, mut item) = row::decode_row(stored).expect("the row is valid");
     if let Some(schema) = &index.vector {
-        let vector = item.get_mut(&schema.attribute).expect("it has a vector");
+        let vector = item.get_mut(&schema.attribute).expect("the entry has a vector");
         *vector = vector::decode(vector);
     }
     item
 }
 
-/// A message on its way to a receiver; it may arrive late, twice or never.
+/// A delivery in transit to an index partition. It may arrive late, twice or never.
 #[derive(Clone)]
 struct Message {
-    /// The session that sent it; its answer is worth nothing to any other.
+    /// The number of the session that sent the delivery. Other sessions must ignore the reply.
     session: u64,
     source: usize,
     index: TableId,
@@ -180,11 +181,11 @@ impl Cluster {
         }
     }
 
-    /// Adds an index online, or drops it.
-    fn switch(&mut self, index: TableId) {
+    /// Adds a global index to the running table, unless it was already added.
+    fn add_index(&mut self, index: TableId) {
         self.version += 1;
         if self.fed.contains(&index) {
-            // An index made again is another one, with an id of its own; here none comes back.
+            // A recreated index would have a new id, so this test never adds the same index twice.
             return;
         }
         self.fed.push(index);
@@ -196,7 +197,7 @@ impl Cluster {
             self.receivers.insert(id, (index, Leader::with(replica, description.clone())));
         }
         for source in &mut self.sources {
-            source.write(&Command::Describe(Box::new(description.clone()))).expect("a description is taken");
+            source.write(&Command::Describe(Box::new(description.clone()))).expect("the description is accepted");
         }
     }
 
@@ -206,11 +207,11 @@ impl Cluster {
             Command::Put(put) => &put.key,
             Command::Update(update) => &update.key,
             Command::Delete(delete) => &delete.key,
-            other => panic!("{other:?} is no write"),
+            other => panic!("{other:?} is not a write"),
         };
         let token = key.token();
         let source = self.sources.iter_mut().find(|source| source.replica.state.tokens().contains(token));
-        // A refusal is as good as a write here.
+        // Ignore refusals: the index must match the items whether or not the write succeeds.
         let _ = source.expect("every token has a source").write(&command);
     }
 
@@ -219,9 +220,10 @@ impl Cluster {
         of_index.map(|(id, (_, leader))| Receiver { partition: *id, tokens: leader.replica.state.tokens() }).collect()
     }
 
-    /// The session of an index at a source; a new one after its leader was deposed.
+    /// Returns the delivery session for an index at a source, with its number. Starts a new session if the leader was
+    /// deposed.
     fn session(&mut self, source: usize, index: TableId) -> Option<(u64, Session)> {
-        // Whoever waits in vain begins anew.
+        // A session that is still waiting for replies is treated as timed out, and is replaced.
         if let Some(session) = self.sessions.get(&(source, index)).filter(|(_, session)| !session.is_waiting()) {
             return Some(session.clone());
         }
@@ -238,12 +240,12 @@ impl Cluster {
         }
     }
 
-    /// One step of a consumer: reads what comes next and sends it. A leader that was deposed reads as well as any.
+    /// Runs one step of the consumer: reads the next batch and sends it. A deposed leader can read like a current one.
     fn feed(&mut self, source: usize, index: TableId, bytes_max: u64) {
         let Some((number, mut session)) = self.session(source, index) else { return };
         let feed = match self.sources[source].read(&session.read(bytes_max).into()) {
             Ok(Reply::Feed(feed)) => *feed,
-            // Its place was that of an earlier leader.
+            // The read was refused, because the session's change log position dates from an earlier leader.
             _ => {
                 self.sessions.remove(&(source, index));
                 return;
@@ -259,11 +261,11 @@ impl Cluster {
         let targets = self.targets(index);
         match session.save(&targets) {
             Some(command) => {
-                self.sources[source].write(&command.into()).expect("a feed moves");
+                self.sources[source].write(&command.into()).expect("the cursor update is accepted");
                 session.saved();
             }
             None => {
-                let sent = session.tell_others(&targets);
+                let sent = session.advance_idle_receivers(&targets);
                 self.sent(number, source, index, sent);
             }
         }
@@ -280,17 +282,18 @@ impl Cluster {
         }));
     }
 
-    /// A message arrives. It may arrive again, its receiver may lose it in flight, its answer may be lost.
-    fn arrive(&mut self, at: usize, again: bool, lost: bool, heard: bool) {
+    /// Delivers one message. `again` keeps a duplicate in transit, `lost` discards the receiver's entry before it
+    /// commits, and `replied` is whether the reply reaches the sender.
+    fn arrive(&mut self, at: usize, again: bool, lost: bool, replied: bool) {
         if self.messages.is_empty() {
             return;
         }
         let at = at % self.messages.len();
         let message = if again { self.messages[at].clone() } else { self.messages.swap_remove(at) };
-        let (_, receiver) = self.receivers.get_mut(&message.receiver).expect("receivers stay");
+        let (_, receiver) = self.receivers.get_mut(&message.receiver).expect("receivers are never removed");
         let evaluated = receiver.evaluate(&Command::Deliver(Box::new(message.delivery)));
         if lost {
-            receiver.begin_anew();
+            receiver.discard_in_flight();
             return;
         }
         if let Some(entry) = receiver.propose() {
@@ -300,27 +303,27 @@ impl Cluster {
             Ok(Reply::Delivered(delivered)) => delivered.up_to,
             other => panic!("{other:?}"),
         };
-        if !heard {
+        if !replied {
             return;
         }
-        let place = (message.source, message.index);
-        if let Some((number, session)) = self.sessions.get_mut(&place)
+        let session_key = (message.source, message.index);
+        if let Some((number, session)) = self.sessions.get_mut(&session_key)
             && *number == message.session
             && session.confirm(message.receiver, up_to).is_err()
         {
-            self.sessions.remove(&place);
+            self.sessions.remove(&session_key);
         }
     }
 
-    /// Everything works from here on: the consumers come to their end.
-    fn settle(&mut self) {
+    /// Runs the consumers without faults until every index has caught up.
+    fn catch_up(&mut self) {
         self.messages.clear();
         self.sessions.clear();
         let fed = self.fed.clone();
         for (source, index) in (0..self.sources.len()).flat_map(|source| fed.iter().map(move |index| (source, *index)))
         {
             for round in 0.. {
-                assert!(round < 200, "source {source} does not come to the end of its feed");
+                assert!(round < 200, "source {source} never finishes its feed");
                 self.feed(source, index, 300);
                 while !self.messages.is_empty() {
                     self.arrive(0, false, false, true);
@@ -331,7 +334,7 @@ impl Cluster {
                 }
                 self.save(source, index);
                 let last = self.sources[source].replica.state.progress.last_change;
-                let status = self.status(source, index).expect("it is fed");
+                let status = self.status(source, index).expect("the source feeds the index");
                 if status.cursor == last && status.backfill == super::Backfill::Done {
                     break;
                 }
@@ -339,7 +342,7 @@ impl Cluster {
         }
     }
 
-    /// Every partition sees the rows of all, as on one node.
+    /// Copies all rows into every partition's store, as if the partitions were on one node.
     fn share_rows(&mut self) {
         let receivers = self.receivers.values_mut().map(|(_, leader)| leader);
         let mut stores: Vec<_> =
@@ -348,22 +351,23 @@ impl Cluster {
         stores.iter_mut().for_each(|rows| **rows = all.clone());
     }
 
-    /// Whatever is on its way, what has arrived is what it must be.
+    /// Asserts that the delivered index entries match the items, regardless of pending changes. Returns the numbers of
+    /// items and entries compared.
     fn compare(&self) -> (u64, u64) {
         let mut compared = (0, 0);
         for index in &self.fed {
             let found = self.compared(*index);
-            assert!(found.checked.findings.is_empty(), "{found:?}");
-            compared = (compared.0 + found.checked.items, compared.1 + found.checked.index_entries);
+            assert!(found.report.findings.is_empty(), "{found:?}");
+            compared = (compared.0 + found.report.items, compared.1 + found.report.index_entries);
         }
         compared
     }
 
-    fn compared(&self, index: TableId) -> Compared {
+    fn compared(&self, index: TableId) -> IndexComparison {
         let stored = |leader| stored(leader);
-        let sources: Vec<Stored<'_>> = self.sources.iter().map(stored).collect();
+        let sources: Vec<StoredPartition<'_>> = self.sources.iter().map(stored).collect();
         let of_index = self.receivers.values().filter(|(owner, _)| *owner == index);
-        let receivers: Vec<Stored<'_>> = of_index.map(|(_, leader)| stored(leader)).collect();
+        let receivers: Vec<StoredPartition<'_>> = of_index.map(|(_, leader)| stored(leader)).collect();
         compare_index(index, &sources, &receivers).expect("rows can be read")
     }
 
@@ -371,8 +375,8 @@ impl Cluster {
         let mut items: Vec<Item> = Vec::new();
         for source in &self.sources {
             let rows = source.replica.store.family(FamilyKind::Items);
-            items.extend(rows.map(|(_, stored)| row::decode_row(stored).expect("a row").1));
-            assert_eq!(source.replica.state.changes(), None, "what everybody has is kept no longer");
+            items.extend(rows.map(|(_, stored)| row::decode_row(stored).expect("the row is valid").1));
+            assert_eq!(source.replica.state.changes(), None, "fully delivered records must be trimmed");
             assert_eq!(source.replica.state.change_log_bytes().min(1), 0);
         }
         for index in &self.fed {
@@ -382,19 +386,20 @@ impl Cluster {
             for (_, leader) in self.receivers.values().filter(|(owner, _)| owner == index) {
                 let rows = leader.replica.store.family(FamilyKind::Items);
                 let stored: Vec<&Bytes> = rows.map(|(_, stored)| stored).collect();
-                let bytes = stored.iter().map(|stored| row::split_row(stored).expect("a row").item_bytes as u64).sum();
+                let bytes =
+                    stored.iter().map(|stored| row::split_row(stored).expect("valid row").item_bytes as u64).sum();
                 let own: Vec<Item> = stored.iter().map(|stored| entry(&description, stored)).collect();
                 let count = IndexCount { index: IndexNumber::ITEMS, items: own.len() as u64, bytes };
                 assert_eq!(leader.replica.state.counts(), [count]);
                 let checked = check(&leader.replica.state, &leader.replica.store).expect("rows can be read");
                 assert!(checked.findings.is_empty(), "{checked:?}");
-                assert_eq!(checked.index_entries, count.items, "all were looked at");
+                assert_eq!(checked.index_entries, count.items, "every index entry must be checked");
                 entries.extend(own);
             }
             let key = |item: &Item| item.get("a").and_then(KeyPart::from_value);
             expected.sort_by_key(key);
             entries.sort_by_key(key);
-            assert_eq!(entries, expected, "index {} is the projection of the items", description.name);
+            assert_eq!(entries, expected, "index {} must equal the projection of the items", description.name);
         }
     }
 }
@@ -405,7 +410,7 @@ enum Step {
     AddIndex(TableId),
     Feed { source: usize, index: TableId, bytes_max: u64 },
     Save { source: usize, index: TableId },
-    Arrive { at: usize, again: bool, lost: bool, heard: bool },
+    Arrive { at: usize, again: bool, lost: bool, replied: bool },
     Depose { source: usize, index: TableId },
 }
 
@@ -427,15 +432,15 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => format!("update a={a} SET n = :7"),
         _ => format!("put a={a}{n}{s}{i}{x}{y}{v}"),
     });
-    let place = || (0..SOURCES as usize, proptest::sample::select(INDEXES.to_vec()));
+    let any_feed = || (0..SOURCES as usize, proptest::sample::select(INDEXES.to_vec()));
     let step = prop_oneof![
         8 => write.prop_map(Step::Write),
         1 => proptest::sample::select(INDEXES.to_vec()).prop_map(Step::AddIndex),
-        6 => (place(), 1..400u64).prop_map(|((source, index), bytes_max)| Step::Feed { source, index, bytes_max }),
-        4 => place().prop_map(|(source, index)| Step::Save { source, index }),
+        6 => (any_feed(), 1..400u64).prop_map(|((source, index), bytes_max)| Step::Feed { source, index, bytes_max }),
+        4 => any_feed().prop_map(|(source, index)| Step::Save { source, index }),
         10 => (any::<usize>(), proptest::bool::weighted(0.3), proptest::bool::weighted(0.1), proptest::bool::weighted(0.8))
-            .prop_map(|(at, again, lost, heard)| Step::Arrive { at, again, lost, heard }),
-        1 => place().prop_map(|(source, index)| Step::Depose { source, index }),
+            .prop_map(|(at, again, lost, replied)| Step::Arrive { at, again, lost, replied }),
+        1 => any_feed().prop_map(|(source, index)| Step::Depose { source, index }),
     ];
     proptest::collection::vec(step, 0..120)
 }
@@ -444,30 +449,30 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_index_is_the_projection_of_the_items(steps in steps()) {
+    fn global_index_converges_to_projection_of_items_despite_faults(steps in steps()) {
         let mut cluster = Cluster::new();
         for step in steps {
             match step {
                 Step::Write(line) => cluster.write(&line),
-                Step::AddIndex(index) => cluster.switch(index),
+                Step::AddIndex(index) => cluster.add_index(index),
                 Step::Feed { source, index, bytes_max } => cluster.feed(source, index, bytes_max),
                 Step::Save { source, index } => cluster.save(source, index),
-                Step::Arrive { at, again, lost, heard } => cluster.arrive(at, again, lost, heard),
+                Step::Arrive { at, again, lost, replied } => cluster.arrive(at, again, lost, replied),
                 Step::Depose { source, index } => {
                     cluster.sessions.remove(&(source, index));
                 }
             }
             cluster.compare();
         }
-        cluster.settle();
+        cluster.catch_up();
         cluster.check();
         let entries: u64 = cluster.receivers.values().map(|(_, leader)| stored_rows(leader)).sum();
-        assert_eq!(cluster.compare(), (entries, entries), "at rest everything is compared");
+        assert_eq!(cluster.compare(), (entries, entries), "all entries are compared after catch-up");
     }
 }
 
-fn stored(leader: &Leader) -> Stored<'_> {
-    Stored { state: &leader.replica.state, rows: &leader.replica.store }
+fn stored(leader: &Leader) -> StoredPartition<'_> {
+    StoredPartition { state: &leader.replica.state, rows: &leader.replica.store }
 }
 
 fn stored_rows(leader: &Leader) -> u64 {

@@ -1,7 +1,7 @@
 //! The space-saving sketch: the most frequent keys of a stream in bounded memory.
 //!
-//! Guarantees, for a stream of `n` keys: a count is never too low, it is too high by at most `too_many_by`, and that by at
-//! most `n / KEYS_MAX`; every key that came more often than `n / KEYS_MAX` is counted.
+//! Guarantees for a stream of `n` keys: a count is never too low, and it is too high by at most `max_error`, which is
+//! at most `n / KEYS_MAX`. Every key that occurs more than `n / KEYS_MAX` times is tracked.
 
 use serde::{Deserialize, Serialize};
 use std::{
@@ -9,21 +9,22 @@ use std::{
     sync::Arc,
 };
 
-/// Keys that one list counts.
+/// Maximum number of keys that one sketch tracks.
 pub const KEYS_MAX: usize = 256;
 
-/// How often a key came.
+/// The estimated number of requests for a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Counted {
+pub struct KeyCount {
+    /// Upper bound on the number of requests for the key.
     pub requests: u64,
-    /// Of these at most so many were other keys', whose place this one took.
-    pub too_many_by: u64,
+    /// Maximum overestimate in `requests`: the count that this key inherited from the key it evicted.
+    pub max_error: u64,
 }
 
 #[derive(Debug)]
 pub(super) struct Sketch<K> {
-    counted: BTreeMap<Arc<K>, Counted>,
-    /// The same keys by their counts, to find the least.
+    counted: BTreeMap<Arc<K>, KeyCount>,
+    /// The tracked keys ordered by count, for finding the least frequent one.
     by_count: BTreeSet<(u64, Arc<K>)>,
 }
 
@@ -38,28 +39,29 @@ impl<K: Ord + Clone> Sketch<K> {
         let known = self.counted.get_key_value(key).map(|(key, counted)| (key.clone(), *counted));
         let (key, counted) = match known {
             Some((key, counted)) => {
-                let place = (counted.requests, key);
-                self.by_count.remove(&place);
-                (place.1, counted)
+                let entry = (counted.requests, key);
+                self.by_count.remove(&entry);
+                (entry.1, counted)
             }
-            None => (Arc::new(key.clone()), self.make_room()),
+            None => (Arc::new(key.clone()), self.evict_if_full()),
         };
-        let counted = Counted { requests: counted.requests.saturating_add(1), ..counted };
+        let counted = KeyCount { requests: counted.requests.saturating_add(1), ..counted };
         self.by_count.insert((counted.requests, key.clone()));
         self.counted.insert(key, counted);
     }
 
-    /// The count with which a new key begins: that of the rarest one, whose place it takes where all are taken.
-    fn make_room(&mut self) -> Counted {
+    /// Evicts the least frequent key if the sketch is full. Returns the initial count for a new key: that of the
+    /// evicted key, or zero.
+    fn evict_if_full(&mut self) -> KeyCount {
         if self.counted.len() < KEYS_MAX {
-            return Counted::default();
+            return KeyCount::default();
         }
-        let Some((requests, rarest)) = self.by_count.pop_first() else { return Counted::default() };
+        let Some((requests, rarest)) = self.by_count.pop_first() else { return KeyCount::default() };
         self.counted.remove(&rarest);
-        Counted { requests, too_many_by: requests }
+        KeyCount { requests, max_error: requests }
     }
 
-    pub fn counted(&self) -> impl Iterator<Item = (&K, Counted)> {
+    pub fn counted(&self) -> impl Iterator<Item = (&K, KeyCount)> {
         self.counted.iter().map(|(key, counted)| (&**key, *counted))
     }
 }
@@ -71,7 +73,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn counts_keep_their_promises(
+        fn sketch_counts_stay_within_the_error_bounds(
             stream in proptest::collection::vec(prop_oneof![0..20_u32, 0..2_000_u32], 0..4_000),
         ) {
             let mut sketch = Sketch::default();
@@ -80,14 +82,14 @@ mod tests {
                 sketch.count(key);
                 *exact.entry(*key).or_default() += 1;
             }
-            let counted: BTreeMap<u32, Counted> = sketch.counted().map(|(key, counted)| (*key, counted)).collect();
+            let counted: BTreeMap<u32, KeyCount> = sketch.counted().map(|(key, counted)| (*key, counted)).collect();
             let error_max = (stream.len() / KEYS_MAX) as u64;
             prop_assert_eq!(counted.len(), exact.len().min(KEYS_MAX));
             prop_assert_eq!(sketch.by_count.len(), counted.len());
             prop_assert_eq!(counted.values().map(|it| it.requests).sum::<u64>(), stream.len() as u64);
-            for (key, Counted { requests, too_many_by }) in &counted {
-                prop_assert!(*requests >= exact[key] && requests - too_many_by <= exact[key], "{key}");
-                prop_assert!(*too_many_by <= error_max);
+            for (key, KeyCount { requests, max_error }) in &counted {
+                prop_assert!(*requests >= exact[key] && requests - max_error <= exact[key], "{key}");
+                prop_assert!(*max_error <= error_max);
             }
             for (key, _) in exact.iter().filter(|(_, count)| **count > error_max) {
                 prop_assert!(counted.contains_key(key), "{key}");

@@ -1,9 +1,9 @@
-//! What a write makes of an item.
+//! Computes the new item that results from a put, update, delete or condition check.
 
 use super::{
     Delete, Put, UpdateItem, WriteOptions,
     image::Image,
-    local_indexes::{self, Writer},
+    local_indexes::{self, WriteKind},
     write::{WriteError, key_item},
 };
 use crate::{
@@ -51,7 +51,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// The item after the write; `None`: there is none.
+    /// Returns the item as it will be after the write, or `None` if no item will exist.
     pub(super) fn new_image(&self, table: &TableDescription, old: Option<&Image>) -> Result<Option<Image>, WriteError> {
         match self {
             Change::Delete(_) => Ok(None),
@@ -68,7 +68,7 @@ fn put_image(put: &Put, table: &TableDescription) -> Result<Image, WriteError> {
         return Err(Refusal::Invalid("Item size has exceeded the maximum allowed size".to_owned()).into());
     }
     if !table.local_indexes.is_empty() || !table.global_indexes.is_empty() {
-        local_indexes::check_keys(table, &*image.tree()?, Writer::Put)?;
+        local_indexes::check_keys(table, &*image.tree()?, WriteKind::Put)?;
     }
     Ok(image)
 }
@@ -83,13 +83,13 @@ fn updated_image(
         None => Cow::Owned(key_item(table, &update.key)),
     };
     let after = match &update.update {
-        // Where there is no item, none of its paths is missed either.
-        Some(update) if old.is_none() && only_takes_away(update) => return Ok(None),
+        // An update that only removes attributes is a no-op on a missing item, so its paths are not validated.
+        Some(update) if old.is_none() && only_removes(update) => return Ok(None),
         Some(update) => update.apply(&before).map_err(|error| Refusal::Invalid(error.to_string()))?.item,
         None => before.into_owned(),
     };
     check_primary_key(table, &update.key, &after)?;
-    local_indexes::check_keys(table, &after, Writer::Update)?;
+    local_indexes::check_keys(table, &after, WriteKind::Update)?;
     let image = Image::of_item(after);
     if image.size() > ITEM_BYTES_MAX {
         return Err(Refusal::Invalid("Item size to update has exceeded the maximum allowed size".to_owned()).into());
@@ -97,8 +97,8 @@ fn updated_image(
     Ok(Some(image))
 }
 
-/// Such an update makes no item where there is none.
-fn only_takes_away(update: &Update) -> bool {
+/// Returns whether the update has only `REMOVE` and `DELETE` actions. Such an update does not create a missing item.
+fn only_removes(update: &Update) -> bool {
     update.sets.is_empty() && update.adds.is_empty() && !(update.removes.is_empty() && update.deletes.is_empty())
 }
 

@@ -1,50 +1,51 @@
-//! Sizes of item collections: an item with all others of its hash key and all their index entries, in tables with local
-//! indexes. One row each, beside the items.
+//! Tracks item collection sizes in tables with local indexes. A collection consists of all items with the same hash key
+//! and their index entries. Each size is stored in its own row, next to the items.
 
 use super::{WriteOptions, collection_row_key, write::WriteError};
 use crate::{
     effects::{Effects, RowWrite},
-    evaluate::Reading,
+    evaluate::EvalReader,
     reply::Refusal,
     rows::ReadError,
 };
 use stator_catalog::TableDescription;
 use stator_item::Key;
 
-/// Largest item collection in a table with local indexes.
+/// Maximum size of an item collection in a table with local indexes, in bytes.
 pub(crate) const COLLECTION_BYTES_MAX: u64 = 10 * 1024 * 1024 * 1024;
 const SIZE_VERSION: u8 = 1;
 
-/// The collection's size, where the command asks for it.
-pub(super) fn size_asked(
+/// Returns the item collection's size in bytes if the command requests it and the table has a local index.
+pub(super) fn size_if_requested(
     table: &TableDescription,
     key: &Key,
     options: &WriteOptions,
-    reading: &mut Reading<'_>,
+    reader: &mut EvalReader<'_>,
 ) -> Result<Option<u64>, ReadError> {
     if table.local_indexes.is_empty() || !options.collection_size {
         return Ok(None);
     }
-    read(reading, &collection_row_key(table, key)).map(Some)
+    read(reader, &collection_row_key(table, key)).map(Some)
 }
 
-/// Adds what the counters in `effects` say to the collection's size. Its size afterwards, where the command asks for it.
+/// Adds the byte changes in `effects.counts` to the item collection's size. Returns the new size if the command
+/// requests it.
 pub(super) fn change(
     table: &TableDescription,
     key: &Key,
     (options, bytes_max): (&WriteOptions, u64),
-    reading: &mut Reading<'_>,
+    reader: &mut EvalReader<'_>,
     effects: &mut Effects,
 ) -> Result<Option<u64>, WriteError> {
     let change: i64 = effects.counts.iter().map(|count| count.bytes).sum();
     if table.local_indexes.is_empty() || change == 0 {
-        return Ok(size_asked(table, key, options, reading)?);
+        return Ok(size_if_requested(table, key, options, reader)?);
     }
     let row_key = collection_row_key(table, key);
-    let before = read(reading, &row_key)?;
-    let after = before
-        .checked_add_signed(change)
-        .ok_or_else(|| ReadError::damaged("item collection's size", "it is smaller than one of its items"))?;
+    let before = read(reader, &row_key)?;
+    let after = before.checked_add_signed(change).ok_or_else(|| {
+        ReadError::damaged("item collection's size", "the size is less than that of an item in the collection")
+    })?;
     if change > 0 && after > bytes_max {
         return Err(Refusal::CollectionFull.into());
     }
@@ -53,13 +54,13 @@ pub(super) fn change(
     Ok(options.collection_size.then_some(after))
 }
 
-fn read(reading: &mut Reading<'_>, row_key: &[u8]) -> Result<u64, ReadError> {
-    match reading.row(row_key)?.as_deref() {
+fn read(reader: &mut EvalReader<'_>, row_key: &[u8]) -> Result<u64, ReadError> {
+    match reader.row(row_key)?.as_deref() {
         None => Ok(0),
         Some([SIZE_VERSION, size @ ..]) if size.len() == 8 => {
             Ok(size.iter().fold(0, |size, byte| size << 8 | u64::from(*byte)))
         }
-        Some(_) => Err(ReadError::damaged("item collection's size", "it has another form")),
+        Some(_) => Err(ReadError::damaged("item collection's size", "unexpected encoding")),
     }
 }
 
@@ -78,11 +79,13 @@ mod tests {
     };
 
     #[test]
-    fn a_collection_grows_to_ten_gigabytes_and_may_always_shrink() {
+    fn item_collection_is_limited_to_10_gib_but_can_always_shrink() {
         let mut leader = Leader::of(table(true, false));
-        let Command::Put(put) = command("put a=1 r=1") else { panic!("it is a put") };
+        let Command::Put(put) = command("put a=1 r=1") else { panic!("expected a put command") };
         let row_key = collection_row_key(&table(true, false), &put.key);
-        let Ok(crate::Reply::Written(written)) = leader.write(&put.into()) else { panic!("there is room") };
+        let Ok(crate::Reply::Written(written)) = leader.write(&put.into()) else {
+            panic!("the first put should succeed")
+        };
         let rows = leader.replica.store.rows.entry(FamilyKind::Items).or_default();
         rows.insert(row_key, crate::items::encode_collection_size((10 << 30) - written.new_bytes).into());
         for (line, is_full) in

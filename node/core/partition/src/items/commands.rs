@@ -1,10 +1,10 @@
-//! What is asked of items.
+//! Commands that read and write items, and helpers for their row keys.
 
-use super::{Got, PageReply, Written, write};
+use super::{GetReply, PageReply, WriteReply, write};
 use crate::{
-    command::{Answer, Command, Read, Write, answered},
-    evaluate::{Outcome, Reading, Turn},
-    insights::AskedKey,
+    command::{Answer, Command, Read, Write, impl_ask},
+    evaluate::{EvalContext, EvalReader, Outcome},
+    insights::AccessedKey,
     items::IndexCount,
     reply::Reply,
     rows::{COLLECTION_SIZES, ReadError, ReadRows},
@@ -17,136 +17,168 @@ use stator_changelog::{ChangeRecord, ChangedBy};
 use stator_expression::{Condition, Projection, RangeCondition, Update};
 use stator_item::{IndexNumber, Key, KeyPart, KeyType, key, row};
 
-/// `ReturnValues`.
+/// DynamoDB's `ReturnValues`: the attributes that a write returns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Returns {
+    /// `NONE`: no attributes.
     #[default]
     None,
+    /// `ALL_OLD`: the whole item before the write.
     AllOld,
+    /// `UPDATED_OLD`: the updated attributes before the write.
     UpdatedOld,
+    /// `ALL_NEW`: the whole item after the write.
     AllNew,
+    /// `UPDATED_NEW`: the updated attributes after the write.
     UpdatedNew,
 }
 
-/// What a write carries beside its change.
+/// Options common to all single-item writes.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct WriteOptions {
+    /// `ConditionExpression`: the write is refused unless the current item satisfies it.
     pub condition: Option<Condition>,
+    /// `ReturnValues`: the attributes to include in the reply.
     pub returns: Returns,
-    /// `ReturnValuesOnConditionCheckFailure` is ALL_OLD.
+    /// Whether a failed condition returns the current item (`ReturnValuesOnConditionCheckFailure` is `ALL_OLD`).
     pub old_item_on_failure: bool,
-    /// `ReturnItemCollectionMetrics` is SIZE, and the table has a local index.
+    /// Whether to return the item collection's size: `ReturnItemCollectionMetrics` is `SIZE` and the table has a local
+    /// index.
     pub collection_size: bool,
+    /// The originator of the write, which is stored in the change record.
     pub by: ChangedBy,
 }
 
+/// `PutItem`: creates or replaces an item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Put {
+    /// The item's primary key.
     pub key: Key,
-    /// The whole item, keys included, as `stator_item::row` encodes items.
+    /// The whole item, including its key attributes, in the encoding of `stator_item::row`.
     pub item: Bytes,
+    /// The write's condition and the values to return.
     pub options: WriteOptions,
 }
 
+/// `UpdateItem`: modifies an item, or creates it if it is missing.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct UpdateItem {
+    /// The item's primary key.
     pub key: Key,
-    /// `None`: an UpdateItem without an expression, which makes the item if it is not there.
+    /// The `UpdateExpression`. If `None`, the command only creates the item if it is missing.
     pub update: Option<Update>,
+    /// The write's condition and the values to return.
     pub options: WriteOptions,
 }
 
+/// `DeleteItem`: deletes an item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Delete {
+    /// The item's primary key.
     pub key: Key,
+    /// The write's condition and the values to return.
     pub options: WriteOptions,
 }
 
+/// `GetItem`: reads one item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Get {
+    /// The item's primary key.
     pub key: Key,
+    /// `ProjectionExpression`: the attributes to return. `None` returns the whole item.
     pub projection: Option<Projection>,
 }
 
-/// One page of a Query or Scan, as far as it lies in this partition.
+/// Reads this partition's share of one Query or Scan page.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Page {
+    /// The local index to read, or `IndexNumber::ITEMS` for the table itself or a global index.
     pub index: IndexNumber,
+    /// The keys or tokens to read.
     pub range: PageRange,
-    /// Goes on behind this place; it need not exist.
+    /// The position after which reading resumes (`ExclusiveStartKey`). No item needs to exist there.
     pub after: Option<Position>,
+    /// Whether to read in descending key order (`ScanIndexForward` is false).
     pub backward: bool,
-    /// At most so many items are *evaluated* (`Limit`).
+    /// Maximum number of items to evaluate, counted before filtering (`Limit`).
     pub items_max: Option<u64>,
-    /// Ends after the item with which the size of the evaluated ones reaches this (1 MB less what earlier partitions used).
+    /// Size limit in bytes: 1 MB minus the bytes read from earlier partitions. The page ends with the item that brings
+    /// the evaluated size to this limit.
     pub bytes_max: u64,
+    /// `FilterExpression`: only matching items are returned.
     pub filter: Option<Condition>,
-    /// What of each item to answer; `None`: all that the index holds.
+    /// The attributes to return for each item. `None` returns all attributes stored in the table or index.
     pub projection: Option<Projection>,
-    /// For a local index: fetch the whole item from the table, as attributes outside the index are asked for.
+    /// Whether to fetch each whole item from the table, because the request needs attributes that the local index does
+    /// not project.
     pub fetch_items: bool,
+    /// The format of the returned items.
     pub items_as: ItemsAs,
 }
 
-/// How a page answers its items.
+/// The format in which a page returns its items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ItemsAs {
-    /// Each in the item encoding.
+    /// One buffer per item, in the item encoding.
     Encoded,
-    /// In DynamoDB JSON, one or more together, each behind a comma: nobody has to copy them into a list.
+    /// DynamoDB JSON. Each buffer holds one or more items, each preceded by a comma, so they need not be copied into a
+    /// list.
     Json,
-    /// Not at all: only counted.
+    /// No items are returned, only their count.
     Count,
 }
 
+/// The range of keys that a Query or Scan page reads.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum PageRange {
-    /// A Query.
+    /// A Query of a table or local index: a hash key and an optional condition on the range key.
     Hash { hash: KeyPart, range: Option<RangeCondition> },
-    /// A Scan, of all tokens or of a parallel segment's.
+    /// A Scan of all tokens, or of the tokens in one segment of a parallel Scan.
     Tokens(TokenRange),
-    /// A Query of a global index: all parts of its hash key, equal range parts from the left, then maybe a condition on the
-    /// next one.
+    /// A Query of a global index: all parts of the hash key, exact values for the leading range key parts, and an
+    /// optional condition on the next part.
     Compound { hash: Vec<KeyPart>, equal: Vec<KeyPart>, range: Option<RangeCondition> },
 }
 
-/// A place in an index: the keys of `ExclusiveStartKey` and `LastEvaluatedKey`.
+/// A position in a table or index, as given by `ExclusiveStartKey` and `LastEvaluatedKey`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Position {
+    /// The item's primary key in the table.
     pub key: Key,
-    /// The index's range key, where the place is in a local index.
+    /// The index's range key, if the position is in a local index.
     pub index_range: Option<KeyPart>,
-    /// All parts of the index's key, where the place is in a global index.
+    /// All parts of the index key if the position is in a global index, and empty otherwise.
     pub index_key: Vec<KeyPart>,
 }
 
-/// Items and bytes of the table and its local indexes, as this partition counts them.
+/// Requests this partition's item counts and sizes for the table and its local indexes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Count;
 
-answered!(Put, Written(Written));
-answered!(UpdateItem, Written(Written));
-answered!(Delete, Written(Written));
-// A partition may answer with both items that it may be. The Door finds out which.
-answered!(Get, Got(Got));
-answered!(Page, Page(PageReply));
-answered!(Count, Counted(Vec<IndexCount>));
+impl_ask!(Put, Written(WriteReply));
+impl_ask!(UpdateItem, Written(WriteReply));
+impl_ask!(Delete, Written(WriteReply));
+// If the item has a transaction intent, the partition may return both candidate values, and the `PartitionClient`
+// resolves which one applies.
+impl_ask!(Get, Get(GetReply));
+impl_ask!(Page, Page(PageReply));
+impl_ask!(Count, Counts(Vec<IndexCount>));
 
 macro_rules! writes_one_item {
     ($($command:ident as $change:ident),+) => {$(
         impl Write for $command {
-            const IS_CLIENTS: bool = true;
+            const IS_CLIENT_WRITE: bool = true;
 
             fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
                 written_rows([&self.key], table)
             }
 
-            fn keys(&self) -> Vec<AskedKey> {
-                vec![AskedKey::of_item(&self.key)]
+            fn keys(&self) -> Vec<AccessedKey> {
+                vec![AccessedKey::of_item(&self.key)]
             }
 
-            fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-                write::evaluate(turn, reading, write::Change::$change(self))
+            fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+                write::evaluate(ctx, reader, write::Change::$change(self))
             }
         }
     )+};
@@ -155,12 +187,12 @@ macro_rules! writes_one_item {
 writes_one_item!(Put as Put, UpdateItem as Update, Delete as Delete);
 
 impl Read for Page {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
-    fn keys(&self) -> Vec<AskedKey> {
+    fn keys(&self) -> Vec<AccessedKey> {
         match &self.range {
-            PageRange::Hash { hash, .. } => vec![AskedKey { hash: vec![hash.clone()], range: Vec::new() }],
-            PageRange::Compound { hash, .. } => vec![AskedKey { hash: hash.clone(), range: Vec::new() }],
+            PageRange::Hash { hash, .. } => vec![AccessedKey { hash: vec![hash.clone()], range: Vec::new() }],
+            PageRange::Compound { hash, .. } => vec![AccessedKey { hash: hash.clone(), range: Vec::new() }],
             PageRange::Tokens(_) => Vec::new(),
         }
     }
@@ -178,14 +210,14 @@ impl Read for Page {
 }
 
 impl Read for Count {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {
-        Ok(state.table().map(|_| Reply::Counted(state.counts.clone())))
+        Ok(state.table().map(|_| Reply::Counts(state.counts.clone())))
     }
 }
 
-/// What writes of these items read.
+/// Returns the keys of the rows that writes to these items must read: the items and their collection sizes.
 pub(crate) fn written_rows<'k>(items: impl IntoIterator<Item = &'k Key>, table: &TableDescription) -> Vec<Vec<u8>> {
     let has_collections = !table.local_indexes.is_empty();
     let of = |key| [Some(item_row_key(table, key)), has_collections.then(|| collection_row_key(table, key))];
@@ -196,7 +228,7 @@ pub(crate) fn item_row_key(table: &TableDescription, item: &Key) -> Vec<u8> {
     key::row_key(table.id, IndexNumber::ITEMS, item)
 }
 
-/// The key of the item with that row key; `None`: it is no row key of the table's.
+/// Decodes an item's primary key from its row key. Returns `None` if the row key does not match the table's key schema.
 pub(crate) fn key_of_row(table: &TableDescription, item: &[u8]) -> Option<Key> {
     let types: Vec<KeyType> =
         [&table.key.hash].into_iter().chain(&table.key.range).map(|attribute| attribute.key_type).collect();
@@ -204,7 +236,7 @@ pub(crate) fn key_of_row(table: &TableDescription, item: &[u8]) -> Option<Key> {
     Some(Key { hash: parts.next()?, range: parts.next() })
 }
 
-/// The key of an encoded item; `None`: it lacks a part of it.
+/// Extracts the primary key from an encoded item. Returns `None` if a key attribute is missing.
 pub fn key_of_item(table: &TableDescription, item: &[u8]) -> Result<Option<Key>, ReadError> {
     let part = |name: &str| -> Result<Option<KeyPart>, ReadError> {
         Ok(row::get_item_attribute(item, name)?.as_ref().and_then(KeyPart::from_value))
@@ -217,20 +249,20 @@ pub fn key_of_item(table: &TableDescription, item: &[u8]) -> Result<Option<Key>,
     })
 }
 
-/// The key of the item that a change record is about.
+/// Returns the primary key of the item that a change record refers to.
 pub(crate) fn key_of_record(table: &TableDescription, record: &ChangeRecord) -> Result<Key, ReadError> {
     let image = record.new_image.as_ref().or(record.old_image.as_ref());
     let key = image.map(|image| key_of_item(table, image)).transpose()?.flatten();
-    key.ok_or_else(|| ReadError::damaged("change record", "its item has no key"))
+    key.ok_or_else(|| ReadError::damaged("change record", "the item image has no primary key"))
 }
 
-/// The row with the size of the collection that the item belongs to.
+/// Returns the key of the row that stores the size of the item's collection.
 pub(crate) fn collection_row_key(table: &TableDescription, item: &Key) -> Vec<u8> {
     key::hash_prefix(table.id, COLLECTION_SIZES, &item.hash)
 }
 
 impl Command {
-    /// Says who writes, if this writes items.
+    /// Sets the originator of a put, update or delete. Has no effect on other commands.
     pub fn set_writer(&mut self, by: ChangedBy) {
         match self {
             Command::Put(put) => put.options.by = by,

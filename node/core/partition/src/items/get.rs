@@ -1,13 +1,13 @@
-//! Reading one item.
+//! Implements `Get`, which reads a single item.
 
-use super::{Get, Got, item_row_key};
+use super::{Get, GetReply, item_row_key};
 use crate::{
     command::{Answer, Read},
-    insights::AskedKey,
+    insights::AccessedKey,
     reply::Reply,
     rows::{ReadError, ReadRow, ReadRows},
     state::{PartitionState, ReadState},
-    transactions::{Intended, IntendedChange},
+    transactions::{IntendedChange, IntentRead},
 };
 use bytes::Bytes;
 use stator_catalog::TableDescription;
@@ -16,10 +16,10 @@ use stator_item::{row, size};
 use stator_mutants::Mutant;
 
 impl Read for Get {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
-    fn keys(&self) -> Vec<AskedKey> {
-        vec![AskedKey::of_item(&self.key)]
+    fn keys(&self) -> Vec<AccessedKey> {
+        vec![AccessedKey::of_item(&self.key)]
     }
 
     fn is_metered(&self) -> bool {
@@ -27,7 +27,7 @@ impl Read for Get {
     }
 
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
-        read.note_intents(state, [&self.key]);
+        read.copy_intents(state, [&self.key]);
     }
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -36,53 +36,60 @@ impl Read for Get {
 }
 
 impl Get {
-    /// Answers from rows that may be later than the state. The reply holds if the state [is current](ReadState::is_current) afterwards:
-    /// then no entry between the two has moved or removed the partition's rows.
+    /// Reads the item from rows that may be newer than `state`. The reply is valid only if the state [is still
+    /// current](ReadState::is_current) afterwards, which proves that no entry has moved or removed the partition's rows
+    /// in between.
     pub fn read_live(&self, state: &ReadState, rows: &dyn ReadRow) -> Answer {
         match state.table_with([&self.key]) {
-            Ok(table) => got(self, table, state, rows).map(Ok),
+            Ok(table) => get_with_intent(self, table, state, rows).map(Ok),
             Err(refusal) => Ok(Err(refusal)),
         }
     }
 }
 
-/// One item, or both that it may be.
-fn got(get: &Get, table: &TableDescription, state: &ReadState, rows: &dyn ReadRow) -> Result<Reply, ReadError> {
+/// Returns the item, or both its old and new value if a transaction intent would change it.
+fn get_with_intent(
+    get: &Get,
+    table: &TableDescription,
+    state: &ReadState,
+    rows: &dyn ReadRow,
+) -> Result<Reply, ReadError> {
     let old = self::get(get, table, rows)?;
-    // Rows may be later than the intents. Whatever was written since was current while this was read.
+    // The rows may be newer than the intents. This is safe because any newer value was current at some point during
+    // this read.
     let intent = if state.parts.transactions.intents.is_empty() {
         None
     } else {
         state.parts.transactions.intents.get(&item_row_key(table, &get.key))
     };
-    let Some(intent) = intent.filter(|_| !stator_mutants::is(Mutant::ReadThroughIntent)) else {
-        return Ok(Reply::Got(old));
+    let Some(intent) = intent.filter(|_| !stator_mutants::is(Mutant::ReadIgnoresIntent)) else {
+        return Ok(Reply::Get(old));
     };
     let new = match &intent.change {
-        IntendedChange::Keep => return Ok(Reply::Got(old)),
-        IntendedChange::Put(item) => got_item(get, item.clone(), size::item_size_encoded(item)?)?,
-        IntendedChange::Delete => Got::default(),
+        IntendedChange::Keep => return Ok(Reply::Get(old)),
+        IntendedChange::Put(item) => build_get_reply(get, item.clone(), size::item_size_encoded(item)?)?,
+        IntendedChange::Delete => GetReply::default(),
     };
-    Ok(Reply::Intended(Box::new(Intended { transaction: intent.transaction, home: intent.home, old, new })))
+    Ok(Reply::Intended(Box::new(IntentRead { transaction: intent.transaction, home: intent.home, old, new })))
 }
 
-fn get(get: &Get, table: &TableDescription, rows: &dyn ReadRow) -> Result<Got, ReadError> {
+fn get(get: &Get, table: &TableDescription, rows: &dyn ReadRow) -> Result<GetReply, ReadError> {
     match rows.get(&item_row_key(table, &get.key))? {
         Some(stored) => {
             let row = row::split_row(&stored)?;
-            Ok(got_item(get, stored.slice_ref(row.encoded_item), row.item_bytes)?)
+            Ok(build_get_reply(get, stored.slice_ref(row.encoded_item), row.item_bytes)?)
         }
-        None => Ok(Got::default()),
+        None => Ok(GetReply::default()),
     }
 }
 
-/// An item, as the command wants it.
-pub(crate) fn got_item(get: &Get, encoded: Bytes, item_bytes: usize) -> Result<Got, ReadError> {
+/// Builds the reply to a `Get` from an encoded item, applying the command's projection.
+pub(crate) fn build_get_reply(get: &Get, encoded: Bytes, item_bytes: usize) -> Result<GetReply, ReadError> {
     let item = match &get.projection {
         None => encoded,
         Some(projection) => projected(projection, &encoded)?,
     };
-    Ok(Got { item: Some(item), read_bytes: item_bytes as u64 })
+    Ok(GetReply { item: Some(item), read_bytes: item_bytes as u64 })
 }
 
 pub(crate) fn projected(projection: &Projection, encoded: &[u8]) -> Result<Bytes, ReadError> {

@@ -1,13 +1,15 @@
-//! An item before or after a write: encoded always, sized always, as a tree only when somebody asks.
+//! An item before or after a write. Its encoding and size are always available, and its attributes are decoded lazily.
 
 use crate::rows::ReadError;
 use bytes::Bytes;
 use stator_item::{Item, RowHeader, row, size};
 use std::{borrow::Cow, cell::OnceCell};
 
-/// A tree with more attributes is not cached, because a transaction keeps the images of all its items.
+/// Decoded items with more attributes than this are not cached, because a transaction holds the images of all its items
+/// in memory.
 const CACHED_ATTRIBUTES_MAX: usize = 2048;
-/// The same for the encoded size of an updated item, whose tree has the collections that the update decoded.
+/// Updated items with a larger encoded size than this are not cached in decoded form, because they hold the lists, maps
+/// and sets that the update decoded.
 const CACHED_UPDATE_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) struct Image {
@@ -17,7 +19,7 @@ pub(crate) struct Image {
 }
 
 impl Image {
-    /// The item of a stored row, and the row's header.
+    /// Splits a stored row into its header and its item.
     pub fn of_row(stored: &Bytes) -> Result<(RowHeader, Image), ReadError> {
         let row = row::split_row(stored)?;
         let encoded = stored.slice_ref(row.encoded_item);
@@ -39,12 +41,12 @@ impl Image {
         &self.encoded
     }
 
-    /// Bytes as DynamoDB counts them.
+    /// Returns the item's size in bytes, according to DynamoDB's sizing rules.
     pub fn size(&self) -> usize {
         self.size
     }
 
-    /// The item's attributes. Lists, maps and sets may still be encoded.
+    /// Returns the item's top-level attributes. Lists, maps and sets may still be encoded.
     pub fn tree(&self) -> Result<Cow<'_, Item>, ReadError> {
         if let Some(tree) = self.tree.get() {
             return Ok(Cow::Borrowed(tree));

@@ -1,7 +1,7 @@
-//! Entries of local secondary indexes: what an item leaves in each, and what a write changes there.
+//! Builds the local secondary index entries of an item, and computes how a write changes them.
 //!
-//! Guarantees: an item is in an index exactly if it has the index's range attribute; an entry holds the keys of table and
-//! index and what the index projects, in the item encoding; an entry that stays the same is not written.
+//! Guarantees: an item is in an index if and only if it has the index's range key attribute. An entry holds the table
+//! key, the index key and the projected attributes, in the item encoding. An unchanged entry is not rewritten.
 
 use super::image::Image;
 use crate::{reply::Refusal, rows::ReadError, vectors::vector};
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use stator_catalog::{IndexProjection, KeyAttribute, LocalIndex, TableDescription};
 use stator_item::{IndexNumber, Item, Key, KeyPart, key, row, size};
 
-/// An item's row in an index.
+/// An item's row in a local index.
 #[derive(PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     pub row_key: Vec<u8>,
@@ -17,7 +17,7 @@ pub(crate) struct IndexEntry {
     pub size: usize,
 }
 
-/// How a write changes an index. The entries differ.
+/// The change that a write makes to one local index. `old` and `new` always differ.
 pub(crate) struct IndexChange {
     pub index: IndexNumber,
     pub old: Option<IndexEntry>,
@@ -25,7 +25,7 @@ pub(crate) struct IndexChange {
 }
 
 impl IndexChange {
-    /// The writes that the change costs, as `Written::index_bytes` tells them.
+    /// Returns the index writes that this change is billed for, in the format of `Written::index_bytes`.
     pub(crate) fn writes(&self) -> Vec<(IndexNumber, u64, u64)> {
         match (&self.old, &self.new) {
             (Some(old), Some(new)) if old.row_key != new.row_key => {
@@ -39,9 +39,9 @@ impl IndexChange {
     }
 }
 
-/// What a value that no index can take is blamed on.
+/// The kind of write that supplied an index key. It selects the error text for an invalid key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Writer {
+pub(crate) enum WriteKind {
     Put,
     Update,
 }
@@ -49,17 +49,18 @@ pub(crate) enum Writer {
 const UPDATED_TOO_LARGE: &str =
     "The update expression attempted to update the secondary index key beyond allowed size limits";
 
-impl Writer {
-    /// An update is told what it attempted, a put what is wrong with its item.
+impl WriteKind {
+    /// Builds the validation error with the text for this kind of write, because puts and updates report invalid index
+    /// keys differently.
     fn refusal(self, of_update: &str, of_put: impl FnOnce() -> String) -> Refusal {
         Refusal::Invalid(match self {
-            Writer::Put => of_put(),
-            Writer::Update => of_update.to_owned(),
+            WriteKind::Put => of_put(),
+            WriteKind::Update => of_update.to_owned(),
         })
     }
 }
 
-/// The changes of all local indexes when one image of an item takes the place of the other.
+/// Returns the changes to all local indexes when the item `old` is replaced by `new`.
 pub(crate) fn changes(
     table: &TableDescription,
     item_key: &Key,
@@ -71,7 +72,7 @@ pub(crate) fn changes(
         let entry = |image: Option<&Image>| image.map(|image| entry(table, index, item_key, image)).transpose();
         let (old, new) = (entry(old)?.flatten(), entry(new)?.flatten());
         if old != new {
-            let old = old.filter(|_| !stator_mutants::is(stator_mutants::Mutant::LeaveIndexEntry));
+            let old = old.filter(|_| !stator_mutants::is(stator_mutants::Mutant::KeepStaleIndexEntry));
             changes.push(IndexChange { index: index.number, old, new });
         }
     }
@@ -99,7 +100,8 @@ fn entry(
     Ok(Some(IndexEntry { row_key, encoded, size }))
 }
 
-/// The row key, the encoded entry and its size that a stored item must have in an index; `None`: it is not in it.
+/// Returns the row key, encoding and size of the entry that a stored item should have in `index`, or `None` if the item
+/// is not indexed.
 pub(crate) fn index_entry_of_row(
     table: &TableDescription,
     index: &LocalIndex,
@@ -118,17 +120,17 @@ fn projected(table: &TableDescription, index: &LocalIndex, item: &Item, included
     (row::item_encoding(&kept).into(), size::item_size(&kept))
 }
 
-/// Refuses an item that has an attribute of an index's key with a value that no key may have.
-pub(crate) fn check_keys(table: &TableDescription, item: &Item, writer: Writer) -> Result<(), Refusal> {
+/// Refuses an item if any of its local or global index key attributes has the wrong type, is empty or is too large.
+pub(crate) fn check_keys(table: &TableDescription, item: &Item, write_kind: WriteKind) -> Result<(), Refusal> {
     for index in &table.local_indexes {
-        let range = key_bytes(&index.name, std::slice::from_ref(&index.range), item, writer)?;
-        check_range_bytes(range, writer)?;
+        let range = key_bytes(&index.name, std::slice::from_ref(&index.range), item, write_kind)?;
+        check_range_bytes(range, write_kind)?;
     }
-    for index in table.global_indexes.iter().filter(|index| index.is_fed()) {
-        let hash = key_bytes(&index.name, &index.hash, item, writer)?;
-        let range = key_bytes(&index.name, &index.range, item, writer)?;
+    for index in table.global_indexes.iter().filter(|index| index.is_maintained()) {
+        let hash = key_bytes(&index.name, &index.hash, item, write_kind)?;
+        let range = key_bytes(&index.name, &index.range, item, write_kind)?;
         if hash > size::HASH_KEY_BYTES_MAX {
-            return Err(writer.refusal(UPDATED_TOO_LARGE, || {
+            return Err(write_kind.refusal(UPDATED_TOO_LARGE, || {
                 format!(
                     "One or more parameter values were invalid: Size of hashkey has exceeded the maximum size limit of{} \
                      bytes",
@@ -136,7 +138,7 @@ pub(crate) fn check_keys(table: &TableDescription, item: &Item, writer: Writer) 
                 )
             }));
         }
-        check_range_bytes(range, writer)?;
+        check_range_bytes(range, write_kind)?;
         if let Some(schema) = &index.vector {
             vector::check(&index.name, schema, item)?;
         }
@@ -144,16 +146,17 @@ pub(crate) fn check_keys(table: &TableDescription, item: &Item, writer: Writer) 
     Ok(())
 }
 
-/// The same for who checks items before they come here: a put would be refused so.
+/// Validates an item's index keys before it is sent to a partition. Returns the same refusal that a put of the item
+/// would get.
 pub fn check_index_keys(table: &TableDescription, item: &Item) -> Result<(), Refusal> {
-    check_keys(table, item, Writer::Put)
+    check_keys(table, item, WriteKind::Put)
 }
 
-fn check_range_bytes(bytes: usize, writer: Writer) -> Result<(), Refusal> {
+fn check_range_bytes(bytes: usize, write_kind: WriteKind) -> Result<(), Refusal> {
     if bytes <= size::RANGE_KEY_BYTES_MAX {
         return Ok(());
     }
-    Err(writer.refusal(UPDATED_TOO_LARGE, || {
+    Err(write_kind.refusal(UPDATED_TOO_LARGE, || {
         format!(
             "One or more parameter values were invalid: Aggregated size of all range keys has exceeded the size limit of {} \
              bytes",
@@ -162,8 +165,13 @@ fn check_range_bytes(bytes: usize, writer: Writer) -> Result<(), Refusal> {
     }))
 }
 
-/// Bytes of those of the attributes that the item has.
-fn key_bytes(index_name: &str, attributes: &[KeyAttribute], item: &Item, writer: Writer) -> Result<usize, Refusal> {
+/// Validates the key attributes that are present in the item, and returns their total size in bytes.
+fn key_bytes(
+    index_name: &str,
+    attributes: &[KeyAttribute],
+    item: &Item,
+    write_kind: WriteKind,
+) -> Result<usize, Refusal> {
     let mut bytes = 0;
     for attribute in attributes {
         let Some(value) = item.get(&attribute.name) else { continue };
@@ -177,22 +185,22 @@ fn key_bytes(index_name: &str, attributes: &[KeyAttribute], item: &Item, writer:
             )));
         };
         if part.is_empty() {
-            return Err(Refusal::Invalid(empty_key(index_name, &attribute.name, &part, writer)));
+            return Err(Refusal::Invalid(empty_key(index_name, &attribute.name, &part, write_kind)));
         }
         bytes += part.size();
     }
     Ok(bytes)
 }
 
-fn empty_key(index_name: &str, attribute: &str, part: &KeyPart, writer: Writer) -> String {
+fn empty_key(index_name: &str, attribute: &str, part: &KeyPart, write_kind: WriteKind) -> String {
     let kind = if matches!(part, KeyPart::Binary(_)) { "binary" } else { "string" };
-    match writer {
-        Writer::Put => format!(
+    match write_kind {
+        WriteKind::Put => format!(
             "One or more parameter values are not valid. A value specified for a secondary index key is not supported. \
              The AttributeValue for a key attribute cannot contain an empty {kind} value. IndexName: {index_name}, \
              IndexKey: {attribute}"
         ),
-        Writer::Update => format!(
+        WriteKind::Update => format!(
             "One or more parameter values are not valid. The update expression attempted to update a secondary index key \
              to a value that is not supported. The AttributeValue for a key attribute cannot contain an empty {kind} value."
         ),

@@ -1,7 +1,8 @@
-//! One page of a Query or Scan, as far as it lies in this partition.
+//! Reads this partition's share of one Query or Scan page.
 //!
-//! Guarantees: items come in order of their keys (or against it), each at most once; a page ends with the item that fills it,
-//! by count or by size, and then says where it stopped, whether or not anything follows; reading is bounded by `bytes_max`.
+//! Guarantees: items are returned in ascending or descending key order, each at most once. A page ends with the item
+//! that reaches the count or size limit, and then reports its position even if no more items follow. `bytes_max` bounds
+//! the amount of data read.
 
 mod bounds;
 mod buffers;
@@ -37,24 +38,27 @@ pub(super) fn read(
         Ok(bounds) => bounds,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    debug_assert!(page.items_max != Some(0), "a page of no items says nothing about where it stopped");
+    debug_assert!(
+        page.items_max != Some(0),
+        "the item limit must be at least 1, or the page has no position to resume from"
+    );
     let mut reader =
         Reader { page, source, rows, reply: PageReply::default(), full_bytes: 0, json: JsonItems::default() };
     let direction = if page.backward { Direction::Backward } else { Direction::Forward };
     if bounds.1.as_ref().is_none_or(|end| bounds.0 < *end) {
-        visit_until(rows, FamilyKind::Items, &bounds, direction, |row_key, stored| reader.take(row_key, stored))?;
+        visit_until(rows, FamilyKind::Items, &bounds, direction, |row_key, stored| reader.visit_row(row_key, stored))?;
     }
     reader.json.end(&mut reader.reply.items);
     Ok(Ok(reader.reply))
 }
 
-/// Where the page's rows come from.
+/// The table or index from which a page reads its rows.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     table: &'a TableDescription,
-    /// `None`: the items themselves, or a global index's entries.
+    /// The local index being read. `None` when reading the table itself or a global index.
     local: Option<&'a LocalIndex>,
-    /// The index whose partition this is.
+    /// The global index that this partition belongs to, if any.
     global: Option<&'a GlobalIndex>,
 }
 
@@ -74,7 +78,7 @@ impl<'a> Source<'a> {
         Ok(Source { table, local: Some(local), global: None })
     }
 
-    /// Where a row stands, from its key.
+    /// Decodes a row key into a position from which the next page can resume.
     fn position(&self, row_key: &[u8]) -> Result<Position, ReadError> {
         if let Some(index) = self.global {
             let (index_key, key) = parse_row_key(self.table, index, row_key)?;
@@ -86,7 +90,7 @@ impl<'a> Source<'a> {
         let types: Vec<KeyType> =
             attributes.into_iter().flatten().map(|KeyAttribute { key_type, .. }| *key_type).collect();
         let mut parts = key::decode_row_key(row_key, &types).map_err(|error| damaged(&error))?.parts.into_iter();
-        let mut next = || parts.next().ok_or_else(|| damaged(&"it has too few parts"));
+        let mut next = || parts.next().ok_or_else(|| damaged(&"too few key parts"));
         let hash = next()?;
         let index_range: Option<KeyPart> = self.local.map(|_| next()).transpose()?;
         let range = schema.range.as_ref().map(|_| next()).transpose()?;
@@ -99,13 +103,13 @@ struct Reader<'a> {
     source: Source<'a>,
     rows: &'a dyn ReadRows,
     reply: PageReply,
-    /// What counts towards `bytes_max`: evaluated entries, and the items fetched for them.
+    /// Bytes counted toward `bytes_max`: the evaluated entries plus the items fetched for them.
     full_bytes: u64,
     json: JsonItems,
 }
 
 impl Reader<'_> {
-    fn take(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
+    fn visit_row(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
         let row = row::split_row(stored)?;
         let (entry, entry_bytes) = (row.encoded_item, row.item_bytes as u64);
         self.reply.scanned_count += 1;
@@ -117,9 +121,9 @@ impl Reader<'_> {
             let item_bytes = item.item_bytes as u64;
             self.reply.fetched_bytes.push(item_bytes);
             self.full_bytes += item_bytes;
-            self.answer(item.encoded_item)?;
+            self.add_item(item.encoded_item)?;
         } else if self.reply.scanned_count > 1 || self.page.after.is_none() || !is(Mutant::SkipRowBetweenPages) {
-            self.answer(entry)?;
+            self.add_item(entry)?;
         }
         let full = self.page.items_max.is_some_and(|items_max| self.reply.scanned_count >= items_max)
             || self.full_bytes >= self.page.bytes_max;
@@ -130,14 +134,16 @@ impl Reader<'_> {
         Ok(ControlFlow::Break(()))
     }
 
-    /// The item behind an index entry. Both were written in one batch, so it is there.
+    /// Fetches the item that a local index entry refers to. The item must exist because both are written in one batch.
     fn fetch(&self, row_key: &[u8]) -> Result<Bytes, ReadError> {
         let position = self.source.position(row_key)?;
         let item_key = key::row_key(self.source.table.id, IndexNumber::ITEMS, &position.key);
-        self.rows.get(&item_key)?.ok_or_else(|| ReadError::damaged("index entry", "its item is missing"))
+        self.rows
+            .get(&item_key)?
+            .ok_or_else(|| ReadError::damaged("index entry", "the item that it refers to is missing"))
     }
 
-    fn answer(&mut self, encoded: &[u8]) -> Result<(), ReadError> {
+    fn add_item(&mut self, encoded: &[u8]) -> Result<(), ReadError> {
         if let Some(filter) = &self.page.filter
             && !filter.evaluate(&row::decode_item_shallow(encoded)?)
         {

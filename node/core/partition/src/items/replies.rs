@@ -1,66 +1,80 @@
-//! What is answered of items.
+//! Replies to the commands that read and write items.
 
 use super::Position;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_item::{IndexNumber, TableId};
 
-/// Sizes are DynamoDB's (`stator_item::size`), 0 where there is no item.
+/// The reply to a put, update or delete. Sizes follow DynamoDB's rules (`stator_item::size`) and are 0 for a missing
+/// item.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Written {
-    /// What `ReturnValues` asked for, in the item encoding; `None` where there is nothing to show.
+pub struct WriteReply {
+    /// The attributes selected by `ReturnValues`, in the item encoding. `None` if there are none to return.
     pub attributes: Option<Bytes>,
+    /// Size of the item before the write, in bytes.
     pub old_bytes: u64,
+    /// Size of the item after the write, in bytes.
     pub new_bytes: u64,
-    /// Per write of a local index: sizes of the entry before and after. Equal entries are not written; an entry that moves
-    /// within its index is deleted and put, which are two writes.
+    /// For each local index write: the index, and the entry's old and new size in bytes. Unchanged entries are omitted.
+    /// An entry whose key changes counts as two writes, a delete and a put.
     pub index_bytes: Vec<(IndexNumber, u64, u64)>,
-    /// Bytes of the item collection after the write, where asked for.
+    /// Size of the item collection after the write, in bytes, if the command requested it.
     pub collection_bytes: Option<u64>,
-    /// As `index_bytes`, of the global secondary indexes that the write will come to.
+    /// The global secondary index writes that this write will cause, counted in the same way as `index_bytes`.
     pub global_writes: Vec<GlobalWrite>,
-    /// Bytes that the write will bring to vector indexes, or take from them.
+    /// For each affected vector index: its id, and the size in bytes of the larger of the old and new entry.
     pub vector_writes: Vec<(TableId, u64)>,
 }
 
-/// A write of a global index's entry that a write of the table will come to.
+/// A write to a global index entry that results from a write to the table.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct GlobalWrite {
+    /// The id of the global index.
     pub index: TableId,
-    /// The entry's. Known where the write was evaluated: nobody else needs it.
+    /// Row key of the index entry. It is not serialized, because only the node that evaluated the write needs it.
     #[serde(skip)]
     pub row_key: Bytes,
+    /// Size of the entry before the write, in bytes. 0 if it did not exist.
     pub old_bytes: u64,
+    /// Size of the entry after the write, in bytes. 0 if it is deleted.
     pub new_bytes: u64,
 }
 
+/// The reply to a `Get`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Got {
-    /// The item, projected, in the item encoding.
+pub struct GetReply {
+    /// The item after projection, in the item encoding. `None` if the item does not exist.
     pub item: Option<Bytes>,
-    /// Size of the whole stored item: what the read costs.
+    /// Size of the whole stored item in bytes, which determines the read capacity consumed.
     pub read_bytes: u64,
 }
 
+/// This partition's share of the result of a Query or Scan page.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct PageReply {
-    /// In order, filtered and projected, as [`ItemsAs`](super::ItemsAs) says.
+    /// The filtered and projected items in order, in the format selected by [`ItemsAs`](super::ItemsAs).
     pub items: Vec<Bytes>,
-    /// Items that passed the filter.
+    /// Number of items that passed the filter (`Count`).
     pub count: u64,
-    /// Items evaluated.
+    /// Number of items evaluated before filtering (`ScannedCount`).
     pub scanned_count: u64,
-    /// Size of the evaluated items or index entries.
+    /// Total size of the evaluated items or index entries, in bytes.
     pub read_bytes: u64,
-    /// With `fetch_items`: the size of each item fetched from the table (each is rounded up by itself).
+    /// Size in bytes of each item fetched from the table for `fetch_items`. Capacity is rounded up for each one
+    /// separately.
     pub fetched_bytes: Vec<u64>,
-    /// Where the page stopped before the end of its range in this partition; `None`: nothing is left here.
+    /// The position of the last evaluated item if the page reached a limit. `None` if this partition's part of the
+    /// range is exhausted.
     pub stopped: Option<Position>,
 }
 
+/// The number and total size of a partition's items, or of its entries in one local index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct IndexCount {
+    /// The local index, or `IndexNumber::ITEMS` for the items themselves.
     pub index: IndexNumber,
+    /// Number of items or index entries.
     pub items: u64,
+    /// Total size of the items or index entries, in bytes.
     pub bytes: u64,
 }

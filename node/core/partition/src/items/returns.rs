@@ -1,11 +1,11 @@
-//! `ReturnValues`: what of the old or new item a write answers.
+//! Implements `ReturnValues`, which selects the attributes of the old or new item that a write returns.
 
 use super::{Returns, change::Change, image::Image};
 use crate::rows::ReadError;
 use bytes::Bytes;
 use stator_item::{Item, row};
 
-/// In the item encoding; `None`: nothing to show.
+/// Returns the attributes selected by `ReturnValues`, in the item encoding, or `None` if there are none.
 pub(super) fn attributes(
     change: &Change<'_>,
     old: Option<&Image>,
@@ -17,8 +17,8 @@ pub(super) fn attributes(
     };
     let part = |image: Option<&Image>, part: &dyn Fn(&Item) -> Option<Item>| -> Result<Option<Bytes>, ReadError> {
         let Some(image) = image else { return Ok(None) };
-        let shown = part(&*image.tree()?).filter(|shown| !shown.is_empty());
-        Ok(shown.map(|shown| row::item_encoding(&shown).into()))
+        let selected = part(&*image.tree()?).filter(|selected| !selected.is_empty());
+        Ok(selected.map(|selected| row::item_encoding(&selected).into()))
     };
     match change.options().returns {
         Returns::None => Ok(None),

@@ -1,4 +1,4 @@
-//! Writes at their limits, and all that they tell and leave.
+//! Tests item writes: their size limits, their replies, and the rows and change records that they produce.
 
 use super::*;
 use crate::{
@@ -22,7 +22,8 @@ fn encoded(text: &str) -> Bytes {
     row::item_encoding(&item(text)).into()
 }
 
-/// Indexes by `d` (being deleted), of vectors under `v`, by `g`, and by `h`, `j` and then `k`, `l`.
+/// Returns a table with four global indexes: one on `d` that is being deleted, a vector index on `v`, one on `g`, and
+/// one with hash key (`h`, `j`) and range key (`k`, `l`).
 fn indexed(local_indexes: bool) -> TableDescription {
     let (attribute, distance) = ("v".to_owned(), DistanceFunction::Euclidean);
     let vector = Some(VectorSchema { attribute, dimensions: 2, distance, filters: Vec::new() });
@@ -36,7 +37,7 @@ fn indexed(local_indexes: bool) -> TableDescription {
 }
 
 #[test]
-fn an_item_may_have_exactly_the_greatest_size() {
+fn item_of_exactly_the_maximum_size_is_accepted() {
     let most = ITEM_BYTES_MAX as u64;
     let mut leader = Leader::of(table(false, false));
     assert_eq!(written(&mut leader, &put_of_size("a=1", most)).new_bytes, most);
@@ -47,8 +48,8 @@ fn an_item_may_have_exactly_the_greatest_size() {
 }
 
 #[test]
-fn an_update_makes_an_item_unless_it_only_takes_away() {
-    for (sections, makes) in [
+fn update_creates_a_missing_item_unless_the_update_only_removes_attributes() {
+    for (sections, creates) in [
         ("DELETE x :set", false),
         ("REMOVE y DELETE x :set", false),
         ("ADD x :set REMOVE y", true),
@@ -56,15 +57,17 @@ fn an_update_makes_an_item_unless_it_only_takes_away() {
     ] {
         let (names, values) =
             (BTreeMap::new(), [(":set".to_owned(), Value::StringSet(["p".to_owned()].into()))].into());
-        let update = Some(Update::parse(sections, &Placeholders::new(&names, &values)).expect("an update"));
+        let update = Some(
+            Update::parse(sections, &Placeholders::new(&names, &values)).expect("the update expression should parse"),
+        );
         let update = UpdateItem { key: key_of("a=1"), update, options: WriteOptions::default() };
-        let written = UpdateItem::answered(Leader::of(table(false, false)).write(&update.into())).unwrap();
-        assert_eq!(written.new_bytes > 0, makes, "{sections}");
+        let written = UpdateItem::parse_outcome(Leader::of(table(false, false)).write(&update.into())).unwrap();
+        assert_eq!(written.new_bytes > 0, creates, "{sections}");
     }
 }
 
 #[test]
-fn no_part_of_the_key_is_updated() {
+fn update_of_a_key_attribute_is_refused() {
     let mut leader = Leader::of(table(true, false));
     written(&mut leader, "put a=1 r=2");
     for update in ["SET r = :1", "SET a = :2", "REMOVE r", "REMOVE a", "ADD r :1"] {
@@ -74,16 +77,16 @@ fn no_part_of_the_key_is_updated() {
 }
 
 #[test]
-fn a_failed_condition_shows_the_item_only_to_who_asks() {
+fn failed_condition_returns_the_item_only_on_request() {
     let mut leader = Leader::of(table(false, false));
     written(&mut leader, "put a=1 n=5");
-    let Command::Delete(mut delete) = command("delete a=1 if n = :6") else { panic!("it is a delete") };
+    let Command::Delete(mut delete) = command("delete a=1 if n = :6") else { panic!("expected a delete command") };
     delete.options.old_item_on_failure = false;
     assert_eq!(leader.write(&delete.into()), Err(Refusal::ConditionFailed { old_item: None }));
 }
 
 #[test]
-fn keys_of_every_index_that_is_fed_are_held_to_their_limits() {
+fn index_keys_are_validated_unless_the_index_is_being_deleted() {
     let text = |name: &str, bytes: usize| format!("{name}={}", "x".repeat(bytes));
     let two = |first, second, bytes: usize| format!("{} {}", text(first, 500), text(second, bytes - 500));
     let of_global = [
@@ -101,14 +104,18 @@ fn keys_of_every_index_that_is_fed_are_held_to_their_limits() {
     let of_local = [(text("s", 1_024), true), (text("s", 1_025), false), ("i=x".to_owned(), false)];
     for (table, key, cases) in [(indexed(false), "a=1", &of_global[..]), (indexed(true), "a=1 r=1", &of_local[..])] {
         let mut leader = Leader::of(table.clone());
-        for (attributes, is_taken) in cases {
+        for (attributes, is_accepted) in cases {
             let put = leader.write(&command(&format!("put {key} {attributes}"))).map(drop);
-            assert_eq!(put.is_ok(), *is_taken, "{attributes}");
-            assert_eq!(check_index_keys(&table, &item(attributes)), put, "it is told as a put would be");
+            assert_eq!(put.is_ok(), *is_accepted, "{attributes}");
+            assert_eq!(
+                check_index_keys(&table, &item(attributes)),
+                put,
+                "standalone validation should give the same result as a put"
+            );
             let sets = attributes.replace(' ', ", ").replace('=', " = :");
             if !sets.ends_with(':') {
                 let update = leader.write(&command(&format!("update {key} SET {sets}")));
-                assert_eq!(update.is_ok(), *is_taken, "{sets}");
+                assert_eq!(update.is_ok(), *is_accepted, "{sets}");
             }
             written(&mut leader, &format!("delete {key}"));
         }
@@ -116,7 +123,7 @@ fn keys_of_every_index_that_is_fed_are_held_to_their_limits() {
 }
 
 #[test]
-fn a_write_tells_the_sizes_of_all_local_entries_that_it_changes() {
+fn write_reply_has_the_sizes_of_all_changed_local_index_entries() {
     let mut leader = Leader::of(table(true, false));
     let (first, longer, moved) = ("a=1 r=1 s=p x=w", "a=1 r=1 s=p x=word", "a=1 r=1 s=qq n=5");
     let (by_n, by_s, keys) = (IndexNumber(1), IndexNumber(2), bytes_of("a=1 r=1 n=5"));
@@ -128,13 +135,13 @@ fn a_write_tells_the_sizes_of_all_local_entries_that_it_changes() {
         (format!("put {moved}"), large, other, vec![(by_n, 0, keys), (by_s, large, 0), (by_s, 0, other)]),
         ("delete a=1 r=1".to_owned(), other, 0, vec![(by_n, keys, 0), (by_s, other, 0)]),
     ] {
-        let expected = Written { old_bytes, new_bytes, index_bytes, ..Written::default() };
+        let expected = WriteReply { old_bytes, new_bytes, index_bytes, ..WriteReply::default() };
         assert_eq!(written(&mut leader, &line), expected, "{line}");
     }
 }
 
 #[test]
-fn a_write_tells_the_global_entries_that_it_comes_to() {
+fn write_reply_has_the_keys_and_sizes_of_changed_global_index_entries() {
     let mut leader = Leader::of(indexed(false));
     let write = |g: &str, old_bytes, new_bytes| {
         let row_key = key::compound_row_key(GLOBAL, &[KeyPart::String(g.to_owned())], &[&key_of("a=1").hash]);
@@ -153,9 +160,11 @@ fn a_write_tells_the_global_entries_that_it_comes_to() {
 }
 
 #[test]
-fn a_vector_index_is_told_the_larger_of_both_entries() {
+fn vector_index_write_reports_the_larger_of_the_old_and_new_entry_sizes() {
     let mut leader = Leader::of(indexed(false));
-    let [(VECTORS, small)] = written(&mut leader, "put a=1 v=[1,2]").vector_writes[..] else { panic!("one entry") };
+    let [(VECTORS, small)] = written(&mut leader, "put a=1 v=[1,2]").vector_writes[..] else {
+        panic!("expected exactly one vector index write")
+    };
     for (line, bytes) in [("put a=1 v=[1,2] y=word", small + 5), ("put a=1 v=[1,2]", small + 5), ("delete a=1", small)]
     {
         assert_eq!(written(&mut leader, line).vector_writes, [(VECTORS, bytes)], "{line}");
@@ -164,21 +173,25 @@ fn a_vector_index_is_told_the_larger_of_both_entries() {
 }
 
 #[test]
-fn the_size_of_a_collection_is_told_as_the_write_leaves_it() {
-    let asking = |leader: &mut Leader, line| {
-        let Command::Put(mut put) = command(line) else { panic!("it is a put") };
+fn write_reply_has_the_item_collection_size_after_the_write() {
+    let put_with_metrics = |leader: &mut Leader, line| {
+        let Command::Put(mut put) = command(line) else { panic!("expected a put command") };
         put.options.collection_size = true;
-        Put::answered(leader.write(&put.into())).unwrap().collection_bytes
+        Put::parse_outcome(leader.write(&put.into())).unwrap().collection_bytes
     };
     let mut leader = Leader::of(table(true, false));
     for (line, bytes) in [("put a=1 r=1", 6), ("put a=1 r=2 n=1", 24), ("put a=1 r=2 n=2", 24), ("put a=2 r=1", 6)] {
-        assert_eq!(asking(&mut leader, line), Some(bytes), "{line}");
+        assert_eq!(put_with_metrics(&mut leader, line), Some(bytes), "{line}");
     }
-    assert_eq!(asking(&mut Leader::of(table(false, false)), "put a=1"), None, "there are no collections");
+    assert_eq!(
+        put_with_metrics(&mut Leader::of(table(false, false)), "put a=1"),
+        None,
+        "a table without local indexes has no item collection sizes"
+    );
 }
 
 #[test]
-fn a_collection_above_its_limit_may_shrink() {
+fn item_collection_above_its_size_limit_can_shrink() {
     let mut leader = Leader::of(table(true, false));
     written(&mut leader, "put a=1 r=1 x=word");
     set_collection_bytes(&mut leader, 2 * COLLECTION_BYTES_MAX);
@@ -191,7 +204,7 @@ fn a_collection_above_its_limit_may_shrink() {
 }
 
 #[test]
-fn a_full_change_log_refuses_only_what_would_add_to_it() {
+fn full_change_log_refuses_only_writes_that_add_a_record() {
     let cases = [
         (table(false, true), STREAM_BYTES_MAX, Refusal::StreamFull),
         (indexed(false), CHANGE_LOG_BYTES_MAX, Refusal::ChangeLogFull),
@@ -207,7 +220,7 @@ fn a_full_change_log_refuses_only_what_would_add_to_it() {
 }
 
 #[test]
-fn a_change_is_recorded_for_each_kind_of_consumer() {
+fn write_produces_a_change_record_if_the_change_log_has_any_kind_of_consumer() {
     let described = |table| Some(Command::from(TableDescription { version: 2, ..table }));
     let mut ending = indexed(false);
     ending.global_indexes.truncate(1);
@@ -227,7 +240,7 @@ fn a_change_is_recorded_for_each_kind_of_consumer() {
 }
 
 #[test]
-fn other_regions_learn_of_writes_that_change_nothing_here() {
+fn no_op_write_to_a_global_table_produces_a_change_record() {
     let mut leader = Leader::of(table(true, false));
     leader.write(&replicate()).unwrap();
     for line in ["delete a=1 r=2", "put a=1 r=2 n=5", "put a=1 r=2 n=5", "put a=1 r=2 n=6"] {
@@ -237,24 +250,24 @@ fn other_regions_learn_of_writes_that_change_nothing_here() {
     let expected = [
         (ChangeKind::Touch, key.clone(), None),
         (ChangeKind::Insert, None, five.clone()),
-        // Other regions do not read the old image.
+        // The old image holds only the key, because other regions do not read the rest of it.
         (ChangeKind::Touch, key.clone(), five),
         (ChangeKind::Modify, key, six),
     ];
     let records = records(&leader);
     assert!(records.iter().all(|record| record.timestamp.node == HERE.0));
-    let told: Vec<_> =
+    let actual: Vec<_> =
         records.iter().cloned().map(|record| (record.kind, record.old_image, record.new_image)).collect();
-    assert_eq!(told, expected);
+    assert_eq!(actual, expected);
     let tombstone = crate::regions::tombstones::row_key(&item_row_key(&table(true, false), &key_of("a=1 r=2")));
-    assert_eq!(leader.replica.store.get(&tombstone).unwrap(), None, "the item is there again");
+    assert_eq!(leader.replica.store.get(&tombstone).unwrap(), None, "recreating the item should remove its tombstone");
     for record in &records {
         assert_eq!(key_of_record(&table(true, false), record).unwrap(), key_of("a=1 r=2"));
     }
 }
 
 #[test]
-fn a_key_is_found_in_an_item_and_in_its_row_key() {
+fn primary_key_can_be_extracted_from_an_item_and_from_its_row_key() {
     for (table, key) in [(table(false, false), key_of("a=1")), (table(true, false), key_of("a=1 r=2"))] {
         assert_eq!(key_of_item(&table, &encoded("a=1 r=2 n=3")).unwrap(), Some(key.clone()));
         assert_eq!(key_of_item(&table, &encoded("r=2")).unwrap(), None);
@@ -264,19 +277,19 @@ fn a_key_is_found_in_an_item_and_in_its_row_key() {
 }
 
 #[test]
-fn a_read_costs_the_whole_item_whatever_it_shows() {
+fn get_with_projection_is_charged_for_the_whole_item() {
     let mut leader = Leader::of(table(false, false));
     written(&mut leader, "put a=1 n=5 x=word");
-    let got = Got { item: Some(encoded("n=5")), read_bytes: bytes_of("a=1 n=5 x=word") };
-    assert_eq!(leader.read(&command("get a=1 only n")), Ok(Reply::Got(got)));
+    let got = GetReply { item: Some(encoded("n=5")), read_bytes: bytes_of("a=1 n=5 x=word") };
+    assert_eq!(leader.read(&command("get a=1 only n")), Ok(Reply::Get(got)));
 }
 
 #[test]
-fn items_are_neither_written_nor_read_before_or_after_their_table() {
+fn item_commands_are_refused_before_table_creation_and_after_deletion() {
     let mut closed = Leader::of(table(false, false));
     closed.write(&Close.into()).unwrap();
     let scan = page(0, PageRange::Tokens(TokenRange::ALL));
-    let not_yet = Refusal::Unavailable("the table is being made".to_owned());
+    let not_yet = Refusal::Unavailable("the table is being created".to_owned());
     for (mut leader, refusal) in [(leader_on(Replica::new(), 1), not_yet), (closed, Refusal::NoSuchTable)] {
         assert_eq!(leader.write(&command("put a=1")), Err(refusal.clone()));
         for read in [command("get a=1"), Count.into(), scan.clone().into()] {
@@ -286,12 +299,12 @@ fn items_are_neither_written_nor_read_before_or_after_their_table() {
 }
 
 #[test]
-fn items_are_not_written_to_an_index() {
+fn put_to_an_index_partition_is_refused() {
     assert!(matches!(index_leader(rich_table()).write(&command("put a=1 r=1")), Err(Refusal::Invalid(_))));
 }
 
 #[test]
-fn in_a_global_table_versions_follow_the_agreed_time_and_rise_for_each_item() {
+fn global_table_item_versions_use_the_time_agreed_between_regions_and_always_increase() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&replicate()).unwrap();
     leader.now_ms = 90_000;

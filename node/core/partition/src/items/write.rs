@@ -1,12 +1,13 @@
-//! Put, update and delete: one flow, from the old item to the new one.
+//! The common evaluation path of put, update and delete, from the old item to the new one.
 //!
-//! Guarantees: either everything of a write is in its effects (row, index entries, collection size, counters, change record)
-//! or it is refused; a write that leaves the item as it was changes nothing; the new row's version is above the old one's.
+//! Guarantees: a write is either refused, or its effects contain all of its changes (row, index entries, collection
+//! size, counters, change record). A write that leaves the item unchanged has no effects, except in a global table. The
+//! new row's version is greater than the old one's.
 
 pub(crate) use super::change::Change;
 
 use super::{
-    GlobalWrite, WriteOptions, Written,
+    GlobalWrite, WriteOptions, WriteReply,
     collection::{self, COLLECTION_BYTES_MAX},
     image::Image,
     item_row_key,
@@ -16,7 +17,7 @@ use super::{
 use crate::{
     change_log::Consumers,
     effects::{CountChange, Effects, RowWrite},
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     expiry,
     global_indexes::entry::{Entry, entry},
     reply::{Refusal, Reply},
@@ -28,13 +29,13 @@ use stator_changelog::{ChangeKind, ChangeRecord, ChangedBy, SequenceNumber};
 use stator_item::{IndexNumber, Item, Key, RowHeader, Timestamp, row};
 use stator_mutants::Mutant;
 
-/// Both sides of a write.
+/// An item before and after a write.
 pub(crate) struct Images {
     pub old: Option<Image>,
     pub new: Option<Image>,
 }
 
-/// A write that may have its effects: nobody else's intent stands on the item, and its condition holds.
+/// A write that may proceed: its item has no intent of another transaction, and its condition holds.
 pub(crate) struct PlannedWrite<'c, 't> {
     pub change: Change<'c>,
     pub table: &'t TableDescription,
@@ -44,28 +45,29 @@ pub(crate) struct PlannedWrite<'c, 't> {
     pub images: Images,
 }
 
-/// Where a write has its effects, and since when.
+/// The item that a write changes, with its old and new version.
 pub(crate) struct Target<'a> {
     pub table: &'a TableDescription,
     pub key: &'a Key,
     pub row_key: Vec<u8>,
     /// The version of the old item.
     pub replaced: Timestamp,
-    /// Of the new one.
+    /// The version of the new item.
     pub version: Timestamp,
     pub options: &'a WriteOptions,
-    /// It was accepted before, by its transaction or in another region: so item collection and change log may outgrow their limits.
+    /// Whether a transaction or another region has already accepted the write. If so, the limits on item collection
+    /// size and change log size are not enforced.
     pub is_accepted: bool,
 }
 
-/// What a write comes to.
+/// The effects of a write, and the details needed for its reply.
 pub(crate) struct WriteEffects {
     pub effects: Effects,
     changed: Vec<IndexChange>,
     collection_bytes: Option<u64>,
 }
 
-/// Why a write ends before it has effects.
+/// The reason why evaluating a write stopped without producing effects.
 pub(crate) enum WriteError {
     Refused(Refusal),
     Failed(ReadError),
@@ -83,74 +85,84 @@ impl From<ReadError> for WriteError {
     }
 }
 
-pub(crate) fn evaluate(turn: &Turn<'_>, reading: &mut Reading<'_>, change: Change<'_>) -> Result<Outcome, ReadError> {
-    ended(turn, write(turn, reading, change))
+pub(crate) fn evaluate(
+    ctx: &EvalContext<'_>,
+    reader: &mut EvalReader<'_>,
+    change: Change<'_>,
+) -> Result<Outcome, ReadError> {
+    into_outcome(ctx, write(ctx, reader, change))
 }
 
-/// A refusal is an outcome like any other.
-pub(crate) fn ended(turn: &Turn<'_>, evaluated: Result<Outcome, WriteError>) -> Result<Outcome, ReadError> {
+/// Converts a refused write into a regular outcome, so that only read errors remain errors.
+pub(crate) fn into_outcome(
+    ctx: &EvalContext<'_>,
+    evaluated: Result<Outcome, WriteError>,
+) -> Result<Outcome, ReadError> {
     match evaluated {
         Ok(outcome) => Ok(outcome),
-        Err(WriteError::Refused(refusal)) => Ok(turn.refused(refusal)),
+        Err(WriteError::Refused(refusal)) => Ok(ctx.refused(refusal)),
         Err(WriteError::Failed(error)) => Err(error),
     }
 }
 
-fn write(turn: &Turn<'_>, reading: &mut Reading<'_>, change: Change<'_>) -> Result<Outcome, WriteError> {
-    let (effects, written) = plan(reading, change)?.effects_of(reading, turn.timestamp)?;
-    Ok((effects, turn.timestamp, Ok(Reply::Written(written))))
+fn write(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, change: Change<'_>) -> Result<Outcome, WriteError> {
+    let (effects, written) = plan(reader, change)?.effects_of(reader, ctx.timestamp)?;
+    Ok((effects, ctx.timestamp, Ok(Reply::Written(written))))
 }
 
-/// Looks at the item as it is and makes the new one.
-pub(crate) fn plan<'c, 't>(reading: &mut Reading<'t>, change: Change<'c>) -> Result<PlannedWrite<'c, 't>, WriteError> {
+/// Reads the current item, checks for an intent, evaluates the condition and computes the new item.
+pub(crate) fn plan<'c, 't>(
+    reader: &mut EvalReader<'t>,
+    change: Change<'c>,
+) -> Result<PlannedWrite<'c, 't>, WriteError> {
     let key = change.key();
-    let table = reading.table_for(key.token())?;
+    let table = reader.table_for(key.token())?;
     let row_key = item_row_key(table, key);
-    if reading.intent(&row_key).is_some() && !stator_mutants::is(Mutant::WriteThroughIntent) {
+    if reader.intent(&row_key).is_some() && !stator_mutants::is(Mutant::WriteIgnoresIntent) {
         return Err(Refusal::TransactionConflict.into());
     }
-    let (replaced, old) = old_image(reading, &row_key)?;
+    let (replaced, old) = old_image(reader, &row_key)?;
     check_condition(&change, old.as_ref())?;
     let new = change.new_image(table, old.as_ref())?;
     Ok(PlannedWrite { change, table, row_key, replaced, images: Images { old, new } })
 }
 
-/// The item as the commands before have left it, and its version.
-pub(crate) fn old_image(reading: &mut Reading<'_>, row_key: &[u8]) -> Result<(Timestamp, Option<Image>), ReadError> {
-    Ok(match reading.row(row_key)? {
+/// Returns the item's current version and image, including the effects of earlier commands that are not applied yet.
+pub(crate) fn old_image(reader: &mut EvalReader<'_>, row_key: &[u8]) -> Result<(Timestamp, Option<Image>), ReadError> {
+    Ok(match reader.row(row_key)? {
         Some(stored) => {
             let (header, image) = Image::of_row(&stored)?;
             (header.written, Some(image))
         }
-        None => (reading.deleted(row_key)?, None),
+        None => (reader.tombstone_version(row_key)?, None),
     })
 }
 
 impl PlannedWrite<'_, '_> {
-    /// Whether the write has no effect. In a global table an item that is written as it was, or deleted where it is not, has a new version:
-    /// elsewhere it may be another by now, written before this.
-    pub fn keeps_item(&self, reading: &mut Reading<'_>) -> bool {
+    /// Returns whether the write is a no-op. In a global table, rewriting an identical item or deleting a missing one
+    /// still needs a new version, because it must win over an earlier write in another region.
+    pub fn is_no_op(&self, reader: &mut EvalReader<'_>) -> bool {
         let is_write = !matches!(self.change, Change::Check(_));
-        self.images.are_equal() && !(is_write && reading.region().is_some())
+        self.images.are_equal() && !(is_write && reader.region().is_some())
     }
 
-    /// The effects of a write at that time, and its reply. No effects: it leaves the item as it is.
+    /// Returns the write's effects at timestamp `now`, and its reply. The effects are `None` for a no-op.
     pub fn effects_of(
         &self,
-        reading: &mut Reading<'_>,
+        reader: &mut EvalReader<'_>,
         now: Timestamp,
-    ) -> Result<(Option<Effects>, Written), WriteError> {
+    ) -> Result<(Option<Effects>, WriteReply), WriteError> {
         let &PlannedWrite { ref change, table, ref row_key, replaced, ref images } = self;
         let (key, options) = (change.key(), change.options());
-        if self.keeps_item(reading) {
-            let collection_bytes = collection::size_asked(table, key, options, reading)?;
-            return Ok((None, images.written(change, Vec::new(), collection_bytes)?));
+        if self.is_no_op(reader) {
+            let collection_bytes = collection::size_if_requested(table, key, options, reader)?;
+            return Ok((None, images.build_reply(change, Vec::new(), collection_bytes)?));
         }
-        let version = reading.version(now, replaced);
+        let version = reader.version(now, replaced);
         let target = Target { table, key, row_key: row_key.clone(), replaced, version, options, is_accepted: false };
-        let WriteEffects { effects, changed, collection_bytes } = images.effects_of(target, reading)?;
-        let mut written = images.written(change, changed, collection_bytes)?;
-        tell_global_writes(table, images.old.as_ref(), images.new.as_ref(), &mut written)?;
+        let WriteEffects { effects, changed, collection_bytes } = images.effects_of(target, reader)?;
+        let mut written = images.build_reply(change, changed, collection_bytes)?;
+        add_global_writes(table, images.old.as_ref(), images.new.as_ref(), &mut written)?;
         Ok((Some(effects), written))
     }
 }
@@ -165,8 +177,8 @@ fn check_condition(change: &Change<'_>, old: Option<&Image>) -> Result<(), Write
     if holds {
         return Ok(());
     }
-    let shown = old.filter(|_| options.old_item_on_failure).map(|image| image.encoded().clone());
-    Err(Refusal::ConditionFailed { old_item: shown }.into())
+    let returned = old.filter(|_| options.old_item_on_failure).map(|image| image.encoded().clone());
+    Err(Refusal::ConditionFailed { old_item: returned }.into())
 }
 
 fn put_row(row_key: Vec<u8>, header: &RowHeader, (size, encoded_item): (usize, &Bytes)) -> RowWrite {
@@ -177,7 +189,7 @@ fn delete_row(row_key: Vec<u8>) -> RowWrite {
     RowWrite { key: row_key.into(), value: None }
 }
 
-/// The old entry's row is deleted unless the new one takes its place.
+/// Returns the row writes for a local index change. The old entry is deleted unless the new one has the same row key.
 fn index_writes(change: &IndexChange, header: &RowHeader) -> Vec<RowWrite> {
     let mut writes = Vec::with_capacity(2);
     if let Some(old) = &change.old
@@ -192,37 +204,39 @@ fn index_writes(change: &IndexChange, header: &RowHeader) -> Vec<RowWrite> {
 }
 
 impl Images {
-    /// Makes the new item of the old one: row, index entries, counters, collection size, change record.
-    pub fn effects_of(&self, target: Target<'_>, reading: &mut Reading<'_>) -> Result<WriteEffects, WriteError> {
+    /// Builds the effects that replace the old item with the new one: row, index entries, counters, collection size and
+    /// change record.
+    pub fn effects_of(&self, target: Target<'_>, reader: &mut EvalReader<'_>) -> Result<WriteEffects, WriteError> {
         let Target { table, key, row_key, replaced, version, options, is_accepted } = target;
         let changed = local_indexes::changes(table, key, self.old.as_ref(), self.new.as_ref())?;
         let mut effects = Effects::default();
-        let is_global = reading.region().is_some();
+        let is_global = reader.region().is_some();
         let header = RowHeader { written: version, origin: 0 };
         let (old, new) = (self.old.as_ref().map(Image::encoded), self.new.as_ref().map(Image::encoded));
-        let expiries = expiry::row_writes(table, reading.state().tokens().first, &row_key, (old, new))?;
+        let expiries = expiry::row_writes(table, reader.state().tokens().first, &row_key, (old, new))?;
         let tombstone = if is_global { self.tombstone(&row_key, (replaced, version)) } else { None };
         effects.rows.push(match &self.new {
             Some(new) => put_row(row_key, &header, (new.size(), new.encoded())),
             None => delete_row(row_key),
         });
         effects.rows.extend(tombstone);
-        let leaves_entries = options.by == ChangedBy::TimeToLive && stator_mutants::is(Mutant::LeaveExpiredEntry);
+        let leaves_entries = options.by == ChangedBy::TimeToLive && stator_mutants::is(Mutant::KeepExpiredIndexEntry);
         for index in changed.iter().filter(|_| !leaves_entries) {
             effects.rows.extend(index_writes(index, &header));
         }
-        if !(is_accepted && stator_mutants::is(Mutant::FinishWithoutExpiry)) {
+        if !(is_accepted && stator_mutants::is(Mutant::CommitSkipsTtlIndex)) {
             effects.rows.extend(expiries);
         }
         effects.counts = self.counts(&changed);
         let bytes_max = if is_accepted { u64::MAX } else { COLLECTION_BYTES_MAX };
-        let collection_bytes = collection::change(table, key, (options, bytes_max), reading, &mut effects)?;
-        let consumers = Consumers { table, is_global, is_archived: reading.is_archived() };
+        let collection_bytes = collection::change(table, key, (options, bytes_max), reader, &mut effects)?;
+        let consumers = Consumers { table, is_global, is_archived: reader.is_archived() };
         let record = consumers.exist().then(|| self.change_record((table, key), version, options.by)).flatten();
         effects.change = record.map(|record| consumers.reduce(record)).transpose()?;
-        // Reads what is applied: what is in flight is bounded, and so is what it adds; and so is what was promised.
+        // Checking only the applied size of the change log is enough, because unapplied and already accepted writes add
+        // only a bounded number of bytes.
         if !is_accepted && effects.change.is_some() {
-            reading.check_change_log_room()?;
+            reader.check_change_log_quota()?;
         }
         Ok(WriteEffects { effects, changed, collection_bytes })
     }
@@ -253,7 +267,7 @@ impl Images {
         }
         let image = |image: &Option<Image>| image.as_ref().map(|image| image.encoded().clone());
         let (kind, old_image) = match ChangeKind::between(self.old.as_ref(), self.new.as_ref()) {
-            // Other regions have to know which item it is.
+            // Store the key as the old image, so that other regions can identify the item.
             None => (ChangeKind::Touch, Some(row::item_encoding(&key_item(table, key)).into())),
             Some(ChangeKind::Modify) if self.are_equal() => (ChangeKind::Touch, image(&self.old)),
             Some(kind) => (kind, image(&self.old)),
@@ -270,32 +284,32 @@ impl Images {
         })
     }
 
-    fn written(
+    fn build_reply(
         &self,
         change: &Change<'_>,
         changed: Vec<IndexChange>,
         collection_bytes: Option<u64>,
-    ) -> Result<Written, ReadError> {
+    ) -> Result<WriteReply, ReadError> {
         let size = |image: &Option<Image>| image.as_ref().map_or(0, |image| image.size() as u64);
-        Ok(Written {
+        Ok(WriteReply {
             attributes: returns::attributes(change, self.old.as_ref(), self.new.as_ref())?,
             old_bytes: size(&self.old),
             new_bytes: size(&self.new),
             index_bytes: changed.iter().flat_map(IndexChange::writes).collect(),
             collection_bytes,
-            ..Written::default()
+            ..WriteReply::default()
         })
     }
 }
 
-/// What the write will come to in global indexes, as `Written` tells it.
-fn tell_global_writes(
+/// Adds the global and vector index writes that this write will cause to the reply.
+fn add_global_writes(
     table: &TableDescription,
     old: Option<&Image>,
     new: Option<&Image>,
-    written: &mut Written,
+    written: &mut WriteReply,
 ) -> Result<(), ReadError> {
-    for index in table.global_indexes.iter().filter(|index| index.is_fed()) {
+    for index in table.global_indexes.iter().filter(|index| index.is_maintained()) {
         let entry = |image: Option<&Image>| -> Result<Option<Entry>, ReadError> {
             let entry = image.map(|image| entry(table, index, &*image.tree()?, image.encoded())).transpose()?;
             Ok(entry.flatten())
@@ -328,11 +342,11 @@ fn tell_global_writes(
 
 fn count_change(index: IndexNumber, old: Option<usize>, new: Option<usize>) -> CountChange {
     let count = |side: Option<usize>| i64::from(side.is_some());
-    let bytes = |side: Option<usize>| i64::try_from(side.unwrap_or(0)).expect("an item's size is small");
+    let bytes = |side: Option<usize>| i64::try_from(side.unwrap_or(0)).expect("an item's size should fit in an i64");
     CountChange { index, items: count(new) - count(old), bytes: bytes(new) - bytes(old) }
 }
 
-/// The key's attributes: what an update makes an item of where there is none.
+/// Returns an item with only the key attributes. An update of a missing item starts from it.
 pub(super) fn key_item(table: &TableDescription, key: &Key) -> Item {
     let hash = (table.key.hash.name.clone(), key.hash.to_value());
     let range = table.key.range.iter().zip(&key.range).map(|(schema, part)| (schema.name.clone(), part.to_value()));

@@ -1,4 +1,4 @@
-//! Entries in flight, and what becomes of those that are lost.
+//! Tests the overlay with in-flight log entries, including entries that are lost or arrive late.
 
 use crate::{
     Outcome, Overlay, Pack, Refusal, Reply,
@@ -10,19 +10,19 @@ use crate::{
 use bytes::Bytes;
 use stator_item::Timestamp;
 
-fn counted(leader: &mut Leader) -> String {
+fn increment(leader: &mut Leader) -> String {
     match leader.evaluate(&command("update a=1 ADD n :1 returns ALL_NEW")).reply {
-        Ok(Reply::Written(written)) => show_item(&written.attributes.expect("a new item")),
+        Ok(Reply::Written(written)) => show_item(&written.attributes.expect("the update should return the new item")),
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn evaluation_sees_what_is_in_flight_and_reads_do_not() {
+fn unapplied_writes_are_visible_to_later_writes_but_not_to_reads() {
     let mut leader = Leader::of(table(false, true));
-    assert_eq!(counted(&mut leader), "a=1 n=1");
+    assert_eq!(increment(&mut leader), "a=1 n=1");
     let first = leader.propose().unwrap();
-    assert_eq!(counted(&mut leader), "a=1 n=2");
+    assert_eq!(increment(&mut leader), "a=1 n=2");
     let second = leader.propose().unwrap();
     assert_eq!(second.after, first.number);
     check_partition(&mut leader, "get a=1 -> nothing");
@@ -30,11 +30,15 @@ fn evaluation_sees_what_is_in_flight_and_reads_do_not() {
     let refused = leader.evaluate(&command("put a=1 if n = :1"));
     let old_item = stator_item::row::item_encoding(&crate::testing::item("a=1 n=2"));
     assert_eq!(refused.reply, Err(Refusal::ConditionFailed { old_item: Some(old_item.into()) }));
-    assert_eq!(refused.based_on, Some(second.number), "the refusal must wait for what it was read from");
+    assert_eq!(
+        refused.based_on,
+        Some(second.number),
+        "the refusal must wait for the in-flight entry that it depends on"
+    );
 
     assert_eq!(leader.commit(&first), Outcome::HadEffect);
     check_partition(&mut leader, "get a=1 -> a=1 n=1");
-    assert_eq!(counted(&mut leader), "a=1 n=3", "the second entry is still in flight");
+    assert_eq!(increment(&mut leader), "a=1 n=3", "the second entry is still in flight");
     assert_eq!(leader.commit(&second), Outcome::HadEffect);
     let third = leader.propose().unwrap();
     assert_eq!(leader.commit(&third), Outcome::HadEffect);
@@ -44,48 +48,52 @@ fn evaluation_sees_what_is_in_flight_and_reads_do_not() {
 }
 
 #[test]
-fn what_was_evaluated_on_a_lost_entry_becomes_nothing() {
+fn entry_that_follows_a_lost_entry_has_no_effect() {
     let mut leader = Leader::of(table(false, true));
-    counted(&mut leader);
+    increment(&mut leader);
     let _lost = leader.propose().unwrap();
-    counted(&mut leader);
+    increment(&mut leader);
     let orphan = leader.propose().unwrap();
     let before = leader.replica.clone();
-    assert_eq!(leader.commit(&orphan), Outcome::Nothing);
+    assert_eq!(leader.commit(&orphan), Outcome::NoEffect);
     assert_eq!(leader.replica, before);
-    leader.begin_anew();
-    assert_eq!(counted(&mut leader), "a=1 n=1");
+    leader.discard_in_flight();
+    assert_eq!(increment(&mut leader), "a=1 n=1");
 }
 
 #[test]
-fn an_entry_given_up_too_early_may_come_late() {
+fn abandoned_raft_entry_that_commits_late_voids_the_entries_proposed_in_its_place() {
     let mut leader = Leader::of(table(false, true));
-    counted(&mut leader);
+    increment(&mut leader);
     let late = leader.propose().unwrap();
-    leader.begin_anew();
+    leader.discard_in_flight();
     leader.evaluate(&command("put a=2"));
-    let beside = leader.propose().unwrap();
-    assert_ne!(beside.number, late.number, "numbers are never used twice within a term");
+    let replacement = leader.propose().unwrap();
+    assert_ne!(replacement.number, late.number, "entry numbers must not be reused within a term");
     leader.evaluate(&command("put a=3 if attribute_not_exists(a)"));
-    let behind = leader.propose().unwrap();
+    let successor = leader.propose().unwrap();
     assert_eq!(leader.replica.apply(&late, late.term), Outcome::HadEffect);
-    assert_eq!(leader.replica.apply(&beside, beside.term), Outcome::Nothing);
-    assert_eq!(leader.replica.apply(&behind, behind.term), Outcome::Nothing);
-    assert_eq!(leader.replica.apply(&late, late.term), Outcome::Nothing, "nor has anything effect twice");
+    assert_eq!(leader.replica.apply(&replacement, replacement.term), Outcome::NoEffect);
+    assert_eq!(leader.replica.apply(&successor, successor.term), Outcome::NoEffect);
+    assert_eq!(
+        leader.replica.apply(&late, late.term),
+        Outcome::NoEffect,
+        "applying an entry twice must have no effect"
+    );
     check_partition(&mut leader, "get a=1 -> a=1 n=1\n get a=2 -> nothing\n get a=3 -> nothing");
 }
 
 #[test]
-fn an_entry_of_another_term_becomes_nothing() {
+fn entry_committed_in_another_term_than_it_was_evaluated_in_has_no_effect() {
     let mut leader = Leader::of(table(false, true));
-    counted(&mut leader);
+    increment(&mut leader);
     let entry = leader.propose().unwrap();
-    assert_eq!(leader.replica.apply(&entry, entry.term + 1), Outcome::Nothing);
+    assert_eq!(leader.replica.apply(&entry, entry.term + 1), Outcome::NoEffect);
     assert_eq!(leader.replica.apply(&entry, entry.term), Outcome::HadEffect);
 }
 
 #[test]
-fn timestamps_rise_whatever_the_clock_says() {
+fn timestamps_increase_even_if_the_clock_goes_backward() {
     let mut leader = Leader::of(table(false, true));
     let mut last = Timestamp::MIN;
     for now_ms in [5_000, 4_000, 5_000, 5_001, 0] {
@@ -97,7 +105,7 @@ fn timestamps_rise_whatever_the_clock_says() {
 }
 
 #[test]
-fn packs_say_when_they_are_full() {
+fn raft_entry_accepts_no_more_commands_once_it_reaches_the_size_limit() {
     let leader = Leader::of(table(false, true));
     let mut overlay = Overlay::new(4, &leader.replica.state, EntryNumber(9));
     let mut pack = Pack::default();
@@ -108,14 +116,14 @@ fn packs_say_when_they_are_full() {
         pack.add(Effects { rows: vec![row.clone()], ..Effects::default() }, timestamp, &mut overlay);
         assert_eq!(pack.is_full(), full);
     }
-    let entry = pack.take(&overlay).expect("effects wait");
+    let entry = pack.take(&overlay).expect("the pack should contain effects");
     assert_eq!((entry.after, entry.number), (leader.replica.state.last_entry(), EntryNumber(10)));
     assert_eq!(entry.effects.len(), 4);
     assert!(pack.is_empty() && pack.take(&overlay).is_none());
 }
 
 #[test]
-fn an_overlay_is_full_until_entries_are_applied() {
+fn overlay_of_unapplied_writes_stays_full_until_entries_are_applied() {
     let mut leader = Leader::of(table(false, true));
     let row = crate::RowWrite { key: Bytes::new(), value: Some(vec![0; OVERLAY_BYTES_MAX / 64].into()) };
     let entries = [0, 1].map(|_| {
@@ -130,8 +138,8 @@ fn an_overlay_is_full_until_entries_are_applied() {
             );
         }
         let entry = leader.propose().unwrap();
-        assert_eq!(entry.timestamp, second, "an entry has the timestamp of its last command");
-        assert!(!leader.pack.is_full(), "the next one begins empty");
+        assert_eq!(entry.timestamp, second, "an entry should have the timestamp of its last command");
+        assert!(!leader.pack.is_full(), "the pack should be empty after a proposal");
         entry.number
     });
     let (overlay, both) = (&mut leader.overlay, entries[1]);
@@ -145,7 +153,7 @@ fn an_overlay_is_full_until_entries_are_applied() {
 }
 
 #[test]
-fn entries_that_are_applied_together_are_let_go_together() {
+fn overlay_drops_the_writes_of_all_entries_up_to_the_applied_one() {
     let mut leader = Leader::of(table(false, true));
     for line in ["put a=1", "put a=2"] {
         leader.evaluate(&command(line));
@@ -158,13 +166,13 @@ fn entries_that_are_applied_together_are_let_go_together() {
 }
 
 #[test]
-fn a_new_overlay_goes_on_behind_what_is_applied() {
+fn new_overlay_continues_after_the_last_applied_entry() {
     let mut leader = Leader::of(table(false, true));
     let applied = leader.replica.state.last_entry();
     leader.overlay = Overlay::new(9, &leader.replica.state, EntryNumber(0));
     assert_eq!(leader.overlay.applied_entry(), applied);
     leader.now_ms = 0;
-    counted(&mut leader);
+    increment(&mut leader);
     let entry = leader.propose().unwrap();
     assert_eq!((entry.term, entry.after, entry.number), (9, applied, EntryNumber(applied.0 + 1)));
     assert_eq!(leader.commit(&entry), Outcome::HadEffect);

@@ -1,4 +1,4 @@
-//! A partition that is split: each half goes on with what concerns its items, and with nothing of the other's.
+//! Tests partition splits: each child keeps the feature state for its own items, and none for the other child's.
 
 use super::*;
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     items::item_row_key,
     rows::RowChange,
     testing::{Leader, PARTITION, STREAM, TABLE, command, table},
-    transactions::{Decide, Place, Prepare, RequestToken, TransactionId, TransactionWrite, Verdict},
+    transactions::{Decide, ItemLocation, Prepare, RequestToken, TransactionId, TransactionWrite, Verdict},
     triggers::BeginTrigger,
 };
 use proptest::{collection::btree_set, prelude::*};
@@ -20,18 +20,21 @@ fn at(leader: &Leader, token: u64) -> Split {
 }
 
 fn id(number: u128) -> TransactionId {
-    TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
+    TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
 }
 
-/// What a restart finds of what is written with the next entry.
-fn written<P: Part>(part: &mut P, progress: &Progress) -> P {
+/// Returns the feature state that a restart would load from the rows written at the end of the next log entry.
+fn reloaded<P: Part>(part: &mut P, progress: &Progress) -> P {
     let mut writes = RowWrites::default();
-    part.end_entry(EntryNumber(1), &mut Applying { partition: PARTITION, progress, now_ms: 0, writes: &mut writes });
+    part.end_entry(
+        EntryNumber(1),
+        &mut ApplyContext { partition: PARTITION, progress, now_ms: 0, writes: &mut writes },
+    );
     let mut loaded = P::default();
     for change in writes.changes {
         let RowChange::Put { key, value, .. } = change else { continue };
-        let (tag, rest) = keys::parse_state_key(PARTITION, &key).expect("it is a row of the state");
-        loaded.load_row(tag, rest, &value).expect("it was just written");
+        let (tag, rest) = keys::parse_state_key(PARTITION, &key).expect("the key should be a state key");
+        loaded.load_row(tag, rest, &value).expect("a row that was just written should load");
     }
     loaded.loaded();
     loaded
@@ -39,7 +42,7 @@ fn written<P: Part>(part: &mut P, progress: &Progress) -> P {
 
 proptest! {
     #[test]
-    fn an_intent_goes_with_its_item(held in btree_set(0..50, 1..10), token in any::<u64>()) {
+    fn split_moves_each_intent_to_the_child_that_owns_its_item(held in btree_set(0..50, 1..10), token in any::<u64>()) {
         let mut leader = Leader::of(table(false, false));
         let puts = held.iter().map(|a| match command(&format!("put a={a}")) {
             Command::Put(put) => put,
@@ -48,13 +51,13 @@ proptest! {
         let puts: Vec<_> = puts.collect();
         let keys: Vec<Key> = puts.iter().map(|put| put.key.clone()).collect();
         let writes = puts.into_iter().map(TransactionWrite::Put).collect();
-        let home = Place { table: TABLE, token: Token::MIN };
+        let home = ItemLocation { table: TABLE, token: Token::MIN };
         let prepare = Prepare { transaction: id(1), home, writes, request: None };
-        leader.write(&prepare.into()).expect("nothing is in the way");
-        leader.write(&Decide { transaction: id(2), verdict: Verdict::Abort }.into()).expect("nothing was decided");
+        leader.write(&prepare.into()).expect("the prepare should succeed");
+        leader.write(&Decide { transaction: id(2), verdict: Verdict::Abort }.into()).expect("the abort should succeed");
         let request = Some(RequestToken { token: "token".to_owned(), payload: 1 });
         let verdict = Verdict::Commit { prepared: Timestamp::MIN, participants: vec![home], request };
-        leader.write(&Decide { transaction: id(3), verdict }.into()).expect("nothing was decided");
+        leader.write(&Decide { transaction: id(3), verdict }.into()).expect("the commit should succeed");
 
         let at = at(&leader, token);
         let (mut left, mut right) = leader.replica.state.parts.split(&at);
@@ -66,16 +69,16 @@ proptest! {
             prop_assert_eq!(right.transactions.intent(&row_key).is_some(), is_right);
         }
         for half in [&mut left.transactions, &mut right.transactions] {
-            prop_assert!(half.is_aborted(id(2)), "others may ask either for the decision");
+            prop_assert!(half.is_aborted(id(2)), "both children must know the transaction's decision");
             prop_assert!(half.committed(id(3)).is_some() && half.request("token").is_some());
-            let restarted = written(half, &at.progress);
+            let restarted = reloaded(half, &at.progress);
             let intents = |transactions: &Transactions| transactions.intents_of(id(1)).cloned().collect::<Vec<_>>();
             prop_assert_eq!(intents(&restarted), intents(half));
         }
     }
 
     #[test]
-    fn what_an_index_has_of_an_item_its_half_knows(up_to in 0..50, item in 0..50, token in any::<u64>()) {
+    fn split_preserves_whether_an_item_was_backfilled(up_to in 0..50, item in 0..50, token in any::<u64>()) {
         let row_key = |a: i32| match command(&format!("get a={a}")) {
             Command::Get(get) => item_row_key(&table(false, false), &get.key),
             other => panic!("{other:?}"),
@@ -86,31 +89,31 @@ proptest! {
         };
         let (backfill, item) = (Backfill::UpTo(row_key(up_to).into()), row_key(item));
         let (left, right) = backfill.split(&at(&Leader::of(table(false, false)), token));
-        let (_, of_item) = key::row_key_token(&item).expect("it is an item's");
+        let (_, of_item) = key::row_key_token(&item).expect("the key should be an item's row key");
         let half = if of_item >= Token(token) { right } else { left };
         prop_assert_eq!(has(&half, &item), has(&backfill, &item));
     }
 }
 
 #[test]
-fn streams_and_their_readers_go_on_in_children() {
+fn split_continues_streams_and_their_consumers_in_child_shards() {
     let mut leader = Leader::of(table(false, true));
-    leader.write(&command("put a=1")).expect("the write is taken");
+    leader.write(&command("put a=1")).expect("the put should succeed");
     let mapping = MappingId(3);
-    let begin = BeginTrigger { mapping, stream: STREAM, starting: StartingPosition::TrimHorizon, is_resting: false };
-    leader.write(&begin.into()).expect("a mapping begins");
+    let begin = BeginTrigger { mapping, stream: STREAM, starting: StartingPosition::TrimHorizon, is_disabled: false };
+    leader.write(&begin.into()).expect("the event source mapping should start");
     let parts = &leader.replica.state.parts;
-    let parent = parts.streams.get(STREAM).expect("it is enabled").shards()[0].clone();
+    let parent = parts.streams.get(STREAM).expect("the stream should be enabled").shards()[0].clone();
     let at = at(&leader, 5);
     let (left, right) = parts.split(&at);
     for half in [&left, &right] {
-        let [child] = half.streams.get(STREAM).expect("the stream goes on").shards() else {
-            panic!("each has one shard")
+        let [child] = half.streams.get(STREAM).expect("the child partition should have the stream").shards() else {
+            panic!("each child partition should have exactly one shard")
         };
         assert_eq!((child.parent, child.closed), (Some(parent.id), None));
         assert_eq!(child.starting, at.progress.last_change.next());
-        assert!(child.id > parent.id, "readers find children behind their parents");
-        assert_eq!(half.passed(), Some(at.progress.last_change));
+        assert!(child.id > parent.id, "a child shard must sort after its parent");
+        assert_eq!(half.consumed_up_to(), Some(at.progress.last_change));
     }
-    assert_ne!(left.streams, right.streams, "shards differ by their partition");
+    assert_ne!(left.streams, right.streams, "the two child partitions must have different shards");
 }

@@ -1,5 +1,5 @@
-//! A partition's part in anti-entropy (`docs/design/anti-entropy.md`): digests of key ranges, the versions of single
-//! items, conditional repairs, and the dropping of verified tombstones. All commands need cluster format 5.
+//! The partition side of anti-entropy (`docs/design/anti-entropy.md`): digests of key ranges, versions of single items,
+//! conditional repairs, and dropping verified tombstones. All commands require cluster format 5.
 
 mod digest;
 mod repair;
@@ -8,12 +8,13 @@ mod tests;
 mod versions;
 
 pub use digest::{BUCKETS, Detail, Digest, KeyRange, ReadDigest, Tombstone, digest_scheme};
-pub use repair::{DropVerifiedTombstones, ItemRepair, RaiseFloor, Repair, RepairAction, Repaired};
+pub use repair::{DropVerifiedTombstones, ItemRepair, RaiseFloor, Repair, RepairAction, RepairReply};
 pub use versions::{Content, KEYS_MAX, ReadVersions, StoredVersion, Verdict, undecided_id};
 
 use crate::reply::Refusal;
 
-/// The catalog knows of a new replica before the partition does, so the caller retries.
+/// Returns a retryable refusal for a partition that is not replicated yet. The catalog learns of a new replica before
+/// the partition does.
 fn not_replicated() -> Refusal {
-    Refusal::Unavailable("the partition does not know of other regions yet".to_owned())
+    Refusal::Unavailable("the partition is not replicated to other regions yet".to_owned())
 }

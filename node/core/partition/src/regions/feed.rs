@@ -1,14 +1,15 @@
-//! What another region is to be sent next: the newest state of each item that was written here, not every write. So nothing is wrong about
-//! sending it again, a region that was away for a week costs one scan, and the first copy of a table is made the same way.
+//! Reads the next batch to replicate to another region. A batch holds the latest state of each locally written item
+//! rather than every write. Resending is therefore harmless, a region that was unreachable for a week catches up with
+//! one scan, and the initial table copy works the same way.
 
 use super::{
     ItemVersion,
-    feeds::{Regions, SentTo, no_such_feed},
-    is_of, tombstones, version_of,
+    feeds::{RegionCursor, Regions, no_such_feed},
+    is_written_by, tombstones, version_of,
 };
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     global_indexes::Backfill,
     items::{item_row_key, key_of_record, key_of_row},
     reply::{Refusal, Reply},
@@ -23,39 +24,45 @@ use stator_item::{IndexNumber, Key, RegionId, Timestamp, key, row};
 use stator_mutants::{Mutant, is};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// Stored bytes of items in one page of a copy, unless the request allows fewer.
+/// Maximum stored bytes in one page of a table copy. The request may set a lower limit.
 const PAGE_BYTES_MAX: u64 = 256 * 1024;
 
-/// What a region is to be sent next: behind `after` or, without one, behind its cursor.
+/// Reads the next batch of items to replicate to a region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadRegionFeed {
+    /// The receiving region.
     pub region: RegionId,
+    /// Only change records after this one are read. `None` starts at the region's saved cursor.
     pub after: Option<SequenceNumber>,
-    /// How far the copy has come that is under way, if the asker knows better than the partition.
+    /// The id and progress of the current table copy, if the caller is ahead of the progress saved in the partition.
     pub copied: Option<(u64, Backfill)>,
+    /// Size limit in bytes, applied separately to the change records and to the page of the table copy.
     pub bytes_max: u64,
 }
 
+/// A batch of item versions to replicate to another region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RegionFeed {
-    /// Of the records up to `up_to`, and of the copy. No item comes twice from the records.
+    /// The items from the change records up to `up_to`, each at most once, followed by the page of the table copy.
     pub items: Vec<ItemVersion>,
-    /// The region has everything up to there.
+    /// The change record after which this batch starts. The region already has all records up to it.
     pub after: SequenceNumber,
+    /// The last change record that this batch covers.
     pub up_to: SequenceNumber,
-    /// Number of the copy, and how far it has come with these items.
+    /// The id of the current table copy.
     pub copy: u64,
+    /// The progress of the table copy, including this batch.
     pub copied: Backfill,
-    /// When the first of the records was written, in milliseconds since 1970.
+    /// Creation time of the batch's first change record, in milliseconds since 1970.
     pub oldest_ms: Option<u64>,
-    /// There is more behind.
+    /// Whether more change records or pages of the table copy follow.
     pub more: bool,
-    /// Once the region has these items, whatever it does not have has a version of this time or later, in milliseconds since 1970.
-    /// `None`: that is not known now.
+    /// Once the region has this batch, it has all local writes with a version before this time, in milliseconds
+    /// since 1970. `None` if no such bound is known yet.
     pub watermark_ms: Option<u64>,
 }
 
-answered!(ReadRegionFeed, RegionFeed(Box<RegionFeed>));
+impl_ask!(ReadRegionFeed, RegionFeed(Box<RegionFeed>));
 
 impl Read for ReadRegionFeed {
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
@@ -71,35 +78,37 @@ impl Read for ReadRegionFeed {
 }
 
 fn read(
-    asked: &ReadRegionFeed,
+    request: &ReadRegionFeed,
     state: &ReadState,
     table: &TableDescription,
     rows: &dyn ReadRows,
 ) -> Result<Result<RegionFeed, Refusal>, ReadError> {
     let regions = &state.parts.regions;
-    let (Some(own), Some(sent)) = (regions.region(), regions.sent_to(asked.region)) else {
+    let (Some(own), Some(sent)) = (regions.region(), regions.sent_to(request.region)) else {
         return Ok(Err(no_such_feed()));
     };
-    // The place of an earlier leader may lie before the cursor, or before what is kept.
-    let after = asked.after.unwrap_or(sent.cursor).max(sent.cursor);
-    let records = changes_after(after, asked.bytes_max, state, rows)?;
+    // The requested change log position may come from a previous leader, and so precede the saved cursor or the
+    // retained records.
+    let after = request.after.unwrap_or(sent.cursor).max(sent.cursor);
+    let records = changes_after(after, request.bytes_max, state, rows)?;
     let up_to = records.last().map_or(after, |record| record.sequence);
     let mut items = items_to_send((own, regions), table, &records, rows)?;
-    let copied = match &asked.copied {
+    let copied = match &request.copied {
         Some((copy, copied)) if *copy == sent.copy => copied.clone().max(sent.copied.clone()),
         _ => sent.copied.clone(),
     };
     let copied = match copied {
-        Backfill::UpTo(behind) => copy((own, sent), table, (&behind, asked.bytes_max), state, rows, &mut items)?,
+        Backfill::UpTo(last_key) => copy((own, sent), table, (&last_key, request.bytes_max), state, rows, &mut items)?,
         Backfill::Done => Backfill::Done,
     };
     let more = up_to < state.progress.last_change || copied != Backfill::Done;
-    // Writes of a transaction have versions of when it was decided, which may be over.
-    let is_settled = !more && !state.parts.transactions.has_intents;
+    // A transaction's writes take their version from its decision time, which may be in the past, so open intents hold
+    // back the watermark.
+    let is_resolved = !more && !state.parts.transactions.has_intents;
     Ok(Ok(RegionFeed {
         items,
         after,
-        watermark_ms: is_settled.then_some(regions.floor_ms()),
+        watermark_ms: is_resolved.then_some(regions.floor_ms()),
         up_to,
         copy: sent.copy,
         more,
@@ -108,8 +117,9 @@ fn read(
     }))
 }
 
-/// The newest version of each item in `records` that no other region will send: the writes of this region, and those of
-/// regions that have left. A write of such a region can arrive after the copy that its departure started.
+/// Returns the newest version of each item in `records` that no other region will send: local writes, and writes of
+/// regions that have left the global table. A region's departure starts a table copy, but its writes can still arrive
+/// after that copy.
 fn items_to_send(
     (own, regions): (RegionId, &Regions),
     table: &TableDescription,
@@ -119,13 +129,15 @@ fn items_to_send(
     let mut items = BTreeMap::new();
     for record in records {
         let version = version_of(own, record.timestamp);
-        // An item that expired here is deleted elsewhere by nobody in particular.
-        let by = ChangedBy::at(record.by.hops());
-        if is_of(own, version) {
+        // Keep only the writer's count of nested function invocations. A local TTL deletion therefore appears in other
+        // regions as an ordinary delete.
+        let by = ChangedBy::from_hops(record.by.hops());
+        if is_written_by(own, version) {
             let key = key_of_record(table, record)?;
             items.insert(key.clone(), ItemVersion { key, version, item: record.new_image.clone(), by });
         } else if is_orphaned(own, regions, version) {
-            // The watermark does not cover this write, so an outdated image could bring a deleted item back.
+            // The replication watermark does not cover writes of a region that has left, so send this write only if it
+            // is still the item's current version. An outdated version could resurrect a deleted item.
             let current = current_version(own, table, &key_of_record(table, record)?, rows)?;
             if let Some(item) = current.filter(|item| item.version == version) {
                 items.insert(item.key.clone(), ItemVersion { by, ..item });
@@ -135,12 +147,12 @@ fn items_to_send(
     Ok(items.into_values().collect())
 }
 
-/// Whether `version` was written by another region that has no replica any more.
+/// Returns whether `version` was written by another region that no longer has a replica of the table.
 fn is_orphaned(own: RegionId, regions: &Regions, version: Timestamp) -> bool {
-    !is_of(own, version) && regions.sent_to(RegionId(version.node)).is_none()
+    !is_written_by(own, version) && regions.sent_to(RegionId(version.node)).is_none()
 }
 
-/// The item with that key, or its tombstone.
+/// Returns the stored item for `key`, or else its tombstone.
 fn current_version(
     own: RegionId,
     table: &TableDescription,
@@ -157,11 +169,12 @@ fn current_version(
     Ok(None)
 }
 
-/// Adds the next page of a copy: items, then tombstones. Returns how far it has come.
+/// Appends the next page of a table copy to `items`, covering items first and then tombstones. Returns the new
+/// progress.
 fn copy(
-    (own, sent): (RegionId, &SentTo),
+    (own, sent): (RegionId, &RegionCursor),
     table: &TableDescription,
-    (behind, bytes_max): (&Bytes, u64),
+    (last_key, bytes_max): (&Bytes, u64),
     state: &ReadState,
     rows: &dyn ReadRows,
     items: &mut Vec<ItemVersion>,
@@ -170,11 +183,11 @@ fn copy(
     let (mut bytes, mut full_at) = (0, None);
     for index in [IndexNumber::ITEMS, TOMBSTONES] {
         let mut bounds = key::token_bounds(table.id, index, tokens.first, tokens.last);
-        if bounds.1.as_ref().is_some_and(|end| behind[..] >= end[..]) {
+        if bounds.1.as_ref().is_some_and(|end| last_key[..] >= end[..]) {
             continue;
         }
-        if behind[..] >= bounds.0[..] {
-            bounds.0 = key::successor(behind);
+        if last_key[..] >= bounds.0[..] {
+            bounds.0 = key::successor(last_key);
             if is(Mutant::ResumeCopyAtNextToken) {
                 bounds.0.truncate(key::TOKEN_PREFIX_BYTES);
                 bounds.0.extend([u8::MAX; 8]);
@@ -182,10 +195,11 @@ fn copy(
         }
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             let item = item_of_row(own, table, row_key, stored)?;
-            // The tombstone of an expiry has its item's old version, so its time does not show whether it was sent.
+            // Always send tombstones: a TTL deletion keeps the version time of the expired item, so that time does not
+            // show whether the tombstone was already sent.
             let may_be_unsent = item.item.is_none() || item.version.wall_ms >= sent.copied_from_ms;
-            let is_sent_here =
-                is_of(own, item.version) && may_be_unsent || is_orphaned(own, &state.parts.regions, item.version);
+            let is_sent_here = is_written_by(own, item.version) && may_be_unsent
+                || is_orphaned(own, &state.parts.regions, item.version);
             if sent.copied_from_ms == 0 || is_sent_here {
                 items.push(item);
             }
@@ -209,7 +223,7 @@ fn item_of_row(
     row_key: &[u8],
     stored: &[u8],
 ) -> Result<ItemVersion, ReadError> {
-    let key = key_of_row(table, row_key).ok_or_else(|| ReadError::damaged("row key", "it is no item's"))?;
+    let key = key_of_row(table, row_key).ok_or_else(|| ReadError::damaged("row key", "not a valid item key"))?;
     let (version, item) = match tombstones::is_tombstone(row_key) {
         true => (tombstones::version(stored)?, None),
         false => {

@@ -1,7 +1,7 @@
-//! What a partition remembers of the other regions of its table: how far each of them has what was written here.
+//! A partition's replication state for a global table: how far each other region has received its writes.
 //!
-//! Guarantees: what a region does not have yet is in the change log, or is copied to it. A region that is away holds back no writes and no
-//! more than [`LOG_BYTES_MAX`] of change records.
+//! Guarantees: every write that a region has not received is either in the change log or covered by a table copy. An
+//! unreachable region never blocks writes, and retains at most [`LOG_BYTES_MAX`] of change records.
 
 use super::{
     LOG_BYTES_MAX, RegionFeedStatus, Replicate,
@@ -11,12 +11,12 @@ use super::{
 };
 use crate::{
     change_log::changes_after,
-    command::{Answer, Read, Write, answered},
+    command::{Answer, Read, Write, impl_ask},
     effects::{Effects, EntryNumber},
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     global_indexes::Backfill,
     keys::tag,
-    parts::{self, Applying, Part, PartChange, Split, stored},
+    parts::{self, ApplyContext, Part, PartChange, Split, stored},
     reply::{Refusal, Reply},
     rows::{ReadError, ReadRows, TOMBSTONES},
     state::{PartitionState, Progress, ReadState},
@@ -28,67 +28,68 @@ use stator_format::{Record, first_version};
 use stator_item::{IndexNumber, RegionId};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// How far a region has what was written in this partition.
+/// The progress of replication from this partition to one region.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct SentTo {
-    /// The region has all records up to there.
+pub struct RegionCursor {
+    /// The last change record that the region has received.
     pub cursor: SequenceNumber,
-    /// What the region does not have yet has a version of this time or later, in milliseconds since 1970.
+    /// The region has all local writes with a version before this time, in milliseconds since 1970.
     pub watermark_ms: u64,
-    /// Tells copies of the table apart.
+    /// The id of the current table copy, which distinguishes it from earlier copies.
     pub copy: u64,
-    /// How far the copy has come that goes on beside the records.
+    /// The progress of the table copy, which runs concurrently with the change records.
     pub copied: Backfill,
-    /// What was written here before was sent before the copy; 0: the copy has everything, also what other regions wrote.
+    /// The table copy skips local writes older than this time in milliseconds, because they were already sent. If 0,
+    /// the copy includes all items, even those written by other regions.
     pub copied_from_ms: u64,
 }
 
-/// The other regions of a partition's table.
+/// A partition's replication state for the other regions of its table.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Regions(Option<Arc<InRegions>>);
+pub struct Regions(Option<Arc<RegionsState>>);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-struct InRegions {
+struct RegionsState {
     version: u64,
     own: RegionId,
-    sent: BTreeMap<RegionId, SentTo>,
+    sent: BTreeMap<RegionId, RegionCursor>,
     watermarks: Watermarks,
-    /// What is written here from now on has a version of this time or later, in milliseconds since 1970.
+    /// Lower bound on the version time of future local writes, in milliseconds since 1970.
     floor_ms: u64,
-    /// Clients' writes are refused: see [`FenceWrites`](super::FenceWrites).
+    /// Whether client writes are refused. See [`FenceWrites`](super::FenceWrites).
     is_fenced: bool,
 }
 
-/// The form before cluster format 5.
+/// The stored format before cluster format 5, which added `is_fenced`.
 #[derive(Clone, Serialize, Deserialize)]
 struct WithoutFence {
     version: u64,
     own: RegionId,
-    sent: BTreeMap<RegionId, SentTo>,
+    sent: BTreeMap<RegionId, RegionCursor>,
     watermarks: Watermarks,
     floor_ms: u64,
 }
 
-/// As it was while versions always had the partition's time.
+/// The first stored format, from when versions always used the partition's own time.
 #[derive(Serialize, Deserialize)]
 struct WithoutFloor {
     version: u64,
     own: RegionId,
-    sent: BTreeMap<RegionId, SentTo>,
+    sent: BTreeMap<RegionId, RegionCursor>,
     watermarks: Watermarks,
 }
 
-impl Record for InRegions {
+impl Record for RegionsState {
     const NAME: &'static str = WithoutFloor::NAME;
     const VERSION: u8 = 3;
     type Former = WithoutFence;
 
-    fn from_former(WithoutFence { version, own, sent, watermarks, floor_ms }: WithoutFence) -> InRegions {
-        InRegions { version, own, sent, watermarks, floor_ms, is_fenced: false }
+    fn from_former(WithoutFence { version, own, sent, watermarks, floor_ms }: WithoutFence) -> RegionsState {
+        RegionsState { version, own, sent, watermarks, floor_ms, is_fenced: false }
     }
 
     fn to_former(&self) -> Option<WithoutFence> {
-        let InRegions { version, own, sent, watermarks, floor_ms, is_fenced } = self.clone();
+        let RegionsState { version, own, sent, watermarks, floor_ms, is_fenced } = self.clone();
         (!is_fenced).then_some(WithoutFence { version, own, sent, watermarks, floor_ms })
     }
 }
@@ -108,59 +109,68 @@ impl Record for WithoutFence {
     }
 }
 
-/// A region has everything up to `to`, and that much of the copy. Never moves backwards.
+/// Saves the progress of replication to a region. Progress never moves backward.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MoveRegionFeed {
+    /// The receiving region.
     pub region: RegionId,
+    /// The last change record that the region has received.
     pub to: SequenceNumber,
-    /// The latest that a read has told.
+    /// The latest watermark returned by [`ReadRegionFeed`](super::ReadRegionFeed), in milliseconds since 1970.
     pub watermark_ms: Option<u64>,
-    /// As the read told them.
+    /// The id of the table copy, as returned by [`ReadRegionFeed`](super::ReadRegionFeed).
     pub copy: u64,
+    /// The progress of that table copy.
     pub copied: Backfill,
 }
 
-/// Asks how far each region has what was written here.
+/// Requests the progress of replication to each other region.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowRegionFeeds;
 
-/// A region does not take what is sent: if too many records are kept for it, a copy takes their place.
+/// Releases the change records retained for a lagging region if they exceed the size limit, and starts a table copy
+/// instead.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReleaseLog {
+    /// The lagging region.
     pub region: RegionId,
 }
 
+/// A change to a partition's cross-region replication state.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum RegionsChange {
+    /// Sets the regions to which the table is replicated.
     Replicate(Replicate),
+    /// Saves the progress of replication to one region.
     Move(MoveRegionFeed),
-    /// The region gets by a copy what it has not got by records.
+    /// Starts a table copy for the region, replacing the change records that it has not received.
     Copy(RegionId),
-    Hear(Watermark),
-    /// To that time, in milliseconds since 1970.
+    /// Records a watermark received from another region.
+    RecordWatermark(Watermark),
+    /// Raises the lower bound for new item versions to this time, in milliseconds since 1970.
     RaiseFloor(u64),
-    /// Since cluster format 5.
+    /// Refuses client writes until the next `Replicate`. Requires cluster format 5.
     Fence,
-    /// Since cluster format 5.
+    /// Refuses client writes permanently. Requires cluster format 5.
     FencePermanently,
 }
 
 first_version!(1, WithoutFloor => "regions of a partition", RegionsChange => "change of a partition's regions");
-answered!(MoveRegionFeed, Done);
-answered!(ReleaseLog, Done);
-answered!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
+impl_ask!(MoveRegionFeed, Done);
+impl_ask!(ReleaseLog, Done);
+impl_ask!(ShowRegionFeeds, RegionFeeds(Vec<RegionFeedStatus>));
 
-impl Reading<'_> {
-    /// The version of the last [`Replicate`].
+impl EvalReader<'_> {
+    /// Returns the version of the latest [`Replicate`], including one that is not applied yet.
     pub(super) fn replicas_version(&mut self) -> Option<u64> {
-        let in_flight = self.in_flight().regions.version.inspect(|(_, entry)| self.saw(*entry));
+        let in_flight = self.in_flight().regions.version.inspect(|(_, entry)| self.depend_on(*entry));
         let applied = self.state().parts.regions.0.as_ref().map(|regions| regions.version);
         in_flight.map(|(version, _)| version).or(applied)
     }
 
-    /// Whether clients' writes are refused.
+    /// Returns whether client writes are currently refused.
     pub(crate) fn is_fenced(&mut self) -> bool {
-        match self.in_flight().regions.is_fenced.inspect(|(_, entry)| self.saw(*entry)) {
+        match self.in_flight().regions.is_fenced.inspect(|(_, entry)| self.depend_on(*entry)) {
             Some((is_fenced, _)) => is_fenced,
             None => self.state().parts.regions.0.as_ref().is_some_and(|regions| regions.is_fenced),
         }
@@ -168,51 +178,51 @@ impl Reading<'_> {
 }
 
 impl Write for Replicate {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        if reading.is_closed() {
-            return Ok(turn.refused(Refusal::NoSuchTable));
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        if reader.is_closed() {
+            return Ok(ctx.refused(Refusal::NoSuchTable));
         }
-        let is_newer = reading.replicas_version().is_none_or(|known| known < self.version);
-        Ok(turn.done(Ok(is_newer.then(|| PartChange::Regions(RegionsChange::Replicate(self.clone()))))))
+        let is_newer = reader.replicas_version().is_none_or(|known| known < self.version);
+        Ok(ctx.done(Ok(is_newer.then(|| PartChange::Regions(RegionsChange::Replicate(self.clone()))))))
     }
 }
 
 impl Write for MoveRegionFeed {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let state = reading.state();
-        let Some(sent) = state.parts.regions.sent_to(self.region) else { return Ok(turn.refused(no_such_feed())) };
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let state = reader.state();
+        let Some(sent) = state.parts.regions.sent_to(self.region) else { return Ok(ctx.refused(no_such_feed())) };
         if self.to > state.last_change() {
-            return Ok(turn.refused(Refusal::Invalid("the cursor would lie behind the last change record".to_owned())));
+            return Ok(ctx.refused(Refusal::Invalid("the cursor cannot move past the last change record".to_owned())));
         }
         let moves = sent.cursor < self.to
             || Some(sent.watermark_ms) < self.watermark_ms
             || sent.copy == self.copy && sent.copied < self.copied;
-        // Not by this clock alone: if that is ahead, all later versions would be, too.
-        let floor = turn.now.regions_ms.map(|ms| RegionsChange::RaiseFloor(ms.min(turn.timestamp.wall_ms)));
+        // Do not rely on the local clock alone: if it is ahead, all later versions would be ahead too.
+        let floor = ctx.now.regions_ms.map(|ms| RegionsChange::RaiseFloor(ms.min(ctx.timestamp.wall_ms)));
         let parts = [RegionsChange::Move(self.clone())].into_iter().chain(floor).map(PartChange::Regions).collect();
-        Ok((moves.then(|| Effects { parts, ..Effects::default() }), turn.timestamp, Ok(Reply::Done)))
+        Ok((moves.then(|| Effects { parts, ..Effects::default() }), ctx.timestamp, Ok(Reply::Done)))
     }
 }
 
 impl Write for ReleaseLog {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let state = reading.state();
-        let Some(sent) = state.parts.regions.sent_to(self.region) else { return Ok(turn.refused(no_such_feed())) };
-        let is_too_much = state.change_log().bytes_behind(sent.cursor) >= LOG_BYTES_MAX;
-        Ok(turn.done(Ok(is_too_much.then_some(PartChange::Regions(RegionsChange::Copy(self.region))))))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let state = reader.state();
+        let Some(sent) = state.parts.regions.sent_to(self.region) else { return Ok(ctx.refused(no_such_feed())) };
+        let is_too_much = state.change_log().bytes_after(sent.cursor) >= LOG_BYTES_MAX;
+        Ok(ctx.done(Ok(is_too_much.then_some(PartChange::Regions(RegionsChange::Copy(self.region))))))
     }
 }
 
 impl Read for ShowRegionFeeds {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
-        let status = |(region, sent): (&RegionId, &SentTo)| {
-            let first_lacked = changes_after(sent.cursor, 1, state, rows)?;
+        let status = |(region, sent): (&RegionId, &RegionCursor)| {
+            let first_pending = changes_after(sent.cursor, 1, state, rows)?;
             Ok(RegionFeedStatus {
                 region: *region,
-                is_filled: sent.copied == Backfill::Done,
+                is_backfilled: sent.copied == Backfill::Done,
                 cursor: sent.cursor,
                 last_change: state.progress.last_change,
-                lacks_from_ms: first_lacked.first().map(|record| record.created_ms),
+                oldest_pending_ms: first_pending.first().map(|record| record.created_ms),
             })
         };
         let regions = state.parts.regions.0.iter().flat_map(|regions| &regions.sent);
@@ -221,16 +231,16 @@ impl Read for ShowRegionFeeds {
 }
 
 pub(super) fn no_such_feed() -> Refusal {
-    Refusal::Invalid("the partition's table does not lie in that region".to_owned())
+    Refusal::Invalid("the table is not replicated to that region".to_owned())
 }
 
 impl Regions {
-    /// This region, if the table lies in others, too.
+    /// Returns the local region if the table is replicated to other regions.
     pub(crate) fn region(&self) -> Option<RegionId> {
         self.0.as_ref().filter(|regions| !regions.sent.is_empty()).map(|regions| regions.own)
     }
 
-    pub(crate) fn sent_to(&self, region: RegionId) -> Option<&SentTo> {
+    pub(crate) fn sent_to(&self, region: RegionId) -> Option<&RegionCursor> {
         self.0.as_ref()?.sent.get(&region)
     }
 
@@ -238,18 +248,18 @@ impl Regions {
         self.0.as_ref().map_or(0, |regions| regions.floor_ms)
     }
 
-    /// Tombstones of lower versions are needed no more, in milliseconds since 1970.
+    /// Returns the version time below which tombstones are no longer needed, in milliseconds since 1970.
     pub(super) fn needed_from_ms(&self, tokens: TokenRange) -> u64 {
         self.0.as_ref().map_or(0, |regions| watermarks::needed_from_ms(&regions.sent, &regions.watermarks, tokens))
     }
 
-    fn put(&mut self, regions: InRegions, at: &mut Applying<'_>) {
+    fn put(&mut self, regions: RegionsState, at: &mut ApplyContext<'_>) {
         at.put(tag::REGIONS, &[], &regions);
         self.0 = Some(Arc::new(regions));
     }
 
-    /// Changes what is remembered of one region, which may have left since that was evaluated.
-    fn change(&mut self, region: RegionId, at: &mut Applying<'_>, change: impl FnOnce(&mut SentTo)) {
+    /// Updates the progress of one region. Does nothing if the region has left since the change was evaluated.
+    fn change(&mut self, region: RegionId, at: &mut ApplyContext<'_>, change: impl FnOnce(&mut RegionCursor)) {
         let Some(mut regions) = self.0.as_deref().cloned() else { return };
         if let Some(sent) = regions.sent.get_mut(&region) {
             change(sent);
@@ -257,9 +267,10 @@ impl Regions {
         }
     }
 
-    fn fence_permanently(&mut self, at: &mut Applying<'_>) {
-        // A table that never had replicas has no row yet. Its `own` is never read, because `sent` stays empty.
-        let regions = self.0.as_deref().cloned().unwrap_or_else(|| InRegions {
+    fn fence_permanently(&mut self, at: &mut ApplyContext<'_>) {
+        // A table that never had replicas has no replication state yet. The dummy `own` region is never read, because
+        // `sent` stays empty.
+        let regions = self.0.as_deref().cloned().unwrap_or_else(|| RegionsState {
             version: 0,
             own: RegionId(0),
             sent: BTreeMap::new(),
@@ -267,33 +278,35 @@ impl Regions {
             floor_ms: 0,
             is_fenced: false,
         });
-        self.put(InRegions { version: FINAL_VERSION, is_fenced: true, ..regions }, at);
+        self.put(RegionsState { version: FINAL_VERSION, is_fenced: true, ..regions }, at);
     }
 
-    fn replicate(&mut self, Replicate { version, region, to, lost }: Replicate, at: &mut Applying<'_>) {
+    fn replicate(&mut self, Replicate { version, region, to, lost }: Replicate, at: &mut ApplyContext<'_>) {
         let known = self.0.as_deref().cloned();
         let (known, mut watermarks) = known.map(|regions| (regions.sent, regions.watermarks)).unwrap_or_default();
-        let begun = || SentTo {
+        let initial = || RegionCursor {
             cursor: at.progress.last_change,
             watermark_ms: 0,
             copy: at.progress.last_entry.0,
             copied: nothing_copied(),
             copied_from_ms: 0,
         };
-        // One that left and came back has begun anew.
+        // Forget the watermarks of removed regions, so that a region that rejoins starts from scratch.
         watermarks.retain(|region, _| to.contains(region));
         let is_lost = |region: &RegionId| lost.contains(region) && !to.contains(region);
-        let gives_all = known.keys().any(is_lost);
+        let needs_full_copy = known.keys().any(is_lost);
         let sent = to.iter().map(|region| {
             let sent = match known.get(region) {
-                Some(sent) if gives_all => SentTo { cursor: sent.cursor, watermark_ms: sent.watermark_ms, ..begun() },
+                Some(sent) if needs_full_copy => {
+                    RegionCursor { cursor: sent.cursor, watermark_ms: sent.watermark_ms, ..initial() }
+                }
                 Some(sent) => sent.clone(),
-                None => begun(),
+                None => initial(),
             };
             (*region, sent)
         });
         let (sent, floor_ms) = (sent.collect(), self.floor_ms());
-        let regions = InRegions { version, own: region, sent, watermarks, floor_ms, is_fenced: false };
+        let regions = RegionsState { version, own: region, sent, watermarks, floor_ms, is_fenced: false };
         if regions.sent.is_empty() && !known.is_empty() {
             at.delete_items(tombstones::bounds(at.progress.table, at.progress.tokens));
         }
@@ -301,11 +314,11 @@ impl Regions {
     }
 }
 
-impl SentTo {
+impl RegionCursor {
     fn advance(&mut self, to: MoveRegionFeed) {
         self.cursor = self.cursor.max(to.to);
         self.watermark_ms = self.watermark_ms.max(to.watermark_ms.unwrap_or(0));
-        // A copy that was begun anew since begins at its beginning.
+        // Ignore progress from an earlier table copy, because a restarted copy must start from the beginning.
         if self.copy == to.copy {
             self.copied = self.copied.clone().max(to.copied);
         }
@@ -319,12 +332,12 @@ impl SentTo {
     }
 }
 
-/// What entries that are in flight change of it.
+/// The changes to the replication state that are evaluated but not yet applied.
 #[derive(Debug, Default)]
 pub struct RegionsInFlight {
-    /// Whether the table lies in other regions.
+    /// The local region, or an inner `None` if the table is no longer replicated.
     region: Option<(Option<RegionId>, EntryNumber)>,
-    /// Of the [`Replicate`] that says so.
+    /// The version of the latest in-flight [`Replicate`].
     version: Option<(u64, EntryNumber)>,
     is_fenced: Option<(bool, EntryNumber)>,
     pub(super) floor_ms: u64,
@@ -377,7 +390,7 @@ impl Part for Regions {
         self.clone()
     }
 
-    fn apply(&mut self, change: RegionsChange, at: &mut Applying<'_>) {
+    fn apply(&mut self, change: RegionsChange, at: &mut ApplyContext<'_>) {
         match change {
             RegionsChange::Replicate(replicate) => self.replicate(replicate, at),
             RegionsChange::Move(to) => self.change(to.region, at, |sent| sent.advance(to)),
@@ -387,35 +400,35 @@ impl Part for Regions {
             }
             RegionsChange::RaiseFloor(floor_ms) => {
                 if let Some(regions) = self.0.as_deref().filter(|regions| regions.floor_ms < floor_ms) {
-                    self.put(InRegions { floor_ms, ..regions.clone() }, at);
+                    self.put(RegionsState { floor_ms, ..regions.clone() }, at);
                 }
             }
             RegionsChange::Fence => {
                 if let Some(regions) = self.0.as_deref().cloned() {
-                    self.put(InRegions { is_fenced: true, ..regions }, at);
+                    self.put(RegionsState { is_fenced: true, ..regions }, at);
                 }
             }
             RegionsChange::FencePermanently => self.fence_permanently(at),
-            RegionsChange::Hear(watermark) => {
+            RegionsChange::RecordWatermark(watermark) => {
                 let Some(mut regions) = self.0.as_deref().cloned() else { return };
-                watermarks::note(&mut regions.watermarks, watermark);
+                watermarks::record(&mut regions.watermarks, watermark);
                 self.put(regions, at);
             }
         }
     }
 
-    fn close(&mut self, at: &mut Applying<'_>) {
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         if self.0.take().is_some() {
             at.delete(tag::REGIONS, &[]);
         }
     }
 
-    fn passed(&self) -> Option<SequenceNumber> {
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         self.0.as_ref()?.sent.values().map(|sent| sent.cursor).min()
     }
 
-    fn is_waiting(&self, last_change: SequenceNumber) -> bool {
-        let is_behind = |sent: &SentTo| sent.cursor < last_change || sent.copied != Backfill::Done;
+    fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
+        let is_behind = |sent: &RegionCursor| sent.cursor < last_change || sent.copied != Backfill::Done;
         self.0.as_ref().is_some_and(|regions| regions.sent.values().any(is_behind))
     }
 
@@ -423,8 +436,9 @@ impl Part for Regions {
         self.region().map(|_| TOMBSTONES)
     }
 
-    /// Both halves continue a copy at the same row key, each within its own tokens. A half whose items are all copied
-    /// may still have tombstones to copy. What was changed until now, the partition that is split sends.
+    /// Both children of a split resume a table copy at the same row key, each within its own token range. A child whose
+    /// items are all copied may still have tombstones to copy. The parent partition sends the changes made before the
+    /// split.
     fn split(&self, at: &Split) -> (Regions, Regions) {
         let mut half = self.clone();
         for sent in half.0.iter_mut().flat_map(|regions| Arc::make_mut(regions).sent.values_mut()) {
@@ -435,7 +449,7 @@ impl Part for Regions {
 }
 
 impl PartitionState {
-    /// The regions that get what is written here, each with the number of the last copy that was begun for it.
+    /// Returns the regions that this partition replicates to, each with the id of its latest table copy.
     pub fn regions(&self) -> impl Iterator<Item = (RegionId, u64)> {
         self.parts.regions.0.iter().flat_map(|regions| &regions.sent).map(|(region, sent)| (*region, sent.copy))
     }

@@ -1,5 +1,5 @@
-//! What is kept of an item that was deleted from a global table: with which version. One row each, under an index number of its own and
-//! otherwise the item's own key, so that it lies in the same partition.
+//! Tombstones record the version at which an item was deleted from a global table. Each is one row, keyed like its item
+//! but under a reserved index number, so it belongs to the same partition.
 
 use crate::{
     effects::RowWrite,
@@ -8,35 +8,35 @@ use crate::{
 use stator_catalog::TokenRange;
 use stator_item::{Bounds, TableId, Timestamp, key};
 
-/// First byte of the row.
+/// Format version, stored as the first byte of a tombstone's value.
 const VERSION: u8 = 1;
-/// Where the index number stands in a row key, behind the table.
+/// Byte range of the index number in a row key, after the table id.
 const INDEX_AT: std::ops::Range<usize> = 8..10;
 
-/// All tombstones of a partition.
+/// Returns the key range of all tombstones of a partition.
 pub(super) fn bounds(table: TableId, tokens: TokenRange) -> Bounds {
     key::token_bounds(table, TOMBSTONES, tokens.first, tokens.last)
 }
 
-/// The key of the tombstone of the item with that row key.
+/// Converts an item's row key to the row key of its tombstone.
 pub(crate) fn row_key(item: &[u8]) -> Vec<u8> {
     let mut key = item.to_vec();
     key[INDEX_AT].copy_from_slice(&TOMBSTONES.0.to_be_bytes());
     key
 }
 
-/// Whether the row with that key is a tombstone.
+/// Returns whether `row_key` is the key of a tombstone.
 pub(super) fn is_tombstone(row_key: &[u8]) -> bool {
     row_key.get(INDEX_AT) == Some(&TOMBSTONES.0.to_be_bytes())
 }
 
-/// With which version the item was deleted.
+/// Decodes the version of the delete from a tombstone's value.
 pub(super) fn version(stored: &[u8]) -> Result<Timestamp, ReadError> {
     match stored {
         [VERSION, version @ ..] => version.try_into().ok().map(Timestamp::from_bytes),
         _ => None,
     }
-    .ok_or_else(|| ReadError::damaged("tombstone", "it has another form"))
+    .ok_or_else(|| ReadError::damaged("tombstone", "unexpected encoding"))
 }
 
 pub(crate) fn put(item: &[u8], version: Timestamp) -> RowWrite {

@@ -1,14 +1,14 @@
-//! Tombstones go by knowledge, not by age: one is dropped when every other region has it, and has sent all that it wrote before. Then no write
-//! can come any more that only the tombstone would keep out.
+//! Tombstones are dropped based on watermarks rather than age: only when every other region has received the tombstone
+//! and has sent all of its own older writes. After that, no write can arrive that the tombstone would need to reject.
 
 use super::{
-    feeds::{RegionsChange, SentTo},
+    feeds::{RegionCursor, RegionsChange},
     tombstones,
 };
 use crate::{
-    command::{Answer, Read, Write, answered},
+    command::{Answer, Read, Write, impl_ask},
     effects::{Effects, RowWrite},
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     global_indexes::Backfill,
     parts::PartChange,
     reply::{Refusal, Reply},
@@ -22,59 +22,66 @@ use stator_item::{RegionId, Token, key};
 use stator_mutants::{Mutant, is};
 use std::{collections::BTreeMap, ops::ControlFlow};
 
-/// Most tombstones of one command.
+/// Maximum number of tombstones that one command drops.
 const DROPPED_MAX: usize = 512;
-/// Most tombstones that one read looks at.
-const LOOKED_AT_MAX: usize = 20_000;
-/// Ranges of tokens that are remembered of a region: it may have other partitions than this one, and they may be split.
+/// Maximum number of tombstones that one read scans.
+const SCANNED_MAX: usize = 20_000;
+/// Maximum number of token ranges stored per region. There can be many, because the region may partition the table
+/// differently and split its partitions.
 const RANGES_MAX: usize = 4_096;
 
-/// Everything that a region wrote among these tokens has come, if its version is lower than that time, in milliseconds since 1970.
+/// Announces that all writes of `region` within `tokens` with a version before `up_to_ms` have been delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Watermark {
+    /// The sending region.
     pub region: RegionId,
-    /// Of the partition there.
+    /// The token range of the sending partition.
     pub tokens: TokenRange,
+    /// Exclusive upper bound on the delivered versions, in milliseconds since 1970.
     pub up_to_ms: u64,
 }
 
-/// Asks for tombstones that are needed no more, behind a row key; an empty one: from the first on.
+/// Lists tombstones that are no longer needed, one page at a time.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadOldTombstones {
+    /// The row key after which to resume. Empty starts at the first tombstone.
     pub after: Bytes,
 }
 
-/// Row keys, and where to go on; `None`: nothing is behind them.
+/// One page of tombstones that are no longer needed.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OldTombstones {
+    /// The row keys of the tombstones.
     pub row_keys: Vec<Bytes>,
+    /// The row key after which the next read resumes. `None` if this is the last page.
     pub next: Option<Bytes>,
 }
 
-/// Drops those tombstones of a read that are still needed no more.
+/// Drops the given tombstones after checking again that each one is no longer needed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropTombstones {
+    /// The row keys of the tombstones, as returned by [`ReadOldTombstones`].
     pub row_keys: Vec<Bytes>,
 }
 
-answered!(Watermark, Done);
-answered!(ReadOldTombstones, OldTombstones(OldTombstones));
-answered!(DropTombstones, Done);
+impl_ask!(Watermark, Done);
+impl_ask!(ReadOldTombstones, OldTombstones(OldTombstones));
+impl_ask!(DropTombstones, Done);
 
-/// What has come of each region, by its ranges of tokens.
+/// The watermarks received from each region, in milliseconds since 1970 per token range.
 pub(super) type Watermarks = BTreeMap<RegionId, Vec<(TokenRange, u64)>>;
 
 impl Write for Watermark {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let state = reading.state();
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let state = reader.state();
         let is_known = state.parts.regions.sent_to(self.region).is_some();
         let concerns = self.tokens.intersection(&state.tokens()).is_some();
-        Ok(turn.done(Ok((is_known && concerns).then_some(PartChange::Regions(RegionsChange::Hear(*self))))))
+        Ok(ctx.done(Ok((is_known && concerns).then_some(PartChange::Regions(RegionsChange::RecordWatermark(*self))))))
     }
 }
 
-/// Notes a watermark in place of those that it covers.
-pub(super) fn note(watermarks: &mut Watermarks, Watermark { region, tokens, up_to_ms }: Watermark) {
+/// Records a region's watermark for a token range, replacing the earlier watermarks that the new one covers.
+pub(super) fn record(watermarks: &mut Watermarks, Watermark { region, tokens, up_to_ms }: Watermark) {
     let of_region = watermarks.entry(region).or_default();
     let is_covered = |range: &TokenRange, ms: u64| tokens.intersection(range) == Some(*range) && ms <= up_to_ms;
     of_region.retain(|(range, ms)| !is_covered(range, *ms));
@@ -83,29 +90,34 @@ pub(super) fn note(watermarks: &mut Watermarks, Watermark { region, tokens, up_t
     }
 }
 
-/// The time up to which everything has come among these tokens; 0: it is not known of all of them.
-fn heard_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64 {
+/// Returns the time before which all of a region's writes to `tokens` have been received, or 0 if any token has no
+/// watermark.
+fn received_up_to_ms(of_region: &[(TokenRange, u64)], tokens: TokenRange) -> u64 {
     let mut starts = vec![tokens.first];
     for (range, _) in of_region {
         let next = range.last.0.checked_add(1).map(Token);
         starts.extend([Some(range.first), next].into_iter().flatten().filter(|start| tokens.contains(*start)));
     }
-    // Between two of these places no range begins or ends.
-    let heard_at = |start: &Token| {
+    // The watermark is constant between two of these start tokens, because no range begins or ends there.
+    let watermark_at = |start: &Token| {
         let there = of_region.iter().filter(|(range, _)| range.contains(*start));
         there.map(|(_, ms)| *ms).max().unwrap_or(0)
     };
-    starts.iter().map(heard_at).min().unwrap_or(0)
+    starts.iter().map(watermark_at).min().unwrap_or(0)
 }
 
-/// Tombstones with a lower version than this, in milliseconds since 1970, are needed no more.
-pub(super) fn needed_from_ms(sent: &BTreeMap<RegionId, SentTo>, watermarks: &Watermarks, tokens: TokenRange) -> u64 {
+/// Returns the version time below which tombstones are no longer needed, in milliseconds since 1970.
+pub(super) fn needed_from_ms(
+    sent: &BTreeMap<RegionId, RegionCursor>,
+    watermarks: &Watermarks,
+    tokens: TokenRange,
+) -> u64 {
     if is(Mutant::DropTombstonesEarly) {
         return u64::MAX;
     }
-    let of_region = |(region, sent): (&RegionId, &SentTo)| {
+    let of_region = |(region, sent): (&RegionId, &RegionCursor)| {
         let has_ms = if sent.copied == Backfill::Done { sent.watermark_ms } else { 0 };
-        has_ms.min(watermarks.get(region).map_or(0, |of_region| heard_ms(of_region, tokens)))
+        has_ms.min(watermarks.get(region).map_or(0, |of_region| received_up_to_ms(of_region, tokens)))
     };
     sent.iter().map(of_region).min().unwrap_or(0)
 }
@@ -123,13 +135,13 @@ impl Read for ReadOldTombstones {
         if !self.after.is_empty() {
             bounds.0 = key::successor(&self.after);
         }
-        let (mut old, mut looked_at) = (OldTombstones::default(), 0);
+        let (mut old, mut scanned) = (OldTombstones::default(), 0);
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
             if tombstones::version(stored)?.wall_ms < needed_from_ms {
                 old.row_keys.push(Bytes::copy_from_slice(row_key));
             }
-            looked_at += 1;
-            if old.row_keys.len() >= DROPPED_MAX || looked_at >= LOOKED_AT_MAX {
+            scanned += 1;
+            if old.row_keys.len() >= DROPPED_MAX || scanned >= SCANNED_MAX {
                 old.next = Some(Bytes::copy_from_slice(row_key));
                 return Ok(ControlFlow::Break(()));
             }
@@ -144,24 +156,24 @@ impl Write for DropTombstones {
         self.row_keys.iter().map(|row_key| row_key.to_vec()).collect()
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        if reading.is_closed() {
-            return Ok(turn.refused(Refusal::NoSuchTable));
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        if reader.is_closed() {
+            return Ok(ctx.refused(Refusal::NoSuchTable));
         }
         if self.row_keys.len() > DROPPED_MAX {
-            return Ok(turn.refused(Refusal::Invalid("a command drops fewer tombstones".to_owned())));
+            return Ok(ctx.refused(Refusal::Invalid("the command contains too many tombstones".to_owned())));
         }
-        let state = reading.state();
+        let state = reader.state();
         let needed_from_ms = state.parts.regions.needed_from_ms(state.tokens());
         let mut effects = Effects::default();
         for row_key in self.row_keys.iter().filter(|row_key| tombstones::is_tombstone(row_key)) {
-            // The item may have been written and deleted again since.
-            let Some(stored) = reading.row(row_key)? else { continue };
+            // Reread the tombstone, because the item may have been written and deleted again since it was listed.
+            let Some(stored) = reader.row(row_key)? else { continue };
             if tombstones::version(&stored)?.wall_ms < needed_from_ms {
                 effects.rows.push(RowWrite { key: row_key.clone(), value: None });
             }
         }
         let has_effects = !effects.rows.is_empty();
-        Ok((has_effects.then_some(effects), turn.timestamp, Ok(Reply::Done)))
+        Ok((has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Done)))
     }
 }

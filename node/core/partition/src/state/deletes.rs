@@ -1,7 +1,9 @@
-//! The versions of items that are not there, by which a transaction that reads twice sees that one came and went in between.
+//! Versions of missing items. They let a transaction that reads twice detect that an item was created and deleted
+//! between the two reads.
 //!
-//! Any entry from the item's last delete to the last applied one is a right version, so replicas need not agree, and only the partition's
-//! last delete is stored. But with that alone every delete of another item would cancel the transaction.
+//! Any entry number from the item's last delete to the last applied entry is a valid version. Replicas therefore need
+//! not agree, and only the partition's last delete is persisted. Deletes are also tracked in memory per hash bucket,
+//! because otherwise every delete of an unrelated item would cancel the transaction.
 
 use super::PartitionState;
 use crate::effects::EntryNumber;
@@ -9,11 +11,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const BUCKETS: usize = 1_024;
 
-/// The last delete in each bucket of row keys. Empty until the first one since the state was loaded.
+/// The entry number of the last delete in each hash bucket of row keys. Empty until the first delete after the state
+/// was loaded.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastDeletes(Vec<EntryNumber>);
 
-/// No part of what replicas have in common.
+/// Always equal, because the buckets are local to a replica and not part of the replicated state.
 impl PartialEq for LastDeletes {
     fn eq(&self, _other: &LastDeletes) -> bool {
         true
@@ -25,12 +28,12 @@ fn bucket(row_key: &[u8]) -> usize {
 }
 
 impl PartitionState {
-    pub(crate) fn note_delete(&mut self, row_key: &[u8], entry: EntryNumber) {
+    pub(crate) fn record_delete(&mut self, row_key: &[u8], entry: EntryNumber) {
         self.last_deletes.0.resize(BUCKETS, self.progress.last_delete);
         self.last_deletes.0[bucket(row_key)] = entry;
     }
 
-    /// An entry at or after the last one that deleted the item.
+    /// Returns an entry number that is at or after the last delete of the item.
     pub(crate) fn last_delete(&self, row_key: &[u8]) -> EntryNumber {
         self.last_deletes.0.get(bucket(row_key)).copied().unwrap_or(self.progress.last_delete)
     }
@@ -45,13 +48,13 @@ mod tests {
     };
 
     #[test]
-    fn only_its_own_delete_changes_the_version_of_a_missing_item() {
+    fn missing_item_version_changes_only_when_that_item_is_deleted() {
         let mut leader = Leader::of(table(false, false));
-        let Command::Get(get) = command("get a=1") else { panic!("it is a get") };
+        let Command::Get(get) = command("get a=1") else { panic!("expected a get command") };
         let row_key = item_row_key(&table(false, false), &get.key);
         let mut version_after = |key: &str| {
-            leader.write(&command(&format!("put {key}"))).expect("written");
-            leader.write(&command(&format!("delete {key}"))).expect("deleted");
+            leader.write(&command(&format!("put {key}"))).expect("the put succeeds");
+            leader.write(&command(&format!("delete {key}"))).expect("the delete succeeds");
             leader.replica.state.last_delete(&row_key)
         };
         let before = version_after("a=2");

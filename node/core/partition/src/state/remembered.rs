@@ -1,10 +1,11 @@
-//! Ids of commands that had their effect, with their outcomes, so that a repeat has no second effect.
+//! Deduplication of commands: stores the id and outcome of each executed command, so that a retry has no second effect.
 //!
-//! Kept by birth: what is forgotten is everything born below a mark, and whoever is born below it is refused.
+//! Ids are ordered by start timestamp. Ids below the low-water mark are dropped, which is safe because commands that
+//! old are rejected.
 
 use crate::{
     command::CommandId,
-    effects::{EntryNumber, Remembered},
+    effects::{DedupRecord, EntryNumber},
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,99 +13,107 @@ use stator_format::first_version;
 use stator_item::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Ids above this count make the mark due.
+/// The number of remembered command ids above which the low-water mark should advance.
 pub const REMEMBERED_COUNT_MAX: usize = 65_536;
-/// Encoded outcomes above this size make the mark due.
+/// The total size in bytes of remembered outcomes above which the low-water mark should advance.
 pub const REMEMBERED_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// How long an id is kept at least, unless there are too many; at twice this age the mark is due. Far above any deadline.
+/// Minimum time in milliseconds that a command id is remembered, unless the count or size limit is exceeded. Far longer
+/// than any request deadline. The low-water mark should advance once an id is twice this old.
 pub const REMEMBERED_AGE_MS_MAX: u64 = 120_000;
 
-/// The ids of one entry, as they are stored.
+/// The stored form of the command ids of one log entry.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct IdsOfEntry(pub Vec<Remembered>);
+pub struct IdsOfEntry(pub Vec<DedupRecord>);
 
 first_version!(1, IdsOfEntry => "row of remembered ids");
 
-/// Remembered ids and the encoded outcomes of their commands.
+/// The ids and encoded outcomes of executed commands, for deduplicating retries.
 ///
-/// The ids of one entry share a row. Rows go in the order of their entries, each once all of its ids are below the mark.
+/// The ids of one log entry share a row. Rows are deleted in entry order, each once all its ids are below the low-water
+/// mark.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RememberedIds {
     outcomes: BTreeMap<(Timestamp, CommandId), Bytes>,
     outcomes_bytes: usize,
-    /// The rows that stand, with the latest birth (milliseconds) in each.
+    /// The entry number of each stored row, with the latest start time (in milliseconds) of the commands in that row.
     rows: VecDeque<(EntryNumber, u64)>,
     /// Ids of the entry that is being applied.
-    open_row: Vec<Remembered>,
+    open_row: Vec<DedupRecord>,
 }
 
 impl RememberedIds {
+    /// Returns the number of remembered command ids.
     pub fn len(&self) -> usize {
         self.outcomes.len()
     }
 
+    /// Returns whether no command id is remembered.
     pub fn is_empty(&self) -> bool {
         self.outcomes.is_empty()
     }
 
-    pub(crate) fn get(&self, birth: Timestamp, id: CommandId) -> Option<&Bytes> {
-        self.outcomes.get(&(birth, id))
+    pub(crate) fn get(&self, start_ts: Timestamp, id: CommandId) -> Option<&Bytes> {
+        self.outcomes.get(&(start_ts, id))
     }
 
-    pub(crate) fn latest_birth_ms(&self) -> Option<u64> {
-        self.outcomes.last_key_value().map(|((birth, _), _)| birth.wall_ms)
+    pub(crate) fn latest_start_ms(&self) -> Option<u64> {
+        self.outcomes.last_key_value().map(|((start_ts, _), _)| start_ts.wall_ms)
     }
 
-    /// Remembers an id of the entry that is being applied.
-    pub(crate) fn insert(&mut self, remembered: Remembered) {
+    /// Remembers a command id of the log entry that is being applied.
+    pub(crate) fn insert(&mut self, remembered: DedupRecord) {
         self.open_row.push(remembered.clone());
         self.keep(remembered);
     }
 
-    fn keep(&mut self, Remembered { birth, id, outcome }: Remembered) {
+    fn keep(&mut self, DedupRecord { start_ts, id, outcome }: DedupRecord) {
         self.outcomes_bytes += outcome.len();
-        if let Some(replaced) = self.outcomes.insert((birth, id), outcome) {
+        if let Some(replaced) = self.outcomes.insert((start_ts, id), outcome) {
             self.outcomes_bytes -= replaced.len();
         }
     }
 
-    /// The ids for the row of an entry that is applied, if there are any.
+    /// Ends the row of the entry just applied and returns the ids to store in it, or `None` if the entry had no ids.
     pub(crate) fn close_row(&mut self, entry: EntryNumber) -> Option<IdsOfEntry> {
         let ids = std::mem::take(&mut self.open_row);
-        let latest = latest_birth_ms(&ids)?;
+        let latest = latest_start_ms(&ids)?;
         self.rows.push_back((entry, latest));
         Some(IdsOfEntry(ids))
     }
 
-    /// Takes a stored row. Rows come in the order of their entries.
-    pub(crate) fn load_row(&mut self, entry: EntryNumber, IdsOfEntry(ids): IdsOfEntry, mark_ms: u64) {
-        self.rows.extend(latest_birth_ms(&ids).map(|latest| (entry, latest)));
-        // A row is kept for its latest id.
-        ids.into_iter().filter(|remembered| remembered.birth.wall_ms >= mark_ms).for_each(|id| self.keep(id));
+    /// Loads a stored row. Rows must be loaded in entry order.
+    pub(crate) fn load_row(&mut self, entry: EntryNumber, IdsOfEntry(ids): IdsOfEntry, low_water_mark_ms: u64) {
+        self.rows.extend(latest_start_ms(&ids).map(|latest| (entry, latest)));
+        // A row is kept until its latest id expires, so it may also contain ids below the low-water mark.
+        ids.into_iter()
+            .filter(|remembered| remembered.start_ts.wall_ms >= low_water_mark_ms)
+            .for_each(|id| self.keep(id));
     }
 
-    /// Forgets everything born before this millisecond. Rows up to the entry that is given back are needed no more.
-    pub(crate) fn forget_below(&mut self, birth_ms: u64) -> Option<EntryNumber> {
-        let mark = Timestamp { wall_ms: birth_ms, counter: 0, node: 0 };
+    /// Drops all ids of commands that started before `start_ms`. Returns the last entry whose row can now be deleted,
+    /// along with all earlier rows.
+    pub(crate) fn forget_below(&mut self, start_ms: u64) -> Option<EntryNumber> {
+        let mark = Timestamp { wall_ms: start_ms, counter: 0, node: 0 };
         let kept = self.outcomes.split_off(&(mark, CommandId(0)));
         let forgotten = std::mem::replace(&mut self.outcomes, kept);
         self.outcomes_bytes -= forgotten.values().map(Bytes::len).sum::<usize>();
         let mut last = None;
-        while let Some((entry, _)) = self.rows.pop_front_if(|(_, latest)| *latest < birth_ms) {
+        while let Some((entry, _)) = self.rows.pop_front_if(|(_, latest)| *latest < start_ms) {
             last = Some(entry);
         }
         last
     }
 
-    /// The mark that brings count and bytes to three quarters of their bounds, or forgets what is too old.
-    pub(crate) fn mark_due(&self, now_ms: u64) -> Option<u64> {
+    /// Returns the new low-water mark if one is needed. If the remembered ids exceed their count or size limit, the new
+    /// mark reduces them to three quarters of the limits. Otherwise it drops the ids that are too old.
+    pub(crate) fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
         if self.outcomes.len() > REMEMBERED_COUNT_MAX || self.outcomes_bytes > REMEMBERED_BYTES_MAX {
             let (mut count, mut bytes) = (self.outcomes.len(), self.outcomes_bytes);
-            for ((birth, _), outcome) in &self.outcomes {
+            for ((start_ts, _), outcome) in &self.outcomes {
                 count -= 1;
                 bytes -= outcome.len();
                 if count <= REMEMBERED_COUNT_MAX / 4 * 3 && bytes <= REMEMBERED_BYTES_MAX / 4 * 3 {
-                    return birth.wall_ms.checked_add(1);
+                    return start_ts.wall_ms.checked_add(1);
                 }
             }
         }
@@ -114,6 +123,6 @@ impl RememberedIds {
     }
 }
 
-fn latest_birth_ms(ids: &[Remembered]) -> Option<u64> {
-    ids.iter().map(|remembered| remembered.birth.wall_ms).max()
+fn latest_start_ms(ids: &[DedupRecord]) -> Option<u64> {
+    ids.iter().map(|remembered| remembered.start_ts.wall_ms).max()
 }

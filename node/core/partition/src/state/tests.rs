@@ -1,49 +1,53 @@
-//! What is remembered, what is forgotten, and what of it stands in rows.
+//! Tests of remembering and dropping command ids, and of loading the partition state from its rows.
 
 mod rows;
 
 use super::*;
 use crate::{
-    effects::Remembered,
+    effects::DedupRecord,
     testing::{Leader, PARTITION, Replica, Store, command, features::*, table},
 };
 use bytes::Bytes;
 
-fn ids(births: impl Iterator<Item = u64>, outcome_bytes: usize) -> RememberedIds {
+fn ids(start_times: impl Iterator<Item = u64>, outcome_bytes: usize) -> RememberedIds {
     let mut remembered = RememberedIds::default();
-    for (number, wall_ms) in births.enumerate() {
-        let birth = Timestamp { wall_ms, counter: 0, node: 0 };
+    for (number, wall_ms) in start_times.enumerate() {
+        let start_ts = Timestamp { wall_ms, counter: 0, node: 0 };
         let outcome = vec![0; outcome_bytes].into();
-        remembered.insert(Remembered { birth, id: CommandId(number as u128), outcome });
+        remembered.insert(DedupRecord { start_ts, id: CommandId(number as u128), outcome });
     }
     remembered
 }
 
 #[test]
-fn ids_are_bounded_by_count_bytes_and_age() {
+fn command_ids_kept_for_deduplication_are_bounded_by_count_size_and_age() {
     let count = REMEMBERED_COUNT_MAX as u64;
-    assert_eq!(ids(0..count, 1).mark_due(count), None);
+    assert_eq!(ids(0..count, 1).low_water_mark_due(count), None);
     let mut full = ids(0..count + 1, 1);
-    let mark = full.mark_due(count).expect("there are too many");
+    let mark = full.low_water_mark_due(count).expect("the ids exceed the count limit");
     full.forget_below(mark);
     assert_eq!(full.len(), REMEMBERED_COUNT_MAX / 4 * 3);
-    assert_eq!(full.mark_due(count), None);
+    assert_eq!(full.low_water_mark_due(count), None);
 
-    assert_eq!(ids(0..8, REMEMBERED_BYTES_MAX / 8).mark_due(0), None);
+    assert_eq!(ids(0..8, REMEMBERED_BYTES_MAX / 8).low_water_mark_due(0), None);
     let mut large = ids(0..9, REMEMBERED_BYTES_MAX / 8);
-    large.forget_below(large.mark_due(0).expect("they are too large"));
-    assert_eq!((large.len(), large.mark_due(0)), (6, None));
+    large.forget_below(large.low_water_mark_due(0).expect("the outcomes exceed the size limit"));
+    assert_eq!((large.len(), large.low_water_mark_due(0)), (6, None));
 
     let mut old = ids([0, 1_000, REMEMBERED_AGE_MS_MAX].into_iter(), 1);
-    assert_eq!(old.mark_due(2 * REMEMBERED_AGE_MS_MAX - 1), None);
-    old.forget_below(old.mark_due(2 * REMEMBERED_AGE_MS_MAX).expect("the first is too old"));
+    assert_eq!(old.low_water_mark_due(2 * REMEMBERED_AGE_MS_MAX - 1), None);
+    old.forget_below(old.low_water_mark_due(2 * REMEMBERED_AGE_MS_MAX).expect("the first id exceeds the age limit"));
     assert_eq!(old.len(), 1);
-    assert_eq!(RememberedIds::default().mark_due(u64::MAX), None);
-    assert_eq!(ids(std::iter::repeat_n(5, REMEMBERED_COUNT_MAX + 1), 1).mark_due(5), Some(6), "births may be equal");
+    assert_eq!(RememberedIds::default().low_water_mark_due(u64::MAX), None);
+    assert_eq!(
+        ids(std::iter::repeat_n(5, REMEMBERED_COUNT_MAX + 1), 1).low_water_mark_due(5),
+        Some(6),
+        "ids may share a start timestamp"
+    );
 }
 
 #[test]
-fn nothing_is_loaded_where_nothing_is() {
+fn load_returns_none_if_the_partition_has_no_state_rows() {
     assert_eq!(PartitionState::load(PARTITION, &Store::default()).unwrap(), None);
     let replica = Replica::new();
     assert_eq!(PartitionState::load(PARTITION, &replica.store).unwrap(), Some(replica.state.clone()));
@@ -51,7 +55,7 @@ fn nothing_is_loaded_where_nothing_is() {
 }
 
 #[test]
-fn damaged_rows_are_an_error() {
+fn load_fails_on_corrupt_missing_or_unknown_state_rows() {
     let mut leader = Leader::of(table(true, true));
     leader.write(&command("put a=1 r=1 n=5")).unwrap();
     let whole = &leader.replica.store;
@@ -59,7 +63,7 @@ fn damaged_rows_are_an_error() {
     assert_eq!(
         keys.len(),
         6,
-        "progress, description, counters, the ids of an entry, a mark of the log's size, a stream"
+        "expected rows: progress, description, counters, command ids, log size checkpoint, stream"
     );
     for key in keys {
         let mut damaged = whole.clone();
@@ -70,62 +74,72 @@ fn damaged_rows_are_an_error() {
     }
     let mut headless = whole.clone();
     headless.rows.get_mut(&FamilyKind::State).unwrap().pop_first();
-    assert!(PartitionState::load(PARTITION, &headless).is_err(), "without its progress it is not a new partition");
+    assert!(
+        PartitionState::load(PARTITION, &headless).is_err(),
+        "a state without its progress row must not load as a new partition"
+    );
     let mut unknown = whole.clone();
     let strange = [&PARTITION.0.to_be_bytes()[..], &[200]].concat();
     unknown.rows.get_mut(&FamilyKind::State).unwrap().insert(strange, vec![1].into());
-    assert!(PartitionState::load(PARTITION, &unknown).is_err(), "a newer release's rows stop this one");
+    assert!(
+        PartitionState::load(PARTITION, &unknown).is_err(),
+        "a row with an unknown tag, as from a newer release, must fail the load"
+    );
 }
 
 #[test]
-fn the_replicas_own_rows_are_not_the_state() {
+fn replica_metadata_keys_are_outside_the_state_key_range() {
     let (start, end) = crate::keys::state_bounds(PARTITION);
-    let end = end.expect("other partitions follow");
+    let end = end.expect("the state key range has an upper bound");
     use crate::keys::{applied_key, installing_key, owner_key};
     for key in [applied_key(PARTITION), installing_key(PARTITION), owner_key(PARTITION)] {
         assert!(key[..] < start[..]);
-        assert!(key[..] > crate::keys::remembered_key(PartitionId(PARTITION.0 - 1), EntryNumber(0))[..]);
+        assert!(key[..] > crate::keys::dedup_key(PartitionId(PARTITION.0 - 1), EntryNumber(0))[..]);
     }
-    assert!(crate::keys::remembered_key(PARTITION, EntryNumber(u64::MAX))[..] < end[..]);
+    assert!(crate::keys::dedup_key(PARTITION, EntryNumber(u64::MAX))[..] < end[..]);
 }
 
 #[test]
-fn a_row_of_ids_stands_until_all_of_them_are_forgotten() {
-    let id = |number: u64, wall_ms| Remembered {
-        birth: Timestamp { wall_ms, counter: 0, node: 0 },
+fn row_of_command_ids_is_kept_until_all_its_ids_are_dropped() {
+    let id = |number: u64, wall_ms| DedupRecord {
+        start_ts: Timestamp { wall_ms, counter: 0, node: 0 },
         id: CommandId(number.into()),
         outcome: Bytes::from_static(&[1]),
     };
     let mut remembered = RememberedIds::default();
-    assert_eq!(remembered.close_row(EntryNumber(1)), None, "no row without ids");
+    assert_eq!(remembered.close_row(EntryNumber(1)), None, "an entry without ids needs no row");
     let mut rows = Vec::new();
-    for (entry, births) in [(2, vec![10, 40]), (3, vec![20]), (4, vec![50])] {
-        births.into_iter().for_each(|birth| remembered.insert(id(birth, birth)));
-        rows.push((EntryNumber(entry), remembered.close_row(EntryNumber(entry)).expect("it has ids")));
+    for (entry, start_times) in [(2, vec![10, 40]), (3, vec![20]), (4, vec![50])] {
+        start_times.into_iter().for_each(|start_ms| remembered.insert(id(start_ms, start_ms)));
+        rows.push((EntryNumber(entry), remembered.close_row(EntryNumber(entry)).expect("the entry has command ids")));
     }
-    assert_eq!(remembered.forget_below(30), None, "the first row has a late id");
+    assert_eq!(remembered.forget_below(30), None, "the first row still has an id above the low-water mark");
     assert_eq!(remembered.len(), 2);
 
     let mut loaded = RememberedIds::default();
     rows.into_iter().for_each(|(entry, ids)| loaded.load_row(entry, ids, 30));
-    assert_eq!(loaded, remembered, "what is below the mark does not come back");
+    assert_eq!(loaded, remembered, "loading must not restore ids below the low-water mark");
 
-    assert_eq!(remembered.forget_below(41), Some(EntryNumber(3)), "nor does the row behind it stay");
+    assert_eq!(
+        remembered.forget_below(41),
+        Some(EntryNumber(3)),
+        "the expired second row is deleted along with the first"
+    );
     assert_eq!(remembered.forget_below(41), None);
     assert_eq!(remembered.forget_below(u64::MAX), Some(EntryNumber(4)));
     assert!(remembered.is_empty());
 }
 
 #[test]
-fn old_ids_make_the_mark_due() {
+fn low_water_mark_is_due_to_advance_when_a_command_id_reaches_twice_the_retention() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&command("put a=1")).unwrap();
     let now_ms = leader.now_ms + 2 * REMEMBERED_AGE_MS_MAX;
-    assert_eq!(leader.replica.state.mark_due(now_ms), Some(now_ms - REMEMBERED_AGE_MS_MAX));
+    assert_eq!(leader.replica.state.low_water_mark_due(now_ms), Some(now_ms - REMEMBERED_AGE_MS_MAX));
 }
 
 #[test]
-fn what_was_taken_for_a_read_is_current_until_rows_may_have_moved() {
+fn state_copied_for_reads_is_stale_after_table_update_partition_close_or_epoch_change() {
     let described = |version| Command::from(TableDescription { version, ..table(false, false) });
     let mut leader = leader_on(Replica::new(), 1_000);
     for (command, is_current) in
@@ -142,7 +156,7 @@ fn what_was_taken_for_a_read_is_current_until_rows_may_have_moved() {
 }
 
 #[test]
-fn a_description_is_taken_by_its_table_and_its_indexes_only() {
+fn partition_rejects_the_table_description_of_another_table() {
     let other = TableDescription { id: TableId(99), version: 2, ..table(false, false) };
     for mut leader in [Leader::of(rich_table()), index_leader(rich_table())] {
         assert!(matches!(leader.write(&other.clone().into()), Err(Refusal::Invalid(_))));

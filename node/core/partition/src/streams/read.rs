@@ -1,7 +1,7 @@
-//! Reading streams: their shards, places in them, and records as they show them.
+//! Stream reads: listing shards, resolving positions in a shard, and reading records.
 
 use super::{
-    FindRecord, RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, RecordPlace, ShardRecords, ShowShards, StreamRecord,
+    FindRecord, RECORDS_BYTES_MAX, RECORDS_MAX, ReadShard, ShardPosition, ShardRecords, ShowShards, StreamRecord,
 };
 use crate::{
     change_log,
@@ -18,25 +18,27 @@ use stator_item::{Item, RowError, row, size};
 use stator_mutants::{Mutant, is};
 use std::ops::ControlFlow;
 
-/// Stored bytes that one read goes through at most: a view may show little of what is stored.
+/// Maximum number of stored bytes that one read scans. The limit on returned bytes is not enough, because the view type
+/// may omit most of a stored record.
 const SCANNED_BYTES_MAX: usize = 8 << 20;
-/// Most shards of one reply.
+/// Maximum number of shards in one reply.
 const SHARDS_MAX: u64 = 1_000;
 
 type Answer<T> = Result<Result<T, Refusal>, ReadError>;
 
-// The change log outlives its table, and its shards with it: they are still read.
+// These reads do not check whether the table exists, because the change log and its shards stay readable after the
+// table is deleted.
 
 impl Read for ShowShards {
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> command::Answer {
-        Ok(Ok(Reply::Shards(listed(state, self.stream, self.after, self.shards_max))))
+        Ok(Ok(Reply::Shards(list_shards(state, self.stream, self.after, self.shards_max))))
     }
 }
 
 impl Read for FindRecord {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> command::Answer {
         match state.shard(self.stream, self.shard) {
-            Some(shard) => Ok(find(shard, self.place, state, rows)?.map(Reply::Place)),
+            Some(shard) => Ok(find(shard, self.position, state, rows)?.map(Reply::RecordPosition)),
             None => Ok(Err(Refusal::NoSuchShard)),
         }
     }
@@ -53,16 +55,17 @@ impl ReadState {
         self.parts.streams.get(stream)?.get(shard)
     }
 
-    /// The last record of a shard, or the place before its first one.
+    /// Returns the sequence number of the shard's last record. For an empty shard, this is one less than its starting
+    /// number.
     fn last_of(&self, shard: &Shard) -> SequenceNumber {
         shard.closed.map_or(self.progress.last_change, |closed| closed.ending)
     }
 }
 
-fn listed(state: &ReadState, stream: StreamLabel, after: Option<ShardId>, shards_max: u64) -> Vec<Shard> {
+fn list_shards(state: &ReadState, stream: StreamLabel, after: Option<ShardId>, shards_max: u64) -> Vec<Shard> {
     let shards = state.parts.streams.get(stream).map(|lineage| lineage.shards()).unwrap_or_default();
-    let behind = shards.iter().filter(|shard| after.is_none_or(|after| shard.id > after));
-    let mut listed: Vec<Shard> = behind.take(shards_max.min(SHARDS_MAX) as usize).cloned().collect();
+    let following = shards.iter().filter(|shard| after.is_none_or(|after| shard.id > after));
+    let mut listed: Vec<Shard> = following.take(shards_max.min(SHARDS_MAX) as usize).cloned().collect();
     if is(Mutant::ChildBeforeParentClosed) {
         let parents: Vec<ShardId> = shards.iter().filter_map(|shard| shard.parent).collect();
         listed.iter_mut().filter(|shard| parents.contains(&shard.id)).for_each(|shard| shard.closed = None);
@@ -70,10 +73,10 @@ fn listed(state: &ReadState, stream: StreamLabel, after: Option<ShardId>, shards
     listed
 }
 
-fn find(shard: &Shard, place: RecordPlace, state: &ReadState, rows: &dyn ReadRows) -> Answer<SequenceNumber> {
+fn find(shard: &Shard, position: ShardPosition, state: &ReadState, rows: &dyn ReadRows) -> Answer<SequenceNumber> {
     let last = state.last_of(shard);
-    // What DescribeStream shows of a shard may be named, though it have no record.
-    let is_there = |sequence: SequenceNumber| {
+    // Accept the starting sequence number even if the shard is empty, because DescribeStream returns that number.
+    let check_in_shard = |sequence: SequenceNumber| {
         if sequence < shard.starting {
             Err(Refusal::Trimmed)
         } else if sequence > last.max(shard.starting) {
@@ -82,18 +85,18 @@ fn find(shard: &Shard, place: RecordPlace, state: &ReadState, rows: &dyn ReadRow
             Ok(sequence)
         }
     };
-    Ok(match place {
-        RecordPlace::First => Ok(shard.starting),
-        RecordPlace::End => Ok(last.next()),
-        RecordPlace::At(sequence) => is_there(sequence),
-        RecordPlace::After(sequence) => is_there(sequence).map(SequenceNumber::next),
-        RecordPlace::Since { created_ms } => Ok(since(created_ms, shard.starting, last, state, rows)?),
+    Ok(match position {
+        ShardPosition::First => Ok(shard.starting),
+        ShardPosition::End => Ok(last.next()),
+        ShardPosition::At(sequence) => check_in_shard(sequence),
+        ShardPosition::After(sequence) => check_in_shard(sequence).map(SequenceNumber::next),
+        ShardPosition::Since { created_ms } => Ok(first_record_since(created_ms, shard.starting, last, state, rows)?),
     })
 }
 
-/// The first record of a stretch that was applied then or later, the place behind the last one if none was. Creation times never
-/// fall along a log.
-fn since(
+/// Returns the first record in `first..=last` that was created at or after `created_ms`, or the position after `last`
+/// if there is none. Uses binary search, because creation times never decrease along the log.
+fn first_record_since(
     created_ms: u64,
     first: SequenceNumber,
     last: SequenceNumber,
@@ -114,15 +117,16 @@ fn since(
 
 fn record_at(sequence: SequenceNumber, state: &ReadState, rows: &dyn ReadRows) -> Result<ChangeRecord, ReadError> {
     let mut found = None;
-    each(sequence, sequence, state, rows, &mut |record, _| {
+    for_each_record(sequence, sequence, state, rows, &mut |record, _| {
         found = Some(record);
         Ok(ControlFlow::Break(()))
     })?;
     found.ok_or_else(|| ReadError::damaged("change log", "a record is missing"))
 }
 
-/// Visits the records of a stretch in order, with the sizes of their stored forms. None may be missing.
-fn each(
+/// Calls `visit` with each record in `first..=last`, in order, and its stored size in bytes. Fails if the sequence
+/// numbers have a gap.
+fn for_each_record(
     first: SequenceNumber,
     last: SequenceNumber,
     state: &ReadState,
@@ -147,40 +151,43 @@ fn records(read: &ReadShard, state: &ReadState, rows: &dyn ReadRows) -> Answer<S
     if read.from < shard.starting {
         return Ok(Err(Refusal::Trimmed));
     }
-    // The description stays when the table goes.
+    // The table description is still available after the table is deleted.
     let table = state.description.as_deref();
     let Some((table, view)) = table.and_then(|table| Some((table, table.stream_labelled(read.stream)?.view))) else {
         return Ok(Err(Refusal::NoSuchShard));
     };
     let last = state.last_of(shard);
-    let (mut shown, mut next) = (Vec::new(), read.from);
-    let (mut shown_bytes, mut scanned_bytes) = (0, 0);
+    let (mut page, mut next) = (Vec::new(), read.from);
+    let (mut page_bytes, mut scanned_bytes) = (0, 0);
     let records_max = read.records_max.clamp(1, RECORDS_MAX) as usize;
     if read.from <= last {
-        each(read.from, last, state, rows, &mut |record, stored_bytes| {
+        for_each_record(read.from, last, state, rows, &mut |record, stored_bytes| {
             let record = stream_record(record, &table.key, view)?;
             scanned_bytes += stored_bytes;
-            shown_bytes += record.size_bytes;
-            if !shown.is_empty() && shown_bytes > RECORDS_BYTES_MAX {
+            page_bytes += record.size_bytes;
+            if !page.is_empty() && page_bytes > RECORDS_BYTES_MAX {
                 return Ok(ControlFlow::Break(()));
             }
             next = record.sequence.next();
-            shown.push(record);
-            let is_full = shown.len() >= records_max || scanned_bytes >= SCANNED_BYTES_MAX;
+            page.push(record);
+            let is_full = page.len() >= records_max || scanned_bytes >= SCANNED_BYTES_MAX;
             Ok(if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
-        if shown.is_empty() {
+        if page.is_empty() {
             return Err(ReadError::damaged("change log", "a record is missing"));
         }
     }
     let is_end = shard.closed.is_some() && next > last;
-    Ok(Ok(ShardRecords { records: shown, next: (!is_end).then_some(next) }))
+    Ok(Ok(ShardRecords { records: page, next: (!is_end).then_some(next) }))
 }
 
 fn stream_record(record: ChangeRecord, key: &KeySchema, view: StreamView) -> Result<StreamRecord, ReadError> {
     let ChangeRecord { sequence, kind, by, created_ms, old_image, new_image, .. } = record;
     let image = new_image.as_ref().or(old_image.as_ref());
-    let keys = keys_of(image.ok_or_else(|| ReadError::damaged("change record", "it has no image"))?, key)?;
+    let keys = keys_of(
+        image.ok_or_else(|| ReadError::damaged("change record", "it has neither an old nor a new image"))?,
+        key,
+    )?;
     let (shows_old, shows_new) = match view {
         StreamView::KeysOnly => (false, false),
         StreamView::NewImage => (false, true),
@@ -195,7 +202,7 @@ fn stream_record(record: ChangeRecord, key: &KeySchema, view: StreamView) -> Res
     Ok(StreamRecord { sequence, kind, by, created_ms, keys, old_image, new_image, size_bytes })
 }
 
-/// The key's attributes of an item.
+/// Returns the key attributes of the encoded item `image`, in the item encoding.
 fn keys_of(image: &Bytes, key: &KeySchema) -> Result<Bytes, RowError> {
     let mut item = Item::new();
     for attribute in [Some(&key.hash), key.range.as_ref()].into_iter().flatten() {

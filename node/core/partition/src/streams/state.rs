@@ -1,25 +1,27 @@
-//! Shards of streams in a partition's state: opened and closed by the table's description, rolled and dropped by command.
+//! The stream shards in a partition's state. A new table description opens and closes shards. A maintenance command
+//! rolls them over and drops them.
 //!
-//! Guarantees: a stream has at most one open shard here; a shard is closed and its child opened in one step; the records of a
-//! shard that is listed are all kept.
+//! Guarantees: a stream has at most one open shard per partition. Closing a shard and opening its child is one atomic
+//! step. All records of a listed shard are retained.
 
 use super::KeepStreams;
 use crate::{
     command::Write,
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{Applying, Part, PartChange, Split, number, stored},
+    parts::{ApplyContext, Part, PartChange, Split, number, stored},
     rows::ReadError,
     state::{PartitionState, Progress},
 };
 use serde::{Deserialize, Serialize};
 use stator_catalog::{StreamLabel, TableDescription};
-use stator_changelog::{Closed, Lineage, SequenceNumber, Shard, ShardId};
+use stator_changelog::{Lineage, SequenceNumber, Shard, ShardClose, ShardId};
 use stator_format::first_version;
 use stator_item::PartitionId;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The default quota for the records that one partition keeps for its streams. At the quota its writes are throttled.
+/// The default quota in bytes for the stream records that one partition retains. Writes are throttled once it is
+/// reached.
 pub const STREAM_BYTES_MAX: u64 = 16 << 30;
 
 /// The streams that have shards in a partition.
@@ -29,23 +31,24 @@ pub struct Streams(Arc<BTreeMap<StreamLabel, Lineage>>);
 #[derive(Serialize, Deserialize)]
 struct StoredLineage(Lineage);
 
-first_version!(1, StoredLineage => "lineage of shards");
+first_version!(1, StoredLineage => "shard lineage");
 
 impl Write for KeepStreams {
-    /// What is due is seen when it is applied.
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
+    /// Only checks whether any shard is due. The shards to roll over or drop are selected when the entry is applied.
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let is_anything_due = reading.state().are_streams_due(self.roll_before_ms, self.drop_before_ms);
-        Ok(turn.done(Ok(is_anything_due.then_some(PartChange::Streams(*self)))))
+        Ok(ctx.done(Ok(is_anything_due.then_some(PartChange::Streams(*self)))))
     }
 }
 
 impl PartitionState {
-    /// Whether a stream has shards here.
+    /// Returns whether any stream has shards in this partition.
     pub fn has_streams(&self) -> bool {
         !self.parts.streams.0.is_empty()
     }
 
-    /// Whether a shard with records was opened before the one millisecond, or one closed before the other.
+    /// Returns whether an open shard with records was opened before `roll_before_ms`, or any shard was closed before
+    /// `drop_before_ms`.
     pub fn are_streams_due(&self, roll_before_ms: u64, drop_before_ms: u64) -> bool {
         let is_due = |shard: &Shard| match shard.closed {
             Some(closed) => closed.at_ms < drop_before_ms,
@@ -55,13 +58,15 @@ impl PartitionState {
     }
 }
 
-/// Bytes of the records in a partition's listed shards, up to about 2 MiB too many for each stream.
+/// Returns the size in bytes of the records in the partition's listed shards. Overestimates by up to about 2 MiB per
+/// stream.
 pub fn stream_bytes(state: &PartitionState) -> u64 {
     let log = state.change_log();
     state.parts.streams.ranges(state.last_change()).map(|(first, last)| log.bytes_between(first, last)).sum()
 }
 
-/// The bytes that count against the stream quota: none unless a stream is enabled, as only then writes add to them.
+/// Returns the bytes that count against the stream quota. This is 0 if no stream is enabled, because writes then add no
+/// stream records.
 pub fn stream_quota_used(state: &PartitionState) -> u64 {
     let is_open = |lineage: &Lineage| lineage.shards().last().is_some_and(|shard| shard.closed.is_none());
     if state.parts.streams.0.values().any(is_open) { stream_bytes(state) } else { 0 }
@@ -77,7 +82,8 @@ impl Streams {
         self.0.get(&stream)
     }
 
-    /// The first and last record of each stream that has any. A shard starts right after its parent.
+    /// Returns the first and last sequence number of each stream that has records. Each range is contiguous, because a
+    /// shard starts right after its parent.
     pub(crate) fn ranges(&self, last_change: SequenceNumber) -> impl Iterator<Item = (SequenceNumber, SequenceNumber)> {
         self.0.values().filter_map(move |lineage| {
             let first = lineage.shards().first()?.starting;
@@ -86,14 +92,14 @@ impl Streams {
         })
     }
 
-    fn close_stream(&mut self, label: StreamLabel, at: &mut Applying<'_>) {
+    fn close_stream(&mut self, label: StreamLabel, at: &mut ApplyContext<'_>) {
         let Some(mut lineage) = self.0.get(&label).cloned() else { return };
         if close_open_shards(&mut lineage, at.progress.last_change, at.now_ms) {
             self.put(label, lineage, at);
         }
     }
 
-    fn put(&mut self, label: StreamLabel, lineage: Lineage, at: &mut Applying<'_>) {
+    fn put(&mut self, label: StreamLabel, lineage: Lineage, at: &mut ApplyContext<'_>) {
         at.put(tag::STREAM, &label.0.to_be_bytes(), &StoredLineage(lineage.clone()));
         Arc::make_mut(&mut self.0).insert(label, lineage);
     }
@@ -116,8 +122,9 @@ impl Part for Streams {
         self.clone()
     }
 
-    /// Rolls what was opened before the one millisecond and has records, drops what was closed before the other.
-    fn apply(&mut self, KeepStreams { roll_before_ms, drop_before_ms }: KeepStreams, at: &mut Applying<'_>) {
+    /// Rolls over the non-empty shards opened before `roll_before_ms`, and drops the shards closed before
+    /// `drop_before_ms`.
+    fn apply(&mut self, KeepStreams { roll_before_ms, drop_before_ms }: KeepStreams, at: &mut ApplyContext<'_>) {
         let streams = self.0.clone();
         for (label, before) in streams.iter() {
             let mut lineage = before.clone();
@@ -135,7 +142,7 @@ impl Part for Streams {
         }
     }
 
-    fn follow(&mut self, table: &TableDescription, _is_first: bool, at: &mut Applying<'_>) {
+    fn apply_description(&mut self, table: &TableDescription, _is_first: bool, at: &mut ApplyContext<'_>) {
         if table.id != at.progress.table {
             return;
         }
@@ -150,64 +157,67 @@ impl Part for Streams {
         }
     }
 
-    /// Nothing more comes into the streams. What is in them is still read.
-    fn close(&mut self, at: &mut Applying<'_>) {
+    /// Closes all open shards when the table is deleted. Their records stay readable.
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         let labels: Vec<StreamLabel> = self.0.keys().copied().collect();
         labels.into_iter().for_each(|label| self.close_stream(label, at));
     }
 
-    /// The last record that no listed shard needs.
-    fn passed(&self) -> Option<SequenceNumber> {
+    /// Returns the sequence number up to which the change log may be trimmed, because no retained shard contains those
+    /// records.
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         let starting = self.0.values().filter_map(|lineage| lineage.shards().first()).map(|shard| shard.starting);
         starting.min().map(|starting| SequenceNumber(starting.0.saturating_sub(1)))
     }
 
-    /// Each open shard is the parent of one in either half. It is closed with the partition that is split, which keeps its records.
+    /// On a partition split, gives each open shard a child in both new partitions. The parent shard is closed with the
+    /// old partition, which keeps the parent's records.
     fn split(&self, at: &Split) -> (Streams, Streams) {
         let half = |partition: PartitionId| {
-            let begun = |lineage: &Lineage| {
-                let mut begun = Lineage::default();
+            let child_lineage = |lineage: &Lineage| {
+                let mut children = Lineage::default();
                 for parent in open_shards(lineage).take(1) {
                     let (id, starting) = (shard_id(partition, at.now_ms), at.progress.last_change.next());
-                    begun.open_child(id, parent.id, starting).expect("a new partition has no shards");
+                    children.open_child(id, parent.id, starting).expect("a new partition has no shards yet");
                 }
-                begun
+                children
             };
-            Streams(Arc::new(self.0.iter().map(|(label, lineage)| (*label, begun(lineage))).collect()))
+            Streams(Arc::new(self.0.iter().map(|(label, lineage)| (*label, child_lineage(lineage))).collect()))
         };
         (half(at.partitions.0), half(at.partitions.1))
     }
 }
 
-/// Whether there were any.
+/// Closes all open shards in `lineage`, the shards of one stream. Returns whether any were open.
 fn close_open_shards(lineage: &mut Lineage, ending: SequenceNumber, now_ms: u64) -> bool {
     let open: Vec<ShardId> = open_shards(lineage).map(|shard| shard.id).collect();
     for shard in &open {
-        let closed = Closed { ending, at_ms: now_ms };
-        lineage.split(*shard, closed, &[]).expect("an open shard ends behind its last record");
+        let closed = ShardClose { ending, at_ms: now_ms };
+        lineage.split(*shard, closed, &[]).expect("the last change record is a valid end for an open shard");
     }
     !open.is_empty()
 }
 
-fn roll(shard: &Shard, at: &Applying<'_>, lineage: &mut Lineage) {
+fn roll(shard: &Shard, at: &ApplyContext<'_>, lineage: &mut Lineage) {
     let ending = at.progress.last_change;
-    // Behind its parent, though the parent be of this millisecond.
+    // The child's id must sort after its parent's, even if the parent was opened in the same millisecond.
     let child = (shard_id(at.partition, at.now_ms.max(shard.id.created_ms + 1)), ending.next());
-    let closed = Closed { ending, at_ms: at.now_ms };
-    lineage.split(shard.id, closed, &[child]).expect("a child begins behind its parent's last record");
+    let closed = ShardClose { ending, at_ms: at.now_ms };
+    lineage.split(shard.id, closed, &[child]).expect("the child shard starts after its parent's last record");
 }
 
 fn open_shards(lineage: &Lineage) -> impl Iterator<Item = &Shard> {
     lineage.shards().iter().filter(|shard| shard.closed.is_none())
 }
 
-/// Shards of one partition differ by time, those of one millisecond by their partition.
+/// Builds a shard id. It is unique because shards of one partition differ in creation time, and shards created in the
+/// same millisecond differ in partition.
 pub(crate) fn shard_id(partition: PartitionId, created_ms: u64) -> ShardId {
     ShardId { created_ms, tail: shard_tail(partition) }
 }
 
-/// What the ids of a partition's shards end with: a shard is looked for where it says it is.
+/// Returns the suffix of the partition's shard ids. The suffix identifies the partition that holds a shard.
 pub fn shard_tail(partition: PartitionId) -> u32 {
-    // A cluster would have to make a million partitions a day for ten years to use a tail again.
+    // Truncating is safe: a cluster would have to create a million partitions a day for ten years to reuse a suffix.
     partition.0 as u32
 }

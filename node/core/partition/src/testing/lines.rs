@@ -1,8 +1,9 @@
-//! Commands and outcomes as lines of text.
+//! A one-line text syntax for commands and their expected outcomes in tests.
 //!
-//! `put a=1 n=5 if attribute_not_exists(a) returns ALL_OLD -> ok ...`: attributes are `name=number`, `name=text` or `name=[1,2]`; an update's
-//! expression stands after the key; in expressions `:5` is the number and `:x` the text. What follows `->` is told in the order
-//! `ok` or `refuse`, attributes answered, what was logged.
+//! Example: `put a=1 n=5 if attribute_not_exists(a) returns ALL_OLD -> ok ...`. Attributes are `name=number`,
+//! `name=text` or `name=[1,2]`. An update's expression follows the key. In expressions, `:5` is the number 5 and `:x`
+//! is the string "x". The expected outcome follows `->`: first `ok` or `refuse`, then the returned attributes, then the
+//! change records.
 
 use super::Leader;
 use crate::{
@@ -33,35 +34,37 @@ fn show_value(value: &Value) -> String {
     }
 }
 
-/// `a=1 n=5`.
+/// Parses an item such as `a=1 n=5`.
 pub(crate) fn item(text: &str) -> Item {
     text.split_whitespace()
-        .map(|attribute| attribute.split_once('=').unwrap_or_else(|| panic!("{attribute} is no attribute")))
+        .map(|attribute| {
+            attribute.split_once('=').unwrap_or_else(|| panic!("{attribute} is not of the form name=value"))
+        })
         .map(|(name, text)| (name.to_owned(), value(text)))
         .collect()
 }
 
 pub(crate) fn show_item(encoded: &[u8]) -> String {
-    let item = row::decode_item(encoded).expect("an item is answered");
+    let item = row::decode_item(encoded).expect("the returned item decodes");
     let shown: Vec<String> = item.iter().map(|(name, value)| format!("{name}={}", show_value(value))).collect();
     shown.join(" ")
 }
 
-/// Every `:word` of an expression stands for what it says.
-fn substitutes(expression: &str) -> BTreeMap<String, Value> {
+/// Returns the values of an expression's placeholders. Each `:word` is parsed as a literal, so `:5` is the number 5.
+fn placeholder_values(expression: &str) -> BTreeMap<String, Value> {
     let words = expression.split(|c: char| !(c.is_ascii_alphanumeric() || c == ':' || c == '_'));
     let placeholders = words.filter(|word| word.starts_with(':'));
     placeholders.map(|placeholder| (placeholder.to_owned(), value(&placeholder[1..]))).collect()
 }
 
 pub(crate) fn condition(text: &str) -> Condition {
-    let (names, values) = (BTreeMap::new(), substitutes(text));
-    Condition::parse(text, Kind::Condition, &Placeholders::new(&names, &values)).expect("a condition")
+    let (names, values) = (BTreeMap::new(), placeholder_values(text));
+    Condition::parse(text, Kind::Condition, &Placeholders::new(&names, &values)).expect("the condition parses")
 }
 
 fn update(text: &str) -> Update {
-    let (names, values) = (BTreeMap::new(), substitutes(text));
-    Update::parse(text, &Placeholders::new(&names, &values)).expect("an update")
+    let (names, values) = (BTreeMap::new(), placeholder_values(text));
+    Update::parse(text, &Placeholders::new(&names, &values)).expect("the update expression parses")
 }
 
 fn key(item: &Item) -> Key {
@@ -69,7 +72,7 @@ fn key(item: &Item) -> Key {
     Key { hash: part("a").expect("every command has a key"), range: part("r") }
 }
 
-/// Takes `if CONDITION` and `returns WHAT` off the end of a command.
+/// Splits the optional `if CONDITION` and `returns RETURN_VALUES` clauses off the end of a command.
 fn options(text: &str) -> (&str, WriteOptions) {
     let mut options = WriteOptions::default();
     let mut rest = text;
@@ -80,7 +83,7 @@ fn options(text: &str) -> (&str, WriteOptions) {
             "ALL_NEW" => Returns::AllNew,
             "UPDATED_OLD" => Returns::UpdatedOld,
             "UPDATED_NEW" => Returns::UpdatedNew,
-            other => panic!("{other} cannot be returned"),
+            other => panic!("{other} is not a supported return value option"),
         };
     }
     if let Some((before, text)) = rest.split_once(" if ") {
@@ -91,7 +94,7 @@ fn options(text: &str) -> (&str, WriteOptions) {
     (rest, options)
 }
 
-/// The command of a line.
+/// Parses a line such as `put a=1 n=5` into a command.
 pub(crate) fn command(line: &str) -> Command {
     let (verb, text) = line.trim().split_once(' ').expect("a command has a key");
     let (text, options) = options(text);
@@ -114,10 +117,10 @@ pub(crate) fn command(line: &str) -> Command {
             let (names, values) = (BTreeMap::new(), BTreeMap::new());
             let placeholders = Placeholders::new(&names, &values);
             let projection = (!projection.is_empty())
-                .then(|| Projection::parse(projection.trim(), &placeholders).expect("a projection"));
+                .then(|| Projection::parse(projection.trim(), &placeholders).expect("the projection parses"));
             Command::Get(Get { key: key(&item(attributes)), projection })
         }
-        other => panic!("{other} is no command"),
+        other => panic!("unknown command {other}"),
     }
 }
 
@@ -126,7 +129,7 @@ fn show_reply(reply: &Result<Reply, Refusal>) -> String {
         Ok(Reply::Written(written)) => {
             written.attributes.as_ref().map_or_else(|| "ok".to_owned(), |shown| format!("ok {}", show_item(shown)))
         }
-        Ok(Reply::Got(got)) => got.item.as_ref().map_or_else(|| "nothing".to_owned(), |item| show_item(item)),
+        Ok(Reply::Get(got)) => got.item.as_ref().map_or_else(|| "nothing".to_owned(), |item| show_item(item)),
         Ok(other) => format!("{other:?}"),
         Err(Refusal::ConditionFailed { old_item: None }) => "refuse ConditionFailed".to_owned(),
         Err(Refusal::ConditionFailed { old_item: Some(item) }) => format!("refuse ConditionFailed {}", show_item(item)),
@@ -134,10 +137,10 @@ fn show_reply(reply: &Result<Reply, Refusal>) -> String {
     }
 }
 
-/// `log modify n: 5 => 7`.
+/// Formats a change record, for example as `log modify n: 5 => 7`.
 fn show_change(record: &ChangeRecord) -> String {
     let image = |image: &Option<bytes::Bytes>| {
-        image.as_ref().map(|image| row::decode_item(image).expect("an image is an item")).unwrap_or_default()
+        image.as_ref().map(|image| row::decode_item(image).expect("the image decodes as an item")).unwrap_or_default()
     };
     let (old, new) = (image(&record.old_image), image(&record.new_image));
     let mut shown = format!(" log {}", format!("{:?}", record.kind).to_lowercase());
@@ -151,7 +154,7 @@ fn show_change(record: &ChangeRecord) -> String {
     shown
 }
 
-/// What one line does: its reply, then the change records that it left.
+/// Executes one line. Returns the formatted reply, followed by the change records that the command produced.
 fn run(leader: &mut Leader, line: &str) -> String {
     let command = command(line);
     if !command.is_write() {
@@ -160,16 +163,16 @@ fn run(leader: &mut Leader, line: &str) -> String {
     let before = leader.replica.store.family(FamilyKind::Changes).count();
     let mut shown = show_reply(&leader.write(&command));
     for (key, stored) in leader.replica.store.family(FamilyKind::Changes).skip(before) {
-        let sequence = change_sequence(key).expect("a change's key ends with its number");
-        shown += &show_change(&decode_record(sequence, stored).expect("a record is stored"));
+        let sequence = change_sequence(key).expect("a change record's key ends with its sequence number");
+        shown += &show_change(&decode_record(sequence, stored).expect("the stored change record decodes"));
     }
     shown
 }
 
-/// Runs each line on one partition and compares what it does with what stands behind its arrow.
+/// Executes each line on the partition and asserts that the outcome matches the text after `->`.
 pub(crate) fn check_partition(leader: &mut Leader, lines: &str) {
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
-        let (command, expected) = line.split_once("->").unwrap_or_else(|| panic!("nothing is expected of {line}"));
+        let (command, expected) = line.split_once("->").unwrap_or_else(|| panic!("no expected outcome in {line}"));
         let expected = expected.split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(run(leader, command.trim()), expected, "{line}");
     }

@@ -1,66 +1,68 @@
-//! A token bucket that may go into debt, in integers: the same on every run of a seed.
+//! A token bucket that may go into debt. It uses integer arithmetic, so that simulation runs are deterministic.
 
 use super::{COMMAND_UNITS_MAX, TOKENS_COUNT};
 use crate::capacity::Units;
 use stator_mutants::Mutant;
 use std::time::Duration;
 
-/// Grains of a unit: so many that a bucket of one unit a second earns one in each nanosecond.
-const UNIT_GRAINS: u64 = 1_000_000_000;
-const HALF_GRAINS: u64 = UNIT_GRAINS / 2;
+/// Nano-units per capacity unit. At one unit per second, a bucket gains exactly one nano-unit per nanosecond.
+const NANO_UNITS_PER_UNIT: u64 = 1_000_000_000;
+const NANO_UNITS_PER_HALF_UNIT: u64 = NANO_UNITS_PER_UNIT / 2;
 
-/// Grains that are earned in a second.
+/// A refill rate in nano-units per second.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Grains(pub u64);
+pub(super) struct Rate(pub u64);
 
-impl Grains {
-    /// The part of so many units that belongs to so many of all tokens.
-    pub fn per_second(units: u64, tokens_count: u128) -> Grains {
-        debug_assert!(tokens_count <= TOKENS_COUNT, "more than all tokens");
-        // 32 bits of units, 30 of grains and 33 of tokens.
+impl Rate {
+    /// Returns the share of `units` per second for a hash range of `tokens_count` partition key tokens, out of the
+    /// whole hash space.
+    pub fn per_second(units: u64, tokens_count: u128) -> Rate {
+        debug_assert!(tokens_count <= TOKENS_COUNT, "the token count exceeds the hash space");
+        // The product fits in 128 bits: 32 for the units, 30 for the nano-unit factor and 33 for the tokens.
         let units = u128::from(units.min(u64::from(u32::MAX)));
-        let grains = units * u128::from(UNIT_GRAINS) * (tokens_count >> 32) / (TOKENS_COUNT >> 32);
-        // Never nothing: whoever is refused would be refused for ever.
-        Grains(u64::try_from(grains).unwrap_or(u64::MAX).max(1))
+        let nano_units = units * u128::from(NANO_UNITS_PER_UNIT) * (tokens_count >> 32) / (TOKENS_COUNT >> 32);
+        // The rate is at least 1, because a bucket that never refills would throttle forever.
+        Rate(u64::try_from(nano_units).unwrap_or(u64::MAX).max(1))
     }
 
-    /// The rate of so many tokens, where it is that of others now.
-    pub fn scaled(self, tokens_count: u128, of: u128) -> Grains {
-        let grains = u128::from(self.0) * (tokens_count >> 32) / (of >> 32).max(1);
-        Grains(u64::try_from(grains).unwrap_or(u64::MAX))
+    /// Returns this rate multiplied by `tokens_count / of`.
+    pub fn scaled(self, tokens_count: u128, previous_count: u128) -> Rate {
+        let nano_units = u128::from(self.0) * (tokens_count >> 32) / (previous_count >> 32).max(1);
+        Rate(u64::try_from(nano_units).unwrap_or(u64::MAX))
     }
 }
 
-/// What is left of a capacity.
+/// A token bucket that holds the remaining capacity in nano-units.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Bucket {
-    /// Grains; below nothing, they were consumed before they were earned.
+    /// The balance in nano-units. Negative if the bucket is in debt.
     level: i64,
-    rate: Grains,
-    most: i64,
-    /// Everything is earned up to here.
-    at: Duration,
+    rate: Rate,
+    level_max: i64,
+    /// The time of the last refill.
+    refilled_at: Duration,
 }
 
 impl Bucket {
-    /// One with the grains of a second, and nothing saved.
-    pub fn new(rate: Grains, now: Duration) -> Bucket {
+    /// Creates a bucket that holds one second of `rate` and no burst savings.
+    pub fn new(rate: Rate, now: Duration) -> Bucket {
         let second = signed(rate.0);
-        Bucket { level: second, rate, most: second, at: now }
+        Bucket { level: second, rate, level_max: second, refilled_at: now }
     }
 
-    /// Earns, at the rate that was, what came in until now; from now on another rate may hold, and another bound.
-    pub fn turn(&mut self, rate: Grains, seconds_most: u64, now: Duration) {
-        let nanos = now.saturating_sub(self.at).as_nanos();
-        let earned = u128::from(self.rate.0).saturating_mul(nanos) / u128::from(UNIT_GRAINS);
-        self.level = self.level.saturating_add(i64::try_from(earned).unwrap_or(i64::MAX)).min(self.most);
-        self.at = self.at.max(now);
+    /// Refills the bucket up to `now` at the previous rate. Then switches to `rate` and caps the balance at
+    /// `burst_seconds` seconds of that rate.
+    pub fn refill(&mut self, rate: Rate, burst_seconds: u64, now: Duration) {
+        let nanos = now.saturating_sub(self.refilled_at).as_nanos();
+        let earned = u128::from(self.rate.0).saturating_mul(nanos) / u128::from(NANO_UNITS_PER_UNIT);
+        self.level = self.level.saturating_add(i64::try_from(earned).unwrap_or(i64::MAX)).min(self.level_max);
+        self.refilled_at = self.refilled_at.max(now);
         self.rate = rate;
-        self.most = signed(rate.0.saturating_mul(seconds_most));
-        self.level = self.level.min(self.most);
+        self.level_max = signed(rate.0.saturating_mul(burst_seconds));
+        self.level = self.level.min(self.level_max);
     }
 
-    pub fn rate(&self) -> Grains {
+    pub fn rate(&self) -> Rate {
         self.rate
     }
 
@@ -68,43 +70,45 @@ impl Bucket {
         self.level > 0
     }
 
-    /// For how long nothing may be taken.
+    /// Returns the time until the balance is positive again.
     pub fn opens_in(&self) -> Duration {
         if self.is_open() {
             return Duration::ZERO;
         }
         let missing = u128::from(self.debt()) + 1;
-        let nanos = (missing * u128::from(UNIT_GRAINS)).div_ceil(u128::from(self.rate.0));
+        let nanos = (missing * u128::from(NANO_UNITS_PER_UNIT)).div_ceil(u128::from(self.rate.0));
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// Grains that are missing.
+    /// Returns the debt in nano-units, or 0 if the balance is not negative.
     pub fn debt(&self) -> u64 {
         self.level.min(0).unsigned_abs()
     }
 
     pub fn take(&mut self, units: Units) {
-        let grains = signed(units.halves().saturating_mul(HALF_GRAINS));
-        // What is in flight together may cost more than any one command: not for ever.
-        let least = signed(COMMAND_UNITS_MAX.halves() * HALF_GRAINS).max(self.most).saturating_neg();
-        self.level = self.level.saturating_sub(grains).max(least);
+        let nano_units = signed(units.halves().saturating_mul(NANO_UNITS_PER_HALF_UNIT));
+        // Cap the debt, because concurrent commands together can cost more than any single one and would block the
+        // bucket for too long.
+        let level_min =
+            signed(COMMAND_UNITS_MAX.halves() * NANO_UNITS_PER_HALF_UNIT).max(self.level_max).saturating_neg();
+        self.level = self.level.saturating_sub(nano_units).max(level_min);
     }
 
-    /// Gives away what is wanted, but keeps the grains of a second.
-    pub fn lend(&mut self, wanted: u64) -> u64 {
+    /// Removes and returns up to `wanted` nano-units, but keeps one second of the bucket's own rate.
+    pub fn grant(&mut self, wanted: u64) -> u64 {
         let spare = self.level.saturating_sub(signed(self.rate.0)).max(0).unsigned_abs();
-        let lent = spare.min(wanted);
-        if !stator_mutants::is(Mutant::LendAndKeep) {
-            self.level = self.level.saturating_sub(signed(lent));
+        let granted = spare.min(wanted);
+        if !stator_mutants::is(Mutant::GrantAndKeepCapacity) {
+            self.level = self.level.saturating_sub(signed(granted));
         }
-        lent
+        granted
     }
 
-    pub fn give(&mut self, grains: u64) {
-        self.level = self.level.saturating_add(signed(grains)).min(self.most);
+    pub fn deposit(&mut self, nano_units: u64) {
+        self.level = self.level.saturating_add(signed(nano_units)).min(self.level_max);
     }
 }
 
-fn signed(grains: u64) -> i64 {
-    i64::try_from(grains).unwrap_or(i64::MAX)
+fn signed(nano_units: u64) -> i64 {
+    i64::try_from(nano_units).unwrap_or(i64::MAX)
 }

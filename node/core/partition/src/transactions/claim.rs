@@ -1,5 +1,5 @@
-//! A request token's claim: an item of [`SystemTable::RequestTokens`] that says what is asked for under the token, wherever its
-//! transaction lies.
+//! Claims of request tokens. A claim is an item in [`SystemTable::RequestTokens`] that binds a token to one request,
+//! regardless of which partitions the transaction uses.
 
 use super::{REQUEST_AGE_MS_MAX, RequestToken, TransactionId};
 use crate::{
@@ -14,11 +14,12 @@ use stator_item::{
     row::{decode_item, item_encoding},
 };
 
-/// How much longer than the token of a decided transaction its claim stands, in milliseconds: a claim is made before the decision,
-/// and by another node's clock. Requests have seconds, and clocks that are a minute apart are broken.
-const LONGER_MS: u64 = 60_000;
+/// Extra time in milliseconds that the claim on a request token is kept beyond the token's retention. It covers the
+/// time from the claim to the transaction's decision (seconds) and the clock skew between nodes (a minute would mean a
+/// broken clock).
+const CLAIM_MARGIN_MS: u64 = 60_000;
 
-/// The attribute with the hash of what is asked for.
+/// The attribute that holds the hash of the request.
 const PAYLOAD: &str = "p";
 /// The attributes with the fields of [`ClaimedTables`].
 const HOME: &str = "home";
@@ -29,20 +30,22 @@ const HOME_RECREATED: &str = "The table of the first item was deleted and create
                               was first used. The earlier request may have been applied to the other tables: read \
                               their items before you send it with a new token";
 
-/// The tables of a transaction that has more than one. Only the home's table remembers that the request committed, so
-/// a retry must not reach a new table of that name while one of the other tables is still the same.
+/// The tables of a transaction that spans several tables. Only the first item's table (the home table) records that the
+/// request committed. A retry must therefore not reach a recreated home table while one of the other tables is still
+/// the original.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimedTables {
     home: TableId,
-    /// The lowest and highest id. A table that is created later has a higher id than all before it.
+    /// The lowest table id. Ids increase with creation time, so this is the oldest table.
     oldest: TableId,
     newest: TableId,
-    /// The number of the transaction that made the claim.
+    /// The `number` in the id of the transaction that claimed the request token.
     attempt: u128,
 }
 
 impl ClaimedTables {
-    /// `None` if all `tables` are the home's table.
+    /// Summarizes the tables of a transaction. Returns `None` if all `tables` equal `home`, the table of the first
+    /// item.
     pub fn of(
         transaction: TransactionId,
         home: TableId,
@@ -54,8 +57,9 @@ impl ClaimedTables {
 }
 
 impl RequestToken {
-    /// The write that claims the token. Its condition fails if another request has used the token lately, or the same
-    /// request with another home table: [`claim_refusal`](RequestToken::claim_refusal) tells which.
+    /// Returns the conditional put that claims (reserves) the request token. The condition fails if a different request
+    /// used the token recently, or if the same request used it when the table of its first item had a different id.
+    /// [`claim_refusal`](RequestToken::claim_refusal) distinguishes the two.
     pub fn claim(&self, tables: Option<ClaimedTables>, now_ms: u64) -> Put {
         let is_missing = |name: &str| Condition::test(Test::NotExists(Path::attribute(name)));
         let mut is_same = compare(PAYLOAD, Comparator::Equal, binary(self.payload));
@@ -64,18 +68,19 @@ impl RequestToken {
             let are_all_new = compare(NEWEST, Comparator::Less, number(oldest.0));
             is_same = is_same.and(is_missing(HOME).or(has_same_home).or(are_all_new));
         }
-        // It may have expired and still be there.
-        let is_over = compare(SystemTable::EXPIRES, Comparator::Less, number(now_ms / 1_000));
-        self.put_claim(tables, now_ms, is_missing(SystemTable::HASH).or(is_same).or(is_over))
+        // An expired request token claim may not have been deleted yet, so treat it as absent.
+        let is_expired = compare(SystemTable::EXPIRES, Comparator::Less, number(now_ms / 1_000));
+        self.put_claim(tables, now_ms, is_missing(SystemTable::HASH).or(is_same).or(is_expired))
     }
 
-    /// The write that removes the tables from the claim, unless another attempt has claimed the token since. Only for
-    /// a first attempt that had no effect.
+    /// Returns the conditional put that removes the table ids from the request token's claim, unless another attempt
+    /// has claimed the token since. Use it only after a first attempt that had no effect.
     pub fn reset_claim(&self, tables: ClaimedTables, now_ms: u64) -> Put {
         self.put_claim(None, now_ms, compare(ATTEMPT, Comparator::Equal, binary(tables.attempt)))
     }
 
-    /// The error for a claim whose condition failed on the encoded item `stored`.
+    /// Returns the error for a failed attempt to claim the request token. `stored` is the existing claim as an encoded
+    /// item.
     pub fn claim_refusal(&self, tables: Option<ClaimedTables>, stored: Option<&[u8]>) -> Refusal {
         let stored = stored.and_then(|item| decode_item(item).ok()).unwrap_or_default();
         let tables = tables.filter(|_| stored.get(PAYLOAD) == Some(&binary(self.payload)));
@@ -90,7 +95,7 @@ impl RequestToken {
     }
 
     fn put_claim(&self, tables: Option<ClaimedTables>, now_ms: u64, condition: Condition) -> Put {
-        let expires_ms = now_ms.saturating_add(REQUEST_AGE_MS_MAX + LONGER_MS);
+        let expires_ms = now_ms.saturating_add(REQUEST_AGE_MS_MAX + CLAIM_MARGIN_MS);
         let mut item = Item::from([
             (SystemTable::HASH.to_owned(), Value::String(self.token.clone())),
             (PAYLOAD.to_owned(), binary(self.payload)),
@@ -127,33 +132,34 @@ fn binary(value: u128) -> Value {
 mod tests {
     use super::*;
 
-    /// What stands under the token after requests of these payloads at these moments; a payload that is refused changes nothing.
-    fn taken(requests: &[(u128, u64)]) -> Vec<bool> {
+    /// Claims one token for each `(payload, now_ms)` in turn and returns whether each claim succeeded. A failed claim
+    /// changes nothing.
+    fn claim_results(requests: &[(u128, u64)]) -> Vec<bool> {
         let mut item = Item::new();
         let claim = |&(payload, now_ms): &(u128, u64)| {
             let put = RequestToken { token: "token".to_owned(), payload }.claim(None, now_ms);
-            let is_taken = put.options.condition.expect("claims are conditional").evaluate(&item);
-            if is_taken {
-                item = decode_item(&put.item).expect("it was just encoded");
+            let is_claimed = put.options.condition.expect("claims are conditional").evaluate(&item);
+            if is_claimed {
+                item = decode_item(&put.item).expect("the claim item decodes");
             }
-            is_taken
+            is_claimed
         };
         requests.iter().map(claim).collect()
     }
 
     #[test]
-    fn a_token_is_its_first_payloads_for_ten_minutes() {
-        let over = REQUEST_AGE_MS_MAX + LONGER_MS + 1_000;
-        assert_eq!(taken(&[(1, 0), (2, 0), (1, 5), (2, REQUEST_AGE_MS_MAX)]), [true, false, true, false]);
-        assert_eq!(taken(&[(1, 0), (2, over), (1, over)]), [true, true, false]);
-        // A repeat that may still be carried out is remembered from then on.
-        assert_eq!(taken(&[(1, 0), (1, over - 5_000), (2, over), (2, 2 * over)]), [true, true, false, true]);
+    fn request_token_is_reserved_for_its_first_request_for_ten_minutes() {
+        let over = REQUEST_AGE_MS_MAX + CLAIM_MARGIN_MS + 1_000;
+        assert_eq!(claim_results(&[(1, 0), (2, 0), (1, 5), (2, REQUEST_AGE_MS_MAX)]), [true, false, true, false]);
+        assert_eq!(claim_results(&[(1, 0), (2, over), (1, over)]), [true, true, false]);
+        // A retry of the same request renews the claim on the request token, because the retry may still be executed.
+        assert_eq!(claim_results(&[(1, 0), (1, over - 5_000), (2, over), (2, 2 * over)]), [true, true, false, true]);
     }
 
     #[test]
-    fn a_claim_expires_in_seconds_as_time_to_live_counts() {
+    fn request_token_claim_stores_its_expiry_in_seconds_as_a_ttl_attribute() {
         let put = RequestToken { token: "token".to_owned(), payload: 1 }.claim(None, 5_000);
-        let expires = decode_item(&put.item).expect("it was just encoded").remove(SystemTable::EXPIRES);
+        let expires = decode_item(&put.item).expect("the claim item decodes").remove(SystemTable::EXPIRES);
         assert_eq!(expires, Some(Value::Number(Number::from_u64(5 + 11 * 60))));
     }
 
@@ -171,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn claim_of_a_retry_fails_if_the_home_table_is_new_and_another_table_is_not() {
+    fn retry_cannot_claim_request_token_if_first_table_was_recreated_but_another_was_not() {
         let first = request(1).claim(tables(1, 8, 9), 0);
         for (payload, home, other, expected) in [
             (1, 8, 9, None),
@@ -191,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn reset_claim_admits_new_tables_and_fails_after_the_claim_of_another_attempt() {
+    fn request_token_claim_can_be_reset_for_new_tables_unless_another_attempt_holds_it() {
         let reset = request(1).reset_claim(tables(1, 8, 9).unwrap(), 0);
         assert!(succeeds_after(&request(1).claim(tables(1, 8, 9), 0), &reset));
         assert!(!succeeds_after(&request(1).claim(tables(2, 8, 9), 0), &reset));

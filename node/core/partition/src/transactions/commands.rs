@@ -1,9 +1,9 @@
-//! What a transaction's coordinator asks of a partition, and what it is answered.
+//! The commands that a transaction coordinator sends to partitions, and their replies.
 
-use super::{Committed, Decision, Place, RequestToken, TransactionId};
+use super::{CommitRecord, Decision, ItemLocation, RequestToken, TransactionId};
 use crate::{
-    command::answered,
-    items::{Delete, Get, Got, Put, UpdateItem, WriteOptions, Written},
+    command::impl_ask,
+    items::{Delete, Get, GetReply, Put, UpdateItem, WriteOptions, WriteReply},
     reply::Refusal,
     throttle::Throttled,
 };
@@ -14,23 +14,30 @@ use stator_expression::{Condition, Path, Test, Update};
 use stator_item::size::{ITEM_BYTES_MAX, item_size_encoded, key_size};
 use stator_item::{Key, Timestamp};
 
-/// `ConditionCheck`: changes nothing, but the item must satisfy the condition at the moment of the transaction.
+/// A `ConditionCheck`. It changes nothing, but the item must satisfy the condition when the transaction commits.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Check {
+    /// The primary key of the item to check.
     pub key: Key,
+    /// The condition, and whether to return the item if the condition fails.
     pub options: WriteOptions,
 }
 
-/// One item of a transaction.
+/// One action of a TransactWriteItems request.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum TransactionWrite {
+    /// A `Put` action, which creates or replaces an item.
     Put(Put),
+    /// An `Update` action, which modifies or creates an item.
     Update(UpdateItem),
+    /// A `Delete` action, which removes an item.
     Delete(Delete),
+    /// A `ConditionCheck` action, which only tests an item.
     Check(Check),
 }
 
 impl TransactionWrite {
+    /// Returns the primary key of the item that the action targets.
     pub fn key(&self) -> &Key {
         match self {
             TransactionWrite::Put(put) => &put.key,
@@ -40,16 +47,18 @@ impl TransactionWrite {
         }
     }
 
-    /// Size of what the request holds of the item, as DynamoDB counts it: all of it in a put, else the key.
+    /// Returns the size in bytes of the item data in the request, as DynamoDB counts it: the whole item for a put,
+    /// otherwise the key.
     pub fn request_bytes(&self) -> usize {
         match self {
-            // A damaged item is found where it is evaluated.
+            // Evaluation reports a corrupt item later, so assume the maximum size here.
             TransactionWrite::Put(put) => item_size_encoded(&put.item).unwrap_or(ITEM_BYTES_MAX),
             other => key_size(other.key()),
         }
     }
 
-    /// At most the size of the item that its evaluation leaves in an intent, or shows in a reason.
+    /// Returns an upper bound on the size in bytes of the item that this write stores in an intent or returns in a
+    /// cancellation reason.
     pub fn outcome_bytes_max(&self) -> usize {
         match self {
             TransactionWrite::Update(_) => ITEM_BYTES_MAX,
@@ -62,7 +71,7 @@ impl TransactionWrite {
         }
     }
 
-    /// The approximate bytes of memory that its expressions hold, which is more than their encoding.
+    /// Returns the approximate memory use of the write's expressions in bytes, which exceeds their encoded size.
     pub fn expression_bytes(&self) -> usize {
         let (options, update) = match self {
             TransactionWrite::Update(item) => (&item.options, item.update.as_ref()),
@@ -73,7 +82,7 @@ impl TransactionWrite {
         options.condition.as_ref().map_or(0, Condition::memory_bytes) + update.map_or(0, Update::memory_bytes)
     }
 
-    /// Says who writes.
+    /// Sets the origin of the write, which its change record reports.
     pub fn set_writer(&mut self, by: ChangedBy) {
         match self {
             TransactionWrite::Put(put) => put.options.by = by,
@@ -84,20 +93,22 @@ impl TransactionWrite {
     }
 }
 
-/// A write with its place.
+/// A transaction's write together with the location of its item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct PlacedWrite {
-    pub place: Place,
+pub struct LocatedWrite {
+    /// The table and token of the item, used for routing.
+    pub location: ItemLocation,
+    /// The action to perform on the item.
     pub write: TransactionWrite,
 }
 
-impl PlacedWrite {
-    /// The read of the same item.
-    pub fn read(&self) -> PlacedGet {
-        PlacedGet { place: self.place, get: Get { key: self.write.key().clone(), projection: None } }
+impl LocatedWrite {
+    /// Returns a read of the whole item that this write targets.
+    pub fn read(&self) -> LocatedGet {
+        LocatedGet { location: self.location, get: Get { key: self.write.key().clone(), projection: None } }
     }
 
-    /// A check of the same item that no item passes. A transaction with it never commits.
+    /// Returns a condition check on the same item that always fails. A transaction that contains it never commits.
     pub fn failing_check(&self) -> TransactionWrite {
         let exists = Condition::test(Test::Exists(Path::attribute("a")));
         let never = exists.and(Condition::test(Test::NotExists(Path::attribute("a"))));
@@ -106,139 +117,163 @@ impl PlacedWrite {
     }
 }
 
-/// A read with its place.
+/// A transaction's read together with the location of its item.
 #[derive(Clone, PartialEq, Debug)]
-pub struct PlacedGet {
-    pub place: Place,
+pub struct LocatedGet {
+    /// The table and token of the item, used for routing.
+    pub location: ItemLocation,
+    /// The key and projection of the read.
     pub get: Get,
 }
 
-/// The writes of a transaction that lie in one partition, with their effects in one entry. It is all of the transaction, or all
-/// that no other partition has prepared: then the entry is its decision, too. `Reply::Transacted`, or `Reply::Decided` if it was
-/// decided before.
+/// Applies a transaction's writes to one partition in a single log entry. Either these are all of its writes, or the
+/// other partitions have prepared the rest and this entry also records the commit. If the transaction was already
+/// decided, the reply is that decision.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TransactOne {
+    /// The writes to items of this partition.
     pub writes: Vec<TransactionWrite>,
+    /// The `ClientRequestToken` and request hash, if the request has a token.
     pub request: Option<RequestToken>,
-    pub elsewhere: Option<Elsewhere>,
+    /// The result of preparing the other partitions, or `None` if the transaction uses only this one.
+    pub others: Option<PreparedParticipants>,
 }
 
-/// What of a transaction its other partitions have prepared.
+/// The combined result of preparing a transaction in all partitions except the one that decides it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Elsewhere {
+pub struct PreparedParticipants {
+    /// The transaction that was prepared.
     pub transaction: TransactionId,
-    /// The highest timestamp of their prepares.
+    /// The highest prepare timestamp of those partitions.
     pub prepared: Timestamp,
-    /// The places of their items, each once.
-    pub participants: Vec<Place>,
+    /// The distinct locations of the prepared items.
+    pub participants: Vec<ItemLocation>,
 }
 
-/// What a `TransactOne` has written.
+/// The result of a successful `TransactOne`.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct TransactedOne {
-    /// The version of everything that the transaction writes.
+pub struct TransactOneResult {
+    /// The commit timestamp, which is the version of every item that the transaction writes.
     pub timestamp: Timestamp,
-    /// For each write, in order.
-    pub written: Vec<Written>,
+    /// The result of each write, in request order.
+    pub written: Vec<WriteReply>,
 }
 
-/// Evaluates the writes that lie in this partition and leaves an intent on each item, or on none. `Reply::Prepared`.
+/// Evaluates a transaction's writes to this partition and adds an intent to every item, or to none if any write fails.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Prepare {
+    /// The transaction to prepare.
     pub transaction: TransactionId,
-    pub home: Place,
+    /// The location of the transaction's first item, whose partition stores the decision.
+    pub home: ItemLocation,
+    /// The writes to items of this partition.
     pub writes: Vec<TransactionWrite>,
-    /// So that the same request, sent again, is told from another one that is in the way.
+    /// The request token, if any. It distinguishes a retry of the same request from a conflicting transaction.
     pub request: Option<RequestToken>,
 }
 
-/// What somebody wants a transaction's decision to be.
+/// The decision that a sender proposes for a transaction.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Verdict {
-    /// The coordinator's alone, when all have prepared.
+    /// Commits the transaction. Only the coordinator proposes this, after all participants have prepared.
     Commit {
-        /// The highest timestamp of all prepares.
+        /// The highest prepare timestamp of all participants.
         prepared: Timestamp,
-        participants: Vec<Place>,
+        /// The distinct locations of the prepared items.
+        participants: Vec<ItemLocation>,
+        /// The request token to record with the commit, if any.
         request: Option<RequestToken>,
     },
+    /// Aborts the transaction. Any node may propose this.
     Abort,
 }
 
-/// Writes the decision, unless there is one. `Reply::Decided`.
+/// Records a transaction's decision unless one exists already. The reply is the decision that is in effect.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Decide {
+    /// The transaction to decide.
     pub transaction: TransactionId,
+    /// The proposed decision.
     pub verdict: Verdict,
 }
 
-/// Makes rows of the transaction's intents in this partition, or takes them away. `Reply::Finished`.
+/// Resolves a transaction's intents in this partition: applies them after a commit, or discards them after an abort.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Finish {
+    /// The transaction whose intents are resolved.
     pub transaction: TransactionId,
-    /// The commit's timestamp; `None`: it was aborted.
+    /// The commit timestamp, or `None` if the transaction was aborted.
     pub committed: Option<Timestamp>,
 }
 
-/// Every participant of these commits has applied its part. At most [`FORGET_AT_ONCE_MAX`](super::FORGET_AT_ONCE_MAX).
+/// Drops the commit records of transactions that every participant has finished.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Forget {
+    /// The finished transactions, at most [`FORGET_AT_ONCE_MAX`](super::FORGET_AT_ONCE_MAX).
     pub transactions: Vec<TransactionId>,
 }
 
-/// Request tokens that were decided before this (wall milliseconds) may be forgotten.
+/// Drops the request tokens of old transactions.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ForgetRequests {
+    /// Tokens of transactions decided before this wall clock time (milliseconds since 1970) may be dropped.
     pub before_ms: u64,
 }
 
-/// A transaction's decision, as it stands. `Reply::Decided` or `Reply::Undecided`.
+/// Reads a transaction's current decision. The reply is `Reply::Decided` or `Reply::Undecided`.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ShowDecision {
+    /// The transaction to look up.
     pub transaction: TransactionId,
 }
 
-/// Reads items of one partition at one moment. `Reply::TransactGot`.
+/// Reads several items of one partition, with their versions, at a single point in time.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct TransactGet {
+    /// The key and projection of each item to read.
     pub gets: Vec<Get>,
-    /// The items themselves were read before.
+    /// Whether to return only item versions. Set in the second round of a transactional read, which checks that the
+    /// items have not changed.
     pub versions_only: bool,
 }
 
-/// What a partition has prepared.
+/// The result of a successful `Prepare` in one partition.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Prepared {
-    /// Above the version of every item.
+pub struct PrepareResult {
+    /// The prepare timestamp, which is later than the current version of every prepared item.
     pub timestamp: Timestamp,
-    /// For each write, in order.
-    pub written: Vec<Written>,
+    /// The result that each write will have if the transaction commits, in request order.
+    pub written: Vec<WriteReply>,
 }
 
-/// Why a write cannot be part of its transaction.
+/// The reason why one write causes its transaction to be cancelled.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum CancellationReason {
-    /// The item as it stands, where asked for.
+    /// The write's condition is false.
     ConditionFailed {
+        /// The current encoded item, if it exists and the request asked for it.
         old_item: Option<Bytes>,
     },
-    /// The same of a PartiQL INSERT: how its failed condition is told. Partitions do not know it.
+    /// A PartiQL INSERT found an existing item. The API layer derives this from a failed condition, and partitions
+    /// never return it.
     Duplicate {
+        /// The current encoded item, if the request asked for it.
         old_item: Option<Bytes>,
     },
-    /// Another transaction's intent stands on the item.
+    /// Another transaction has an intent on the item.
     Conflict,
+    /// The write would exceed the size limit of the item collection.
     CollectionFull,
-    /// The item that the write would leave is not a legal one; the text is DynamoDB's.
+    /// The write would produce an invalid item. Holds DynamoDB's error message.
     Invalid(String),
-    /// Its partition has too much to do, or an on-demand table's limit is reached.
+    /// The partition is overloaded, or a throughput limit of an on-demand table was exceeded.
     Throttled,
-    /// More was consumed than is provisioned.
+    /// A throughput limit of a provisioned table was exceeded.
     ProvisionedThroughputExceeded,
 }
 
 impl CancellationReason {
-    /// How an item is told that its part of the transaction was throttled.
+    /// Returns the cancellation reason for a throttled write, which depends on the table's billing mode.
     pub fn of_throttled(throttled: &Throttled) -> CancellationReason {
         match throttled.is_on_demand {
             true => CancellationReason::Throttled,
@@ -246,7 +281,8 @@ impl CancellationReason {
         }
     }
 
-    /// A refusal that is about one item. An error: it is about all of the request.
+    /// Converts a refusal that concerns one item into a cancellation reason. A refusal that concerns the whole request
+    /// is returned as the error.
     pub(crate) fn of(refusal: Refusal) -> Result<CancellationReason, Refusal> {
         match refusal {
             Refusal::ConditionFailed { old_item } => Ok(CancellationReason::ConditionFailed { old_item }),
@@ -259,7 +295,8 @@ impl CancellationReason {
         }
     }
 
-    /// Size of the item that it shows, as DynamoDB counts it, because [`TransactionWrite::outcome_bytes_max`] does.
+    /// Returns the size in bytes of the item in this reason. Uses DynamoDB's size rules, to match
+    /// [`TransactionWrite::outcome_bytes_max`].
     pub(crate) fn bytes(&self) -> usize {
         match self {
             CancellationReason::ConditionFailed { old_item: Some(item) } => {
@@ -270,53 +307,58 @@ impl CancellationReason {
     }
 }
 
-/// Why each write, in order, cannot be part of the transaction; `None`: it could.
-pub type Cancelled = Vec<Option<CancellationReason>>;
+/// The cancellation reason of each write of a transaction, in request order. `None` for a write that did not fail.
+pub type CancellationReasons = Vec<Option<CancellationReason>>;
 
-/// The request was carried out before.
+/// The reply to a request whose token shows that it has already committed.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Repeated {
-    /// Its transaction, if not all participants are known to have applied it.
-    pub unfinished: Option<(TransactionId, Committed)>,
+pub struct DuplicateRequest {
+    /// The original transaction and its commit record, if some participants may not have applied it yet.
+    pub unfinished: Option<(TransactionId, CommitRecord)>,
 }
 
-/// How far a partition has finished.
+/// The result of a `Finish` command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Finished {
-    /// More intents are left than fit an entry: ask again.
-    pub is_more: bool,
+pub struct FinishResult {
+    /// Whether intents remain because they did not fit in one log entry. If so, send the command again.
+    pub has_more: bool,
 }
 
-/// A strong read met an intent: which of the two items is there depends on the decision.
+/// The reply to a strongly consistent read that found an intent. The transaction's decision determines which of the two
+/// values is current.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Intended {
+pub struct IntentRead {
+    /// The transaction that owns the intent.
     pub transaction: TransactionId,
-    pub home: Place,
-    pub old: Got,
-    pub new: Got,
+    /// The location at which the transaction's decision is stored.
+    pub home: ItemLocation,
+    /// The result of the read if the transaction has not committed.
+    pub old: GetReply,
+    /// The result of the read if the transaction has committed.
+    pub new: GetReply,
 }
 
-/// Changes whenever the item does.
+/// The version of an item, which changes whenever the item changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ItemVersion {
-    /// The timestamp of the item's last write.
+    /// The item exists and was last written at this timestamp.
     Item(Timestamp),
-    /// There is none, and the last entry that deleted any item of the partition has this number: were it the same for ever, a
-    /// put and a delete in between would go unseen.
+    /// The item does not exist. `last_delete` is the number of a log entry at or after the item's last delete. If all
+    /// missing items had one constant version, a put and a delete between two reads would go unnoticed.
     Missing { last_delete: u64 },
 }
 
-/// An item, read by a transaction.
+/// The result of a transactional read of one item.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct TransactGot {
+pub struct TransactGetResult {
+    /// The item's version, which the second round of reads compares.
     pub version: ItemVersion,
-    /// Without its item if only versions were asked for.
-    pub got: Got,
+    /// The item that was read. Empty if only versions were requested.
+    pub got: GetReply,
 }
 
-/// What a decision says to somebody who looks for an outcome.
 impl Decision {
-    /// As [`Finish`] wants it.
+    /// Returns the commit timestamp, or `None` for an abort, which is the form that [`Finish`] takes.
     pub fn committed(&self) -> Option<Timestamp> {
         match self {
             Decision::Committed(committed) => Some(committed.timestamp),
@@ -325,12 +367,13 @@ impl Decision {
     }
 }
 
-// What was asked for may have been carried out or decided before.
-answered!(TransactOne, any);
-answered!(Prepare, any);
-answered!(Decide, Decided(Decision));
-answered!(Finish, Finished(Finished));
-answered!(Forget, Done);
-answered!(ForgetRequests, Done);
-answered!(ShowDecision, any);
-answered!(TransactGet, TransactGot(Vec<Option<TransactGot>>));
+// Some commands accept any reply, because the request may already have been executed or the transaction already
+// decided.
+impl_ask!(TransactOne, any);
+impl_ask!(Prepare, any);
+impl_ask!(Decide, Decided(Decision));
+impl_ask!(Finish, Finished(FinishResult));
+impl_ask!(Forget, Done);
+impl_ask!(ForgetRequests, Done);
+impl_ask!(ShowDecision, any);
+impl_ask!(TransactGet, TransactGot(Vec<Option<TransactGetResult>>));

@@ -1,24 +1,25 @@
-//! Transactions: evaluated whole where they lie in one partition, else prepared, decided and finished.
+//! Evaluates transaction commands. A single-partition transaction runs in one step. Any other is prepared, decided and
+//! finished.
 //!
-//! Guarantees: a transaction's writes in a partition have their effects or intents all together or not at all; a decision that
-//! stands is never replaced; an intent's item is written by its own transaction alone.
+//! Guarantees: within a partition, either all writes of a transaction produce effects or intents, or none does. A
+//! recorded decision is never replaced. Only the transaction that owns an intent can write its item.
 
 use super::{
-    CancellationReason, Cancelled, Committed, Decide, Decision, Elsewhere, FORGET_AT_ONCE_MAX, Finish, Finished,
-    Forget, ForgetRequests, IntendedChange, Intent, Prepare, Prepared, RememberedRequest, Repeated, Replaced,
-    RequestToken, TRANSACTION_BYTES_MAX, TransactOne, TransactedOne, TransactionChange, TransactionId,
-    TransactionWrite, Verdict,
+    CancellationReason, CancellationReasons, CommitRecord, Decide, Decision, DuplicateRequest, FORGET_AT_ONCE_MAX,
+    Finish, FinishResult, Forget, ForgetRequests, IntendedChange, Intent, Prepare, PrepareResult, PreparedParticipants,
+    RememberedRequest, ReplacedItem, RequestToken, TRANSACTION_BYTES_MAX, TransactOne, TransactOneResult,
+    TransactionChange, TransactionId, TransactionWrite, Verdict,
 };
 use crate::{
     command::Write,
     effects::{Effects, ItemEffects},
-    evaluate::{Outcome, Reading, Turn},
-    insights::AskedKey,
+    evaluate::{EvalContext, EvalReader, Outcome},
+    insights::AccessedKey,
     items::{
-        WriteOptions, Written,
+        WriteOptions, WriteReply,
         image::Image,
         item_row_key,
-        write::{self, Change, Images, PlannedWrite, Target, WriteError, ended},
+        write::{self, Change, Images, PlannedWrite, Target, WriteError, into_outcome},
         written_rows,
     },
     pack::{COMMAND_BYTES_MAX, WRITE_BYTES_MAX},
@@ -32,9 +33,11 @@ use stator_item::{Timestamp, size::encoded_bytes_max};
 use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A transaction in one partition whose effects are larger is prepared instead.
+/// Maximum size in bytes of the changes of a transaction that commits in one Raft log entry. A larger transaction uses
+/// two-phase commit instead.
 const ONE_ENTRY_BYTES_MAX: usize = 8 << 20;
-/// A finish goes on in another entry when its effects have reached this size.
+/// Once the changes of a `Finish` command reach this size in bytes, it leaves the remaining intents for another log
+/// entry.
 const FINISH_BYTES_FULL: usize = 3 << 20;
 
 const _: () = {
@@ -43,64 +46,64 @@ const _: () = {
     assert!(FINISH_BYTES_FULL + WRITE_BYTES_MAX <= COMMAND_BYTES_MAX, "a finish must fit an entry");
 };
 
-/// Why a transaction has no effects here.
-impl From<Cancelled> for WriteError {
-    fn from(reasons: Cancelled) -> WriteError {
+/// Converts per-write cancellation reasons into the error that cancels the whole transaction.
+impl From<CancellationReasons> for WriteError {
+    fn from(reasons: CancellationReasons) -> WriteError {
         WriteError::Refused(Refusal::Cancelled(reasons))
     }
 }
 
-/// Writes that may have their effects together.
+/// The planned writes of a transaction in this partition, all of which passed their conditions.
 struct Batch<'c, 't> {
     planned: Vec<PlannedWrite<'c, 't>>,
 }
 
 impl Write for TransactOne {
-    const IS_CLIENTS: bool = true;
+    const IS_CLIENT_WRITE: bool = true;
 
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
         written_rows(self.writes.iter().map(TransactionWrite::key), table)
     }
 
-    fn keys(&self) -> Vec<AskedKey> {
-        self.writes.iter().map(|write| AskedKey::of_item(write.key())).collect()
+    fn keys(&self) -> Vec<AccessedKey> {
+        self.writes.iter().map(|write| AccessedKey::of_item(write.key())).collect()
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        ended(turn, transact(turn, reading, self))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        into_outcome(ctx, transact(ctx, reading, self))
     }
 }
 
 impl Write for Prepare {
-    const IS_CLIENTS: bool = true;
+    const IS_CLIENT_WRITE: bool = true;
 
     fn rows_needed(&self, table: &TableDescription) -> Vec<Vec<u8>> {
         written_rows(self.writes.iter().map(TransactionWrite::key), table)
     }
 
-    fn keys(&self) -> Vec<AskedKey> {
-        self.writes.iter().map(|write| AskedKey::of_item(write.key())).collect()
+    fn keys(&self) -> Vec<AccessedKey> {
+        self.writes.iter().map(|write| AccessedKey::of_item(write.key())).collect()
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        ended(turn, intend(turn, reading, self))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        into_outcome(ctx, prepare_intents(ctx, reading, self))
     }
 }
 
-fn transact(turn: &Turn<'_>, reading: &mut Reading<'_>, one: &TransactOne) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = repeated(reading, one.request.as_ref())? {
-        return Ok((None, turn.timestamp, Ok(Reply::Repeated(repeated))));
+fn transact(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, one: &TransactOne) -> Result<Outcome, WriteError> {
+    if let Some(repeated) = check_request_token(reading, one.request.as_ref())? {
+        return Ok((None, ctx.timestamp, Ok(Reply::Repeated(repeated))));
     }
-    if let Some(elsewhere) = &one.elsewhere
-        && let Some(decision) = decided(reading, elsewhere.transaction)?
+    if let Some(others) = &one.others
+        && let Some(decision) = existing_decision(reading, others.transaction)?
     {
-        return Ok((None, turn.timestamp, Ok(Reply::Decided(decision))));
+        return Ok((None, ctx.timestamp, Ok(Reply::Decided(decision))));
     }
     let batch = plan_all(reading, &one.writes, one.request.as_ref())?;
-    let above = |elsewhere: &Elsewhere| elsewhere.prepared.next(turn.now.wall_ms, turn.now.node);
-    let timestamp = turn.timestamp.max(one.elsewhere.as_ref().map_or(Timestamp::MIN, above));
-    let version = match &one.elsewhere {
-        Some(elsewhere) if stator_mutants::is(Mutant::CommitAtPrepare) => elsewhere.prepared.next(0, turn.now.node),
+    let above = |others: &PreparedParticipants| others.prepared.next(ctx.now.wall_ms, ctx.now.node);
+    let timestamp = ctx.timestamp.max(one.others.as_ref().map_or(Timestamp::MIN, above));
+    let version = match &one.others {
+        Some(others) if stator_mutants::is(Mutant::CommitAtPrepare) => others.prepared.next(0, ctx.now.node),
         Some(_) | None => timestamp,
     };
     let (items, written) = batch.effects_of(reading, version)?;
@@ -109,49 +112,55 @@ fn transact(turn: &Turn<'_>, reading: &mut Reading<'_>, one: &TransactOne) -> Re
         return Err(Refusal::TooLargeForOne.into());
     }
     if let Some(request) = &one.request {
-        let transaction = one.elsewhere.as_ref().map(|elsewhere| elsewhere.transaction);
-        effects.parts.push(turn.remember_request(request, transaction));
+        let transaction = one.others.as_ref().map(|others| others.transaction);
+        effects.parts.push(ctx.remember_request(request, transaction));
     }
-    if let Some(Elsewhere { transaction, participants, .. }) = &one.elsewhere {
-        let committed = Committed { timestamp: version, participants: participants.clone() };
+    if let Some(PreparedParticipants { transaction, participants, .. }) = &one.others {
+        let committed = CommitRecord { timestamp: version, participants: participants.clone() };
         let decision = Decision::Committed(committed);
         let decide = TransactionChange::Decide { transaction: *transaction, decision };
         effects.parts.push(PartChange::Transactions(decide));
     }
     let has_effects = !(effects.items.is_empty() && effects.parts.is_empty());
-    let transacted = TransactedOne { timestamp: version, written };
+    let transacted = TransactOneResult { timestamp: version, written };
     Ok((has_effects.then_some(effects), timestamp, Ok(Reply::Transacted(transacted))))
 }
 
-/// The decision that stands. An error: nobody can commit the transaction any more.
-fn decided(reading: &mut Reading<'_>, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
-    let stands = reading.decision(transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
-    if stands.is_none() && is_too_late(reading, transaction) {
+/// Returns the transaction's existing decision, if any. Fails if there is none and it is too late to commit.
+fn existing_decision(reading: &mut EvalReader<'_>, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
+    let existing = reading.decision(transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
+    if existing.is_none() && is_too_late(reading, transaction) {
         return Err(Refusal::TooOld);
     }
-    Ok(stands)
+    Ok(existing)
 }
 
-/// Nothing can be committed any more: no record is needed of what is so for ever.
-fn is_too_late(reading: &mut Reading<'_>, transaction: TransactionId) -> bool {
-    reading.is_closed() || transaction.birth.wall_ms < reading.mark_ms()
+/// Returns whether the transaction can never commit, because the partition is closed or the transaction started before
+/// the low-water mark. It then needs no abort record.
+fn is_too_late(reading: &mut EvalReader<'_>, transaction: TransactionId) -> bool {
+    reading.is_closed() || transaction.start_ts.wall_ms < reading.low_water_mark_ms()
 }
 
-fn intend(turn: &Turn<'_>, reading: &mut Reading<'_>, prepare: &Prepare) -> Result<Outcome, WriteError> {
-    if let Some(repeated) = repeated(reading, prepare.request.as_ref())? {
-        return Ok((None, turn.timestamp, Ok(Reply::Repeated(repeated))));
+fn prepare_intents(
+    ctx: &EvalContext<'_>,
+    reading: &mut EvalReader<'_>,
+    prepare: &Prepare,
+) -> Result<Outcome, WriteError> {
+    if let Some(repeated) = check_request_token(reading, prepare.request.as_ref())? {
+        return Ok((None, ctx.timestamp, Ok(Reply::Repeated(repeated))));
     }
     if reading.state().parts.transactions.is_full() {
         return Err(Refusal::Overloaded.into());
     }
     let batch = plan_all(reading, &prepare.writes, prepare.request.as_ref())?;
-    let timestamp = turn.timestamp;
-    // Their rows are made when it is finished. Here they show what it costs, and whether item collections have room.
+    let timestamp = ctx.timestamp;
+    // Discard the row changes, because rows are only written when the intents are resolved. They are computed here to
+    // get the cost and to check item collection size limits.
     let (_, written) = batch.effects_of(reading, timestamp)?;
     let mut effects = Effects::default();
     for planned in &batch.planned {
         let change = match &planned.images.new {
-            _ if planned.keeps_item(reading) => IntendedChange::Keep,
+            _ if planned.is_no_op(reading) => IntendedChange::Keep,
             Some(image) => IntendedChange::Put(image.encoded().clone()),
             None => IntendedChange::Delete,
         };
@@ -165,19 +174,23 @@ fn intend(turn: &Turn<'_>, reading: &mut Reading<'_>, prepare: &Prepare) -> Resu
         };
         let row_key = Bytes::copy_from_slice(&planned.row_key);
         let old = planned.images.old.as_ref().map(|image| image.encoded().clone());
-        let replaced = Some(Replaced { version: planned.replaced, item: old });
-        let intend = TransactionChange::Intend { row_key, intent: Box::new(intent), replaced };
-        effects.parts.push(PartChange::Transactions(intend));
+        let replaced = Some(ReplacedItem { version: planned.replaced, item: old });
+        let add_intent = TransactionChange::AddIntent { row_key, intent: Box::new(intent), replaced };
+        effects.parts.push(PartChange::Transactions(add_intent));
     }
     if !reading.state().parts.transactions.has_room_in_journal(effects.bytes()) {
         return Err(Refusal::Overloaded.into());
     }
-    let prepared = Prepared { timestamp, written };
+    let prepared = PrepareResult { timestamp, written };
     Ok((Some(effects), timestamp, Ok(Reply::Prepared(prepared))))
 }
 
-/// What a request is answered whose token is remembered.
-fn repeated(reading: &mut Reading<'_>, request: Option<&RequestToken>) -> Result<Option<Repeated>, Refusal> {
+/// Returns the reply for a retry if the request token has already committed. Fails if the token was used for a
+/// different request, or if it is new and the token limit is reached.
+fn check_request_token(
+    reading: &mut EvalReader<'_>,
+    request: Option<&RequestToken>,
+) -> Result<Option<DuplicateRequest>, Refusal> {
     let Some(request) = request else { return Ok(None) };
     let Some(remembered) = remembered_request(reading, request) else {
         let has_room = reading.state().parts.transactions.has_room_for_requests();
@@ -190,18 +203,19 @@ fn repeated(reading: &mut Reading<'_>, request: Option<&RequestToken>) -> Result
         Some(Decision::Committed(committed)) => Some((transaction, committed)),
         Some(Decision::Aborted) | None => None,
     });
-    Ok(Some(Repeated { unfinished }))
+    Ok(Some(DuplicateRequest { unfinished }))
 }
 
-/// Looks at all items. All reasons against the transaction are told at once, unless what it comes to is too large for one command.
+/// Plans all writes and collects the cancellation reason of every one that fails. Stops early if the resulting items
+/// are too large for one command.
 fn plan_all<'c, 't>(
-    reading: &mut Reading<'t>,
+    reading: &mut EvalReader<'t>,
     writes: &'c [TransactionWrite],
     request: Option<&RequestToken>,
 ) -> Result<Batch<'c, 't>, WriteError> {
     let mut batch = Batch { planned: Vec::with_capacity(writes.len()) };
     let mut bytes = 0;
-    let mut reasons = Cancelled::with_capacity(writes.len());
+    let mut reasons = CancellationReasons::with_capacity(writes.len());
     for write in writes {
         match write::plan(reading, Change::of(write)) {
             Ok(planned) => {
@@ -227,27 +241,27 @@ fn plan_all<'c, 't>(
     if reasons.iter().any(Option::is_some) { Err(reasons.into()) } else { Ok(batch) }
 }
 
-/// Whether the intent in the way is of the same request, sent once more.
-fn is_own_request(reading: &mut Reading<'_>, write: &TransactionWrite, request: Option<&RequestToken>) -> bool {
+/// Returns whether the conflicting intent belongs to another attempt of the same request.
+fn is_own_request(reading: &mut EvalReader<'_>, write: &TransactionWrite, request: Option<&RequestToken>) -> bool {
     let Ok(table) = reading.table_for(write.key().token()) else { return false };
     let intent = reading.intent(&item_row_key(table, write.key()));
     request.is_some() && intent.is_some_and(|intent| intent.request.as_ref() == request)
 }
 
 impl Batch<'_, '_> {
-    /// Effects of the items that change, and what each write comes to.
+    /// Returns the row changes for the modified items, and the result of each write.
     fn effects_of(
         &self,
-        reading: &mut Reading<'_>,
+        reading: &mut EvalReader<'_>,
         now: Timestamp,
-    ) -> Result<(Vec<ItemEffects>, Vec<Written>), WriteError> {
+    ) -> Result<(Vec<ItemEffects>, Vec<WriteReply>), WriteError> {
         let (mut items, mut written) = (Vec::new(), Vec::with_capacity(self.planned.len()));
         let mut reasons = vec![None; self.planned.len()];
         for (planned, reason) in self.planned.iter().zip(&mut reasons) {
             match planned.effects_of(reading, now) {
                 Ok((effects, of_item)) => {
                     if let Some(effects) = effects {
-                        reading.wrote(&effects.rows);
+                        reading.record_writes(&effects.rows);
                         items.push(effects.into());
                     }
                     written.push(of_item);
@@ -260,12 +274,13 @@ impl Batch<'_, '_> {
     }
 }
 
-/// A token counts until [`ForgetRequests`] removes it. Its age is not checked here, because the wall clock may jump.
-fn remembered_request(reading: &mut Reading<'_>, request: &RequestToken) -> Option<RememberedRequest> {
+/// Looks up a request token, which is valid until [`ForgetRequests`] removes it. Its age is not checked here, because
+/// the wall clock may jump.
+fn remembered_request(reading: &mut EvalReader<'_>, request: &RequestToken) -> Option<RememberedRequest> {
     reading.request(&request.token).filter(|_| !stator_mutants::is(Mutant::ForgetRequestTokens))
 }
 
-impl Turn<'_> {
+impl EvalContext<'_> {
     fn remember_request(&self, request: &RequestToken, transaction: Option<TransactionId>) -> PartChange {
         let remembered = RememberedRequest { payload: request.payload, transaction, decided_ms: self.now.wall_ms };
         PartChange::Transactions(TransactionChange::Remember { token: request.token.clone(), request: remembered })
@@ -273,29 +288,29 @@ impl Turn<'_> {
 }
 
 impl Write for Decide {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        Ok(decide(turn, reading, self))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        Ok(decide(ctx, reading, self))
     }
 }
 
-/// Writes a decision where there is none.
-fn decide(turn: &Turn<'_>, reading: &mut Reading<'_>, decide: &Decide) -> Outcome {
-    let stands = reading.decision(decide.transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
-    if let Some(decision) = stands {
-        return (None, turn.timestamp, Ok(Reply::Decided(decision)));
+/// Records the proposed decision, unless the transaction already has one.
+fn decide(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, decide: &Decide) -> Outcome {
+    let existing = reading.decision(decide.transaction).filter(|_| !stator_mutants::is(Mutant::DecideTwice));
+    if let Some(decision) = existing {
+        return (None, ctx.timestamp, Ok(Reply::Decided(decision)));
     }
     let is_too_late = is_too_late(reading, decide.transaction);
     let (decision, timestamp, request) = match &decide.verdict {
         Verdict::Abort if is_too_late || stator_mutants::is(Mutant::ForgetAborts) => {
-            return (None, turn.timestamp, Ok(Reply::Decided(Decision::Aborted)));
+            return (None, ctx.timestamp, Ok(Reply::Decided(Decision::Aborted)));
         }
-        Verdict::Commit { .. } if is_too_late => return turn.refused(Refusal::TooOld),
-        Verdict::Abort => (Decision::Aborted, turn.timestamp, None),
+        Verdict::Commit { .. } if is_too_late => return ctx.refused(Refusal::TooOld),
+        Verdict::Abort => (Decision::Aborted, ctx.timestamp, None),
         Verdict::Commit { prepared, participants, request } => {
-            let later = prepared.next(turn.now.wall_ms, turn.now.node);
-            let timestamp = turn.timestamp.max(later);
+            let later = prepared.next(ctx.now.wall_ms, ctx.now.node);
+            let timestamp = ctx.timestamp.max(later);
             (
-                Decision::Committed(Committed { timestamp, participants: participants.clone() }),
+                Decision::Committed(CommitRecord { timestamp, participants: participants.clone() }),
                 timestamp,
                 request.as_ref(),
             )
@@ -303,12 +318,12 @@ fn decide(turn: &Turn<'_>, reading: &mut Reading<'_>, decide: &Decide) -> Outcom
     };
     let mut effects = Effects::default();
     if let Some(request) = request {
-        // Another transaction of the same token may have been decided since this one prepared.
+        // Another transaction with the same request token may have committed since this one prepared.
         if let Some(other) = remembered_request(reading, request) {
             let is_same = other.payload == request.payload;
-            return turn.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch });
+            return ctx.refused(if is_same { Refusal::TransactionInProgress } else { Refusal::TokenMismatch });
         }
-        effects.parts.push(turn.remember_request(request, Some(decide.transaction)));
+        effects.parts.push(ctx.remember_request(request, Some(decide.transaction)));
     }
     let change = TransactionChange::Decide { transaction: decide.transaction, decision: decision.clone() };
     effects.parts.push(PartChange::Transactions(change));
@@ -316,38 +331,38 @@ fn decide(turn: &Turn<'_>, reading: &mut Reading<'_>, decide: &Decide) -> Outcom
 }
 
 impl Write for Finish {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        finish(turn, reading, self)
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        finish(ctx, reading, self)
     }
 }
 
-/// Makes rows of a transaction's intents, or takes them away.
-fn finish(turn: &Turn<'_>, reading: &mut Reading<'_>, finish: &Finish) -> Result<Outcome, ReadError> {
+/// Applies a committed transaction's intents as row writes, or discards an aborted transaction's intents.
+fn finish(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, finish: &Finish) -> Result<Outcome, ReadError> {
     let intents = if reading.is_closed() { BTreeMap::new() } else { reading.intents_of(finish.transaction) };
     let mut effects = Effects::default();
-    let (mut bytes, mut is_more) = (0, false);
+    let (mut bytes, mut has_more) = (0, false);
     for (row_key, intent) in intents {
         if bytes >= FINISH_BYTES_FULL {
-            is_more = !stator_mutants::is(Mutant::FinishFirstEntryOnly);
+            has_more = !stator_mutants::is(Mutant::FinishFirstEntryOnly);
             break;
         }
         if let Some(version) = finish.committed
             && let Some(item) = finish_intent(reading, &row_key, &intent, version)?
         {
             bytes += item.bytes();
-            reading.wrote(&item.rows);
+            reading.record_writes(&item.rows);
             effects.items.push(item);
         }
-        effects.parts.push(PartChange::Transactions(TransactionChange::Settle { row_key }));
+        effects.parts.push(PartChange::Transactions(TransactionChange::RemoveIntent { row_key }));
     }
-    let timestamp = finish.committed.map_or(turn.timestamp, |version| version.max(turn.timestamp));
+    let timestamp = finish.committed.map_or(ctx.timestamp, |version| version.max(ctx.timestamp));
     let has_effects = !effects.parts.is_empty();
-    Ok((has_effects.then_some(effects), timestamp, Ok(Reply::Finished(Finished { is_more }))))
+    Ok((has_effects.then_some(effects), timestamp, Ok(Reply::Finished(FinishResult { has_more }))))
 }
 
-/// The effects of an intent whose transaction was committed.
+/// Returns the row changes that apply one intent of a committed transaction, or `None` if the item stays unchanged.
 fn finish_intent(
-    reading: &mut Reading<'_>,
+    reading: &mut EvalReader<'_>,
     row_key: &Bytes,
     intent: &Arc<Intent>,
     decided: Timestamp,
@@ -358,13 +373,13 @@ fn finish_intent(
         IntendedChange::Delete => None,
     };
     let (replaced, old) = match reading.replaced(row_key) {
-        Some(Replaced { version, item }) => (version, item.map(Image::of_encoded).transpose()?),
+        Some(ReplacedItem { version, item }) => (version, item.map(Image::of_encoded).transpose()?),
         None => write::old_image(reading, row_key)?,
     };
     let version = reading.version(decided, replaced);
     let table = reading
         .description()
-        .ok_or_else(|| ReadError::damaged("partition state", "it has intents and no table's description"))?;
+        .ok_or_else(|| ReadError::damaged("partition state", "it has intents but no table description"))?;
     let (row_key, options) = (row_key.to_vec(), &WriteOptions { by: intent.by, ..WriteOptions::default() });
     let target = Target { table, key: &intent.key, row_key, replaced, version, options, is_accepted: true };
     match (Images { old, new }).effects_of(target, reading) {
@@ -375,30 +390,31 @@ fn finish_intent(
 }
 
 impl Write for Forget {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         if self.transactions.len() > FORGET_AT_ONCE_MAX {
-            return Ok(turn.refused(Refusal::Invalid("a command forgets fewer transactions".to_owned())));
+            return Ok(ctx.refused(Refusal::Invalid("too many commit records to drop in one command".to_owned())));
         }
-        Ok(forget(turn, reading, &self.transactions))
+        Ok(forget(ctx, reading, &self.transactions))
     }
 }
 
-fn forget(turn: &Turn<'_>, reading: &mut Reading<'_>, transactions: &[TransactionId]) -> Outcome {
-    // Aborts are forgotten by the mark.
+fn forget(ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>, transactions: &[TransactionId]) -> Outcome {
+    // Only commit records are dropped here. Abort records are dropped when the low-water mark passes them.
     let mut is_kept =
         |transaction: &TransactionId| matches!(reading.decision(*transaction), Some(Decision::Committed(_)));
     let kept = transactions.iter().copied().filter(|transaction| is_kept(transaction));
     let changes = kept.map(|transaction| PartChange::Transactions(TransactionChange::Forget { transaction }));
     let effects = Effects { parts: changes.collect(), ..Effects::default() };
     let has_effects = !effects.parts.is_empty();
-    (has_effects.then_some(effects), turn.timestamp, Ok(Reply::Done))
+    (has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Done))
 }
 
 impl Write for ForgetRequests {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        // The sender knows only applied tokens. Those in flight are new, whatever the wall clock said.
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        // The sender saw only request tokens that are already applied. Lower the cutoff to keep the unapplied ones,
+        // which are new even if a clock jump makes them look old.
         let in_flight = reading.in_flight().transactions.requests_decided_ms();
         let change = TransactionChange::ForgetRequests { before_ms: in_flight.fold(self.before_ms, u64::min) };
-        Ok(turn.done(Ok(Some(PartChange::Transactions(change)))))
+        Ok(ctx.done(Ok(Some(PartChange::Transactions(change)))))
     }
 }

@@ -1,34 +1,36 @@
-//! The overlay's part of transactions: what is evaluated and not yet applied.
+//! The transaction state in the leader's overlay: changes that are evaluated but not yet applied.
 
-use super::{Committed, Decision, Intent, RememberedRequest, Replaced, TransactionChange, TransactionId};
+use super::{CommitRecord, Decision, Intent, RememberedRequest, ReplacedItem, TransactionChange, TransactionId};
 use crate::{effects::EntryNumber, parts};
 use bytes::Bytes;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Something in flight, and the entry that carries it.
+/// An unapplied value, with the number of the log entry that carries it.
 type InFlight<T> = (T, EntryNumber);
 
-/// Items of this size, all together, are kept below intents. Others are read again.
+/// Maximum total size in bytes of the cached current values of items with intents. Items beyond it are read from
+/// storage again.
 const REPLACED_BYTES_MAX: usize = 16 << 20;
 
-/// Changes of transactions in flight. Small: what is applied is let go of.
+/// Transaction changes that are evaluated but not yet applied. Stays small, because applied changes are released.
 #[derive(Debug, Default)]
 pub struct TransactionsInFlight {
-    /// `None`: the intent is taken away.
+    /// Intents by row key. `None` means that the intent is being removed.
     intents: BTreeMap<Bytes, InFlight<Option<Arc<Intent>>>>,
-    /// `None`: the commit is forgotten.
-    committed: BTreeMap<TransactionId, InFlight<Option<Committed>>>,
+    /// Commit records by transaction. `None` means that the record is being dropped.
+    committed: BTreeMap<TransactionId, InFlight<Option<CommitRecord>>>,
     aborted: BTreeMap<TransactionId, EntryNumber>,
     requests: BTreeMap<String, InFlight<RememberedRequest>>,
-    /// Items below the intents of this evaluation, applied or not, so that their transactions are finished without reading them again.
-    replaced: BTreeMap<Bytes, Replaced>,
+    /// The current values of the items on which this leader prepared intents. Kept even after the intent is applied, so
+    /// that finishing needs no second read.
+    replaced: BTreeMap<Bytes, ReplacedItem>,
     replaced_bytes: usize,
 }
 
 impl parts::InFlight<TransactionChange> for TransactionsInFlight {
     fn add(&mut self, entry: EntryNumber, change: &TransactionChange) {
         match change {
-            TransactionChange::Intend { row_key, intent, replaced } => {
+            TransactionChange::AddIntent { row_key, intent, replaced } => {
                 self.intents.insert(row_key.clone(), (Some(Arc::new((**intent).clone())), entry));
                 if let Some(replaced) = replaced
                     && self.replaced_bytes + replaced.bytes() <= REPLACED_BYTES_MAX
@@ -37,7 +39,7 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
                     self.replaced.insert(row_key.clone(), replaced.clone());
                 }
             }
-            TransactionChange::Settle { row_key } => {
+            TransactionChange::RemoveIntent { row_key } => {
                 self.intents.insert(row_key.clone(), (None, entry));
                 self.replaced_bytes -= self.replaced.remove(row_key).map_or(0, |replaced| replaced.bytes());
             }
@@ -53,12 +55,12 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
             TransactionChange::Remember { token, request } => {
                 self.requests.insert(token.clone(), (request.clone(), entry));
             }
-            // Tokens count until their removal is applied.
+            // Ignore the removal of request tokens here, because they stay valid until it is applied.
             TransactionChange::ForgetRequests { .. } => {}
         }
     }
 
-    /// Lets go of what the entries up to `applied` carried.
+    /// Drops the in-flight changes of all log entries up to and including `applied`.
     fn release(&mut self, applied: EntryNumber) {
         self.intents.retain(|_, (_, entry)| *entry > applied);
         self.committed.retain(|_, (_, entry)| *entry > applied);
@@ -68,38 +70,42 @@ impl parts::InFlight<TransactionChange> for TransactionsInFlight {
 }
 
 impl TransactionsInFlight {
+    /// Returns the unapplied addition or removal of an intent on the item, if any.
     pub fn intent(&self, row_key: &[u8]) -> Option<&InFlight<Option<Arc<Intent>>>> {
         self.intents.get(row_key)
     }
 
-    /// The item below an intent, if it is known without reading it.
-    pub fn replaced(&self, row_key: &[u8]) -> Option<&Replaced> {
+    /// Returns the current value of an item with an intent, if it is cached.
+    pub fn replaced(&self, row_key: &[u8]) -> Option<&ReplacedItem> {
         self.replaced.get(row_key)
     }
 
-    /// Intents of the transaction in flight: left, or taken away.
+    /// Returns the unapplied additions and removals of intents of all transactions, by row key.
     pub fn intents(&self) -> impl Iterator<Item = (&Bytes, &InFlight<Option<Arc<Intent>>>)> {
         self.intents.iter()
     }
 
-    pub fn committed(&self, transaction: TransactionId) -> Option<&InFlight<Option<Committed>>> {
+    /// Returns the unapplied addition or removal of the transaction's commit record, if any.
+    pub fn committed(&self, transaction: TransactionId) -> Option<&InFlight<Option<CommitRecord>>> {
         self.committed.get(&transaction)
     }
 
-    /// A commit in flight that is not forgotten, and the newest entry that touches any.
-    pub fn committed_all(&self) -> impl Iterator<Item = (TransactionId, &InFlight<Option<Committed>>)> {
+    /// Returns all unapplied additions and removals of commit records, by transaction.
+    pub fn committed_all(&self) -> impl Iterator<Item = (TransactionId, &InFlight<Option<CommitRecord>>)> {
         self.committed.iter().map(|(transaction, committed)| (*transaction, committed))
     }
 
+    /// Returns the number of the unapplied entry that aborts the transaction, if any.
     pub fn aborted(&self, transaction: TransactionId) -> Option<EntryNumber> {
         self.aborted.get(&transaction).copied()
     }
 
+    /// Returns the unapplied record of a request token, if any.
     pub fn request(&self, token: &str) -> Option<&InFlight<RememberedRequest>> {
         self.requests.get(token)
     }
 
-    /// When each request token in flight was decided, in milliseconds since 1970.
+    /// Returns the commit time of each unapplied request token, in milliseconds since 1970.
     pub fn requests_decided_ms(&self) -> impl Iterator<Item = u64> {
         self.requests.values().map(|(request, _)| request.decided_ms)
     }

@@ -1,18 +1,19 @@
-//! The rows in which intents and commits are kept: one for each entry, with all that the entry began and ended.
+//! The journal that stores intents and commit records. Each log entry writes one row with all the records that it added
+//! and removed.
 //!
-//! Most are over within milliseconds. With a row for each, written and deleted again, they would be two thirds of what a replica writes
-//! for a transaction.
+//! Most records are removed within milliseconds. Writing and deleting one row per record would make up two thirds of a
+//! replica's writes for a transaction.
 //!
-//! Guarantees: a row goes only after all rows before it, so that what it ended cannot come back; at most [`ROWS_MAX`] stand, however
-//! long a transaction lasts: what is still open in the oldest is written once more. The leader refuses a prepare
-//! that could make this row too large for a snapshot's message ([`Journal::has_room`]).
+//! Guarantees: rows are deleted oldest first, so a removed record cannot reappear on load. At most [`ROWS_MAX`] rows
+//! exist however long a transaction lasts, because the live records of the oldest row are merged into the newest. The
+//! leader rejects a prepare that could make the merged row too large for a snapshot message ([`Journal::has_room`]).
 
-use super::{Committed, Intent, TransactionId};
+use super::{CommitRecord, Intent, TransactionId};
 use crate::{
     effects::EntryNumber,
     keys::tag,
     pack::{ENTRY_BYTES_FULL, ENTRY_BYTES_MAX},
-    parts::Applying,
+    parts::ApplyContext,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,158 +24,163 @@ use std::{
     sync::Arc,
 };
 
-/// Above this number of rows the oldest is written anew.
+/// Maximum number of rows in the transaction journal. At this limit, the oldest row's live records move to the new row.
 pub(crate) const ROWS_MAX: usize = 1024;
-/// More entries than a leader has in flight. Each may add a row before the command that is evaluated now is applied.
+/// An upper bound on the log entries that a leader has in flight. Each may add a row to the transaction journal before
+/// the current command is applied.
 const ENTRIES_AHEAD_MAX: usize = 16;
 
-/// What has begun and not ended.
+/// The intents and commit records that were added and not yet removed.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Open {
-    /// By the row keys of their items.
+pub(super) struct LiveRecords {
+    /// The intents, by the row key of their item.
     pub intents: BTreeMap<Bytes, Arc<Intent>>,
-    pub committed: BTreeMap<TransactionId, Committed>,
+    pub committed: BTreeMap<TransactionId, CommitRecord>,
 }
 
-/// Names something that begins and ends.
+/// Identifies an intent or a commit record in the journal.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Name {
+pub(super) enum RecordId {
     /// A transaction's intent on the item with this row key.
     Intent(TransactionId, Bytes),
     Commit(TransactionId),
 }
 
-/// A row as it is read. It is written from borrowed parts, in this order.
+/// The decoded form of a journal row. `encode_row` writes the same fields in the same order from borrowed data.
 #[derive(Serialize, Deserialize)]
 pub(super) struct StoredRow {
-    pub ended: Vec<Name>,
+    pub removed: Vec<RecordId>,
     pub intents: Vec<(Bytes, Intent)>,
-    pub committed: Vec<(TransactionId, Committed)>,
+    pub committed: Vec<(TransactionId, CommitRecord)>,
 }
 
-first_version!(1, StoredRow => "journal row of transactions");
+first_version!(1, StoredRow => "transaction journal row");
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Journal {
-    /// The rows that stand, each with what it began. In the first one, the last of that is still open.
-    rows: VecDeque<(EntryNumber, Vec<Name>)>,
-    /// By the entry that is being applied.
-    begun: Vec<Name>,
-    ended: Vec<Name>,
+    /// The stored rows, oldest first, each with the records that it added. The last record listed for the first row is
+    /// always live.
+    rows: VecDeque<(EntryNumber, Vec<RecordId>)>,
+    /// The records added by the entry that is being applied.
+    added: Vec<RecordId>,
+    removed: Vec<RecordId>,
 }
 
-impl Open {
-    fn holds(&self, name: &Name) -> bool {
-        match name {
-            Name::Intent(transaction, row_key) => {
+impl LiveRecords {
+    fn contains(&self, record: &RecordId) -> bool {
+        match record {
+            RecordId::Intent(transaction, row_key) => {
                 self.intents.get(row_key).is_some_and(|intent| intent.transaction == *transaction)
             }
-            Name::Commit(transaction) => self.committed.contains_key(transaction),
+            RecordId::Commit(transaction) => self.committed.contains_key(transaction),
         }
     }
 
-    /// The encoded size of those of the intents that are still open.
-    fn bytes_of(&self, names: &[Name]) -> usize {
-        let bytes_of = |name: &Name| match name {
+    /// Returns the encoded size in bytes of the intents in `records` that are still live.
+    fn bytes_of(&self, records: &[RecordId]) -> usize {
+        let bytes_of = |record: &RecordId| match record {
             // The key is stored twice: as the row key and in the intent.
-            Name::Intent(_, row_key) if self.holds(name) => {
+            RecordId::Intent(_, row_key) if self.contains(record) => {
                 self.intents.get(row_key).map_or(0, |intent| 2 * row_key.len() + intent.bytes())
             }
-            Name::Intent(..) | Name::Commit(_) => 0,
+            RecordId::Intent(..) | RecordId::Commit(_) => 0,
         };
-        names.iter().map(bytes_of).sum()
+        records.iter().map(bytes_of).sum()
     }
 }
 
 impl Journal {
-    pub fn begin(&mut self, name: Name) {
-        self.begun.push(name);
+    pub fn add(&mut self, record: RecordId) {
+        self.added.push(record);
     }
 
-    pub fn end(&mut self, name: Name) {
-        self.ended.push(name);
+    pub fn remove(&mut self, record: RecordId) {
+        self.removed.push(record);
     }
 
-    /// Whether new intents of `bytes` fit one row with each old row that may be merged into their entry. A snapshot
-    /// sends each row in one message, so a row must not be larger than an entry.
+    /// Returns whether new intents of size `bytes` fit in a journal row, even if the live records of an old row are
+    /// moved into the same row. A Raft snapshot sends each row in one message, so a row must not be larger than a log
+    /// entry.
     ///
-    /// The leader checks this, not `close_row`, because replicas of all releases must merge the same rows.
-    pub fn has_room(&self, open: &Open, bytes: usize) -> bool {
+    /// The limit is checked on the leader and not in `close_row`, because replicas of all releases must write identical
+    /// rows.
+    pub fn has_room(&self, open: &LiveRecords, bytes: usize) -> bool {
         let mergeable = (self.rows.len() + ENTRIES_AHEAD_MAX).saturating_sub(ROWS_MAX);
         // Earlier commands of the same entry take less than `ENTRY_BYTES_FULL`.
-        let fits = |names: &[Name]| open.bytes_of(names) + ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX;
-        self.rows.iter().take(mergeable).all(|(_, names)| fits(names))
+        let fits = |records: &[RecordId]| open.bytes_of(records) + ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX;
+        self.rows.iter().take(mergeable).all(|(_, records)| fits(records))
     }
 
-    /// Writes the row of an entry that is applied, and deletes those that are needed no more.
-    pub fn close_row(&mut self, entry: EntryNumber, open: &Open, at: &mut Applying<'_>) {
-        let (mut begun, ended) = (mem::take(&mut self.begun), mem::take(&mut self.ended));
-        if begun.is_empty() && ended.is_empty() {
+    /// Writes the journal row of the entry just applied, and deletes the rows that are no longer needed.
+    pub fn close_row(&mut self, entry: EntryNumber, open: &LiveRecords, at: &mut ApplyContext<'_>) {
+        let (mut added, removed) = (mem::take(&mut self.added), mem::take(&mut self.removed));
+        if added.is_empty() && removed.is_empty() {
             return;
         }
-        let mut delete = |gone: EntryNumber| at.delete(tag::JOURNAL, &gone.0.to_be_bytes());
+        let mut delete = |obsolete: EntryNumber| at.delete(tag::JOURNAL, &obsolete.0.to_be_bytes());
         self.trim(open, &mut delete);
         if self.rows.len() >= ROWS_MAX
             && let Some((oldest, of_oldest)) = self.rows.pop_front()
         {
-            begun.extend(of_oldest);
+            added.extend(of_oldest);
             delete(oldest);
             self.trim(open, &mut delete);
         }
-        begun.retain(|name| open.holds(name));
-        // As they stand in the row.
-        begun.sort_by_key(|name| matches!(name, Name::Commit(_)));
-        // What ended began in rows that are gone.
-        if begun.is_empty() && self.rows.is_empty() {
+        added.retain(|record| open.contains(record));
+        // Sort intents before commit records, to match their order in the stored row.
+        added.sort_by_key(|record| matches!(record, RecordId::Commit(_)));
+        // No row is needed, because the removed records were added in rows that are already deleted.
+        if added.is_empty() && self.rows.is_empty() {
             return;
         }
-        at.put_encoded(tag::JOURNAL, &entry.0.to_be_bytes(), encode_row(&ended, &begun, open));
-        self.rows.push_back((entry, begun));
+        at.put_encoded(tag::JOURNAL, &entry.0.to_be_bytes(), encode_row(&removed, &added, open));
+        self.rows.push_back((entry, added));
     }
 
-    /// Lets the first rows go of which nothing is open.
-    fn trim(&mut self, open: &Open, mut gone: impl FnMut(EntryNumber)) {
-        while let Some((entry, begun)) = self.rows.front_mut() {
-            while begun.pop_if(|name| !open.holds(name)).is_some() {}
-            if !begun.is_empty() {
+    /// Removes leading rows that have no live record, and calls the callback with the entry number of each.
+    fn trim(&mut self, open: &LiveRecords, mut on_removed: impl FnMut(EntryNumber)) {
+        while let Some((entry, added)) = self.rows.front_mut() {
+            while added.pop_if(|record| !open.contains(record)).is_some() {}
+            if !added.is_empty() {
                 return;
             }
-            gone(*entry);
+            on_removed(*entry);
             self.rows.pop_front();
         }
     }
 
-    /// Takes a stored row. Rows come in the order of their entries.
-    pub fn load_row(&mut self, entry: EntryNumber, begun: Vec<Name>) {
-        self.rows.push_back((entry, begun));
+    /// Loads a stored row. Rows must be loaded in entry order.
+    pub fn load_row(&mut self, entry: EntryNumber, added: Vec<RecordId>) {
+        self.rows.push_back((entry, added));
     }
 
-    /// All rows are taken.
-    pub fn loaded(&mut self, open: &Open) {
+    /// Completes loading. Call it after the last stored row.
+    pub fn loaded(&mut self, open: &LiveRecords) {
         self.trim(open, |_| {});
     }
 
-    /// All rows are deleted. What is still open is written with this entry's row.
-    pub fn begin_anew(&mut self, open: &Open) {
-        let intents = open.intents.iter().map(|(row_key, intent)| Name::Intent(intent.transaction, row_key.clone()));
-        let begun = intents.chain(open.committed.keys().copied().map(Name::Commit)).collect();
-        *self = Journal { begun, ..Journal::default() };
+    /// Resets the journal when it has no stored rows. All live records are written again in the current entry's row.
+    pub fn reset(&mut self, open: &LiveRecords) {
+        let intents =
+            open.intents.iter().map(|(row_key, intent)| RecordId::Intent(intent.transaction, row_key.clone()));
+        let added = intents.chain(open.committed.keys().copied().map(RecordId::Commit)).collect();
+        *self = Journal { added, ..Journal::default() };
     }
 }
 
-fn encode_row(ended: &[Name], begun: &[Name], open: &Open) -> Vec<u8> {
-    let (mut intents, mut committed, mut bytes) = (Vec::new(), Vec::new(), 64 * (ended.len() + begun.len()));
-    for name in begun {
-        match name {
-            Name::Intent(_, row_key) => {
+fn encode_row(removed: &[RecordId], added: &[RecordId], open: &LiveRecords) -> Vec<u8> {
+    let (mut intents, mut committed, mut bytes) = (Vec::new(), Vec::new(), 64 * (removed.len() + added.len()));
+    for record in added {
+        match record {
+            RecordId::Intent(_, row_key) => {
                 let intent = open.intents.get_key_value(row_key);
                 bytes += intent.map_or(0, |(row_key, intent)| row_key.len() + intent.bytes());
                 intents.extend(intent.map(|(row_key, intent)| (row_key, &**intent)));
             }
-            Name::Commit(transaction) => committed.extend(open.committed.get_key_value(transaction)),
+            RecordId::Commit(transaction) => committed.extend(open.committed.get_key_value(transaction)),
         }
     }
-    stator_format::encode_as(StoredRow::VERSION, &(ended, intents, committed), bytes)
+    stator_format::encode_as(StoredRow::VERSION, &(removed, intents, committed), bytes)
 }
 
 #[cfg(test)]
@@ -192,23 +198,23 @@ mod tests {
 
     const LARGE: usize = ENTRY_BYTES_MAX * 2 / 3;
 
-    /// Applies an entry with one intent of `bytes`, which stays open.
-    fn add_row(journal: &mut Journal, open: &mut Open, at: &mut Applying<'_>, bytes: usize) {
+    /// Applies an entry that adds one intent of size `bytes`, which is never removed.
+    fn add_row(journal: &mut Journal, open: &mut LiveRecords, at: &mut ApplyContext<'_>, bytes: usize) {
         let number = open.intents.len() as u64;
         let (change, key) = (IntendedChange::Put(vec![0; bytes].into()), key_of("a=1"));
         let intent = Intent { transaction: id(1), home: HOME, key, change, request: None, by: ChangedBy::Client };
         let row_key = Bytes::copy_from_slice(&number.to_be_bytes());
         open.intents.insert(row_key.clone(), Arc::new(intent));
-        journal.begin(Name::Intent(id(1), row_key));
+        journal.add(RecordId::Intent(id(1), row_key));
         journal.close_row(EntryNumber(number), open, at);
     }
 
     #[test]
-    fn large_prepare_has_no_room_only_while_a_large_row_is_about_to_be_merged() {
+    fn large_prepare_is_rejected_only_if_it_may_share_a_journal_row_with_old_large_intents() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
-        let mut at = Applying { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
-        let (mut journal, mut open) = (Journal::default(), Open::default());
+        let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let (mut journal, mut open) = (Journal::default(), LiveRecords::default());
         add_row(&mut journal, &mut open, &mut at, LARGE);
         for entries in 1..ROWS_MAX + 2 {
             let is_near = (ROWS_MAX - ENTRIES_AHEAD_MAX + 1..=ROWS_MAX).contains(&entries);
@@ -218,13 +224,13 @@ mod tests {
         }
     }
 
-    /// As in cluster format 5. Otherwise replicas would differ during an upgrade.
+    /// Journal rows must be merged exactly as in cluster format 5, or replicas would diverge during an upgrade.
     #[test]
-    fn oldest_row_is_merged_whatever_its_size() {
+    fn full_transaction_journal_moves_oldest_row_into_the_newest_regardless_of_size() {
         let progress = Leader::of(table(false, false)).replica.state.progress;
         let mut writes = RowWrites::default();
-        let mut at = Applying { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
-        let (mut journal, mut open) = (Journal::default(), Open::default());
+        let mut at = ApplyContext { partition: PARTITION, progress: &progress, now_ms: 0, writes: &mut writes };
+        let (mut journal, mut open) = (Journal::default(), LiveRecords::default());
         for number in 0..=ROWS_MAX {
             let bytes = if number == 0 || number == ROWS_MAX { LARGE } else { 1 };
             add_row(&mut journal, &mut open, &mut at, bytes);

@@ -1,13 +1,13 @@
-//! Reads that must not show half of a transaction.
+//! Reads that take intents and decisions into account, so that they never observe a partly applied transaction.
 
 use super::{
-    Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TRANSACTION_BYTES_MAX, TransactGet, TransactGot,
+    Decision, IntendedChange, Intent, ItemVersion, ShowDecision, TRANSACTION_BYTES_MAX, TransactGet, TransactGetResult,
 };
 use crate::{
     command::{Answer, Read},
     effects::EntryNumber,
-    insights::AskedKey,
-    items::{Get, Got, got_item, item_row_key},
+    insights::AccessedKey,
+    items::{Get, GetReply, build_get_reply, item_row_key},
     reply::{Refusal, Reply},
     rows::{ReadError, ReadRow, ReadRows},
     state::{PartitionState, ReadState},
@@ -17,22 +17,22 @@ use stator_item::{Key, row};
 use stator_mutants::Mutant;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What a strong read takes of transactions.
+/// The transaction state that is copied for one strongly consistent read.
 #[derive(Clone, Debug, Default)]
 pub struct ReadTransactions {
-    /// Intents on the items that it asks for, by row key.
+    /// The intents on the requested items, by row key.
     pub intents: BTreeMap<Vec<u8>, Arc<Intent>>,
-    /// The decision that it asks for.
+    /// The decision of the requested transaction, if it has one.
     pub decision: Option<Decision>,
-    /// Whether any intent stands, if it asks for that.
+    /// Whether the partition has any intent. Set only for reads that need to know.
     pub has_intents: bool,
-    /// The versions that the items have if they are not there, by row key.
+    /// The version to report for each requested item if it does not exist, by row key.
     pub last_deletes: BTreeMap<Vec<u8>, EntryNumber>,
 }
 
 impl ReadState {
-    /// Takes the intents that stand on these items.
-    pub(crate) fn note_intents<'k>(&mut self, state: &PartitionState, keys: impl IntoIterator<Item = &'k Key>) {
+    /// Copies the intents on the items with these keys from `state`.
+    pub(crate) fn copy_intents<'k>(&mut self, state: &PartitionState, keys: impl IntoIterator<Item = &'k Key>) {
         let transactions = &state.parts.transactions;
         let Some(table) = self.description.clone().filter(|_| transactions.has_intents()) else { return };
         for row_key in keys.into_iter().map(|key| item_row_key(&table, key)) {
@@ -51,7 +51,7 @@ impl Read for ShowDecision {
         read.parts.transactions.decision = committed.or(aborted);
     }
 
-    /// A decision outlives its table, as others may still ask for it.
+    /// Also succeeds after the table is deleted, because other partitions may still need the decision.
     fn read(&self, state: &ReadState, _rows: &dyn ReadRows) -> Answer {
         let decision = state.parts.transactions.decision.clone();
         Ok(Ok(decision.map_or(Reply::Undecided, Reply::Decided)))
@@ -59,9 +59,14 @@ impl Read for ShowDecision {
 }
 
 impl Read for TransactGet {
-    /// The second look belongs to the first, and is paid for with it.
-    fn keys(&self) -> Vec<AskedKey> {
-        if self.versions_only { Vec::new() } else { self.gets.iter().map(|get| AskedKey::of_item(&get.key)).collect() }
+    /// Returns no accessed keys for the second, versions-only round of a transactional read, because the first round
+    /// already counted them.
+    fn keys(&self) -> Vec<AccessedKey> {
+        if self.versions_only {
+            Vec::new()
+        } else {
+            self.gets.iter().map(|get| AccessedKey::of_item(&get.key)).collect()
+        }
     }
 
     fn is_metered(&self) -> bool {
@@ -69,7 +74,7 @@ impl Read for TransactGet {
     }
 
     fn prepare(&self, state: &PartitionState, read: &mut ReadState) {
-        read.note_intents(state, self.gets.iter().map(|get| &get.key));
+        read.copy_intents(state, self.gets.iter().map(|get| &get.key));
         let Some(table) = state.description() else { return };
         for row_key in self.gets.iter().map(|get| item_row_key(table, &get.key)) {
             let last_delete = state.last_delete(&row_key);
@@ -85,34 +90,34 @@ impl Read for TransactGet {
     }
 }
 
-/// Items with their versions. State and rows are of the same moment.
+/// Reads the items with their versions. `state` and `rows` must be from the same point in time.
 fn get(command: &TransactGet, table: &TableDescription, state: &ReadState, rows: &dyn ReadRow) -> Answer {
-    let one = |get: &Get| -> Result<Option<TransactGot>, ReadError> {
+    let one = |get: &Get| -> Result<Option<TransactGetResult>, ReadError> {
         let row_key = item_row_key(table, &get.key);
         let is_written =
             state.parts.transactions.intents.get(&row_key).is_some_and(|intent| intent.change != IntendedChange::Keep);
-        if is_written && !stator_mutants::is(Mutant::TransactGetThroughIntent) {
+        if is_written && !stator_mutants::is(Mutant::TransactGetIgnoresIntent) {
             return Ok(None);
         }
         let Some(stored) = rows.get(&row_key)? else {
             let last_delete =
                 state.parts.transactions.last_deletes.get(&row_key).unwrap_or(&state.progress.last_delete);
-            let last_delete = if stator_mutants::is(Mutant::MissingAsEver) { 0 } else { last_delete.0 };
+            let last_delete = if stator_mutants::is(Mutant::ConstantMissingVersion) { 0 } else { last_delete.0 };
             let version = ItemVersion::Missing { last_delete };
-            return Ok(Some(TransactGot { version, got: Got::default() }));
+            return Ok(Some(TransactGetResult { version, got: GetReply::default() }));
         };
         let row = row::split_row(&stored)?;
         let got = match command.versions_only {
-            true => Got::default(),
-            false => got_item(get, stored.slice_ref(row.encoded_item), row.item_bytes)?,
+            true => GetReply::default(),
+            false => build_get_reply(get, stored.slice_ref(row.encoded_item), row.item_bytes)?,
         };
-        Ok(Some(TransactGot { version: ItemVersion::Item(row.header.written), got }))
+        Ok(Some(TransactGetResult { version: ItemVersion::Item(row.header.written), got }))
     };
     let (mut items, mut bytes) = (Vec::with_capacity(command.gets.len()), 0);
     for get in &command.gets {
         let item = one(get)?;
         bytes += item.as_ref().map_or(0, |item| item.got.read_bytes);
-        // The coordinator would refuse it, too, but only after up to 40 MB were in memory.
+        // Check the size here, because the coordinator would only reject the result after up to 40 MB were in memory.
         if bytes > TRANSACTION_BYTES_MAX {
             return Ok(Err(Refusal::TransactionTooLarge));
         }

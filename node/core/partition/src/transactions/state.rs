@@ -1,21 +1,22 @@
-//! Intents, decisions and request tokens of one partition.
+//! The intents, decisions and request tokens of one partition.
 //!
-//! Bounds: intents by their bytes ([`INTENTS_BYTES_MAX`]), request tokens by count ([`REQUESTS_MAX`]), both asked for before more
-//! are taken; aborts by age and count, through the mark; commits by the intents that they belong to.
+//! Bounds: intents are limited by size ([`INTENTS_BYTES_MAX`]) and request tokens by count ([`REQUESTS_MAX`]). Both
+//! limits are checked before more are accepted. The low-water mark limits abort records by age and count. Commit
+//! records are limited by the intents that they belong to.
 
 #[cfg(test)]
 mod tests;
 
 use super::{
-    Committed, Decision, IntendedChange, Intent, Place, REQUEST_AGE_MS_MAX, ReadTransactions, RememberedRequest,
-    TransactionChange, TransactionId, TransactionsInFlight,
-    journal::{Journal, Name, Open, StoredRow},
+    CommitRecord, Decision, IntendedChange, Intent, ItemLocation, REQUEST_AGE_MS_MAX, ReadTransactions,
+    RememberedRequest, TransactionChange, TransactionId, TransactionsInFlight,
+    journal::{Journal, LiveRecords, RecordId, StoredRow},
 };
 use crate::{
     effects::EntryNumber,
-    evaluate::Reading,
+    evaluate::EvalReader,
     keys::tag,
-    parts::{Applying, Part, Split, number, stored},
+    parts::{ApplyContext, Part, Split, number, stored},
     reply::Refusal,
     rows::ReadError,
     state::{PartitionState, REMEMBERED_AGE_MS_MAX, REMEMBERED_COUNT_MAX},
@@ -32,46 +33,50 @@ use std::{
     sync::Arc,
 };
 
-/// Intents of one partition above which nothing more is prepared.
+/// The total size in bytes of a partition's intents at which further prepares are rejected.
 pub(crate) const INTENTS_BYTES_MAX: usize = 64 << 20;
-/// Request tokens of one partition above which no request with a token is taken: to forget one early would break its promise.
+/// Maximum number of request tokens per partition. At the limit, requests with a new token are rejected, because
+/// dropping a token early would break idempotency.
 pub(crate) const REQUESTS_MAX: usize = 1 << 19;
 
-/// Something that the partition has to see the end of.
+/// A transaction that has state in this partition and still has to be completed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Unfinished {
-    /// A transaction has intents here; `place` is that of one of their items.
-    Intent { transaction: TransactionId, home: Place, place: Place },
-    /// A commit that not all participants are known to have applied.
-    Committed { transaction: TransactionId, committed: Committed },
+pub enum UnfinishedTransaction {
+    /// The transaction has intents in this partition. `location` locates one of their items, and `home` locates the
+    /// decision.
+    Intent { transaction: TransactionId, home: ItemLocation, location: ItemLocation },
+    /// The transaction committed here, but some participants may not have applied it yet.
+    Committed { transaction: TransactionId, committed: CommitRecord },
 }
 
-impl Unfinished {
+impl UnfinishedTransaction {
+    /// Returns the id of the unfinished transaction.
     pub fn transaction(&self) -> TransactionId {
         match self {
-            Unfinished::Intent { transaction, .. } | Unfinished::Committed { transaction, .. } => *transaction,
+            UnfinishedTransaction::Intent { transaction, .. }
+            | UnfinishedTransaction::Committed { transaction, .. } => *transaction,
         }
     }
 
-    /// The places whose partitions have to answer before it can end.
-    pub fn waits_for(&self) -> &[Place] {
+    /// Returns the locations whose partitions must respond before the transaction can be completed.
+    pub fn waits_for(&self) -> &[ItemLocation] {
         match self {
-            Unfinished::Intent { home, .. } => std::slice::from_ref(home),
-            Unfinished::Committed { committed, .. } => &committed.participants,
+            UnfinishedTransaction::Intent { home, .. } => std::slice::from_ref(home),
+            UnfinishedTransaction::Committed { committed, .. } => &committed.participants,
         }
     }
 }
 
-/// All is in the row's key.
+/// The value of an abort record's row. It is empty, because the row key holds the transaction id.
 #[derive(Serialize, Deserialize)]
 struct Aborted;
 
 first_version!(1, Aborted => "aborted transaction");
 
-/// What a partition knows of transactions.
+/// A partition's transaction state: intents, commit and abort records, and request tokens.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Transactions {
-    open: Open,
+    open: LiveRecords,
     journal: Journal,
     /// The row keys of each transaction's intents.
     of_transaction: BTreeMap<TransactionId, BTreeSet<Bytes>>,
@@ -82,94 +87,105 @@ pub struct Transactions {
 }
 
 impl Transactions {
+    /// Returns the intent on the item with this row key, if any.
     pub fn intent(&self, row_key: &[u8]) -> Option<&Arc<Intent>> {
         self.open.intents.get(row_key)
     }
 
+    /// Returns whether any item of the partition has an intent.
     pub fn has_intents(&self) -> bool {
         !self.open.intents.is_empty()
     }
 
-    /// The row keys of all intents.
+    /// Returns the row keys of all items that have an intent.
     pub(crate) fn intent_row_keys(&self) -> impl Iterator<Item = &Bytes> {
         self.open.intents.keys()
     }
 
-    /// The row keys of a transaction's intents.
+    /// Returns the row keys of the items on which the transaction has an intent.
     pub fn intents_of(&self, transaction: TransactionId) -> impl Iterator<Item = &Bytes> {
         self.of_transaction.get(&transaction).into_iter().flatten()
     }
 
+    /// Returns whether the intents have reached their size limit, so that prepares must be rejected.
     pub fn is_full(&self) -> bool {
         self.intents_bytes >= INTENTS_BYTES_MAX
     }
 
-    /// Whether intents of `bytes` can be added without making a journal row too large for a snapshot.
+    /// Returns whether intents of size `bytes` can be added without making the row that stores them too large for a
+    /// Raft snapshot message.
     pub(crate) fn has_room_in_journal(&self, bytes: usize) -> bool {
         self.journal.has_room(&self.open, bytes)
     }
 
+    /// Returns whether the number of request tokens is below its limit.
     pub fn has_room_for_requests(&self) -> bool {
         self.requests.len() < REQUESTS_MAX
     }
 
-    pub fn committed(&self, transaction: TransactionId) -> Option<&Committed> {
+    /// Returns the transaction's commit record, if the partition has one.
+    pub fn committed(&self, transaction: TransactionId) -> Option<&CommitRecord> {
         self.open.committed.get(&transaction)
     }
 
+    /// Returns whether the partition has an abort record for the transaction.
     pub fn is_aborted(&self, transaction: TransactionId) -> bool {
         self.aborted.contains(&transaction)
     }
 
-    /// Commits that are not forgotten.
+    /// Returns the ids of all transactions that have a commit record.
     pub fn committed_all(&self) -> impl Iterator<Item = TransactionId> {
         self.open.committed.keys().copied()
     }
 
+    /// Returns the record of a request token, if the partition remembers the token.
     pub fn request(&self, token: &str) -> Option<&RememberedRequest> {
         self.requests.get(token)
     }
 
-    /// Whether anything waits for the end of a transaction.
-    pub fn is_settled(&self) -> bool {
+    /// Returns whether the partition has neither intents nor commit records.
+    pub fn has_no_unfinished_transactions(&self) -> bool {
         self.open.intents.is_empty() && self.open.committed.is_empty()
     }
 
-    /// What waits for the end of a transaction, the oldest first.
-    pub fn unfinished(&self, table: TableId) -> impl Iterator<Item = Unfinished> {
-        let committed = self.open.committed.iter().map(|(transaction, committed)| Unfinished::Committed {
+    /// Returns the unfinished transactions: first those with a commit record, then those with intents, each group
+    /// oldest first.
+    pub fn unfinished(&self, table: TableId) -> impl Iterator<Item = UnfinishedTransaction> {
+        let committed = self.open.committed.iter().map(|(transaction, committed)| UnfinishedTransaction::Committed {
             transaction: *transaction,
             committed: committed.clone(),
         });
         let intents = self.of_transaction.iter().filter_map(move |(transaction, row_keys)| {
             let intent = self.open.intents.get(row_keys.first()?)?;
-            let place = Place { table, token: intent.key.token() };
-            Some(Unfinished::Intent { transaction: *transaction, home: intent.home, place })
+            let location = ItemLocation { table, token: intent.key.token() };
+            Some(UnfinishedTransaction::Intent { transaction: *transaction, home: intent.home, location })
         });
         committed.chain(intents)
     }
 
-    /// Request tokens that were decided before this millisecond can be forgotten now, and some were.
+    /// Returns the cutoff time in milliseconds before which request tokens can be dropped, or `None` if no cleanup is
+    /// due.
     pub fn requests_due(&self, now_ms: u64) -> Option<u64> {
         let (oldest_ms, _) = self.requests_by_age.first()?;
         let before_ms = now_ms.checked_sub(REQUEST_AGE_MS_MAX)?;
-        // Not for each by itself.
+        // Wait until the oldest token is 10 seconds overdue, so that tokens are dropped in batches.
         let is_due = oldest_ms.saturating_add(REQUEST_AGE_MS_MAX / 60) < before_ms;
         is_due.then_some(before_ms)
     }
 
     fn load_journal(&mut self, entry: EntryNumber, row: StoredRow) -> Result<(), ReadError> {
-        let StoredRow { ended, intents, committed } = row;
-        // Of what began in rows that are gone nothing is known.
-        for name in ended {
+        let StoredRow { removed, intents, committed } = row;
+        // A removed record may be unknown here, because the row that added it may already be deleted.
+        for name in removed {
             match name {
-                Name::Intent(_, row_key) => drop(self.settle(&row_key)),
-                Name::Commit(transaction) => drop(self.open.committed.remove(&transaction)),
+                RecordId::Intent(_, row_key) => drop(self.remove_intent(&row_key)),
+                RecordId::Commit(transaction) => drop(self.open.committed.remove(&transaction)),
             }
         }
-        let begun_intents = intents.iter().map(|(row_key, intent)| Name::Intent(intent.transaction, row_key.clone()));
-        let begun_commits = committed.iter().map(|(transaction, _)| Name::Commit(*transaction));
-        self.journal.load_row(entry, begun_intents.chain(begun_commits).collect());
+        let added_intents =
+            intents.iter().map(|(row_key, intent)| RecordId::Intent(intent.transaction, row_key.clone()));
+        let added_commits = committed.iter().map(|(transaction, _)| RecordId::Commit(*transaction));
+        self.journal.load_row(entry, added_intents.chain(added_commits).collect());
         self.open.committed.extend(committed);
         for (row_key, intent) in intents {
             if stator_mutants::is(Mutant::DropIntentsAtRestart) {
@@ -178,19 +194,19 @@ impl Transactions {
             if self.open.intents.contains_key(&row_key) {
                 return Err(ReadError::damaged("state row", "an item has two intents"));
             }
-            self.intend(row_key, Arc::new(intent));
+            self.add_intent(row_key, Arc::new(intent));
         }
         Ok(())
     }
 
-    fn intend(&mut self, row_key: Bytes, intent: Arc<Intent>) {
+    fn add_intent(&mut self, row_key: Bytes, intent: Arc<Intent>) {
         self.intents_bytes += intent.bytes() + row_key.len();
         self.of_transaction.entry(intent.transaction).or_default().insert(row_key.clone());
         let replaced = self.open.intents.insert(row_key, intent);
-        assert!(replaced.is_none(), "an item has one intent at a time");
+        assert!(replaced.is_none(), "an item must not have two intents");
     }
 
-    fn settle(&mut self, row_key: &Bytes) -> Option<Arc<Intent>> {
+    fn remove_intent(&mut self, row_key: &Bytes) -> Option<Arc<Intent>> {
         let intent = self.open.intents.remove(row_key)?;
         self.intents_bytes -= intent.bytes() + row_key.len();
         if let Some(row_keys) = self.of_transaction.get_mut(&intent.transaction) {
@@ -218,7 +234,7 @@ impl Part for Transactions {
     type Read = ReadTransactions;
 
     fn load_row(&mut self, tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        let damaged = || ReadError::damaged("state row", "its key has another form");
+        let damaged = || ReadError::damaged("state row", "its key is malformed");
         match tag {
             tag::JOURNAL => self.load_journal(EntryNumber(number(rest)?), stored(value)?),
             tag::ABORTED => {
@@ -231,8 +247,8 @@ impl Part for Transactions {
                 let token = String::from_utf8(token.to_vec()).map_err(|_| damaged())?;
                 let request: RememberedRequest = stored(value)?;
                 if request.decided_ms != u64::from_be_bytes(*decided_ms) {
-                    let another = "a request token stands under another time than its own";
-                    return Err(ReadError::damaged("state row", another));
+                    let mismatch = "the time in a request token's key does not match its value";
+                    return Err(ReadError::damaged("state row", mismatch));
                 }
                 self.remember(token, request);
                 Ok(())
@@ -244,23 +260,23 @@ impl Part for Transactions {
         self.journal.loaded(&self.open);
     }
 
-    /// What a read needs of them, it takes itself (`Read::prepare`).
+    /// Returns an empty value, because each read copies the transaction state that it needs in `Read::prepare`.
     fn for_reads(&self) -> ReadTransactions {
         ReadTransactions::default()
     }
 
-    fn apply(&mut self, change: TransactionChange, at: &mut Applying<'_>) {
+    fn apply(&mut self, change: TransactionChange, at: &mut ApplyContext<'_>) {
         match change {
-            TransactionChange::Intend { row_key, intent, .. } => {
-                self.journal.begin(Name::Intent(intent.transaction, row_key.clone()));
-                self.intend(row_key, intent.into());
+            TransactionChange::AddIntent { row_key, intent, .. } => {
+                self.journal.add(RecordId::Intent(intent.transaction, row_key.clone()));
+                self.add_intent(row_key, intent.into());
             }
-            TransactionChange::Settle { row_key } => {
-                let intent = self.settle(&row_key).expect("an intent is settled once");
-                self.journal.end(Name::Intent(intent.transaction, row_key));
+            TransactionChange::RemoveIntent { row_key } => {
+                let intent = self.remove_intent(&row_key).expect("the intent to remove exists");
+                self.journal.remove(RecordId::Intent(intent.transaction, row_key));
             }
             TransactionChange::Decide { transaction, decision: Decision::Committed(committed) } => {
-                self.journal.begin(Name::Commit(transaction));
+                self.journal.add(RecordId::Commit(transaction));
                 self.open.committed.insert(transaction, committed);
             }
             TransactionChange::Decide { transaction, decision: Decision::Aborted } => {
@@ -269,7 +285,7 @@ impl Part for Transactions {
             }
             TransactionChange::Forget { transaction } => {
                 self.open.committed.remove(&transaction);
-                self.journal.end(Name::Commit(transaction));
+                self.journal.remove(RecordId::Commit(transaction));
             }
             TransactionChange::Remember { token, request } => {
                 at.put(tag::REQUEST, &request_key(request.decided_ms, &token), &request);
@@ -287,18 +303,20 @@ impl Part for Transactions {
         }
     }
 
-    /// Decisions stay: others may still ask for them.
-    fn close(&mut self, at: &mut Applying<'_>) {
+    /// Drops intents and request tokens when the table is deleted. Keeps decisions, because other partitions may still
+    /// need them.
+    fn close(&mut self, at: &mut ApplyContext<'_>) {
         at.delete_below(tag::JOURNAL, None);
         at.delete_below(tag::REQUEST, None);
-        let open = Open { committed: mem::take(&mut self.open.committed), ..Open::default() };
+        let open = LiveRecords { committed: mem::take(&mut self.open.committed), ..LiveRecords::default() };
         *self = Transactions { open, aborted: mem::take(&mut self.aborted), ..Transactions::default() };
-        self.journal.begin_anew(&self.open);
+        self.journal.reset(&self.open);
     }
 
-    /// Forgets the aborts of transactions born below it: no command of theirs is taken any more.
-    fn raise_mark(&mut self, birth_ms: u64, at: &mut Applying<'_>) {
-        let mark = TransactionId::first_of(birth_ms);
+    /// Drops abort records older than the low-water mark. This is safe because transactions that old can no longer
+    /// commit.
+    fn advance_low_water_mark(&mut self, start_ms: u64, at: &mut ApplyContext<'_>) {
+        let mark = TransactionId::first_of(start_ms);
         let kept = self.aborted.split_off(&mark);
         let forgotten = mem::replace(&mut self.aborted, kept);
         if !forgotten.is_empty() {
@@ -306,23 +324,23 @@ impl Part for Transactions {
         }
     }
 
-    /// Writes what the entry has begun and ended.
-    fn end_entry(&mut self, entry: EntryNumber, at: &mut Applying<'_>) {
+    /// Writes the journal row with the intents and commit records that the entry added and removed.
+    fn end_entry(&mut self, entry: EntryNumber, at: &mut ApplyContext<'_>) {
         self.journal.close_row(entry, &self.open, at);
     }
 
-    /// Transactions have records of their own, and need none of the change log.
-    fn passed(&self) -> Option<SequenceNumber> {
+    /// Returns `None`, because transactions have their own records and do not need the change log.
+    fn consumed_up_to(&self) -> Option<SequenceNumber> {
         None
     }
 
-    /// Because too many or too old aborts are kept.
-    fn mark_due(&self, now_ms: u64) -> Option<u64> {
+    /// Returns the time to which the low-water mark should advance if abort records are too many or too old.
+    fn low_water_mark_due(&self, now_ms: u64) -> Option<u64> {
         if self.aborted.len() > REMEMBERED_COUNT_MAX {
             let middle = self.aborted.iter().nth(self.aborted.len() / 4);
-            return middle.and_then(|transaction| transaction.birth.wall_ms.checked_add(1));
+            return middle.and_then(|transaction| transaction.start_ts.wall_ms.checked_add(1));
         }
-        let oldest = self.aborted.first()?.birth.wall_ms;
+        let oldest = self.aborted.first()?.start_ts.wall_ms;
         let too_old = oldest.saturating_add(2 * REMEMBERED_AGE_MS_MAX) <= now_ms;
         too_old.then(|| now_ms - REMEMBERED_AGE_MS_MAX)
     }
@@ -334,34 +352,41 @@ impl Part for Transactions {
         }
     }
 
-    /// Who prepared for a commit elsewhere must still learn of it; no further one is decided once the table is gone.
+    /// Refuses to close the partition while it has commit records, because participants must still learn of those
+    /// commits. No transaction can commit here after the close.
     ///
-    /// A stream outlives its table and must have all records of a transaction, so its table also waits for intents.
-    fn check_close(reading: &mut Reading<'_>) -> Result<(), Refusal> {
+    /// If the table has a stream, also waits for intents, because the stream outlives the table and must have all
+    /// records of a transaction.
+    fn check_close(reading: &mut EvalReader<'_>) -> Result<(), Refusal> {
         if reading.has_commits() {
-            return Err(Refusal::Unavailable("a transaction that was decided here is not finished".to_owned()));
+            return Err(Refusal::Unavailable(
+                "a transaction that committed in this partition is not finished yet".to_owned(),
+            ));
         }
         if reading.description().is_some_and(|table| table.stream().is_some()) && reading.has_intents() {
-            return Err(Refusal::Unavailable("a transaction that was prepared here is not finished".to_owned()));
+            return Err(Refusal::Unavailable(
+                "a transaction that was prepared in this partition is not finished yet".to_owned(),
+            ));
         }
         Ok(())
     }
 
-    /// Each intent goes with its item. Decisions and tokens are asked for by the token of a transaction's first item, which they do not
-    /// bear: both have them, and forget them as always.
+    /// On a partition split, moves each intent to the half that owns its item. Decisions and request tokens are copied
+    /// to both halves and expire as usual. They belong with the transaction's first item, but do not store that item's
+    /// hash.
     fn split(&self, at: &Split) -> (Transactions, Transactions) {
-        let half = |is_its: &dyn Fn(&Bytes) -> bool| {
+        let half = |owns_row: &dyn Fn(&Bytes) -> bool| {
             let mut half = Transactions {
-                open: Open { committed: self.open.committed.clone(), ..Open::default() },
+                open: LiveRecords { committed: self.open.committed.clone(), ..LiveRecords::default() },
                 aborted: self.aborted.clone(),
                 requests: self.requests.clone(),
                 requests_by_age: self.requests_by_age.clone(),
                 ..Transactions::default()
             };
-            for (row_key, intent) in self.open.intents.iter().filter(|(row_key, _)| is_its(row_key)) {
-                half.intend(row_key.clone(), intent.clone());
+            for (row_key, intent) in self.open.intents.iter().filter(|(row_key, _)| owns_row(row_key)) {
+                half.add_intent(row_key.clone(), intent.clone());
             }
-            half.journal.begin_anew(&half.open);
+            half.journal.reset(&half.open);
             half
         };
         let is_right = |row_key: &Bytes| key::row_key_token(row_key).is_ok_and(|(_, token)| token >= at.token);
@@ -369,28 +394,30 @@ impl Part for Transactions {
     }
 }
 
-/// A request token: by time, so that what is forgotten together lies together.
+/// Returns the row key suffix for a request token. The time comes first, so that expired tokens can be deleted as one
+/// range.
 fn request_key(decided_ms: u64, token: &str) -> Vec<u8> {
     [&decided_ms.to_be_bytes()[..], token.as_bytes()].concat()
 }
 
 impl PartitionState {
-    /// What waits here for the end of a transaction, the oldest first.
-    pub fn unfinished_transactions(&self) -> impl Iterator<Item = Unfinished> {
+    /// Returns the transactions that still have a commit record or intents in this partition.
+    pub fn unfinished_transactions(&self) -> impl Iterator<Item = UnfinishedTransaction> {
         self.parts.transactions.unfinished(self.progress.table)
     }
 
-    /// Whether no transaction waits here for its end.
-    pub fn is_settled(&self) -> bool {
-        self.parts.transactions.is_settled()
+    /// Returns whether the partition has no unfinished transaction.
+    pub fn has_no_unfinished_transactions(&self) -> bool {
+        self.parts.transactions.has_no_unfinished_transactions()
     }
 
-    /// How many request tokens are remembered.
+    /// Returns the number of remembered request tokens.
     pub fn requests_count(&self) -> usize {
         self.parts.transactions.requests.len()
     }
 
-    /// Request tokens that were decided before this millisecond should be forgotten now.
+    /// Returns the cutoff time in milliseconds before which request tokens should be dropped, or `None` if no cleanup
+    /// is due.
     pub fn requests_due(&self, now_ms: u64) -> Option<u64> {
         self.parts.transactions.requests_due(now_ms)
     }

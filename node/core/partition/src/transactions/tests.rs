@@ -1,39 +1,40 @@
-//! Transactions in one hand: what is prepared, decided, finished, and what others see meanwhile.
+//! Tests of preparing, deciding and finishing transactions on one in-memory partition, and of concurrent reads and
+//! writes.
 
+mod commit_paths;
 mod edges;
 mod in_flight;
 mod model;
 mod requests;
 mod sizes;
 mod stored;
-mod ways;
 
 use crate::{
-    Attempt, Call, Close, Command, CommandId, RaiseMark, Refusal, Reply,
+    AdvanceLowWaterMark, Attempt, Call, Close, Command, CommandId, Refusal, Reply,
     items::Get,
     keys,
     rows::FamilyKind,
     state::{PartitionState, REMEMBERED_AGE_MS_MAX},
     testing::{Leader, PARTITION, TABLE, check_partition, command, condition, show_item, table},
     transactions::{
-        CancellationReason, Check, Decide, Decision, Elsewhere, Finish, Finished, Forget, ForgetRequests, ItemVersion,
-        JOURNAL_ROWS_MAX, Place, Prepare, Repeated, RequestToken, ShowDecision, TransactGet, TransactOne,
-        TransactionId, TransactionWrite, Unfinished, Verdict,
+        CancellationReason, Check, Decide, Decision, DuplicateRequest, Finish, FinishResult, Forget, ForgetRequests,
+        ItemLocation, ItemVersion, JOURNAL_ROWS_MAX, Prepare, PreparedParticipants, RequestToken, ShowDecision,
+        TransactGet, TransactOne, TransactionId, TransactionWrite, UnfinishedTransaction, Verdict,
     },
 };
 use stator_item::{Timestamp, Token};
 
-pub(super) const HOME: Place = Place { table: TABLE, token: Token(5) };
+pub(super) const HOME: ItemLocation = ItemLocation { table: TABLE, token: Token(5) };
 
 pub(super) fn id(number: u128) -> TransactionId {
-    TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
+    TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number }
 }
 
-/// A line of [`command`], or `check a=1 if ...`.
+/// Parses a transaction write: either a line in the syntax of [`command`], or `check a=1 if ...`.
 pub(super) fn write(line: &str) -> TransactionWrite {
     if let Some(line) = line.strip_prefix("check ") {
         let (key, text) = line.split_once(" if ").expect("a check has a condition");
-        let Command::Delete(mut delete) = command(&format!("delete {key}")) else { panic!("it is a delete") };
+        let Command::Delete(mut delete) = command(&format!("delete {key}")) else { panic!("expected a delete") };
         delete.options.condition = Some(condition(text));
         return TransactionWrite::Check(Check { key: delete.key, options: delete.options });
     }
@@ -41,7 +42,7 @@ pub(super) fn write(line: &str) -> TransactionWrite {
         Command::Put(put) => TransactionWrite::Put(put),
         Command::Update(update) => TransactionWrite::Update(update),
         Command::Delete(delete) => TransactionWrite::Delete(delete),
-        other => panic!("{other:?} is no write"),
+        other => panic!("{other:?} is not a write"),
     }
 }
 
@@ -54,7 +55,7 @@ fn request(token: &str, payload: u128) -> Option<RequestToken> {
 }
 
 fn one(lines: &[&str], request: Option<RequestToken>) -> Command {
-    Command::TransactOne(Box::new(TransactOne { writes: writes(lines), request, elsewhere: None }))
+    Command::TransactOne(Box::new(TransactOne { writes: writes(lines), request, others: None }))
 }
 
 pub(super) fn prepare(number: u128, writes: Vec<TransactionWrite>, request: Option<RequestToken>) -> Command {
@@ -95,27 +96,27 @@ pub(super) fn committed(reply: Result<Reply, Refusal>) -> Timestamp {
 }
 
 fn key(a: &str) -> stator_item::Key {
-    let Command::Get(Get { key, .. }) = command(&format!("get {a}")) else { panic!("it is a get") };
+    let Command::Get(Get { key, .. }) = command(&format!("get {a}")) else { panic!("expected a get") };
     key
 }
 
 #[test]
-fn each_transaction_replaces_what_the_one_before_has_left() {
+fn successive_transactions_on_one_item_keep_item_and_byte_counts_correct() {
     let mut leader = Leader::of(table(false, false));
-    leader.write(&command("put a=1 s=short")).expect("written");
+    leader.write(&command("put a=1 s=short")).expect("the put succeeds");
     for (number, line) in [(1, "put a=1 s=longer-by-far"), (2, "put a=1 s=x"), (3, "delete a=1")] {
         let timestamp = prepared(&mut leader, number, &[line]);
-        leader.write(&finish(number, Some(timestamp))).expect("finished");
+        leader.write(&finish(number, Some(timestamp))).expect("the finish succeeds");
     }
     let counts = leader.replica.state.counts();
     assert!(counts.iter().all(|count| (count.items, count.bytes) == (0, 0)), "{counts:?}");
 }
 
-/// The item as an eventual read finds it.
+/// Returns the item as an eventually consistent read sees it, formatted as text.
 fn applied(leader: &Leader, a: &str) -> String {
     let get = command(&format!("get {a}"));
     match get.read(&leader.replica.state.for_reads(), &leader.replica.store) {
-        Ok(Ok(Reply::Got(got))) => got.item.map(|item| show_item(&item)).unwrap_or_default(),
+        Ok(Ok(Reply::Get(got))) => got.item.map(|item| show_item(&item)).unwrap_or_default(),
         other => panic!("{other:?}"),
     }
 }
@@ -131,11 +132,11 @@ fn transact_get(leader: &Leader, keys: &[&str]) -> Vec<Option<(ItemVersion, Opti
     }
 }
 
-const FINISHED: Result<Reply, Refusal> = Ok(Reply::Finished(Finished { is_more: false }));
+const FINISHED: Result<Reply, Refusal> = Ok(Reply::Finished(FinishResult { has_more: false }));
 const CONFLICT: Option<CancellationReason> = Some(CancellationReason::Conflict);
 
 #[test]
-fn one_partition_needs_one_entry() {
+fn single_partition_transaction_uses_one_log_entry() {
     let mut leader = Leader::of(table(true, true));
     leader.write(&command("put a=1 r=1 n=1 s=x")).unwrap();
     leader.write(&command("put a=1 r=2 n=7")).unwrap();
@@ -149,7 +150,7 @@ fn one_partition_needs_one_entry() {
         ],
         None,
     );
-    let Ok(Reply::Transacted(done)) = leader.write(&transaction) else { panic!("it is taken") };
+    let Ok(Reply::Transacted(done)) = leader.write(&transaction) else { panic!("expected a commit") };
     let written = done.written;
     assert_eq!(leader.replica.state.last_entry().0, entries + 1);
     assert_eq!(written.len(), 4);
@@ -160,12 +161,12 @@ fn one_partition_needs_one_entry() {
         "get a=1 r=1 -> a=1 n=2 r=1 s=x\n get a=1 r=2 -> nothing\n get a=1 r=3 -> a=1 i=4 r=3 x=word",
     );
     let rows = crate::check::check(&leader.replica.state, &leader.replica.store).unwrap();
-    assert_eq!(rows.findings, Vec::<String>::new(), "indexes, counters and collection sizes are those of the items");
+    assert_eq!(rows.findings, Vec::<String>::new(), "indexes, counters and collection sizes must match the items");
     assert_eq!(rows.changes, 5, "each change is in the change log");
 }
 
 #[test]
-fn reasons_come_in_order_and_nothing_happens() {
+fn cancelled_transaction_returns_reasons_in_order_and_changes_nothing() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=5")).unwrap();
     prepared(&mut leader, 7, &["put a=4 n=1"]);
@@ -173,10 +174,10 @@ fn reasons_come_in_order_and_nothing_happens() {
     all.push(write("put a=1 if attribute_not_exists(a)"));
     let before = leader.replica.clone();
     for command in [
-        Command::TransactOne(Box::new(TransactOne { writes: all.clone(), request: None, elsewhere: None })),
+        Command::TransactOne(Box::new(TransactOne { writes: all.clone(), request: None, others: None })),
         prepare(1, all.clone(), None),
     ] {
-        let Err(Refusal::Cancelled(reasons)) = leader.write(&command) else { panic!("it is cancelled") };
+        let Err(Refusal::Cancelled(reasons)) = leader.write(&command) else { panic!("expected a cancellation") };
         assert_eq!(reasons[0], None);
         assert_eq!(reasons[1], Some(CancellationReason::ConditionFailed { old_item: None }));
         assert_eq!(reasons[2], CONFLICT);
@@ -193,7 +194,7 @@ fn reasons_come_in_order_and_nothing_happens() {
 }
 
 #[test]
-fn an_intent_keeps_others_away_until_it_is_finished() {
+fn intent_blocks_other_writes_until_its_transaction_is_finished() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=1")).unwrap();
     leader.write(&command("put a=2 n=2")).unwrap();
@@ -213,11 +214,11 @@ fn an_intent_keeps_others_away_until_it_is_finished() {
     assert_eq!(leader.write(&finish(1, Some(decided))), FINISHED);
     check_partition(&mut leader, "get a=1 -> a=1 n=2\n get a=2 -> nothing");
     assert_eq!(transact_get(&leader, &["a=1"]), [Some((ItemVersion::Item(decided), Some("a=1 n=2".to_owned())))]);
-    assert_eq!(leader.write(&finish(1, Some(decided))), FINISHED, "it may come again");
+    assert_eq!(leader.write(&finish(1, Some(decided))), FINISHED, "finishing is idempotent");
     leader.write(&command("put a=3")).unwrap();
-    assert!(!leader.replica.state.is_settled(), "the commit is kept");
+    assert!(!leader.replica.state.has_no_unfinished_transactions(), "the commit record remains");
     assert_eq!(leader.write(&forget(1)), Ok(Reply::Done));
-    assert!(leader.replica.state.is_settled());
+    assert!(leader.replica.state.has_no_unfinished_transactions());
 
     prepared(&mut leader, 3, &["put a=1 n=9"]);
     assert_eq!(leader.write(&abort(3)), Ok(Reply::Decided(Decision::Aborted)));
@@ -227,7 +228,7 @@ fn an_intent_keeps_others_away_until_it_is_finished() {
 }
 
 #[test]
-fn intents_in_flight_count_and_lost_ones_do_not() {
+fn unapplied_intent_blocks_writes_unless_its_raft_proposal_is_lost() {
     let mut leader = Leader::of(table(false, true));
     let first = leader.evaluate(&prepare(1, writes(&["put a=1"]), None));
     assert!(first.effects.is_some());
@@ -235,9 +236,9 @@ fn intents_in_flight_count_and_lost_ones_do_not() {
     let refused = leader.evaluate(&command("put a=1"));
     assert_eq!((refused.reply, refused.based_on), (Err(Refusal::TransactionConflict), Some(carrying)));
     let finished = leader.evaluate(&finish(1, None));
-    assert!(finished.effects.is_some(), "what is in flight can be finished");
+    assert!(finished.effects.is_some(), "an unapplied intent can be finished");
     assert!(leader.evaluate(&command("put a=1 n=1")).effects.is_some());
-    leader.begin_anew();
+    leader.discard_in_flight();
     assert!(leader.evaluate(&command("put a=1 n=2")).effects.is_some(), "the intent was lost with its entry");
     let entry = leader.propose().unwrap();
     leader.commit(&entry);
@@ -245,7 +246,7 @@ fn intents_in_flight_count_and_lost_ones_do_not() {
 }
 
 #[test]
-fn a_strong_read_is_told_both_items() {
+fn strong_read_of_an_item_with_an_intent_returns_old_and_new_value() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=1")).unwrap();
     prepared(&mut leader, 1, &["update a=1 ADD n :1", "put a=2 n=9", "check a=3 if attribute_not_exists(a)"]);
@@ -258,7 +259,7 @@ fn a_strong_read_is_told_both_items() {
     };
     assert_eq!(both(&leader, "a=1"), [Some("a=1 n=1".to_owned()), Some("a=1 n=2".to_owned())]);
     assert_eq!(both(&leader, "a=2"), [None, Some("a=2 n=9".to_owned())]);
-    assert!(matches!(leader.read(&command("get a=3")), Ok(Reply::Got(_))), "a check changes nothing");
+    assert!(matches!(leader.read(&command("get a=3")), Ok(Reply::Get(_))), "a check does not affect reads");
     let undecided = Command::ShowDecision(ShowDecision { transaction: id(1) });
     assert_eq!(leader.read(&undecided), Ok(Reply::Undecided));
     assert_eq!(transact_get(&leader, &["a=1", "a=3"])[0], None);
@@ -268,7 +269,7 @@ fn a_strong_read_is_told_both_items() {
 }
 
 #[test]
-fn a_missing_item_changes_its_version_with_each_of_its_deletes() {
+fn missing_item_gets_a_new_version_each_time_it_is_deleted() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1")).unwrap();
     let before = transact_get(&leader, &["a=2"]);
@@ -285,46 +286,46 @@ fn a_missing_item_changes_its_version_with_each_of_its_deletes() {
 }
 
 #[test]
-fn the_first_decision_stands() {
+fn first_decision_of_a_transaction_is_final() {
     let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &["put a=1"]);
     let decided = committed(leader.write(&commit(1, timestamp, None)));
-    assert_eq!(committed(leader.write(&abort(1))), decided, "who wants an abort is told of the commit");
+    assert_eq!(committed(leader.write(&abort(1))), decided, "a late abort must return the commit");
     assert_eq!(committed(leader.write(&commit(1, Timestamp { wall_ms: 9_999, ..timestamp }, None))), decided);
     assert_eq!(leader.write(&abort(2)), Ok(Reply::Decided(Decision::Aborted)));
     assert_eq!(leader.write(&commit(2, timestamp, None)), Ok(Reply::Decided(Decision::Aborted)));
 }
 
-/// The writes at home, with the decision of what partitions elsewhere have prepared up to `prepared`.
+/// Returns a command that applies `lines` and commits a transaction that other partitions prepared at `prepared`.
 fn decide_with(number: u128, lines: &[&str], prepared: Timestamp, request: Option<RequestToken>) -> Command {
-    let participants = vec![Place { token: Token(7), ..HOME }];
-    let elsewhere = Some(Elsewhere { transaction: id(number), prepared, participants });
-    Command::TransactOne(Box::new(TransactOne { writes: writes(lines), request, elsewhere }))
+    let participants = vec![ItemLocation { token: Token(7), ..HOME }];
+    let others = Some(PreparedParticipants { transaction: id(number), prepared, participants });
+    Command::TransactOne(Box::new(TransactOne { writes: writes(lines), request, others }))
 }
 
 #[test]
-fn the_writes_at_home_come_with_the_decision() {
+fn deciding_partition_applies_its_own_writes_together_with_the_commit() {
     let mut leader = Leader::of(table(false, true));
     leader.write(&command("put a=1 n=1")).unwrap();
     let prepared = Timestamp { wall_ms: 9_000_000, counter: 3, node: 1 };
     let all = decide_with(1, &["update a=1 ADD n :1"], prepared, request("token", 5));
-    let Ok(Reply::Transacted(done)) = leader.write(&all) else { panic!("it is taken") };
-    assert!(done.timestamp > prepared, "the version lies above all that was prepared");
+    let Ok(Reply::Transacted(done)) = leader.write(&all) else { panic!("expected a commit") };
+    assert!(done.timestamp > prepared, "the commit timestamp must be later than all prepares");
     assert_eq!(done.written.len(), 1);
     check_partition(&mut leader, "get a=1 -> a=1 n=2");
     assert_eq!(transact_get(&leader, &["a=1"])[0].as_ref().map(|got| got.0), Some(ItemVersion::Item(done.timestamp)));
-    assert_eq!(committed(leader.write(&abort(1))), done.timestamp, "the decision stands");
+    assert_eq!(committed(leader.write(&abort(1))), done.timestamp, "the commit is final");
     let again = decide_with(2, &["update a=1 ADD n :1"], prepared, request("token", 5));
-    let Ok(Reply::Repeated(repeated)) = leader.write(&again) else { panic!("the request was carried out before") };
+    let Ok(Reply::Repeated(repeated)) = leader.write(&again) else { panic!("expected a duplicate request") };
     assert_eq!(repeated.unfinished.map(|(transaction, _)| transaction), Some(id(1)));
     let other = decide_with(3, &["put a=2"], prepared, request("token", 6));
     assert_eq!(leader.write(&other), Err(Refusal::TokenMismatch));
     assert_eq!(leader.write(&forget(1)), Ok(Reply::Done));
-    assert!(leader.replica.state.is_settled());
+    assert!(leader.replica.state.has_no_unfinished_transactions());
 }
 
 #[test]
-fn what_is_refused_at_home_is_not_decided() {
+fn failed_condition_in_the_deciding_partition_records_no_decision() {
     let mut leader = Leader::of(table(false, true));
     let nothing = Timestamp::MIN;
     let failing = decide_with(1, &["put a=1", "check a=2 if attribute_exists(a)"], nothing, None);
@@ -333,62 +334,62 @@ fn what_is_refused_at_home_is_not_decided() {
     assert_eq!(leader.read(&Command::ShowDecision(ShowDecision { transaction: id(1) })), Ok(Reply::Undecided));
     leader.write(&abort(1)).unwrap();
     let late = decide_with(1, &["put a=1"], nothing, None);
-    assert_eq!(leader.write(&late), Ok(Reply::Decided(Decision::Aborted)), "somebody took it for abandoned");
+    assert_eq!(leader.write(&late), Ok(Reply::Decided(Decision::Aborted)), "the earlier abort is final");
     check_partition(&mut leader, "get a=1 -> nothing");
 }
 
 #[test]
-fn a_forgotten_abort_cannot_become_a_commit() {
+fn aborted_transaction_cannot_commit_after_its_abort_record_is_dropped() {
     let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &["put a=1"]);
     let decided = committed(leader.write(&commit(1, timestamp, None)));
     leader.write(&abort(2)).unwrap();
     leader.now_ms += 2 * REMEMBERED_AGE_MS_MAX + 1_000;
-    let birth_ms = leader.replica.state.mark_due(leader.now_ms).expect("the abort is old");
-    leader.write(&Command::RaiseMark(RaiseMark { birth_ms })).unwrap();
-    let born = |leader: &mut Leader, number: u128, command: &Command| {
-        let call = Call { id: CommandId(number), birth: id(number).birth, attempt: Attempt::First, command };
+    let start_ms = leader.replica.state.low_water_mark_due(leader.now_ms).expect("the abort record is old");
+    leader.write(&Command::AdvanceLowWaterMark(AdvanceLowWaterMark { start_ms })).unwrap();
+    let send = |leader: &mut Leader, number: u128, command: &Command| {
+        let call = Call { id: CommandId(number), start_ts: id(number).start_ts, attempt: Attempt::First, command };
         let evaluated = leader.evaluate_as(&call);
         let entry = leader.propose();
         entry.map(|entry| leader.commit(&entry));
         evaluated.reply
     };
-    assert_eq!(born(&mut leader, 1_002, &commit(2, timestamp, None)), Err(Refusal::TooOld));
+    assert_eq!(send(&mut leader, 1_002, &commit(2, timestamp, None)), Err(Refusal::TooOld));
     let with_writes = decide_with(2, &["put a=2"], timestamp, None);
-    assert_eq!(born(&mut leader, 1_008, &with_writes), Err(Refusal::TooOld));
-    assert_eq!(born(&mut leader, 1_003, &abort(2)), Ok(Reply::Decided(Decision::Aborted)), "as nobody can commit it");
-    assert_eq!(born(&mut leader, 1_004, &prepare(4, writes(&["put a=4"]), None)), Err(Refusal::TooOld));
-    // A commit stands until it is finished, however old.
-    assert_eq!(committed(born(&mut leader, 1_005, &abort(1))), decided);
-    assert_eq!(born(&mut leader, 1_006, &finish(1, Some(decided))), FINISHED);
+    assert_eq!(send(&mut leader, 1_008, &with_writes), Err(Refusal::TooOld));
+    assert_eq!(send(&mut leader, 1_003, &abort(2)), Ok(Reply::Decided(Decision::Aborted)), "too old to commit");
+    assert_eq!(send(&mut leader, 1_004, &prepare(4, writes(&["put a=4"]), None)), Err(Refusal::TooOld));
+    // A commit record is kept until the transaction is finished, regardless of its age.
+    assert_eq!(committed(send(&mut leader, 1_005, &abort(1))), decided);
+    assert_eq!(send(&mut leader, 1_006, &finish(1, Some(decided))), FINISHED);
     check_partition(&mut leader, "get a=1 -> a=1");
-    assert_eq!(born(&mut leader, 1_007, &forget(1)), Ok(Reply::Done));
-    assert!(leader.replica.state.is_settled());
+    assert_eq!(send(&mut leader, 1_007, &forget(1)), Ok(Reply::Done));
+    assert!(leader.replica.state.has_no_unfinished_transactions());
 }
 
 #[test]
-fn a_request_token_counts_once_for_ten_minutes() {
+fn request_token_deduplicates_retries_for_ten_minutes() {
     let mut leader = Leader::of(table(false, true));
     let add = |payload| one(&["update a=1 ADD n :1"], request("token", payload));
     assert!(matches!(leader.write(&add(1)), Ok(Reply::Transacted(_))));
-    let repeated = Ok(Reply::Repeated(Repeated { unfinished: None }));
+    let repeated = Ok(Reply::Repeated(DuplicateRequest { unfinished: None }));
     assert_eq!(leader.write(&add(1)), repeated);
     assert_eq!(leader.write(&add(2)), Err(Refusal::TokenMismatch));
     leader.now_ms += 599_999;
     assert_eq!(leader.write(&add(1)), repeated);
     check_partition(&mut leader, "get a=1 -> a=1 n=1");
     leader.now_ms += 1;
-    assert_eq!(leader.replica.state.requests_due(leader.now_ms), None, "not for each by itself");
+    assert_eq!(leader.replica.state.requests_due(leader.now_ms), None, "tokens are dropped in batches");
     leader.now_ms += 700_000;
-    let before_ms = leader.replica.state.requests_due(leader.now_ms).expect("it is old");
+    let before_ms = leader.replica.state.requests_due(leader.now_ms).expect("the token has expired");
     leader.write(&Command::ForgetRequests(ForgetRequests { before_ms })).unwrap();
-    assert_eq!(leader.replica.state.requests_due(u64::MAX / 2), None, "nothing is left");
+    assert_eq!(leader.replica.state.requests_due(u64::MAX / 2), None, "no token is left");
     assert!(matches!(leader.write(&add(2)), Ok(Reply::Transacted(_))));
     check_partition(&mut leader, "get a=1 -> a=1 n=2");
 }
 
 #[test]
-fn a_request_token_is_checked_with_the_decision() {
+fn request_token_is_checked_again_at_commit() {
     let mut leader = Leader::of(table(false, true));
     let token = |payload| request("token", payload);
     let prepared = |leader: &mut Leader, number, line, payload| match leader.write(&prepare(
@@ -402,20 +403,22 @@ fn a_request_token_is_checked_with_the_decision() {
     };
     let timestamp = prepared(&mut leader, 1, "put a=1", 1).unwrap();
     assert_eq!(prepared(&mut leader, 2, "put a=1", 1), Err(Refusal::TransactionInProgress));
-    let other = prepared(&mut leader, 3, "put a=2", 2).expect("nothing is decided yet");
+    let other = prepared(&mut leader, 3, "put a=2", 2).expect("the token has not committed yet");
     let decided = committed(leader.write(&commit(1, timestamp, token(1))));
     assert_eq!(leader.write(&commit(3, other, token(2))), Err(Refusal::TokenMismatch));
     let again = leader.write(&prepare(4, writes(&["put a=1"]), token(1)));
-    let Ok(Reply::Repeated(Repeated { unfinished: Some((transaction, commit)) })) = again else { panic!("{again:?}") };
+    let Ok(Reply::Repeated(DuplicateRequest { unfinished: Some((transaction, commit)) })) = again else {
+        panic!("{again:?}")
+    };
     assert_eq!((transaction, commit.timestamp), (id(1), decided));
     leader.write(&finish(1, Some(decided))).unwrap();
     leader.write(&forget(1)).unwrap();
     let again = leader.write(&prepare(5, writes(&["put a=1"]), token(1)));
-    assert_eq!(again, Ok(Reply::Repeated(Repeated { unfinished: None })));
+    assert_eq!(again, Ok(Reply::Repeated(DuplicateRequest { unfinished: None })));
 }
 
 #[test]
-fn a_table_goes_when_its_decisions_are_finished() {
+fn closing_a_partition_is_rejected_until_committed_transactions_are_finished() {
     let mut leader = Leader::of(table(false, false));
     let timestamp = prepared(&mut leader, 1, &["put a=1"]);
     prepared(&mut leader, 2, &["put a=2"]);
@@ -424,7 +427,7 @@ fn a_table_goes_when_its_decisions_are_finished() {
     leader.write(&finish(1, Some(decided))).unwrap();
     leader.write(&forget(1)).unwrap();
     leader.write(&Command::Close(Close)).unwrap();
-    assert!(leader.replica.state.is_settled(), "intents go with the items");
+    assert!(leader.replica.state.has_no_unfinished_transactions(), "closing drops the intents");
     assert_eq!(leader.write(&commit(2, timestamp, None)), Err(Refusal::TooOld));
     assert_eq!(leader.write(&abort(2)), Ok(Reply::Decided(Decision::Aborted)));
     assert_eq!(leader.write(&finish(2, None)), FINISHED);
@@ -432,12 +435,12 @@ fn a_table_goes_when_its_decisions_are_finished() {
 }
 
 #[test]
-fn what_waits_is_told_to_whoever_sweeps() {
+fn unfinished_transactions_lists_intents_and_commit_records() {
     let mut leader = Leader::of(table(false, true));
     let timestamp = prepared(&mut leader, 1, &["put a=1", "put a=2"]);
     prepared(&mut leader, 2, &["put a=3"]);
     let intents = |leader: &Leader| -> Vec<TransactionId> {
-        leader.replica.state.unfinished_transactions().map(|one: Unfinished| one.transaction()).collect()
+        leader.replica.state.unfinished_transactions().map(|one: UnfinishedTransaction| one.transaction()).collect()
     };
     assert_eq!(intents(&leader), [id(1), id(2)]);
     leader.write(&commit(1, timestamp, None)).unwrap();
@@ -445,23 +448,23 @@ fn what_waits_is_told_to_whoever_sweeps() {
 }
 
 #[test]
-fn a_large_transaction_takes_several_entries() {
+fn large_transaction_is_prepared_and_applied_in_several_log_entries() {
     let mut leader = Leader::of(table(true, true));
     let large: Vec<TransactionWrite> =
         (1..=10).map(|r| write(&format!("put a=1 r={r} n={r} s=s i={r} x={}", "y".repeat(390_000)))).collect();
-    let whole = Command::TransactOne(Box::new(TransactOne { writes: large.clone(), request: None, elsewhere: None }));
+    let whole = Command::TransactOne(Box::new(TransactOne { writes: large.clone(), request: None, others: None }));
     assert_eq!(leader.write(&whole), Err(Refusal::TooLargeForOne));
-    let elsewhere = Some(Elsewhere { transaction: id(1), prepared: Timestamp::MIN, participants: vec![HOME] });
-    let deciding = TransactOne { writes: large.clone(), request: None, elsewhere };
+    let others = Some(PreparedParticipants { transaction: id(1), prepared: Timestamp::MIN, participants: vec![HOME] });
+    let deciding = TransactOne { writes: large.clone(), request: None, others };
     assert_eq!(leader.write(&deciding.into()), Err(Refusal::TooLargeForOne));
     let Ok(Reply::Prepared(prepared)) = leader.write(&prepare(1, large.clone(), None)) else {
-        panic!("it is prepared")
+        panic!("expected a successful prepare")
     };
     let decided = committed(leader.write(&commit(1, prepared.timestamp, None)));
     let mut entries = 1;
-    while leader.write(&finish(1, Some(decided))) == Ok(Reply::Finished(Finished { is_more: true })) {
+    while leader.write(&finish(1, Some(decided))) == Ok(Reply::Finished(FinishResult { has_more: true })) {
         entries += 1;
-        assert!(entries < 10, "each goes on");
+        assert!(entries < 10, "each finish must make progress");
     }
     assert!(entries > 1);
     leader.write(&forget(1)).unwrap();
@@ -469,9 +472,9 @@ fn a_large_transaction_takes_several_entries() {
     assert_eq!((rows.items, rows.findings), (10, Vec::new()));
 }
 
-/// What counts is what a command leaves or tells, not what it looks at.
+/// The size limit applies to the items that a command writes or returns, not to those that it only reads.
 #[test]
-fn large_items_are_checked_and_deleted_in_one_entry() {
+fn transaction_that_only_checks_and_deletes_large_items_fits_in_one_log_entry() {
     let mut leader = Leader::of(table(true, false));
     for r in 1..=11 {
         leader.write(&command(&format!("put a=1 r={r} x={}", "y".repeat(390_000)))).unwrap();
@@ -484,11 +487,11 @@ fn large_items_are_checked_and_deleted_in_one_entry() {
                 check.options.old_item_on_failure = old_item_on_failure;
             }
         }
-        leader.write(&Command::TransactOne(Box::new(TransactOne { writes, request: None, elsewhere: None })))
+        leader.write(&Command::TransactOne(Box::new(TransactOne { writes, request: None, others: None })))
     };
     let missing = "check a=1 r= if attribute_not_exists(a)";
     assert!(matches!(all(missing, false), Err(Refusal::Cancelled(reasons)) if reasons.len() == 11));
-    assert_eq!(all(missing, true), Err(Refusal::TooLargeForOne), "the items are shown");
+    assert_eq!(all(missing, true), Err(Refusal::TooLargeForOne), "the returned items exceed the limit");
     assert_eq!(all("update a=1 r= ADD n :1", false), Err(Refusal::TooLargeForOne));
     assert!(matches!(all("check a=1 r= if attribute_exists(a)", true), Ok(Reply::Transacted(_))));
     assert!(matches!(all("delete a=1 r=", false), Ok(Reply::Transacted(_))));

@@ -1,11 +1,11 @@
-//! Positions of triggers in a partition's state.
+//! The positions of event source mappings in a partition's state.
 
 use super::{Trigger, TriggerChange, TriggerPosition};
 use crate::{
-    command::{Answer, Read, Write, answered},
-    evaluate::{Outcome, Reading, Turn},
+    command::{Answer, Read, Write, impl_ask},
+    evaluate::{EvalContext, EvalReader, Outcome},
     keys::tag,
-    parts::{Applying, Part, PartChange, Split, stored},
+    parts::{ApplyContext, Part, PartChange, Split, stored},
     reply::{Refusal, Reply},
     rows::{ReadError, ReadRows},
     state::{PartitionState, ReadState},
@@ -17,44 +17,51 @@ use stator_changelog::SequenceNumber;
 use stator_format::first_version;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most mappings that a partition remembers: the catalog allows fewer.
+/// Maximum number of event source mappings per partition. The catalog's own limit is lower.
 const TRIGGERS_MAX: usize = 10_000;
 
 /// The event source mappings that read the streams of a partition.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Triggers(Arc<BTreeMap<MappingId, Trigger>>);
 
-/// The mapping was made: it begins at that place, as it is now.
+/// A command that registers a new event source mapping in a partition. The starting position is resolved when the
+/// command is evaluated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct BeginTrigger {
+    /// The id of the new event source mapping.
     pub mapping: MappingId,
+    /// The stream that the mapping reads.
     pub stream: StreamLabel,
+    /// The mapping's `StartingPosition`.
     pub starting: StartingPosition,
-    pub is_resting: bool,
+    /// Whether the mapping starts out disabled.
+    pub is_disabled: bool,
 }
 
-/// How far an event source mapping has come.
+/// A read that returns the partition's state for an event source mapping, including its position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ShowTrigger {
+    /// The id of the event source mapping to look up.
     pub mapping: MappingId,
 }
 
-first_version!(1, Trigger => "trigger", TriggerChange => "change of a trigger");
-answered!(BeginTrigger, Done);
-answered!(TriggerChange, Done);
-answered!(ShowTrigger, Trigger(Option<Box<Trigger>>));
+first_version!(1, Trigger => "trigger", TriggerChange => "trigger state change");
+impl_ask!(BeginTrigger, Done);
+impl_ask!(TriggerChange, Done);
+impl_ask!(ShowTrigger, Trigger(Option<Box<Trigger>>));
 
 impl Write for BeginTrigger {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let BeginTrigger { mapping, stream, starting, is_resting } = *self;
-        let position = Box::new(beginning(reading.state(), stream, starting));
-        let begin = TriggerChange::Begin { mapping, stream, position, is_resting };
-        begin.evaluate(turn, reading)
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let BeginTrigger { mapping, stream, starting, is_disabled } = *self;
+        let position = Box::new(start_position(reading.state(), stream, starting));
+        let begin = TriggerChange::Begin { mapping, stream, position, is_disabled };
+        begin.evaluate(ctx, reading)
     }
 }
 
-/// Where a new mapping begins: LATEST is the end of the open shard now; its children are read from their beginnings.
-fn beginning(state: &PartitionState, stream: StreamLabel, starting: StartingPosition) -> TriggerPosition {
+/// Returns the position at which a new mapping starts. `LATEST` is the current end of the open shard. Child shards are
+/// later read from their start.
+fn start_position(state: &PartitionState, stream: StreamLabel, starting: StartingPosition) -> TriggerPosition {
     let shards = state.parts.streams.get(stream).map(|lineage| lineage.shards()).unwrap_or_default();
     match starting {
         StartingPosition::TrimHorizon => match shards.first() {
@@ -69,9 +76,9 @@ fn beginning(state: &PartitionState, stream: StreamLabel, starting: StartingPosi
 }
 
 impl Write for TriggerChange {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        let changes = reading.state().parts.triggers.judge(self, reading.state().last_change());
-        Ok(turn.done(changes.map(|changes| changes.then(|| PartChange::Triggers(self.clone())))))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reading: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        let changes = reading.state().parts.triggers.validate(self, reading.state().last_change());
+        Ok(ctx.done(changes.map(|changes| changes.then(|| PartChange::Triggers(self.clone())))))
     }
 }
 
@@ -86,27 +93,33 @@ impl Triggers {
         self.0.get(&mapping).map(|trigger| &trigger.position)
     }
 
-    /// Whether the change would change something. A session has seen applied records only, so the applied state can judge it.
-    fn judge(&self, change: &TriggerChange, last_change: SequenceNumber) -> Result<bool, Refusal> {
+    /// Validates `change` and returns whether it would modify the state. Unapplied log entries can be ignored here,
+    /// because a delivery session only sees applied stream records.
+    fn validate(&self, change: &TriggerChange, last_change: SequenceNumber) -> Result<bool, Refusal> {
         let known = self.0.get(&change.mapping());
-        let unknown = || Refusal::Invalid("the partition does not know the mapping".to_owned());
+        let unknown = || Refusal::Invalid("the event source mapping is not registered in the partition".to_owned());
         match change {
-            TriggerChange::Begin { .. } if known.is_none() && self.0.len() >= TRIGGERS_MAX => {
-                Err(Refusal::Invalid(format!("the partition knows {TRIGGERS_MAX} mappings already")))
-            }
+            TriggerChange::Begin { .. } if known.is_none() && self.0.len() >= TRIGGERS_MAX => Err(Refusal::Invalid(
+                format!("the partition already has the maximum of {TRIGGERS_MAX} event source mappings"),
+            )),
             TriggerChange::Begin { .. } => Ok(known.is_none()),
             TriggerChange::Open { .. } => known.map(|_| true).ok_or_else(unknown),
             TriggerChange::Move { session, position, .. } => {
                 let trigger = known.ok_or_else(unknown)?;
                 if trigger.session != *session || *session == 0 {
-                    return Err(Refusal::Invalid("another session was opened since".to_owned()));
+                    return Err(Refusal::Invalid(
+                        "the session is no longer the open session of the event source mapping".to_owned(),
+                    ));
                 }
                 if position.done > last_change || !position.follows(&trigger.position) {
-                    return Err(Refusal::Invalid("the position does not follow the one before".to_owned()));
+                    return Err(Refusal::Invalid(
+                        "the new position of the event source mapping is not a valid successor of the saved one"
+                            .to_owned(),
+                    ));
                 }
                 Ok(**position != trigger.position)
             }
-            TriggerChange::Rest { .. } => Ok(!known.ok_or_else(unknown)?.is_resting),
+            TriggerChange::Disable { .. } => Ok(!known.ok_or_else(unknown)?.is_disabled),
             TriggerChange::End { .. } => Ok(known.is_some()),
         }
     }
@@ -119,8 +132,8 @@ impl Part for Triggers {
     type Read = Triggers;
 
     fn load_row(&mut self, _tag: u8, rest: &[u8], value: &[u8]) -> Result<(), ReadError> {
-        let another = |_| ReadError::damaged("state row", "its key has another form");
-        let mapping = MappingId(u128::from_be_bytes(rest.try_into().map_err(another)?));
+        let malformed = |_| ReadError::damaged("state row", "its key is malformed");
+        let mapping = MappingId(u128::from_be_bytes(rest.try_into().map_err(malformed)?));
         Arc::make_mut(&mut self.0).insert(mapping, stored(value)?);
         Ok(())
     }
@@ -129,23 +142,26 @@ impl Part for Triggers {
         self.clone()
     }
 
-    fn apply(&mut self, change: TriggerChange, at: &mut Applying<'_>) {
+    fn apply(&mut self, change: TriggerChange, at: &mut ApplyContext<'_>) {
         let mapping = change.mapping();
         let key = mapping.0.to_be_bytes();
         let changed = match (change, self.0.get(&mapping)) {
-            (TriggerChange::Begin { stream, position, is_resting, .. }, None) => {
-                Trigger { stream, session: 0, is_resting, position: *position }
+            (TriggerChange::Begin { stream, position, is_disabled, .. }, None) => {
+                Trigger { stream, session: 0, is_disabled, position: *position }
             }
             (TriggerChange::Open { session, .. }, Some(trigger)) => {
-                Trigger { session, is_resting: false, ..trigger.clone() }
+                Trigger { session, is_disabled: false, ..trigger.clone() }
             }
-            // Another session may have been opened since this was evaluated.
+            // Check the delivery session again, because another one may have been opened since the leader evaluated
+            // this change.
             (TriggerChange::Move { session, position, .. }, Some(trigger))
                 if trigger.session == session && position.follows(&trigger.position) =>
             {
                 Trigger { position: *position, ..trigger.clone() }
             }
-            (TriggerChange::Rest { .. }, Some(trigger)) => Trigger { session: 0, is_resting: true, ..trigger.clone() },
+            (TriggerChange::Disable { .. }, Some(trigger)) => {
+                Trigger { session: 0, is_disabled: true, ..trigger.clone() }
+            }
             (TriggerChange::End { .. }, Some(_)) => {
                 Arc::make_mut(&mut self.0).remove(&mapping);
                 return at.delete(tag::TRIGGER, &key);
@@ -156,25 +172,26 @@ impl Part for Triggers {
         Arc::make_mut(&mut self.0).insert(mapping, changed);
     }
 
-    /// What is in the streams of a table that is gone is still brought.
-    fn close(&mut self, _at: &mut Applying<'_>) {}
+    /// Keeps all mappings when the table is deleted, because the records left in its streams are still delivered.
+    fn close(&mut self, _at: &mut ApplyContext<'_>) {}
 
-    /// Whether records wait for a mapping that is not disabled.
-    fn is_waiting(&self, last_change: SequenceNumber) -> bool {
+    /// Returns whether any enabled mapping has unprocessed records.
+    fn has_pending_work(&self, last_change: SequenceNumber) -> bool {
         self.0.values().any(|trigger| {
             let position = &trigger.position;
-            !trigger.is_resting && position.shard.is_some() && position.done < last_change
+            !trigger.is_disabled && position.shard.is_some() && position.done < last_change
         })
     }
 
-    /// Both begin with the first shards of their own: what is in their parents, the partition that is split brings.
+    /// On a partition split, starts each mapping at the first shard of both new partitions. The old partition still
+    /// delivers the records of the parent shards.
     fn split(&self, at: &Split) -> (Triggers, Triggers) {
         let half = |partition| {
-            let begun = |trigger: &Trigger| {
+            let for_child = |trigger: &Trigger| {
                 let shard = Some(shard_id(partition, at.now_ms));
                 Trigger { session: 0, position: TriggerPosition::at(shard, at.progress.last_change), ..trigger.clone() }
             };
-            Triggers(Arc::new(self.0.iter().map(|(mapping, trigger)| (*mapping, begun(trigger))).collect()))
+            Triggers(Arc::new(self.0.iter().map(|(mapping, trigger)| (*mapping, for_child(trigger))).collect()))
         };
         (half(at.partitions.0), half(at.partitions.1))
     }

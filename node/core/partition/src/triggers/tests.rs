@@ -1,4 +1,4 @@
-//! Positions: what counts as dealt with, and who may move them.
+//! Tests of trigger positions: which records count as processed, and which session may move a position.
 
 mod changes;
 
@@ -20,11 +20,11 @@ fn change(leader: &mut Leader, change: TriggerChange) -> Result<(), Refusal> {
 
 fn begin(leader: &mut Leader, starting: StartingPosition) {
     leader.now_ms += 1;
-    let begin = BeginTrigger { mapping: MAPPING, stream: STREAM, starting, is_resting: false };
-    leader.write(&Command::BeginTrigger(begin)).expect("a mapping begins");
+    let begin = BeginTrigger { mapping: MAPPING, stream: STREAM, starting, is_disabled: false };
+    leader.write(&Command::BeginTrigger(begin)).expect("the mapping is registered");
 }
 
-fn shown(leader: &Leader) -> Option<Trigger> {
+fn stored_trigger(leader: &Leader) -> Option<Trigger> {
     match leader.read(&Command::ShowTrigger(ShowTrigger { mapping: MAPPING })) {
         Ok(Reply::Trigger(trigger)) => trigger.map(|trigger| *trigger),
         other => panic!("{other:?}"),
@@ -38,85 +38,90 @@ fn to(position: &TriggerPosition, done: u64) -> Box<TriggerPosition> {
 fn leader_with_records(count: u64) -> Leader {
     let mut leader = Leader::of(table(false, true));
     for number in 0..count {
-        leader.write(&command(&format!("put a={number} n=1"))).expect("the write is taken");
+        leader.write(&command(&format!("put a={number} n=1"))).expect("the write succeeds");
     }
     leader
 }
 
 #[test]
-fn a_mapping_begins_where_it_says_and_once() {
+fn mapping_starts_at_its_starting_position_and_ignores_a_repeated_start() {
     for (starting, done) in [(StartingPosition::TrimHorizon, 0), (StartingPosition::Latest, 3)] {
         let mut leader = leader_with_records(3);
         begin(&mut leader, starting);
-        let began = shown(&leader).expect("it began");
-        assert_eq!((began.position.done, began.position.shard.is_some()), (SequenceNumber(done), true));
-        leader.write(&command("put a=9 n=1")).expect("the write is taken");
+        let initial = stored_trigger(&leader).expect("the mapping exists");
+        assert_eq!((initial.position.done, initial.position.shard.is_some()), (SequenceNumber(done), true));
+        leader.write(&command("put a=9 n=1")).expect("the write succeeds");
         begin(&mut leader, StartingPosition::Latest);
-        assert_eq!(shown(&leader).as_ref(), Some(&began), "a repeat changes nothing");
-        assert!(leader.replica.state.owes_consumers());
+        assert_eq!(
+            stored_trigger(&leader).as_ref(),
+            Some(&initial),
+            "registering the mapping again must change nothing"
+        );
+        assert!(leader.replica.state.has_unconsumed_changes());
     }
 }
 
 #[test]
-fn only_the_session_that_was_opened_last_moves_a_position() {
+fn only_the_latest_delivery_session_can_advance_the_trigger_checkpoint() {
     let mut leader = leader_with_records(5);
     begin(&mut leader, StartingPosition::TrimHorizon);
-    let began = shown(&leader).expect("it began").position;
-    let moves = |session, done| TriggerChange::Move { mapping: MAPPING, session, position: to(&began, done) };
-    assert!(change(&mut leader, moves(0, 1)).is_err(), "nobody has opened it");
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("opened");
-    change(&mut leader, moves(1, 2)).expect("moved");
-    assert!(change(&mut leader, moves(1, 1)).is_err(), "it moves forward only");
-    assert!(change(&mut leader, moves(1, 9)).is_err(), "there is no such record");
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 2 }).expect("opened");
-    assert!(change(&mut leader, moves(1, 4)).is_err(), "the session is over");
-    assert_eq!(shown(&leader).expect("there").position.done, SequenceNumber(2));
-    change(&mut leader, moves(2, 5)).expect("moved");
-    assert!(!leader.replica.state.owes_consumers(), "it has everything");
+    let initial = stored_trigger(&leader).expect("the mapping exists").position;
+    let moves = |session, done| TriggerChange::Move { mapping: MAPPING, session, position: to(&initial, done) };
+    assert!(change(&mut leader, moves(0, 1)).is_err(), "a move without an open session must fail");
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("the session opens");
+    change(&mut leader, moves(1, 2)).expect("the position moves");
+    assert!(change(&mut leader, moves(1, 1)).is_err(), "a move backwards must fail");
+    assert!(change(&mut leader, moves(1, 9)).is_err(), "a move beyond the last record must fail");
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 2 }).expect("the session opens");
+    assert!(change(&mut leader, moves(1, 4)).is_err(), "a move by a replaced session must fail");
+    assert_eq!(stored_trigger(&leader).expect("the mapping exists").position.done, SequenceNumber(2));
+    change(&mut leader, moves(2, 5)).expect("the position moves");
+    assert!(!leader.replica.state.has_unconsumed_changes(), "the mapping has processed all records");
 }
 
 #[test]
-fn what_a_former_session_has_in_flight_has_no_effect() {
+fn in_flight_checkpoint_update_from_a_replaced_delivery_session_has_no_effect() {
     let mut leader = leader_with_records(5);
     begin(&mut leader, StartingPosition::TrimHorizon);
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("opened");
-    let began = shown(&leader).expect("there").position;
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("the session opens");
+    let initial = stored_trigger(&leader).expect("the mapping exists").position;
     leader.evaluate(&Command::ChangeTrigger(TriggerChange::Open { mapping: MAPPING, session: 2 }));
-    let late = TriggerChange::Move { mapping: MAPPING, session: 1, position: to(&began, 4) };
+    let late = TriggerChange::Move { mapping: MAPPING, session: 1, position: to(&initial, 4) };
     leader.evaluate(&Command::ChangeTrigger(late));
-    let entry = leader.propose().expect("two commands wait");
+    let entry = leader.propose().expect("two commands are ready to be proposed");
     leader.commit(&entry);
-    assert_eq!(shown(&leader).expect("there").position, began);
+    assert_eq!(stored_trigger(&leader).expect("the mapping exists").position, initial);
 }
 
 #[test]
-fn a_mapping_rests_and_ends() {
+fn mapping_can_be_disabled_enabled_and_deleted() {
     let mut leader = leader_with_records(2);
     begin(&mut leader, StartingPosition::TrimHorizon);
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("opened");
-    change(&mut leader, TriggerChange::Rest { mapping: MAPPING }).expect("it rests");
-    assert!(!leader.replica.state.owes_consumers(), "nobody waits for it");
-    assert!(shown(&leader).expect("there").is_resting);
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 2 }).expect("opened");
-    assert!(leader.replica.state.owes_consumers(), "it is enabled again");
-    change(&mut leader, TriggerChange::End { mapping: MAPPING }).expect("it ends");
-    change(&mut leader, TriggerChange::End { mapping: MAPPING }).expect("a repeat");
-    assert_eq!(shown(&leader), None);
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("the session opens");
+    change(&mut leader, TriggerChange::Disable { mapping: MAPPING }).expect("the mapping is disabled");
+    assert!(!leader.replica.state.has_unconsumed_changes(), "a disabled mapping has no pending records");
+    assert!(stored_trigger(&leader).expect("the mapping exists").is_disabled);
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 2 }).expect("the session opens");
+    assert!(leader.replica.state.has_unconsumed_changes(), "opening a session enables the mapping again");
+    change(&mut leader, TriggerChange::End { mapping: MAPPING }).expect("the mapping is deleted");
+    change(&mut leader, TriggerChange::End { mapping: MAPPING }).expect("a repeated delete succeeds");
+    assert_eq!(stored_trigger(&leader), None);
     assert!(change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).is_err());
 }
 
 #[test]
-fn a_position_outlives_the_table() {
+fn trigger_checkpoint_can_advance_after_the_table_is_deleted() {
     let mut leader = leader_with_records(2);
     begin(&mut leader, StartingPosition::TrimHorizon);
-    leader.write(&Command::Close(Close)).expect("closed");
-    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("opened");
-    let began = shown(&leader).expect("there").position;
-    change(&mut leader, TriggerChange::Move { mapping: MAPPING, session: 1, position: to(&began, 2) }).expect("moved");
+    leader.write(&Command::Close(Close)).expect("the partition closes");
+    change(&mut leader, TriggerChange::Open { mapping: MAPPING, session: 1 }).expect("the session opens");
+    let initial = stored_trigger(&leader).expect("the mapping exists").position;
+    change(&mut leader, TriggerChange::Move { mapping: MAPPING, session: 1, position: to(&initial, 2) })
+        .expect("the position moves");
 }
 
 #[test]
-fn what_a_position_may_hold_is_bounded() {
+fn trigger_checkpoint_with_oversized_tumbling_window_state_is_rejected() {
     let mut position = TriggerPosition::at(None, SequenceNumber(0));
     let before = position.clone();
     position.window = Some(TriggerWindow { start_ms: 0, state: Bytes::from(vec![b' '; WINDOW_STATE_BYTES_MAX]) });
@@ -127,13 +132,13 @@ fn what_a_position_may_hold_is_bounded() {
 
 proptest! {
     #[test]
-    fn a_position_has_all_that_is_not_open(open in proptest::collection::btree_set(1..40_u64, 0..20), more in 0..5_u64) {
+    fn trigger_checkpoint_marks_all_read_records_as_processed_except_pending_ones(open in proptest::collection::btree_set(1..40_u64, 0..20), more in 0..5_u64) {
         let up_to = open.last().copied().unwrap_or(0) + more;
         let position =
             TriggerPosition::new(None, SequenceNumber(up_to), open.iter().map(|sequence| SequenceNumber(*sequence)));
         for sequence in 1..50 {
-            let is_dealt_with = sequence <= up_to && !open.contains(&sequence);
-            prop_assert_eq!(position.has(SequenceNumber(sequence)), is_dealt_with, "{} of {:?}", sequence, &position);
+            let is_processed = sequence <= up_to && !open.contains(&sequence);
+            prop_assert_eq!(position.is_processed(SequenceNumber(sequence)), is_processed, "record {} in position {:?}", sequence, &position);
         }
         prop_assert!(position.follows(&TriggerPosition::at(None, SequenceNumber(0))));
     }

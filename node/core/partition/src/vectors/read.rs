@@ -1,10 +1,11 @@
-//! One stretch of a search: the vectors of an index's partition, or those under one value of its hash key.
+//! Runs one page of a vector search over a token range of an index partition, or over one value of the index's hash
+//! key.
 //!
-//! An item is decoded only where its vector is near enough to find a place.
+//! An item is decoded only if its vector is near enough to enter the result.
 
 use super::{
-    Nearest, Neighbour, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult,
-    vector::{self, Measure},
+    NearestNeighbours, Neighbour, SEARCH_BYTES_MAX, Search, SearchRange, SearchResult,
+    vector::{self, DistanceCalculator},
 };
 use crate::{
     command::{Answer, Read},
@@ -19,7 +20,7 @@ use stator_item::{Bounds, IndexNumber, Token, key, row};
 use std::{ops::ControlFlow, slice};
 
 impl Read for Search {
-    const IS_LEADERS: bool = false;
+    const REQUIRES_LEADER: bool = false;
 
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
         match state.table() {
@@ -43,21 +44,21 @@ fn read(
         Ok(bounds) => bounds,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    let mut stretch = Stretch {
+    let mut scan = VectorScan {
         search,
         schema,
-        measure: Measure::new(schema.distance, &search.vector),
-        nearest: Nearest::new(search.nearest_max),
+        calculator: DistanceCalculator::new(schema.distance, &search.vector),
+        nearest: NearestNeighbours::new(search.nearest_max),
         read_bytes: 0,
         vectors_bytes: 0,
         stopped: None,
     };
     if bounds.1.as_ref().is_none_or(|end| bounds.0 < *end) {
         visit_until(rows, FamilyKind::Items, &bounds, Direction::Forward, |row_key, stored| {
-            stretch.take(row_key, stored)
+            scan.visit_row(row_key, stored)
         })?;
     }
-    stretch.found().map(Ok)
+    scan.into_result().map(Ok)
 }
 
 fn bounds(search: &Search, state: &ReadState) -> Result<Bounds, Refusal> {
@@ -66,9 +67,9 @@ fn bounds(search: &Search, state: &ReadState) -> Result<Bounds, Refusal> {
     let (mut start, end) = match &search.range {
         SearchRange::Hash(hash) if !tokens.contains(Token::of_all(slice::from_ref(hash))) => return Err(stale),
         SearchRange::Hash(hash) => key::prefix_bounds(key::compound_hash_prefix(rows, slice::from_ref(hash))),
-        SearchRange::Tokens(asked) => {
-            let here = asked.intersection(tokens).ok_or(stale)?;
-            key::token_bounds(rows, IndexNumber::ITEMS, here.first, here.last)
+        SearchRange::Tokens(requested) => {
+            let owned = requested.intersection(tokens).ok_or(stale)?;
+            key::token_bounds(rows, IndexNumber::ITEMS, owned.first, owned.last)
         }
     };
     if let Some(after) = &search.after {
@@ -77,25 +78,25 @@ fn bounds(search: &Search, state: &ReadState) -> Result<Bounds, Refusal> {
     Ok((start, end))
 }
 
-struct Stretch<'s> {
+struct VectorScan<'s> {
     search: &'s Search,
     schema: &'s VectorSchema,
-    measure: Measure<'s>,
-    /// With their whole entries.
-    nearest: Nearest,
+    calculator: DistanceCalculator<'s>,
+    /// The nearest neighbours so far, each with its whole index entry. The projection is applied at the end.
+    nearest: NearestNeighbours,
     read_bytes: u64,
     vectors_bytes: u64,
     stopped: Option<Bytes>,
 }
 
-impl Stretch<'_> {
-    fn take(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
+impl VectorScan<'_> {
+    fn visit_row(&mut self, row_key: &[u8], stored: &[u8]) -> Result<ControlFlow<()>, ReadError> {
         let entry = row::split_row(stored)?.encoded_item;
         let vector = vector::of_entry(self.schema, entry)?;
         self.read_bytes += stored.len() as u64;
         self.vectors_bytes += vector.len() as u64;
-        let distance = self.measure.distance(vector);
-        if self.is_near(distance) && self.passes(entry)? {
+        let distance = self.calculator.distance(vector);
+        if self.is_near(distance) && self.matches_filter(entry)? {
             let (row_key, item) = (Bytes::copy_from_slice(row_key), Bytes::copy_from_slice(entry));
             self.nearest.add(Neighbour { distance, row_key, item });
         }
@@ -111,31 +112,33 @@ impl Stretch<'_> {
         limits.into_iter().flatten().all(|distance_max| distance <= distance_max)
     }
 
-    fn passes(&self, encoded: &[u8]) -> Result<bool, ReadError> {
+    fn matches_filter(&self, encoded: &[u8]) -> Result<bool, ReadError> {
         match &self.search.filter {
             Some(filter) => Ok(filter.evaluate(&row::decode_item_shallow(encoded)?)),
             None => Ok(true),
         }
     }
 
-    fn found(self) -> Result<SearchResult, ReadError> {
-        let mut found = SearchResult { nearest: Vec::new(), vectors_bytes: self.vectors_bytes, stopped: self.stopped };
+    fn into_result(self) -> Result<SearchResult, ReadError> {
+        let mut result = SearchResult { nearest: Vec::new(), vectors_bytes: self.vectors_bytes, stopped: self.stopped };
         let mut bytes = 0;
         for mut neighbour in self.nearest.into_vec() {
-            neighbour.item = answered(&neighbour.item, self.schema, self.search.projection.as_ref())?;
+            neighbour.item = project_entry(&neighbour.item, self.schema, self.search.projection.as_ref())?;
             bytes += neighbour.item.len();
-            found.nearest.push(neighbour);
-            // A reply with all of these is too large, and one without the last of them has none that are farther.
+            result.nearest.push(neighbour);
+            // Omit farther neighbours. If the merged result includes this one, it is too large anyway. If not, it
+            // includes no farther one either.
             if bytes > SEARCH_BYTES_MAX {
                 break;
             }
         }
-        Ok(found)
+        Ok(result)
     }
 }
 
-/// What of an entry is answered: the vector only where it is named.
-fn answered(entry: &[u8], schema: &VectorSchema, projection: Option<&Projection>) -> Result<Bytes, ReadError> {
+/// Returns the attributes of an index entry to send to the client. The vector is included only if the projection names
+/// it.
+fn project_entry(entry: &[u8], schema: &VectorSchema, projection: Option<&Projection>) -> Result<Bytes, ReadError> {
     let mut item = row::decode_item_shallow(entry)?;
     let vector = item.remove(&schema.attribute);
     if let Some(projection) = projection {

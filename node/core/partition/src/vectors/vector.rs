@@ -1,19 +1,20 @@
-//! Vectors as a vector index has them: which items have one, how it stands in an entry, how far two are apart.
+//! The vectors of a vector index: validation, encoding in index entries, and distance functions.
 //!
-//! An entry of a vector index has the vector as a binary attribute, four bytes for each dimension. So a search reads vectors without
-//! decoding items.
+//! An index entry stores its vector as a binary attribute with four bytes per dimension, so a search can read vectors
+//! without decoding items.
 //!
-//! Source: Amazon DynamoDB Developer Guide, "Writing items with vector data", "Data synchronization between tables and vector indexes".
+//! Source: Amazon DynamoDB Developer Guide, "Writing items with vector data", "Data synchronization between tables and
+//! vector indexes".
 
 use crate::{reply::Refusal, rows::ReadError};
 use stator_catalog::{DistanceFunction, VectorSchema};
 use stator_item::{Item, Number, Value, row};
 use std::ops::{Add, Mul, Sub};
 
-/// Bytes of a dimension: a 32-bit float, little-endian.
+/// The size in bytes of one dimension, which is stored as a little-endian 32-bit float.
 const DIMENSION_BYTES: usize = size_of::<f32>();
 
-/// The item's vector as an entry has it; `None`: it has none that fits the index.
+/// Encodes the item's vector for an index entry. Returns `None` if the item has no vector that matches the schema.
 pub(crate) fn encode(schema: &VectorSchema, item: &Item) -> Option<Value> {
     let value = item.get(&schema.attribute)?.expanded();
     let Value::List(values) = &*value else { return None };
@@ -27,7 +28,7 @@ pub(crate) fn encode(schema: &VectorSchema, item: &Item) -> Option<Value> {
     Some(Value::Binary(encoded.into()))
 }
 
-/// A number at the precision of an index; `None`: it is none, or beyond the range of such floats.
+/// Converts a value to the index's 32-bit precision. Returns `None` if it is not a number or is out of range for `f32`.
 fn dimension(value: &Value) -> Option<f32> {
     match value {
         Value::Number(number) => number.to_f32(),
@@ -35,7 +36,7 @@ fn dimension(value: &Value) -> Option<f32> {
     }
 }
 
-/// Refuses an item whose vector does not fit the index. It need not have one.
+/// Rejects an item whose vector does not match the index's schema. An item without a vector is accepted.
 pub(crate) fn check(index_name: &str, schema: &VectorSchema, item: &Item) -> Result<(), Refusal> {
     let attribute = &schema.attribute;
     let Some(value) = item.get(attribute) else { return Ok(()) };
@@ -46,9 +47,9 @@ pub(crate) fn check(index_name: &str, schema: &VectorSchema, item: &Item) -> Res
     let Value::List(values) = &*value else {
         return refusal(format!("Invalid type for parameter {attribute}, Expected: L, Actual: {}", value.type_name()));
     };
-    if let Some((place, wrong)) = values.iter().enumerate().find(|(_, value)| !matches!(value, Value::Number(_))) {
+    if let Some((index, wrong)) = values.iter().enumerate().find(|(_, value)| !matches!(value, Value::Number(_))) {
         return refusal(format!(
-            "Invalid type for parameter {attribute}[{place}], Expected: N, Actual: {}",
+            "Invalid type for parameter {attribute}[{index}], Expected: N, Actual: {}",
             wrong.type_name()
         ));
     }
@@ -60,39 +61,39 @@ pub(crate) fn check(index_name: &str, schema: &VectorSchema, item: &Item) -> Res
         ));
     }
     match values.iter().position(|value| dimension(value).is_none()) {
-        Some(place) => refusal(format!("Invalid value for parameter {attribute}[{place}], Expected: a 32-bit float")),
+        Some(index) => refusal(format!("Invalid value for parameter {attribute}[{index}], Expected: a 32-bit float")),
         None => Ok(()),
     }
 }
 
-/// The vector of an encoded entry.
+/// Returns the bytes of the vector in an encoded index entry.
 pub(crate) fn of_entry<'e>(schema: &VectorSchema, entry: &'e [u8]) -> Result<&'e [u8], ReadError> {
     let vector = row::get_binary(entry, &schema.attribute)?;
     let vector = vector.filter(|vector| vector.len() == schema.dimensions * DIMENSION_BYTES);
-    vector.ok_or_else(|| ReadError::damaged("entry of a vector index", "it has no such vector"))
+    vector.ok_or_else(|| ReadError::damaged("vector index entry", "its vector is missing or has the wrong size"))
 }
 
-/// What an entry has as its vector, as a list of numbers again: at the precision of the index.
+/// Decodes an index entry's vector into a list of numbers, at the index's 32-bit precision.
 pub(crate) fn decode(encoded: &Value) -> Value {
     let Value::Binary(vector) = encoded else { return Value::Null };
     let number = |bytes: &[u8; DIMENSION_BYTES]| Number::from_f32(f32::from_le_bytes(*bytes)).unwrap_or_default();
     Value::List(vector.as_chunks().0.iter().map(|bytes| Value::Number(number(bytes))).collect())
 }
 
-/// Measures how far vectors are from a given one. The less the nearer, whatever the function.
-pub(crate) struct Measure<'v> {
+/// Computes distances from a query vector. Smaller is nearer for every distance function.
+pub(crate) struct DistanceCalculator<'v> {
     function: DistanceFunction,
     vector: &'v [f32],
     length: f64,
 }
 
-impl<'v> Measure<'v> {
-    pub fn new(function: DistanceFunction, vector: &'v [f32]) -> Measure<'v> {
+impl<'v> DistanceCalculator<'v> {
+    pub fn new(function: DistanceFunction, vector: &'v [f32]) -> DistanceCalculator<'v> {
         let length = vector.iter().map(|value| f64::from(*value) * f64::from(*value)).sum::<f64>().sqrt();
-        Measure { function, vector, length }
+        DistanceCalculator { function, vector, length }
     }
 
-    /// Of an entry's vector. Never NaN.
+    /// Returns the distance between the query vector and an encoded vector. Never returns NaN.
     pub fn distance(&self, vector: &[u8]) -> f64 {
         match self.function {
             DistanceFunction::Euclidean => sum::<SquaredDifference>(self.vector, vector).sqrt(),
@@ -100,11 +101,11 @@ impl<'v> Measure<'v> {
             DistanceFunction::Cosine => {
                 let length = sum::<OthersSquare>(self.vector, vector).sqrt();
                 if length == 0.0 || self.length == 0.0 {
-                    // It points nowhere: as far as one at a right angle.
+                    // A zero vector has no direction, so treat it as orthogonal to every vector.
                     return 1.0;
                 }
                 let cosine = sum::<Product>(self.vector, vector) / length / self.length;
-                // At the vectors' precision, at which equal directions are equal.
+                // Round to the vectors' 32-bit precision, so that vectors with the same direction have distance 0.
                 f64::from(1.0 - cosine as f32).clamp(0.0, 2.0)
             }
         }
@@ -115,7 +116,7 @@ trait Float: Copy + Default + From<f32> + Into<f64> + Add<Output = Self> + Sub<O
 impl Float for f32 {}
 impl Float for f64 {}
 
-/// What is added up over all dimensions.
+/// The per-dimension term that a distance function sums.
 trait Term {
     fn of<F: Float>(one: F, other: F) -> F;
 }
@@ -142,10 +143,11 @@ impl Term for OthersSquare {
     }
 }
 
-/// Sums that are added up side by side: one processor instruction does several.
+/// The number of independent partial sums, which lets the compiler use SIMD instructions.
 const LANES: usize = 8;
 
-/// In 32 bits, which is more than twice as quick, unless the sum does not fit them: 64 hold any product of two such floats.
+/// Sums the term over all dimensions in `f32`, which is more than twice as fast. Falls back to `f64`, which holds any
+/// product of two `f32` values, if the sum is not a normal `f32`.
 fn sum<T: Term>(ours: &[f32], theirs: &[u8]) -> f64 {
     let quick = sum_in::<f32, T>(ours, theirs);
     if quick.is_normal() { f64::from(quick) } else { sum_in::<f64, T>(ours, theirs) }
@@ -171,7 +173,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn item(vector: &[&str]) -> Item {
-        let number = |text: &&str| Value::Number(text.parse().expect("a number"));
+        let number = |text: &&str| Value::Number(text.parse().expect("the text is a number"));
         Item::from([("v".to_owned(), Value::List(vector.iter().map(number).collect()))])
     }
 
@@ -184,31 +186,31 @@ mod tests {
     }
 
     fn distance(function: DistanceFunction, one: &[f32], other: &[f32]) -> f64 {
-        Measure::new(function, one).distance(&encoded(other))
+        DistanceCalculator::new(function, one).distance(&encoded(other))
     }
 
     #[test]
-    fn vectors_that_do_not_fit_are_told_what_is_wrong() {
+    fn invalid_vector_is_rejected_with_a_specific_error() {
         let refused = |item: &Item| check("i", &schema(2), item).map_err(|refusal| refusal.to_string());
         assert_eq!(refused(&item(&["1", "0.5"])), Ok(()));
         assert_eq!(refused(&Item::new()), Ok(()), "an item need not have a vector");
-        let set = Item::from([("v".to_owned(), Value::NumberSet(["1".parse().expect("a number")].into()))]);
+        let set = Item::from([("v".to_owned(), Value::NumberSet(["1".parse().expect("the text is a number")].into()))]);
         let text = Item::from([("v".to_owned(), Value::List(vec![Value::Number(Number::ZERO), Value::Null]))]);
-        for (wrong, says) in [
+        for (wrong, message) in [
             (item(&["1"]), "Invalid size for parameter v, Expected: 2, Actual: 1. IndexName: i"),
             (item(&["1", "2", "3"]), "Invalid size for parameter v, Expected: 2, Actual: 3. IndexName: i"),
             (set, "Invalid type for parameter v, Expected: L, Actual: NS. IndexName: i"),
             (text, "Invalid type for parameter v[1], Expected: N, Actual: NULL. IndexName: i"),
             (item(&["1", "1e39"]), "Invalid value for parameter v[1], Expected: a 32-bit float. IndexName: i"),
         ] {
-            assert!(refused(&wrong).expect_err("it is refused").ends_with(says), "{wrong:?}");
+            assert!(refused(&wrong).expect_err("the vector is rejected").ends_with(message), "{wrong:?}");
             assert_eq!(encode(&schema(2), &wrong), None, "{wrong:?}");
         }
     }
 
-    /// Figures that AWS's guide names.
+    /// The expected distances are values given in AWS's Developer Guide.
     #[test]
-    fn distances_are_those_of_the_guide() {
+    fn distances_match_the_examples_in_the_aws_guide() {
         let (one, tenfold) = ([1.0, 0.0, 0.0, 0.0], [10.0, 0.0, 0.0, 0.0]);
         assert_eq!(distance(DistanceFunction::Cosine, &one, &tenfold), 0.0);
         assert_eq!(distance(DistanceFunction::Cosine, &one, &[-1.0, 0.0, 0.0, 0.0]), 2.0);
@@ -217,22 +219,22 @@ mod tests {
     }
 
     #[test]
-    fn a_vector_that_points_nowhere_is_at_a_right_angle_to_all() {
+    fn zero_vector_has_cosine_distance_1_from_any_vector() {
         assert_eq!(distance(DistanceFunction::Cosine, &[0.0, 0.0], &[1.0, 2.0]), 1.0);
         assert_eq!(distance(DistanceFunction::Cosine, &[1.0, 2.0], &[0.0, 0.0]), 1.0);
     }
 
     #[test]
-    fn an_entry_has_its_vector_in_the_size_of_its_index() {
-        let vector = encode(&schema(2), &item(&["1", "-0.5"])).expect("it fits");
+    fn reading_a_vector_from_an_index_entry_fails_if_the_dimension_count_differs() {
+        let vector = encode(&schema(2), &item(&["1", "-0.5"])).expect("the vector matches the schema");
         let entry = row::item_encoding(&Item::from([("v".to_owned(), vector)]));
         assert_eq!(of_entry(&schema(2), &entry).ok(), Some(&encoded(&[1.0, -0.5])[..]));
         assert!(of_entry(&schema(1), &entry).is_err() && of_entry(&schema(3), &entry).is_err());
     }
 
-    /// Their squares are no 32-bit floats.
+    /// The squares of these lengths overflow or underflow a 32-bit float.
     #[test]
-    fn very_long_and_very_short_vectors_are_measured() {
+    fn distances_are_correct_for_very_long_and_very_short_vectors() {
         for length in [3e38_f32, 1e-30] {
             let (one, other) = ([length, 0.0], [0.0, length]);
             assert_eq!(distance(DistanceFunction::Cosine, &one, &one), 0.0);
@@ -244,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn distances_are_those_of_plain_sums(
+        fn distances_match_a_naive_f64_computation(
             (one, other) in (1..40_usize).prop_flat_map(|dimensions| {
                 let vector = || prop::collection::vec(-9.0_f32..9.0, dimensions);
                 (vector(), vector())
@@ -263,7 +265,7 @@ mod tests {
         }
 
         #[test]
-        fn no_vector_is_at_no_distance(one in prop::collection::vec(any::<f32>(), 9), other in prop::collection::vec(any::<f32>(), 9)) {
+        fn distance_between_finite_vectors_is_finite(one in prop::collection::vec(any::<f32>(), 9), other in prop::collection::vec(any::<f32>(), 9)) {
             let finite = |vector: &[f32]| vector.iter().all(|value| value.is_finite());
             prop_assume!(finite(&one) && finite(&other));
             for function in [DistanceFunction::Cosine, DistanceFunction::Euclidean, DistanceFunction::DotProduct] {

@@ -1,14 +1,14 @@
-//! Records of items that share a lane, in order, and the batch that its first ones make.
+//! A lane: the ordered queue of records for a subset of a shard's items, and the batch in progress at its front.
 
 use super::Now;
-use crate::{discard::Condition, event::TakenRecord};
+use crate::{discard::Condition, event::BufferedRecord};
 use bytes::Bytes;
-use stator_partition::triggers::{Retry, Stretch};
+use stator_partition::triggers::{Retry, SequenceRange};
 use std::{collections::VecDeque, time::Duration};
 
-/// The delay after the first failure, and the longest delay. Jitter takes up to half of it away.
-const BACK_OFF_LEAST: Duration = Duration::from_millis(100);
-const BACK_OFF_MOST: Duration = Duration::from_secs(30);
+/// The retry delay after the first failure. It doubles up to `BACKOFF_MAX`, and jitter shortens it by up to half.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Lane {
@@ -17,56 +17,58 @@ pub(super) struct Lane {
 }
 
 pub(super) struct Queued {
-    pub record: TakenRecord,
-    /// When it came.
+    pub record: BufferedRecord,
+    /// The monotonic time at which the record was queued.
     pub since: Duration,
 }
 
 pub(super) struct Work {
     pub job: Job,
     pub phase: Phase,
-    /// Times that it came to nothing, in a row.
-    pub stumbles: u32,
+    /// The number of consecutive unsuccessful tries, which determines the retry delay.
+    pub backoffs: u32,
 }
 
 pub(super) enum Job {
-    /// The queue's first records, in pieces, the last of which has the first records. Not empty but while it changes.
-    Records(Vec<Piece>),
+    /// A batch from the front of the queue, split into a stack of chunks. The last chunk holds the oldest records. The
+    /// stack is empty only while it is being updated.
+    Records(Vec<Chunk>),
     WindowEnd(WindowEnd),
 }
 
-/// Records that are brought together.
+/// Consecutive records of a lane that are sent to the function in one call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Piece {
-    /// At least 1.
+pub(super) struct Chunk {
+    /// The number of records, at least 1.
     pub count: usize,
-    /// Calls that failed.
+    /// The number of failed calls with these records.
     pub attempts: u32,
-    /// The last of them failed as a whole.
+    /// Whether the last failed call failed as a whole, rather than reporting individual records.
     pub is_function_error: bool,
-    /// They are brought to the function no more.
-    pub given_up: Option<Condition>,
-    /// `attempts` comes from an earlier session, whose function, filters or lanes may have been different. So the
-    /// records get one more call before they can be discarded.
+    /// The reason for discarding the records. Once it is set, the function is not called with them again.
+    pub discard_reason: Option<Condition>,
+    /// Whether `attempts` comes from an earlier session, whose function, filters or lanes may have been different. If
+    /// so, the records get one more call before they can be discarded.
     pub is_resumed: bool,
 }
 
-/// The last call of a window.
+/// The progress of a tumbling window's final call.
 #[derive(Default)]
 pub(super) struct WindowEnd {
     pub attempts: u32,
     pub early: Option<EarlyEnd>,
-    /// Set once the call is not retried any more.
-    pub given_up: Option<Condition>,
+    /// The reason for discarding the window. Once it is set, the final call is not retried.
+    pub discard_reason: Option<Condition>,
 }
 
-/// A window ends as its state has become too large.
+/// A tumbling window that ends early, because its state has become too large.
 pub(super) struct EarlyEnd {
     pub state: Bytes,
-    /// So many records are done when the window has ended: they made that state, which is not kept.
+    /// The number of records that produced the oversized state. They count as processed only after the window ends,
+    /// because that state is not saved.
     pub done: usize,
-    /// What is left of their batch.
-    pub then: Vec<Piece>,
+    /// The rest of the interrupted batch, which continues after the window ends.
+    pub remaining: Vec<Chunk>,
 }
 
 pub(super) enum Phase {
@@ -74,105 +76,107 @@ pub(super) enum Phase {
     Waiting {
         until: Duration,
     },
-    /// The function.
+    /// A function call is in flight.
     Calling,
-    /// The destination.
-    Telling,
+    /// A report to the on-failure destination is in flight.
+    Reporting,
 }
 
-impl Piece {
-    pub fn new(count: usize, attempts: u32) -> Piece {
-        Piece { count, attempts, is_function_error: false, given_up: None, is_resumed: false }
+impl Chunk {
+    pub fn new(count: usize, attempts: u32) -> Chunk {
+        Chunk { count, attempts, is_function_error: false, discard_reason: None, is_resumed: false }
     }
 }
 
 impl Lane {
-    /// Stops retrying the lane's piece or final call, however often the destination has to be told.
-    pub fn give_up(&mut self, condition: Condition) {
-        let Some(Work { job, stumbles, .. }) = &mut self.work else { return };
-        let given_up = match job {
-            Job::Records(pieces) => pieces.last_mut().map(|piece| &mut piece.given_up),
-            Job::WindowEnd(end) => Some(&mut end.given_up),
+    /// Marks the lane's current chunk or final window call as discarded. Repeated calls have no effect.
+    pub fn mark_discarded(&mut self, condition: Condition) {
+        let Some(Work { job, backoffs, .. }) = &mut self.work else { return };
+        let reason = match job {
+            Job::Records(chunks) => chunks.last_mut().map(|chunk| &mut chunk.discard_reason),
+            Job::WindowEnd(end) => Some(&mut end.discard_reason),
         };
-        if let Some(given_up) = given_up.filter(|given_up| given_up.is_none()) {
-            *given_up = Some(condition);
-            *stumbles = 0;
+        if let Some(reason) = reason.filter(|reason| reason.is_none()) {
+            *reason = Some(condition);
+            *backoffs = 0;
         }
     }
 
-    /// Gives up the first records of the batch if they are older than `age_max_ms`.
+    /// Splits off the batch's leading records that are older than `age_max_ms`, and marks them as discarded.
     pub fn split_off_old(&mut self, age_max_ms: u64, now: &Now) {
-        let Some(Work { job: Job::Records(pieces), stumbles, .. }) = &mut self.work else { return };
-        let Some(piece) = pieces.last_mut().filter(|piece| piece.given_up.is_none()) else { return };
+        let Some(Work { job: Job::Records(chunks), backoffs, .. }) = &mut self.work else { return };
+        let Some(chunk) = chunks.last_mut().filter(|chunk| chunk.discard_reason.is_none()) else { return };
         let is_old = |queued: &&Queued| now.wall_ms.saturating_sub(queued.record.created_ms) > age_max_ms;
-        let old = self.queue.iter().take(piece.count).take_while(is_old).count();
+        let old = self.queue.iter().take(chunk.count).take_while(is_old).count();
         if old == 0 {
             return;
         }
-        *stumbles = 0;
-        let given_up = Piece { count: old, given_up: Some(Condition::RecordAgeExceeded), ..*piece };
-        if old == piece.count {
-            *piece = given_up;
+        *backoffs = 0;
+        let expired = Chunk { count: old, discard_reason: Some(Condition::RecordAgeExceeded), ..*chunk };
+        if old == chunk.count {
+            *chunk = expired;
         } else {
-            piece.count -= old;
-            pieces.push(given_up);
+            chunk.count -= old;
+            chunks.push(expired);
         }
     }
 
     /// Schedules a retry, with exponential backoff and jitter.
     pub fn back_off(&mut self, now: &Now) {
         let Some(work) = &mut self.work else { return };
-        let longest = BACK_OFF_LEAST.saturating_mul(1 << work.stumbles.min(16)).min(BACK_OFF_MOST);
+        let longest = BACKOFF_MIN.saturating_mul(1 << work.backoffs.min(16)).min(BACKOFF_MAX);
         let half_ms = u64::try_from(longest.as_millis() / 2).unwrap_or(u64::MAX).max(1);
-        let wait = longest / 2 + Duration::from_millis(now.dice % half_ms);
-        work.stumbles += 1;
+        let wait = longest / 2 + Duration::from_millis(now.random % half_ms);
+        work.backoffs += 1;
         work.phase = Phase::Waiting { until: now.elapsed + wait };
     }
 
-    /// Makes the lane idle if its batch has no pieces left.
-    pub fn settle(&mut self) {
-        if matches!(&self.work, Some(Work { job: Job::Records(pieces), .. }) if pieces.is_empty()) {
+    /// Makes the lane idle if its batch has no records left.
+    pub fn clear_if_done(&mut self) {
+        if matches!(&self.work, Some(Work { job: Job::Records(chunks), .. }) if chunks.is_empty()) {
             self.work = None;
         }
     }
 
-    /// Forgets the failed calls of all work that is not given up yet.
+    /// Resets the attempt counts of all work that is not yet marked as discarded.
     pub fn reset_attempts(&mut self) {
         match self.work.as_mut().map(|work| &mut work.job) {
-            Some(Job::Records(pieces)) => {
-                pieces.iter_mut().filter(|piece| piece.given_up.is_none()).for_each(|piece| piece.attempts = 0);
+            Some(Job::Records(chunks)) => {
+                chunks.iter_mut().filter(|chunk| chunk.discard_reason.is_none()).for_each(|chunk| chunk.attempts = 0);
             }
-            Some(Job::WindowEnd(end)) if end.given_up.is_none() => end.attempts = 0,
+            Some(Job::WindowEnd(end)) if end.discard_reason.is_none() => end.attempts = 0,
             _ => {}
         }
     }
 
-    /// The records with which the function is being called.
-    pub fn calling(&self) -> impl Iterator<Item = &TakenRecord> {
+    /// Returns the records of the function call that is in flight.
+    pub fn calling(&self) -> impl Iterator<Item = &BufferedRecord> {
         let count = match &self.work {
-            Some(Work { phase: Phase::Calling, job: Job::Records(pieces), .. }) => {
-                pieces.last().map_or(0, |piece| piece.count)
+            Some(Work { phase: Phase::Calling, job: Job::Records(chunks), .. }) => {
+                chunks.last().map_or(0, |chunk| chunk.count)
             }
             _ => 0,
         };
         self.queue.iter().take(count).map(|queued| &queued.record)
     }
 
-    /// The pieces of its batch, for whoever goes on with it later.
+    /// Returns the record ranges and attempt counts of a failed batch, so that a later leader can resume its retries.
     pub fn retries(&self) -> Vec<Retry> {
-        let (pieces, mut from) = match &self.work {
-            Some(Work { job: Job::Records(pieces), .. }) => (pieces, 0),
-            Some(Work { job: Job::WindowEnd(WindowEnd { early: Some(early), .. }), .. }) => (&early.then, early.done),
+        let (chunks, mut from) = match &self.work {
+            Some(Work { job: Job::Records(chunks), .. }) => (chunks, 0),
+            Some(Work { job: Job::WindowEnd(WindowEnd { early: Some(early), .. }), .. }) => {
+                (&early.remaining, early.done)
+            }
             _ => return Vec::new(),
         };
         let mut retries = Vec::new();
-        for piece in pieces.iter().rev() {
-            let records = self.queue.get(from).zip(self.queue.get(from + piece.count.saturating_sub(1)));
-            if let Some((first, last)) = records.filter(|_| piece.attempts > 0 || pieces.len() > 1) {
-                let records = Stretch { first: first.record.sequence, last: last.record.sequence };
-                retries.push(Retry { records, attempts: piece.attempts });
+        for chunk in chunks.iter().rev() {
+            let records = self.queue.get(from).zip(self.queue.get(from + chunk.count.saturating_sub(1)));
+            if let Some((first, last)) = records.filter(|_| chunk.attempts > 0 || chunks.len() > 1) {
+                let records = SequenceRange { first: first.record.sequence, last: last.record.sequence };
+                retries.push(Retry { records, attempts: chunk.attempts });
             }
-            from += piece.count;
+            from += chunk.count;
         }
         retries
     }

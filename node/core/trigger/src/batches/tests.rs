@@ -1,4 +1,4 @@
-//! The machine against a function that fails, hangs and answers halves, and leaders that come and go.
+//! Tests the batching state machine with functions that fail, hang or report partial failures, and with leader changes.
 
 mod discards;
 mod examples;

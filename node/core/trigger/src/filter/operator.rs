@@ -1,21 +1,21 @@
-//! What a pattern says of one value.
+//! The comparison operators of filter patterns, each of which tests one value.
 
 use super::FilterError;
 use core::net::IpAddr;
 use serde_json::Value;
 use std::cmp::Ordering;
 
-/// One element of a pattern's list. Every operator looks at leaf values only, never at objects.
+/// One element of a pattern's list of allowed values. Operators match only leaf values, never objects.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Operator {
-    /// Strings, booleans and null as they are, numbers by value.
+    /// Matches an equal string, boolean or null, or a number with the same numeric value.
     Equals(Value),
     Exists(bool),
     Text(Text),
-    /// Holds of numbers that fulfil all.
+    /// Matches a number that satisfies all the comparisons.
     Numeric(Vec<(Comparison, f64)>),
     Cidr(Cidr),
-    /// Holds of values of which none of these does.
+    /// Matches a value that none of these operators matches.
     AnythingBut(Vec<Operator>),
 }
 
@@ -23,16 +23,16 @@ pub(super) enum Operator {
 pub(super) enum Text {
     Prefix(String),
     Suffix(String),
-    /// The rest in small letters.
+    /// A case-insensitive prefix. This variant and the next two hold their operand in lower case.
     PrefixAnyCase(String),
     SuffixAnyCase(String),
     EqualsAnyCase(String),
-    Wildcard(Vec<Wild>),
+    Wildcard(Vec<WildcardPart>),
 }
 
-/// A piece of a wildcard pattern.
+/// A part of a wildcard pattern: literal text or `*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Wild {
+pub(super) enum WildcardPart {
     Literal(String),
     Any,
 }
@@ -46,16 +46,16 @@ pub(super) enum Comparison {
     GreaterOrEqual,
 }
 
-/// Addresses with the same first bits.
+/// An IP address range in CIDR notation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Cidr {
     bits: u128,
-    kept: u32,
+    prefix_bits: u32,
     is_v6: bool,
 }
 
 impl Operator {
-    pub fn of(value: &Value) -> Result<Operator, FilterError> {
+    pub fn parse(value: &Value) -> Result<Operator, FilterError> {
         match value {
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => Ok(Operator::Equals(value.clone())),
             Value::Array(_) => Err(FilterError),
@@ -66,34 +66,34 @@ impl Operator {
                     "numeric" => numeric(operand),
                     "cidr" => Cidr::parse(operand.as_str().ok_or(FilterError)?).map(Operator::Cidr),
                     "anything-but" => anything_but(operand),
-                    _ => Text::of(name, operand).map(Operator::Text),
+                    _ => Text::parse(name, operand).map(Operator::Text),
                 }
             }
         }
     }
 
-    /// `None`: nothing stands there.
-    pub fn holds(&self, value: Option<&Value>) -> bool {
+    /// Returns whether the operator matches `value`. `None` is an absent field.
+    pub fn matches(&self, value: Option<&Value>) -> bool {
         match (self, value) {
-            (Operator::Exists(wanted), value) => *wanted == value.is_some_and(has_leaf_value),
+            (Operator::Exists(expected), value) => *expected == value.is_some_and(has_leaf_value),
             (_, None) => false,
-            (_, Some(Value::Array(elements))) => elements.iter().any(|element| self.holds(Some(element))),
+            (_, Some(Value::Array(elements))) => elements.iter().any(|element| self.matches(Some(element))),
             (_, Some(Value::Object(_))) => false,
-            (Operator::Equals(wanted), Some(value)) => equal(wanted, value),
-            (Operator::Text(wanted), Some(value)) => value.as_str().is_some_and(|text| wanted.holds(text)),
-            (Operator::Numeric(wanted), Some(value)) => value.as_f64().is_some_and(|number| {
-                wanted.iter().all(|(comparison, bound)| comparison.holds(number.partial_cmp(bound)))
+            (Operator::Equals(expected), Some(value)) => equal(expected, value),
+            (Operator::Text(expected), Some(value)) => value.as_str().is_some_and(|text| expected.matches(text)),
+            (Operator::Numeric(expected), Some(value)) => value.as_f64().is_some_and(|number| {
+                expected.iter().all(|(comparison, bound)| comparison.matches(number.partial_cmp(bound)))
             }),
-            (Operator::Cidr(wanted), Some(value)) => value.as_str().is_some_and(|text| wanted.holds(text)),
-            (Operator::AnythingBut(unwanted), Some(value)) => {
-                !unwanted.iter().any(|operator| operator.holds(Some(value)))
+            (Operator::Cidr(expected), Some(value)) => value.as_str().is_some_and(|text| expected.matches(text)),
+            (Operator::AnythingBut(excluded), Some(value)) => {
+                !excluded.iter().any(|operator| operator.matches(Some(value)))
             }
         }
     }
 }
 
-/// Whether a field counts as present for `exists`, which "only works on leaf nodes" (Amazon EventBridge User Guide,
-/// "Exists matching"). An array stands for its elements.
+/// Returns whether a field counts as present for `exists`, which "only works on leaf nodes" (Amazon EventBridge User
+/// Guide, "Exists matching"). An array is present if any of its elements is.
 fn has_leaf_value(value: &Value) -> bool {
     match value {
         Value::Object(_) => false,
@@ -109,7 +109,7 @@ fn equal(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// The single member of an object.
+/// Returns the name and value of an object's only member. Fails for any other JSON value.
 fn only_member(value: &Value) -> Result<(&str, &Value), FilterError> {
     let mut members = value.as_object().ok_or(FilterError)?.iter();
     match (members.next(), members.next()) {
@@ -122,13 +122,13 @@ fn numeric(operand: &Value) -> Result<Operator, FilterError> {
     let list = operand.as_array().ok_or(FilterError)?;
     let pairs = list.chunks(2).map(|pair| match pair {
         [comparison, bound] => {
-            let comparison = Comparison::of(comparison.as_str().ok_or(FilterError)?)?;
+            let comparison = Comparison::parse(comparison.as_str().ok_or(FilterError)?)?;
             Ok((comparison, bound.as_f64().ok_or(FilterError)?))
         }
         _ => Err(FilterError),
     });
     let pairs = pairs.collect::<Result<Vec<_>, _>>()?;
-    // One comparison, or the two ends of a range, the lower one first.
+    // Accept one comparison, or a range with its lower bound first.
     let is_range = |pairs: &[(Comparison, f64)]| match pairs {
         [_] => true,
         [(low, from), (high, to)] => low.is_lower_end() && high.is_upper_end() && from < to,
@@ -142,21 +142,21 @@ fn anything_but(operand: &Value) -> Result<Operator, FilterError> {
         Value::String(_) | Value::Number(_) => Ok(Operator::Equals(value.clone())),
         _ => Err(FilterError),
     };
-    let unwanted = match operand {
+    let excluded = match operand {
         Value::Array(list) => list.iter().map(scalar).collect::<Result<Vec<_>, _>>()?,
         Value::Object(_) => {
             let (name, operand) = only_member(operand)?;
             let texts = operand.as_array().map_or(std::slice::from_ref(operand), Vec::as_slice);
-            let text = |operand| Text::of(name, operand).map(Operator::Text);
+            let text = |operand| Text::parse(name, operand).map(Operator::Text);
             texts.iter().map(text).collect::<Result<Vec<_>, _>>()?
         }
         value => vec![scalar(value)?],
     };
-    if unwanted.is_empty() { Err(FilterError) } else { Ok(Operator::AnythingBut(unwanted)) }
+    if excluded.is_empty() { Err(FilterError) } else { Ok(Operator::AnythingBut(excluded)) }
 }
 
 impl Comparison {
-    fn of(text: &str) -> Result<Comparison, FilterError> {
+    fn parse(text: &str) -> Result<Comparison, FilterError> {
         match text {
             "=" => Ok(Comparison::Equal),
             "<" => Ok(Comparison::Less),
@@ -175,7 +175,7 @@ impl Comparison {
         matches!(self, Comparison::Less | Comparison::LessOrEqual)
     }
 
-    fn holds(self, order: Option<Ordering>) -> bool {
+    fn matches(self, order: Option<Ordering>) -> bool {
         match self {
             Comparison::Equal => order == Some(Ordering::Equal),
             Comparison::Less => order == Some(Ordering::Less),
@@ -187,7 +187,7 @@ impl Comparison {
 }
 
 impl Text {
-    fn of(name: &str, operand: &Value) -> Result<Text, FilterError> {
+    fn parse(name: &str, operand: &Value) -> Result<Text, FilterError> {
         if let Value::String(text) = operand {
             return match name {
                 "prefix" => Ok(Text::Prefix(text.clone())),
@@ -205,21 +205,22 @@ impl Text {
         }
     }
 
-    fn holds(&self, text: &str) -> bool {
+    fn matches(&self, text: &str) -> bool {
         match self {
             Text::Prefix(prefix) => text.starts_with(prefix.as_str()),
             Text::Suffix(suffix) => text.ends_with(suffix.as_str()),
             Text::PrefixAnyCase(prefix) => text.to_lowercase().starts_with(prefix.as_str()),
             Text::SuffixAnyCase(suffix) => text.to_lowercase().ends_with(suffix.as_str()),
-            Text::EqualsAnyCase(wanted) => text.to_lowercase() == *wanted,
-            Text::Wildcard(pieces) => is_wild_match(pieces, text),
+            Text::EqualsAnyCase(expected) => text.to_lowercase() == *expected,
+            Text::Wildcard(parts) => matches_wildcard(parts, text),
         }
     }
 }
 
-/// `*` stands for any characters, `\*` and `\\` for themselves. Two stars side by side are refused, as on AWS.
-fn wildcard(text: &str) -> Result<Vec<Wild>, FilterError> {
-    let (mut pieces, mut literal) = (Vec::new(), String::new());
+/// Parses a wildcard pattern. `*` matches any characters, and `\*` and `\\` are escapes. Consecutive stars are
+/// rejected, as on AWS.
+fn wildcard(text: &str) -> Result<Vec<WildcardPart>, FilterError> {
+    let (mut parts, mut literal) = (Vec::new(), String::new());
     let mut characters = text.chars();
     while let Some(character) = characters.next() {
         match character {
@@ -229,30 +230,31 @@ fn wildcard(text: &str) -> Result<Vec<Wild>, FilterError> {
             },
             '*' => {
                 if !literal.is_empty() {
-                    pieces.push(Wild::Literal(std::mem::take(&mut literal)));
+                    parts.push(WildcardPart::Literal(std::mem::take(&mut literal)));
                 }
-                if pieces.last() == Some(&Wild::Any) {
+                if parts.last() == Some(&WildcardPart::Any) {
                     return Err(FilterError);
                 }
-                pieces.push(Wild::Any);
+                parts.push(WildcardPart::Any);
             }
             other => literal.push(other),
         }
     }
-    if !literal.is_empty() || pieces.is_empty() {
-        pieces.push(Wild::Literal(literal));
+    if !literal.is_empty() || parts.is_empty() {
+        parts.push(WildcardPart::Literal(literal));
     }
-    Ok(pieces)
+    Ok(parts)
 }
 
-/// Each literal is taken where it comes first, the last one at the end: no way back is needed.
-fn is_wild_match(pieces: &[Wild], text: &str) -> bool {
+/// Matches a wildcard pattern without backtracking. Each literal matches at its first occurrence, except that a final
+/// literal must match at the end.
+fn matches_wildcard(parts: &[WildcardPart], text: &str) -> bool {
     let (mut rest, mut anywhere) = (text, false);
-    for (place, piece) in pieces.iter().enumerate() {
-        match piece {
-            Wild::Any => anywhere = true,
-            Wild::Literal(literal) => {
-                let is_last = place + 1 == pieces.len();
+    for (index, part) in parts.iter().enumerate() {
+        match part {
+            WildcardPart::Any => anywhere = true,
+            WildcardPart::Literal(literal) => {
+                let is_last = index + 1 == parts.len();
                 let found = match (anywhere, is_last) {
                     (true, true) => return rest.ends_with(literal.as_str()),
                     (true, false) => rest.find(literal.as_str()),
@@ -269,24 +271,24 @@ fn is_wild_match(pieces: &[Wild], text: &str) -> bool {
 
 impl Cidr {
     fn parse(text: &str) -> Result<Cidr, FilterError> {
-        let (address, kept) = text.split_once('/').ok_or(FilterError)?;
+        let (address, prefix_bits) = text.split_once('/').ok_or(FilterError)?;
         let (bits, width) = bits_of(address).ok_or(FilterError)?;
-        let kept: u32 = kept.parse().map_err(|_| FilterError)?;
-        if kept > width {
+        let prefix_bits: u32 = prefix_bits.parse().map_err(|_| FilterError)?;
+        if prefix_bits > width {
             return Err(FilterError);
         }
-        Ok(Cidr { bits, kept: 128 - width + kept, is_v6: width == 128 })
+        Ok(Cidr { bits, prefix_bits: 128 - width + prefix_bits, is_v6: width == 128 })
     }
 
-    fn holds(&self, text: &str) -> bool {
+    fn matches(&self, text: &str) -> bool {
         let Some((bits, width)) = bits_of(text) else { return false };
-        // A shift by all bits is none.
-        let differ = (bits ^ self.bits).checked_shr(128 - self.kept).unwrap_or(0);
+        // A prefix length of 0 shifts by all 128 bits. That overflows, and is treated as no difference.
+        let differ = (bits ^ self.bits).checked_shr(128 - self.prefix_bits).unwrap_or(0);
         (width == 128) == self.is_v6 && differ == 0
     }
 }
 
-/// An address's bits, and how many there are.
+/// Parses an IP address into its bits and their number, which is 32 or 128.
 fn bits_of(address: &str) -> Option<(u128, u32)> {
     match address.parse().ok()? {
         IpAddr::V4(v4) => Some((u128::from(v4.to_bits()), 32)),

@@ -1,4 +1,4 @@
-//! What patterns match, as AWS's pages and people's trials have it.
+//! Tests filter patterns against AWS's documentation and the behaviour that its users have observed.
 
 use super::*;
 use proptest::prelude::*;
@@ -6,7 +6,7 @@ use serde_json::json;
 
 fn matches(pattern: Value, record: &Value) -> bool {
     let text = pattern.to_string();
-    Filter::parse([text.as_str()]).unwrap_or_else(|_| panic!("{text} is a pattern")).matches(record)
+    Filter::parse([text.as_str()]).unwrap_or_else(|_| panic!("{text} should be a valid pattern")).matches(record)
 }
 
 fn record() -> Value {
@@ -26,14 +26,14 @@ fn record() -> Value {
 }
 
 #[test]
-fn operators_hold_of_what_they_say() {
+fn filter_operators_match_the_expected_records() {
     let record = record();
     let of_name = |operator: Value| json!({"eventName": [operator]});
     let of_pk = |operator: Value| json!({"dynamodb": {"NewImage": {"pk": {"S": [operator]}}}});
     let of_number = |operator: Value| json!({"dynamodb": {"NewImage": {"n": {"N": [operator]}}}});
     let of_time = |operator: Value| json!({"dynamodb": {"ApproximateCreationDateTime": [operator]}});
     let of_ip = |operator: Value| json!({"dynamodb": {"NewImage": {"ip": {"S": [operator]}}}});
-    for (pattern, wanted) in [
+    for (pattern, expected) in [
         (json!({}), true),
         (json!({"eventName": ["INSERT", "MODIFY"]}), true),
         (json!({"eventName": ["INSERT"]}), false),
@@ -51,7 +51,7 @@ fn operators_hold_of_what_they_say() {
         (of_pk(json!({"anything-but": {"prefix": "user"}})), false),
         (of_pk(json!({"anything-but": {"suffix": ["#2", "#3"]}})), true),
         (of_pk(json!({"anything-but": {"wildcard": "*#1"}})), false),
-        // DynamoDB's numbers are strings.
+        // `numeric` does not match DynamoDB numbers, because records hold them as strings.
         (of_number(json!({"numeric": [">", 1]})), false),
         (of_number(json!("101")), true),
         (of_number(json!(101)), false),
@@ -71,7 +71,7 @@ fn operators_hold_of_what_they_say() {
         (json!({"dynamodb": {"NewImage": {"address": {"city": ["Berlin"]}}}}), false),
         (json!({"dynamodb": {"NewImage": {"tags": {"SS": ["b"]}}}}), true),
         (json!({"dynamodb": {"NewImage": {"list": {"L": {"N": ["5"]}}}}}), true),
-        // Existence is asked of values only.
+        // `exists` applies only to leaf values, not to objects.
         (json!({"dynamodb": {"NewImage": {"pk": [{"exists": true}]}}}), false),
         (json!({"dynamodb": {"NewImage": {"pk": {"S": [{"exists": true}]}}}}), true),
         (json!({"dynamodb": {"NewImage": {"gone": [{"exists": false}]}}}), true),
@@ -81,7 +81,7 @@ fn operators_hold_of_what_they_say() {
         (json!({"$or": [{"eventName": ["REMOVE"]}, {"dynamodb": {"OldImage": {"n": {"N": ["100"]}}}}]}), true),
         (json!({"eventName": ["REMOVE"], "$or": [{"eventName": ["MODIFY"]}, {"eventName": ["INSERT"]}]}), false),
     ] {
-        assert_eq!(matches(pattern.clone(), &record), wanted, "{pattern}");
+        assert_eq!(matches(pattern.clone(), &record), expected, "{pattern}");
     }
 }
 
@@ -97,23 +97,23 @@ fn exists_false_matches_exactly_the_fields_without_a_leaf_value() {
         (json!({"k": null}), true),
         (json!({"k": ["a", "b"]}), true),
     ] {
-        for wanted in [true, false] {
-            assert_eq!(matches(json!({"k": [{"exists": wanted}]}), &record), wanted == is_present, "{record}");
+        for expected in [true, false] {
+            assert_eq!(matches(json!({"k": [{"exists": expected}]}), &record), expected == is_present, "{record}");
         }
     }
 }
 
 #[test]
-fn one_of_several_patterns_is_enough() {
+fn record_passes_filter_if_any_pattern_matches() {
     let none = Filter::default();
-    assert!(none.is_open() && none.matches(&record()));
+    assert!(none.accepts_all() && none.matches(&record()));
     let two = Filter::parse([r#"{"eventName": ["INSERT"]}"#, r#"{"eventName": ["MODIFY"]}"#]).expect("patterns");
     assert!(two.matches(&record()));
     assert!(!two.matches(&json!({"eventName": "REMOVE"})));
 }
 
 #[test]
-fn what_is_no_pattern_is_refused() {
+fn invalid_filter_patterns_are_rejected() {
     for text in [
         "",
         "x",
@@ -151,25 +151,25 @@ fn what_is_no_pattern_is_refused() {
     assert_eq!(Filter::parse([long.as_str()]), Err(FilterError));
 }
 
-/// What a wildcard means, said in the slow way.
-fn is_like(pattern: &[char], text: &[char]) -> bool {
+/// A brute-force reference implementation of wildcard matching.
+fn reference_wildcard_match(pattern: &[char], text: &[char]) -> bool {
     match pattern {
         [] => text.is_empty(),
-        ['*', rest @ ..] => (0..=text.len()).any(|from| is_like(rest, &text[from..])),
-        [first, rest @ ..] => text.first() == Some(first) && is_like(rest, &text[1..]),
+        ['*', rest @ ..] => (0..=text.len()).any(|from| reference_wildcard_match(rest, &text[from..])),
+        [first, rest @ ..] => text.first() == Some(first) && reference_wildcard_match(rest, &text[1..]),
     }
 }
 
 proptest! {
     #[test]
-    fn wildcards_are_what_they_say(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
+    fn wildcard_operator_agrees_with_reference_implementation(pattern in "[ab*]{0,6}", text in "[ab]{0,8}") {
         prop_assume!(!pattern.contains("**"));
-        let wanted = is_like(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
-        prop_assert_eq!(matches(json!({"a": [{"wildcard": pattern}]}), &json!({"a": text})), wanted);
+        let expected = reference_wildcard_match(&pattern.chars().collect::<Vec<_>>(), &text.chars().collect::<Vec<_>>());
+        prop_assert_eq!(matches(json!({"a": [{"wildcard": pattern}]}), &json!({"a": text})), expected);
     }
 
     #[test]
-    fn any_text_is_a_pattern_or_refused(text in r#"[\{\}\[\]",:a\$or0-9><=*\\. -]{0,60}"#) {
+    fn arbitrary_pattern_is_parsed_and_matched_without_panic(text in r#"[\{\}\[\]",:a\$or0-9><=*\\. -]{0,60}"#) {
         if let Ok(filter) = Filter::parse([text.as_str()]) {
             filter.matches(&record());
         }

@@ -1,11 +1,12 @@
-//! Changes of the catalog, from any node: proposed here if this node leads the catalog, else sent to the leader.
+//! Changes the catalog from any node. A change is proposed locally if this node leads the catalog, and is otherwise
+//! sent to the leader.
 
 use super::{
-    copy::Copy,
-    machine::CatalogMachine,
+    copy::CatalogCopy,
     messages::{Answer, Message, decode, encode},
+    state_machine::CatalogStateMachine,
 };
-use crate::{door::Deadline, error::ChangeError};
+use crate::{error::ChangeError, partition_client::Deadline};
 use parking_lot::RwLock;
 use stator_catalog::{CatalogRefusal, Change, ChangeId, Outcome, Stamp, encode_change};
 use stator_consensus::{Activity, ConsensusError, Group, ProposeError};
@@ -13,16 +14,16 @@ use stator_environment::{Environment, Network, Service};
 use stator_item::{NodeId, PartitionId};
 use std::{sync::Arc, time::Duration};
 
-/// One attempt with one node.
-const ATTEMPT_MAX: Duration = Duration::from_secs(2);
-const RETRY_AFTER: Duration = Duration::from_millis(20);
+/// Timeout of one request to one node.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// This node's replica of the catalog.
 #[derive(Clone)]
 pub(crate) struct CatalogReplica {
     pub group: Group,
-    pub machine: Arc<CatalogMachine>,
-    /// The first revision of the catalog that is known to name this replica.
+    pub state_machine: Arc<CatalogStateMachine>,
+    /// The first catalog revision that is known to list this replica.
     pub since: u64,
 }
 
@@ -30,9 +31,9 @@ pub(crate) struct CatalogClient {
     pub node: NodeId,
     pub environment: Environment,
     pub network: Arc<dyn Network>,
-    pub copy: Arc<Copy>,
+    pub copy: Arc<CatalogCopy>,
     pub replica: RwLock<Option<CatalogReplica>>,
-    /// Nodes to ask before any catalog is known.
+    /// Nodes to contact while this node has no copy of the catalog.
     pub contacts: Vec<NodeId>,
 }
 
@@ -41,17 +42,17 @@ impl CatalogClient {
         self.replica.read().clone()
     }
 
-    /// Whether this node leads the catalog, as far as it knows.
+    /// Returns whether this node believes that it leads the catalog.
     pub fn leads(&self) -> bool {
         self.replica().is_some_and(|replica| replica.group.leadership().borrow().leads)
     }
 
-    /// Makes a change and waits until this node's copy shows it. Tries again until the deadline: all attempts have the same id, so the
-    /// change is made once.
+    /// Applies a change to the catalog and waits until this node's copy includes it. Retries until the deadline. All
+    /// attempts have the same id, so the change is applied at most once.
     pub async fn change(&self, change: Change, deadline: Deadline) -> Result<Outcome, ChangeError> {
-        // Older nodes could not read their log any more.
+        // Reject changes in a newer format, because nodes of an older release could no longer read their Raft log.
         if self.copy.catalog().format() < change.format() {
-            let text = "Some nodes of the cluster run an older program, which does not know this yet";
+            let text = "Some nodes in the cluster run an older release that does not support this operation";
             return Err(CatalogRefusal::Invalid(text.to_owned()).into());
         }
         let change = change.once(ChangeId(self.environment.random.next_u128()));
@@ -59,24 +60,24 @@ impl CatalogClient {
         loop {
             if let Some(Answer::Changed { outcome, revision }) = self.ask_leader(&message, deadline).await? {
                 let left = self.left(deadline)?;
-                if self.environment.timeout(left, self.copy.reaches(revision)).await.is_none() {
+                if self.environment.timeout(left, self.copy.wait_for_revision(revision)).await.is_none() {
                     return Err(ChangeError::DeadlinePassed);
                 }
                 return Ok(outcome?);
             }
-            self.environment.sleep(RETRY_AFTER).await;
+            self.environment.sleep(RETRY_DELAY).await;
         }
     }
 
-    /// Brings this node's copy up to what the catalog's leader has now.
+    /// Brings this node's copy of the catalog up to the leader's current revision.
     pub async fn refresh(&self, deadline: Deadline) -> Result<(), ChangeError> {
         loop {
             if let Some(Answer::Revision(revision)) = self.ask_leader(&Message::Revision, deadline).await? {
                 let left = self.left(deadline)?;
-                let reached = self.environment.timeout(left, self.copy.reaches(revision)).await;
+                let reached = self.environment.timeout(left, self.copy.wait_for_revision(revision)).await;
                 return reached.ok_or(ChangeError::DeadlinePassed);
             }
-            self.environment.sleep(RETRY_AFTER).await;
+            self.environment.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -85,7 +86,7 @@ impl CatalogClient {
         if left.is_zero() { Err(ChangeError::DeadlinePassed) } else { Ok(left) }
     }
 
-    /// Asks the nodes that may lead the catalog, one after the other; `None` if none of them leads it.
+    /// Sends the message to each possible catalog leader in turn. Returns `None` if no node handles it as the leader.
     async fn ask_leader(&self, message: &Message, deadline: Deadline) -> Result<Option<Answer>, ChangeError> {
         let mut asked = Vec::new();
         let mut next = self.likely_leader();
@@ -95,9 +96,9 @@ impl CatalogClient {
                 return Ok(None);
             };
             asked.push(node);
-            let within = self.left(deadline)?.min(ATTEMPT_MAX);
+            let within = self.left(deadline)?.min(ATTEMPT_TIMEOUT);
             let answer = if node == self.node {
-                // Boxed, as the type of every caller would contain Raft's deeply nested futures.
+                // Boxed, because otherwise the future type of every caller would contain Raft's deeply nested futures.
                 Some(Box::pin(self.answer_as_leader(message, within)).await)
             } else {
                 let reply = self.network.call(node, Service::Catalog, encode(message), within).await;
@@ -116,7 +117,8 @@ impl CatalogClient {
         leadership.leader.map(|(_, node)| node)
     }
 
-    /// Nodes with a replica of the catalog, as far as it is known; this one included.
+    /// Returns the nodes that have a replica of the catalog. If the catalog is not known yet, returns this node and its
+    /// contacts.
     fn candidates(&self) -> Vec<NodeId> {
         let catalog = self.copy.catalog();
         match catalog.partition(PartitionId::CATALOG) {
@@ -125,12 +127,12 @@ impl CatalogClient {
         }
     }
 
-    /// Does what only the catalog's leader can.
+    /// Handles a request that only the catalog leader can serve: a change, or a read of the current revision.
     pub async fn answer_as_leader(&self, message: &Message, within: Duration) -> Answer {
         let Some(replica) = self.replica() else { return Answer::NotLeader { leader: None } };
         let leadership = *replica.group.leadership().borrow();
         if !leadership.leads {
-            replica.group.seek();
+            replica.group.search_for_leader();
             return Answer::NotLeader { leader: leadership.leader.map(|(_, node)| node) };
         }
         match message {
@@ -139,7 +141,7 @@ impl CatalogClient {
                 Ok(_) => Answer::Revision(self.copy.revision()),
                 Err(error) => Answer::Failed(error.to_string()),
             },
-            _ => Answer::Failed("not a question for the catalog's leader".to_owned()),
+            _ => Answer::Failed("this request type is not handled by the catalog leader".to_owned()),
         }
     }
 
@@ -151,18 +153,18 @@ impl CatalogClient {
         }
         let proposal = self.environment.timeout(within, replica.group.propose(payload.into())).await;
         match proposal {
-            Some(Ok(position)) => match replica.machine.outcome(position.index) {
+            Some(Ok(position)) => match replica.state_machine.outcome(position.index) {
                 Some(outcome) => Answer::Changed { outcome, revision: self.copy.revision() },
-                None => Answer::Failed("the outcome is forgotten".to_owned()),
+                None => Answer::Failed("the outcome of the catalog change is no longer available".to_owned()),
             },
             Some(Err(ProposeError::NotLeader { leader })) => Answer::NotLeader { leader: leader.map(|(_, node)| node) },
             Some(Err(error)) => Answer::Failed(error.to_string()),
-            None => Answer::Failed("the proposal took too long".to_owned()),
+            None => Answer::Failed("the Raft proposal timed out".to_owned()),
         }
     }
 }
 
-/// Wakes a quiescent group by a round of messages, as it takes no proposals.
+/// Wakes a quiescent Raft group with one round of messages, because a quiescent group accepts no proposals.
 pub(crate) async fn wake(group: &Group, within: Duration) -> Result<(), Answer> {
     if group.activity() == Activity::Active {
         return Ok(());

@@ -1,4 +1,5 @@
-//! The catalog as this node knows it: published by the catalog's group or, on a node without a replica of it, by watching.
+//! This node's copy of the catalog. It is updated by the local catalog replica or, on a node without one, by polling
+//! other nodes.
 
 use parking_lot::RwLock;
 use stator_catalog::Catalog;
@@ -8,24 +9,24 @@ use std::sync::{
 };
 use tokio::sync::watch;
 
-/// A node's copy. It only goes forward.
-pub struct Copy {
+/// A node's local copy of the catalog. Its revision never decreases.
+pub struct CatalogCopy {
     catalog: RwLock<Arc<Catalog>>,
     revision: watch::Sender<u64>,
-    /// The newest revision that another node has reported.
-    heard: AtomicU64,
+    /// The newest catalog revision that another node has reported.
+    newest_reported: AtomicU64,
 }
 
-impl Copy {
-    pub(crate) fn new() -> Arc<Copy> {
-        Arc::new(Copy {
+impl CatalogCopy {
+    pub(crate) fn new() -> Arc<CatalogCopy> {
+        Arc::new(CatalogCopy {
             catalog: RwLock::new(Arc::new(Catalog::default())),
             revision: watch::Sender::new(0),
-            heard: AtomicU64::new(0),
+            newest_reported: AtomicU64::new(0),
         })
     }
 
-    /// The catalog as this node knows it.
+    /// Returns this node's copy of the catalog, which may be stale.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.catalog.read().clone()
     }
@@ -34,22 +35,22 @@ impl Copy {
         *self.revision.borrow()
     }
 
-    /// Notes that another node has a catalog of this revision.
-    pub(crate) fn hear_of(&self, revision: u64) {
-        self.heard.fetch_max(revision, Ordering::Relaxed);
+    /// Records that another node has this revision of the catalog.
+    pub(crate) fn record_reported(&self, revision: u64) {
+        self.newest_reported.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The newest revision that another node has reported.
-    pub(crate) fn heard(&self) -> u64 {
-        self.heard.load(Ordering::Relaxed)
+    /// Returns the newest catalog revision that another node has reported.
+    pub(crate) fn newest_reported(&self) -> u64 {
+        self.newest_reported.load(Ordering::Relaxed)
     }
 
-    /// Changes whenever the catalog does.
+    /// Returns a channel that receives the new revision whenever the catalog copy changes.
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
         self.revision.subscribe()
     }
 
-    /// Takes a catalog over unless the copy is as new.
+    /// Replaces the local copy with `catalog` if `catalog` has a newer revision.
     pub(crate) fn publish(&self, catalog: &Catalog) {
         let mut copy = self.catalog.write();
         if catalog.revision() > copy.revision() {
@@ -59,9 +60,9 @@ impl Copy {
         }
     }
 
-    /// Waits until the copy is at least of that revision.
-    pub(crate) async fn reaches(&self, revision: u64) {
-        // An error says that the copy is gone, which it cannot be while we hold it.
+    /// Waits until the local catalog copy has reached at least `revision`.
+    pub(crate) async fn wait_for_revision(&self, revision: u64) {
+        // Waiting fails only if the sender is dropped, which cannot happen while `self` is borrowed.
         let _ = self.revision.subscribe().wait_for(|now| *now >= revision).await;
     }
 }

@@ -1,67 +1,68 @@
-//! What nodes say to each other about the catalog (`Service::Catalog`).
+//! The requests and responses that nodes exchange on `Service::Catalog`.
 
-use crate::{impairments::Impairment, recovery::Survey};
+use crate::{impairments::Impairment, recovery::Inventory};
 use serde::{Deserialize, Serialize};
 use stator_catalog::{CatalogRefusal, Change, Member, Outcome};
 use stator_format::{Record, first_version};
 use stator_item::{NodeId, PartitionId, TableId};
 use stator_partition::{
     insights::Contributor,
-    throttle::{Loan, Pool},
+    throttle::{CapacityGrant, Pool},
 };
-use stator_replica::ConsumedHalves;
+use stator_replica::ConsumedHalfUnits;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
 };
 
-first_version!(4, Message => "question between nodes", Answer => "answer between nodes");
-first_version!(1, Report => "report of a node");
+first_version!(4, Message => "request between nodes", Answer => "response between nodes");
+first_version!(1, Report => "node report");
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// Makes a change, if the receiver leads the catalog.
+    /// Applies a catalog change, if the receiver leads the catalog.
     Change(Box<Change>),
-    /// Asks for the catalog's revision, if the receiver confirms that it leads the catalog.
+    /// Requests the current catalog revision. The receiver first confirms that it still leads the catalog.
     Revision,
-    /// Asks for the whole catalog, once there is one newer than this. Waits for it a while.
+    /// Long-polls for the whole catalog, at a revision above `newer_than`.
     Watch { newer_than: u64 },
-    /// Asks whether the receiver is alive.
+    /// Checks whether the receiver is alive.
     Heartbeat,
-    /// Asks which replicas run on the receiver.
+    /// Requests a report of the replicas that run on the receiver.
     Report,
-    /// Changes the members of a partition's group, if the receiver leads it.
+    /// Changes the members of a partition's Raft group, if the receiver leads the partition.
     ChangeMembers { partition: PartitionId, members: Vec<Member> },
-    /// Transfers the leadership of a partition, if the receiver leads it.
-    HandOver { partition: PartitionId, to: NodeId },
-    /// Asks for the keys of a table or global index that the receiver had most requests for.
+    /// Transfers the leadership of a partition to the node `to`, if the receiver leads the partition.
+    TransferLeadership { partition: PartitionId, to: NodeId },
+    /// Requests the most accessed keys of a table or global index on the receiver (Contributor Insights).
     Insights { table_id: TableId },
-    /// Asks which partitions the receiver leads.
-    Leading,
-    /// Asks for capacity of a pool that the receiver's partitions do not use.
-    Lend { table_id: TableId, pool: Pool, wanted: Loan },
-    /// Asks for the capacity of tables and indexes that was consumed on the receiver.
+    /// Requests the list of partitions that the receiver leads.
+    LedPartitions,
+    /// Requests a grant of table capacity that the receiver's partitions do not use.
+    GrantCapacity { table_id: TableId, pool: Pool, wanted: CapacityGrant },
+    /// Requests the capacity that each table and index has consumed on the receiver.
     Consumed,
-    /// Asks what the receiver has of the cluster's data, for a recovery.
-    Survey,
-    /// Makes a replica on the receiver the only member of its group, in a recovery.
-    RestartAlone { replica: stator_item::ReplicaId },
-    /// Asks how far the snapshots have come that the receiver sends for partitions with a plan.
+    /// Requests an inventory of the receiver's replicas, for `stator recover`.
+    Inventory,
+    /// Makes a replica on the receiver the only member of its Raft group, for `stator recover`.
+    RestartAsSoleMember { replica: stator_item::ReplicaId },
+    /// Requests the progress of the snapshots that the receiver sends for planned membership changes.
     SnapshotProgress,
-    /// Asks for the receiver's health report. `probe`: it also tries its archive. Since cluster format 5.
+    /// Requests the receiver's health report. If `probe` is set, the receiver also tests access to the archive. Since
+    /// cluster format 5.
     Health { probe: bool },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Answer {
-    /// The change's outcome, and the revision of the catalog that shows it.
+    /// The outcome of a catalog change, and a catalog revision that includes the change.
     Changed {
         outcome: Result<Outcome, CatalogRefusal>,
         revision: u64,
     },
     Revision(u64),
     Catalog(Option<Vec<u8>>),
-    /// The node is alive, and knows this revision of the catalog.
+    /// Heartbeat response: the node is alive and has this revision of the catalog.
     Alive {
         revision: u64,
         /// The node's wall clock, in milliseconds since 1970.
@@ -69,67 +70,68 @@ pub(crate) enum Answer {
     },
     Report(#[serde(with = "stator_format::versioned")] Report),
     Done,
-    /// The node does not lead. Ask the leader, if it names one.
+    /// The receiver is not the leader. The sender should retry on `leader`, if it is set.
     NotLeader {
         leader: Option<NodeId>,
     },
-    /// The node leads, and could not do it now.
+    /// The receiver could not execute the request now, for the given reason.
     Failed(String),
     Insights(Vec<Contributor>),
-    Leading(Vec<PartitionId>),
-    Lent(Loan),
-    Consumed(BTreeMap<TableId, ConsumedHalves>),
-    /// `Alive`, of a node that serves clients of the accelerator. Told once the cluster's format has it.
-    Accelerates {
+    LedPartitions(Vec<PartitionId>),
+    CapacityGranted(CapacityGrant),
+    Consumed(BTreeMap<TableId, ConsumedHalfUnits>),
+    /// Heartbeat response of a node that serves accelerator (DAX) clients. Sent only if the cluster format supports it.
+    AliveWithAccelerator {
         revision: u64,
         wall_ms: u64,
         address: SocketAddr,
     },
-    /// Takes the place of `Alive` and `Accelerates` once the cluster's format has it.
+    /// Heartbeat response that replaces the two older forms once the cluster format supports it.
     Heartbeat {
         revision: u64,
         wall_ms: u64,
-        /// The cluster's time, if the node knows it.
+        /// The cluster time in milliseconds since 1970, if the node knows it.
         cluster_ms: Option<u64>,
         accelerator: Option<SocketAddr>,
         impairments: BTreeSet<Impairment>,
     },
-    Survey(Survey),
-    /// The bytes that each replica has received in its current transfer.
+    Inventory(Inventory),
+    /// The bytes that each replica has received in its current snapshot transfer.
     SnapshotProgress(BTreeMap<stator_item::ReplicaId, u64>),
-    /// `None`: the node is still starting.
+    /// The encoded health report, or `None` if the node is still starting.
     Health(Option<bytes::Bytes>),
 }
 
-/// The first format of a cluster whose nodes all read [`Answer::Accelerates`].
+/// The first cluster format in which all nodes can read [`Answer::AliveWithAccelerator`].
 pub(crate) const ACCELERATOR_FORMAT: u32 = 2;
-/// The first format with [`Answer::Heartbeat`], leaving nodes and recoveries.
+/// The first cluster format that supports [`Answer::Heartbeat`], decommissioning and `stator recover`.
 pub(crate) const OPERATIONS_FORMAT: u32 = 3;
 
 /// A node's report about itself and its replicas.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
     pub replicas: Vec<ReplicaReport>,
-    /// Bytes of the node's Raft log and of its rows on disk.
+    /// Size of the node's Raft log on disk, in bytes.
     pub log_bytes: u64,
+    /// Size of the node's rows on disk, in bytes.
     pub rows_bytes: u64,
     pub version: String,
 }
 
-/// One replica, as its node sees it.
+/// The status of one replica, as reported by the node that hosts it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ReplicaReport {
     pub partition: PartitionId,
     pub replica: stator_item::ReplicaId,
     pub leads: bool,
     pub term: u64,
-    pub asleep: bool,
+    pub quiescent: bool,
     pub last_index: u64,
     pub applied_index: u64,
     pub items: u64,
     pub bytes: u64,
-    /// For how long the oldest change has waited for each consumer that works behind this partition's writes, by the consumer's name;
-    /// 0: none waits. Empty on followers.
+    /// The lag of each change log consumer, by name: the age in milliseconds of its oldest unprocessed change, or 0 if
+    /// it has none. Empty on followers.
     pub lags_ms: BTreeMap<String, u64>,
 }
 
@@ -137,9 +139,10 @@ pub(crate) fn encode(value: &impl Record) -> bytes::Bytes {
     stator_format::encode(value, 64).into()
 }
 
-/// `None` if the bytes were written by a program of an unknown format. The caller treats that as no answer.
+/// Decodes a message from another node. Returns `None` if the format is unknown, which callers treat like a missing
+/// response.
 pub(crate) fn decode<T: Record>(bytes: &[u8]) -> Option<T> {
     stator_format::decode(bytes)
-        .inspect_err(|error| tracing::warn!(%error, "a message between nodes is unreadable"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot decode a message from another node"))
         .ok()
 }

@@ -3,8 +3,9 @@ use crate::testing::*;
 use stator_catalog::{NodeState, decommission::is_leaving};
 
 #[test]
-fn a_node_that_answers_now_leaves_in_order_and_no_group_loses_its_majority() {
-    // Which of the nodes 2 to 4, that have a table, answer; then whether node 2 is leaving, and whether it is removed.
+fn decommission_drains_live_node_and_never_breaks_a_majority() {
+    // Each case: the cluster format, the responding nodes among 2 to 4 (which host a table), and whether node 2 ends up
+    // (leaving, removed).
     for (format, alive, expected) in [
         (3, &[2, 3, 4][..], Some((true, false))),
         (3, &[3, 4], Some((false, true))),
@@ -12,23 +13,23 @@ fn a_node_that_answers_now_leaves_in_order_and_no_group_loses_its_majority() {
         (2, &[2, 3, 4], Some((false, true))),
         (2, &[2, 3], None),
     ] {
-        play(async |bench| {
-            bench.format = format;
-            bench.add(&[1]).await;
-            bench.admit(&[2, 3, 4]).await;
-            bench.listed_table(spec("t"), 1).await;
+        run_test(async |cluster| {
+            cluster.format = format;
+            cluster.add(&[1]).await;
+            cluster.admit(&[2, 3, 4]).await;
+            cluster.catalog_only_table(spec("t"), 1).await;
             sleep(ms(300)).await;
-            alive.iter().for_each(|id| bench.beat(*id, 0, &[]));
-            let node = bench.node(1);
+            alive.iter().for_each(|id| cluster.fake_heartbeats(*id, 0, &[]));
+            let node = cluster.node(1);
             for _ in 0..2 {
-                let done = decommission(&node, NodeId(2), node.deadline(AMPLE)).await;
+                let done = decommission(&node, NodeId(2), node.deadline(LONG_TIMEOUT)).await;
                 let catalog = node.catalog();
                 let state =
                     (is_leaving(&catalog, NodeId(2)), catalog.node(NodeId(2)).unwrap().state == NodeState::Removed);
                 assert_eq!(done.ok().map(|()| state), expected, "format {format}, {alive:?}");
-                // A node that is removed can be named again, whatever has become of the others.
+                // Repeating the request for a removed node succeeds even if the other nodes no longer respond.
                 if state.1 {
-                    bench.wires.mend();
+                    cluster.network.heal();
                 }
             }
         });
@@ -36,10 +37,11 @@ fn a_node_that_answers_now_leaves_in_order_and_no_group_loses_its_majority() {
 }
 
 #[test]
-fn a_small_cluster_does_not_give_up_a_living_disk_with_room_and_keep_a_full_one() {
+fn decommission_in_small_cluster_is_rejected_if_a_remaining_disk_is_full() {
     const FULL: &[Impairment] = &[Impairment::DiskFull];
-    // The nodes that store, beside node 1 and an accelerator after them; which are full; which is named; whether it answers.
-    for (others, full, id, answers, is_taken) in [
+    // Each case: the storage nodes besides node 1 (the next id is an accelerator), the full nodes, the node to remove,
+    // whether that node responds, and whether the request is accepted.
+    for (others, full, id, answers, is_accepted) in [
         (&[2, 3][..], &[3][..], 2, true, false),
         (&[2, 3], &[3], 2, false, true),
         (&[2, 3], &[3], 3, true, true),
@@ -48,45 +50,45 @@ fn a_small_cluster_does_not_give_up_a_living_disk_with_room_and_keep_a_full_one(
         (&[2], &[2], 3, true, true),
         (&[2, 3, 4], &[3], 2, true, true),
     ] {
-        play(async |bench| {
-            bench.add(&[1]).await;
-            bench.admit(others).await;
+        run_test(async |cluster| {
+            cluster.add(&[1]).await;
+            cluster.admit(others).await;
             let last = others.len() as u64 + 2;
-            bench.admit_accelerator(last).await;
+            cluster.admit_accelerator(last).await;
             for other in (2..=last).filter(|other| answers || *other != id) {
-                bench.beat(other, 0, if full.contains(&other) { FULL } else { &[] });
+                cluster.fake_heartbeats(other, 0, if full.contains(&other) { FULL } else { &[] });
             }
             sleep(SECOND).await;
-            let node = bench.node(1);
-            let done = decommission(&node, NodeId(id), node.deadline(AMPLE)).await;
-            assert_eq!(done.is_ok(), is_taken, "{others:?}, {full:?} full, node {id}: {done:?}");
+            let node = cluster.node(1);
+            let done = decommission(&node, NodeId(id), node.deadline(LONG_TIMEOUT)).await;
+            assert_eq!(done.is_ok(), is_accepted, "{others:?}, {full:?} full, node {id}: {done:?}");
         });
     }
 }
 
 #[test]
-fn a_catalog_without_a_majority_is_given_as_the_reason() {
-    play(async |bench| {
-        bench.add_voters(&[1, 2, 3]).await;
-        bench.kill(2);
-        bench.kill(3);
-        let node = bench.node(1);
-        let refused = decommission(&node, NodeId(2), node.deadline(AMPLE)).await;
+fn decommission_without_catalog_majority_fails_with_no_majority_error() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3]).await;
+        cluster.kill(2);
+        cluster.kill(3);
+        let node = cluster.node(1);
+        let refused = decommission(&node, NodeId(2), node.deadline(LONG_TIMEOUT)).await;
         assert!(matches!(refused, Err(ChangeError::Refused(CatalogRefusal::NoMajorityLeft { .. }))), "{refused:?}");
     });
 }
 
 #[test]
-fn nodes_that_the_copy_here_lacks_are_not_taken_for_dead() {
-    play(async |bench| {
-        bench.add(&[1, 2]).await;
-        bench.wires.watches_of(2, Fate::Late(ms(300)));
+fn decommission_does_not_treat_nodes_missing_from_stale_catalog_as_dead() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        cluster.network.set_watch_delivery(2, Delivery::Late(ms(300)));
         sleep(3 * SECOND).await;
-        bench.admit(&[3, 4]).await;
-        bench.listed_table(spec("t"), 1).await;
-        (3..=4).for_each(|id| bench.beat(id, 0, &[]));
-        let node = bench.node(2);
-        decommission(&node, NodeId(3), node.deadline(AMPLE)).await.unwrap();
+        cluster.admit(&[3, 4]).await;
+        cluster.catalog_only_table(spec("t"), 1).await;
+        (3..=4).for_each(|id| cluster.fake_heartbeats(id, 0, &[]));
+        let node = cluster.node(2);
+        decommission(&node, NodeId(3), node.deadline(LONG_TIMEOUT)).await.unwrap();
         assert!(is_leaving(&node.catalog(), NodeId(3)));
     });
 }

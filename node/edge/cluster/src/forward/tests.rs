@@ -3,51 +3,55 @@ use crate::testing::*;
 use stator_partition::{
     Command,
     items::{Delete, Put},
-    transactions::{Finish, Place, Prepare, TransactionWrite},
+    transactions::{Finish, ItemLocation, Prepare, TransactionWrite},
 };
 
 #[test]
-fn a_node_without_room_takes_only_the_ends_of_transactions_and_has_room_again_afterwards() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
+fn node_over_memory_budget_accepts_only_commands_that_complete_a_transaction() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
         let message = |partition, command: Command| {
-            let (id, birth, command) = (CommandId(1), node.door().birth(), Arc::new(command));
+            let (id, start_ts, command) = (CommandId(1), node.partition_client().new_start_ts(), Arc::new(command));
             let (attempt, consistency) = (Attempt::First, Consistency::Strong);
-            let request = Request { id, birth, attempt, epoch: 1, deadline: Duration::ZERO, consistency, command };
+            let request = Request { id, start_ts, attempt, epoch: 1, deadline: Duration::ZERO, consistency, command };
             encode(&Forwarded { partition, request }, SECOND)
         };
-        let partition = bench.partitions(table)[0];
+        let partition = cluster.partitions(table)[0];
         let read = message(partition, get("a"));
         let handler =
-            ForwardHandler { room: Arc::new(Semaphore::new(read.len())), ..ForwardHandler::new(node.host.clone()) };
+            ForwardHandler { budget: Arc::new(Semaphore::new(read.len())), ..ForwardHandler::new(node.host.clone()) };
         let ask = async |body| codec::decode_outcome(&handler.handle(NodeId(2), body).await.unwrap()).unwrap();
 
-        let under_way = handler.handle(NodeId(2), read.clone());
+        let in_flight = handler.handle(NodeId(2), read.clone());
         assert_eq!(ask(read.clone()).await, Err(Refusal::Overloaded));
         let finish = Finish { transaction: Default::default(), committed: None };
         assert_ne!(ask(message(partition, finish.into())).await, Err(Refusal::Overloaded));
-        under_way.await.unwrap();
+        in_flight.await.unwrap();
         ask(read).await.unwrap();
         assert_eq!(ask(message(PartitionId(99), get("a"))).await, Err(Refusal::NotLeader { leader: None }));
     });
 }
 
 #[test]
-fn a_large_forwarded_read_waits_until_earlier_replies_are_sent() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
+fn large_forwarded_read_waits_until_earlier_replies_are_sent() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
         let text = |text: &str| stator_item::Value::String(text.to_owned());
         let item = stator_item::Item::from([("pk".into(), text("a")), ("text".into(), text(&"x".repeat(10_000)))]);
         let item = stator_item::row::item_encoding(&item).into();
         submit(&node, table, Put { key: key("a"), item, options: Default::default() }.into()).await.unwrap();
-        let replica = node.host.replica(bench.partitions(table)[0]).unwrap();
+        let replica = node.host.replica(cluster.partitions(table)[0]).unwrap();
         let replies = ReplyMemory::new(15_000);
         let read = |pk| {
-            let (id, birth, command) = (CommandId(1), node.door().birth(), Arc::new(get(pk)));
+            let (id, start_ts, command) = (CommandId(1), node.partition_client().new_start_ts(), Arc::new(get(pk)));
             let (attempt, consistency, deadline) = (Attempt::First, Consistency::Strong, node.deadline(SECOND).0);
-            replies.read(&node.host, &replica, Request { id, birth, attempt, epoch: 1, deadline, consistency, command })
+            replies.read(
+                &node.host,
+                &replica,
+                Request { id, start_ts, attempt, epoch: 1, deadline, consistency, command },
+            )
         };
         let outcome = |reply: Bytes| codec::decode_outcome(&reply).unwrap();
 
@@ -60,33 +64,33 @@ fn a_large_forwarded_read_waits_until_earlier_replies_are_sent() {
 }
 
 #[test]
-fn a_command_above_the_limit_is_served_and_one_transaction_at_a_time_prepares_beyond_it() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
-        let (partition, birth) = (bench.partitions(table)[0], node.door().birth());
+fn oversized_command_is_served_and_one_transaction_may_exceed_memory_budget() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
+        let (partition, start_ts) = (cluster.partitions(table)[0], node.partition_client().new_start_ts());
         let message = |id, command: Command| {
             let (id, command) = (CommandId(id), Arc::new(command));
             let (attempt, consistency) = (Attempt::First, Consistency::Strong);
-            let request = Request { id, birth, attempt, epoch: 1, deadline: Duration::ZERO, consistency, command };
+            let request = Request { id, start_ts, attempt, epoch: 1, deadline: Duration::ZERO, consistency, command };
             encode(&Forwarded { partition, request }, SECOND)
         };
         let prepare = |number, pk: &str| {
-            let home = Place { table, token: key(pk).token() };
+            let home = ItemLocation { table, token: key(pk).token() };
             let writes = vec![TransactionWrite::Delete(Delete { key: key(pk), options: Default::default() })];
-            Command::from(Prepare { transaction: TransactionId { birth, number }, home, writes, request: None })
+            Command::from(Prepare { transaction: TransactionId { start_ts, number }, home, writes, request: None })
         };
-        let room = Arc::new(Semaphore::new(8));
-        let handler = ForwardHandler { room, bytes_max: 8, ..ForwardHandler::new(node.host.clone()) };
+        let budget = Arc::new(Semaphore::new(8));
+        let handler = ForwardHandler { budget, bytes_max: 8, ..ForwardHandler::new(node.host.clone()) };
         let ask = async |body| codec::decode_outcome(&handler.handle(NodeId(2), body).await.unwrap()).unwrap();
         ask(message(1, get("a"))).await.unwrap();
 
-        let _holds_the_room = handler.handle(NodeId(2), message(2, get("a")));
-        let turn = handler.overdraft.admit(&prepare(1, "a"));
+        let _holds_the_budget = handler.handle(NodeId(2), message(2, get("a")));
+        let ctx = handler.overdraft.admit(&prepare(1, "a"));
         assert_eq!(ask(message(3, get("a"))).await, Err(Refusal::Overloaded));
         assert_ne!(ask(message(4, prepare(1, "b"))).await, Err(Refusal::Overloaded));
         assert_eq!(ask(message(5, prepare(2, "c"))).await, Err(Refusal::Overloaded));
-        drop(turn);
+        drop(ctx);
         assert_ne!(ask(message(6, prepare(2, "c"))).await, Err(Refusal::Overloaded));
     });
 }

@@ -8,182 +8,187 @@ fn address(port: u16) -> SocketAddr {
     ([10, 0, 0, 1], port).into()
 }
 
-/// By how many hours, roughly, the node's time is ahead.
-fn hours_ahead(bench: &Bench, node: &Node) -> i64 {
-    let ahead_ms = node.environment().clock.wall_ms() as i64 - bench.wires.clock.wall_ms() as i64;
+/// Returns how far the node's clock is ahead of the true time, rounded to hours.
+fn hours_ahead(cluster: &TestCluster, node: &Node) -> i64 {
+    let ahead_ms = node.environment().clock.wall_ms() as i64 - cluster.network.clock.wall_ms() as i64;
     (ahead_ms + HOUR_MS / 2).div_euclid(HOUR_MS)
 }
 
 #[test]
-fn a_silent_node_counts_as_dead_each_time_and_what_it_said_is_forgotten() {
-    play(async |bench| {
-        bench.add(&[1, 2]).await;
-        let (node, other) = (bench.node(1), bench.node(2));
+fn unresponsive_node_is_marked_dead_and_its_reported_state_is_cleared() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        let (node, other) = (cluster.node(1), cluster.node(2));
         other.accelerators.serve_at(Some(address(2)));
-        bench.machines[&2].rows.set_nearly_full(true);
-        let known = || (node.alive(), node.impairments.of(NodeId(2)), node.accelerators.told(&node.catalog()));
+        cluster.machines[&2].rows.set_nearly_full(true);
+        let known = || (node.alive(), node.impairments.of(NodeId(2)), node.accelerators.advertised(&node.catalog()));
         let alive = (nodes(&[1, 2]), FULL.iter().copied().collect(), vec![(NodeId(2), address(2))]);
         let dead = (nodes(&[1]), BTreeSet::new(), Vec::new());
         for _ in 0..2 {
             sleep(2 * SECOND).await;
             assert_eq!(known(), alive);
-            bench.wires.isolate(2);
+            cluster.network.isolate(2);
             sleep(ms(700)).await;
             assert_eq!(known(), alive);
             sleep(ms(600)).await;
             assert_eq!(known(), dead);
-            assert!((ms(1_290)..ms(1_560)).contains(&node.heard_ago()[&NodeId(2)]));
-            bench.wires.mend();
+            assert!((ms(1_290)..ms(1_560)).contains(&node.last_seen_ago()[&NodeId(2)]));
+            cluster.network.heal();
         }
-        until("it is back", || known() == alive).await;
-        bench.change(Change::RemoveNode { id: NodeId(2) }).await;
+        wait_until("node 2 is alive again", || known() == alive).await;
+        cluster.change(Change::RemoveNode { id: NodeId(2) }).await;
         sleep(ms(300)).await;
-        assert_eq!((known(), node.heard_ago()), (dead, BTreeMap::new()));
+        assert_eq!((known(), node.last_seen_ago()), (dead, BTreeMap::new()));
     });
 }
 
 #[test]
-fn a_new_node_has_time_to_answer_and_a_standstill_here_kills_nobody_and_revives_nobody() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        let node = bench.node(1);
-        bench.beat(2, 0, &[]);
-        bench.admit(&[2, 3]).await;
+fn new_node_gets_a_grace_period_and_a_local_process_pause_does_not_mark_peers_dead() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let node = cluster.node(1);
+        cluster.fake_heartbeats(2, 0, &[]);
+        cluster.admit(&[2, 3]).await;
         sleep(ms(600)).await;
         assert_eq!(node.alive(), nodes(&[1, 2, 3]));
         sleep(2 * SECOND).await;
-        let silent = node.heard_ago()[&NodeId(3)];
-        until("an answer has just come", || node.heard_ago()[&NodeId(2)] < ms(20)).await;
-        bench.wires.mend();
+        let silent = node.last_seen_ago()[&NodeId(3)];
+        wait_until("node 2 has just responded", || node.last_seen_ago()[&NodeId(2)] < ms(20)).await;
+        cluster.network.heal();
         tokio::time::advance(5 * SECOND).await;
         sleep(ms(10)).await;
         assert_eq!(node.alive(), nodes(&[1, 2]));
-        assert!(node.heard_ago()[&NodeId(3)] >= silent + 5 * SECOND);
+        assert!(node.last_seen_ago()[&NodeId(3)] >= silent + 5 * SECOND);
         sleep(SECOND).await;
-        assert_eq!(node.alive(), nodes(&[1]), "only the standstill is forgiven");
+        assert_eq!(node.alive(), nodes(&[1]), "only the local pause should be excluded from the heartbeat timeout");
     });
 }
 
 #[test]
-fn nodes_of_each_format_tell_each_other_what_all_of_them_can_read() {
+fn heartbeat_carries_only_fields_supported_by_cluster_format() {
     for format in 1..=4 {
-        play(async |bench| {
-            bench.format = format;
-            bench.add(&[1, 2, 3]).await;
-            let (node, other) = (bench.node(1), bench.node(2));
+        run_test(async |cluster| {
+            cluster.format = format;
+            cluster.add(&[1, 2, 3]).await;
+            let (node, other) = (cluster.node(1), cluster.node(2));
             other.accelerators.serve_at(Some(address(2)));
-            bench.machines[&2].rows.set_nearly_full(true);
-            bench.machines[&2].clock.set_ahead(HOUR_MS);
+            cluster.machines[&2].rows.set_nearly_full(true);
+            cluster.machines[&2].clock.set_ahead(HOUR_MS);
             sleep(2 * SECOND).await;
-            let told = (format >= ACCELERATOR_FORMAT).then_some((NodeId(2), address(2)));
-            assert_eq!(node.accelerators.told(&node.catalog()), Vec::from_iter(told));
+            let advertised = (format >= ACCELERATOR_FORMAT).then_some((NodeId(2), address(2)));
+            assert_eq!(node.accelerators.advertised(&node.catalog()), Vec::from_iter(advertised));
             assert_eq!(node.impairments.of(NodeId(2)).contains(&Impairment::DiskFull), format >= OPERATIONS_FORMAT);
-            assert_eq!(node.client.copy.heard(), node.catalog().revision());
-            let machines = [2, 3].map(|id| bench.machines[&id].clock.wall_ms() - 1);
-            assert_eq!(node.clocks(), machines, "as they were when they answered, a millisecond before it came");
+            assert_eq!(node.client.copy.newest_reported(), node.catalog().revision());
+            let machines = [2, 3].map(|id| cluster.machines[&id].clock.wall_ms() - 1);
+            assert_eq!(node.clocks(), machines, "expected the clocks as read 1 ms before the responses arrived");
 
             other.accelerators.serve_at(None);
             sleep(SECOND).await;
-            assert_eq!(node.accelerators.told(&node.catalog()), []);
-            bench.kill(2);
-            sleep(CLOCK_KNOWN_FOR).await;
+            assert_eq!(node.accelerators.advertised(&node.catalog()), []);
+            cluster.kill(2);
+            sleep(CLOCK_SAMPLE_AGE_MAX).await;
             assert_eq!(node.clocks().len(), 1);
         });
     }
 }
 
 #[test]
-fn clients_of_the_accelerator_are_told_of_nodes_that_store_or_else_only_of_their_own() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        bench.admit(&[2]).await;
-        bench.admit_accelerator(3).await;
-        bench.admit_accelerator(4).await;
-        for (own, told) in [(1, vec![1, 2]), (2, vec![1, 2]), (3, vec![3])] {
+fn dax_endpoint_list_has_all_storage_nodes_but_an_accelerator_node_lists_only_itself() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        cluster.admit(&[2]).await;
+        cluster.admit_accelerator(3).await;
+        cluster.admit_accelerator(4).await;
+        for (own, advertised) in [(1, vec![1, 2]), (2, vec![1, 2]), (3, vec![3])] {
             let accelerators = crate::Accelerators::new(NodeId(own));
-            (1..=4).for_each(|id| accelerators.heard(NodeId(id.into()), Some(address(id))));
-            let told: Vec<_> = told.into_iter().map(|id: u16| (NodeId(id.into()), address(id))).collect();
-            assert_eq!(accelerators.told(&bench.catalog()), told);
+            (1..=4).for_each(|id| accelerators.record_address(NodeId(id.into()), Some(address(id))));
+            let advertised: Vec<_> = advertised.into_iter().map(|id: u16| (NodeId(id.into()), address(id))).collect();
+            assert_eq!(accelerators.advertised(&cluster.catalog()), advertised);
         }
     });
 }
 
 #[test]
-fn time_is_set_by_a_majority_of_the_nodes_that_store_and_runs_on_without_one() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        bench.admit(&[2, 3, 4, 5, 6]).await;
-        bench.admit_accelerator(7).await;
-        let node = bench.node(1);
+fn cluster_time_is_adjusted_only_by_a_majority_of_storage_nodes() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        cluster.admit(&[2, 3, 4, 5, 6]).await;
+        cluster.admit_accelerator(7).await;
+        let node = cluster.node(1);
         let after_a_while = async || {
             sleep(2 * SECOND).await;
-            hours_ahead(bench, &node)
+            hours_ahead(cluster, &node)
         };
-        [2, 3, 7].into_iter().for_each(|id| bench.beat(id, HOUR_MS, &[]));
-        assert_eq!(after_a_while().await, 0, "three of six are known");
-        let slow =
-            Fate::answer(ROUND_TRIP_MAX + ms(100), &heartbeat(bench.wires.clock.wall_ms() + HOUR_MS as u64, &[]));
-        bench.wires.rule(move |call| (call.to == 4).then(|| slow.clone()));
-        assert_eq!(after_a_while().await, 0, "a slow answer says too little");
-        bench.beat(4, HOUR_MS, &[]);
+        [2, 3, 7].into_iter().for_each(|id| cluster.fake_heartbeats(id, HOUR_MS, &[]));
+        assert_eq!(after_a_while().await, 0, "three of six clocks are not a majority");
+        let slow = Delivery::answer(
+            ROUND_TRIP_MAX + ms(100),
+            &heartbeat(cluster.network.clock.wall_ms() + HOUR_MS as u64, &[]),
+        );
+        cluster.network.rule(move |call| (call.to == 4).then(|| slow.clone()));
+        assert_eq!(after_a_while().await, 0, "a slow heartbeat response must not affect the cluster time");
+        cluster.fake_heartbeats(4, HOUR_MS, &[]);
         assert_eq!(after_a_while().await, 1);
 
-        bench.wires.mend();
-        sleep(CLOCK_KNOWN_FOR).await;
-        bench.beat(5, 0, &[]);
-        bench.beat(6, 0, &[]);
-        assert_eq!(after_a_while().await, 1, "old answers make no majority");
+        cluster.network.heal();
+        sleep(CLOCK_SAMPLE_AGE_MAX).await;
+        cluster.fake_heartbeats(5, 0, &[]);
+        cluster.fake_heartbeats(6, 0, &[]);
+        assert_eq!(after_a_while().await, 1, "expired clock readings must not count towards a majority");
         for id in 2..=6 {
-            bench.change(Change::RemoveNode { id: NodeId(id) }).await;
+            cluster.change(Change::RemoveNode { id: NodeId(id) }).await;
         }
-        assert_eq!(after_a_while().await, 0, "alone, it goes by its machine");
+        assert_eq!(after_a_while().await, 0, "the only storage node should use its machine clock");
     });
 }
 
 #[test]
-fn an_answer_about_a_clock_is_half_a_round_trip_old() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        bench.admit(&[2, 3]).await;
-        let clock = bench.wires.clock.clone();
-        bench.wires.rule(move |_| Some(Fate::answer(ms(300), &heartbeat(clock.wall_ms() + 150, &[]))));
-        bench.machines[&1].clock.set_ahead(HOUR_MS);
+fn peer_clock_reading_is_corrected_by_half_the_round_trip() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        cluster.admit(&[2, 3]).await;
+        let clock = cluster.network.clock.clone();
+        cluster.network.rule(move |_| Some(Delivery::answer(ms(300), &heartbeat(clock.wall_ms() + 150, &[]))));
+        cluster.machines[&1].clock.set_ahead(HOUR_MS);
         sleep(ms(2_100)).await;
-        assert_eq!(bench.node(1).environment().clock.wall_ms(), bench.wires.clock.wall_ms());
+        assert_eq!(cluster.node(1).environment().clock.wall_ms(), cluster.network.clock.wall_ms());
     });
 }
 
 #[test]
-fn of_two_nodes_the_one_whose_clock_has_jumped_starts_by_the_time_of_the_other() {
+fn node_restarted_with_wrong_clock_adopts_time_of_its_only_peer() {
     for ahead_ms in [HOUR_MS, -HOUR_MS] {
-        play(async |bench| {
-            bench.add(&[1, 2]).await;
+        run_test(async |cluster| {
+            cluster.add(&[1, 2]).await;
             sleep(SECOND).await;
-            bench.kill(2);
-            bench.machines[&2].clock.set_ahead(ahead_ms);
-            bench.start(2).await.unwrap();
-            assert_eq!(hours_ahead(bench, &bench.node(2)), 0);
+            cluster.kill(2);
+            cluster.machines[&2].clock.set_ahead(ahead_ms);
+            cluster.start(2).await.unwrap();
+            assert_eq!(hours_ahead(cluster, &cluster.node(2)), 0);
             sleep(SECOND).await;
-            assert_eq!([1, 2].map(|id| hours_ahead(bench, &bench.node(id))), [0, 0]);
+            assert_eq!([1, 2].map(|id| hours_ahead(cluster, &cluster.node(id))), [0, 0]);
         });
     }
 }
 
 #[test]
-fn a_sleeping_group_whose_leader_dies_gets_another_without_a_client() {
-    // A node that is removed runs on for a while, in which its groups may fall asleep.
+fn quiescent_group_replaces_dead_leader_without_client_requests() {
+    // A removed node keeps running for a while, and its Raft groups may quiesce during that time.
     for removed_for in [None, Some(Duration::ZERO), Some(20 * SECOND)] {
-        play(async |bench| {
-            bench.add(&[1, 2, 3]).await;
-            let partition = bench.partitions(bench.table(spec("t"), 1).await)[0];
-            bench.lead_on(partition, 3).await;
-            until("sleep", || (1..=3).all(|id| bench.replica(id, partition).unwrap().asleep)).await;
+        run_test(async |cluster| {
+            cluster.add(&[1, 2, 3]).await;
+            let partition = cluster.partitions(cluster.table(spec("t"), 1).await)[0];
+            cluster.move_leader(partition, 3).await;
+            wait_until("the group is quiescent", || {
+                (1..=3).all(|id| cluster.replica(id, partition).unwrap().quiescent)
+            })
+            .await;
             if let Some(time) = removed_for {
-                bench.change(Change::RemoveNode { id: NodeId(3) }).await;
+                cluster.change(Change::RemoveNode { id: NodeId(3) }).await;
                 sleep(time).await;
             }
-            bench.kill(3);
-            until("another leader", || bench.leader(partition).is_some()).await;
+            cluster.kill(3);
+            wait_until("a new leader is elected", || cluster.leader(partition).is_some()).await;
         });
     }
 }

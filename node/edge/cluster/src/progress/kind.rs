@@ -1,11 +1,11 @@
-//! The kinds of background work, with their limits and the advice for operators.
+//! The kinds of background work, with their stall limits and advice for operators.
 
 use std::time::Duration;
 
-/// Most exports that run at once.
-pub const EXPORTS_AT_ONCE: usize = 2;
-/// Most restores that run at once.
-pub const RESTORES_AT_ONCE: usize = 4;
+/// Maximum number of concurrent exports.
+pub const CONCURRENT_EXPORTS_MAX: usize = 2;
+/// Maximum number of concurrent restores.
+pub const CONCURRENT_RESTORES_MAX: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum WorkKind {
@@ -51,7 +51,7 @@ impl WorkKind {
         WorkKind::ReplicaMove,
     ];
 
-    /// The name in metrics and in `stator status`.
+    /// Returns the name used in metrics and in `stator status`.
     pub fn name(self) -> &'static str {
         match self {
             WorkKind::Transaction => "transaction",
@@ -75,8 +75,9 @@ impl WorkKind {
         }
     }
 
-    /// Work that does not advance for longer is stalled. Each limit is well above the longest healthy step: a mapping,
-    /// for example, may gather records for 5 minutes, and its function may then run for 15.
+    /// Returns how long work may go without advancing before it counts as stalled. Each limit is well above the longest
+    /// healthy step. For example, an event source mapping may batch records for 5 minutes, and its function may then
+    /// run for 15.
     pub fn stall_limit(self) -> Duration {
         let minutes = match self {
             WorkKind::Transaction => 2,
@@ -96,18 +97,17 @@ impl WorkKind {
             | WorkKind::Import
             | WorkKind::ReplicaMove => 30,
             WorkKind::AntiEntropy => 60,
-            // `--archive-interval` may be an hour.
+            // This limit is high because `--archive-interval` may be as long as an hour.
             WorkKind::ArchiveLog => 90,
         };
         Duration::from_secs(60 * minutes)
     }
 
-    /// What an operator should do if such work is stalled.
+    /// Returns advice for an operator on what to do if this kind of work is stalled.
     pub fn advice(self) -> &'static str {
         match self {
             WorkKind::Transaction => {
-                "its items stay locked. Check that all tables of the transaction have leaders, with `stator status \
-                 --partitions`"
+                "the transaction's items stay locked. Check that all tables of the transaction have leaders, with `stator status --partitions`"
             }
             WorkKind::Table => {
                 "check that all partitions of the table have leaders, and read the log of the catalog's leader"
@@ -143,18 +143,18 @@ impl WorkKind {
         }
     }
 
-    /// Whether so many waiting items may keep all others from starting. An export or a restore holds its slot while it
-    /// waits for the copy of its table.
+    /// Returns whether `waiting` items of this kind are enough to occupy all slots and keep other items from starting.
+    /// An export or a restore holds its slot while it waits for the base snapshot of its table.
     pub(super) fn is_blocked_by(self, waiting: usize) -> bool {
         match self {
-            WorkKind::Export => waiting >= EXPORTS_AT_ONCE,
-            WorkKind::Restore => waiting >= RESTORES_AT_ONCE,
+            WorkKind::Export => waiting >= CONCURRENT_EXPORTS_MAX,
+            WorkKind::Restore => waiting >= CONCURRENT_RESTORES_MAX,
             _ => false,
         }
     }
 
-    /// Whether only a few items run at once, each to its end. An item that has not started is then not stalled while
-    /// another one advances.
+    /// Returns whether items of this kind are queued: only a few run at once, each to completion. A queued item that
+    /// has not started is not stalled while another one advances.
     pub(super) fn is_queued(self) -> bool {
         matches!(
             self,

@@ -8,14 +8,14 @@ fn work(kind: WorkKind, unit: u128) -> PendingWork {
     PendingWork::new(WorkId::new(kind, unit), format!("work {unit}"))
 }
 
-/// Updates at that minute, and returns the state and the age in minutes of each report.
+/// Updates the tracker at the given minute, and returns the state and the age in minutes of each report.
 fn update(progress: &Progress, minute: u64, pending: &[PendingWork]) -> Vec<(WorkState, u64)> {
     progress.update(pending.to_vec(), minutes(minute));
     progress.reports().iter().map(|report| (report.state, report.age.as_secs() / 60)).collect()
 }
 
 #[test]
-fn slow_work_is_stalled_only_while_its_position_does_not_change() {
+fn slow_background_work_counts_as_stalled_only_while_it_makes_no_progress() {
     let (progress, at) = (Progress::default(), |position: u64| [work(WorkKind::IndexBackfill, 1).at(position)]);
     for step in 0..100 {
         assert_eq!(update(&progress, 9 * step, &at(step)), [(WorkState::Running, 9 * step)]);
@@ -49,7 +49,7 @@ fn queued_job_is_stalled_only_if_the_running_job_is_too() {
 }
 
 #[test]
-fn age_of_a_busy_consumer_is_that_of_its_oldest_record() {
+fn reported_age_of_a_busy_log_consumer_is_the_age_of_its_oldest_unprocessed_record() {
     let (progress, feed) = (Progress::default(), |done, last| [work(WorkKind::IndexFeed, 1).in_log(done, last)]);
     for minute in 0..200_u64 {
         let reports = update(&progress, minute, &feed(minute.saturating_sub(3), minute + 1));
@@ -74,13 +74,13 @@ fn one_stalled_partition_makes_the_whole_work_stalled() {
 }
 
 #[test]
-fn old_timestamp_does_not_make_work_stalled() {
+fn work_is_not_reported_as_stalled_just_because_it_is_old() {
     let expired = [work(WorkKind::Expiry, 0).with_age(minutes(1_000))];
     assert_eq!(update(&Progress::default(), 0, &expired), [(WorkState::Running, 1_000)]);
 }
 
 #[test]
-fn waiting_work_is_stalled_once_its_dependency_has_not_run_for_the_limit() {
+fn waiting_work_is_stalled_if_no_node_runs_its_dependency_within_the_stall_timeout() {
     let progress = Progress::default();
     let index = [work(WorkKind::Table, 1).waiting_if(true).depends_on(&[WorkKind::IndexBackfill])];
     update(&progress, 0, &index);
@@ -95,8 +95,10 @@ fn waiting_work_is_stalled_once_its_dependency_has_not_run_for_the_limit() {
 }
 
 #[test]
-fn waiting_jobs_excuse_a_queued_job_only_if_they_fill_all_slots() {
-    for (waiting, state) in [(EXPORTS_AT_ONCE - 1, WorkState::Stalled), (EXPORTS_AT_ONCE, WorkState::Running)] {
+fn unstarted_export_counts_as_stalled_unless_waiting_exports_hold_all_concurrency_slots() {
+    for (waiting, state) in
+        [(CONCURRENT_EXPORTS_MAX - 1, WorkState::Stalled), (CONCURRENT_EXPORTS_MAX, WorkState::Running)]
+    {
         let progress = Progress::default();
         let jobs: Vec<PendingWork> =
             (0..=waiting).map(|unit| work(WorkKind::Export, unit as u128).waiting_if(unit > 0)).collect();
@@ -106,7 +108,7 @@ fn waiting_jobs_excuse_a_queued_job_only_if_they_fill_all_slots() {
 }
 
 #[test]
-fn work_that_is_postponed_again_and_again_is_stalled_by_its_own_idle_time() {
+fn repeatedly_postponed_work_is_stalled_based_on_its_reported_idle_time() {
     let progress = Progress::default();
     let event = |minute: u64| [work(WorkKind::Events, 1).at(minute).waiting_if(true).idle_for(minutes(minute))];
     assert_eq!(update(&progress, 0, &event(30)), [(WorkState::Waiting, 0)]);
@@ -114,7 +116,7 @@ fn work_that_is_postponed_again_and_again_is_stalled_by_its_own_idle_time() {
 }
 
 #[test]
-fn failed_read_keeps_the_item_and_its_timer() {
+fn unreadable_work_item_stays_tracked_and_keeps_its_stall_timer() {
     let (progress, event) = (Progress::default(), [work(WorkKind::Events, 1).at("first")]);
     let unreadable = [PendingWork::unreadable(WorkId::new(WorkKind::Events, 1))];
     assert!(update(&progress, 0, &unreadable).is_empty());

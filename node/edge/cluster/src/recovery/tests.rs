@@ -1,52 +1,54 @@
 use super::*;
 use crate::testing::*;
-use stator_partition::{Reply, items::Got};
+use stator_partition::{Reply, items::GetReply};
 
-fn remains(has_lease: bool, term: u64, index: u64, written_ms: u64) -> Remains {
-    Remains { has_lease, log_end: LogPosition { term, index }, written_ms }
+fn surviving_state(has_lease: bool, term: u64, index: u64, written_ms: u64) -> SurvivingState {
+    SurvivingState { has_lease, log_end: LogPosition { term, index }, written_ms }
 }
 
-/// Lets the test answer for a node that has these replicas.
-fn survives(bench: &Bench, id: u64, known_revision: u64, replicas: BTreeMap<ReplicaId, Remains>) {
-    bench.beat(id, 0, &[]);
-    let survey = move || Answer::Survey(Survey { catalog: None, known_revision, replicas: replicas.clone() });
-    bench.wires.answer(id, move |message| matches!(message, Message::Survey).then(&survey));
+/// Fakes a live node whose recovery inventory lists these replicas.
+fn fake_survivor(cluster: &TestCluster, id: u64, known_revision: u64, replicas: BTreeMap<ReplicaId, SurvivingState>) {
+    cluster.fake_heartbeats(id, 0, &[]);
+    let inventory = move || Answer::Inventory(Inventory { catalog: None, known_revision, replicas: replicas.clone() });
+    cluster.network.answer(id, move |message| matches!(message, Message::Inventory).then(&inventory));
 }
 
-/// A partition on nodes 2 to 4 that is to move to 2, 5 and 6. None of these has a machine, nor has the accelerator 7.
-async fn moving(bench: &mut Bench) -> (PartitionId, impl Fn(u64) -> Member + use<>) {
-    bench.add(&[1]).await;
-    bench.admit(&[2, 3, 4, 5, 6]).await;
-    bench.admit_accelerator(7).await;
-    let partition = bench.partitions(bench.listed_table(spec("t"), 1).await.id)[0];
-    bench.plan(partition, &[2, 5, 6]).await;
-    let catalog = bench.catalog();
+/// Creates a partition on nodes 2 to 4 with a planned move to nodes 2, 5 and 6. These nodes and the accelerator node 7
+/// exist only in the catalog.
+async fn partition_with_planned_move(cluster: &mut TestCluster) -> (PartitionId, impl Fn(u64) -> Member + use<>) {
+    cluster.add(&[1]).await;
+    cluster.admit(&[2, 3, 4, 5, 6]).await;
+    cluster.admit_accelerator(7).await;
+    let partition = cluster.partitions(cluster.catalog_only_table(spec("t"), 1).await.id)[0];
+    cluster.plan(partition, &[2, 5, 6]).await;
+    let catalog = cluster.catalog();
     (partition, move |id| catalog.member_on(partition, NodeId(id)).unwrap())
 }
 
 #[test]
-fn a_group_begins_anew_from_its_leader_or_else_from_the_newest_log_be_it_of_a_planned_member() {
-    play(async |bench| {
-        let (partition, member) = moving(bench).await;
-        // A node that was removed is still waited for.
-        bench.change(Change::RemoveNode { id: NodeId(4) }).await;
+fn recovery_picks_leaseholder_or_else_newest_log_even_on_a_replica_being_added() {
+    run_test(async |cluster| {
+        let (partition, member) = partition_with_planned_move(cluster).await;
+        // The Raft group still waits for node 4 after that node is removed from the cluster.
+        cluster.change(Change::RemoveNode { id: NodeId(4) }).await;
         for (better, worse) in [
-            (remains(true, 1, 1, 1), remains(false, 2, 2, 2)),
-            (remains(false, 2, 1, 1), remains(false, 1, 2, 2)),
-            (remains(false, 1, 2, 1), remains(false, 1, 1, 2)),
+            (surviving_state(true, 1, 1, 1), surviving_state(false, 2, 2, 2)),
+            (surviving_state(false, 2, 1, 1), surviving_state(false, 1, 2, 2)),
+            (surviving_state(false, 1, 2, 1), surviving_state(false, 1, 1, 2)),
         ] {
-            // With nodes 2 and 3 the plan lacks its majority, with 2 and 5 the present members do.
+            // If nodes 2 and 3 survive, the planned members lack a majority. If nodes 2 and 5 survive, the current
+            // members do.
             for (best, other, lost) in [(2, 3, [4, 5, 6]), (3, 2, [4, 5, 6]), (5, 2, [3, 4, 6])] {
-                bench.wires.mend();
-                survives(bench, best, 98, [(member(best).replica, better)].into());
-                survives(
-                    bench,
+                cluster.network.heal();
+                fake_survivor(cluster, best, 98, [(member(best).replica, better)].into());
+                fake_survivor(
+                    cluster,
                     other,
                     99,
-                    [(member(other).replica, worse), (ReplicaId(77), remains(true, 9, 9, 9))].into(),
+                    [(member(other).replica, worse), (ReplicaId(77), surviving_state(true, 9, 9, 9))].into(),
                 );
                 let groups = [(partition, Some(Survivor { member: member(best), written_ms: 1 }))].into();
-                let plan = Plan::make(&bench.node(1)).await.unwrap();
+                let plan = Plan::compute(&cluster.node(1)).await.unwrap();
                 assert_eq!(plan.change, Recover { lost: nodes(&lost), groups, known_revision: 99 });
             }
         }
@@ -54,109 +56,120 @@ fn a_group_begins_anew_from_its_leader_or_else_from_the_newest_log_be_it_of_a_pl
 }
 
 #[test]
-fn a_table_is_incomplete_if_its_survivor_is_only_a_planned_member() {
-    play(async |bench| {
-        let (_, member) = moving(bench).await;
+fn recovery_reports_table_as_incomplete_if_only_surviving_replica_was_being_added() {
+    run_test(async |cluster| {
+        let (_, member) = partition_with_planned_move(cluster).await;
         for (id, is_incomplete) in [(2, false), (3, false), (5, true)] {
-            bench.wires.mend();
-            survives(bench, id, 0, [(member(id).replica, remains(false, 1, 1, 1))].into());
-            let plan = Plan::make(&bench.node(1)).await.unwrap();
+            cluster.network.heal();
+            fake_survivor(cluster, id, 0, [(member(id).replica, surviving_state(false, 1, 1, 1))].into());
+            let plan = Plan::compute(&cluster.node(1)).await.unwrap();
             assert_eq!(plan.incomplete_tables.contains("t"), is_incomplete, "node {id}");
         }
     });
 }
 
 #[test]
-fn nothing_is_recovered_unless_the_silent_are_named_and_the_living_do_their_part() {
-    play(async |bench| {
-        let (_, member) = moving(bench).await;
-        let (node, before) = (bench.node(1), bench.catalog());
-        let recover = async |lost: &[u64]| Plan::make(&node).await?.carry_out(&node, &nodes(lost)).await;
+fn recovery_fails_if_the_given_lost_nodes_are_wrong_or_a_live_node_fails_a_request() {
+    run_test(async |cluster| {
+        let (_, member) = partition_with_planned_move(cluster).await;
+        let (node, before) = (cluster.node(1), cluster.catalog());
+        let recover = async |lost: &[u64]| Plan::compute(&node).await?.execute(&node, &nodes(lost)).await;
         let has_failed = |outcome| matches!(outcome, Err(RecoveryError::Failed { node: NodeId(2), .. }));
-        bench.beat(2, 0, &[]);
-        assert!(has_failed(recover(&[2, 3, 4, 5, 6]).await), "it lives, and gives no survey");
-        survives(bench, 2, 0, [(member(2).replica, remains(false, 1, 1, 1))].into());
+        cluster.fake_heartbeats(2, 0, &[]);
+        assert!(has_failed(recover(&[2, 3, 4, 5, 6]).await), "recovery must fail if a live node returns no inventory");
+        fake_survivor(cluster, 2, 0, [(member(2).replica, surviving_state(false, 1, 1, 1))].into());
         for named in [&[3, 4, 5][..], &[2, 3, 4, 5, 6]] {
             assert!(
-                matches!(recover(named).await, Err(RecoveryError::OthersSilent(silent)) if silent == nodes(&[3, 4, 5, 6]))
+                matches!(recover(named).await, Err(RecoveryError::LostNodesMismatch(unresponsive)) if unresponsive == nodes(&[3, 4, 5, 6]))
             );
         }
-        assert!(has_failed(recover(&[3, 4, 5, 6]).await), "its replica does not begin anew");
-        assert_eq!(bench.catalog(), before);
-
-        let mut answers = vec![Answer::Done, Answer::Failed("it is not open yet".to_owned())];
-        bench.wires.answer(
-            2,
-            move |message| if matches!(message, Message::RestartAlone { .. }) { answers.pop() } else { None },
+        assert!(
+            has_failed(recover(&[3, 4, 5, 6]).await),
+            "recovery must fail if the surviving replica does not restart"
         );
+        assert_eq!(cluster.catalog(), before);
+
+        let mut answers = vec![Answer::Done, Answer::Failed("the replica is not open yet".to_owned())];
+        cluster.network.answer(2, move |message| {
+            if matches!(message, Message::RestartAsSoleMember { .. }) { answers.pop() } else { None }
+        });
         assert_eq!(recover(&[3, 4, 5, 6]).await.unwrap().lost, nodes(&[3, 4, 5, 6]));
-        assert!(matches!(Plan::make(&node).await, Err(RecoveryError::NotNeeded)));
+        assert!(matches!(Plan::compute(&node).await, Err(RecoveryError::NotNeeded)));
     });
 }
 
 #[test]
-fn a_node_that_has_missed_much_recovers_the_cluster_from_what_others_have() {
-    play(async |bench| {
-        bench.add_voters(&[1, 2, 3, 4, 5]).await;
-        let table = bench.table(spec("t"), 1).await;
-        bench.move_to(bench.partitions(table)[0], &[1, 2, 3, 4, 5]).await;
-        bench.stop(1);
-        submit(&bench.node(2), table, write("a")).await.unwrap();
-        bench.add(&[6]).await;
+fn stale_node_recovers_cluster_from_newer_replicas_on_other_nodes() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3, 4, 5]).await;
+        let table = cluster.table(spec("t"), 1).await;
+        cluster.move_to(cluster.partitions(table)[0], &[1, 2, 3, 4, 5]).await;
+        cluster.stop(1);
+        submit(&cluster.node(2), table, write("a")).await.unwrap();
+        cluster.add(&[6]).await;
         sleep(SECOND).await;
-        let written_ms = bench.node(2).replicas()[0].applied(|state| state.last_timestamp().wall_ms).unwrap();
-        (3..=5).for_each(|id| bench.kill(id));
+        let written_ms = cluster.node(2).replicas()[0].applied(|state| state.last_timestamp().wall_ms).unwrap();
+        (3..=5).for_each(|id| cluster.kill(id));
 
-        // Node 1 has no address of node 6, and gets no newer copy of the catalog.
-        let sixth = bench.machines.remove(&6).unwrap();
-        bench.wires.watches_of(1, Fate::Lost);
-        bench.wires.rule(|call| matches!(call.said, Said::Raft).then_some(Fate::Lost));
-        drop(bench.launch(1).await);
-        bench.machines.insert(6, sixth);
+        // Node 1 does not know the address of node 6, and receives no newer copy of the catalog.
+        let sixth = cluster.machines.remove(&6).unwrap();
+        cluster.network.set_watch_delivery(1, Delivery::Lost);
+        cluster.network.rule(|call| matches!(call.payload, Payload::Raft).then_some(Delivery::Lost));
+        drop(cluster.launch(1).await);
+        cluster.machines.insert(6, sixth);
         sleep(SECOND).await;
-        let node = bench.node(1);
-        let plan = Plan::make(&node).await.unwrap();
-        assert!(bench.wires.addresses.lock().contains_key(&(1, 6)));
+        let node = cluster.node(1);
+        let plan = Plan::compute(&node).await.unwrap();
+        assert!(cluster.network.addresses.lock().contains_key(&(1, 6)));
         assert!(plan.change.groups.values().all(|survivor| survivor.unwrap().member.node == NodeId(2)));
         assert_eq!(plan.record.losses["t"].written_ms, written_ms);
-        bench.wires.mend();
-        plan.carry_out(&node, &nodes(&[3, 4, 5])).await.unwrap();
-        let restarted = bench.wires.take(|call| {
-            if let Said::Catalog(Message::RestartAlone { replica }) = call.said { Some(replica) } else { None }
+        cluster.network.heal();
+        plan.execute(&node, &nodes(&[3, 4, 5])).await.unwrap();
+        let restarted = cluster.network.take(|call| {
+            if let Payload::Catalog(Message::RestartAsSoleMember { replica }) = call.payload {
+                Some(replica)
+            } else {
+                None
+            }
         });
-        assert_eq!(restarted[0], bench.replica(2, CATALOG).unwrap().replica, "the catalog comes first");
-        assert!(matches!(submit(&node, table, get("a")).await, Ok(Reply::Got(Got { item: Some(_), .. }))));
+        assert_eq!(
+            restarted[0],
+            cluster.replica(2, CATALOG).unwrap().replica,
+            "the catalog's group must be restarted first"
+        );
+        assert!(matches!(submit(&node, table, get("a")).await, Ok(Reply::Get(GetReply { item: Some(_), .. }))));
     });
 }
 
 #[test]
-fn a_survey_counts_changes_that_are_only_in_the_log_and_revisions_that_are_only_remembered() {
-    play(async |bench| {
-        bench.add_voters(&[1, 2, 3]).await;
-        let node = bench.node(1);
-        let has_lease = || survey(&node.host).unwrap().replicas.values().all(|remains| remains.has_lease);
+fn node_reports_uncommitted_catalog_changes_and_last_replica_removal_for_recovery() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3]).await;
+        let node = cluster.node(1);
+        let has_lease =
+            || inventory(&node.host).unwrap().replicas.values().all(|surviving_state| surviving_state.has_lease);
         assert!(has_lease());
-        bench.kill(2);
-        bench.kill(3);
+        cluster.kill(2);
+        cluster.kill(3);
         node.change(create(spec("t"), 1), node.deadline(2 * SECOND)).await.unwrap_err();
         assert!(!has_lease());
-        let whole = newest_catalog(&surveys(&node, &node.catalog()).await.unwrap()).unwrap();
+        let whole = newest_catalog(&inventories(&node, &node.catalog()).await.unwrap()).unwrap();
         assert!(whole.table("t").is_some() && node.catalog().table("t").is_none());
-        assert_eq!(survey(&node.host).unwrap().known_revision, node.catalog().revision());
-        node.host.last_removal.note(&whole).unwrap();
-        assert_eq!(survey(&node.host).unwrap().known_revision, whole.revision());
+        assert_eq!(inventory(&node.host).unwrap().known_revision, node.catalog().revision());
+        node.host.last_removal.record(&whole).unwrap();
+        assert_eq!(inventory(&node.host).unwrap().known_revision, whole.revision());
     });
 }
 
 #[test]
-fn a_node_without_a_catalog_asks_its_contacts_for_one() {
-    play(async |bench| {
-        bench.add(&[1, 2]).await;
-        bench.kill(2);
-        bench.wires.watches_of(2, Fate::Lost);
-        drop(bench.launch(2).await);
-        assert!(matches!(Plan::make(&bench.node(2)).await, Err(RecoveryError::NotNeeded)));
-        bench.kill(1);
-        assert!(matches!(Plan::make(&bench.node(2)).await, Err(RecoveryError::NoCatalog)));
+fn recovery_on_node_without_catalog_fetches_it_from_contact_nodes() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2]).await;
+        cluster.kill(2);
+        cluster.network.set_watch_delivery(2, Delivery::Lost);
+        drop(cluster.launch(2).await);
+        assert!(matches!(Plan::compute(&cluster.node(2)).await, Err(RecoveryError::NotNeeded)));
+        cluster.kill(1);
+        assert!(matches!(Plan::compute(&cluster.node(2)).await, Err(RecoveryError::NoCatalog)));
     });
 }

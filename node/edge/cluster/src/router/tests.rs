@@ -2,66 +2,68 @@ use super::*;
 use crate::{Impairment, Node, testing::*};
 use stator_partition::{
     Throttled,
-    items::{Delete, Got},
+    items::{Delete, GetReply},
     throttle::Limit,
-    transactions::{Committed, Decide, Decision, Intended, Place, ShowDecision, TransactionId},
+    transactions::{CommitRecord, Decide, Decision, IntentRead, ItemLocation, ShowDecision, TransactionId},
 };
 
-/// Node 5, whose copy of the catalog lags, and a table on nodes 2 to 4, for which the test answers.
-async fn far(bench: &mut Bench) -> (Arc<Node>, TableId) {
-    bench.add(&[1]).await;
-    bench.admit(&[2, 3, 4]).await;
-    let table = bench.listed_table(spec("t"), 1).await.id;
-    bench.listed_table(spec("other"), 1).await;
-    bench.change(Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: vec![NodeId(1)] }).await;
-    bench.add(&[5]).await;
-    bench.wires.watches_of(5, Fate::Late(ms(300)));
+/// Returns node 5, whose catalog copy lags, and a table on nodes 2 to 4, whose replies the test scripts.
+async fn remote_table(cluster: &mut TestCluster) -> (Arc<Node>, TableId) {
+    cluster.add(&[1]).await;
+    cluster.admit(&[2, 3, 4]).await;
+    let table = cluster.catalog_only_table(spec("t"), 1).await.id;
+    cluster.catalog_only_table(spec("other"), 1).await;
+    cluster.change(Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: vec![NodeId(1)] }).await;
+    cluster.add(&[5]).await;
+    cluster.network.set_watch_delivery(5, Delivery::Late(ms(300)));
     sleep(3 * SECOND).await;
-    (bench.node(5), table)
+    (cluster.node(5), table)
 }
 
-fn refused(refusal: Refusal) -> Fate {
-    Fate::outcome(Err(refusal))
+fn refused(refusal: Refusal) -> Delivery {
+    Delivery::outcome(Err(refusal))
 }
 
-fn done() -> Fate {
-    Fate::outcome(Ok(Reply::Done))
+fn done() -> Delivery {
+    Delivery::outcome(Ok(Reply::Done))
 }
 
-fn unavailable() -> Fate {
+fn unavailable() -> Delivery {
     refused(Refusal::Unavailable(String::new()))
 }
 
-fn not_leader(leader: Option<u64>) -> Fate {
+fn not_leader(leader: Option<u64>) -> Delivery {
     refused(Refusal::NotLeader { leader: leader.map(NodeId) })
 }
 
-/// Attempts that fail, and what the next one has to say of them.
-fn beginnings() -> Vec<(Vec<Fate>, Attempt)> {
+/// Returns sequences of failed attempts, each with the `Attempt` flag that the following attempt must carry.
+fn failed_attempts() -> Vec<(Vec<Delivery>, Attempt)> {
     vec![
         (vec![], Attempt::First),
         (vec![not_leader(None), refused(Refusal::StaleEpoch { current: 2 })], Attempt::First),
-        (vec![Fate::NotSent], Attempt::First),
-        (vec![Fate::Lost], Attempt::Repeated),
-        (vec![Fate::Lost, Fate::NotSent], Attempt::Repeated),
-        (vec![Fate::Answered(ms(1), vec![255].into())], Attempt::Repeated),
+        (vec![Delivery::NotSent], Attempt::First),
+        (vec![Delivery::Lost], Attempt::Repeated),
+        (vec![Delivery::Lost, Delivery::NotSent], Attempt::Repeated),
+        (vec![Delivery::Answered(ms(1), vec![255].into())], Attempt::Repeated),
         (vec![refused(Refusal::DeadlinePassed)], Attempt::Repeated),
         (vec![unavailable(), not_leader(Some(4)), refused(Refusal::StaleEpoch { current: 2 })], Attempt::Repeated),
     ]
 }
 
-fn sent<T>(bench: &Bench, look: impl Fn(u64, Request) -> T) -> Vec<T> {
-    bench.wires.take(|call| if let Said::Forward(sent) = call.said { Some(look(call.to, sent.request)) } else { None })
+fn sent<T>(cluster: &TestCluster, extract: impl Fn(u64, Request) -> T) -> Vec<T> {
+    cluster.network.take(|call| {
+        if let Payload::Forward(sent) = call.payload { Some(extract(call.to, sent.request)) } else { None }
+    })
 }
 
 #[test]
-fn a_client_hears_that_nothing_was_done_only_if_no_attempt_can_have_done_it() {
+fn backpressure_is_returned_only_if_no_earlier_attempt_may_have_applied() {
     let (kind, limit) = (CapacityKind::Write, Limit::Partition);
     let throttled = Throttled { table: "t".to_owned(), index: None, kind, limit, is_on_demand: true, entry: None };
-    play(async |bench| {
-        let (node, table) = far(bench).await;
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
         let mut ids = std::collections::BTreeSet::new();
-        for (fates, attempt) in beginnings() {
+        for (deliveries, attempt) in failed_attempts() {
             let failed = Refusal::ConditionFailed { old_item: None };
             for refusal in [
                 Refusal::Overloaded,
@@ -71,44 +73,45 @@ fn a_client_hears_that_nothing_was_done_only_if_no_attempt_can_have_done_it() {
                 Refusal::DiskFull(NodeId(2)),
                 failed.clone(),
             ] {
-                bench.wires.script([fates.clone(), vec![refused(refusal.clone()), done()]].concat());
+                cluster.network.script([deliveries.clone(), vec![refused(refusal.clone()), done()]].concat());
                 let expected =
                     if attempt == Attempt::First || refusal == failed { Err(refusal) } else { Ok(Reply::Done) };
-                let birth = Timestamp { wall_ms: bench.wires.clock.wall_ms(), counter: 0, node: 5 };
+                let start_ts = Timestamp { wall_ms: cluster.network.clock.wall_ms(), counter: 0, node: 5 };
                 assert_eq!(submit(&node, table, write("a")).await, expected);
-                let sent = sent(bench, |_, request| request);
+                let sent = sent(cluster, |_, request| request);
                 assert_eq!((sent[0].attempt, sent[sent.len() - 1].attempt), (Attempt::First, attempt));
-                assert!(sent.iter().all(|request| (request.id, request.birth) == (sent[0].id, birth)));
-                assert!(ids.insert(sent[0].id), "each command has its own id");
+                assert!(sent.iter().all(|request| (request.id, request.start_ts) == (sent[0].id, start_ts)));
+                assert!(ids.insert(sent[0].id), "each command must have a unique id");
             }
         }
     });
 }
 
 #[test]
-fn a_write_that_timed_out_and_then_finds_the_log_full_ends_with_an_unknown_outcome() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
+fn write_that_times_out_and_then_finds_log_full_has_unknown_outcome() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
         for full in [Refusal::ChangeLogFull, Refusal::StreamFull] {
-            bench.wires.script([vec![Fate::Lost], vec![refused(full); 1_000]].concat());
+            cluster.network.script([vec![Delivery::Lost], vec![refused(full); 1_000]].concat());
             let deadline = node.deadline(3 * SECOND);
-            let outcome = node.door().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
+            let outcome =
+                node.partition_client().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
             assert_eq!(outcome, Err(Refusal::DeadlinePassed));
         }
     });
 }
 
 #[test]
-fn a_write_that_may_have_been_made_is_not_told_that_there_is_no_table() {
+fn possibly_applied_write_returns_deadline_passed_instead_of_no_such_table() {
     let decide = |verdict| Command::from(Decide { transaction: TransactionId::default(), verdict });
     let commit = decide(Verdict::Commit { prepared: Timestamp::default(), participants: Vec::new(), request: None });
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        for (fates, attempt) in beginnings() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        for (deliveries, attempt) in failed_attempts() {
             for (command, writes) in
                 [(write("a"), true), (commit.clone(), true), (get("a"), false), (decide(Verdict::Abort), false)]
             {
-                bench.wires.script([fates.clone(), vec![refused(Refusal::NoSuchTable)]].concat());
+                cluster.network.script([deliveries.clone(), vec![refused(Refusal::NoSuchTable)]].concat());
                 match submit(&node, table, command).await {
                     Err(Refusal::DeadlinePassed) if writes && attempt == Attempt::Repeated => {}
                     Err(Refusal::NoSuchTable) if !writes || attempt == Attempt::First => {}
@@ -116,59 +119,69 @@ fn a_write_that_may_have_been_made_is_not_told_that_there_is_no_table() {
                 }
             }
         }
-        let (outcome, ()) = tokio::join!(submit(&node, table, write("a")), bench.delete_table("t"));
+        let (outcome, ()) = tokio::join!(submit(&node, table, write("a")), cluster.delete_table("t"));
         assert_eq!(outcome, Err(Refusal::DeadlinePassed));
         assert_eq!(submit(&node, table, write("a")).await, Err(Refusal::NoSuchTable));
     });
 }
 
 #[test]
-fn a_command_is_born_again_only_if_it_surely_had_no_effect_and_is_of_no_transaction() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        let door = node.door();
-        let too_old = |told_ms| vec![refused(Refusal::TooOld), Fate::outcome(Ok(Reply::Birth(told_ms))), done()];
-        for (fates, attempt) in beginnings() {
-            let told_ms = door.birth().wall_ms + HOUR_MS as u64;
-            bench.wires.script([fates, too_old(told_ms)].concat());
+fn start_timestamp_is_renewed_only_for_unapplied_non_transactional_command() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        let partition_client = node.partition_client();
+        let too_old =
+            |reported_ms| vec![refused(Refusal::TooOld), Delivery::outcome(Ok(Reply::StartTs(reported_ms))), done()];
+        for (deliveries, attempt) in failed_attempts() {
+            let reported_ms = partition_client.new_start_ts().wall_ms + HOUR_MS as u64;
+            cluster.network.script([deliveries, too_old(reported_ms)].concat());
             let outcome = submit(&node, table, write("a")).await;
-            let sent = sent(bench, |to, request| (to, request));
-            let at = sent.iter().position(|(_, request)| *request.command == ShowLatestBirth.into()).unwrap();
-            assert_eq!(sent[at].0, sent[at - 1].0, "who has refused is asked");
-            assert!(door.birth().wall_ms >= told_ms);
+            let sent = sent(cluster, |to, request| (to, request));
+            let at = sent.iter().position(|(_, request)| *request.command == ShowLatestStartTs.into()).unwrap();
+            assert_eq!(
+                sent[at].0,
+                sent[at - 1].0,
+                "the timestamp request must go to the node that rejected the command"
+            );
+            assert!(partition_client.new_start_ts().wall_ms >= reported_ms);
             match attempt {
-                Attempt::First => assert!(outcome == Ok(Reply::Done) && sent[at + 1].1.birth.wall_ms >= told_ms),
+                Attempt::First => assert!(outcome == Ok(Reply::Done) && sent[at + 1].1.start_ts.wall_ms >= reported_ms),
                 Attempt::Repeated => assert_eq!(outcome, Err(Refusal::TooOld)),
             }
         }
-        let birth = Timestamp { wall_ms: 7, counter: 8, node: 9 };
-        bench.wires.script(too_old(1));
+        let start_ts = Timestamp { wall_ms: 7, counter: 8, node: 9 };
+        cluster.network.script(too_old(1));
         assert_eq!(
-            door.submit_born(table, Token(0), get("a"), birth, node.deadline(AMPLE)).await,
+            partition_client
+                .submit_with_start_ts(table, Token(0), get("a"), start_ts, node.deadline(LONG_TIMEOUT))
+                .await,
             Err(Refusal::TooOld)
         );
-        assert_eq!(sent(bench, |_, request| (request.birth, request.consistency))[0], (birth, Consistency::Strong));
+        assert_eq!(
+            sent(cluster, |_, request| (request.start_ts, request.consistency))[0],
+            (start_ts, Consistency::Strong)
+        );
     });
 }
 
 #[test]
-fn only_clusters_that_know_the_question_are_asked_for_births() {
+fn latest_start_timestamp_is_requested_only_if_cluster_format_supports_it() {
     for (format, calls) in [(OPERATIONS_FORMAT - 1, 2), (OPERATIONS_FORMAT, 3)] {
-        play(async |bench| {
-            bench.format = format;
-            let (node, table) = far(bench).await;
-            bench.wires.script([refused(Refusal::TooOld), done(), done()]);
+        run_test(async |cluster| {
+            cluster.format = format;
+            let (node, table) = remote_table(cluster).await;
+            cluster.network.script([refused(Refusal::TooOld), done(), done()]);
             assert_eq!(submit(&node, table, write("a")).await, Ok(Reply::Done));
-            assert_eq!(sent(bench, |_, _| ()).len(), calls);
+            assert_eq!(sent(cluster, |_, _| ()).len(), calls);
         });
     }
 }
 
 #[test]
-fn commands_go_to_the_last_known_leader_and_else_to_each_member_in_turn() {
+fn commands_go_to_last_known_leader_or_else_to_each_member_in_turn() {
     use Consistency::{Eventual, Strong};
-    play(async |bench| {
-        let (node, table) = far(bench).await;
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
         let partition = node.catalog().routing().partition(table, Token(0)).unwrap().clone();
         for (consistency, refusals, asked, leader) in [
             (Eventual, vec![unavailable()], vec![2, 3], 2),
@@ -176,97 +189,116 @@ fn commands_go_to_the_last_known_leader_and_else_to_each_member_in_turn() {
             (Strong, vec![], vec![4], 4),
             (Strong, vec![not_leader(Some(2))], vec![4, 2], 2),
             (Strong, vec![not_leader(Some(2))], vec![2, 3], 3),
-            (Strong, vec![Fate::Lost, Fate::Lost, Fate::Lost], vec![3, 3, 4, 2], 2),
+            (Strong, vec![Delivery::Lost, Delivery::Lost, Delivery::Lost], vec![3, 3, 4, 2], 2),
         ] {
-            bench.wires.script([refusals, vec![done()]].concat());
-            node.door().submit(table, Token(0), get("a"), consistency, node.deadline(AMPLE)).await.unwrap();
+            cluster.network.script([refusals, vec![done()]].concat());
+            node.partition_client()
+                .submit(table, Token(0), get("a"), consistency, node.deadline(LONG_TIMEOUT))
+                .await
+                .unwrap();
             assert_eq!(
-                sent(bench, |to, request| (to, request.consistency)),
+                sent(cluster, |to, request| (to, request.consistency)),
                 asked.iter().map(|to| (*to, consistency)).collect::<Vec<_>>()
             );
-            assert_eq!(node.places().probable_leader(&partition), NodeId(leader));
+            assert_eq!(node.locator().probable_leader(&partition), NodeId(leader));
         }
-        bench.wires.script([done()]);
-        node.door().submit(table, Token(0), ShowLatestBirth.into(), Eventual, node.deadline(AMPLE)).await.unwrap();
-        assert_eq!(sent(bench, |_, request| request.consistency), [Strong], "only a leader may answer it");
+        cluster.network.script([done()]);
+        node.partition_client()
+            .submit(table, Token(0), ShowLatestStartTs.into(), Eventual, node.deadline(LONG_TIMEOUT))
+            .await
+            .unwrap();
+        assert_eq!(
+            sent(cluster, |_, request| request.consistency),
+            [Strong],
+            "a leader-only command must be upgraded to strong consistency"
+        );
     });
 }
 
 #[test]
-fn attempts_get_rarer_and_end_with_the_deadline() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        for (fate, within, count, refusal) in [
+fn retries_back_off_and_stop_at_the_deadline() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        for (delivery, within, count, refusal) in [
             (not_leader(None), 2_500, 25..40, Refusal::NotLeader { leader: None }),
-            (Fate::NotSent, 2_500, 25..40, Refusal::NotLeader { leader: None }),
-            (Fate::Lost, 2_500, 3..4, Refusal::DeadlinePassed),
+            (Delivery::NotSent, 2_500, 25..40, Refusal::NotLeader { leader: None }),
+            (Delivery::Lost, 2_500, 3..4, Refusal::DeadlinePassed),
             (done(), 0, 0..1, Refusal::DeadlinePassed),
         ] {
-            bench.wires.script(vec![fate; 1_000]);
+            cluster.network.script(vec![delivery; 1_000]);
             let deadline = node.deadline(ms(within));
-            let outcome = node.door().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
+            let outcome =
+                node.partition_client().submit(table, Token(0), write("a"), Consistency::Strong, deadline).await;
             assert_eq!(outcome, Err(refusal));
-            assert!((deadline.0 - bench.settings.retry_most..=deadline.0).contains(&bench.wires.clock.elapsed()));
-            let ends = bench.wires.take(|call| match call.said {
-                Said::Forward(sent) => Some((sent.request.deadline, call.at + bench.settings.attempt_max)),
+            assert!(
+                (deadline.0 - cluster.settings.retry_delay_max..=deadline.0).contains(&cluster.network.clock.elapsed())
+            );
+            let ends = cluster.network.take(|call| match call.payload {
+                Payload::Forward(sent) => Some((sent.request.deadline, call.at + cluster.settings.attempt_timeout)),
                 _ => None,
             });
             assert!(count.contains(&ends.len()), "{} attempts", ends.len());
-            assert!(ends.iter().all(|(told, latest)| *told == deadline.0.min(*latest)), "{ends:?}");
+            assert!(ends.iter().all(|(sent_deadline, latest)| *sent_deadline == deadline.0.min(*latest)), "{ends:?}");
         }
     });
 }
 
 #[test]
-fn a_forwarded_read_is_not_retried_while_large_replies_of_its_node_arrive() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
+fn forwarded_read_is_not_retried_while_large_replies_arrive_from_same_node() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
         let item = stator_item::Item::from([("pk".into(), stator_item::Value::String("x".repeat(100_000)))]);
-        let got = Got { item: Some(stator_item::row::item_encoding(&item).into()), read_bytes: 0 };
-        let reply = bytes::Bytes::from(stator_partition::codec::encode_outcome(&Ok(Reply::Got(got))));
-        bench.wires.script([800, 1_600, 2_400].map(|after| Fate::Answered(ms(after), reply.clone())));
+        let got = GetReply { item: Some(stator_item::row::item_encoding(&item).into()), read_bytes: 0 };
+        let reply = bytes::Bytes::from(stator_partition::codec::encode_outcome(&Ok(Reply::Get(got))));
+        cluster.network.script([800, 1_600, 2_400].map(|after| Delivery::Answered(ms(after), reply.clone())));
         let outcomes = futures::future::join_all((0..3).map(|_| submit(&node, table, get("a")))).await;
         assert!(outcomes.iter().all(Result::is_ok));
-        assert_eq!(sent(bench, |to, _| to), [2, 2, 2]);
+        assert_eq!(sent(cluster, |to, _| to), [2, 2, 2]);
 
-        // No large reply follows, so a lost read is retried after the usual time.
-        bench.wires.script([Fate::Lost, done()]);
-        let deadline = node.deadline(bench.settings.attempt_max + ms(100));
-        assert_eq!(node.door().submit(table, Token(0), get("a"), Consistency::Strong, deadline).await, Ok(Reply::Done));
+        // No more large replies arrive, so a lost read is retried after the normal attempt timeout.
+        cluster.network.script([Delivery::Lost, done()]);
+        let deadline = node.deadline(cluster.settings.attempt_timeout + ms(100));
+        assert_eq!(
+            node.partition_client().submit(table, Token(0), get("a"), Consistency::Strong, deadline).await,
+            Ok(Reply::Done)
+        );
     });
 }
 
 #[test]
-fn an_old_copy_of_the_catalog_decides_no_refusal() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        let door = node.door();
-        let status = async |name| Ok(door.table(name, node.deadline(SECOND)).await?.map(|table| table.status));
-        let partition = bench.partitions(table)[0];
-        bench.report_plan(partition, bench.plan(partition, &[2, 3]).await).await;
-        bench.wires.script([refused(Refusal::StaleEpoch { current: 2 }), done()]);
+fn request_is_never_rejected_based_on_stale_catalog() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        let partition_client = node.partition_client();
+        let status =
+            async |name| Ok(partition_client.table(name, node.deadline(SECOND)).await?.map(|table| table.status));
+        let partition = cluster.partitions(table)[0];
+        cluster.report_plan(partition, cluster.plan(partition, &[2, 3]).await).await;
+        cluster.network.script([refused(Refusal::StaleEpoch { current: 2 }), done()]);
         submit(&node, table, write("a")).await.unwrap();
-        assert_eq!(sent(bench, |_, request| request.epoch), [1, 2]);
+        assert_eq!(sent(cluster, |_, request| request.epoch), [1, 2]);
 
-        let Outcome::Table(new) = bench.change(create(spec("new"), 1)).await else { panic!("no table") };
+        let Outcome::Table(new) = cluster.change(create(spec("new"), 1)).await else {
+            panic!("expected a table description")
+        };
         assert_eq!(status("new").await, Ok(Some(TableStatus::Creating)));
-        bench.change(Change::TableReady { id: new.id, version: new.version }).await;
+        cluster.change(Change::TableReady { id: new.id, version: new.version }).await;
         assert_eq!(status("new").await, Ok(Some(TableStatus::Active)));
-        bench.change(Change::DeleteTable { name: "new".to_owned() }).await;
-        node.fresh_catalog(node.deadline(AMPLE)).await;
-        bench.change(Change::TableDeleted { id: new.id }).await;
+        cluster.change(Change::DeleteTable { name: "new".to_owned() }).await;
+        node.fresh_catalog(node.deadline(LONG_TIMEOUT)).await;
+        cluster.change(Change::TableDeleted { id: new.id }).await;
         assert_eq!(status("new").await, Ok(None));
-        let newer = bench.listed_table(spec("newer"), 1).await.id;
+        let newer = cluster.catalog_only_table(spec("newer"), 1).await.id;
         assert_eq!(
-            door.submit(newer, Token(0), get("a"), Consistency::Strong, node.deadline(SECOND)).await,
+            partition_client.submit(newer, Token(0), get("a"), Consistency::Strong, node.deadline(SECOND)).await,
             Err(Refusal::DeadlinePassed)
         );
 
         let (name, update) =
             ("other".to_owned(), stator_catalog::TableUpdate { deletion_protection: Some(true), ..Default::default() });
         let update = Change::UpdateTable { name, update: Box::new(update), partitions: None, avoid: Vec::new() };
-        node.change(update, node.deadline(AMPLE)).await.unwrap();
-        bench.wires.isolate(1);
+        node.change(update, node.deadline(LONG_TIMEOUT)).await.unwrap();
+        cluster.network.isolate(1);
         assert_eq!(status("t").await, Ok(Some(TableStatus::Active)));
         assert_eq!(status("other").await, Ok(Some(TableStatus::Updating)));
         assert_eq!(status("unknown").await, Err(Refusal::DeadlinePassed));
@@ -275,11 +307,11 @@ fn an_old_copy_of_the_catalog_decides_no_refusal() {
 }
 
 #[test]
-fn full_disks_refuse_new_data_but_no_delete_no_request_token_and_no_write_that_may_be_made() {
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        let fill = async { [2, 3].map(|id| bench.beat(id, 0, &[Impairment::DiskFull])) };
-        bench.wires.script([Fate::Lost, done(), done(), done(), done()]);
+fn full_disks_reject_new_writes_but_allow_deletes_request_tokens_and_retries() {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        let fill = async { [2, 3].map(|id| cluster.fake_heartbeats(id, 0, &[Impairment::DiskFull])) };
+        cluster.network.script([Delivery::Lost, done(), done(), done(), done()]);
         assert_eq!(tokio::join!(submit(&node, table, write("a")), fill).0, Ok(Reply::Done));
         assert_eq!(submit(&node, table, write("a")).await, Err(Refusal::DiskFull(NodeId(2))));
         assert_eq!(
@@ -292,72 +324,78 @@ fn full_disks_refuse_new_data_but_no_delete_no_request_token_and_no_write_that_m
 }
 
 #[test]
-fn a_follower_answers_eventual_reads_itself_unless_the_leader_has_to_count_them() {
+fn follower_serves_eventual_reads_locally_unless_capacity_is_enforced() {
     use stator_replica::Throttling::{Count, Enforce};
     for (throttling, asked) in [(Count, vec![]), (Enforce, vec![3])] {
-        play(async |bench| {
-            bench.replica_settings.throttling = throttling;
-            bench.add(&[1, 2, 3]).await;
-            let (table, node) = (bench.table(spec("t"), 1).await, bench.node(2));
+        run_test(async |cluster| {
+            cluster.replica_settings.throttling = throttling;
+            cluster.add(&[1, 2, 3]).await;
+            let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(2));
             let partition = node.catalog().routing().partition(table, Token(0)).unwrap().clone();
-            bench.lead_on(partition.id, 3).await;
-            assert_eq!(node.places().probable_leader(&partition), NodeId(3));
-            bench.wires.take(Some);
-            node.door().submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(AMPLE)).await.unwrap();
-            assert_eq!(sent(bench, |to, _| to), asked);
+            cluster.move_leader(partition.id, 3).await;
+            assert_eq!(node.locator().probable_leader(&partition), NodeId(3));
+            cluster.network.take(Some);
+            node.partition_client()
+                .submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(LONG_TIMEOUT))
+                .await
+                .unwrap();
+            assert_eq!(sent(cluster, |to, _| to), asked);
             submit(&node, table, get("a")).await.unwrap();
-            assert_eq!(sent(bench, |to, _| to), [3]);
+            assert_eq!(sent(cluster, |to, _| to), [3]);
         });
     }
 }
 
 #[test]
-fn a_follower_that_knows_no_leader_has_its_eventual_reads_answered_by_others() {
-    play(async |bench| {
-        bench.add(&[1, 2, 3]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(2));
-        bench.lead_on(bench.partitions(table)[0], 3).await;
-        bench
-            .wires
-            .rule(|call| (matches!(call.said, Said::Raft) && (call.from == 2 || call.to == 2)).then_some(Fate::Lost));
+fn follower_without_known_leader_forwards_eventual_reads() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2, 3]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(2));
+        cluster.move_leader(cluster.partitions(table)[0], 3).await;
+        cluster.network.rule(|call| {
+            (matches!(call.payload, Payload::Raft) && (call.from == 2 || call.to == 2)).then_some(Delivery::Lost)
+        });
         submit(&node, table, write("a")).await.unwrap();
-        bench.stop(2);
-        bench.start(2).await.unwrap();
-        let node = bench.node(2);
-        let read =
-            node.door().submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(5 * SECOND)).await;
-        assert!(matches!(read, Ok(Reply::Got(Got { item: Some(_), .. }))), "{read:?}");
+        cluster.stop(2);
+        cluster.start(2).await.unwrap();
+        let node = cluster.node(2);
+        let read = node
+            .partition_client()
+            .submit(table, Token(0), get("a"), Consistency::Eventual, node.deadline(5 * SECOND))
+            .await;
+        assert!(matches!(read, Ok(Reply::Get(GetReply { item: Some(_), .. }))), "{read:?}");
     });
 }
 
 #[test]
-fn a_follower_gives_up_on_a_former_leader_and_tells_the_next_that_the_write_may_be_made() {
-    play(async |bench| {
-        bench.settings.attempt_max = AMPLE;
-        bench.add(&[1, 2, 3]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(2));
-        let partition = bench.partitions(table)[0];
-        bench.lead_on(partition, 3).await;
-        bench.wires.script([Fate::Late(AMPLE), Fate::Late(ms(1))]);
-        tokio::join!(submit(&node, table, write("a")), bench.lead_on(partition, 1)).0.unwrap();
-        assert_eq!(sent(bench, |to, request| (to, request.attempt)), [(3, Attempt::First), (1, Attempt::Repeated)]);
+fn write_is_resent_to_new_leader_and_flagged_as_a_retry_after_leader_change() {
+    run_test(async |cluster| {
+        cluster.settings.attempt_timeout = LONG_TIMEOUT;
+        cluster.add(&[1, 2, 3]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(2));
+        let partition = cluster.partitions(table)[0];
+        cluster.move_leader(partition, 3).await;
+        cluster.network.script([Delivery::Late(LONG_TIMEOUT), Delivery::Late(ms(1))]);
+        tokio::join!(submit(&node, table, write("a")), cluster.move_leader(partition, 1)).0.unwrap();
+        assert_eq!(sent(cluster, |to, request| (to, request.attempt)), [(3, Attempt::First), (1, Attempt::Repeated)]);
 
-        // The next change of leader it hears of only from the former one.
-        bench.wires.mend();
-        bench
-            .wires
-            .rule(|call| (matches!(call.said, Said::Raft) && (call.from == 2 || call.to == 2)).then_some(Fate::Lost));
-        bench.lead_on(partition, 3).await;
+        // Node 2 gets no Raft messages now, so it learns of the next leader change only from the former leader's
+        // redirect.
+        cluster.network.heal();
+        cluster.network.rule(|call| {
+            (matches!(call.payload, Payload::Raft) && (call.from == 2 || call.to == 2)).then_some(Delivery::Lost)
+        });
+        cluster.move_leader(partition, 3).await;
         submit(&node, table, write("a")).await.unwrap();
-        assert_eq!(sent(bench, |to, _| to), [1, 3]);
+        assert_eq!(sent(cluster, |to, _| to), [1, 3]);
     });
 }
 
 #[test]
-fn a_command_waits_until_the_only_replica_is_open() {
-    play(async |bench| {
-        bench.add(&[1]).await;
-        let (table, node) = (bench.table(spec("t"), 1).await, bench.node(1));
+fn command_waits_until_the_only_replica_is_open() {
+    run_test(async |cluster| {
+        cluster.add(&[1]).await;
+        let (table, node) = (cluster.table(spec("t"), 1).await, cluster.node(1));
         let replicas = std::mem::take(&mut *node.host.replicas.write());
         let open = async { *node.host.replicas.write() = replicas };
         tokio::join!(biased; submit(&node, table, write("a")), open).0.unwrap();
@@ -365,50 +403,50 @@ fn a_command_waits_until_the_only_replica_is_open() {
 }
 
 #[test]
-fn a_read_that_meets_an_intent_answers_by_the_decision_in_its_home() {
-    let got = |read_bytes| Got { item: None, read_bytes };
+fn read_of_item_with_intent_is_resolved_by_the_transaction_decision() {
+    let got = |read_bytes| GetReply { item: None, read_bytes };
     let transaction = |number: u64| TransactionId { number: number.into(), ..TransactionId::default() };
-    let committed = Ok(Reply::Decided(Decision::Committed(Committed {
+    let committed = Ok(Reply::Decided(Decision::Committed(CommitRecord {
         timestamp: Timestamp::default(),
         participants: Vec::new(),
     })));
     let aborted = Ok(Reply::Decided(Decision::Aborted));
-    play(async |bench| {
-        let (node, table) = far(bench).await;
-        let home = Place { table: node.catalog().table("other").unwrap().id, token: Token(0) };
-        let met = |number, old, new| {
-            Ok(Reply::Intended(Box::new(Intended {
+    run_test(async |cluster| {
+        let (node, table) = remote_table(cluster).await;
+        let home = ItemLocation { table: node.catalog().table("other").unwrap().id, token: Token(0) };
+        let intent = |number, old, new| {
+            Ok(Reply::Intended(Box::new(IntentRead {
                 transaction: transaction(number),
                 home,
                 old: got(old),
                 new: got(new),
             })))
         };
-        // What follows the first intent, and which item is read.
+        // Each case: the replies that follow the first intent, and the expected item, identified by its `read_bytes`.
         for (outcomes, read) in [
             (vec![committed.clone()], Ok(11)),
-            (vec![aborted.clone(), met(1, 12, 13)], Ok(12)),
-            (vec![Ok(Reply::Undecided), met(1, 12, 13)], Ok(12)),
-            (vec![Ok(Reply::Undecided), Ok(Reply::Got(got(14)))], Ok(14)),
-            (vec![Err(Refusal::NoSuchTable), Ok(Reply::Got(got(14)))], Ok(14)),
-            (vec![Ok(Reply::Undecided), met(2, 20, 21), committed], Ok(21)),
-            (vec![Ok(Reply::Undecided), met(2, 20, 21), aborted.clone(), met(2, 20, 21)], Ok(20)),
+            (vec![aborted.clone(), intent(1, 12, 13)], Ok(12)),
+            (vec![Ok(Reply::Undecided), intent(1, 12, 13)], Ok(12)),
+            (vec![Ok(Reply::Undecided), Ok(Reply::Get(got(14)))], Ok(14)),
+            (vec![Err(Refusal::NoSuchTable), Ok(Reply::Get(got(14)))], Ok(14)),
+            (vec![Ok(Reply::Undecided), intent(2, 20, 21), committed], Ok(21)),
+            (vec![Ok(Reply::Undecided), intent(2, 20, 21), aborted.clone(), intent(2, 20, 21)], Ok(20)),
             (vec![Err(Refusal::Overloaded)], Err(Refusal::Overloaded)),
             (vec![aborted, Err(Refusal::NoSuchTable)], Err(Refusal::NoSuchTable)),
         ] {
             let count = 1 + outcomes.len();
-            bench.wires.script([met(1, 10, 11)].into_iter().chain(outcomes).map(Fate::outcome));
-            assert_eq!(submit(&node, table, get("a")).await, read.map(|read| Reply::Got(got(read))));
-            let asked = bench.wires.take(|call| match call.said {
-                Said::Forward(sent) => {
+            cluster.network.script([intent(1, 10, 11)].into_iter().chain(outcomes).map(Delivery::outcome));
+            assert_eq!(submit(&node, table, get("a")).await, read.map(|read| Reply::Get(got(read))));
+            let asked = cluster.network.take(|call| match call.payload {
+                Payload::Forward(sent) => {
                     Some((sent.partition, Command::clone(&sent.request.command), sent.request.consistency))
                 }
                 _ => None,
             });
-            let item = (bench.partitions(table)[0], get("a"), Consistency::Strong);
+            let item = (cluster.partitions(table)[0], get("a"), Consistency::Strong);
             let decision = |number| {
                 (
-                    bench.partitions(home.table)[0],
+                    cluster.partitions(home.table)[0],
                     ShowDecision { transaction: transaction(number) }.into(),
                     Consistency::Strong,
                 )

@@ -1,11 +1,11 @@
-//! A node's disk and clock, and the process on them.
+//! A simulated machine for tests: a node's disk, clock and process.
 
 use super::*;
-use crate::NodeParts;
+use crate::NodeDeps;
 use parking_lot::Mutex;
 use stator_catalog::{ClusterIdentity, Secret};
 use stator_environment::{BoxFuture, Environment, NoRegions, Random, Task, Tasks};
-use stator_storage::memory::{MemoryLog, MemoryRows, Syncing};
+use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
 use std::{
     hash::{DefaultHasher, Hasher},
     sync::atomic::{AtomicI64, Ordering},
@@ -15,20 +15,20 @@ use tokio::{
     task::AbortHandle,
 };
 
-/// Goes by tokio's paused time.
+/// A test clock that follows Tokio's paused time.
 pub(crate) struct TestClock {
-    begun: Instant,
+    origin: Instant,
     ahead_ms: AtomicI64,
 }
 
 impl TestClock {
     pub fn new() -> Arc<TestClock> {
-        Arc::new(TestClock { begun: Instant::now(), ahead_ms: AtomicI64::new(0) })
+        Arc::new(TestClock { origin: Instant::now(), ahead_ms: AtomicI64::new(0) })
     }
 
-    /// Shows the same time, and can be set by itself.
+    /// Returns a new clock that shows the true test time and can be skewed independently of this one.
     pub fn twin(&self) -> Arc<TestClock> {
-        Arc::new(TestClock { begun: self.begun, ahead_ms: AtomicI64::new(0) })
+        Arc::new(TestClock { origin: self.origin, ahead_ms: AtomicI64::new(0) })
     }
 
     pub fn set_ahead(&self, ahead_ms: i64) {
@@ -43,14 +43,14 @@ impl Clock for TestClock {
     }
 
     fn elapsed(&self) -> Duration {
-        self.begun.elapsed() + 3_600 * SECOND
+        self.origin.elapsed() + 3_600 * SECOND
     }
 }
 
 #[derive(Default)]
 struct Process {
     tasks: Mutex<Vec<AbortHandle>>,
-    dice: Mutex<DefaultHasher>,
+    rng: Mutex<DefaultHasher>,
     node: Mutex<Option<Arc<Node>>>,
 }
 
@@ -71,33 +71,33 @@ impl Tasks for Process {
 
 impl Random for Process {
     fn fill(&self, bytes: &mut [u8]) {
-        let mut dice = self.dice.lock();
+        let mut rng = self.rng.lock();
         for byte in bytes {
-            dice.write_u8(0);
-            *byte = dice.finish() as u8;
+            rng.write_u8(0);
+            *byte = rng.finish() as u8;
         }
     }
 }
 
 pub(crate) struct Machine {
-    /// Flushed only when the node or the test does it.
+    /// The in-memory rows. They are flushed only when the node or the test flushes them explicitly.
     pub rows: Arc<MemoryRows>,
     pub log: Arc<MemoryLog>,
-    /// While `true`, the log syncs nothing.
+    /// While `true`, syncs of the Raft log are stalled.
     pub stalls: watch::Sender<bool>,
     pub clock: Arc<TestClock>,
     pub failure: Arc<watch::Sender<Option<String>>>,
     pub starts: u64,
-    /// Whether its next start is to make the cluster.
-    pub founds: bool,
+    /// Whether the machine's next start bootstraps the cluster.
+    pub bootstraps: bool,
     process: Arc<Process>,
 }
 
 impl Machine {
-    pub fn new(clock: Arc<TestClock>, founds: bool) -> Machine {
+    pub fn new(clock: Arc<TestClock>, bootstraps: bool) -> Machine {
         let (written, (stalls, mut is_stalled)) = (Arc::new(Notify::new()), watch::channel(false));
         let hook = written.clone();
-        let log = Arc::new(MemoryLog::new(Syncing::OnDemand(Box::new(move || hook.notify_one()))));
+        let log = Arc::new(MemoryLog::new(SyncMode::OnDemand(Box::new(move || hook.notify_one()))));
         let synced = log.clone();
         tokio::spawn(async move {
             loop {
@@ -107,10 +107,10 @@ impl Machine {
             }
         });
         let (rows, failure, process) = Default::default();
-        Machine { rows, log, stalls, clock, failure, starts: 0, founds, process }
+        Machine { rows, log, stalls, clock, failure, starts: 0, bootstraps, process }
     }
 
-    /// Also one that still waits for its cluster.
+    /// Returns the node that runs on this machine, even if it is still waiting for the cluster to accept its start.
     pub fn node(&self) -> Option<Arc<Node>> {
         self.process.node.lock().clone()
     }
@@ -123,23 +123,23 @@ impl Machine {
     }
 }
 
-impl Bench {
-    /// Begins a process, and lets it run for a moment. What this returns tells how its start ends.
+impl TestCluster {
+    /// Starts a node's process and lets it run for 1 ms. The returned channel receives the result of the start.
     pub async fn launch(&mut self, id: u64) -> oneshot::Receiver<Result<(), ClusterError>> {
         let start = self.info(id, self.machines[&id].starts + 1);
         let contacts = self.machines.keys().filter(|other| **other != id).copied().map(NodeId).collect();
         let (machine, process) = (self.machines.get_mut(&id).unwrap(), Arc::<Process>::default());
         (machine.starts, machine.process) = (start.start_counter, process.clone());
-        process.dice.lock().write(format!("{start:?}").as_bytes());
+        process.rng.lock().write(format!("{start:?}").as_bytes());
         let environment = Environment { clock: machine.clock.clone(), random: process.clone(), tasks: process.clone() };
         let (region, account_id, authority) = ("here".to_owned(), "0".repeat(12), Secret("a certificate".into()));
         let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority };
-        let parts = NodeParts {
+        let deps = NodeDeps {
             node: NodeId(id),
             start,
-            founder: std::mem::take(&mut machine.founds).then_some(identity),
+            bootstrap_identity: std::mem::take(&mut machine.bootstraps).then_some(identity),
             contacts,
-            network: self.wires.plug(NodeId(id), environment.clone()),
+            network: self.network.connect(NodeId(id), environment.clone()),
             environment: environment.clone(),
             regions: Arc::new(NoRegions),
             rows: machine.rows.clone(),
@@ -149,10 +149,10 @@ impl Bench {
             consensus_settings: Default::default(),
             failure: machine.failure.clone(),
         };
-        let (tell, started) = oneshot::channel();
+        let (sender, started) = oneshot::channel();
         let starting = async move {
             let show = |node: &Arc<Node>| *process.node.lock() = Some(node.clone());
-            _ = tell.send(Node::start(parts, &mut Default::default(), show).await.map(drop));
+            _ = sender.send(Node::start(deps, &mut Default::default(), show).await.map(drop));
         };
         environment.tasks.spawn("node", Box::pin(starting));
         sleep(ms(1)).await;

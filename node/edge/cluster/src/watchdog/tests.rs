@@ -3,10 +3,10 @@ use crate::testing::*;
 use Impairment::{ClockWrong, DiskFull, DiskStalled};
 
 #[test]
-fn a_node_is_impaired_for_as_long_as_the_cause_lasts_and_after_a_stall_a_while_longer() {
-    play(async |bench| {
-        bench.add(&[1, 2, 3]).await;
-        let (node, machine) = (bench.node(1), &bench.machines[&1]);
+fn node_fault_flag_clears_when_its_cause_ends_but_disk_stall_only_after_a_cooldown() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2, 3]).await;
+        let (node, machine) = (cluster.node(1), &cluster.machines[&1]);
         let after = async |time| {
             sleep(time).await;
             Vec::from_iter(node.impairments.of(NodeId(1)))
@@ -22,18 +22,18 @@ fn a_node_is_impaired_for_as_long_as_the_cause_lasts_and_after_a_stall_a_while_l
         machine.stalls.send_replace(true);
         node.change(create(spec("t"), 1), node.deadline(2 * SECOND)).await.unwrap_err();
         machine.stalls.send_replace(false);
-        assert_eq!(after(STALLED_FOR - SECOND).await, [DiskStalled]);
+        assert_eq!(after(STALL_COOLDOWN - SECOND).await, [DiskStalled]);
         assert_eq!(after(2 * SECOND).await, []);
     });
 }
 
 #[test]
-fn leaderships_go_to_living_nodes_that_are_better_off_and_away_from_one_that_leaves() {
-    play(async |bench| {
-        bench.add(&[1, 2, 3]).await;
-        bench.admit(&[4]).await;
-        bench.move_to(CATALOG, &[1, 2, 3]).await;
-        let node = bench.node(1);
+fn leadership_moves_to_healthier_live_nodes_and_off_decommissioning_node() {
+    run_test(async |cluster| {
+        cluster.add(&[1, 2, 3]).await;
+        cluster.admit(&[4]).await;
+        cluster.move_to(CATALOG, &[1, 2, 3]).await;
+        let node = cluster.node(1);
         let (host, heartbeats, metrics) = (node.host.clone(), node.heartbeats.clone(), node.router.metrics.clone());
         let watchdog = Watchdog { host, heartbeats, metrics };
         sleep(2 * SECOND).await;
@@ -46,33 +46,36 @@ fn leaderships_go_to_living_nodes_that_are_better_off_and_away_from_one_that_lea
         for (impairments, better) in cases {
             (1..)
                 .zip(impairments)
-                .for_each(|(id, of)| node.impairments.heard(NodeId(id), Some(of.iter().copied().collect())));
-            assert_eq!(watchdog.better_off(), nodes(better), "{impairments:?}");
+                .for_each(|(id, of)| node.impairments.record(NodeId(id), Some(of.iter().copied().collect())));
+            assert_eq!(watchdog.healthier_nodes(), nodes(better), "{impairments:?}");
         }
-        (1..=3).for_each(|id| node.impairments.heard(NodeId(id), None));
+        (1..=3).for_each(|id| node.impairments.record(NodeId(id), None));
 
-        bench.machines[&1].rows.set_nearly_full(true);
-        bench.machines[&2].rows.set_nearly_full(true);
+        cluster.machines[&1].rows.set_nearly_full(true);
+        cluster.machines[&2].rows.set_nearly_full(true);
         sleep(5 * SECOND).await;
-        assert_eq!(bench.leader(CATALOG), Some(3));
-        bench
+        assert_eq!(cluster.leader(CATALOG), Some(3));
+        cluster
             .change(Change::Decommission(stator_catalog::Decommission { node: NodeId(3), alive: nodes(&[1, 2, 3]) }))
             .await;
-        until("a full disk is better than leaving", || matches!(bench.leader(CATALOG), Some(1 | 2))).await;
+        wait_until("leadership moves from the decommissioning node to a node with a full disk", || {
+            matches!(cluster.leader(CATALOG), Some(1 | 2))
+        })
+        .await;
     });
 }
 
 #[test]
-fn a_full_disk_keeps_no_entries_for_a_follower_that_is_behind() {
-    play(async |bench| {
-        bench.add_voters(&[1, 2, 3]).await;
-        bench.kill(3);
-        bench.admit(&[4, 5]).await;
-        let group = bench.node(1).places().group(CATALOG).unwrap();
+fn node_with_full_disk_purges_log_despite_lagging_follower() {
+    run_test(async |cluster| {
+        cluster.add_voters(&[1, 2, 3]).await;
+        cluster.kill(3);
+        cluster.admit(&[4, 5]).await;
+        let group = cluster.node(1).locator().group(CATALOG).unwrap();
         for id in [1, 2] {
-            bench.machines[&id].rows.flush().unwrap();
-            bench.machines[&id].rows.set_nearly_full(true);
+            cluster.machines[&id].rows.flush().unwrap();
+            cluster.machines[&id].rows.set_nearly_full(true);
         }
-        until("a purge", || group.status().unwrap().purged.is_some()).await;
+        wait_until("the Raft log is purged", || group.status().unwrap().purged.is_some()).await;
     });
 }

@@ -1,6 +1,6 @@
-//! Answers messages of Raft for a replica whose snapshot is incomplete, and which therefore has no core.
+//! Handles Raft messages for a replica that has no Raft core because its snapshot is incomplete.
 
-use super::Incoming;
+use super::IncomingSnapshot;
 use crate::{
     LogPosition,
     encoding::{PurgeMark, VoteRecord},
@@ -14,17 +14,17 @@ fn busy() -> String {
     "the replica is installing a snapshot".to_owned()
 }
 
-/// Senders try again, so an error does no harm.
+/// Handles a Raft request during a snapshot installation. Returning an error is harmless, because senders retry.
 pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> Result<Response, String> {
-    // No core starts while the lock is held.
+    // Holding this lock prevents a Raft core from starting.
     let mut incoming = replica.incoming.try_lock().ok().filter(|_| replica.is_installing()).ok_or_else(busy)?;
     let summary = replica.log().summary().map_err(|error| error.to_string())?;
     let own = summary.vote.unwrap_or(VoteRecord { term: 0, candidate: 0, elected: false });
     match (&request.body, summary.purged) {
         (RequestBody::Append { .. }, _) if own.term > request.vote.term => Ok(Response::HigherVote(own)),
         (RequestBody::Append { previous, .. }, _) => {
-            replica.begin_no_vote_time();
-            if incoming.as_ref().is_some_and(|incoming| !incoming.broke_off(request.vote, replica.node.now())) {
+            replica.start_no_vote_period();
+            if incoming.as_ref().is_some_and(|incoming| !incoming.is_abandoned(request.vote, replica.node.now())) {
                 return Err(busy());
             }
             *incoming = None;
@@ -35,22 +35,27 @@ pub(crate) async fn answer_installing(replica: &Replica, request: &Request) -> R
             if !stator_mutants::is(Mutant::NoVoteWhileInstalling) =>
         {
             refuse_early_votes(replica)?;
-            let granted = grants((own, end), (request.vote, *last));
+            let granted = grants_vote((own, end), (request.vote, *last));
             let is_cast = granted && matches!(request.body, RequestBody::Vote { .. });
-            let vote = if is_cast { cast(replica, &mut incoming, request.vote).await? } else { own };
+            let vote = if is_cast { cast_vote(replica, &mut incoming, request.vote).await? } else { own };
             Ok(Response::Voted { vote, granted, last: Some(end) })
         }
         _ => Err(busy()),
     }
 }
 
-/// Raft's rule: one vote in a term, and only for a candidate whose log is at least as new.
-fn grants((own, end): (VoteRecord, LogPosition), (asked, last): (VoteRecord, Option<LogPosition>)) -> bool {
-    (asked.term > own.term || asked == own) && last >= Some(end)
+/// Returns whether to grant a vote under Raft's rule: one vote per term, and only for a candidate whose log is at least
+/// as up to date.
+fn grants_vote((own, end): (VoteRecord, LogPosition), (requested, last): (VoteRecord, Option<LogPosition>)) -> bool {
+    (requested.term > own.term || requested == own) && last >= Some(end)
 }
 
-async fn cast(replica: &Replica, incoming: &mut Option<Incoming>, vote: VoteRecord) -> Result<VoteRecord, String> {
-    // The snapshot is that of a former leader now.
+async fn cast_vote(
+    replica: &Replica,
+    incoming: &mut Option<IncomingSnapshot>,
+    vote: VoteRecord,
+) -> Result<VoteRecord, String> {
+    // Abandon the incoming snapshot, because this vote deposes the leader that sends it.
     *incoming = None;
     replica.log().save_vote_record(vote).await.map_err(|error| error.to_string())?;
     Ok(vote)
@@ -61,17 +66,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_votes_once_in_a_term_and_as_if_it_had_the_snapshot() {
+    fn vote_during_snapshot_install_is_granted_once_per_term_as_if_the_snapshot_were_complete() {
         let vote = |term, candidate| VoteRecord { term, candidate, elected: false };
         let own = (vote(5, 1), LogPosition { term: 4, index: 100 });
-        for (asked, term, index, is_granted) in [
+        for (requested, term, index, is_granted) in [
             (vote(6, 2), 4, 100, true),
             (vote(5, 1), 5, 101, true),
             (vote(5, 2), 5, 101, false),
             (vote(6, 2), 4, 99, false),
             (vote(6, 2), 3, 200, false),
         ] {
-            assert_eq!(grants(own, (asked, Some(LogPosition { term, index }))), is_granted, "{asked:?} {term} {index}");
+            assert_eq!(
+                grants_vote(own, (requested, Some(LogPosition { term, index }))),
+                is_granted,
+                "{requested:?} {term} {index}"
+            );
         }
     }
 }

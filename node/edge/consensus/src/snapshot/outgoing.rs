@@ -1,38 +1,40 @@
-//! How far the receivers of a leader's snapshots have come. openraft knows nothing of it, and would purge what they need next.
+//! Tracks the progress of a leader's snapshot receivers. openraft is unaware of this progress and would purge the
+//! entries that they need next.
 
 use crate::LogPosition;
 use parking_lot::Mutex;
 use stator_item::ReplicaId;
 use std::{collections::BTreeMap, time::Duration};
 
-/// A receiver is forgotten this long after its last answer. By then it is gone, or follows the log like any other.
-const KEPT_FOR: Duration = Duration::from_secs(60);
+/// How long a receiver's progress is kept after its last response. By then the receiver is either gone or replicating
+/// normally.
+const PROGRESS_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
-pub(crate) struct Outgoing(Mutex<BTreeMap<ReplicaId, (Progress, Duration)>>);
+pub(crate) struct OutgoingSnapshots(Mutex<BTreeMap<ReplicaId, (Progress, Duration)>>);
 
 #[derive(Clone, Copy)]
 pub(super) struct Progress {
     /// The leader's term.
     pub term: u64,
-    /// The last entry that the receiver has, in the snapshot or in its log.
+    /// Position of the last entry that the receiver has, either in the snapshot or in its log.
     pub last: LogPosition,
-    /// Whether it has all pieces.
+    /// Whether the receiver has all chunks of the snapshot.
     pub is_installed: bool,
-    /// Bytes of the pieces that it has acknowledged in this transfer.
+    /// Total size of the chunks that the receiver has acknowledged in this transfer, in bytes.
     pub bytes: u64,
 }
 
-impl Outgoing {
-    pub(super) fn note(&self, receiver: ReplicaId, progress: Progress, now: Duration) {
-        self.0.lock().insert(receiver, (progress, now + KEPT_FOR));
+impl OutgoingSnapshots {
+    pub(super) fn record(&self, receiver: ReplicaId, progress: Progress, now: Duration) {
+        self.0.lock().insert(receiver, (progress, now + PROGRESS_TTL));
     }
 
     pub(super) fn progress(&self, receiver: ReplicaId) -> Option<Progress> {
         self.0.lock().get(&receiver).map(|(progress, _)| *progress)
     }
 
-    /// The index after which some receiver needs the log.
+    /// Returns the last log index that the slowest snapshot receiver has. Later entries must be retained.
     pub(crate) fn needs_after(&self, now: Duration) -> Option<u64> {
         let mut receivers = self.0.lock();
         receivers.retain(|_, (_, until)| now < *until);
@@ -53,16 +55,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_receiver_counts_until_it_is_forgotten() {
-        let (outgoing, second) = (Outgoing::default(), Duration::from_secs(1));
+    fn log_is_kept_for_the_slowest_snapshot_receiver_until_it_stops_responding() {
+        let (outgoing, second) = (OutgoingSnapshots::default(), Duration::from_secs(1));
         let progress =
             |index, is_installed| Progress { term: 1, last: LogPosition { term: 1, index }, is_installed, bytes: 0 };
         let seen = |now| (outgoing.is_sending(now), outgoing.needs_after(now));
-        outgoing.note(ReplicaId(1), progress(10, false), Duration::ZERO);
-        outgoing.note(ReplicaId(1), progress(20, false), second);
-        outgoing.note(ReplicaId(2), progress(30, true), 2 * second);
-        assert_eq!(seen(KEPT_FOR), (true, Some(20)));
-        assert_eq!(seen(KEPT_FOR + second), (false, Some(30)));
-        assert_eq!(seen(KEPT_FOR + 2 * second), (false, None));
+        outgoing.record(ReplicaId(1), progress(10, false), Duration::ZERO);
+        outgoing.record(ReplicaId(1), progress(20, false), second);
+        outgoing.record(ReplicaId(2), progress(30, true), 2 * second);
+        assert_eq!(seen(PROGRESS_TTL), (true, Some(20)));
+        assert_eq!(seen(PROGRESS_TTL + second), (false, Some(30)));
+        assert_eq!(seen(PROGRESS_TTL + 2 * second), (false, None));
     }
 }

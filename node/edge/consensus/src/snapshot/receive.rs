@@ -1,6 +1,6 @@
-//! Receives a snapshot, on a follower.
+//! The follower's side of a snapshot transfer.
 
-use super::PIECE_DEADLINE;
+use super::CHUNK_TIMEOUT;
 use crate::{
     Applied, ConsensusError, LogPosition, SnapshotSink,
     encoding::{VoteRecord, encode},
@@ -9,8 +9,8 @@ use crate::{
     replica::{Core, Replica, applied_of},
     runtime,
     wire::{
-        Place, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries, decode_snapshot_request,
-        head_is_valid, split_piece,
+        ChunkKind, SnapshotBody, SnapshotHead, SnapshotRequest, SnapshotResponse, decode_entries,
+        decode_snapshot_request, head_is_valid, split_chunk,
     },
 };
 use bytes::Bytes;
@@ -21,38 +21,39 @@ use std::{
     time::Duration,
 };
 
-/// A snapshot of which some pieces have come.
-pub(crate) struct Incoming {
+/// A snapshot that has been partly received.
+pub(crate) struct IncomingSnapshot {
     transfer: u64,
     next: u64,
     applied: Applied,
-    /// The last entry that has come, in the snapshot or after it.
+    /// Position of the last entry received, either as part of the snapshot or after it.
     last: LogPosition,
     sink: Box<dyn SnapshotSink>,
-    /// The vote of the leader that sends it.
+    /// The vote of the leader that is sending the snapshot.
     vote: VoteRecord,
-    /// When its last piece came, on the elapsed clock.
-    heard_at: Duration,
+    /// When the last message of this transfer arrived, on the node's monotonic clock.
+    last_received_at: Duration,
 }
 
-impl Incoming {
-    /// Whether the snapshot was given up, as another message of `leader` shows.
-    pub(crate) fn broke_off(&self, leader: VoteRecord, now: Duration) -> bool {
-        self.vote != leader || now > self.heard_at + IDLE_MAX
+impl IncomingSnapshot {
+    /// Returns whether the snapshot transfer was abandoned: it came from a leader other than `leader`, or has been idle
+    /// for too long.
+    pub(crate) fn is_abandoned(&self, leader: VoteRecord, now: Duration) -> bool {
+        self.vote != leader || now > self.last_received_at + IDLE_TIMEOUT
     }
 }
 
-/// After this time without a piece the sender has to begin again. Long enough for its second attempt at a piece.
-const IDLE_MAX: Duration = PIECE_DEADLINE.saturating_mul(2);
+/// Time without a chunk after which the sender must restart the snapshot. It is long enough for one retry of a chunk.
+const IDLE_TIMEOUT: Duration = CHUNK_TIMEOUT.saturating_mul(2);
 
-const NOT_NEXT: &str = "this is not what comes next of the snapshot";
+const OUT_OF_ORDER: &str = "the snapshot message is out of order or belongs to another transfer";
 
-pub(crate) struct SnapshotMessages(pub(crate) Weak<Node>);
+pub(crate) struct SnapshotHandler(pub(crate) Weak<Node>);
 
-impl Handler for SnapshotMessages {
+impl Handler for SnapshotHandler {
     fn handle(&self, _from: NodeId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let Some(node) = self.0.upgrade() else {
-            return Box::pin(std::future::ready(Err("the node is closing".to_owned())));
+            return Box::pin(std::future::ready(Err("the node is shutting down".to_owned())));
         };
         Box::pin(runtime::scope(node.environment.clone(), async move { Ok(encode(&answer(&node, body).await?)) }))
     }
@@ -61,139 +62,152 @@ impl Handler for SnapshotMessages {
 async fn answer(node: &Node, body: Bytes) -> Result<SnapshotResponse, String> {
     let (request, rest) = decode_snapshot_request(&body).map_err(|error| error.to_string())?;
     let Some(replica) = node.replica(ReplicaId(request.to)) else {
-        return Err(format!("replica {} is not open here", request.to));
+        return Err(format!("replica {} is not open on this node", request.to));
     };
     let mut incoming = replica.incoming.lock().await;
     let SnapshotRequest { vote, body, .. } = request;
     match body {
-        SnapshotBody::Offer { position } => judge(&replica, vote, position),
+        SnapshotBody::Offer { position } => check_offer(&replica, vote, position),
         SnapshotBody::Entries { transfer, previous, count } => {
-            let current = incoming.as_mut().filter(|current| current.transfer == transfer).ok_or(NOT_NEXT)?;
-            take_entries(&replica, current, (previous, count), rest).await?;
-            Ok(SnapshotResponse::Wanted)
+            let current = incoming.as_mut().filter(|current| current.transfer == transfer).ok_or(OUT_OF_ORDER)?;
+            append_entries(&replica, current, (previous, count), rest).await?;
+            Ok(SnapshotResponse::Continue)
         }
-        // The answer to the piece was lost.
-        SnapshotBody::Piece { transfer, number, .. }
+        // This chunk is a retry, because the response to it was lost.
+        SnapshotBody::Chunk { transfer, number, .. }
             if incoming.as_ref().is_some_and(|current| current.transfer == transfer && number < current.next) =>
         {
-            Ok(SnapshotResponse::Wanted)
+            Ok(SnapshotResponse::Continue)
         }
-        SnapshotBody::Piece { transfer, number, place } => {
-            let (last, piece) = split_piece(rest).map_err(|error| error.to_string())?;
-            if let Place::First(head) = place {
-                match judge(&replica, vote, head.position)? {
-                    SnapshotResponse::Wanted => {}
+        SnapshotBody::Chunk { transfer, number, chunk_kind } => {
+            let (last, chunk) = split_chunk(rest).map_err(|error| error.to_string())?;
+            if let ChunkKind::First(head) = chunk_kind {
+                match check_offer(&replica, vote, head.position)? {
+                    SnapshotResponse::Continue => {}
                     answer => return Ok(answer),
                 }
                 *incoming = None;
-                *incoming = Some(begin(&replica, vote, transfer, head).await?);
+                *incoming = Some(start_install(&replica, vote, transfer, head).await?);
             }
             let current = incoming.take_if(|current| current.transfer == transfer && current.next == number);
-            let current = take_piece(&replica, current.ok_or(NOT_NEXT)?, piece).await?;
+            let current = write_chunk(&replica, current.ok_or(OUT_OF_ORDER)?, chunk).await?;
             if !last {
                 *incoming = Some(current);
-                return Ok(SnapshotResponse::Wanted);
+                return Ok(SnapshotResponse::Continue);
             }
             finish(&replica, current).await?;
-            Ok(SnapshotResponse::Has)
+            Ok(SnapshotResponse::UpToDate)
         }
     }
 }
 
-/// Whether to take a snapshot of this leader at this position.
-fn judge(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Result<SnapshotResponse, String> {
+/// Decides whether to accept a snapshot at `position` from the leader with this `vote`.
+fn check_offer(replica: &Replica, vote: VoteRecord, position: LogPosition) -> Result<SnapshotResponse, String> {
     if !vote.elected {
-        return Err("only a leader sends snapshots".to_owned());
+        return Err("the sender of the snapshot is not an elected leader".to_owned());
     }
     let log = replica.log().summary().map_err(|error| error.to_string())?;
-    if let Some(mine) = log.vote
-        && mine.term > vote.term
+    if let Some(own) = log.vote
+        && own.term > vote.term
     {
-        return Ok(SnapshotResponse::HigherVote(mine));
+        return Ok(SnapshotResponse::HigherVote(own));
     }
     if replica.is_installing() {
-        // A log cannot begin before what was purged of it.
+        // Reject a snapshot that is older than the purged position, because the log cannot restart before it.
         let behind = log.purged.is_some_and(|(index, _)| index > position.index);
         return if behind {
-            Err("the snapshot is older than the last one".to_owned())
+            Err("the snapshot is older than the position up to which the log is purged".to_owned())
         } else {
-            Ok(SnapshotResponse::Wanted)
+            Ok(SnapshotResponse::Continue)
         };
     }
-    match replica.look(applied_of) {
-        Some(applied) if applied >= Some(position) => Ok(SnapshotResponse::Has),
-        Some(_) => Ok(SnapshotResponse::Wanted),
+    match replica.with_metrics(applied_of) {
+        Some(applied) if applied >= Some(position) => Ok(SnapshotResponse::UpToDate),
+        Some(_) => Ok(SnapshotResponse::Continue),
         None => Err("the replica is closed".to_owned()),
     }
 }
 
-/// Stops the core and wipes log and state.
-async fn begin(
+/// Starts a snapshot installation: stops the Raft core and wipes the log and the state.
+async fn start_install(
     replica: &Arc<Replica>,
     vote: VoteRecord,
     transfer: u64,
     head: SnapshotHead,
-) -> Result<Incoming, String> {
+) -> Result<IncomingSnapshot, String> {
     if !head_is_valid(&head) {
-        return Err("the snapshot's members make no sense".to_owned());
+        return Err("the snapshot has an invalid membership record".to_owned());
     }
     if !replica.is_installing() {
         replica.stop(Core::Installing).await;
     }
-    // The core may have promised a leader not to vote.
-    replica.begin_no_vote_time();
+    // Delay voting as after a restart, because the stopped Raft core may have acknowledged a leader's lease.
+    replica.start_no_vote_period();
     let log = replica.log();
-    let begun = async {
+    let started = async {
         let summary = log.summary()?;
         log.begin_install(head.position)?;
-        // Saving a vote waits for the disk, which makes the mark before it durable as well.
-        let kept = summary.vote.filter(|mine| mine.term == vote.term && mine.elected).unwrap_or(vote);
+        // Saving the vote syncs the log, which also makes the installation marker durable.
+        let kept = summary.vote.filter(|own| own.term == vote.term && own.elected).unwrap_or(vote);
         log.save_vote_record(kept).await?;
         let state = replica.state.clone();
         blocking(replica, move || state.install()).await
     };
-    match begun.await {
+    match started.await {
         Ok(sink) => {
             let applied = Applied { position: Some(head.position), membership: head.membership };
-            Ok(Incoming { transfer, next: 0, applied, last: head.position, sink, vote, heard_at: replica.node.now() })
+            Ok(IncomingSnapshot {
+                transfer,
+                next: 0,
+                applied,
+                last: head.position,
+                sink,
+                vote,
+                last_received_at: replica.node.now(),
+            })
         }
-        Err(error) => Err(give_up(replica, &error)),
+        Err(error) => Err(fail_replica(replica, &error)),
     }
 }
 
-async fn take_piece(replica: &Replica, mut current: Incoming, piece: Bytes) -> Result<Incoming, String> {
+async fn write_chunk(
+    replica: &Replica,
+    mut current: IncomingSnapshot,
+    chunk: Bytes,
+) -> Result<IncomingSnapshot, String> {
     current.next += 1;
-    current.heard_at = replica.node.now();
-    replica.begin_no_vote_time();
-    blocking(replica, move || current.sink.chunk(piece).map(|()| current)).await.map_err(|error| error.to_string())
+    current.last_received_at = replica.node.now();
+    replica.start_no_vote_period();
+    blocking(replica, move || current.sink.chunk(chunk).map(|()| current)).await.map_err(|error| error.to_string())
 }
 
-/// Adds entries to the log behind the snapshot's position. The core that starts over the snapshot finds them there.
-async fn take_entries(
+/// Appends entries that follow the snapshot's position to the log, where the Raft core finds them after the
+/// installation.
+async fn append_entries(
     replica: &Replica,
-    current: &mut Incoming,
+    current: &mut IncomingSnapshot,
     (previous, count): (LogPosition, u32),
     entries: Bytes,
 ) -> Result<(), String> {
     let entries = decode_entries(Some(previous), count, entries).map_err(|error| error.to_string())?;
     let last = entries.last().map_or(previous, |entry| position(&entry.log_id));
-    current.heard_at = replica.node.now();
-    // The answer to these entries was lost.
+    current.last_received_at = replica.node.now();
+    // These entries are a retry, because the response to them was lost.
     if last <= current.last {
         return Ok(());
     }
     if previous != current.last {
-        return Err(NOT_NEXT.to_owned());
+        return Err(OUT_OF_ORDER.to_owned());
     }
     current.last = last;
-    replica.log().append_durably(entries).await.map_err(|error| give_up(replica, &error))
+    replica.log().append_durably(entries).await.map_err(|error| fail_replica(replica, &error))
 }
 
-/// Makes the new state durable and starts a core over it.
-async fn finish(replica: &Arc<Replica>, whole: Incoming) -> Result<(), String> {
-    let Some(position) = whole.applied.position else { return Err("the snapshot has no position".to_owned()) };
-    if let Err(error) = blocking(replica, move || whole.sink.finish(whole.applied)).await {
-        return Err(give_up(replica, &error));
+/// Completes the installation: makes the new state durable and starts a Raft core on it.
+async fn finish(replica: &Arc<Replica>, snapshot: IncomingSnapshot) -> Result<(), String> {
+    let Some(position) = snapshot.applied.position else { return Err("the snapshot has no position".to_owned()) };
+    if let Err(error) = blocking(replica, move || snapshot.sink.finish(snapshot.applied)).await {
+        return Err(fail_replica(replica, &error));
     }
     replica.log().purge_applied(position);
     match replica.start().await {
@@ -201,12 +215,13 @@ async fn finish(replica: &Arc<Replica>, whole: Incoming) -> Result<(), String> {
             replica.node.metrics.snapshots_received.inc();
             Ok(())
         }
-        Err(ConsensusError::Disk(error)) => Err(give_up(replica, &error)),
+        Err(ConsensusError::Disk(error)) => Err(fail_replica(replica, &error)),
         Err(error) => Err(error.to_string()),
     }
 }
 
-/// Writes and flushes of a snapshot take long, and must not hold up the tasks that serve clients.
+/// Runs snapshot disk I/O on a blocking thread, so that slow writes and flushes do not delay the tasks that serve
+/// clients.
 async fn blocking<T: Send + 'static>(
     replica: &Replica,
     work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
@@ -214,8 +229,8 @@ async fn blocking<T: Send + 'static>(
     replica.node.environment.on_disk("install a snapshot", work).await
 }
 
-/// A disk that fails here fails for good: the node has to stop.
-fn give_up(replica: &Replica, error: &DiskError) -> String {
+/// Reports a disk error during the installation as a fatal failure, which stops the node. Returns the error message.
+fn fail_replica(replica: &Replica, error: &DiskError) -> String {
     replica.fail(error.to_string());
     error.to_string()
 }

@@ -1,242 +1,251 @@
-//! Purging the log, and sending a snapshot to who needs what is gone.
+//! Tests of log purging, and of sending snapshots to followers that need purged entries.
 
-use super::{stage::Message, *};
-use crate::wire::{Place, SnapshotBody, SnapshotHead, SnapshotResponse, split_piece};
+use super::{fixture::Message, *};
+use crate::wire::{ChunkKind, SnapshotBody, SnapshotHead, SnapshotResponse, split_chunk};
 
 const ENTRY_BYTES: u64 = 18;
 
 fn purging() -> Settings {
-    Settings { purge_every_ms: 100, log_entries_kept: 8, append_bytes_max: 100, ..settings() }
+    Settings { purge_interval_ms: 100, log_entries_kept: 8, append_bytes_max: 100, ..settings() }
 }
 
-async fn write_durably(stage: &Stage, count: u64) {
-    stage.write(count).await;
-    stage.world.state(1).flush();
+async fn write_durably(fixture: &Fixture, count: u64) {
+    fixture.write(count).await;
+    fixture.world.state(1).flush();
 }
 
-/// Where the log is purged, after there was time for it.
-async fn purged(stage: &Stage) -> Option<u64> {
+/// Waits long enough for a purge to run, then returns the index up to which the log is purged.
+async fn purged(fixture: &Fixture) -> Option<u64> {
     pause(600).await;
-    stage.status().purged.map(|purged| purged.index)
+    fixture.status().purged.map(|purged| purged.index)
 }
 
 #[test]
-fn some_durable_entries_are_kept_unless_room_is_needed_and_all_that_are_not_durable() {
+fn log_purge_always_keeps_unflushed_entries_and_keeps_recent_ones_unless_disk_space_is_low() {
     for (pressure, end) in [("none", 22), ("budget", 30), ("space", 30)] {
         run(async {
             let log_bytes_max = if pressure == "budget" { 10 } else { 10_000 };
-            let mut stage = Stage::leader(Settings { log_bytes_max, ..purging() }).await;
-            stage.world.groups(1).set_short_of_space(pressure == "space");
-            stage.write(29).await;
-            assert_eq!(purged(&stage).await, None);
+            let mut fixture = Fixture::leader(Settings { log_bytes_max, ..purging() }).await;
+            fixture.world.groups(1).set_short_of_space(pressure == "space");
+            fixture.write(29).await;
+            assert_eq!(purged(&fixture).await, None);
             for round in [0, 40] {
-                stage.world.state(1).flush();
-                stage.write(20).await;
-                assert_eq!(purged(&stage).await, Some(end + round), "{pressure}");
-                stage.write(20).await;
+                fixture.world.state(1).flush();
+                fixture.write(20).await;
+                assert_eq!(purged(&fixture).await, Some(end + round), "{pressure}");
+                fixture.write(20).await;
             }
-            stage.restart().await;
-            assert_eq!(stage.world.applied([1], 109).await, payloads(2..=110));
+            fixture.restart().await;
+            assert_eq!(fixture.world.applied([1], 109).await, payloads(2..=110));
         });
     }
 }
 
 #[test]
-fn entries_are_kept_for_a_follower_as_long_as_it_answers_and_there_is_room() {
+fn purge_keeps_entries_for_a_responsive_follower_while_space_allows() {
     for (cause, end) in [("silence", 32), ("space", 40), ("it asks for a snapshot", 40)] {
         run(async {
-            let stage = Stage::leader(purging()).await;
-            stage.write(9).await;
-            stage.matched(3, 10).await;
-            stage.on(&[3], &[Kind::Entries], Act::Refuse);
-            write_durably(&stage, 30).await;
-            assert_eq!(purged(&stage).await, Some(10));
+            let fixture = Fixture::leader(purging()).await;
+            fixture.write(9).await;
+            fixture.matched(3, 10).await;
+            fixture.on(&[3], &[Kind::Entries], Reaction::Refuse);
+            write_durably(&fixture, 30).await;
+            assert_eq!(purged(&fixture).await, Some(10));
             match cause {
                 "silence" => {
-                    stage.on(&[3], ALL, Act::Refuse);
+                    fixture.on(&[3], ALL, Reaction::Refuse);
                     pause(25_000).await;
-                    assert_eq!(purged(&stage).await, Some(10));
+                    assert_eq!(purged(&fixture).await, Some(10));
                     pause(5_000).await;
                 }
-                "space" => stage.world.groups(1).set_short_of_space(true),
-                _ => stage.on(&[3], &[Kind::Entries], say(Response::NeedsSnapshot)),
+                "space" => fixture.world.groups(1).set_short_of_space(true),
+                _ => fixture.on(&[3], &[Kind::Entries], respond(Response::NeedsSnapshot)),
             }
-            // openraft waits for its next attempt at the follower.
+            // Give openraft time to retry replication to the follower.
             pause(1_000).await;
-            assert_eq!(purged(&stage).await, Some(end), "{cause}");
-            stage.on(&[3], ALL, Act::Obey);
-            stage.world.groups(1).set_short_of_space(false);
-            stage.matched(3, 40).await;
-            // Until then it counts as the receiver of a snapshot.
+            assert_eq!(purged(&fixture).await, Some(end), "{cause}");
+            fixture.on(&[3], ALL, Reaction::Accept);
+            fixture.world.groups(1).set_short_of_space(false);
+            fixture.matched(3, 40).await;
+            // The leader retains log entries for a follower for 60 seconds after sending it a snapshot.
             pause(60_000).await;
-            write_durably(&stage, 30).await;
-            stage.matched(3, 70).await;
-            assert_eq!(purged(&stage).await, Some(62), "{cause} is over");
+            write_durably(&fixture, 30).await;
+            fixture.matched(3, 70).await;
+            assert_eq!(purged(&fixture).await, Some(62), "normal retention should resume after: {cause}");
         });
     }
 }
 
 #[test]
-fn a_dormant_follower_starts_its_core_only_to_make_room() {
+fn idle_follower_unloaded_from_memory_is_reloaded_to_purge_its_log_only_if_disk_space_is_low() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
-        stage.world.state(1).flush();
+        let fixture = Fixture::quiescent_follower().await;
+        fixture.world.state(1).flush();
         for (is_short, end, activity) in [
-            (false, None, Activity::Dormant),
+            (false, None, Activity::Unloaded),
             (true, Some(LAST), Activity::Quiescent),
-            (true, Some(LAST), Activity::Dormant),
+            (true, Some(LAST), Activity::Unloaded),
         ] {
-            stage.world.groups(1).set_short_of_space(is_short);
-            pause(stage.world.settings.purge_every_ms + 100).await;
-            assert_eq!((stage.status().purged, stage.activity()), (end, activity));
+            fixture.world.groups(1).set_short_of_space(is_short);
+            pause(fixture.world.settings.purge_interval_ms + 100).await;
+            assert_eq!((fixture.status().purged, fixture.activity()), (end, activity));
         }
     });
 }
 
 #[test]
-fn a_state_that_cannot_say_what_is_durable_stops_the_node() {
+fn error_reading_the_state_machines_durable_log_position_stops_the_node() {
     run(async {
-        let stage = Stage::leader(purging()).await;
-        stage.write(20).await;
-        stage.world.state(1).fail("durable");
-        until("a failure", || stage.group().failed().is_some()).await;
+        let fixture = Fixture::leader(purging()).await;
+        fixture.write(20).await;
+        fixture.world.state(1).fail("durable");
+        wait_until("a failure", || fixture.group().failed().is_some()).await;
     });
 }
 
-/// Node 3 is back, and needs a snapshot at index 6. The log has room for eight entries, and for so many more during a snapshot.
-async fn sending(spare_entries: u64, kind: Kind, act: Act) -> Stage {
+/// Returns a leader whose follower on node 3 is reachable again and needs a snapshot at index 6. The log budget is
+/// eight entries, plus `spare_entries` during a snapshot.
+async fn leader_sending_snapshot(spare_entries: u64, kind: Kind, act: Reaction) -> Fixture {
     let (log_bytes_max, snapshot_log_bytes_max) = (8 * ENTRY_BYTES, spare_entries * ENTRY_BYTES);
-    let stage = Stage::leader(Settings { log_bytes_max, snapshot_log_bytes_max, ..purging() }).await;
-    stage.world.groups(1).set_short_of_space(true);
-    stage.on(&[3], ALL, Act::Refuse);
-    write_durably(&stage, 5).await;
-    until("a purge", || stage.status().purged == Some(at(1, 6))).await;
-    assert!(!stage.group().is_sending_snapshot());
-    stage.world.groups(1).set_short_of_space(false);
-    stage.on(&[3], ALL, Act::Obey);
-    stage.on(&[3], &[kind], act);
-    stage.forget();
-    stage
+    let fixture = Fixture::leader(Settings { log_bytes_max, snapshot_log_bytes_max, ..purging() }).await;
+    fixture.world.groups(1).set_short_of_space(true);
+    fixture.on(&[3], ALL, Reaction::Refuse);
+    write_durably(&fixture, 5).await;
+    wait_until("a purge", || fixture.status().purged == Some(at(1, 6))).await;
+    assert!(!fixture.group().is_sending_snapshot());
+    fixture.world.groups(1).set_short_of_space(false);
+    fixture.on(&[3], ALL, Reaction::Accept);
+    fixture.on(&[3], &[kind], act);
+    fixture.clear_recorded();
+    fixture
 }
 
-fn transfer_and_number(piece: &stage::Heard) -> (u64, u64) {
-    let Message::Snapshot(SnapshotBody::Piece { transfer, number, .. }) = piece.message else { panic!("{piece:?}") };
+fn transfer_and_number(chunk: &fixture::RecordedRequest) -> (u64, u64) {
+    let Message::Snapshot(SnapshotBody::Chunk { transfer, number, .. }) = chunk.message else { panic!("{chunk:?}") };
     (transfer, number)
 }
 
-/// The numbers of the pieces that were sent.
-fn numbers(stage: &Stage) -> Vec<u64> {
-    stage.heard(&[Kind::Piece]).iter().map(|piece| transfer_and_number(piece).1).collect()
+/// Returns the sequence numbers of the snapshot chunks sent so far.
+fn chunk_numbers(fixture: &Fixture) -> Vec<u64> {
+    fixture.recorded(&[Kind::Chunk]).iter().map(|chunk| transfer_and_number(chunk).1).collect()
 }
 
 #[test]
-fn a_snapshot_is_the_state_piece_by_piece_and_a_lost_piece_is_sent_again() {
+fn snapshot_sends_the_state_in_chunks_and_retries_a_lost_chunk() {
     run(async {
-        let stage = sending(8, Kind::Piece, Act::Silent).await;
-        let (transfer, _) = transfer_and_number(&stage.first(Kind::Piece).await);
-        assert!(stage.group().is_sending_snapshot());
-        stage.on(&[3], ALL, Act::Obey);
-        stage.matched(3, 6).await;
-        let head = SnapshotHead { position: at(1, 6), membership: stage.world.state(1).rows().applied.membership };
+        let fixture = leader_sending_snapshot(8, Kind::Chunk, Reaction::Ignore).await;
+        let (transfer, _) = transfer_and_number(&fixture.first(Kind::Chunk).await);
+        assert!(fixture.group().is_sending_snapshot());
+        fixture.on(&[3], ALL, Reaction::Accept);
+        fixture.matched(3, 6).await;
+        let head = SnapshotHead { position: at(1, 6), membership: fixture.world.state(1).rows().applied.membership };
         let expected = [0, 0, 1, 2, 3, 4, 5].map(|number| {
-            let place = if number == 0 { Place::First(head.clone()) } else { Place::Middle };
+            let chunk_kind = if number == 0 { ChunkKind::First(head.clone()) } else { ChunkKind::Middle };
             let content = if number == 5 { (true, Bytes::new()) } else { (false, payload(2 + number)) };
-            (Message::Snapshot(SnapshotBody::Piece { transfer, number, place }), Ok(content))
+            (Message::Snapshot(SnapshotBody::Chunk { transfer, number, chunk_kind }), Ok(content))
         });
-        let sent = stage.heard(&[Kind::Piece]).into_iter().map(|heard| (heard.message, split_piece(heard.rest)));
+        let sent =
+            fixture.recorded(&[Kind::Chunk]).into_iter().map(|request| (request.message, split_chunk(request.rest)));
         assert_eq!(sent.collect::<Vec<_>>(), expected);
-        assert!(!stage.group().is_sending_snapshot());
+        assert!(!fixture.group().is_sending_snapshot());
     });
 }
 
 #[test]
-fn a_snapshot_counts_as_received_only_if_the_receiver_says_so() {
-    let higher = || say(SnapshotResponse::HigherVote(leader(7, 2)));
+fn snapshot_counts_as_installed_only_when_the_receiver_confirms_it() {
+    let higher = || respond(SnapshotResponse::HigherVote(leader(7, 2)));
     for (kind, act, term, matched) in [
-        (Kind::Offer, say(SnapshotResponse::Has), 1, Some(6)),
+        (Kind::Offer, respond(SnapshotResponse::UpToDate), 1, Some(6)),
         (Kind::Offer, higher(), 7, None),
-        (Kind::Piece, higher(), 7, None),
-        (Kind::Piece, say(SnapshotResponse::Wanted), 1, Some(1)),
-        (Kind::Piece, say(SnapshotResponse::Has), 1, Some(1)),
-        (Kind::Piece, Act::Refuse, 1, Some(1)),
+        (Kind::Chunk, higher(), 7, None),
+        (Kind::Chunk, respond(SnapshotResponse::Continue), 1, Some(1)),
+        (Kind::Chunk, respond(SnapshotResponse::UpToDate), 1, Some(1)),
+        (Kind::Chunk, Reaction::Refuse, 1, Some(1)),
     ] {
         run(async {
-            let stage = sending(8, kind, act.clone()).await;
-            stage.on(&[3], APPENDS, Act::Refuse);
+            let fixture = leader_sending_snapshot(8, kind, act.clone()).await;
+            fixture.on(&[3], APPENDS, Reaction::Refuse);
             pause(600).await;
-            let known = stage.status().followers.get(&replica(3)).copied().flatten().map(|known| known.index);
-            assert_eq!((stage.leadership().term, known), (term, matched), "{kind:?} {act:?}");
-            assert_eq!(numbers(&stage).is_empty(), kind == Kind::Offer);
+            let known = fixture.status().followers.get(&replica(3)).copied().flatten().map(|known| known.index);
+            assert_eq!((fixture.leadership().term, known), (term, matched), "{kind:?} {act:?}");
+            assert_eq!(chunk_numbers(&fixture).is_empty(), kind == Kind::Offer);
             if matched == Some(1) {
-                stage.on(&[3], &[Kind::Piece], Act::Obey);
-                stage.matched(3, 6).await;
+                fixture.on(&[3], &[Kind::Chunk], Reaction::Accept);
+                fixture.matched(3, 6).await;
             }
         });
     }
 }
 
 #[test]
-fn what_is_written_during_a_snapshot_is_kept_and_follows_it_without_another() {
-    for mishap in ["none", "the receiver loses it", "no room"] {
+fn entries_written_during_a_snapshot_are_sent_without_a_second_snapshot() {
+    for fault in ["none", "the receiver loses it", "no room"] {
         run(async {
-            let stage = sending(8, Kind::Piece, Act::Late(1_000)).await;
-            stage.first(Kind::Piece).await;
-            write_durably(&stage, 11).await;
-            assert_eq!(purged(&stage).await, Some(6));
-            until("the last piece", || numbers(&stage).contains(&5)).await;
-            let sent = stage.heard(&[Kind::Between]).into_iter().flat_map(|heard| match heard.message {
-                Message::Snapshot(SnapshotBody::Entries { previous, count, .. }) => {
-                    crate::wire::decode_entries(Some(previous), count, heard.rest).expect("entries")
-                }
-                _ => Vec::new(),
-            });
+            let fixture = leader_sending_snapshot(8, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+            fixture.first(Kind::Chunk).await;
+            write_durably(&fixture, 11).await;
+            assert_eq!(purged(&fixture).await, Some(6));
+            wait_until("the last snapshot chunk", || chunk_numbers(&fixture).contains(&5)).await;
+            let sent =
+                fixture.recorded(&[Kind::SnapshotEntries]).into_iter().flat_map(|request| match request.message {
+                    Message::Snapshot(SnapshotBody::Entries { previous, count, .. }) => {
+                        crate::wire::decode_entries(Some(previous), count, request.rest).expect("entries")
+                    }
+                    _ => Vec::new(),
+                });
             assert_eq!(sent.collect::<Vec<_>>(), entries(1, 7..=17));
-            write_durably(&stage, 11).await;
-            assert_eq!(purged(&stage).await, Some(17));
-            if mishap == "the receiver loses it" {
-                stage.on(&[3], &[Kind::Entries], say(Response::Conflict));
+            write_durably(&fixture, 11).await;
+            assert_eq!(purged(&fixture).await, Some(17));
+            if fault == "the receiver loses it" {
+                fixture.on(&[3], &[Kind::Entries], respond(Response::Conflict));
             }
-            stage.world.groups(1).set_short_of_space(mishap == "no room");
-            stage.matched(3, 28).await;
-            assert_eq!((numbers(&stage).len() > 6, stage.group().is_sending_snapshot()), (mishap != "none", false));
-            assert_eq!((stage.end_of(3), purged(&stage).await), (Some(28), Some(28)));
+            fixture.world.groups(1).set_short_of_space(fault == "no room");
+            fixture.matched(3, 28).await;
+            assert_eq!(
+                (chunk_numbers(&fixture).len() > 6, fixture.group().is_sending_snapshot()),
+                (fault != "none", false)
+            );
+            assert_eq!((fixture.end_of(3), purged(&fixture).await), (Some(28), Some(28)));
         });
     }
 }
 
 #[test]
-fn many_entries_go_between_the_pieces_unless_the_receiver_takes_none() {
-    for takes in [true, false] {
+fn new_log_entries_are_sent_between_snapshot_chunks_unless_the_receiver_refuses_them() {
+    for accepts in [true, false] {
         run(async {
-            let stage = sending(200, Kind::Piece, Act::Late(1_000)).await;
-            stage.on(&[3], &[Kind::Between], if takes { Act::Obey } else { Act::Refuse });
-            stage.first(Kind::Piece).await;
-            write_durably(&stage, 100).await;
-            until("the second piece", || numbers(&stage).contains(&1)).await;
-            assert_eq!(purged(&stage).await > Some(40), takes);
-            stage.matched(3, 106).await;
-            assert_eq!((numbers(&stage), stage.heard(&[Kind::Between]).len() > 1), (vec![0, 1, 2, 3, 4, 5], takes));
+            let fixture = leader_sending_snapshot(200, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+            fixture.on(&[3], &[Kind::SnapshotEntries], if accepts { Reaction::Accept } else { Reaction::Refuse });
+            fixture.first(Kind::Chunk).await;
+            write_durably(&fixture, 100).await;
+            wait_until("the second snapshot chunk", || chunk_numbers(&fixture).contains(&1)).await;
+            assert_eq!(purged(&fixture).await > Some(40), accepts);
+            fixture.matched(3, 106).await;
+            assert_eq!(
+                (chunk_numbers(&fixture), fixture.recorded(&[Kind::SnapshotEntries]).len() > 1),
+                (vec![0, 1, 2, 3, 4, 5], accepts)
+            );
         });
     }
 }
 
 #[test]
-fn a_snapshot_is_begun_again_if_there_is_no_room_for_what_is_written_meanwhile() {
-    // Without one more entry the log is purged to its end.
+fn snapshot_transfer_restarts_if_log_entries_written_meanwhile_are_purged() {
+    // In the case where `more` is 0, the whole log is purged and no entry remains.
     for (spare_entries, is_short_of_space, more) in [(2, false, 1), (200, true, 1), (200, true, 0)] {
         run(async {
-            let stage = sending(spare_entries, Kind::Piece, Act::Late(1_000)).await;
-            let (first, _) = transfer_and_number(&stage.first(Kind::Piece).await);
-            stage.world.groups(1).set_short_of_space(is_short_of_space);
-            write_durably(&stage, 10).await;
+            let fixture = leader_sending_snapshot(spare_entries, Kind::Chunk, Reaction::AcceptAfter(1_000)).await;
+            let (first, _) = transfer_and_number(&fixture.first(Kind::Chunk).await);
+            fixture.world.groups(1).set_short_of_space(is_short_of_space);
+            write_durably(&fixture, 10).await;
             if more > 0 {
-                stage.write(1).await;
+                fixture.write(1).await;
             }
-            assert_eq!(purged(&stage).await, Some(16));
-            stage.on(&[3], ALL, Act::Obey);
-            stage.matched(3, 16 + more).await;
-            assert_eq!(numbers(&stage), (0..=4).chain(0..=15 + more).collect::<Vec<_>>());
-            assert_ne!(transfer_and_number(&stage.heard(&[Kind::Piece])[5]).0, first);
+            assert_eq!(purged(&fixture).await, Some(16));
+            fixture.on(&[3], ALL, Reaction::Accept);
+            fixture.matched(3, 16 + more).await;
+            assert_eq!(chunk_numbers(&fixture), (0..=4).chain(0..=15 + more).collect::<Vec<_>>());
+            assert_ne!(transfer_and_number(&fixture.recorded(&[Kind::Chunk])[5]).0, first);
         });
     }
 }

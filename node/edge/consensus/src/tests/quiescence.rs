@@ -1,123 +1,130 @@
-//! When a group becomes quiescent, and what wakes it.
+//! Tests of when a group quiesces and which events wake it.
 
-use super::{stage::Message, *};
+use super::{fixture::Message, *};
 
 #[test]
-fn a_leader_tells_all_members_to_quiesce_once_nobody_has_used_it_for_a_while() {
+fn idle_leader_asks_all_members_to_quiesce() {
     run(async {
-        let stage = Stage::leader(quiescing()).await;
-        stage.change(&[1, 2, 3], &[4], DEADLINE).await.expect("changed");
-        let group = stage.group();
+        let fixture = Fixture::leader(quiescing()).await;
+        fixture.change(&[1, 2, 3], &[4], DEADLINE).await.expect("the membership change should succeed");
+        let group = fixture.group();
         for step in 0..4 {
             pause(900).await;
             match step {
                 0 => group.keep_active(),
-                1 => _ = group.lend_lease(ms(10)),
-                2 => stage.write(1).await,
+                1 => _ = group.grant_cache_lease(ms(10)),
+                2 => fixture.write(1).await,
                 _ => _ = group.read_index(DEADLINE).await,
             }
         }
         pause(900).await;
-        assert!(stage.heard(&[Kind::Quiesce]).is_empty());
+        assert!(fixture.recorded(&[Kind::Quiesce]).is_empty());
         pause(500).await;
-        let mut told: Vec<_> =
-            stage.heard(&[Kind::Quiesce]).into_iter().map(|told| (told.node, told.message)).collect();
-        told.sort_by_key(|(number, _)| *number);
-        assert_eq!(told, [2, 3, 4].map(|number| (number, Message::Raft(RequestBody::Quiesce { last: at(1, 3) }))));
+        let mut sent: Vec<_> =
+            fixture.recorded(&[Kind::Quiesce]).into_iter().map(|sent| (sent.node, sent.message)).collect();
+        sent.sort_by_key(|(number, _)| *number);
+        assert_eq!(sent, [2, 3, 4].map(|number| (number, Message::Raft(RequestBody::Quiesce { last: at(1, 3) }))));
         group.keep_active();
-        assert!(!stage.sends(ALL, 6_000).await);
-        assert_eq!((stage.activity(), group.lease()), (Activity::Quiescent, None));
-        group.read_index(DEADLINE).await.expect("it wakes");
-        assert!(stage.heard(&[Kind::Inquire]).is_empty(), "it has not waited for answers while it slept");
-        assert!(stage.sends(&[Kind::Heartbeat], 500).await);
+        assert!(!fixture.sends(ALL, 6_000).await);
+        assert_eq!((fixture.activity(), group.lease()), (Activity::Quiescent, None));
+        group.read_index(DEADLINE).await.expect("read_index should wake the group");
+        assert!(
+            fixture.recorded(&[Kind::Inquire]).is_empty(),
+            "time spent quiescent must not trigger check-quorum probes"
+        );
+        assert!(fixture.sends(&[Kind::Heartbeat], 500).await);
     });
 }
 
 #[test]
-fn a_group_with_anything_left_to_do_is_not_told_to_quiesce() {
+fn group_with_pending_work_does_not_quiesce() {
     for left in ["work in the state", "a lagging voter", "a lagging learner", "a silent member", "a proposal"] {
         run(async {
-            let stage = Stage::leader(quiescing()).await;
-            stage.change(&[1, 2, 3], &[4], DEADLINE).await.expect("changed");
-            stage.matched(4, 2).await;
-            stage.world.state(1).set_work(left == "work in the state");
+            let fixture = Fixture::leader(quiescing()).await;
+            fixture.change(&[1, 2, 3], &[4], DEADLINE).await.expect("the membership change should succeed");
+            fixture.matched(4, 2).await;
+            fixture.world.state(1).set_work(left == "work in the state");
             match left {
-                "a lagging voter" => stage.on(&[3], &[Kind::Entries], Act::Refuse),
-                "a lagging learner" => stage.on(&[4], &[Kind::Entries], Act::Refuse),
-                "a silent member" => stage.on(&[3], &[Kind::Heartbeat], Act::Silent),
-                "a proposal" => stage.on(&[2, 3, 4], &[Kind::Entries], Act::Refuse),
+                "a lagging voter" => fixture.on(&[3], &[Kind::Entries], Reaction::Refuse),
+                "a lagging learner" => fixture.on(&[4], &[Kind::Entries], Reaction::Refuse),
+                "a silent member" => fixture.on(&[3], &[Kind::Heartbeat], Reaction::Ignore),
+                "a proposal" => fixture.on(&[2, 3, 4], &[Kind::Entries], Reaction::Refuse),
                 _ => {}
             }
-            let _proposal = stage.group().propose(payload(3));
-            assert!(!stage.sends(&[Kind::Quiesce], 2_000).await, "{left}");
-            stage.world.state(1).set_work(false);
-            stage.on(&[2, 3, 4], ALL, Act::Obey);
-            stage.becomes(Activity::Quiescent).await;
+            let _proposal = fixture.group().propose(payload(3));
+            assert!(!fixture.sends(&[Kind::Quiesce], 2_000).await, "{left}");
+            fixture.world.state(1).set_work(false);
+            fixture.on(&[2, 3, 4], ALL, Reaction::Accept);
+            fixture.becomes(Activity::Quiescent).await;
         });
     }
 }
 
 #[test]
-fn a_leader_stays_active_unless_all_agree_and_nothing_happens_meanwhile() {
+fn quiescing_is_aborted_if_a_follower_refuses_or_the_group_is_used() {
     for obstacle in ["a no", "no answer", "a read", "new work"] {
         run(async {
-            let stage = Stage::leader(quiescing()).await;
-            stage.on(&[2, 3], &[Kind::Quiesce], Act::Late(100));
+            let fixture = Fixture::leader(quiescing()).await;
+            fixture.on(&[2, 3], &[Kind::Quiesce], Reaction::AcceptAfter(100));
             match obstacle {
-                "a no" => stage.on(&[3], &[Kind::Quiesce], say(Response::Active)),
-                "no answer" => stage.on(&[3], &[Kind::Quiesce], Act::Refuse),
+                "a no" => fixture.on(&[3], &[Kind::Quiesce], respond(Response::Active)),
+                "no answer" => fixture.on(&[3], &[Kind::Quiesce], Reaction::Refuse),
                 _ => {}
             }
-            stage.first(Kind::Quiesce).await;
-            assert_eq!(stage.group().lease(), None, "it is given up first");
-            assert_eq!(stage.group().propose(payload(2)).await, Err(ProposeError::NotLeader { leader: None }));
-            stage.world.state(1).set_work(obstacle == "new work");
+            fixture.first(Kind::Quiesce).await;
+            assert_eq!(
+                fixture.group().lease(),
+                None,
+                "the leader should give up its lease before asking followers to quiesce"
+            );
+            assert_eq!(fixture.group().propose(payload(2)).await, Err(ProposeError::NotLeader { leader: None }));
+            fixture.world.state(1).set_work(obstacle == "new work");
             if obstacle == "a read" {
-                stage.group().read_index(DEADLINE).await.expect("it wakes");
+                fixture.group().read_index(DEADLINE).await.expect("read_index should wake the group");
             }
             pause(150).await;
-            assert!(stage.sends(&[Kind::Heartbeat], 500).await, "{obstacle}");
-            assert!(stage.activity() == Activity::Active && stage.group().lease().is_some(), "{obstacle}");
+            assert!(fixture.sends(&[Kind::Heartbeat], 500).await, "{obstacle}");
+            assert!(fixture.activity() == Activity::Active && fixture.group().lease().is_some(), "{obstacle}");
         });
     }
 }
 
 #[test]
-fn a_quiescent_sole_voter_wakes_by_a_proposal() {
+fn proposal_wakes_a_quiescent_sole_voter() {
     run(async {
-        let stage = Stage::leader(quiescing()).await;
-        stage.change(&[1], &[2], DEADLINE).await.expect("changed");
-        stage.becomes(Activity::Quiescent).await;
+        let fixture = Fixture::leader(quiescing()).await;
+        fixture.change(&[1], &[2], DEADLINE).await.expect("the membership change should succeed");
+        fixture.becomes(Activity::Quiescent).await;
         pause(100).await;
-        stage.write(1).await;
-        assert_eq!(stage.activity(), Activity::Active);
+        fixture.write(1).await;
+        assert_eq!(fixture.activity(), Activity::Active);
     });
 }
 
 #[test]
-fn a_follower_quiesces_only_for_its_leader_and_with_exactly_its_log_applied() {
+fn follower_quiesces_only_if_asked_by_its_current_leader_and_its_log_is_fully_applied() {
     run(async {
-        let stage = Stage::follower(quiescing()).await;
+        let fixture = Fixture::follower(quiescing()).await;
         let refuses = async |vote, last| {
-            let answer = stage.peer(vote).ask(RequestBody::Quiesce { last }).await;
-            assert_eq!((answer, stage.activity()), (Some(Response::Active), Activity::Active), "{vote:?} {last:?}");
+            let answer = fixture.peer(vote).ask(RequestBody::Quiesce { last }).await;
+            assert_eq!((answer, fixture.activity()), (Some(Response::Active), Activity::Active), "{vote:?} {last:?}");
         };
         for (vote, last) in
             [(leader(3, 2), LAST), (leader(1, 2), LAST), (LEADER, at(2, 4)), (LEADER, at(2, 6)), (LEADER, at(1, 5))]
         {
             refuses(vote, last).await;
         }
-        stage.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await;
+        fixture.peer(LEADER).append(LAST, &entries(2, 6..=6), LAST).await;
         refuses(LEADER, LAST).await;
         refuses(LEADER, at(2, 6)).await;
-        stage.peer(LEADER).heartbeat(at(2, 6)).await;
-        stage.peer(candidate(3, 3)).ask(RequestBody::Vote { last: Some(at(2, 6)), for_transfer: true }).await;
+        fixture.peer(LEADER).heartbeat(at(2, 6)).await;
+        fixture.peer(candidate(3, 3)).ask(RequestBody::Vote { last: Some(at(2, 6)), for_transfer: true }).await;
         refuses(candidate(3, 3), at(2, 6)).await;
     });
 }
 
 #[test]
-fn any_append_wakes_a_follower_but_a_late_heartbeat_or_that_of_a_former_leader() {
+fn quiescent_follower_wakes_on_an_append_but_not_on_a_delayed_or_stale_heartbeat() {
     for (after_ms, vote, new, committed, wakes) in [
         (300, LEADER, vec![], LAST, false),
         (0, LEADER, vec![], at(2, 4), false),
@@ -129,84 +136,87 @@ fn any_append_wakes_a_follower_but_a_late_heartbeat_or_that_of_a_former_leader()
         (6_000, LEADER, vec![], LAST, true),
     ] {
         run(async {
-            let stage = Stage::quiescent_follower().await;
+            let fixture = Fixture::quiescent_follower().await;
             pause(after_ms).await;
-            stage.peer(vote).append(LAST, &new, committed).await.expect("an answer");
+            fixture.peer(vote).append(LAST, &new, committed).await.expect("the append should be answered");
             let case = format!("{after_ms} {vote:?} {new:?} {committed:?}");
-            assert_eq!((stage.activity() == Activity::Active, stage.campaigns().await), (wakes, wakes), "{case}");
+            assert_eq!((fixture.activity() == Activity::Active, fixture.campaigns().await), (wakes, wakes), "{case}");
             pause(2_500).await;
-            assert_eq!(stage.activity(), if wakes { Activity::Active } else { Activity::Dormant }, "{case}");
+            assert_eq!(fixture.activity(), if wakes { Activity::Active } else { Activity::Unloaded }, "{case}");
         });
     }
 }
 
 #[test]
-fn a_follower_drops_its_core_when_that_was_not_used_for_long() {
+fn quiescent_follower_is_unloaded_after_a_long_idle_time() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
-        let (awake, rival) = (stage.status(), stage.peer(candidate(3, 3)));
+        let fixture = Fixture::quiescent_follower().await;
+        let (loaded_status, rival) = (fixture.status(), fixture.peer(candidate(3, 3)));
         for _ in 0..2 {
             pause(4_900).await;
-            assert_eq!(stage.status(), awake);
+            assert_eq!(fixture.status(), loaded_status);
             pause(500).await;
             assert_eq!(rival.ask(RequestBody::Inquire { last: LAST }).await, Some(Response::NotLeading));
-            assert_eq!(stage.status(), crate::Status { activity: Activity::Dormant, ..awake.clone() });
-            assert_eq!((stage.leadership(), stage.group().failed()), (led_by(2, 2), None));
+            assert_eq!(fixture.status(), crate::Status { activity: Activity::Unloaded, ..loaded_status.clone() });
+            assert_eq!((fixture.leadership(), fixture.group().failed()), (led_by(2, 2), None));
             let answer = rival.ask(RequestBody::PreVote { last: Some(LAST) }).await;
             assert_eq!(answer, Some(Response::Voted { vote: LEADER, granted: true, last: Some(LAST) }));
         }
-        assert!(stage.heard(ALL).is_empty());
+        assert!(fixture.recorded(ALL).is_empty());
     });
 }
 
 #[test]
-fn a_follower_that_has_woken_keeps_its_core_and_with_it_its_promise() {
+fn follower_woken_from_quiescence_refuses_votes_while_its_leader_sends_heartbeats() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
+        let fixture = Fixture::quiescent_follower().await;
         for _ in 0..12 {
-            stage.peer(LEADER).append(LAST, &[], at(2, 6)).await;
+            fixture.peer(LEADER).append(LAST, &[], at(2, 6)).await;
             pause(600).await;
-            let answer = stage.peer(candidate(3, 3)).ask(vote_for(LAST)).await;
+            let answer = fixture.peer(candidate(3, 3)).ask(vote_for(LAST)).await;
             assert_eq!(answer, Some(Response::Voted { vote: LEADER, granted: false, last: Some(LAST) }));
         }
     });
 }
 
 #[test]
-fn a_follower_keeps_its_core_while_it_searches_and_once_it_leads() {
+fn replica_is_not_unloaded_from_memory_while_it_leads_or_searches_for_its_leader() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
-        stage.on(&[2, 3], ALL, Act::Refuse);
-        stage.world.groups(1).node_is_dead(node(2));
+        let fixture = Fixture::quiescent_follower().await;
+        fixture.on(&[2, 3], ALL, Reaction::Refuse);
+        fixture.world.groups(1).node_is_dead(node(2));
         for _ in 0..2 {
             pause(6_000).await;
-            assert_eq!(stage.activity(), Activity::Quiescent);
-            stage.on(&[2, 3], ALL, Act::Obey);
+            assert_eq!(fixture.activity(), Activity::Quiescent);
+            fixture.on(&[2, 3], ALL, Reaction::Accept);
         }
-        assert_eq!(stage.leadership(), led_by(3, 1));
+        assert_eq!(fixture.leadership(), led_by(3, 1));
     });
 }
 
 #[test]
-fn a_follower_that_was_woken_while_it_dropped_its_core_starts_another() {
+fn follower_woken_while_being_unloaded_from_memory_restarts_raft() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
-        let replica = stage.group().0;
-        let running = replica.running().expect("a core");
+        let fixture = Fixture::quiescent_follower().await;
+        let replica = fixture.group().0;
+        let running = replica.running().expect("the replica should have a running Raft core");
         replica.drop_core().await;
-        assert!(running.look(|metrics| metrics.running_state.is_err()), "it has stopped");
+        assert!(
+            running.with_metrics(|metrics| metrics.running_state.is_err()),
+            "the dropped Raft core should have stopped"
+        );
         crate::quiescence::wake(&replica, &running);
-        assert!(stage.campaigns().await);
+        assert!(fixture.campaigns().await);
     });
 }
 
 #[test]
-fn a_dormant_follower_that_cannot_start_a_core_stops_the_node() {
+fn failure_to_reload_an_unloaded_follower_stops_the_node() {
     run(async {
-        let stage = Stage::quiescent_follower().await;
-        stage.becomes(Activity::Dormant).await;
-        stage.node().log.save_vote(replica(1), Bytes::from_static(b"?"), Box::new(drop));
-        assert_eq!(stage.peer(LEADER).heartbeat(LAST).await, None);
-        assert!(stage.group().failed().is_some());
+        let fixture = Fixture::quiescent_follower().await;
+        fixture.becomes(Activity::Unloaded).await;
+        fixture.node().log.save_vote(replica(1), Bytes::from_static(b"?"), Box::new(drop));
+        assert_eq!(fixture.peer(LEADER).heartbeat(LAST).await, None);
+        assert!(fixture.group().failed().is_some());
     });
 }

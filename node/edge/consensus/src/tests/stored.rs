@@ -1,4 +1,4 @@
-//! Log and state as openraft and the operator's check read them.
+//! Tests of the log and state machine adapters for openraft, and of the offline log check.
 
 use super::{log::MemoryLog, state::ListState, *};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     encoding::{PurgeMark, encode_entry},
     log_store::LogStore,
     raft_types::StoredRaftMembership,
-    state::{Gate, State},
+    state::{LockedStateMachine, State},
 };
 use futures::{TryStreamExt, stream};
 use openraft::{
@@ -19,18 +19,18 @@ use std::{
     sync::Arc,
 };
 
-/// Entries 0 to 6 of term 2, which are read two at a time.
-async fn filled() -> (World, LogStore) {
-    let mut world = World::new(1, Settings { append_bytes_max: 40, ..settings() });
+/// Returns a log with entries 0 to 6 of term 2, whose read limit is two entries at a time.
+async fn filled_log() -> (TestCluster, LogStore) {
+    let mut world = TestCluster::new(1, Settings { append_bytes_max: 40, ..settings() });
     let log = world.boot(1).0.log_of(replica(1));
-    log.append_durably(entries(2, 0..=6)).await.expect("written");
+    log.append_durably(entries(2, 0..=6)).await.expect("the entries should be written");
     (world, log)
 }
 
 #[test]
-fn every_range_of_the_log_is_read_whole() {
+fn reading_any_log_range_returns_all_its_entries() {
     run(async {
-        let (_world, mut log) = filled().await;
+        let (_world, mut log) = filled_log().await;
         let bounds = |indexes: [u64; 3]| {
             indexes
                 .into_iter()
@@ -40,11 +40,12 @@ fn every_range_of_the_log_is_read_whole() {
         for range in bounds([0, 1, 3]).flat_map(|start| bounds([4, 6, 9]).map(move |end| (start, end))) {
             let mut expected = entries(2, 0..=6);
             expected.retain(|entry| range.contains(&entry.log_id.index));
-            assert_eq!(log.try_get_log_entries(range).await.expect("read"), expected, "{range:?}");
-            let streamed: Vec<Entry> = log.entries_stream(range).await.try_collect().await.expect("read");
+            assert_eq!(log.try_get_log_entries(range).await.expect("the read should succeed"), expected, "{range:?}");
+            let streamed: Vec<Entry> =
+                log.entries_stream(range).await.try_collect().await.expect("the read should succeed");
             assert_eq!(streamed, expected, "{range:?}");
         }
-        assert_eq!(log.limited_get_log_entries(1, 7).await.expect("read"), entries(2, 1..=2));
+        assert_eq!(log.limited_get_log_entries(1, 7).await.expect("the read should succeed"), entries(2, 1..=2));
         log.log.append(replica(1), vec![(7, Bytes::from_static(b"?"))], Box::new(drop));
         assert!(log.entries_stream(..).await.try_collect::<Vec<_>>().await.is_err());
         assert!(log.try_get_log_entries(..).await.is_err() && log.last().is_err());
@@ -52,59 +53,70 @@ fn every_range_of_the_log_is_read_whole() {
 }
 
 #[test]
-fn a_log_ends_at_its_last_entry_or_where_it_is_purged() {
+fn log_end_is_the_last_entry_or_the_purged_position() {
     run(async {
-        let (_world, mut log) = filled().await;
+        let (_world, mut log) = filled_log().await;
         assert!(log.truncate_after(None).await.is_err());
         for (purged, kept, last) in
             [(at(2, 1), 5, at(2, 5)), (at(2, 2), 3, at(2, 3)), (at(2, 2), 2, at(2, 2)), (at(3, 9), 9, at(3, 9))]
         {
             log.purge(log_id(purged)).await.expect("purged");
             log.truncate_after(Some(log_id(at(2, kept)))).await.expect("truncated");
-            let state = log.get_log_state().await.expect("a log");
+            let state = log.get_log_state().await.expect("the log should be readable");
             assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(purged)), Some(log_id(last))));
-            assert_eq!(log.read_all(purged.index + 1, 20).expect("read"), entries(2, purged.index + 1..=last.index));
-            assert_eq!(log.term_at(purged.index).expect("read"), None);
+            assert_eq!(
+                log.read_all(purged.index + 1, 20).expect("the read should succeed"),
+                entries(2, purged.index + 1..=last.index)
+            );
+            assert_eq!(log.term_at(purged.index).expect("the read should succeed"), None);
         }
     });
 }
 
 #[test]
-fn no_crash_leaves_a_log_that_was_shortened_for_a_snapshot_without_its_mark() {
+fn crash_during_snapshot_install_never_leaves_a_truncated_log_that_looks_usable() {
     for changes in 0..3 {
         run(async {
-            let (world, log) = filled().await;
+            let (world, log) = filled_log().await;
             world.log(1).lose_changes_after(changes);
-            log.begin_install(at(2, 20)).expect("begun");
+            log.begin_install(at(2, 20)).expect("the installation should start");
             assert!(log.summary().expect("a log").is_installing() || log.last().expect("a log") == Some(at(2, 6)));
         });
     }
 }
 
 #[test]
-fn the_mark_of_a_snapshot_that_an_older_program_wrote_is_heeded() {
+fn incomplete_snapshot_marker_written_by_an_older_release_is_recognized() {
     run(async {
-        let (_world, log) = filled().await;
-        log.log.purge(replica(1), 6, encode(&PurgeMark::InstallingUnplaced));
-        assert!(log.summary().expect("a log").is_installing());
+        let (_world, log) = filled_log().await;
+        log.log.purge(replica(1), 6, encode(&PurgeMark::InstallingWithoutPosition));
+        assert!(log.summary().expect("the log should be readable").is_installing());
     });
 }
 
 #[test]
-fn a_state_knows_its_last_members_and_offers_for_purging_only_what_is_durable() {
+fn state_machine_reports_its_membership_and_allows_purging_only_of_flushed_entries() {
     run(async {
         let list = ListState::default();
-        let open = || State::new(Gate::new(Arc::new(list.clone()))).expect("a state");
+        let open =
+            || State::new(LockedStateMachine::new(Arc::new(list.clone()))).expect("the state machine should open");
         let mut state = open();
         let changes = vec![members_entry(at(0, 0), &[1], &[]), members_entry(at(1, 1), &[1, 2], &[3])];
         let members = StoredRaftMembership::new(Some(log_id(at(1, 1))), membership(&[&[1, 2]], &[3]));
         for (batch, last, durable) in
             [([changes, entries(1, 2..=3)].concat(), at(1, 3), None), (entries(2, 4..=600), at(2, 600), Some(at(1, 3)))]
         {
-            state.apply(stream::iter(batch.into_iter().map(|entry| Ok((entry, None))))).await.expect("applied");
+            state
+                .apply(stream::iter(batch.into_iter().map(|entry| Ok((entry, None)))))
+                .await
+                .expect("the entries should be applied");
             for state in [&mut state, &mut open()] {
-                assert_eq!(state.applied_state().await.expect("known"), (Some(log_id(last)), members.clone()));
-                let current = state.get_current_snapshot().await.expect("known").expect("a snapshot").meta;
+                assert_eq!(
+                    state.applied_state().await.expect("the state should be readable"),
+                    (Some(log_id(last)), members.clone())
+                );
+                let current =
+                    state.get_current_snapshot().await.expect("the state should be readable").expect("a snapshot").meta;
                 assert_eq!((current.last_log_id, current.last_membership), (Some(log_id(last)), members.clone()));
                 let built = state.get_snapshot_builder().await.build_snapshot().await.ok();
                 assert_eq!(built.and_then(|built| built.meta.last_log_id), durable.map(log_id));
@@ -116,7 +128,7 @@ fn a_state_knows_its_last_members_and_offers_for_purging_only_what_is_durable() 
 }
 
 #[test]
-fn a_digest_covers_every_piece() {
+fn snapshot_digest_changes_if_any_chunk_is_changed_or_reordered() {
     let digest = |numbers: [u64; 3]| {
         let list = ListState::default();
         let entry = |(index, number)| crate::Committed {
@@ -124,8 +136,8 @@ fn a_digest_covers_every_piece() {
             payload: Some(payload(number)),
             membership: None,
         };
-        list.apply((0..).zip(numbers).map(entry).collect()).expect("applied");
-        Digest::of(&*list.snapshot().expect("pinned")).expect("read")
+        list.apply((0..).zip(numbers).map(entry).collect()).expect("the entries should be applied");
+        Digest::of(&*list.snapshot().expect("pinned")).expect("the read should succeed")
     };
     let whole = digest([1, 2, 3]);
     assert_eq!((whole, whole.position, whole.bytes), (digest([1, 2, 3]), Some(at(1, 2)), 24));
@@ -134,7 +146,7 @@ fn a_digest_covers_every_piece() {
     }
 }
 
-/// A log with a vote of term 3, and entries of these terms from index `first` on.
+/// Returns a log with a vote of term 3 and one entry for each of `terms`, starting at index `first`.
 fn log_of(first: u64, terms: &[u64]) -> MemoryLog {
     let log = MemoryLog::default();
     log.save_vote(replica(1), encode(&leader(3, 2)), Box::new(drop));
@@ -148,14 +160,15 @@ fn add(log: &MemoryLog, index: u64, entry: Bytes) {
     log.append(replica(1), vec![(index, entry)], Box::new(drop));
 }
 
-/// The entries that the check has seen, and how much it has found. Payload 7 is a bad one.
+/// Runs the log check and returns the index range that it saw and the number of findings. Payload 7 counts as invalid.
 fn check(log: &MemoryLog, applied: Option<LogPosition>) -> (Option<(u64, u64)>, usize) {
-    let checked = check_log(log, replica(1), applied, &|bytes| (*bytes == payload(7)).then(String::new)).expect("read");
+    let checked = check_log(log, replica(1), applied, &|bytes| (*bytes == payload(7)).then(String::new))
+        .expect("the read should succeed");
     (checked.entries, checked.findings.len())
 }
 
 #[test]
-fn the_check_finds_what_is_wrong_with_entries_and_vote() {
+fn check_log_reports_invalid_entries_and_votes() {
     run(async {
         assert_eq!(check(&MemoryLog::default(), None), (None, 0));
         for (first, terms, findings) in [
@@ -167,18 +180,22 @@ fn the_check_finds_what_is_wrong_with_entries_and_vote() {
         ] {
             assert_eq!(check(&log_of(first, &terms), None), (Some((first, first + 3)), findings), "{terms:?}");
         }
-        assert_eq!(check(&log_of(0, &[1; 8]), None), (Some((0, 7)), 1), "a bad payload");
-        assert_eq!(check(&log_of(2, &[1; 2]), None), (None, 1), "the beginning is missing");
+        assert_eq!(check(&log_of(0, &[1; 8]), None), (Some((0, 7)), 1), "an invalid payload should be reported");
+        assert_eq!(
+            check(&log_of(2, &[1; 2]), None),
+            (None, 1),
+            "missing entries at the start of the log should be reported"
+        );
         let log = log_of(0, &[1; 4]);
         add(&log, 4, Bytes::from_static(b"?"));
-        assert_eq!(check(&log, None).1, 1, "no entry");
+        assert_eq!(check(&log, None).1, 1, "an undecodable entry should be reported");
         log.lose_entry(replica(1), 2);
-        assert_eq!(check(&log, None), (Some((0, 4)), 1), "a gap");
+        assert_eq!(check(&log, None), (Some((0, 4)), 1), "a gap in the log should be reported");
 
         let log = log_of(0, &[]);
         log.save_vote(replica(1), Bytes::from_static(b"?"), Box::new(drop));
-        assert_eq!(check(&log, None).1, 1, "a damaged vote");
-        // Each of them takes a read of its own, and the last one is of an earlier term.
+        assert_eq!(check(&log, None).1, 1, "a damaged vote should be reported");
+        // Each entry is large enough to need its own read, and the last entry has a lower term.
         let (log, large) = (MemoryLog::default(), Payload(Bytes::from(vec![0; 3 << 20])));
         for (index, term) in (0..).zip([2, 2, 1]) {
             add(
@@ -187,12 +204,16 @@ fn the_check_finds_what_is_wrong_with_entries_and_vote() {
                 encode_entry(&Entry { log_id: log_id(at(term, index)), payload: EntryPayload::Normal(large.clone()) }),
             );
         }
-        assert_eq!(check(&log, None), (Some((0, 2)), 2), "and there is no vote");
+        assert_eq!(
+            check(&log, None),
+            (Some((0, 2)), 2),
+            "the decreasing term and the missing vote should both be reported"
+        );
     });
 }
 
 #[test]
-fn the_check_holds_what_is_purged_against_state_and_entries() {
+fn check_log_reports_a_purged_position_that_contradicts_the_applied_state_or_the_entries() {
     let purged = |position| encode(&PurgeMark::Applied(position));
     for (index, mark, applied, expected) in [
         (2, purged(at(2, 2)), Some(at(2, 2)), (Some((3, 4)), 0)),
@@ -203,7 +224,7 @@ fn the_check_holds_what_is_purged_against_state_and_entries() {
         (2, purged(at(2, 1)), None, (None, 1)),
         (2, Bytes::from_static(b"?"), None, (Some((3, 4)), 1)),
         (2, encode(&PurgeMark::Installing(at(3, 9))), Some(at(1, 1)), (None, 0)),
-        (2, encode(&PurgeMark::InstallingUnplaced), None, (None, 0)),
+        (2, encode(&PurgeMark::InstallingWithoutPosition), None, (None, 0)),
     ] {
         run(async {
             let log = log_of(0, &[2; 5]);

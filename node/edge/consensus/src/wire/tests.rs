@@ -34,7 +34,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn appends_come_back_as_they_were(start in 0..1_000u64, entries in any_entries()) {
+    fn append_round_trips_and_truncated_append_is_rejected(start in 0..1_000u64, entries in any_entries()) {
         let previous = start.checked_sub(1).map(|index| LogPosition { term: 1, index });
         let entries: Vec<Entry> = (start..).zip(entries).map(|(index, (term, payload))| Entry {
             log_id: log_id(LogPosition { term, index }),
@@ -45,47 +45,47 @@ proptest! {
             },
         }).collect();
         let message = append(previous, &entries);
-        let (_, decoded) = decode_all(&message).expect("what was encoded");
+        let (_, decoded) = decode_all(&message).expect("an encoded append should decode");
         prop_assert_eq!(decoded, entries);
-        // No prefix of a message is a message, and none brings the decoder down.
+        // Decoding any truncated message must return an error, without panicking.
         for end in 0..message.len() {
             prop_assert!(decode_all(&message.slice(..end)).is_err());
         }
     }
 
     #[test]
-    fn anything_can_be_decoded_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..80)) {
         let bytes = Bytes::from([vec![1], bytes].concat());
         _ = decode_all(&bytes);
-        _ = decode_snapshot_request(&bytes).and_then(|(_, rest)| split_piece(rest));
+        _ = decode_snapshot_request(&bytes).and_then(|(_, rest)| split_chunk(rest));
         _ = decode_entry(0, &bytes);
         _ = crate::encoding::decode_stored_membership(&bytes);
     }
 }
 
 #[test]
-fn another_version_is_refused() {
+fn request_with_unknown_version_is_rejected() {
     let message = append(None, &[]);
     let later = Bytes::from([&[2], &message[1..]].concat());
     assert!(decode_request(&message).is_ok());
-    assert_eq!(decode_request(&later), Err(FormatError::UnknownVersion { what: "message of Raft", version: 2 }));
+    assert_eq!(decode_request(&later), Err(FormatError::UnknownVersion { what: "Raft request", version: 2 }));
 }
 
 #[test]
-fn a_piece_keeps_its_bytes_and_its_place() {
+fn snapshot_chunk_round_trips() {
     let head = SnapshotHead { position: LogPosition { term: 2, index: 9 }, membership: Bytes::from_static(b"m") };
-    let body = SnapshotBody::Piece { transfer: 4, number: 0, place: Place::First(head) };
+    let body = SnapshotBody::Chunk { transfer: 4, number: 0, chunk_kind: ChunkKind::First(head) };
     let request = SnapshotRequest { to: 1, vote: VOTE, body };
-    for (last, piece) in [(true, b"".as_slice()), (false, b"piece")] {
-        let message = encode_piece(&request, last, piece);
-        let (decoded, rest) = decode_snapshot_request(&message).expect("what was encoded");
+    for (last, chunk) in [(true, b"".as_slice()), (false, b"piece")] {
+        let message = encode_chunk(&request, last, chunk);
+        let (decoded, rest) = decode_snapshot_request(&message).expect("an encoded chunk should decode");
         assert_eq!(decoded, request);
-        assert_eq!(split_piece(rest), Ok((last, Bytes::from_static(piece))));
+        assert_eq!(split_chunk(rest), Ok((last, Bytes::from_static(chunk))));
     }
 }
 
 #[test]
-fn members_without_a_node_are_refused() {
+fn snapshot_header_with_voter_without_node_is_invalid() {
     let record =
         MembershipRecord { position: None, voters: vec![BTreeSet::from([1, 2])], nodes: BTreeMap::from([(1, 1)]) };
     let head = |membership| SnapshotHead { position: LogPosition::default(), membership };

@@ -1,6 +1,7 @@
-//! Random faults from a seed: nothing acknowledged is lost or doubled, all replicas agree, and there is one lease at a time.
+//! Seeded random fault injection. Checks that no acknowledged write is lost or duplicated, that all replicas agree, and
+//! that at most one node holds a lease at a time.
 
-use crate::world::{World, node, payload, replica, settings, simulate, wait};
+use crate::world::{TestCluster, node, payload, replica, settings, simulate, wait};
 use parking_lot::Mutex;
 use stator_consensus::Settings;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -8,18 +9,18 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 const NODES: u64 = 3;
 const SIMULATED: Duration = Duration::from_secs(40);
 
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % sides
+        (self.0 >> 33) % bound
     }
 }
 
-type Shared = Arc<Mutex<World>>;
+type Shared = Arc<Mutex<TestCluster>>;
 
-/// Proposes at whatever node, and notes what was acknowledged.
+/// Proposes entries on randomly chosen nodes and records which ones were acknowledged.
 async fn write(
     world: Shared,
     seed: u64,
@@ -27,13 +28,13 @@ async fn write(
     acknowledged: Arc<Mutex<BTreeSet<u64>>>,
     until: tokio::time::Instant,
 ) {
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     for number in first.. {
         if tokio::time::Instant::now() > until {
             return;
         }
-        tokio::time::sleep(Duration::from_millis(dice.roll(40))).await;
-        let group = world.lock().try_group(1 + dice.roll(NODES));
+        tokio::time::sleep(Duration::from_millis(rng.below(40))).await;
+        let group = world.lock().try_group(1 + rng.below(NODES));
         let Some(group) = group else { continue };
         let proposal = tokio::time::timeout(Duration::from_secs(1), group.propose(payload(number)));
         if let Ok(Ok(_)) = proposal.await {
@@ -42,30 +43,30 @@ async fn write(
     }
 }
 
-/// Looks again and again whether two nodes hold a lease at once.
+/// Checks continuously that no two nodes hold a lease at the same time.
 async fn watch_leases(world: Shared) {
     loop {
         {
             let world = world.lock();
             let groups = (1..=NODES).filter_map(|number| world.try_group(number));
             let leases: Vec<_> = groups.filter_map(|group| Some((group.replica(), group.lease()?))).collect();
-            assert!(leases.len() <= 1, "two leases: {leases:?}");
+            assert!(leases.len() <= 1, "more than one replica holds a lease: {leases:?}");
         }
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
 }
 
-async fn break_things(world: &Shared, dice: &mut Dice) {
-    let number = 1 + dice.roll(NODES);
-    let pause = Duration::from_millis(200 + dice.roll(3_000));
-    match dice.roll(6) {
+async fn inject_fault(world: &Shared, rng: &mut Rng) {
+    let number = 1 + rng.below(NODES);
+    let pause = Duration::from_millis(200 + rng.below(3_000));
+    match rng.below(6) {
         0 | 1 => {
             world.lock().cut(number);
             tokio::time::sleep(pause).await;
             world.lock().heal();
         }
         2 | 3 => {
-            let all = dice.roll(4) == 0;
+            let all = rng.below(4) == 0;
             let down: Vec<u64> = if all { (1..=NODES).collect() } else { vec![number] };
             down.iter().for_each(|number| world.lock().crash(*number));
             tokio::time::sleep(pause).await;
@@ -75,14 +76,14 @@ async fn break_things(world: &Shared, dice: &mut Dice) {
                     world.boot(number);
                     world.opening(number)
                 };
-                opening.await.expect("it opens again");
+                opening.await.expect("the replica should reopen");
             }
         }
         4 => {
             let group = world.lock().try_group(number);
-            let to = replica(1 + dice.roll(NODES));
+            let to = replica(1 + rng.below(NODES));
             if let Some(group) = group {
-                // It may have led or not.
+                // Ignore the result, because the chosen replica may not be the leader.
                 _ = group.transfer(to, pause).await;
             }
         }
@@ -95,17 +96,17 @@ async fn break_things(world: &Shared, dice: &mut Dice) {
 
 async fn run(seed: u64) -> (usize, u64) {
     let settings = Settings {
-        purge_every_ms: 300,
+        purge_interval_ms: 300,
         log_entries_kept: 20,
         quiesce_after_ms: Some(1_500),
-        dormant_after_ms: Some(2_500),
+        unload_after_ms: Some(2_500),
         ..settings()
     };
-    let mut dice = Dice(seed);
-    let mut world = World::new(seed, settings);
+    let mut rng = Rng(seed);
+    let mut world = TestCluster::new(seed, settings);
     for number in 1..=NODES {
-        // From half as fast to as fast as the others.
-        world.skew(number, [50, 75, 100][dice.roll(3) as usize]);
+        // Each node's clock runs at 50%, 75% or 100% of the simulated time.
+        world.skew(number, [50, 75, 100][rng.below(3) as usize]);
         world.boot(number);
         world.open(number).await;
     }
@@ -120,10 +121,10 @@ async fn run(seed: u64) -> (usize, u64) {
         })
         .collect();
     while tokio::time::Instant::now() < until {
-        break_things(&world, &mut dice).await;
+        inject_fault(&world, &mut rng).await;
     }
     for writer in writers {
-        writer.await.expect("a writer does not panic");
+        writer.await.expect("the writer task should not panic");
     }
     let acknowledged = acknowledged.lock().clone();
     let report = tokio::spawn({
@@ -142,13 +143,14 @@ async fn run(seed: u64) -> (usize, u64) {
             }
         }
     });
-    // Uses every group, as its owner would do. That wakes quiescent replicas, and those that do not know that their leader died.
+    // Read from every replica, as the application would. This wakes quiescent replicas, including those that have not
+    // noticed their leader's death.
     let lists = wait("all replicas to agree", || {
         let world = world.lock();
         for number in 1..=NODES {
             let group = world.try_group(number)?;
-            // As its owner does from time to time: without it no log is purged, and a replica that can only be helped by a snapshot
-            // waits for one as long as its leader's log is whole.
+            // Flush the state, as the application does periodically. Otherwise no log is purged, and a replica that
+            // needs a snapshot waits forever, because a leader with a complete log sends none.
             world.state(number).flush();
             tokio::spawn(async move { group.read_index(Duration::from_secs(1)).await });
             (1..=NODES).for_each(|dead| world.groups(number).node_is_dead(node(dead)));
@@ -160,26 +162,26 @@ async fn run(seed: u64) -> (usize, u64) {
     .await;
     report.abort();
     let once: BTreeSet<_> = lists[0].iter().collect();
-    assert_eq!(once.len(), lists[0].len(), "applied twice");
-    assert!(!leases.is_finished(), "the watcher saw two leases");
+    assert_eq!(once.len(), lists[0].len(), "a payload was applied twice");
+    assert!(!leases.is_finished(), "the lease watcher saw two leases at the same time");
     leases.abort();
     let trace = world.lock().trace();
     (acknowledged.len(), trace)
 }
 
 #[test]
-fn nothing_acknowledged_is_lost() {
+fn no_acknowledged_write_is_lost_under_random_faults() {
     let seeds = std::env::var("STATOR_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(8);
     let first = std::env::var("STATOR_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
     for seed in first..first + seeds {
         println!("seed {seed}");
         let (acknowledged, _) = simulate(seed, run(seed));
         println!("seed {seed}: {acknowledged} acknowledged");
-        assert!(acknowledged > 50, "hardly anything was written with seed {seed}");
+        assert!(acknowledged > 50, "too few writes were acknowledged with seed {seed}");
     }
 }
 
 #[test]
-fn chaos_is_repeatable() {
+fn fault_injection_run_is_deterministic_for_a_seed() {
     assert_eq!(simulate(3, run(3)), simulate(3, run(3)));
 }

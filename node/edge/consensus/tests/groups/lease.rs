@@ -1,16 +1,16 @@
-//! Leases, and the votes that would break them.
+//! Tests of leader leases and of the voting rules that protect them.
 
-use crate::world::{DEADLINE, World, members, node, payload, replica, settings, simulate, wait};
+use crate::world::{DEADLINE, TestCluster, members, node, payload, replica, settings, simulate, wait};
 use stator_consensus::ConsensusError;
 use std::time::Duration;
 use tokio::time::Instant;
 
 #[test]
-fn a_lease_ends_before_another_can_be_elected() {
-    // Also where the leader's clock has half or twice the speed of the others.
+fn lease_expires_before_a_new_leader_can_be_elected() {
+    // This must also hold when the leader's clock runs at half or twice the speed of the other clocks.
     for (seed, percent) in [(1, 100), (2, 50), (3, 200), (4, 100)] {
         simulate(seed, async move {
-            let mut world = World::new(seed, settings());
+            let mut world = TestCluster::new(seed, settings());
             world.skew(1, percent);
             for number in 1..=3 {
                 world.boot(number);
@@ -20,7 +20,11 @@ fn a_lease_ends_before_another_can_be_elected() {
             world.leader(1..=3).await;
             if world.group(1).lease().is_none() {
                 let leader = world.leader(1..=3).await;
-                world.group(leader).transfer(replica(1), DEADLINE).await.expect("handed over");
+                world
+                    .group(leader)
+                    .transfer(replica(1), DEADLINE)
+                    .await
+                    .expect("the leadership transfer should succeed");
                 world.leader([1]).await;
             }
             world.cut(1);
@@ -32,7 +36,10 @@ fn a_lease_ends_before_another_can_be_elected() {
                 [2, 3].into_iter().find(|number| world.leadership(*number).leads)
             })
             .await;
-            assert!(world.group(1).lease().is_none(), "two leases with a clock of {percent} percent");
+            assert!(
+                world.group(1).lease().is_none(),
+                "the old leader, with its clock at {percent}% speed, still holds a lease after the election"
+            );
             assert!(lease_seen_until < Instant::now());
             world.leader([next]).await;
         });
@@ -42,20 +49,20 @@ fn a_lease_ends_before_another_can_be_elected() {
 #[test]
 fn an_idle_leader_keeps_its_lease() {
     simulate(5, async {
-        let (world, leader) = World::cluster(5, settings(), 3).await;
+        let (world, leader) = TestCluster::cluster(5, settings(), 3).await;
         for _ in 0..500 {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            let lease = world.group(leader).lease().expect("a lease");
+            let lease = world.group(leader).lease().expect("the leader should hold a lease");
             assert!(lease.left <= Duration::from_millis(world.settings.lease_ms));
         }
     });
 }
 
 #[test]
-fn a_transfer_gives_the_lease_up_first_and_for_the_whole_term() {
+fn leadership_transfer_gives_up_the_lease_before_the_new_leader_is_elected() {
     simulate(6, async {
-        let (world, leader) = World::cluster(6, settings(), 3).await;
-        let to = (1..=3).find(|number| *number != leader).expect("another");
+        let (world, leader) = TestCluster::cluster(6, settings(), 3).await;
+        let to = (1..=3).find(|number| *number != leader).expect("the group should have another member");
         let before = world.leadership(leader).term;
         let group = world.group(leader);
         let transfer = tokio::spawn({
@@ -63,43 +70,46 @@ fn a_transfer_gives_the_lease_up_first_and_for_the_whole_term() {
             async move { group.transfer(replica(to), DEADLINE).await }
         });
         wait("the old leader to be without a lease", || group.lease().is_none().then_some(())).await;
-        assert!(!world.leadership(to).leads, "the lease went before the new leader came");
-        transfer.await.expect("no panic").expect("handed over");
+        assert!(!world.leadership(to).leads, "the old lease must end before the new leader is elected");
+        transfer.await.expect("the transfer task should not panic").expect("the leadership transfer should succeed");
         assert_eq!(world.leader([to]).await, to);
         assert!(world.leadership(to).term > before);
-        world.group(to).propose(payload(1)).await.expect("committed");
+        world.group(to).propose(payload(1)).await.expect("the proposal should commit");
     });
 }
 
 #[test]
-fn a_transfer_waits_for_what_was_lent_of_the_lease() {
+fn leadership_transfer_waits_for_granted_cache_leases_to_expire() {
     simulate(11, async {
-        let (world, leader) = World::cluster(11, settings(), 3).await;
-        let to = (1..=3).find(|number| *number != leader).expect("another");
+        let (world, leader) = TestCluster::cluster(11, settings(), 3).await;
+        let to = (1..=3).find(|number| *number != leader).expect("the group should have another member");
         let time = Duration::from_millis(world.settings.lease_ms / 2);
-        let lent = wait("a lease that is long enough", || world.group(leader).lend_lease(time)).await;
-        assert!(lent.left >= time);
-        let lent_at = Instant::now();
-        world.group(leader).transfer(replica(to), DEADLINE).await.expect("handed over");
-        assert!(lent_at.elapsed() >= time, "another led while reads could be answered for this one");
-        assert!(world.group(leader).lend_lease(time).is_none());
+        let lease = wait("a lease that is long enough", || world.group(leader).grant_cache_lease(time)).await;
+        assert!(lease.left >= time);
+        let granted_at = Instant::now();
+        world.group(leader).transfer(replica(to), DEADLINE).await.expect("the leadership transfer should succeed");
+        assert!(
+            granted_at.elapsed() >= time,
+            "a new leader took over while the old leader's cache lease was still valid"
+        );
+        assert!(world.group(leader).grant_cache_lease(time).is_none());
     });
 }
 
 #[test]
-fn a_lease_is_not_lent_beyond_its_end() {
+fn cache_lease_cannot_outlast_the_leader_lease() {
     simulate(12, async {
-        let (world, leader) = World::cluster(12, settings(), 3).await;
+        let (world, leader) = TestCluster::cluster(12, settings(), 3).await;
         let lease = wait("a lease", || world.group(leader).lease()).await;
-        assert!(world.group(leader).lend_lease(lease.left + Duration::from_millis(1)).is_none());
-        assert!(world.group(leader).lend_lease(lease.left / 2).is_some());
+        assert!(world.group(leader).grant_cache_lease(lease.left + Duration::from_millis(1)).is_none());
+        assert!(world.group(leader).grant_cache_lease(lease.left / 2).is_some());
     });
 }
 
 #[test]
-fn a_transfer_to_who_cannot_win_changes_nothing() {
+fn leader_refuses_to_transfer_to_a_non_member_and_keeps_its_lease() {
     simulate(7, async {
-        let (world, leader) = World::cluster(7, settings(), 3).await;
+        let (world, leader) = TestCluster::cluster(7, settings(), 3).await;
         let refused = world.group(leader).transfer(replica(9), DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::Refused(_))), "{refused:?}");
         assert!(world.group(leader).lease().is_some());
@@ -107,15 +117,15 @@ fn a_transfer_to_who_cannot_win_changes_nothing() {
 }
 
 #[test]
-fn nobody_waits_for_a_leader_that_hands_over_in_vain() {
+fn group_elects_a_new_leader_after_a_failed_leadership_transfer() {
     simulate(8, async {
-        let (mut world, leader) = World::cluster(8, settings(), 3).await;
+        let (mut world, leader) = TestCluster::cluster(8, settings(), 3).await;
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-        world.group(leader).propose(payload(1)).await.expect("committed");
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
         world.applied(1..=3, 1).await;
         let group = world.group(leader);
         let transfer = tokio::spawn(async move { group.transfer(replica(others[0]), DEADLINE).await });
-        // It has begun, and whoever could take over forgets it.
+        // Once the transfer has started, restart both followers so that they forget about it.
         wait("the lease to be given up", || world.group(leader).lease().is_none().then_some(())).await;
         for number in (1..=3).filter(|number| *number != leader) {
             world.crash(number);
@@ -132,11 +142,12 @@ fn nobody_waits_for_a_leader_that_hands_over_in_vain() {
 }
 
 #[test]
-fn who_has_just_started_does_not_vote() {
+fn restarted_replica_does_not_vote_while_the_old_leaders_lease_may_be_valid() {
     simulate(8, async {
-        let (mut world, leader) = World::cluster(8, settings(), 3).await;
+        let (mut world, leader) = TestCluster::cluster(8, settings(), 3).await;
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-        // The leader is alive, holds a lease and is cut off from one follower; the other one forgets its promise with its process.
+        // The isolated leader still holds a lease. One follower restarts, and so forgets that it acknowledged this
+        // lease and must not vote yet.
         world.crash(others[0]);
         world.cut(leader);
         world.boot(others[0]);
@@ -148,16 +159,16 @@ fn who_has_just_started_does_not_vote() {
 }
 
 #[test]
-fn a_sole_voter_leads_at_once_after_a_restart_and_holds_a_lease() {
+fn restarted_sole_voter_leads_immediately_and_holds_a_lease() {
     simulate(9, async {
-        let (mut world, _) = World::cluster(9, settings(), 1).await;
-        world.group(1).propose(payload(1)).await.expect("committed");
+        let (mut world, _) = TestCluster::cluster(9, settings(), 1).await;
+        world.group(1).propose(payload(1)).await.expect("the proposal should commit");
         world.crash(1);
-        let began = Instant::now();
+        let start = Instant::now();
         world.boot(1);
         world.open(1).await;
         world.leader([1]).await;
-        assert!(began.elapsed() < world.settings.no_vote(), "took {:?}", began.elapsed());
+        assert!(start.elapsed() < world.settings.no_vote(), "took {:?}", start.elapsed());
         assert_eq!(world.state(1).payloads(), vec![payload(1)]);
         assert_eq!(world.group(1).members().voters, members([1]).into_iter().collect());
         assert_eq!(world.leadership(1).leader, Some((replica(1), node(1))));

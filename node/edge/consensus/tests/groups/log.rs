@@ -1,18 +1,18 @@
-//! A log in memory: what was written, and the prefix of it that is durable. A crash goes back to that.
+//! An in-memory Raft log for tests. It tracks which writes are durable, and a simulated crash discards the rest.
 
-#![allow(dead_code, reason = "the crate's own tests share this file, and use other parts of it")]
+#![allow(dead_code, reason = "the unit tests also include this file and use different parts of it")]
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{DiskError, Done, RaftLog, ReplicaLogState};
+use stator_environment::{DiskError, DoneCallback, RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 #[derive(Clone, Default)]
-struct Contents(BTreeMap<ReplicaId, One>);
+struct Contents(BTreeMap<ReplicaId, ReplicaLog>);
 
 #[derive(Clone, Default)]
-struct One {
+struct ReplicaLog {
     vote: Option<Bytes>,
     purged: Option<(u64, Bytes)>,
     entries: BTreeMap<u64, Bytes>,
@@ -22,11 +22,11 @@ struct One {
 struct Inner {
     volatile: Contents,
     durable: Contents,
-    /// Raised by a crash: what was under way then is never reported.
-    life: u64,
-    /// What the disk says to a sync. `None`: it does it.
+    /// Incremented by each crash, so that syncs in flight during a crash never complete.
+    generation: u64,
+    /// The fault injected into every sync, or `None` if syncs succeed.
     fault: Option<Fault>,
-    /// Changes that reach the log before the power fails.
+    /// Number of further changes that reach the log before a simulated power failure. `None` means no limit.
     changes_left: Option<u32>,
 }
 
@@ -39,40 +39,40 @@ pub enum Fault {
 #[derive(Clone, Default)]
 pub struct MemoryLog(Arc<Mutex<Inner>>);
 
-/// How long an fsync takes.
-const SYNC: Duration = Duration::from_millis(1);
+/// Duration of a simulated fsync.
+const SYNC_DURATION: Duration = Duration::from_millis(1);
 
 impl MemoryLog {
-    /// Loses what is not durable.
+    /// Simulates a crash: discards all writes that are not durable.
     pub fn crash(&self) {
         let mut inner = self.0.lock();
         inner.volatile = inner.durable.clone();
-        inner.life += 1;
+        inner.generation += 1;
         (inner.fault, inner.changes_left) = (None, None);
     }
 
-    /// Until the next crash.
+    /// Makes every sync hang or fail until the next crash.
     pub fn break_syncs(&self, fault: Fault) {
         self.0.lock().fault = Some(fault);
     }
 
-    /// Until the next crash.
+    /// Lets `changes` more changes through, then silently drops all further changes until the next crash.
     pub fn lose_changes_after(&self, changes: u32) {
         self.0.lock().changes_left = Some(changes);
     }
 
     pub fn lose_entry(&self, replica: ReplicaId, index: u64) {
-        self.change(replica, |one| _ = one.entries.remove(&index));
+        self.change(replica, |replica_log| _ = replica_log.entries.remove(&index));
     }
 
-    /// What is in it now.
+    /// Returns an independent copy of the log's current contents.
     pub fn copy(&self) -> MemoryLog {
         let inner = self.0.lock();
         let (volatile, durable) = (inner.volatile.clone(), inner.volatile.clone());
         MemoryLog(Arc::new(Mutex::new(Inner { volatile, durable, ..Inner::default() })))
     }
 
-    /// Loses all that came after `copy`, as if it had never been durable.
+    /// Rolls the log back to `copy`, as if later writes had never become durable.
     pub fn set_back(&self, copy: &MemoryLog) {
         let kept = copy.0.lock().durable.clone();
         let mut inner = self.0.lock();
@@ -84,22 +84,22 @@ impl MemoryLog {
         self.0.lock().volatile.0.get(&replica)?.entries.keys().next().copied()
     }
 
-    /// Makes all that was written until now durable, after a while.
-    fn sync(&self, done: Done) {
-        let (snapshot, life, fault) = {
+    /// Makes all writes so far durable after a simulated fsync delay, then calls `done`.
+    fn sync(&self, done: DoneCallback) {
+        let (snapshot, generation, fault) = {
             let inner = self.0.lock();
-            (inner.volatile.clone(), inner.life, inner.fault)
+            (inner.volatile.clone(), inner.generation, inner.fault)
         };
         let log = self.clone();
         tokio::spawn(async move {
             match fault {
-                None => tokio::time::sleep(SYNC).await,
+                None => tokio::time::sleep(SYNC_DURATION).await,
                 Some(Fault::Hangs) => std::future::pending().await,
                 Some(Fault::Fails) => return done(Err(DiskError::Full { action: "sync" })),
             }
             {
                 let mut inner = log.0.lock();
-                if inner.life != life {
+                if inner.generation != generation {
                     return;
                 }
                 inner.durable = snapshot;
@@ -108,7 +108,7 @@ impl MemoryLog {
         });
     }
 
-    fn change(&self, replica: ReplicaId, change: impl FnOnce(&mut One)) {
+    fn change(&self, replica: ReplicaId, change: impl FnOnce(&mut ReplicaLog)) {
         let mut inner = self.0.lock();
         if inner.changes_left != Some(0) {
             inner.changes_left = inner.changes_left.map(|left| left - 1);
@@ -124,46 +124,46 @@ impl RaftLog for MemoryLog {
 
     fn state(&self, replica: ReplicaId) -> ReplicaLogState {
         let inner = self.0.lock();
-        let Some(one) = inner.volatile.0.get(&replica) else { return ReplicaLogState::default() };
+        let Some(replica_log) = inner.volatile.0.get(&replica) else { return ReplicaLogState::default() };
         ReplicaLogState {
-            vote: one.vote.clone(),
-            purged: one.purged.clone(),
-            last: one.entries.keys().next_back().copied(),
+            vote: replica_log.vote.clone(),
+            purged: replica_log.purged.clone(),
+            last: replica_log.entries.keys().next_back().copied(),
         }
     }
 
-    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: Done) {
-        self.change(replica, |one| {
-            if let (Some((last, _)), Some((first, _))) = (one.entries.last_key_value(), entries.first()) {
+    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
+        self.change(replica, |replica_log| {
+            if let (Some((last, _)), Some((first, _))) = (replica_log.entries.last_key_value(), entries.first()) {
                 assert_eq!(last + 1, *first, "a gap in the log of replica {replica}");
             }
-            one.entries.extend(entries);
+            replica_log.entries.extend(entries);
         });
         self.sync(done);
     }
 
-    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: Done) {
-        self.change(replica, |one| one.vote = Some(vote));
+    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback) {
+        self.change(replica, |replica_log| replica_log.vote = Some(vote));
         self.sync(done);
     }
 
     fn truncate_after(&self, replica: ReplicaId, index: u64) {
-        self.change(replica, |one| _ = one.entries.split_off(&(index + 1)));
+        self.change(replica, |replica_log| _ = replica_log.entries.split_off(&(index + 1)));
     }
 
     fn purge(&self, replica: ReplicaId, index: u64, mark: Bytes) {
-        self.change(replica, |one| {
-            one.entries = one.entries.split_off(&(index + 1));
-            one.purged = Some((index, mark));
+        self.change(replica, |replica_log| {
+            replica_log.entries = replica_log.entries.split_off(&(index + 1));
+            replica_log.purged = Some((index, mark));
         });
     }
 
     fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError> {
         let inner = self.0.lock();
-        let Some(one) = inner.volatile.0.get(&replica) else { return Ok(Vec::new()) };
+        let Some(replica_log) = inner.volatile.0.get(&replica) else { return Ok(Vec::new()) };
         let mut found: Vec<(u64, Bytes)> = Vec::new();
         let mut bytes = 0;
-        for (index, entry) in one.entries.range(start..end) {
+        for (index, entry) in replica_log.entries.range(start..end) {
             bytes += entry.len();
             if *index != start + found.len() as u64 || (bytes > bytes_max && !found.is_empty()) {
                 break;
@@ -173,13 +173,19 @@ impl RaftLog for MemoryLog {
         Ok(found)
     }
 
-    fn remove(&self, replica: ReplicaId, done: Done) {
+    fn remove(&self, replica: ReplicaId, done: DoneCallback) {
         self.0.lock().volatile.0.remove(&replica);
         self.sync(done);
     }
 
     fn size(&self) -> u64 {
         let inner = self.0.lock();
-        inner.volatile.0.values().flat_map(|one| one.entries.values()).map(|entry| entry.len() as u64).sum()
+        inner
+            .volatile
+            .0
+            .values()
+            .flat_map(|replica_log| replica_log.entries.values())
+            .map(|entry| entry.len() as u64)
+            .sum()
     }
 }

@@ -1,9 +1,9 @@
-//! Groups of replicas in one process, on simulated time.
+//! Integration tests that run whole Raft groups in one process on simulated time.
 
 mod chaos;
 mod leading;
 mod lease;
-mod life;
+mod lifecycle;
 mod log;
 mod members;
 mod quiescence;

@@ -1,20 +1,20 @@
-//! Changes of members.
+//! Tests of membership changes in whole groups.
 
-use crate::world::{DEADLINE, World, members, node, payload, replica, settings, simulate};
+use crate::world::{DEADLINE, TestCluster, members, node, payload, replica, settings, simulate};
 use stator_consensus::{ConsensusError, Group, Member};
 use stator_environment::RaftLog;
 use std::time::Duration;
 
-/// In the term that the replica is in.
+/// Changes the group's membership in the replica's current term.
 async fn change(group: &Group, voters: &[Member], learners: &[Member]) -> Result<(), ConsensusError> {
     let term = group.leadership().borrow().term;
     group.change_members(term, voters, learners, DEADLINE).await
 }
 
 #[test]
-fn one_voter_becomes_three_while_it_writes() {
+fn group_grows_from_one_to_three_voters_under_write_load() {
     simulate(1, async {
-        let (mut world, _) = World::cluster(1, settings(), 1).await;
+        let (mut world, _) = TestCluster::cluster(1, settings(), 1).await;
         for number in 2..=3 {
             world.boot(number);
             world.open(number).await;
@@ -22,38 +22,38 @@ fn one_voter_becomes_three_while_it_writes() {
         let group = world.group(1);
         let writer = tokio::spawn(async move {
             for number in 0..500 {
-                group.propose(payload(number)).await.expect("no write fails meanwhile");
+                group.propose(payload(number)).await.expect("no write should fail during the membership change");
             }
         });
-        change(&world.group(1), &members(1..=3), &[]).await.expect("changed");
-        writer.await.expect("no panic");
+        change(&world.group(1), &members(1..=3), &[]).await.expect("the membership change should succeed");
+        writer.await.expect("the writer task should not panic");
         world.applied(1..=3, 500).await;
         let now = world.group(1).members();
         assert_eq!(now.voters, members(1..=3).into_iter().collect());
         assert!(now.learners.is_empty() && !now.changing);
         world.crash(1);
         let next = world.leader([2, 3]).await;
-        world.group(next).propose(payload(500)).await.expect("committed by the two");
+        world.group(next).propose(payload(500)).await.expect("the two remaining voters should commit the entry");
     });
 }
 
 #[test]
-fn a_replica_is_replaced_and_a_learner_only_learns() {
+fn membership_change_replaces_a_voter_and_adds_a_non_voting_learner() {
     simulate(2, async {
-        let (mut world, leader) = World::cluster(2, settings(), 3).await;
+        let (mut world, leader) = TestCluster::cluster(2, settings(), 3).await;
         for number in 4..=5 {
             world.boot(number);
             world.open(number).await;
         }
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let gone = (1..=3).find(|number| *number != leader).expect("a follower");
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let gone = (1..=3).find(|number| *number != leader).expect("the group should have a follower");
         let voters: Vec<u64> = (1..=4).filter(|number| *number != gone).collect();
         let change = |group: stator_consensus::Group| {
             let voters = members(voters.clone());
             async move { change(&group, &voters, &members([5])).await }
         };
-        change(world.group(leader)).await.expect("changed");
-        change(world.group(leader)).await.expect("nothing to do is no error");
+        change(world.group(leader)).await.expect("the membership change should succeed");
+        change(world.group(leader)).await.expect("repeating a membership change should be a no-op");
         let now = world.group(leader).members();
         assert_eq!(now.voters, members(voters.clone()).into_iter().collect());
         assert_eq!(now.learners, members([5]).into_iter().collect());
@@ -62,9 +62,9 @@ fn a_replica_is_replaced_and_a_learner_only_learns() {
 }
 
 #[test]
-fn a_change_that_was_decided_in_another_term_is_not_made() {
+fn membership_change_for_an_earlier_term_is_rejected() {
     simulate(3, async {
-        let (world, leader) = World::cluster(3, settings(), 3).await;
+        let (world, leader) = TestCluster::cluster(3, settings(), 3).await;
         let (group, former) = (world.group(leader), world.leadership(leader).term - 1);
         let late = group.change_members(former, &members([leader]), &[], DEADLINE).await;
         assert!(matches!(late, Err(ConsensusError::NotLeader { .. })), "{late:?}");
@@ -73,9 +73,9 @@ fn a_change_that_was_decided_in_another_term_is_not_made() {
 }
 
 #[test]
-fn a_leader_that_leaves_hands_over_and_a_follower_changes_nothing() {
+fn removed_leader_transfers_leadership_and_a_follower_rejects_membership_changes() {
     simulate(3, async {
-        let (world, leader) = World::cluster(3, settings(), 3).await;
+        let (world, leader) = TestCluster::cluster(3, settings(), 3).await;
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
         let follower = change(&world.group(others[0]), &members(1..=3), &[]).await;
         assert!(matches!(follower, Err(ConsensusError::NotLeader { leader: Some(_) })), "{follower:?}");
@@ -83,8 +83,8 @@ fn a_leader_that_leaves_hands_over_and_a_follower_changes_nothing() {
         let staying = members(others.clone());
         let itself = change(&world.group(leader), &staying, &[]).await;
         let Err(ConsensusError::NotLeader { leader: Some((_, next)) }) = itself else { panic!("{itself:?}") };
-        assert!(others.iter().any(|number| node(*number) == next), "one of those who stay leads");
-        // The one who left may disturb them once more before it knows that it has no vote.
+        assert!(others.iter().any(|number| node(*number) == next), "one of the remaining voters should be the leader");
+        // Retry, because the old leader may disrupt the group once more before it learns that it is no longer a voter.
         let mut changed = None;
         for _ in 0..50 {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -94,17 +94,17 @@ fn a_leader_that_leaves_hands_over_and_a_follower_changes_nothing() {
                 break;
             }
         }
-        let next = changed.expect("a new leader makes the change");
+        let next = changed.expect("a new leader should complete the membership change");
         assert_eq!(world.group(next).members().voters, staying.into_iter().collect());
     });
 }
 
 #[test]
-fn a_group_is_founded_whenever_its_first_candidate_dies() {
+fn bootstrap_succeeds_regardless_of_when_the_first_candidate_crashes() {
     let mut had_only_voted = false;
     for after_ms in 0..30 {
         simulate(after_ms, async {
-            let mut world = World::new(after_ms, settings());
+            let mut world = TestCluster::new(after_ms, settings());
             for number in 1..=3 {
                 world.boot(number);
                 world.open(number).await;
@@ -121,5 +121,5 @@ fn a_group_is_founded_whenever_its_first_candidate_dies() {
             world.leader(2..=3).await;
         });
     }
-    assert!(had_only_voted, "the moment between the votes and the first entry was not met");
+    assert!(had_only_voted, "no run crashed the candidate between the votes and its first entry");
 }

@@ -1,6 +1,6 @@
-//! Groups without work are quiescent.
+//! Tests of quiescence and unloading of idle replicas in whole groups.
 
-use crate::world::{DEADLINE, World, node, payload, replica, settings, simulate, wait};
+use crate::world::{DEADLINE, TestCluster, node, payload, replica, settings, simulate, wait};
 use stator_consensus::{Activity, ConsensusError, ProposeError, Settings};
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ fn quiescing() -> Settings {
     Settings { quiesce_after_ms: Some(2_000), ..settings() }
 }
 
-async fn all_quiescent(world: &World, numbers: impl IntoIterator<Item = u64> + Clone) {
+async fn all_quiescent(world: &TestCluster, numbers: impl IntoIterator<Item = u64> + Clone) {
     wait("all replicas to quiesce", || {
         numbers.clone().into_iter().all(|number| world.group(number).activity() == Activity::Quiescent).then_some(())
     })
@@ -16,10 +16,10 @@ async fn all_quiescent(world: &World, numbers: impl IntoIterator<Item = u64> + C
 }
 
 #[test]
-fn a_quiet_group_sends_nothing_and_wakes_with_its_leader() {
+fn quiescent_group_sends_no_messages_and_wakes_on_a_leader_read() {
     simulate(1, async {
-        let (world, leader) = World::cluster(1, quiescing(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
+        let (world, leader) = TestCluster::cluster(1, quiescing(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
         let term = world.leadership(leader).term;
         all_quiescent(&world, 1..=3).await;
         assert!(world.group(leader).lease().is_none(), "a quiescent group has no lease");
@@ -29,27 +29,27 @@ fn a_quiet_group_sends_nothing_and_wakes_with_its_leader() {
         tokio::time::sleep(Duration::from_secs(600)).await;
         assert_eq!(world.messages(), before);
 
-        world.group(leader).read_index(DEADLINE).await.expect("it wakes");
-        world.group(leader).propose(payload(2)).await.expect("committed at once");
+        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        world.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
         assert!(world.group(leader).lease().is_some());
         world.applied(1..=3, 2).await;
         assert!((1..=3).all(|number| world.group(number).activity() == Activity::Active));
         tokio::time::sleep(Duration::from_millis(1_900)).await;
-        assert_eq!(world.leadership(leader).term, term, "no election");
+        assert_eq!(world.leadership(leader).term, term, "waking the group must not cause an election");
         all_quiescent(&world, 1..=3).await;
     });
 }
 
 #[test]
-fn a_group_in_use_or_with_a_follower_away_stays_active() {
+fn group_with_traffic_or_an_unreachable_follower_stays_active() {
     simulate(2, async {
-        let (world, leader) = World::cluster(2, quiescing(), 3).await;
+        let (world, leader) = TestCluster::cluster(2, quiescing(), 3).await;
         for number in 0..20 {
-            world.group(leader).propose(payload(number)).await.expect("committed");
+            world.group(leader).propose(payload(number)).await.expect("the proposal should commit");
             tokio::time::sleep(Duration::from_millis(500)).await;
             assert_eq!(world.group(leader).activity(), Activity::Active);
         }
-        let away = (1..=3).find(|number| *number != leader).expect("a follower");
+        let away = (1..=3).find(|number| *number != leader).expect("the group should have a follower");
         world.cut(away);
         for _ in 0..50 {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -63,40 +63,46 @@ fn a_group_in_use_or_with_a_follower_away_stays_active() {
 #[test]
 fn a_dead_leader_of_a_quiescent_group_is_replaced() {
     simulate(3, async {
-        let (mut world, leader) = World::cluster(3, quiescing(), 3).await;
+        let (mut world, leader) = TestCluster::cluster(3, quiescing(), 3).await;
         all_quiescent(&world, 1..=3).await;
         world.crash(leader);
         let others: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(others.iter().all(|number| !world.leadership(*number).leads), "nobody has noticed");
+        assert!(
+            others.iter().all(|number| !world.leadership(*number).leads),
+            "quiescent followers should not notice the leader's death on their own"
+        );
         others.iter().for_each(|number| world.groups(*number).node_is_dead(node(leader)));
         let next = world.leader(others).await;
-        world.group(next).propose(payload(1)).await.expect("committed");
+        world.group(next).propose(payload(1)).await.expect("the proposal should commit");
     });
 }
 
-/// The node of the leader answers, so it does not count as dead, but it has no such replica any more.
+/// The leader's node still responds, so it does not count as dead, but it no longer hosts the leader replica.
 #[test]
-fn a_leader_that_vanished_from_a_living_node_is_replaced_when_its_quiescent_group_is_wanted() {
+fn quiescent_leader_replica_missing_from_a_live_node_is_replaced_when_the_group_is_used() {
     simulate(11, async {
-        let (mut world, leader) = World::cluster(11, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let followers = followers_dormant(&world, leader).await;
+        let (mut world, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         world.crash(leader);
         world.boot(leader);
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert!(followers.iter().all(|number| !world.leadership(*number).leads), "nobody has noticed");
-        world.group(followers[0]).seek();
+        assert!(
+            followers.iter().all(|number| !world.leadership(*number).leads),
+            "quiescent followers should not notice the missing leader on their own"
+        );
+        world.group(followers[0]).search_for_leader();
         let next = world.leader(followers).await;
-        world.group(next).propose(payload(2)).await.expect("committed");
+        world.group(next).propose(payload(2)).await.expect("the proposal should commit");
     });
 }
 
 #[test]
-fn a_leader_that_cannot_be_reached_is_replaced_when_its_quiescent_group_is_wanted() {
+fn unreachable_quiescent_leader_is_replaced_when_a_follower_gets_a_read() {
     simulate(13, async {
-        let (mut world, leader) = World::cluster(13, soon_dormant(), 3).await;
-        let followers = followers_dormant(&world, leader).await;
+        let (mut world, leader) = TestCluster::cluster(13, fast_unloading(), 3).await;
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         world.crash(leader);
         let refused = world.group(followers[1]).read_index(DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::NotLeader { .. })), "{refused:?}");
@@ -105,126 +111,137 @@ fn a_leader_that_cannot_be_reached_is_replaced_when_its_quiescent_group_is_wante
 }
 
 #[test]
-fn a_quiescent_leader_stays_quiescent_when_a_follower_is_wanted() {
+fn leader_check_by_a_follower_does_not_wake_a_quiescent_leader() {
     simulate(12, async {
-        let (world, leader) = World::cluster(12, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let followers = followers_dormant(&world, leader).await;
+        let (world, leader) = TestCluster::cluster(12, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         let before = world.messages();
         for _ in 0..1_000 {
-            followers.iter().for_each(|number| world.group(*number).seek());
+            followers.iter().for_each(|number| world.group(*number).search_for_leader());
         }
         tokio::time::sleep(Duration::from_secs(60)).await;
-        assert_eq!(world.messages() - before, 2 * 2, "each asks once, and is answered");
-        assert_eq!(followers_dormant(&world, leader).await, followers);
+        assert_eq!(world.messages() - before, 2 * 2, "each follower should send one request and get one response");
+        assert_eq!(wait_for_unloaded_followers(&world, leader).await, followers);
         assert!(followers.iter().all(|number| world.group(*number).knows_leader()));
     });
 }
 
 #[test]
-fn a_quiescent_sole_voter_keeps_its_lease_and_takes_proposals() {
+fn quiescent_sole_voter_keeps_its_lease_and_accepts_proposals() {
     simulate(4, async {
-        let (world, _) = World::cluster(4, quiescing(), 1).await;
+        let (world, _) = TestCluster::cluster(4, quiescing(), 1).await;
         all_quiescent(&world, [1]).await;
         assert!(world.group(1).lease().is_some());
-        world.group(1).propose(payload(1)).await.expect("committed");
+        world.group(1).propose(payload(1)).await.expect("the proposal should commit");
     });
 }
 
-/// Groups that quiesce soon, and whose followers soon drop their cores.
-fn soon_dormant() -> Settings {
-    Settings { dormant_after_ms: Some(5_000), ..quiescing() }
+/// Returns settings under which groups quiesce, and followers are unloaded, within a few seconds.
+fn fast_unloading() -> Settings {
+    Settings { unload_after_ms: Some(5_000), ..quiescing() }
 }
 
-async fn followers_dormant(world: &World, leader: u64) -> Vec<u64> {
+async fn wait_for_unloaded_followers(world: &TestCluster, leader: u64) -> Vec<u64> {
     let followers: Vec<u64> = (1..=3).filter(|number| *number != leader).collect();
-    wait("dormant followers", || {
-        followers.iter().all(|number| world.group(*number).activity() == Activity::Dormant).then_some(())
+    wait("the followers to be unloaded", || {
+        followers.iter().all(|number| world.group(*number).activity() == Activity::Unloaded).then_some(())
     })
     .await;
-    assert_eq!(world.group(leader).activity(), Activity::Quiescent, "a leader keeps its core");
+    assert_eq!(world.group(leader).activity(), Activity::Quiescent, "a leader must never be unloaded");
     followers
 }
 
 #[test]
-fn a_dormant_follower_wakes_by_an_append() {
+fn append_wakes_an_idle_follower_that_was_unloaded_from_memory() {
     simulate(5, async {
-        let (world, leader) = World::cluster(5, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
+        let (world, leader) = TestCluster::cluster(5, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
         let before = world.leadership(leader);
-        let followers = followers_dormant(&world, leader).await;
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         for number in &followers {
-            let status = world.group(*number).status().expect("it says where it stands");
+            let status = world.group(*number).status().expect("an unloaded replica should report its status");
             assert_eq!((status.leadership.leader, status.applied.map(|at| at.index)), (before.leader, status.last));
             assert!(world.group(*number).knows_leader());
             let refused = world.group(*number).propose(payload(9)).await;
             assert_eq!(refused, Err(ProposeError::NotLeader { leader: before.leader }));
-            assert_eq!(world.group(*number).activity(), Activity::Dormant, "it needs no core to say no");
+            assert_eq!(
+                world.group(*number).activity(),
+                Activity::Unloaded,
+                "rejecting a proposal must not load the replica"
+            );
         }
-        world.group(leader).read_index(DEADLINE).await.expect("it wakes");
-        world.group(leader).propose(payload(2)).await.expect("committed at once");
+        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        world.group(leader).propose(payload(2)).await.expect("the woken group should commit immediately");
         world.applied(1..=3, 2).await;
         assert!(followers.iter().all(|number| world.group(*number).activity() == Activity::Active));
-        assert_eq!(world.leadership(leader), before, "no election");
-        followers_dormant(&world, leader).await;
+        assert_eq!(world.leadership(leader), before, "waking the group must not cause an election");
+        wait_for_unloaded_followers(&world, leader).await;
     });
 }
 
 #[test]
-fn a_transfer_to_a_follower_that_was_dormant_waits_for_an_entry() {
+fn leadership_transfer_to_a_follower_unloaded_from_memory_is_refused_until_the_next_write() {
     simulate(11, async {
-        let (world, leader) = World::cluster(11, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let to = followers_dormant(&world, leader).await[0];
+        let (world, leader) = TestCluster::cluster(11, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let to = wait_for_unloaded_followers(&world, leader).await[0];
         let refused = world.group(leader).transfer(replica(to), DEADLINE).await;
         assert!(matches!(refused, Err(ConsensusError::Refused(_))), "{refused:?}");
-        world.group(leader).read_index(DEADLINE).await.expect("it leads on");
-        world.group(leader).propose(payload(2)).await.expect("committed");
+        world
+            .group(leader)
+            .read_index(DEADLINE)
+            .await
+            .expect("the leader should keep leading after a refused transfer");
+        world.group(leader).propose(payload(2)).await.expect("the proposal should commit");
         world.applied([to], 2).await;
-        world.group(leader).transfer(replica(to), DEADLINE).await.expect("handed over");
+        world.group(leader).transfer(replica(to), DEADLINE).await.expect("the leadership transfer should succeed");
     });
 }
 
 #[test]
-fn dormant_followers_replace_a_dead_leader() {
+fn followers_unloaded_from_memory_elect_a_new_leader_when_theirs_dies() {
     simulate(6, async {
-        let (mut world, leader) = World::cluster(6, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let followers = followers_dormant(&world, leader).await;
+        let (mut world, leader) = TestCluster::cluster(6, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         world.crash(leader);
-        // Only one follower hears that the node is dead. Its vote wakes the other one.
+        // Only one follower is notified that the node is dead. Its vote request wakes the other follower.
         world.groups(followers[0]).node_is_dead(node(leader));
-        let began = tokio::time::Instant::now();
+        let start = tokio::time::Instant::now();
         let next = world.leader(followers.clone()).await;
         assert_eq!(next, followers[0]);
-        assert!(began.elapsed() < Duration::from_secs(1), "took {:?}", began.elapsed());
-        world.group(next).propose(payload(2)).await.expect("committed");
+        assert!(start.elapsed() < Duration::from_secs(1), "took {:?}", start.elapsed());
+        world.group(next).propose(payload(2)).await.expect("the proposal should commit");
         world.applied(followers, 2).await;
     });
 }
 
 #[test]
-fn a_dead_node_that_lives_costs_no_election() {
+fn false_report_of_a_dead_leader_node_causes_no_election() {
     simulate(7, async {
-        let (world, leader) = World::cluster(7, soon_dormant(), 3).await;
+        let (world, leader) = TestCluster::cluster(7, fast_unloading(), 3).await;
         let before = world.leadership(leader);
-        let followers = followers_dormant(&world, leader).await;
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         followers.iter().for_each(|number| world.groups(*number).node_is_dead(node(leader)));
         assert!(followers.iter().all(|number| !world.group(*number).knows_leader()));
-        wait("contact", || followers.iter().all(|number| world.group(*number).knows_leader()).then_some(())).await;
-        assert_eq!(followers_dormant(&world, leader).await, followers);
+        wait("the followers to find their leader", || {
+            followers.iter().all(|number| world.group(*number).knows_leader()).then_some(())
+        })
+        .await;
+        assert_eq!(wait_for_unloaded_followers(&world, leader).await, followers);
         assert_eq!(world.leadership(leader), before);
     });
 }
 
 #[test]
-fn a_replica_that_starts_while_its_group_is_quiescent_stays_so() {
+fn follower_restart_does_not_wake_a_quiescent_group() {
     for is_flushed in [true, false] {
         simulate(8, async move {
-            let (mut world, leader) = World::cluster(8, soon_dormant(), 3).await;
-            world.group(leader).propose(payload(1)).await.expect("committed");
+            let (mut world, leader) = TestCluster::cluster(8, fast_unloading(), 3).await;
+            world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
             let before = world.leadership(leader);
-            let followers = followers_dormant(&world, leader).await;
+            let followers = wait_for_unloaded_followers(&world, leader).await;
             if is_flushed {
                 world.state(followers[0]).flush();
             }
@@ -232,40 +249,40 @@ fn a_replica_that_starts_while_its_group_is_quiescent_stays_so() {
             world.boot(followers[0]);
             world.open(followers[0]).await;
             assert!(!world.group(followers[0]).knows_leader());
-            wait("contact", || world.group(followers[0]).knows_leader().then_some(())).await;
-            // Its log was whole: it applies what it had not flushed, and no group wakes.
+            wait("the follower to find its leader", || world.group(followers[0]).knows_leader().then_some(())).await;
+            // The follower's log was complete, so it reapplies the unflushed entries without waking the other replicas.
             assert_eq!(world.state(followers[0]).payloads(), [payload(1)]);
             assert_eq!(world.group(leader).activity(), Activity::Quiescent);
-            assert_eq!(world.group(followers[1]).activity(), Activity::Dormant);
-            followers_dormant(&world, leader).await;
+            assert_eq!(world.group(followers[1]).activity(), Activity::Unloaded);
+            wait_for_unloaded_followers(&world, leader).await;
             assert_eq!(world.leadership(leader), before);
         });
     }
 }
 
 #[test]
-fn a_replica_that_missed_something_is_brought_up_to_date() {
+fn restarted_follower_with_missing_entries_catches_up_in_a_quiescent_group() {
     simulate(9, async {
-        let (mut world, leader) = World::cluster(9, soon_dormant(), 3).await;
-        world.group(leader).propose(payload(1)).await.expect("committed");
-        let followers = followers_dormant(&world, leader).await;
+        let (mut world, leader) = TestCluster::cluster(9, fast_unloading(), 3).await;
+        world.group(leader).propose(payload(1)).await.expect("the proposal should commit");
+        let followers = wait_for_unloaded_followers(&world, leader).await;
         let kept = world.log(followers[0]).copy();
-        world.group(leader).read_index(DEADLINE).await.expect("it wakes");
-        world.group(leader).propose(payload(2)).await.expect("committed");
+        world.group(leader).read_index(DEADLINE).await.expect("read_index should wake the group");
+        world.group(leader).propose(payload(2)).await.expect("the proposal should commit");
         world.applied(1..=3, 2).await;
-        followers_dormant(&world, leader).await;
-        // This follower was away and never got the entry.
+        wait_for_unloaded_followers(&world, leader).await;
+        // Roll the follower's log back, as if it had been offline and never received the entry.
         world.crash(followers[0]);
         world.log(followers[0]).set_back(&kept);
         world.boot(followers[0]);
         world.open(followers[0]).await;
         world.applied(1..=3, 2).await;
-        followers_dormant(&world, leader).await;
+        wait_for_unloaded_followers(&world, leader).await;
     });
 }
 
 mod many {
-    //! Many groups on three nodes.
+    //! Tests with many Raft groups on three nodes.
 
     use super::*;
     use stator_item::{NodeId, PartitionId, ReplicaId};
@@ -276,42 +293,43 @@ mod many {
         ReplicaId(10_000 + group * 10 + number)
     }
 
-    fn active(world: &World) -> usize {
+    fn active(world: &TestCluster) -> usize {
         let all = (1..=3).flat_map(|number| world.groups(number).groups());
         all.filter(|group| group.activity() == Activity::Active).count()
     }
 
-    async fn open_all(world: &mut World, number: u64) {
+    async fn open_all(world: &mut TestCluster, number: u64) {
         for group in 0..GROUPS {
             world.open_replica(number, PartitionId(group), id(group, number)).await;
         }
     }
 
-    async fn quiescent(world: &World) {
-        wait("all to know their leader and to quiesce", || {
+    async fn quiescent(world: &TestCluster) {
+        wait("all replicas to know their leader and quiesce", || {
             let mut all = (1..=3).flat_map(|number| world.groups(number).groups());
             all.all(|group| group.knows_leader() && group.activity() != Activity::Active).then_some(())
         })
         .await;
     }
 
-    fn leader(world: &World, group: u64) -> Option<stator_consensus::Group> {
+    fn leader(world: &TestCluster, group: u64) -> Option<stator_consensus::Group> {
         let mut all = (1..=3).filter_map(|number| world.groups(number).group(id(group, number)));
         all.find(|one| one.leadership().borrow().leads)
     }
 
     #[test]
-    fn a_restart_of_all_wakes_few_at_a_time_and_who_is_wanted_at_once() {
+    fn full_restart_wakes_groups_gradually_but_a_requested_group_immediately() {
         simulate(10, async {
-            let mut world = World::new(10, Settings { active_for_searches_max: 20, ..quiescing() });
+            let mut world = TestCluster::new(10, Settings { active_for_searches_max: 20, ..quiescing() });
             for number in 1..=3 {
                 world.boot(number);
                 open_all(&mut world, number).await;
             }
             for group in 0..GROUPS {
                 let voters: Vec<_> = (1..=3).map(|number| (id(group, number), NodeId(number))).collect();
-                let first = world.groups(1 + group % 3).group(id(group, 1 + group % 3)).expect("open");
-                first.initialize(&voters, DEADLINE).await.expect("initialized");
+                let first =
+                    world.groups(1 + group % 3).group(id(group, 1 + group % 3)).expect("the replica should be open");
+                first.initialize(&voters, DEADLINE).await.expect("the group should initialize");
             }
             quiescent(&world).await;
             (1..=3).for_each(|number| world.crash(number));
@@ -320,19 +338,19 @@ mod many {
                 open_all(&mut world, number).await;
             }
             assert_eq!(active(&world), 0);
-            // In the queue the last group would have to wait for long.
-            let wanted = GROUPS - 1;
-            world.groups(2).group(id(wanted, 2)).expect("open").seek();
-            let began = tokio::time::Instant::now();
-            wait("the wanted group", || leader(&world, wanted)).await;
-            assert!(began.elapsed() < Duration::from_secs(2), "took {:?}", began.elapsed());
+            // Request the last group, which would otherwise wait a long time in the leader search queue.
+            let needed_group = GROUPS - 1;
+            world.groups(2).group(id(needed_group, 2)).expect("the replica should be open").search_for_leader();
+            let start = tokio::time::Instant::now();
+            wait("a leader in the requested group", || leader(&world, needed_group)).await;
+            assert!(start.elapsed() < Duration::from_secs(2), "took {:?}", start.elapsed());
             let mut most = 0;
             while !(0..GROUPS).all(|group| leader(&world, group).is_some()) {
-                assert!(began.elapsed() < Duration::from_secs(300), "some group is not led");
+                assert!(start.elapsed() < Duration::from_secs(300), "some group still has no leader");
                 most = most.max(active(&world));
                 tokio::time::sleep(Duration::from_millis(250)).await;
             }
-            println!("at most {most} replicas active, all led after {:?}", began.elapsed());
+            println!("at most {most} replicas active, all groups had a leader after {:?}", start.elapsed());
             assert!(most < 450, "{most} replicas were active at once");
             quiescent(&world).await;
         });

@@ -1,6 +1,6 @@
-//! A state machine that keeps the list of payloads applied to it.
+//! A test state machine that stores the list of applied payloads.
 
-#![allow(dead_code, reason = "the crate's own tests share this file, and use other parts of it")]
+#![allow(dead_code, reason = "the unit tests also include this file and use different parts of it")]
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub struct Rows {
     pub applied: Applied,
     pub payloads: Vec<Bytes>,
-    /// An unfinished snapshot: nothing may be read or applied.
-    marked: bool,
+    /// Whether a snapshot installation is incomplete. While it is, nothing may be read or applied.
+    is_installing: bool,
 }
 
 #[derive(Default)]
@@ -25,7 +25,7 @@ struct Inner {
     failing: Option<&'static str>,
 }
 
-/// Clones are the same state.
+/// A test state machine that stores the applied payloads. Clones share the same state.
 #[derive(Clone, Default)]
 pub struct ListState(Arc<Mutex<Inner>>);
 
@@ -56,7 +56,7 @@ impl ListState {
         self.0.lock().has_work = has_work;
     }
 
-    /// The method of this name fails from now on.
+    /// Makes the method named `action` return a disk error from now on.
     pub fn fail(&self, action: &'static str) {
         self.0.lock().failing = Some(action);
     }
@@ -74,10 +74,10 @@ impl StateMachine for ListState {
     fn apply(&self, entries: Vec<Committed>) -> Result<(), DiskError> {
         self.attempt("apply")?;
         let mut inner = self.0.lock();
-        assert!(!inner.now.marked, "applied to a state that is being replaced");
+        assert!(!inner.now.is_installing, "entries were applied during a snapshot installation");
         for entry in entries {
             let next = inner.now.applied.position.map_or(0, |position| position.index + 1);
-            assert_eq!(next, entry.position.index, "entries are applied without gaps");
+            assert_eq!(next, entry.position.index, "entries must be applied without gaps");
             inner.now.applied.position = Some(entry.position);
             if let Some(membership) = entry.membership {
                 inner.now.applied.membership = membership;
@@ -103,7 +103,7 @@ impl StateMachine for ListState {
     fn install(&self) -> Result<Box<dyn SnapshotSink>, DiskError> {
         self.attempt("install")?;
         let mut inner = self.0.lock();
-        inner.now = Rows { marked: true, ..Rows::default() };
+        inner.now = Rows { is_installing: true, ..Rows::default() };
         inner.durable = inner.now.clone();
         Ok(Box::new(Sink { state: self.clone(), payloads: Vec::new() }))
     }
@@ -116,12 +116,12 @@ impl SnapshotSource for Source {
         self.0.applied.clone()
     }
 
-    /// One payload a piece.
+    /// Returns one payload per chunk.
     fn chunk(&self, cursor: Option<Bytes>, _bytes_max: usize) -> Result<(Bytes, Option<Bytes>), DiskError> {
         let at = cursor.map_or(0, |cursor| cursor.len());
-        let piece = self.0.payloads.get(at).cloned().unwrap_or_default();
+        let chunk = self.0.payloads.get(at).cloned().unwrap_or_default();
         let next = (at + 1 < self.0.payloads.len()).then(|| Bytes::from(vec![0; at + 1]));
-        Ok((piece, next))
+        Ok((chunk, next))
     }
 }
 
@@ -131,16 +131,16 @@ struct Sink {
 }
 
 impl SnapshotSink for Sink {
-    fn chunk(&mut self, piece: Bytes) -> Result<(), DiskError> {
+    fn chunk(&mut self, chunk: Bytes) -> Result<(), DiskError> {
         self.state.attempt("chunk")?;
-        self.payloads.extend(Some(piece).filter(|piece| !piece.is_empty()));
+        self.payloads.extend(Some(chunk).filter(|chunk| !chunk.is_empty()));
         Ok(())
     }
 
     fn finish(self: Box<Self>, applied: Applied) -> Result<(), DiskError> {
         self.state.attempt("finish")?;
         let mut inner = self.state.0.lock();
-        inner.now = Rows { applied, payloads: self.payloads, marked: false };
+        inner.now = Rows { applied, payloads: self.payloads, is_installing: false };
         inner.durable = inner.now.clone();
         inner.installs += 1;
         Ok(())

@@ -1,4 +1,4 @@
-//! Nodes, and the network between them.
+//! Test harness with simulated nodes and a simulated network between them.
 
 use super::{log::MemoryLog, state::ListState};
 use bytes::Bytes;
@@ -18,45 +18,45 @@ use tokio::{task::AbortHandle, time::Instant};
 pub const DEADLINE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-struct Wires {
+struct NetworkState {
     handlers: BTreeMap<(NodeId, Service), Arc<dyn Handler>>,
     cut: BTreeSet<NodeId>,
     random: u64,
     trace: DefaultHasher,
     start: Option<Instant>,
     messages: u64,
-    /// Snapshot messages that get through before the rest is lost.
+    /// Number of snapshot messages that are still delivered before all further ones are dropped. `None` means no limit.
     snapshot_messages_left: Option<u64>,
 }
 
-impl Wires {
-    fn draw(&mut self) -> u64 {
+impl NetworkState {
+    fn next_random(&mut self) -> u64 {
         self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.random >> 33
     }
 }
 
-/// Delays are drawn from the world's seed.
+/// The simulated network. Message delays are derived from the test's seed.
 #[derive(Clone, Default)]
-pub struct Wire(Arc<Mutex<Wires>>);
+pub struct Wire(Arc<Mutex<NetworkState>>);
 
 impl Wire {
-    /// One way of a message: its delay, or `None` if it is lost.
+    /// Simulates sending a message in one direction. Returns its delay, or `None` if it is dropped.
     fn hop(&self, a: NodeId, b: NodeId, service: Service, body: &Bytes) -> Option<Duration> {
-        let mut wires = self.0.lock();
-        wires.messages += 1;
-        let delay = Duration::from_micros(200 + wires.draw() % 2_000);
-        let start = *wires.start.get_or_insert_with(Instant::now);
+        let mut network_state = self.0.lock();
+        network_state.messages += 1;
+        let delay = Duration::from_micros(200 + network_state.next_random() % 2_000);
+        let start = *network_state.start.get_or_insert_with(Instant::now);
         let at = start.elapsed();
-        wires.trace.write(format!("{a} {b} {service:?} {at:?}").as_bytes());
-        wires.trace.write(body);
+        network_state.trace.write(format!("{a} {b} {service:?} {at:?}").as_bytes());
+        network_state.trace.write(body);
         if service == Service::Snapshot
-            && let Some(left) = &mut wires.snapshot_messages_left
+            && let Some(left) = &mut network_state.snapshot_messages_left
         {
             *left = left.checked_sub(1)?;
         }
-        let is_cut = a != b && (wires.cut.contains(&a) || wires.cut.contains(&b));
-        (!is_cut).then_some(delay)
+        let is_isolated = a != b && (network_state.cut.contains(&a) || network_state.cut.contains(&b));
+        (!is_isolated).then_some(delay)
     }
 }
 
@@ -82,7 +82,7 @@ impl Network for Port {
             }
             let handler = wire.0.lock().handlers.get(&(to, service)).cloned();
             let Some(handler) = handler else {
-                return Err(NetworkError::Unreachable(to, "nobody listens".to_owned()));
+                return Err(NetworkError::Unreachable(to, "no handler is registered for this service".to_owned()));
             };
             let answer = handler.handle(from, body).await.map_err(|reason| NetworkError::Refused(to, reason))?;
             match wire.hop(to, from, service, &answer) {
@@ -98,10 +98,10 @@ impl Network for Port {
         self.wire.0.lock().handlers.insert((self.node, service), handler);
     }
 
-    fn introduce(&self, _node: NodeId, _address: &str) {}
+    fn register_peer(&self, _node: NodeId, _address: &str) {}
 }
 
-/// Runs `percent` as fast as the world.
+/// A clock that runs at `percent` percent of the speed of simulated time.
 struct SkewedClock {
     start: Instant,
     percent: u32,
@@ -150,24 +150,24 @@ impl Tasks for NodeTasks {
     }
 }
 
-/// What lives on one node.
-struct Machine {
+/// One simulated node: its running groups and tasks, its log and its state machines.
+struct TestNode {
     groups: Option<Arc<Groups>>,
     tasks: Arc<NodeTasks>,
     log: MemoryLog,
     states: BTreeMap<ReplicaId, ListState>,
 }
 
-pub struct World {
+pub struct TestCluster {
     pub settings: Settings,
     wire: Wire,
     start: Instant,
     seed: u64,
-    machines: BTreeMap<NodeId, Machine>,
-    percents: BTreeMap<NodeId, u32>,
+    nodes: BTreeMap<NodeId, TestNode>,
+    clock_percents: BTreeMap<NodeId, u32>,
 }
 
-/// Fast enough for tests, and no group quiesces unless a test wants it.
+/// Returns the default test settings, in which groups never quiesce.
 pub fn settings() -> Settings {
     Settings { quiesce_after_ms: None, ..Settings::default() }
 }
@@ -176,7 +176,7 @@ pub fn node(number: u64) -> NodeId {
     NodeId(number)
 }
 
-/// The replica of the first group on a node.
+/// Returns the ID of the first group's replica on node `number`.
 pub fn replica(number: u64) -> ReplicaId {
     ReplicaId(100 + number)
 }
@@ -189,68 +189,78 @@ pub fn payload(number: u64) -> Bytes {
     Bytes::from(number.to_le_bytes().to_vec())
 }
 
-/// Runs a test on simulated time, all its randomness from one seed.
+/// Runs a test on simulated time, with all randomness derived from `seed`.
 pub fn simulate<T>(seed: u64, test: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true);
     #[cfg(tokio_unstable)]
     builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
-    builder.build().expect("a runtime").block_on(test)
+    builder.build().expect("the tokio runtime should start").block_on(test)
 }
 
-impl World {
-    pub fn new(seed: u64, settings: Settings) -> World {
+impl TestCluster {
+    pub fn new(seed: u64, settings: Settings) -> TestCluster {
         settings.check().expect("valid settings");
         let wire = Wire::default();
         wire.0.lock().random = seed;
-        World { settings, wire, start: Instant::now(), seed, machines: BTreeMap::new(), percents: BTreeMap::new() }
+        TestCluster {
+            settings,
+            wire,
+            start: Instant::now(),
+            seed,
+            nodes: BTreeMap::new(),
+            clock_percents: BTreeMap::new(),
+        }
     }
 
-    /// The speed of a node's clock, before it is booted.
+    /// Sets a node's clock speed in percent. Must be called before the node boots.
     pub fn skew(&mut self, number: u64, percent: u32) {
-        self.percents.insert(node(number), percent);
+        self.clock_percents.insert(node(number), percent);
     }
 
-    /// A node's access to the network.
+    /// Returns the network endpoint of node `number`.
     pub fn port(&self, number: u64) -> Arc<dyn Network> {
         Arc::new(Port { node: node(number), wire: self.wire.clone() })
     }
 
-    /// Starts a node's process; its disk is what it was.
+    /// Starts a node. Its log and state machines keep their contents from any earlier run.
     pub fn boot(&mut self, number: u64) -> Arc<Groups> {
         let id = node(number);
         self.seed += 1;
         let tasks = Arc::new(NodeTasks::default());
         let environment = Environment {
-            clock: Arc::new(SkewedClock { start: self.start, percent: self.percents.get(&id).copied().unwrap_or(100) }),
+            clock: Arc::new(SkewedClock {
+                start: self.start,
+                percent: self.clock_percents.get(&id).copied().unwrap_or(100),
+            }),
             random: Arc::new(SeededRandom(Mutex::new(self.seed * 7_919 + number))),
             tasks: tasks.clone(),
         };
         let network = self.port(number);
-        let machine = self.machines.entry(id).or_insert_with(|| Machine {
+        let test_node = self.nodes.entry(id).or_insert_with(|| TestNode {
             groups: None,
             tasks: tasks.clone(),
             log: MemoryLog::default(),
             states: BTreeMap::new(),
         });
-        let log = Arc::new(machine.log.clone());
+        let log = Arc::new(test_node.log.clone());
         let groups = Groups::new(self.settings.clone(), id, environment, network, log, &mut Registry::default());
-        machine.groups = Some(groups.clone());
-        machine.tasks = tasks;
+        test_node.groups = Some(groups.clone());
+        test_node.tasks = tasks;
         groups
     }
 
-    /// Ends a node's process without a word; what was not durable is lost.
+    /// Crashes a node: aborts its tasks without a clean shutdown and discards all data that is not durable.
     pub fn crash(&mut self, number: u64) {
-        let machine = self.machines.get_mut(&node(number)).expect("a node that was booted");
-        machine.groups = None;
-        for task in machine.tasks.0.lock().drain(..) {
+        let test_node = self.nodes.get_mut(&node(number)).expect("the node should have been booted");
+        test_node.groups = None;
+        for task in test_node.tasks.0.lock().drain(..) {
             task.abort();
         }
-        machine.log.crash();
-        machine.states.values().for_each(ListState::crash);
-        let mut wires = self.wire.0.lock();
-        wires.handlers.retain(|(id, _), _| *id != node(number));
+        test_node.log.crash();
+        test_node.states.values().for_each(ListState::crash);
+        let mut network_state = self.wire.0.lock();
+        network_state.handlers.retain(|(id, _), _| *id != node(number));
     }
 
     pub fn cut(&self, number: u64) {
@@ -258,12 +268,12 @@ impl World {
     }
 
     pub fn heal(&self) {
-        let mut wires = self.wire.0.lock();
-        wires.cut.clear();
-        wires.snapshot_messages_left = None;
+        let mut network_state = self.wire.0.lock();
+        network_state.cut.clear();
+        network_state.snapshot_messages_left = None;
     }
 
-    /// Takes a node back in; snapshots may still be broken.
+    /// Reconnects one isolated node, but keeps any limit on snapshot messages.
     pub fn heal_only(&self, number: u64) {
         self.wire.0.lock().cut.remove(&node(number));
     }
@@ -281,20 +291,23 @@ impl World {
     }
 
     pub fn groups(&self, number: u64) -> Arc<Groups> {
-        self.machines.get(&node(number)).and_then(|machine| machine.groups.clone()).expect("a node that runs")
+        self.nodes
+            .get(&node(number))
+            .and_then(|test_node| test_node.groups.clone())
+            .expect("the node should be running")
     }
 
     pub fn group(&self, number: u64) -> Group {
-        self.groups(number).group(replica(number)).expect("an open replica")
+        self.groups(number).group(replica(number)).expect("the replica should be open")
     }
 
-    /// The group on a node that may be down.
+    /// Returns the first group's replica on node `number`, or `None` if the node is down or the replica is not open.
     pub fn try_group(&self, number: u64) -> Option<Group> {
-        self.machines.get(&node(number))?.groups.as_ref()?.group(replica(number))
+        self.nodes.get(&node(number))?.groups.as_ref()?.group(replica(number))
     }
 
     pub fn log(&self, number: u64) -> MemoryLog {
-        self.machines.get(&node(number)).expect("a node").log.clone()
+        self.nodes.get(&node(number)).expect("the node should exist").log.clone()
     }
 
     pub fn state(&self, number: u64) -> ListState {
@@ -302,7 +315,10 @@ impl World {
     }
 
     fn state_of(&self, number: u64, replica: ReplicaId) -> ListState {
-        self.machines.get(&node(number)).and_then(|machine| machine.states.get(&replica).cloned()).expect("a state")
+        self.nodes
+            .get(&node(number))
+            .and_then(|test_node| test_node.states.get(&replica).cloned())
+            .expect("the replica should have a state machine")
     }
 
     pub async fn open(&mut self, number: u64) -> Group {
@@ -310,10 +326,10 @@ impl World {
     }
 
     pub async fn open_replica(&mut self, number: u64, partition: PartitionId, id: ReplicaId) -> Group {
-        self.opening_of(number, partition, id).await.expect("an open replica")
+        self.opening_of(number, partition, id).await.expect("the replica should open")
     }
 
-    /// Opens the first group's replica without holding the world meanwhile.
+    /// Returns a future that opens the first group's replica on node `number`. The future does not borrow the harness.
     pub fn opening(&mut self, number: u64) -> impl Future<Output = Result<Group, ConsensusError>> + use<> {
         self.opening_of(number, PartitionId(1), replica(number))
     }
@@ -324,15 +340,15 @@ impl World {
         partition: PartitionId,
         id: ReplicaId,
     ) -> impl Future<Output = Result<Group, ConsensusError>> + use<> {
-        let machine = self.machines.get_mut(&node(number)).expect("a node that was booted");
-        let state = machine.states.entry(id).or_default().clone();
-        let groups = machine.groups.clone().expect("a node that runs");
+        let test_node = self.nodes.get_mut(&node(number)).expect("the node should have been booted");
+        let state = test_node.states.entry(id).or_default().clone();
+        let groups = test_node.groups.clone().expect("the node should be running");
         async move { groups.open(partition, id, Arc::new(state)).await }
     }
 
-    /// Nodes 1 to `count` with one group over all of them, and its leader.
-    pub async fn cluster(seed: u64, settings: Settings, count: u64) -> (World, u64) {
-        let mut world = World::new(seed, settings);
+    /// Starts nodes 1 to `count` with one group across all of them. Returns the harness and the leader's node number.
+    pub async fn cluster(seed: u64, settings: Settings, count: u64) -> (TestCluster, u64) {
+        let mut world = TestCluster::new(seed, settings);
         for number in 1..=count {
             world.boot(number);
             world.open(number).await;
@@ -346,12 +362,12 @@ impl World {
         let voters = members(numbers.clone());
         let all = numbers.into_iter().map(|number| {
             let (group, voters) = (self.group(number), voters.clone());
-            async move { group.initialize(&voters, DEADLINE).await.expect("an initialized group") }
+            async move { group.initialize(&voters, DEADLINE).await.expect("the group should initialize") }
         });
         futures::future::join_all(all).await;
     }
 
-    /// Waits until one of these nodes leads with a lease.
+    /// Waits until one of these nodes is the leader and holds a lease. Returns its node number.
     pub async fn leader(&self, numbers: impl IntoIterator<Item = u64> + Clone) -> u64 {
         wait("a leader with a lease", || {
             numbers.clone().into_iter().find(|number| self.group(*number).lease().is_some())
@@ -359,7 +375,7 @@ impl World {
         .await
     }
 
-    /// Waits until these nodes have applied the same payloads, so many.
+    /// Waits until these nodes have all applied the same `count` payloads, and returns the payloads.
     pub async fn applied(&self, numbers: impl IntoIterator<Item = u64> + Clone, count: usize) -> Vec<Bytes> {
         wait("all replicas to apply", || {
             let mut lists = numbers.clone().into_iter().map(|number| self.state(number).payloads());
@@ -374,13 +390,13 @@ impl World {
     }
 }
 
-/// Looks every few milliseconds of simulated time.
-pub async fn wait<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Calls `poll` every 5 ms of simulated time until it returns a value. Panics after 100 seconds.
+pub async fn wait<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     for _ in 0..20_000 {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    panic!("waited in vain for {what}")
+    panic!("timed out waiting for {description}")
 }

@@ -1,10 +1,11 @@
-//! The sandbox's entry as a program of its own, for tests and measurements of this crate. `stator` has the same entry.
+//! A standalone sandbox helper for this crate's tests and benchmarks. The `stator` binary contains the same entry
+//! point.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     stator_functions::sandbox::entry().unwrap_or_else(|| {
-        eprintln!("usage: the server calls this program with `sandbox-exec`");
+        eprintln!("do not run this sandbox helper directly: the server starts it with the argument `sandbox-exec`");
         ExitCode::from(2)
     })
 }

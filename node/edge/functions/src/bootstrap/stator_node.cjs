@@ -9,7 +9,7 @@ const util = require('util');
 const API = process.env.AWS_LAMBDA_RUNTIME_API;
 const ROOT = process.env.LAMBDA_TASK_ROOT;
 const [host, port] = [API.slice(0, API.lastIndexOf(':')), API.slice(API.lastIndexOf(':') + 1)];
-// One connection that stays open. While it idles, it does not keep the event loop busy.
+// A single keep-alive connection. While idle, it does not keep the event loop alive.
 const agent = new http.Agent({ keepAlive: true, maxSockets: 1 });
 
 let requestId;
@@ -17,11 +17,16 @@ let requestId;
 function request(method, where, body = '', headers = {}) {
   return new Promise((resolve, reject) => {
     const length = Buffer.byteLength(body);
-    const options = { agent, host, port, method, path: `/2018-06-01/runtime/${where}`, headers: { ...headers, 'Content-Length': length } };
+    const options = {
+      agent, host, port, method,
+      path: `/2018-06-01/runtime/${where}`,
+      headers: { ...headers, 'Content-Length': length },
+    };
     const sent = http.request(options, (response) => {
       const chunks = [];
       response.on('data', (chunk) => chunks.push(chunk));
-      response.on('end', () => resolve({ status: response.statusCode, headers: response.headers, body: Buffer.concat(chunks).toString() }));
+      response.on('end', () =>
+        resolve({ status: response.statusCode, headers: response.headers, body: Buffer.concat(chunks).toString() }));
       response.on('error', reject);
     });
     sent.on('socket', (socket) => socket.setNoDelay(true));
@@ -37,7 +42,7 @@ function postError(where, error) {
   });
 }
 
-// Lines are written at once: nothing may be lost if the process ends, and nothing may come after the answer.
+// Write synchronously, so that no output is lost on exit or arrives after the response.
 function write(text) {
   let rest = Buffer.from(text);
   while (rest.length > 0) {
@@ -81,7 +86,8 @@ function log(what, error) {
 function find(module) {
   const base = path.resolve(ROOT, module);
   if (base !== ROOT && !base.startsWith(ROOT + path.sep)) return undefined;
-  return ['', '.js', '.mjs', '.cjs'].map((ending) => base + ending).find((file) => fs.existsSync(file) && fs.statSync(file).isFile());
+  return ['', '.js', '.mjs', '.cjs'].map((ending) => base + ending)
+    .find((file) => fs.existsSync(file) && fs.statSync(file).isFile());
 }
 
 async function load(handler) {
@@ -90,17 +96,21 @@ async function load(handler) {
   if (!match || handler.includes('..')) throw new Fault('Runtime.MalformedHandlerName', 'Bad handler');
   const file = find(path.join(folder, match[1]));
   if (!file) {
-    throw new Fault('Runtime.ImportModuleError', `Error: Cannot find module '${match[1]}'\nRequire stack:\n- ${__filename}`);
+    throw new Fault('Runtime.ImportModuleError',
+      `Error: Cannot find module '${match[1]}'\nRequire stack:\n- ${__filename}`);
   }
   let module;
   try {
     module = await imported(file);
   } catch (error) {
     if (error instanceof SyntaxError) throw new Fault('Runtime.UserCodeSyntaxError', String(error));
-    if (error && /^(ERR_)?MODULE_NOT_FOUND$/.test(error.code)) throw new Fault('Runtime.ImportModuleError', String(error));
+    if (error && /^(ERR_)?MODULE_NOT_FOUND$/.test(error.code)) {
+      throw new Fault('Runtime.ImportModuleError', String(error));
+    }
     throw error;
   }
-  const found = match[2].split('.').reduce((inner, name) => (inner === undefined || inner === null ? undefined : inner[name]), module);
+  const found = match[2].split('.')
+    .reduce((inner, name) => (inner === undefined || inner === null ? undefined : inner[name]), module);
   if (found === undefined) throw new Fault('Runtime.HandlerNotFound', `${handler} is undefined or not exported`);
   if (typeof found !== 'function') throw new Fault('Runtime.HandlerNotFound', `${handler} is not a function`);
   return found;
@@ -111,7 +121,7 @@ async function imported(file) {
     try {
       return require(file);
     } catch (error) {
-      // A file of a package with "type": "module", or a module that awaits at its top.
+      // Fall back to import() for a file in a "type": "module" package, or a module with top-level await.
       if (!error || !/^ERR_REQUIRE_(ESM|ASYNC_MODULE)$/.test(error.code)) throw error;
     }
   }
@@ -137,7 +147,8 @@ function contextOf(headers) {
   };
 }
 
-// Calls the handler. Without a promise its answer is what it gives to its callback, or null once nothing is left to do.
+// Calls the handler. If it returns no promise, the result is the value passed to its callback, or null once the event
+// loop is empty.
 function call(handler, event, context) {
   return new Promise((resolve, reject) => {
     const settle = (act) => {
@@ -183,11 +194,13 @@ async function work(handler) {
     await postError(`invocation/${requestId}/error`, object);
     return;
   }
-  const { status } = await request('POST', `invocation/${requestId}/response`, answer, { 'Content-Type': 'application/json' });
+  const { status } = await request('POST', `invocation/${requestId}/response`, answer, {
+    'Content-Type': 'application/json',
+  });
   if (status === 413) console.error(`The response of ${Buffer.byteLength(answer)} bytes is too large`);
 }
 
-// What nobody caught ends the process; the event that was being worked on is told why.
+// Reports an uncaught error as the result of the current invocation, then exits.
 async function crash(what, error) {
   const object = errorOf(error);
   log(what, object);
@@ -202,7 +215,8 @@ async function main() {
   patchConsole();
   process.on('uncaughtException', (error) => crash('Uncaught Exception ', error));
   process.on('unhandledRejection', (reason) => {
-    const fault = new Fault('Runtime.UnhandledPromiseRejection', reason && reason.message ? `${reason.name}: ${reason.message}` : String(reason));
+    const fault = new Fault('Runtime.UnhandledPromiseRejection',
+      reason && reason.message ? `${reason.name}: ${reason.message}` : String(reason));
     fault.stack = (reason && reason.stack) || fault.stack;
     crash('Unhandled Promise Rejection ', fault);
   });

@@ -1,7 +1,7 @@
-"""Runs Python handlers over Lambda's Runtime API where AWS's own client (awslambdaric) is not installed.
+"""Runs Python handlers over Lambda's Runtime API when AWS's own client (awslambdaric) is not installed.
 
-The standard library's HTTP client would cost more at the start than the rest of this file; the one server that is ever spoken
-to is Stator, so a socket and a few lines do.
+It uses a plain socket, because importing the standard HTTP client would take longer than the rest of the startup, and
+the server is always Stator.
 """
 
 import importlib
@@ -18,7 +18,7 @@ API = os.environ["AWS_LAMBDA_RUNTIME_API"]
 
 
 class Api:
-    """One connection that stays open."""
+    """A Runtime API client with a single keep-alive connection."""
 
     def __init__(self):
         host, _, port = API.rpartition(":")
@@ -48,7 +48,7 @@ class Identity:
 
 
 class Context:
-    """What a handler is given as its second argument."""
+    """The Lambda context object, passed to a handler as its second argument."""
 
     def __init__(self, headers):
         self.aws_request_id = headers["lambda-runtime-aws-request-id"]
@@ -73,14 +73,18 @@ def client_context(text):
     if not text:
         return None
     given = json.loads(text)
-    client = types.SimpleNamespace(**{name: None for name in
-        ("installation_id", "app_title", "app_version_name", "app_version_code", "app_package_name")})
+    client = types.SimpleNamespace(
+        **{
+            name: None
+            for name in ("installation_id", "app_title", "app_version_name", "app_version_code", "app_package_name")
+        }
+    )
     client.__dict__.update(given.get("client") or {})
     return types.SimpleNamespace(client=client, custom=given.get("custom"), env=given.get("env"))
 
 
 class Fault(Exception):
-    """An error of the function that is none of its exceptions."""
+    """An error detected by the runtime, as opposed to an exception raised by the handler."""
 
     def __init__(self, kind, message, trace=()):
         super().__init__(message)
@@ -103,7 +107,9 @@ request_id = ""
 
 def set_up_logging():
     handler = logging.StreamHandler(sys.stdout)
-    handler.setFormatter(Formatter("[%(levelname)s]\t%(asctime)s\t%(aws_request_id)s\t%(message)s", "%Y-%m-%dT%H:%M:%S"))
+    handler.setFormatter(
+        Formatter("[%(levelname)s]\t%(asctime)s\t%(aws_request_id)s\t%(message)s", "%Y-%m-%dT%H:%M:%S")
+    )
     handler.addFilter(WithRequestId())
     logging.getLogger().addHandler(handler)
 
@@ -113,36 +119,41 @@ def encode(value):
 
 
 def load(handler):
-    """The function that is named module.function, where the module may be a path."""
+    """Imports and returns the handler `module.function`. The module may be a path."""
     module_name, dot, function_name = handler.rpartition(".")
     if not dot or not module_name:
-        raise Fault("Runtime.MalformedHandlerName",
-                    f"Bad handler '{handler}': not enough values to unpack (expected 2, got 1)")
+        raise Fault(
+            "Runtime.MalformedHandlerName", f"Bad handler '{handler}': not enough values to unpack (expected 2, got 1)"
+        )
     try:
         module = importlib.import_module(module_name.replace("/", "."))
     except ImportError as error:
         raise Fault("Runtime.ImportModuleError", f"Unable to import module '{module_name}': {error}") from error
     except SyntaxError as error:
-        trace = [f"  File \"{error.filename}\" Line {error.lineno}\n    {error.text or ''}"]
+        trace = [f'  File "{error.filename}" Line {error.lineno}\n    {error.text or ""}']
         raise Fault("Runtime.UserCodeSyntaxError", f"Syntax error in module '{module_name}': {error}", trace) from error
     try:
         return getattr(module, function_name)
     except AttributeError:
-        raise Fault("Runtime.HandlerNotFound",
-                    f"Handler '{function_name}' missing on module '{module_name}'") from None
+        raise Fault("Runtime.HandlerNotFound", f"Handler '{function_name}' missing on module '{module_name}'") from None
 
 
 def error_of(error):
-    """The error object for an exception, and what the log says of it."""
+    """Returns the error object and the log text for an exception."""
     if isinstance(error, Fault):
         object = dict(error.error, requestId=request_id)
         return object, f"[ERROR] {object['errorType']}: {object['errorMessage']}"
     frames = traceback.extract_tb(error.__traceback__)
-    # The frames of this file say nothing about the function.
+    # Omit this file's frames, which are irrelevant to the function's author.
     while frames and frames[0].filename == __file__:
         frames = frames[1:]
     trace = traceback.format_list(frames)
-    object = {"errorMessage": str(error), "errorType": type(error).__name__, "requestId": request_id, "stackTrace": trace}
+    object = {
+        "errorMessage": str(error),
+        "errorType": type(error).__name__,
+        "requestId": request_id,
+        "stackTrace": trace,
+    }
     log = [f"[ERROR] {object['errorType']}: {object['errorMessage']}"]
     if trace:
         log.append("Traceback (most recent call last):")
@@ -173,8 +184,9 @@ def work(api, handler):
         api.post_error(f"invocation/{request_id}/error", object)
         return
     sys.stdout.flush()
-    status, _, _ = api.request("POST", f"invocation/{request_id}/response", answer,
-                               [("Content-Type", "application/json")])
+    status, _, _ = api.request(
+        "POST", f"invocation/{request_id}/response", answer, [("Content-Type", "application/json")]
+    )
     if status == 413:
         print(f"[ERROR] The response of {len(answer)} bytes is too large", flush=True)
 

@@ -1,7 +1,7 @@
-//! Control groups: memory, processes and processor time of a function as a whole, where the machine lets us divide them.
+//! Uses control groups (cgroups) to limit the total memory, process count and CPU time of a function instance.
 //!
-//! Version 2 where its controllers are delegated to the server, version 1 where its folders are writable, else none: then
-//! limits of single processes have to do ([`super::limits`]).
+//! Prefers cgroup v2 if its controllers are delegated to the server, then cgroup v1 if its folders are writable.
+//! Without either, only per-process limits apply ([`super::limits`]).
 
 use std::{
     fs, io,
@@ -9,15 +9,15 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// Memory of the helper's own two processes, which are in the group, too.
+/// Extra memory allowed for the sandbox helper's two processes, which share the function's cgroup.
 const HELPER_BYTES: u64 = 16 << 20;
-/// Memory for which Lambda gives one processor.
+/// The memory size in MB at which Lambda grants a function one full CPU.
 const MB_PER_PROCESSOR: u64 = 1769;
 const PERIOD_US: u64 = 100_000;
-/// Of the folder of all groups of a server; its process id and a number follow.
+/// Name prefix of the cgroup that contains all of a server's instance cgroups. The process id and a counter follow it.
 const PREFIX: &str = "stator-functions-";
 
-/// Where groups can be made.
+/// The available cgroup version, and the folders in which instance cgroups are created.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Cgroups {
     V2 { folder: PathBuf },
@@ -25,20 +25,20 @@ pub(crate) enum Cgroups {
     None,
 }
 
-/// What an instance may use.
+/// The resource limits of one function instance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Share {
+pub(crate) struct InstanceLimits {
     pub memory_mb: u32,
     pub scratch_mb: u32,
     pub processes: u64,
 }
 
 impl Cgroups {
-    /// Finds out what this machine allows, and removes what a server that is gone has left.
-    pub fn find(configured: Option<&Path>) -> Cgroups {
+    /// Detects which cgroup version is usable, and removes cgroups left by servers that have exited.
+    pub fn detect(configured: Option<&Path>) -> Cgroups {
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        // A process may have several runners, in tests.
+        // The counter keeps names unique, because tests create several runners in one process.
         static RUNNERS: AtomicU32 = AtomicU32::new(0);
         let name = format!("{PREFIX}{}-{}", std::process::id(), RUNNERS.fetch_add(1, Ordering::Relaxed));
         if let Some(parent) = configured.map(Path::to_path_buf).or_else(|| v2_parent(&own, &mounts))
@@ -47,19 +47,19 @@ impl Cgroups {
             return Cgroups::V2 { folder };
         }
         let folder =
-            |controller| v1_folder(&own, &mounts, controller).and_then(|parent| make_group(&parent, &name).ok());
+            |controller| v1_folder(&own, &mounts, controller).and_then(|parent| create_cgroup(&parent, &name).ok());
         match folder("memory") {
             Some(memory) => Cgroups::V1 { memory, others: ["pids", "cpu"].into_iter().filter_map(folder).collect() },
             None => Cgroups::None,
         }
     }
 
-    /// Makes a group for one instance.
-    pub fn make(&self, name: &str, share: Share) -> io::Result<Option<Group>> {
-        let hard = (u64::from(share.memory_mb) + u64::from(share.scratch_mb)) * (1 << 20) + HELPER_BYTES;
-        let quota = (u64::from(share.memory_mb) * PERIOD_US / MB_PER_PROCESSOR).max(PERIOD_US);
-        // The helper's two processes count, too.
-        let processes = share.processes + 2;
+    /// Creates the cgroup for one instance. Returns `None` if cgroups are unavailable.
+    pub fn create_group(&self, name: &str, limits: InstanceLimits) -> io::Result<Option<Group>> {
+        let hard = (u64::from(limits.memory_mb) + u64::from(limits.scratch_mb)) * (1 << 20) + HELPER_BYTES;
+        let quota = (u64::from(limits.memory_mb) * PERIOD_US / MB_PER_PROCESSOR).max(PERIOD_US);
+        // The helper's two processes also count against the limit.
+        let processes = limits.processes + 2;
         let folders = match self {
             Cgroups::None => return Ok(None),
             Cgroups::V2 { folder } => vec![folder.join(name)],
@@ -74,7 +74,8 @@ impl Cgroups {
         let memory = &group.folders[0];
         if group.version2 {
             fs::write(memory.join("memory.max"), hard.to_string())?;
-            // Swapping would only make a function that needs too much slow, and others with it. Not every kernel has the file.
+            // Disable swap, which would only slow down an oversized function and other processes. Not every kernel has
+            // this file.
             let _ = fs::write(memory.join("memory.swap.max"), "0");
             fs::write(memory.join("pids.max"), processes.to_string())?;
             let _ = fs::write(memory.join("cpu.max"), format!("{quota} {PERIOD_US}"));
@@ -93,7 +94,7 @@ impl Cgroups {
         Ok(Some(group))
     }
 
-    /// Removes the folder of all groups; for the end of the server.
+    /// Removes the parent cgroup of all instances. Called when the server shuts down.
     pub fn remove(&self) {
         match self {
             Cgroups::None => {}
@@ -107,39 +108,39 @@ impl Cgroups {
     }
 }
 
-/// The group of one instance.
+/// The cgroup of one function instance.
 pub(crate) struct Group {
-    /// That of memory first.
+    /// The cgroup's folders. The memory controller's folder comes first.
     folders: Vec<PathBuf>,
     version2: bool,
 }
 
 impl Group {
-    /// Puts a process in, with all that it will start.
+    /// Moves a process into the cgroup. Its future children join the cgroup too.
     pub fn add(&self, pid: u32) -> io::Result<()> {
         self.folders.iter().try_for_each(|folder| fs::write(folder.join("cgroup.procs"), pid.to_string()))
     }
 
-    /// Memory of the processes, without what lies in `/tmp` and in the cache of files.
+    /// Returns the memory used by the cgroup's processes in bytes, excluding files in `/tmp` and the page cache.
     pub fn process_bytes(&self) -> Option<u64> {
         let text = fs::read_to_string(self.folders[0].join("memory.stat")).ok()?;
         let name = if self.version2 { "anon " } else { "rss " };
         text.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok()
     }
 
-    /// True if the kernel has ended one of the processes for want of memory.
+    /// Returns whether the kernel's out-of-memory killer has killed a process in this cgroup.
     pub fn out_of_memory(&self) -> bool {
         let file = if self.version2 { "memory.events" } else { "memory.oom_control" };
         let text = fs::read_to_string(self.folders[0].join(file)).unwrap_or_default();
         text.lines().find_map(|line| line.strip_prefix("oom_kill ")).is_some_and(|count| count.trim() != "0")
     }
 
-    /// Ends every process of the group, and removes it once they are gone; `false`: not yet.
+    /// Kills all processes in the cgroup and tries to remove it. Returns `false` if the cgroup still exists.
     pub fn remove(&self) -> bool {
         let mut gone = true;
         for folder in &self.folders {
-            // To die takes processor time, too: many processes would take long with the share of one function. Not every folder has
-            // the file.
+            // Lift the CPU quota first, because exiting takes CPU time and many throttled processes would exit slowly.
+            // Not every folder has the quota file.
             let (quota, none) = if self.version2 { ("cpu.max", "max") } else { ("cpu.cfs_quota_us", "-1") };
             let _ = fs::write(folder.join(quota), none);
             if self.version2 {
@@ -165,22 +166,22 @@ fn kill_all(folder: &Path) {
     }
 }
 
-/// The server's own group of version 2, if there is one below the root: the root's is not ours to divide.
+/// Returns the folder of the server's own cgroup v2, if that hierarchy is mounted.
 fn v2_parent(own: &str, mounts: &str) -> Option<PathBuf> {
     let path = own.lines().find_map(|line| line.strip_prefix("0::"))?;
     let mount = mount_point(mounts, |kind, _| kind == "cgroup2")?;
     Some(mount.join(path.trim_start_matches('/')))
 }
 
-/// Makes the server's folder with its controllers. A group may hold processes or divide controllers, not both; so the server
-/// moves into a group of its own beside those of the functions. Where it does not live alone in its group, that fails, and
-/// nothing is changed.
+/// Creates the parent cgroup for instances and enables its controllers. A v2 cgroup cannot both contain processes and
+/// delegate controllers, so the server moves itself into a sibling cgroup if necessary. If other processes share the
+/// server's cgroup, this fails without changing anything.
 fn prepare_v2(parent: &Path, name: &str) -> io::Result<PathBuf> {
     const CONTROLLERS: [&str; 3] = ["memory", "pids", "cpu"];
     let offered = fs::read_to_string(parent.join("cgroup.controllers"))?;
     let offers = |controller: &str| offered.split_whitespace().any(|offer| offer == controller);
     if !offers("memory") || !offers("pids") {
-        return Err(io::Error::other("the controllers are not delegated"));
+        return Err(io::Error::other("the memory and pids cgroup controllers are not delegated to the server"));
     }
     let wanted: Vec<String> =
         CONTROLLERS.into_iter().filter(|controller| offers(controller)).map(|name| format!("+{name}")).collect();
@@ -189,18 +190,18 @@ fn prepare_v2(parent: &Path, name: &str) -> io::Result<PathBuf> {
         let processes = fs::read_to_string(parent.join("cgroup.procs"))?;
         let own = std::process::id().to_string();
         if processes.lines().any(|pid| pid != own) {
-            return Err(io::Error::other("other processes share the server's group"));
+            return Err(io::Error::other("other processes share the server's cgroup"));
         }
-        let server = make_group(parent, "stator-server")?;
+        let server = create_cgroup(parent, "stator-server")?;
         fs::write(server.join("cgroup.procs"), own)?;
         enable(parent)?;
     }
-    let folder = make_group(parent, name)?;
+    let folder = create_cgroup(parent, name)?;
     enable(&folder)?;
     Ok(folder)
 }
 
-/// The server's own group of a controller of version 1.
+/// Returns the folder of the server's own cgroup for a cgroup v1 controller.
 fn v1_folder(own: &str, mounts: &str, controller: &str) -> Option<PathBuf> {
     let path = own.lines().find_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
@@ -212,24 +213,24 @@ fn v1_folder(own: &str, mounts: &str, controller: &str) -> Option<PathBuf> {
     Some(mount.join(path.trim_start_matches('/')))
 }
 
-/// Where the first file system that fits is mounted: `fits` sees its kind and the options of the file system.
-fn mount_point(mounts: &str, fits: impl Fn(&str, &str) -> bool) -> Option<PathBuf> {
+/// Returns the mount point of the first file system whose type and options satisfy `predicate`.
+fn mount_point(mounts: &str, predicate: impl Fn(&str, &str) -> bool) -> Option<PathBuf> {
     mounts.lines().find_map(|line| {
-        let (place, kind) = line.split_once(" - ")?;
+        let (mount_fields, kind) = line.split_once(" - ")?;
         let mut kind = kind.split(' ');
         let (kind, options) = (kind.next()?, kind.nth(1)?);
-        fits(kind, options).then(|| place.split(' ').nth(4).map(PathBuf::from)).flatten()
+        predicate(kind, options).then(|| mount_fields.split(' ').nth(4).map(PathBuf::from)).flatten()
     })
 }
 
-/// Makes a group, and removes those that servers which are gone have left beside it.
-fn make_group(parent: &Path, name: &str) -> io::Result<PathBuf> {
+/// Creates a cgroup, and removes sibling cgroups left by servers that have exited.
+fn create_cgroup(parent: &Path, name: &str) -> io::Result<PathBuf> {
     for entry in fs::read_dir(parent)?.flatten() {
         let file_name = entry.file_name();
         let server = file_name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split('-').next());
-        let is_left = server.is_some_and(|pid| !Path::new("/proc").join(pid).exists());
-        // One of this very name is of an earlier process with the same id.
-        if is_left || file_name.to_str() == Some(name) {
+        let is_stale = server.is_some_and(|pid| !Path::new("/proc").join(pid).exists());
+        // A cgroup with exactly this name was left by an earlier process that had the same process id.
+        if is_stale || file_name.to_str() == Some(name) {
             for group in fs::read_dir(entry.path())?.flatten().filter(|group| group.path().is_dir()) {
                 kill_all(&group.path());
                 let _ = fs::remove_dir(group.path());
@@ -254,7 +255,7 @@ mod tests {
         32 25 0:28 / /sys/fs/cgroup/unified rw,relatime - cgroup2 cgroup2 rw\n";
 
     #[test]
-    fn folders_of_both_versions_are_found() {
+    fn own_cgroup_folder_is_found_for_v1_and_v2() {
         let own = "5:memory:/system/stator\n4:cpu,cpuacct:/\n0::/user.slice/stator.service\n";
         assert_eq!(v1_folder(own, MOUNTS, "memory"), Some(PathBuf::from("/sys/fs/cgroup/memory/system/stator")));
         assert_eq!(v1_folder(own, MOUNTS, "cpu"), Some(PathBuf::from("/sys/fs/cgroup/cpu,cpuacct/")));

@@ -1,4 +1,5 @@
-//! The socket between server and helper: whole messages, some with file descriptors.
+//! The control socket between the server and the sandbox helper. It carries whole messages, optionally with file
+//! descriptors.
 
 use super::plan::HelperMessage;
 use rustix::{
@@ -14,15 +15,16 @@ use std::{
     mem::MaybeUninit,
 };
 
-/// Largest message. A plan has the function's environment (4 KB) and some paths.
+/// Maximum message size in bytes. The largest message is the sandbox configuration (`Plan`), with the function's
+/// environment (4 KB) and some paths.
 const MESSAGE_MAX: usize = 128 * 1024;
-/// Most descriptors of a message.
+/// Maximum number of file descriptors attached to a message.
 const DESCRIPTORS_MAX: usize = 2;
 
-/// Bytes, and the descriptors that came along.
+/// The bytes of a message and its attached file descriptors.
 pub(crate) type Message = (Vec<u8>, Vec<OwnedFd>);
 
-/// Makes both ends: the server's, which never blocks, and the helper's.
+/// Creates the socket pair. Returns the server's non-blocking end and the helper's end.
 pub(crate) fn pair() -> Result<(OwnedFd, OwnedFd), Errno> {
     let (ours, theirs) =
         rustix::net::socketpair(rustix::net::AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -30,7 +32,7 @@ pub(crate) fn pair() -> Result<(OwnedFd, OwnedFd), Errno> {
     Ok((ours, theirs))
 }
 
-/// Sends one message.
+/// Sends one message with the given file descriptors attached.
 pub(crate) fn send(socket: impl AsFd, message: &[u8], descriptors: &[BorrowedFd<'_>]) -> Result<(), Errno> {
     debug_assert!(message.len() <= MESSAGE_MAX && descriptors.len() <= DESCRIPTORS_MAX);
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
@@ -42,7 +44,7 @@ pub(crate) fn send(socket: impl AsFd, message: &[u8], descriptors: &[BorrowedFd<
     Ok(())
 }
 
-/// Receives one message; `None` when the other end is closed.
+/// Receives one message. Returns `None` if the other end is closed.
 pub(crate) fn receive(socket: impl AsFd) -> Result<Option<Message>, Errno> {
     let mut bytes = vec![0; MESSAGE_MAX];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
@@ -66,8 +68,8 @@ pub(crate) fn receive(socket: impl AsFd) -> Result<Option<Message>, Errno> {
     Ok(Some((bytes, descriptors)))
 }
 
-/// Tells the server something. That nobody listens any more is no error: the helper learns it by its life line.
-pub(super) fn tell(socket: impl AsFd, message: &HelperMessage, descriptors: &[BorrowedFd<'_>]) {
-    let message = serde_json::to_vec(message).expect("an enum of texts and numbers is always JSON");
+/// Sends a message to the server. Ignores send errors, because the helper detects a closed control socket separately.
+pub(super) fn notify_server(socket: impl AsFd, message: &HelperMessage, descriptors: &[BorrowedFd<'_>]) {
+    let message = serde_json::to_vec(message).expect("a helper message always serializes to JSON");
     let _ = send(socket, &message, descriptors);
 }

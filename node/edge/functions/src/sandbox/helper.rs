@@ -1,12 +1,13 @@
-//! The helper's side: from `sandbox-exec` to the function's program.
+//! The sandbox helper process, from the `sandbox-exec` entry point to executing the function's program.
 //!
-//! Three processes with namespaces, one below the other: the *supervisor*, which the server started and which ends when the
-//! server does; the *init*, process 1 of the new process namespace, which builds the sandbox and waits; the function. When
-//! init ends, however it ends, the kernel kills every process of its namespace. Without namespaces the supervisor is the init.
+//! With namespaces there is a chain of three processes. The *supervisor* is started by the server and exits when the
+//! server does. Its child, *init*, is process 1 of the new PID namespace; it builds the sandbox and waits for its own
+//! child, the function. When init exits for any reason, the kernel kills every process in the namespace. Without
+//! namespaces, the supervisor also acts as init.
 
 use super::{
     control, landlock, limits, mounts, namespaces, network,
-    plan::{ARGUMENT, HelperMessage, Plan},
+    plan::{HELPER_ARGUMENT, HelperMessage, Plan},
     privileges, seccomp,
 };
 use rustix::{
@@ -18,51 +19,51 @@ use rustix::{
 };
 use std::{fmt, os::unix::process::CommandExt, process::ExitCode};
 
-/// A step that failed, for the server to be told.
+/// A failed step of the sandbox setup, to be reported to the server.
 #[derive(Debug)]
-pub(super) struct StepFailed {
+pub(super) struct StepError {
     pub step: &'static str,
     pub reason: String,
 }
 
-/// Names the step that an error belongs to.
+/// Attaches the name of a sandbox setup step to an error.
 pub(super) trait Step<T> {
-    fn step(self, step: &'static str) -> Result<T, StepFailed>;
+    fn step(self, step: &'static str) -> Result<T, StepError>;
 }
 
 impl<T, E: fmt::Display> Step<T> for Result<T, E> {
-    fn step(self, step: &'static str) -> Result<T, StepFailed> {
-        self.map_err(|error| StepFailed { step, reason: error.to_string() })
+    fn step(self, step: &'static str) -> Result<T, StepError> {
+        self.map_err(|error| StepError { step, reason: error.to_string() })
     }
 }
 
-/// To be called first in `main`: if the program was called as the helper, does the helper's work and returns its exit code.
-/// Must come before anything starts a thread.
+/// Runs the sandbox helper and returns its exit code if the program was started with `sandbox-exec`. Otherwise returns
+/// `None`. Call this first in `main`, before any thread is started.
 pub fn entry() -> Option<ExitCode> {
-    if std::env::args_os().nth(1).is_none_or(|argument| argument != ARGUMENT) {
+    if std::env::args_os().nth(1).is_none_or(|argument| argument != HELPER_ARGUMENT) {
         return None;
     }
     let control = match take_control() {
         Ok(control) => control,
         Err(error) => {
-            eprintln!("the sandbox's helper has no socket to the server: {error}");
+            eprintln!("the sandbox helper cannot open its control socket to the server: {error}");
             return Some(ExitCode::from(2));
         }
     };
     Some(match run(&control) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(StepFailed { step, reason }) => {
-            control::tell(&control, &HelperMessage::Failed { step: step.to_owned(), reason }, &[]);
+        Err(StepError { step, reason }) => {
+            control::notify_server(&control, &HelperMessage::Failed { step: step.to_owned(), reason }, &[]);
             ExitCode::FAILURE
         }
     })
 }
 
-/// Moves the socket away from the standard input, so that the function does not inherit it, nor anything else that the server
-/// or whoever started it has left open.
+/// Moves the control socket off standard input and closes all inherited descriptors above standard error, so that the
+/// function inherits none of them.
 fn take_control() -> Result<OwnedFd, Errno> {
-    // SAFETY: closes descriptors, which is undefined only for those that somebody owns and goes on using. This process has one
-    // thread and has opened none yet: whatever is there was left open by whoever started it.
+    // SAFETY: Closing a descriptor is unsound only if other code owns it and keeps using it. This process has one
+    // thread and has opened no descriptors yet, so all of them were inherited from its parent.
     #[allow(unsafe_code)]
     let closed = unsafe { libc::close_range(3, libc::c_uint::MAX, 0) };
     if closed != 0 {
@@ -75,14 +76,14 @@ fn take_control() -> Result<OwnedFd, Errno> {
     Ok(control)
 }
 
-fn run(control: &OwnedFd) -> Result<(), StepFailed> {
+fn run(control: &OwnedFd) -> Result<(), StepError> {
     let Some((message, _)) = control::receive(control).step("plan")? else { return Ok(()) };
     let plan: Plan = serde_json::from_slice(&message).step("plan")?;
-    // Not of the server's session: what a terminal sends to the server is not meant for its functions.
+    // Leave the server's session, so that terminal signals for the server do not reach its functions.
     let _ = rustix::process::setsid();
-    // Whatever the server's is, the function has to be able to read what is made for it.
+    // Override the server's umask, because the function must be able to read the files created for it.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
-    // The function, not the server, is to be chosen when the machine runs out of memory. Nothing depends on it.
+    // Make the out-of-memory killer prefer the function over the server. A failure here is harmless.
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
     if !plan.layers.namespaces {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid())).step("subreaper")?;
@@ -91,7 +92,8 @@ fn run(control: &OwnedFd) -> Result<(), StepFailed> {
     namespaces::enter(&plan)?;
     match namespaces::fork().step("namespaces")? {
         None => {
-            // If the server is gone, this comes too late; but then the life line is closed, which the next line sees.
+            // If the server has already exited, the parent-death signal is set too late to fire. The check below then
+            // finds the control socket closed.
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).step("namespaces")?;
             if hung_up(control).step("namespaces")? {
                 return Ok(());
@@ -101,7 +103,8 @@ fn run(control: &OwnedFd) -> Result<(), StepFailed> {
         Some(init) => {
             let pidfd = rustix::process::pidfd_open(init, PidfdFlags::empty()).step("namespaces")?;
             wait_for_either(control, &pidfd).step("namespaces")?;
-            // If it was the life line, init has to go. Once it is gone, so is every process of its namespace: the kernel has it wait.
+            // Kill the sandbox's init process, which is still running if the wait ended because the control socket
+            // closed. The kernel lets init finish only after all processes in its namespace are gone.
             let _ = rustix::process::pidfd_send_signal(&pidfd, Signal::KILL);
             rustix::process::waitpid(Some(init), WaitOptions::empty()).step("wait")?;
             Ok(())
@@ -109,8 +112,8 @@ fn run(control: &OwnedFd) -> Result<(), StepFailed> {
     }
 }
 
-/// Builds the sandbox, begins the function in it, and waits until it ends.
-fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepFailed> {
+/// Builds the sandbox, starts the function in it, and waits for the function to exit.
+fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepError> {
     let _ = rustix::process::setsid();
     let mut listeners = Vec::new();
     if plan.layers.namespaces {
@@ -123,28 +126,31 @@ fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepFailed> {
     if plan.probe {
         privileges::drop(plan)?;
         confine(plan)?;
-        control::tell(control, &HelperMessage::Ready, &[]);
+        control::notify_server(control, &HelperMessage::Ready, &[]);
         return Ok(());
     }
-    control::tell(control, &HelperMessage::Ready, &listeners.iter().map(AsFd::as_fd).collect::<Vec<_>>());
+    control::notify_server(control, &HelperMessage::Ready, &listeners.iter().map(AsFd::as_fd).collect::<Vec<_>>());
     drop(listeners);
     if plan.layers.namespaces {
-        // Process 1, too, as the function sees it. What is put on twice keeps the function from this process.
+        // Confine the sandbox's init process (PID 1) too, because the function can see it. The function then confines
+        // itself a second time, which blocks its access to init.
         confine(plan)?;
     }
     match namespaces::fork().step("fork")? {
-        None => begin(plan, control),
+        None => exec_function(plan, control),
         Some(function) => {
-            // The log ends when the last process of the function has closed it, so this one must not hold it open.
+            // Close this process's copies of the log pipe. The log must reach end of file when the function's last
+            // process closes it.
             let null = rustix::fs::open("/dev/null", rustix::fs::OFlags::RDWR, 0.into()).step("null")?;
             rustix::stdio::dup2_stdout(&null).step("null")?;
             rustix::stdio::dup2_stderr(&null).step("null")?;
-            // All that is left to do is to wait, and without a process namespace to end what another user's processes leave.
+            // This process only waits from here on. It keeps `CAP_KILL` only if it must kill another user's leftover
+            // processes without a PID namespace.
             let kills_others = !plan.layers.namespaces && plan.user.is_some();
             privileges::keep_capabilities(if kills_others { CapabilitySet::KILL } else { CapabilitySet::empty() })?;
             let status = wait_for(function, control).step("wait")?;
             if let Some(status) = status {
-                control::tell(control, &told(status), &[]);
+                control::notify_server(control, &exit_message(status), &[]);
             }
             if !plan.layers.namespaces {
                 kill_descendants();
@@ -154,7 +160,7 @@ fn init(plan: &Plan, control: &OwnedFd) -> Result<(), StepFailed> {
     }
 }
 
-fn told(status: WaitStatus) -> HelperMessage {
+fn exit_message(status: WaitStatus) -> HelperMessage {
     match (status.exit_status(), status.terminating_signal()) {
         (Some(code), _) => HelperMessage::Exited { code },
         (None, Some(signal)) => HelperMessage::Killed { signal },
@@ -162,28 +168,28 @@ fn told(status: WaitStatus) -> HelperMessage {
     }
 }
 
-/// The function's own process: gives up what it may do, and becomes the function's program.
-fn begin(plan: &Plan, control: &OwnedFd) -> Result<(), StepFailed> {
+/// Runs in the function's process: drops privileges, applies the sandbox layers and executes the function's program.
+fn exec_function(plan: &Plan, control: &OwnedFd) -> Result<(), StepError> {
     let _ = rustix::process::setsid();
     limits::set(plan)?;
     privileges::drop(plan)?;
     if !plan.layers.namespaces {
-        // After the last change of credentials, which would clear it.
+        // Set the parent-death signal after the last change of credentials, because such a change clears that setting.
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).step("death signal")?;
     }
     let mut command = std::process::Command::new(&plan.program);
     command.args(&plan.arguments).env_clear().envs(plan.environment.iter().map(|(name, value)| (name, value)));
     std::env::set_current_dir(&plan.directory).step("directory")?;
     confine(plan)?;
-    // Only returns if it failed.
+    // `exec` returns only on failure.
     let error = command.exec();
     let reason = format!("{}: {error}", plan.program.display());
-    control::tell(control, &HelperMessage::NotStarted { reason }, &[]);
+    control::notify_server(control, &HelperMessage::NotStarted { reason }, &[]);
     Ok(())
 }
 
-/// The layers that a process puts on itself and can never take off.
-fn confine(plan: &Plan) -> Result<(), StepFailed> {
+/// Irreversibly applies `no_new_privs`, Landlock and seccomp to the current process.
+fn confine(plan: &Plan) -> Result<(), StepError> {
     rustix::thread::set_no_new_privs(true).step("no_new_privs")?;
     if plan.layers.landlock {
         landlock::restrict(plan)?;
@@ -194,11 +200,11 @@ fn confine(plan: &Plan) -> Result<(), StepFailed> {
     Ok(())
 }
 
-/// Waits for the function, and as process 1 for every orphan. `None`: the server is gone.
+/// Waits for the function to exit, and reaps orphaned processes meanwhile. Returns `None` if the server is gone.
 fn wait_for(function: Pid, control: &OwnedFd) -> Result<Option<WaitStatus>, Errno> {
     let pidfd = rustix::process::pidfd_open(function, PidfdFlags::empty())?;
     loop {
-        // The timeout is for orphans, which this process inherits and whose ends nothing else announces.
+        // Wake up every second to reap adopted orphans, because nothing else signals their exit.
         let ended = wait_one_second(control, &pidfd)?;
         loop {
             match rustix::process::wait(WaitOptions::NOHANG) {
@@ -214,14 +220,14 @@ fn wait_for(function: Pid, control: &OwnedFd) -> Result<Option<WaitStatus>, Errn
     }
 }
 
-/// True if the life line is closed.
+/// Returns whether the server has closed the control socket.
 fn hung_up(control: &OwnedFd) -> Result<bool, Errno> {
     let mut polled = [PollFd::new(control, PollFlags::empty())];
     poll(&mut polled, Some(&rustix::time::Timespec { tv_sec: 0, tv_nsec: 0 }))?;
     Ok(polled[0].revents().contains(PollFlags::HUP))
 }
 
-/// Waits until the process ends or the life line is closed.
+/// Waits until the process exits or the control socket is closed.
 fn wait_for_either(control: &OwnedFd, pidfd: &OwnedFd) -> Result<(), Errno> {
     loop {
         let mut polled = [PollFd::new(control, PollFlags::empty()), PollFd::new(pidfd, PollFlags::IN)];
@@ -233,7 +239,7 @@ fn wait_for_either(control: &OwnedFd, pidfd: &OwnedFd) -> Result<(), Errno> {
     }
 }
 
-/// Waits at most a second; true if the life line is closed.
+/// Waits up to one second for the process to exit. Returns whether the control socket is closed.
 fn wait_one_second(control: &OwnedFd, pidfd: &OwnedFd) -> Result<bool, Errno> {
     let mut polled = [PollFd::new(control, PollFlags::empty()), PollFd::new(pidfd, PollFlags::IN)];
     match poll(&mut polled, Some(&rustix::time::Timespec { tv_sec: 1, tv_nsec: 0 })) {
@@ -242,8 +248,8 @@ fn wait_one_second(control: &OwnedFd, pidfd: &OwnedFd) -> Result<bool, Errno> {
     }
 }
 
-/// Without a process namespace: kills whatever the function left. As the subreaper, this process is the parent of all orphans;
-/// a fork bomb may be faster than one round, so there are several, but not without end.
+/// Kills the function's leftover processes when there is no PID namespace. This process is the subreaper, so it adopts
+/// all orphans. It repeats a bounded number of times, because a fork bomb can outrun a single pass.
 fn kill_descendants() {
     for _ in 0..1000 {
         let children = std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default();

@@ -1,7 +1,8 @@
-//! Landlock: what the process may open, whatever is mounted, and whom it may signal.
+//! Landlock rules that restrict which files a function can open, regardless of mounts, and which processes it can
+//! signal.
 
 use super::{
-    helper::{Step, StepFailed},
+    helper::{Step, StepError},
     plan::{Plan, SYSTEM_FOLDERS},
 };
 use landlock::{
@@ -10,14 +11,14 @@ use landlock::{
 };
 use std::path::Path;
 
-/// What is asked for; an older kernel gives what it has.
+/// The requested Landlock ABI version. An older kernel enforces the subset that it supports.
 const VERSION: ABI = ABI::V6;
 
-/// Binds this process and all that it starts.
-pub(super) fn restrict(plan: &Plan) -> Result<(), StepFailed> {
+/// Applies the Landlock rules to this process and its future children.
+pub(super) fn restrict(plan: &Plan) -> Result<(), StepError> {
     let status = rules(plan).and_then(RulesetCreated::restrict_self).step("landlock")?;
     if status.ruleset == RulesetStatus::NotEnforced {
-        return Err("the kernel has no Landlock").step("landlock");
+        return Err("the kernel does not support Landlock").step("landlock");
     }
     Ok(())
 }
@@ -36,7 +37,7 @@ fn rules(plan: &Plan) -> Result<RulesetCreated, RulesetError> {
     let write = AccessFs::from_all(VERSION);
     let device = AccessFs::ReadFile | AccessFs::WriteFile;
     if plan.layers.namespaces {
-        // The root is the function's own: all of it may be read.
+        // The function has a private root file system, so it may read all of it.
         created = allow(created, Path::new("/"), read)?;
         created = allow(created, Path::new("/tmp"), write)?;
     } else {
@@ -64,7 +65,7 @@ fn rules(plan: &Plan) -> Result<RulesetCreated, RulesetError> {
     Ok(created)
 }
 
-/// Allows `access` beneath a path, if it exists. Rights of folders are left out where the path is a file.
+/// Allows `access` beneath a path, if the path exists. Omits directory rights if the path is a file.
 fn allow(created: RulesetCreated, path: &Path, access: BitFlags<AccessFs>) -> Result<RulesetCreated, RulesetError> {
     let Ok(metadata) = std::fs::metadata(path) else { return Ok(created) };
     let Ok(descriptor) = PathFd::new(path) else { return Ok(created) };

@@ -1,31 +1,32 @@
-//! The server's side: starts the helper, tells it its plan, and hears how the function ended.
+//! The server's side of the sandbox: starts the helper process, sends it the sandbox configuration (`Plan`), and
+//! receives the function's exit status.
 
 use super::{
     cgroup::Group,
     control,
-    plan::{ARGUMENT, HelperMessage, Layers, Plan},
+    plan::{HELPER_ARGUMENT, HelperMessage, Layers, Plan},
 };
 use crate::deployment::RunError;
 use rustix::fd::OwnedFd;
 use std::{io, net::TcpListener, path::Path, process::Stdio, time::Duration};
 use tokio::{io::Interest, net::UnixDatagram};
 
-/// How long the helper may take to build a sandbox. It takes milliseconds; the rest is for machines that are busy.
-const READY_MAX: Duration = Duration::from_secs(10);
+/// Timeout for the helper to build a sandbox. This normally takes milliseconds; the margin is for busy machines.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the helper may take to end everything.
-const END_MAX: Duration = Duration::from_secs(10);
+/// Timeout for the helper to kill the function's processes and exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why there is no sandbox.
+/// An error while starting a sandbox.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LaunchError {
-    #[error("the helper cannot be run: {0}")]
+    #[error("cannot run the sandbox helper: {0}")]
     Helper(#[from] io::Error),
     #[error("{step}: {reason}")]
     Step { step: String, reason: String },
-    #[error("the helper ended before the sandbox stood")]
+    #[error("the sandbox helper exited before the sandbox was ready")]
     Ended,
-    #[error("the sandbox did not stand in time")]
+    #[error("timed out waiting for the sandbox to become ready")]
     TimedOut,
 }
 
@@ -35,115 +36,118 @@ impl From<LaunchError> for RunError {
     }
 }
 
-/// A function's processes, seen from outside. Dropping it ends them.
-pub(crate) struct Launched {
+/// The server's handle to a running sandbox. Dropping it kills the function's processes.
+pub(crate) struct RunningSandbox {
     helper: tokio::process::Child,
-    /// A socket of whole messages, and that is how the runtime knows it.
+    /// The control socket. It is really a `SEQPACKET` socket, which Tokio can drive as a datagram socket.
     control: UnixDatagram,
-    /// The pipe of standard output and error.
+    /// The read end of the pipe for the function's standard output and standard error.
     pub log: Option<OwnedFd>,
-    /// Sockets of the network namespace, if there is one: Runtime API, endpoint.
+    /// The Runtime API and Stator endpoint listeners in the function's network namespace. Empty without that namespace.
     pub listeners: Vec<TcpListener>,
 }
 
-/// Starts the helper and waits until the sandbox stands.
-pub(crate) async fn launch(helper: &Path, plan: &Plan, group: Option<&Group>) -> Result<Launched, LaunchError> {
+/// Starts the helper and waits until the sandbox is ready.
+pub(crate) async fn launch(helper: &Path, plan: &Plan, group: Option<&Group>) -> Result<RunningSandbox, LaunchError> {
     let (ours, theirs) = control::pair().map_err(io::Error::from)?;
     let (log, output) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(io::Error::from)?;
     let mut command = tokio::process::Command::new(helper);
-    command.arg(ARGUMENT).env_clear().current_dir("/").kill_on_drop(true);
+    command.arg(HELPER_ARGUMENT).env_clear().current_dir("/").kill_on_drop(true);
     command.stdin(Stdio::from(theirs)).stdout(Stdio::from(output.try_clone()?)).stderr(Stdio::from(output));
     let child = command.spawn()?;
-    // The command holds the helper's ends of both, which would keep them open for ever.
+    // Drop the command, because it holds the helper's ends of the socket and the pipe and would keep them open.
     drop(command);
     if let (Some(group), Some(pid)) = (group, child.id()) {
         group.add(pid)?;
     }
     let message = serde_json::to_vec(plan).map_err(io::Error::other)?;
     control::send(&ours, &message, &[]).map_err(io::Error::from)?;
-    let mut launched = Launched {
+    let mut sandbox = RunningSandbox {
         helper: child,
         control: UnixDatagram::from_std(ours.into())?,
         log: Some(log),
         listeners: Vec::new(),
     };
-    match tokio::time::timeout(READY_MAX, launched.hear()).await {
+    match tokio::time::timeout(READY_TIMEOUT, sandbox.receive_message()).await {
         Err(_) => Err(LaunchError::TimedOut),
         Ok(Some((HelperMessage::Ready, descriptors))) => {
-            launched.listeners = descriptors.into_iter().map(TcpListener::from).collect();
-            Ok(launched)
+            sandbox.listeners = descriptors.into_iter().map(TcpListener::from).collect();
+            Ok(sandbox)
         }
         Ok(Some((HelperMessage::Failed { step, reason }, _))) => Err(LaunchError::Step { step, reason }),
         Ok(_) => Err(LaunchError::Ended),
     }
 }
 
-impl Launched {
-    /// The helper's process id, as long as it has not ended.
+impl RunningSandbox {
+    /// Returns the helper's process id, or `None` after it has exited.
     pub fn helper_id(&self) -> Option<u32> {
         self.helper.id()
     }
 
-    /// What the helper says next; `None` if it is gone.
-    async fn hear(&mut self) -> Option<(HelperMessage, Vec<OwnedFd>)> {
+    /// Receives the helper's next message. Returns `None` if the helper is gone or the message is unreadable.
+    async fn receive_message(&mut self) -> Option<(HelperMessage, Vec<OwnedFd>)> {
         let received =
             self.control.async_io(Interest::READABLE, || control::receive(&self.control).map_err(io::Error::from));
         match received.await {
             Ok(Some((message, descriptors))) => match serde_json::from_slice(&message) {
-                Ok(told) => Some((told, descriptors)),
+                Ok(helper_message) => Some((helper_message, descriptors)),
                 Err(error) => {
-                    tracing::warn!(%error, "the sandbox's helper said something that is not understood");
+                    tracing::warn!(%error, "received an invalid message from the sandbox helper");
                     None
                 }
             },
             Ok(None) => None,
             Err(error) => {
-                tracing::warn!(%error, "the sandbox's helper cannot be heard");
+                tracing::warn!(%error, "cannot receive a message from the sandbox helper");
                 None
             }
         }
     }
 
-    /// Waits for the function's end. `None`: the helper is gone without a word, as when it was killed with all the rest.
-    pub async fn ended(&mut self) -> Option<HelperMessage> {
-        self.hear().await.map(|(told, _)| told)
+    /// Waits for the function to exit. Returns `None` if the helper exited without a report, for example because it was
+    /// killed too.
+    pub async fn wait_for_exit(&mut self) -> Option<HelperMessage> {
+        self.receive_message().await.map(|(helper_message, _)| helper_message)
     }
 
-    /// Ends all processes of the function, and waits until they are gone: the helper ends last.
-    pub async fn end(self) {
-        let Launched { mut helper, control, .. } = self;
-        // The life line.
+    /// Kills all of the function's processes, and waits for the helper, which exits last.
+    pub async fn terminate(self) {
+        let RunningSandbox { mut helper, control, .. } = self;
+        // Closing the control socket makes the sandbox exit.
         drop(control);
-        if tokio::time::timeout(END_MAX, helper.wait()).await.is_ok() {
+        if tokio::time::timeout(EXIT_TIMEOUT, helper.wait()).await.is_ok() {
             return;
         }
-        // With namespaces its death ends the rest, too; without them, whatever is left is out of reach.
-        tracing::warn!("the sandbox's helper does not end by itself");
+        // With namespaces, killing the helper also kills the function's processes. Without them, leftover processes
+        // survive.
+        tracing::warn!("the sandbox helper did not exit in time; killing it");
         if let Err(error) = helper.kill().await {
-            tracing::warn!(%error, "the sandbox's helper cannot be ended");
+            tracing::warn!(%error, "cannot kill the sandbox helper");
         }
     }
 }
 
-/// What a machine gives.
-pub(crate) struct Probed {
+/// The result of probing which sandbox layers this machine supports.
+pub(crate) struct ProbeResult {
     pub layers: Layers,
-    /// Why others are missing.
+    /// The errors that made layers unavailable.
     pub reasons: Vec<String>,
     /// Whether functions can run with these layers.
-    pub is_enough: bool,
+    pub is_usable: bool,
 }
 
-/// Finds out which layers this machine gives, beginning with those of the plan.
-pub(crate) async fn probe(helper: &Path, plan: &Plan) -> Result<Probed, LaunchError> {
+/// Finds the sandbox layers that work on this machine. Starts with the layers enabled in `plan` and disables each one
+/// that fails.
+pub(crate) async fn probe(helper: &Path, plan: &Plan) -> Result<ProbeResult, LaunchError> {
     let mut layers = plan.layers;
     let mut reasons = Vec::new();
     loop {
         let attempt = Plan { probe: true, layers, ..plan.clone() };
         let (step, reason) = match launch(helper, &attempt, None).await {
-            Ok(launched) => {
-                launched.end().await;
-                return Ok(Probed { layers, reasons, is_enough: true });
+            Ok(sandbox) => {
+                sandbox.terminate().await;
+                return Ok(ProbeResult { layers, reasons, is_usable: true });
             }
             Err(LaunchError::Step { step, reason }) => (step, reason),
             Err(other) => return Err(other),
@@ -152,9 +156,9 @@ pub(crate) async fn probe(helper: &Path, plan: &Plan) -> Result<Probed, LaunchEr
         match step.as_str() {
             "landlock" if layers.landlock => layers.landlock = false,
             "seccomp" if layers.seccomp => layers.seccomp = false,
-            // Everything else that can fail belongs to the namespaces and what is built in them.
+            // All other steps belong to setting up the namespaces and their contents.
             _ if layers.namespaces => layers.namespaces = false,
-            _ => return Ok(Probed { layers, reasons, is_enough: false }),
+            _ => return Ok(ProbeResult { layers, reasons, is_usable: false }),
         }
     }
 }

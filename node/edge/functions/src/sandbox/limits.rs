@@ -1,19 +1,20 @@
-//! Limits of the process (setrlimit), inherited by all that it starts.
+//! Per-process resource limits (setrlimit), which child processes inherit.
 
 use super::{
-    helper::{Step, StepFailed},
+    helper::{Step, StepError},
     plan::Plan,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-pub(super) fn set(plan: &Plan) -> Result<(), StepFailed> {
+pub(super) fn set(plan: &Plan) -> Result<(), StepError> {
     limit(Resource::Core, 0)?;
     limit(Resource::Nofile, plan.limits.files)?;
-    // Counted in the user namespace; without one it would count, and stop, the server's own threads.
+    // The kernel counts processes per user namespace. Without a separate namespace, the process limit would also count
+    // the server's threads and could block them.
     if plan.layers.namespaces {
         limit(Resource::Nproc, plan.limits.processes)?;
     } else {
-        // A `/tmp` of its own has a size; a folder of the machine has not, so at least each file has.
+        // Without namespaces the scratch folder has no size limit, so at least limit the size of each file.
         limit(Resource::Fsize, plan.scratch_bytes)?;
     }
     if let Some(bytes) = plan.limits.data_bytes {
@@ -23,8 +24,8 @@ pub(super) fn set(plan: &Plan) -> Result<(), StepFailed> {
     limit(Resource::Rtprio, 0)
 }
 
-/// Lowers a limit, never raises it: that may be forbidden.
-fn limit(resource: Resource, most: u64) -> Result<(), StepFailed> {
-    let most = getrlimit(resource).maximum.map_or(most, |maximum| maximum.min(most));
-    setrlimit(resource, Rlimit { current: Some(most), maximum: Some(most) }).step("limits")
+/// Sets a resource limit, capped at the current hard limit, because raising that may be forbidden.
+fn limit(resource: Resource, value: u64) -> Result<(), StepError> {
+    let value = getrlimit(resource).maximum.map_or(value, |maximum| maximum.min(value));
+    setrlimit(resource, Rlimit { current: Some(value), maximum: Some(value) }).step("limits")
 }

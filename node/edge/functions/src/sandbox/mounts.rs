@@ -1,7 +1,7 @@
-//! The function's file system: a new root with what it may read, a `/tmp` of its own, and nothing else.
+//! Builds the function's file system: a new root that contains only the files it may read and a private `/tmp`.
 
 use super::{
-    helper::{Step, StepFailed},
+    helper::{Step, StepError},
     plan::{INNER_USER, Plan, SYSTEM_FOLDERS},
 };
 use rustix::io::Errno;
@@ -15,51 +15,52 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Devices that are harmless.
+/// The devices in `/dev` that are safe to expose to a function.
 const DEVICES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
 
-/// Files of `/tmp`, each of which costs kernel memory, however small it is.
+/// Maximum number of files in `/tmp`. Even an empty file uses kernel memory.
 const SCRATCH_FILES: u32 = 65_536;
 
-/// Builds the root, makes it this process's, and lets go of the machine's.
-pub(super) fn enter(plan: &Plan) -> Result<(), StepFailed> {
+/// Builds the new root file system, switches this process to it, and unmounts the host's root.
+pub(super) fn enter(plan: &Plan) -> Result<(), StepError> {
     let root = plan.root.as_path();
     mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC).step("mounts")?;
     mount("tmpfs", root, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, Some(c"size=1m,mode=755")).step("mounts")?;
     for folder in SYSTEM_FOLDERS {
-        system(root, Path::new(folder)).step("system folders")?;
+        mirror_system_path(root, Path::new(folder)).step("system folders")?;
     }
-    // Before the binds: an interpreter may be installed below `/tmp`.
-    scratch(root, plan.scratch_bytes).step("scratch")?;
+    // Mount `/tmp` before the bind mounts, because an interpreter may be installed under `/tmp`.
+    mount_scratch(root, plan.scratch_bytes).step("scratch")?;
     for bind in &plan.binds {
         bind_at(root, &bind.source, &bind.target).step("binds")?;
     }
     for hidden in &plan.hidden {
         hide(root, hidden).step("hidden files")?;
     }
-    files(plan, root).step("files")?;
-    devices(root).step("devices")?;
-    processes(root).step("proc")?;
-    read_only(root).step("read-only")?;
+    create_basic_files(plan, root).step("files")?;
+    mount_devices(root).step("devices")?;
+    mount_proc(root).step("proc")?;
+    remount_read_only(root).step("read-only")?;
     std::env::set_current_dir(root).step("root")?;
-    // The old root lands on top of the new one and is taken away: the idiom of pivot_root(2).
+    // Stack the old root on top of the new one and then detach it, as described in pivot_root(2).
     rustix::process::pivot_root(".", ".").step("root")?;
     unmount(".", UnmountFlags::DETACH).step("root")?;
     std::env::set_current_dir("/").step("root")
 }
 
-/// Where a path of the machine is under the new root.
+/// Returns the location of a host path under the new root.
 fn under(root: &Path, path: &Path) -> PathBuf {
     root.join(path.strip_prefix("/").unwrap_or(path))
 }
 
-/// A system folder as it is: `/bin` is a folder on some machines, a link on others, and missing is missing.
-fn system(root: &Path, path: &Path) -> io::Result<()> {
+/// Mirrors a system folder in the new root. For example, `/bin` is a folder on some machines and a symlink on others.
+/// Skips missing paths.
+fn mirror_system_path(root: &Path, path: &Path) -> io::Result<()> {
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.is_symlink() && !path.starts_with("/etc") => {
             std::os::unix::fs::symlink(std::fs::read_link(path)?, under(root, path))
         }
-        // A link may lead nowhere.
+        // Skip dangling symlinks.
         Ok(_) if path.exists() => bind_at(root, path, path),
         _ => Ok(()),
     }
@@ -68,7 +69,7 @@ fn system(root: &Path, path: &Path) -> io::Result<()> {
 fn bind_at(root: &Path, source: &Path, target: &Path) -> io::Result<()> {
     let target = under(root, target);
     if std::fs::metadata(source)?.is_dir() {
-        // A folder that is already seen, as part of one bound before, needs nothing.
+        // The target folder may already exist as part of an earlier bind mount.
         if let Err(error) = std::fs::create_dir_all(&target)
             && !target.is_dir()
         {
@@ -87,7 +88,8 @@ fn bind_at(root: &Path, source: &Path, target: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Covers a folder with an empty one, and a file with a device that cannot be opened there, if they can be seen at all.
+/// Hides a path if it is visible in the new root. Covers a folder with an empty one, and a file with a device that
+/// cannot be opened.
 fn hide(root: &Path, hidden: &Path) -> io::Result<()> {
     let target = under(root, hidden);
     if target.is_dir() {
@@ -98,8 +100,8 @@ fn hide(root: &Path, hidden: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The few files without which libraries stumble.
-fn files(plan: &Plan, root: &Path) -> io::Result<()> {
+/// Creates the few files and folders that libraries expect, such as `/etc/passwd`.
+fn create_basic_files(plan: &Plan, root: &Path) -> io::Result<()> {
     let etc = root.join("etc");
     std::fs::create_dir_all(&etc)?;
     std::fs::create_dir_all(root.join("opt"))?;
@@ -119,7 +121,7 @@ fn files(plan: &Plan, root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn devices(root: &Path) -> io::Result<()> {
+fn mount_devices(root: &Path) -> io::Result<()> {
     let folder = root.join("dev");
     std::fs::create_dir_all(&folder)?;
     for device in DEVICES {
@@ -134,9 +136,9 @@ fn devices(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// `/proc` of the new process namespace. Where the machine's own is partly covered (containers do it), the kernel refuses;
-/// then there is none, and most programs do without.
-fn processes(root: &Path) -> io::Result<()> {
+/// Mounts `/proc` for the new PID namespace. The kernel denies this if the host's `/proc` is partly masked, as in
+/// containers. The function then runs without `/proc`, which most programs tolerate.
+fn mount_proc(root: &Path) -> io::Result<()> {
     let folder = root.join("proc");
     std::fs::create_dir_all(&folder)?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
@@ -146,7 +148,7 @@ fn processes(root: &Path) -> io::Result<()> {
     }
 }
 
-fn scratch(root: &Path, bytes: u64) -> io::Result<()> {
+fn mount_scratch(root: &Path, bytes: u64) -> io::Result<()> {
     let folder = root.join("tmp");
     std::fs::create_dir_all(&folder)?;
     let options = format!("size={bytes},nr_inodes={SCRATCH_FILES},mode=1777");
@@ -155,16 +157,17 @@ fn scratch(root: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes every mount under the root read-only but `/tmp`, devices and `/proc`; binds bring mounts below them along, so the
-/// kernel is asked which there are. Flags that a mount has already are locked in a user namespace and must be given again.
-fn read_only(root: &Path) -> io::Result<()> {
+/// Remounts everything under the new root read-only, except `/tmp`, `/dev` and `/proc`. Reads the mount list from the
+/// kernel, because bind mounts include submounts. Existing mount flags are locked in a user namespace and must be
+/// repeated.
+fn remount_read_only(root: &Path) -> io::Result<()> {
     let writable: BTreeSet<PathBuf> = ["tmp", "proc"].into_iter().map(|name| root.join(name)).collect();
     let devices = root.join("dev");
     for line in std::fs::read_to_string("/proc/self/mountinfo")?.lines() {
         let mut fields = line.split(' ');
-        let (Some(place), Some(options)) = (fields.nth(4), fields.next()) else { continue };
-        let place = PathBuf::from(unescape(place));
-        if !place.starts_with(root) || writable.contains(&place) || place.starts_with(&devices) {
+        let (Some(mount_point), Some(options)) = (fields.nth(4), fields.next()) else { continue };
+        let mount_point = PathBuf::from(unescape(mount_point));
+        if !mount_point.starts_with(root) || writable.contains(&mount_point) || mount_point.starts_with(&devices) {
             continue;
         }
         let mut flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV;
@@ -177,8 +180,8 @@ fn read_only(root: &Path) -> io::Result<()> {
                 _ => MountFlags::empty(),
             };
         }
-        match mount_remount(&place, flags, c"") {
-            // A mount that another one covers: nobody can reach it.
+        match mount_remount(&mount_point, flags, c"") {
+            // `ENOENT` and `EINVAL` mean that another mount covers this one, so it is unreachable anyway.
             Ok(()) | Err(Errno::NOENT | Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }
@@ -186,7 +189,7 @@ fn read_only(root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// mountinfo writes blanks, tabs, newlines and backslashes as `\040` and the like.
+/// Decodes the octal escapes, such as `\040`, that mountinfo uses for spaces, tabs, newlines and backslashes.
 fn unescape(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text;
@@ -213,7 +216,7 @@ mod tests {
     use super::unescape;
 
     #[test]
-    fn blanks_of_mountinfo_are_read() {
+    fn unescape_decodes_mountinfo_octal_escapes() {
         assert_eq!(unescape(r"/a\040b\134c"), r"/a b\c");
         assert_eq!(unescape(r"/plain"), "/plain");
         assert_eq!(unescape(r"/odd\9"), r"/odd\9");

@@ -1,7 +1,7 @@
-//! Namespaces, and the one way to make a process in them.
+//! Creates the sandbox's Linux namespaces and forks processes into them.
 
 use super::{
-    helper::{Step, StepFailed},
+    helper::{Step, StepError},
     plan::{INNER_USER, Plan},
 };
 use rustix::{
@@ -11,8 +11,8 @@ use rustix::{
 };
 use std::io::{Read, Write};
 
-/// Leaves the server's namespaces for new ones. The process namespace is that of the next child.
-pub(super) fn enter(plan: &Plan) -> Result<(), StepFailed> {
+/// Moves this process into new namespaces. The new PID namespace applies only to the next child.
+pub(super) fn enter(plan: &Plan) -> Result<(), StepError> {
     let mut flags = UnshareFlags::NEWUSER
         | UnshareFlags::NEWNS
         | UnshareFlags::NEWPID
@@ -34,9 +34,9 @@ pub(super) fn enter(plan: &Plan) -> Result<(), StepFailed> {
     }
 }
 
-/// As root two users are mapped: root, to build the sandbox, and the one that the function will be. Such a map may only be
-/// written from outside, so a child stays behind to do it.
-fn unshare_as_root(flags: UnshareFlags, user: u32) -> Result<(), StepFailed> {
+/// Enters new namespaces as root and maps two users: root, to build the sandbox, and the function's user. Such a map
+/// can be written only from outside the namespace, so a forked child stays outside to write it.
+fn unshare_as_root(flags: UnshareFlags, user: u32) -> Result<(), StepError> {
     let this = rustix::process::getpid().as_raw_nonzero();
     let (mut wait, mut go) = std::io::pipe().step("user map")?;
     match fork().step("user map")? {
@@ -57,7 +57,7 @@ fn unshare_as_root(flags: UnshareFlags, user: u32) -> Result<(), StepFailed> {
             let ended = rustix::process::waitpid(Some(writer), WaitOptions::empty()).step("user map")?;
             match ended.and_then(|(_, status)| status.exit_status()) {
                 Some(0) => Ok(()),
-                _ => Err("the map of users was refused").step("user map"),
+                _ => Err("cannot write the user id map").step("user map"),
             }
         }
     }
@@ -65,23 +65,23 @@ fn unshare_as_root(flags: UnshareFlags, user: u32) -> Result<(), StepFailed> {
 
 fn unshare(flags: UnshareFlags) -> Result<(), Errno> {
     debug_assert!(!flags.contains(UnshareFlags::FILES));
-    // SAFETY: unsafe only because with `FILES` threads would stop sharing descriptors, which `OwnedFd`s of other threads rely
-    // on. The flags never have it, and there is one thread.
+    // SAFETY: The call is unsafe only with the `FILES` flag, which would invalidate the `OwnedFd`s of other threads.
+    // That flag is never passed, and this process has one thread.
     #[allow(unsafe_code)]
     unsafe {
         rustix::thread::unshare_unsafe(flags)
     }
 }
 
-/// Makes a child: its id, or `None` in the child.
+/// Forks this process. Returns the child's process id in the parent, and `None` in the child.
 pub(super) fn fork() -> Result<Option<Pid>, Errno> {
-    // With a second thread the child could find a lock held for ever by a thread that it does not have. A sandbox may have no
-    // `/proc` to look into; there, this process is the child of one that was counted.
+    // Refuse to fork with several threads, because the child could inherit a lock that is never released. A sandbox may
+    // lack `/proc`; there the parent process has already passed this check.
     if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() != 1) {
         return Err(Errno::DEADLK);
     }
-    // SAFETY: `fork` is undefined only for what other threads were doing, and there are none: the helper starts none, and they
-    // were counted, here or in its parent. Parent and child each own all of their copied memory and descriptors.
+    // SAFETY: `fork` is unsound only if other threads exist. The helper starts none, and the thread count was checked
+    // here or in the parent. Parent and child each own their copies of the memory and descriptors.
     #[allow(unsafe_code)]
     let pid = unsafe { libc::fork() };
     match pid {

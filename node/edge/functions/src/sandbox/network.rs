@@ -1,7 +1,7 @@
-//! The network namespace: a loopback interface, and the two sockets on it that the server listens to.
+//! Sets up the function's network namespace: a loopback interface and two listening sockets that the server serves.
 //!
-//! A socket belongs to the namespace in which it was made, whoever holds it. So the helper makes the listening sockets and the
-//! server accepts from them: nothing has to carry bytes from one namespace to the other.
+//! A socket stays in the namespace in which it was created, even when another process holds it. The helper therefore
+//! creates the listeners and the server accepts connections on them, so no proxy between the namespaces is needed.
 
 use super::plan::{ENDPOINT_PORT, RUNTIME_API_PORT};
 use rustix::{
@@ -11,10 +11,10 @@ use rustix::{
 };
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-/// Connections that may wait to be accepted.
+/// Maximum number of connections waiting to be accepted.
 const BACKLOG: i32 = 128;
 
-/// Brings the loopback interface up and listens on both ports.
+/// Brings up the loopback interface, and listens on the Runtime API port and the Stator endpoint port.
 pub(super) fn listen() -> Result<Vec<OwnedFd>, Errno> {
     loopback_up()?;
     [RUNTIME_API_PORT, ENDPOINT_PORT]
@@ -29,30 +29,31 @@ pub(super) fn listen() -> Result<Vec<OwnedFd>, Errno> {
         .collect()
 }
 
-/// Asks the kernel over rtnetlink to set the flag UP of interface 1, which is the loopback in every new namespace.
+/// Sets the UP flag of interface 1 via rtnetlink. In a new namespace, that interface is always the loopback.
 fn loopback_up() -> Result<(), Errno> {
     const RTM_NEWLINK: u16 = 16;
     const REQUEST_AND_ACK: u16 = 1 | 4;
     const UP: u32 = 1;
     const LENGTH: u32 = 32;
     let mut request = Vec::with_capacity(LENGTH as usize);
-    // nlmsghdr: length, type, flags, sequence number, port.
+    // Write `struct nlmsghdr`: length, type, flags, sequence number and port.
     request.extend_from_slice(&LENGTH.to_ne_bytes());
     request.extend_from_slice(&RTM_NEWLINK.to_ne_bytes());
     request.extend_from_slice(&REQUEST_AND_ACK.to_ne_bytes());
     request.extend_from_slice(&[0; 8]);
-    // ifinfomsg: family and type (any), index, flags, which of the flags are meant.
+    // Write `struct ifinfomsg`: family and type (unspecified), interface index, flags, and the mask of flags to change.
     request.extend_from_slice(&[0; 4]);
     request.extend_from_slice(&1i32.to_ne_bytes());
     request.extend_from_slice(&UP.to_ne_bytes());
     request.extend_from_slice(&UP.to_ne_bytes());
     debug_assert_eq!(request.len(), LENGTH as usize);
-    // Without a protocol it is number 0, which is NETLINK_ROUTE.
+    // The default protocol is 0, which is `NETLINK_ROUTE`.
     let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     rustix::net::sendto(&socket, &request, SendFlags::empty(), &netlink::SocketAddrNetlink::new(0, 0))?;
     let mut reply = [0; 256];
     let (length, _) = rustix::net::recv(&socket, &mut reply[..], rustix::net::RecvFlags::empty())?;
-    // nlmsgerr: a header of 16 bytes, then the negative error number, 0 for success.
+    // The reply is a 16-byte header followed by `struct nlmsgerr`, which starts with a negated error number (0 on
+    // success).
     let code = reply[..length].get(16..20).and_then(|bytes| bytes.try_into().ok()).map_or(-1, i32::from_ne_bytes);
     if code == 0 { Ok(()) } else { Err(Errno::from_raw_os_error(-code)) }
 }

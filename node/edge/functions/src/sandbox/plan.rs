@@ -1,17 +1,18 @@
-//! What the server tells the helper, and what it is told.
+//! The messages between the server and the sandbox helper.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The argument by which the program knows that it is the helper.
-pub(crate) const ARGUMENT: &str = "sandbox-exec";
-/// Where a function in a network namespace of its own finds the Runtime API, as in Lambda.
+/// The command-line argument that makes the binary run as the sandbox helper.
+pub(crate) const HELPER_ARGUMENT: &str = "sandbox-exec";
+/// The Runtime API's port inside a function's network namespace. Lambda uses the same port.
 pub(crate) const RUNTIME_API_PORT: u16 = 9001;
-/// Where it finds Stator.
+/// The port of Stator's API inside a function's network namespace.
 pub(crate) const ENDPOINT_PORT: u16 = 9002;
-/// The user that a function believes to be.
+/// The user id that a function has inside its user namespace.
 pub(crate) const INNER_USER: u32 = 1000;
-/// Folders and files of the machine that every function may read. Of those with certificates only what is public: keys lie beside.
+/// Host folders and files that every function may read. Certificate paths are listed individually, because private keys
+/// are stored next to them.
 pub(crate) const SYSTEM_FOLDERS: [&str; 21] = [
     "/usr",
     "/bin",
@@ -36,10 +37,10 @@ pub(crate) const SYSTEM_FOLDERS: [&str; 21] = [
     "/etc/protocols",
 ];
 
-/// Parts of the sandbox. Those that are `false` are not there on this machine (or are not wanted in a test).
+/// The enabled sandbox layers. A layer is `false` if this machine does not support it or a test disables it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Layers {
-    /// User, process, mount, IPC, host name and (unless it is opened) network namespaces.
+    /// User, PID, mount, IPC and host name namespaces, plus a network namespace unless the function's network is open.
     pub namespaces: bool,
     pub landlock: bool,
     pub seccomp: bool,
@@ -51,69 +52,69 @@ impl Layers {
     pub fn missing(self) -> Vec<&'static str> {
         [(self.namespaces, "namespaces"), (self.landlock, "landlock"), (self.seccomp, "seccomp")]
             .into_iter()
-            .filter_map(|(there, name)| (!there).then_some(name))
+            .filter_map(|(enabled, name)| (!enabled).then_some(name))
             .collect()
     }
 }
 
-/// A file or folder of the machine that the function may read, and where it sees it.
+/// A host file or folder that the function may read, and its path inside the sandbox.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Bind {
     pub source: PathBuf,
     pub target: PathBuf,
 }
 
-/// What is to run, and behind what.
+/// The helper's instructions: the program to run and the sandbox to build around it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
-    /// Begins nothing: tells only whether the layers can be had.
+    /// If `true`, the helper only checks that the sandbox layers work and does not run a program.
     pub probe: bool,
     pub layers: Layers,
     pub program: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
-    /// The working directory.
+    /// The function's working directory.
     pub directory: PathBuf,
-    /// An empty folder on which the function's root is mounted, in its own namespace only.
+    /// An empty folder on which the function's root is mounted. The mount is visible only in the function's namespace.
     pub root: PathBuf,
-    /// Beside [`SYSTEM_FOLDERS`].
+    /// Paths that the function may read in addition to [`SYSTEM_FOLDERS`].
     pub binds: Vec<Bind>,
-    /// Folders and files that are empty for the function even where they lie within a bind. Only namespaces can do that.
+    /// Folders and files that are hidden from the function, even inside a bind mount. Requires namespaces.
     pub hidden: Vec<PathBuf>,
-    /// Where the function may write without namespaces; with them it is a `/tmp` of its own.
+    /// The folder that the function may write to without namespaces. With namespaces, it gets a private `/tmp` instead.
     pub scratch: PathBuf,
     pub scratch_bytes: u64,
-    /// The network of the machine instead of a loopback of its own.
+    /// Whether the function has unrestricted access to the host's network instead of a private loopback interface.
     pub open_network: bool,
-    /// Without a network namespace: the loopback ports that may be connected to, unless the network is open.
+    /// The ports that the function may connect to if it has neither a network namespace nor an open network.
     pub ports: Vec<u16>,
-    /// If the server is root: which user of the machine the function is.
+    /// The host user id under which the function runs. Set only if the server is root.
     pub user: Option<u32>,
     pub limits: Limits,
 }
 
-/// Limits of a process that need no cgroup.
+/// Per-process resource limits, which work without cgroups.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Limits {
-    /// Processes and threads (Lambda: 1,024).
+    /// Maximum number of processes and threads (Lambda: 1,024).
     pub processes: u64,
-    /// Open files (Lambda: 1,024).
+    /// Maximum number of open files (Lambda: 1,024).
     pub files: u64,
-    /// Memory of each process, where no cgroup limits that of all.
+    /// Memory limit of each process. Used if no cgroup limits the instance as a whole.
     pub data_bytes: Option<u64>,
 }
 
-/// What the helper tells the server.
+/// A status message from the sandbox helper to the server.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum HelperMessage {
-    /// The sandbox stands. With namespaces and without an open network two listening sockets come along: Runtime API, endpoint.
+    /// The sandbox is ready. If it has a network namespace, the Runtime API and Stator endpoint listeners are attached.
     Ready,
-    /// A step failed, and nothing runs.
+    /// A setup step failed, so the function was not started.
     Failed { step: String, reason: String },
-    /// The function's program could not be begun.
+    /// The function's program could not be executed.
     NotStarted { reason: String },
-    /// The function's first process ended by itself.
+    /// The function's main process exited with this code.
     Exited { code: i32 },
-    /// It was ended by a signal.
+    /// The function's main process was killed by this signal.
     Killed { signal: i32 },
 }

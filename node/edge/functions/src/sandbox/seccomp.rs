@@ -1,8 +1,8 @@
-//! System calls: the ones by which a process could leave its sandbox, or reach parts of the kernel that a function has no use
-//! for, fail; so do those that this program does not know.
+//! The seccomp filter. Blocks system calls that could escape the sandbox or reach kernel features that functions do not
+//! need, and all unknown system calls.
 
 use super::{
-    helper::{Step, StepFailed},
+    helper::{Step, StepError},
     plan::Plan,
 };
 use seccompiler::{
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 
 type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
-/// Numbers above it are newer than this list, or of another calling convention (x32): they do not exist for functions.
-const NEWEST: i64 = libc::SYS_mseal;
+/// The highest known system call number. Higher numbers are newer or belong to the x32 ABI, and fail with `ENOSYS`.
+const HIGHEST_KNOWN_SYSCALL: i64 = libc::SYS_mseal;
 
-/// Never allowed.
+/// System calls that functions may never use.
 const DENIED: &[i64] = &[
-    // Namespaces, mounts, other roots.
+    // Calls that change namespaces, mounts or the root directory.
     libc::SYS_unshare,
     libc::SYS_setns,
     libc::SYS_mount,
@@ -38,14 +38,14 @@ const DENIED: &[i64] = &[
     libc::SYS_quotactl,
     libc::SYS_swapon,
     libc::SYS_swapoff,
-    // Other processes.
+    // Calls that inspect or modify other processes.
     libc::SYS_ptrace,
     libc::SYS_process_vm_readv,
     libc::SYS_process_vm_writev,
     libc::SYS_process_madvise,
     libc::SYS_kcmp,
     libc::SYS_pidfd_getfd,
-    // Large and young parts of the kernel.
+    // Large or new kernel subsystems.
     libc::SYS_bpf,
     libc::SYS_perf_event_open,
     libc::SYS_userfaultfd,
@@ -55,7 +55,7 @@ const DENIED: &[i64] = &[
     libc::SYS_add_key,
     libc::SYS_request_key,
     libc::SYS_keyctl,
-    // The machine.
+    // Calls that administer the host.
     libc::SYS_init_module,
     libc::SYS_finit_module,
     libc::SYS_delete_module,
@@ -81,13 +81,14 @@ const DENIED: &[i64] = &[
     libc::SYS_kexec_file_load,
 ];
 
-/// Denied without namespaces: what processes of one user share, and their priorities.
-const SHARED: [i64; 5] =
+/// System calls that are denied without namespaces, because they affect IPC objects or priorities shared by all
+/// processes of a user.
+const DENIED_WITHOUT_NAMESPACES: [i64; 5] =
     [libc::SYS_shmget, libc::SYS_semget, libc::SYS_msgget, libc::SYS_setpriority, libc::SYS_ioprio_set];
 
-/// Denied without namespaces for other processes than the caller's own, which is number 0: with these a process can stop
-/// another one of its user.
-const OTHERS: [i64; 5] = [
+/// System calls that could stall another process of the same user. Without namespaces, they are allowed only for
+/// process id 0, which means the caller.
+const OWN_PROCESS_ONLY: [i64; 5] = [
     libc::SYS_prlimit64,
     libc::SYS_sched_setaffinity,
     libc::SYS_sched_setscheduler,
@@ -95,10 +96,11 @@ const OTHERS: [i64; 5] = [
     libc::SYS_sched_setattr,
 ];
 
-/// Calls that can open a TCP connection by sending, past the rules for connecting; with the place of their flags.
-const SENDING: [(i64, u8); 3] = [(libc::SYS_sendto, 3), (libc::SYS_sendmsg, 2), (libc::SYS_sendmmsg, 3)];
+/// System calls that can open a TCP connection with `MSG_FASTOPEN` and so bypass the rules for `connect`. Each entry
+/// has the index of the flags argument.
+const SEND_SYSCALLS: [(i64, u8); 3] = [(libc::SYS_sendto, 3), (libc::SYS_sendmsg, 2), (libc::SYS_sendmmsg, 3)];
 
-/// Flags of `clone` that make namespaces.
+/// The `clone` flags that create namespaces.
 const NEW_NAMESPACES: [i32; 7] = [
     libc::CLONE_NEWUSER,
     libc::CLONE_NEWNS,
@@ -109,9 +111,9 @@ const NEW_NAMESPACES: [i32; 7] = [
     libc::CLONE_NEWCGROUP,
 ];
 
-/// Binds this process and all that it starts. Needs no_new_privs.
-pub(super) fn filter(plan: &Plan) -> Result<(), StepFailed> {
-    // Where both filters refuse, the one that was put on last has the word.
+/// Applies the seccomp filters to this process and its future children. Requires `no_new_privs`.
+pub(super) fn filter(plan: &Plan) -> Result<(), StepError> {
+    // If both filters reject a call, the filter installed last determines the error code.
     for (rules, matched, otherwise) in [
         (known(), SeccompAction::Allow, SeccompAction::Errno(libc::ENOSYS as u32)),
         (denied(plan).step("seccomp")?, SeccompAction::Errno(libc::EPERM as u32), SeccompAction::Allow),
@@ -128,9 +130,13 @@ const ARCHITECTURE: TargetArch = TargetArch::x86_64;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: TargetArch = TargetArch::aarch64;
 
-/// Every number up to the newest but `clone3`, whose flags a filter cannot see: libraries then take `clone`.
+/// Returns rules that match all known system calls except `clone3`, whose flags a filter cannot inspect. Libraries then
+/// fall back to `clone`.
 fn known() -> Rules {
-    (0..=NEWEST).filter(|number| *number != libc::SYS_clone3).map(|number| (number, Vec::new())).collect()
+    (0..=HIGHEST_KNOWN_SYSCALL)
+        .filter(|number| *number != libc::SYS_clone3)
+        .map(|number| (number, Vec::new()))
+        .collect()
 }
 
 fn denied(plan: &Plan) -> Result<Rules, BackendError> {
@@ -139,34 +145,34 @@ fn denied(plan: &Plan) -> Result<Rules, BackendError> {
     rules.insert(libc::SYS_clone, namespaces.collect::<Result<_, _>>()?);
     rules.insert(libc::SYS_socket, sockets(plan)?);
     if !plan.layers.namespaces {
-        rules.extend(SHARED.map(|number| (number, Vec::new())));
-        for number in OTHERS {
+        rules.extend(DENIED_WITHOUT_NAMESPACES.map(|number| (number, Vec::new())));
+        for number in OWN_PROCESS_ONLY {
             rules.insert(number, vec![SeccompRule::new(vec![is_not(0, 0)?])?]);
         }
-        // One of a pair of datagram sockets can send to any other UNIX socket.
+        // Deny datagram socket pairs, because such a socket can send to any other UNIX socket.
         let datagrams = [libc::SOCK_DGRAM, libc::SOCK_RAW].map(|kind| SeccompRule::new(vec![is_type(kind)?]));
         rules.insert(libc::SYS_socketpair, datagrams.into_iter().collect::<Result<_, _>>()?);
     }
     if has_two_ports_only(plan) {
-        for (number, flags) in SENDING {
+        for (number, flags) in SEND_SYSCALLS {
             rules.insert(number, vec![SeccompRule::new(vec![has(flags, libc::MSG_FASTOPEN)?])?]);
         }
-        // It would be given a port without asking for one.
+        // Deny `listen`, because it assigns a port to an unbound socket without a call to `bind`.
         rules.insert(libc::SYS_listen, Vec::new());
     }
     Ok(rules)
 }
 
-/// Whether the function is in the machine's network and must not reach more of it than two ports. Landlock's rules know TCP only:
-/// everything else has to end here.
+/// Returns whether the function shares the host's network but may reach only the Runtime API and Stator ports. Landlock
+/// restricts only TCP, so seccomp must then block all other protocols.
 fn has_two_ports_only(plan: &Plan) -> bool {
     !plan.layers.namespaces && !plan.open_network
 }
 
-/// Which sockets are denied.
+/// Returns the rules that match forbidden `socket` calls.
 fn sockets(plan: &Plan) -> Result<Vec<SeccompRule>, BackendError> {
-    // Route netlink is what resolvers ask for addresses. Where the machine's files are in sight, so are its UNIX sockets, and no rule
-    // of Landlock keeps a process from connecting to them.
+    // Allow route netlink, which resolvers use to list addresses. Allow UNIX sockets only with namespaces: otherwise
+    // the host's sockets are visible, and Landlock cannot block connections to them.
     let families = [libc::AF_INET, libc::AF_INET6, libc::AF_NETLINK];
     let unix = plan.layers.namespaces.then_some(libc::AF_UNIX);
     let other = families.into_iter().chain(unix).map(|family| is_not(0, family)).collect::<Result<_, _>>()?;
@@ -194,13 +200,13 @@ fn is_not(argument: u8, value: i32) -> Result<SeccompCondition, BackendError> {
     SeccompCondition::new(argument, Dword, SeccompCmpOp::Ne, u64::from(value as u32))
 }
 
-/// Whether an argument has a flag, which is one bit.
+/// Builds a condition that matches if an argument has the single-bit `flag` set.
 fn has(argument: u8, flag: i32) -> Result<SeccompCondition, BackendError> {
     let flag = u64::from(flag as u32);
     SeccompCondition::new(argument, Dword, SeccompCmpOp::MaskedEq(flag), flag)
 }
 
-/// Whether a socket is to be of this type; flags may come with it.
+/// Builds a condition that matches a socket type, ignoring any flags that are combined with it.
 fn is_type(kind: i32) -> Result<SeccompCondition, BackendError> {
     SeccompCondition::new(1, Dword, SeccompCmpOp::MaskedEq(0xf), u64::from(kind as u32))
 }

@@ -1,4 +1,4 @@
-//! What one run of a module has outside of it: its event, its answer, its log, and bounds.
+//! Host state for one run of a WebAssembly module: its event, response, log and resource limits.
 
 use crate::{exchange::Event, log::InstanceLog, runtime_api::RESPONSE_MAX};
 use bytes::Bytes;
@@ -7,85 +7,86 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use wasmtime::ResourceLimiter;
 
-/// Longest wait that a module is given at once; no function may run so long.
+/// Maximum duration of a single sleep by a module. It is longer than any function timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
-/// Elements of a table; each has eight bytes, which are not counted as memory.
+/// Maximum number of elements in a WebAssembly table. Each takes eight bytes that do not count against the memory
+/// limit.
 const TABLE_ELEMENTS_MAX: usize = 1 << 18;
 const TABLES_MAX: usize = 4;
 
-/// Why a module ends before its last instruction.
+/// The reason why a module's execution stops early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Stop {
-    #[error("it has ended itself with status {0}")]
+    #[error("the module exited with status {0}")]
     Exit(i32),
-    #[error("its answer is too large")]
+    #[error("the module's response is too large")]
     TooLarge,
-    /// Its time is up, or nobody waits for it any more.
-    #[error("it was ended")]
-    Ended,
+    /// The invocation timed out, or its caller stopped waiting.
+    #[error("the module was cancelled")]
+    Cancelled,
 }
 
-/// The world of one run.
+/// The host state that WASI calls access during one run of a module.
 pub(crate) struct Host {
-    /// The name of the file, as a program's first argument.
+    /// The command-line arguments. The only one is the module's file name.
     pub arguments: Vec<String>,
-    /// `NAME=value`.
+    /// Environment variables in the form `NAME=value`.
     pub variables: Vec<String>,
-    /// What is left of the event.
+    /// The part of the event payload that the module has not read yet.
     pub event: Bytes,
-    pub answer: Vec<u8>,
+    pub response: Vec<u8>,
     pub log: Arc<InstanceLog>,
     pub environment: Environment,
-    /// The instance's end.
-    pub end: CancellationToken,
-    /// For its waits.
+    /// Cancelled when the instance must stop.
+    pub stop_token: CancellationToken,
+    /// The Tokio runtime on which the module's thread blocks while it sleeps.
     pub runtime: tokio::runtime::Handle,
-    pub memory: MemoryBound,
+    pub memory: MemoryLimiter,
 }
 
 impl Host {
-    /// Adds to the answer.
-    pub fn answer(&mut self, bytes: &[u8]) -> Result<(), Stop> {
-        if self.answer.len() + bytes.len() > RESPONSE_MAX {
+    /// Appends bytes to the response. Fails if the response would exceed the size limit.
+    pub fn append_response(&mut self, bytes: &[u8]) -> Result<(), Stop> {
+        if self.response.len() + bytes.len() > RESPONSE_MAX {
             return Err(Stop::TooLarge);
         }
-        self.answer.extend_from_slice(bytes);
+        self.response.extend_from_slice(bytes);
         Ok(())
     }
 
-    /// Waits, unless the instance ends.
+    /// Sleeps for `time`. Fails early if the instance is stopped.
     pub fn wait(&self, time: Duration) -> Result<(), Stop> {
-        match self.runtime.block_on(self.environment.timeout(time.min(WAIT_MAX), self.end.cancelled())) {
-            Some(()) => Err(Stop::Ended),
+        match self.runtime.block_on(self.environment.timeout(time.min(WAIT_MAX), self.stop_token.cancelled())) {
+            Some(()) => Err(Stop::Cancelled),
             None => Ok(()),
         }
     }
 }
 
-/// The memory that a module may have, and what it had.
-pub(crate) struct MemoryBound {
-    most: usize,
-    pub highest: usize,
-    /// It was refused more, and told so.
+/// Enforces a module's memory limit and records its peak usage.
+pub(crate) struct MemoryLimiter {
+    limit_bytes: usize,
+    pub peak_bytes: usize,
+    /// Whether the module's latest request for more memory was denied.
     pub refused: bool,
 }
 
-impl MemoryBound {
-    pub fn new(megabytes: u32) -> MemoryBound {
-        MemoryBound { most: (megabytes as usize) << 20, highest: 0, refused: false }
+impl MemoryLimiter {
+    pub fn new(megabytes: u32) -> MemoryLimiter {
+        MemoryLimiter { limit_bytes: (megabytes as usize) << 20, peak_bytes: 0, refused: false }
     }
 }
 
-impl ResourceLimiter for MemoryBound {
-    fn memory_growing(&mut self, _current: usize, desired: usize, _most: Option<usize>) -> wasmtime::Result<bool> {
-        self.refused = desired > self.most;
+impl ResourceLimiter for MemoryLimiter {
+    fn memory_growing(&mut self, _current: usize, desired: usize, _maximum: Option<usize>) -> wasmtime::Result<bool> {
+        self.refused = desired > self.limit_bytes;
         if !self.refused {
-            self.highest = desired;
+            self.peak_bytes = desired;
         }
         Ok(!self.refused)
     }
 
-    fn table_growing(&mut self, _current: usize, desired: usize, _most: Option<usize>) -> wasmtime::Result<bool> {
+    fn table_growing(&mut self, _current: usize, desired: usize, _maximum: Option<usize>) -> wasmtime::Result<bool> {
         Ok(desired <= TABLE_ELEMENTS_MAX)
     }
 
@@ -102,15 +103,16 @@ impl ResourceLimiter for MemoryBound {
     }
 }
 
-/// The variables that change with each event: what the Runtime API has as headers, spelled as CGI spells them.
+/// Returns the per-event environment variables. They carry the values of the Runtime API's headers under CGI-style
+/// names.
 pub(crate) fn event_variables(event: &Event) -> impl Iterator<Item = String> {
     let deadline = event.deadline_ms.to_string();
-    let told = [
+    let values = [
         ("LAMBDA_RUNTIME_AWS_REQUEST_ID", Some(event.request_id.clone())),
         ("LAMBDA_RUNTIME_DEADLINE_MS", Some(deadline)),
         ("LAMBDA_RUNTIME_INVOKED_FUNCTION_ARN", Some(event.function_arn.clone())),
         ("LAMBDA_RUNTIME_CLIENT_CONTEXT", event.client_context.clone()),
         ("_X_AMZN_TRACE_ID", Some(event.trace_id.clone())),
     ];
-    told.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)))
+    values.into_iter().filter_map(|(name, value)| Some(format!("{name}={}", value?)))
 }

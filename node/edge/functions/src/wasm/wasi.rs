@@ -1,19 +1,21 @@
-//! WASI preview 1, as far as a command without files and network needs it: event, answer, log, variables, clocks, chance, waits.
+//! The subset of WASI preview 1 that a command without files or network needs: standard streams, environment variables,
+//! clocks, random numbers and sleeping.
 //! <https://github.com/WebAssembly/WASI/blob/main/legacy/preview1/docs.md>
 //!
-//! Not the crate wasmtime-wasi: that brings files, sockets and the component model, a hundred crates of which nothing would be used,
-//! and a module that waits in one of its calls could not be ended.
+//! The wasmtime-wasi crate is not used. It adds about a hundred crates for files, sockets and the component model, none
+//! of which are needed, and a module blocked in one of its calls could not be stopped.
 //!
-//! Invariant: whatever a module passes, a call soon returns or can be ended, as only the module's own code is interrupted.
+//! Invariant: for any arguments, every call either returns quickly or can be cancelled. This is required because the
+//! engine can interrupt only the module's own code.
 
 use super::host::{Host, Stop};
 use std::time::Duration;
 use wasmtime::{Caller, Extern, ExternType, Linker, Module, Val, ValType};
 
 const WASI: &str = "wasi_snapshot_preview1";
-/// Bytes that one call reads or writes; a program goes on where a call has ended.
+/// Maximum number of bytes that one call reads or writes. Programs continue after a short read or write.
 const CALL_BYTES_MAX: usize = 1 << 20;
-/// Buffers of one call, and what it may wait for at once.
+/// Maximum number of I/O buffers or poll subscriptions in one call.
 const LIST_MAX: u32 = 1024;
 const SUBSCRIPTION_BYTES: u32 = 48;
 
@@ -22,8 +24,8 @@ const FAULT: i32 = 21;
 const INVALID: i32 = 28;
 const NO_SEEK: i32 = 70;
 
-/// Calls about files that lie somewhere, and sockets. There are none, so whatever is passed names none.
-const ABSENT: [&str; 30] = [
+/// The WASI calls for files and sockets. A module has neither, so these calls always return an error.
+const UNSUPPORTED_CALLS: [&str; 30] = [
     "fd_advise",
     "fd_allocate",
     "fd_datasync",
@@ -56,132 +58,148 @@ const ABSENT: [&str; 30] = [
     "sock_shutdown",
 ];
 
-/// How a call ends that does not succeed.
-enum Refusal {
-    /// The module is told this number.
+/// The failure of a WASI call.
+enum CallError {
+    /// The call returns this error number to the module.
     Errno(i32),
     Stop(Stop),
 }
 
-impl From<Stop> for Refusal {
-    fn from(stop: Stop) -> Refusal {
-        Refusal::Stop(stop)
+impl From<Stop> for CallError {
+    fn from(stop: Stop) -> CallError {
+        CallError::Stop(stop)
     }
 }
 
-type Called = Result<(), Refusal>;
+type CallResult = Result<(), CallError>;
 
-/// The module's memory.
+/// A bounds-checked view of the module's linear memory.
 struct Memory<'a>(&'a mut [u8]);
 
 impl Memory<'_> {
-    fn part(&mut self, at: u32, length: u32) -> Result<&mut [u8], Refusal> {
+    fn part(&mut self, at: u32, length: u32) -> Result<&mut [u8], CallError> {
         let (at, length) = (at as usize, length as usize);
-        self.0.get_mut(at..at + length).ok_or(Refusal::Errno(FAULT))
+        self.0.get_mut(at..at + length).ok_or(CallError::Errno(FAULT))
     }
 
-    fn get<const N: usize>(&self, at: u32) -> Result<[u8; N], Refusal> {
+    fn get<const N: usize>(&self, at: u32) -> Result<[u8; N], CallError> {
         let part = self.0.get(at as usize..).and_then(|rest| rest.first_chunk());
-        part.copied().ok_or(Refusal::Errno(FAULT))
+        part.copied().ok_or(CallError::Errno(FAULT))
     }
 
-    fn number(&self, at: u32) -> Result<u32, Refusal> {
+    fn number(&self, at: u32) -> Result<u32, CallError> {
         Ok(u32::from_le_bytes(self.get(at)?))
     }
 
-    fn put(&mut self, at: u32, bytes: &[u8]) -> Called {
+    fn put(&mut self, at: u32, bytes: &[u8]) -> CallResult {
         self.part(at, bytes.len() as u32)?.copy_from_slice(bytes);
         Ok(())
     }
 
-    /// The buffers that a list names, until there are enough of them or of their bytes.
-    fn buffers(&self, list: u32, count: u32) -> Result<Vec<(u32, u32)>, Refusal> {
-        let mut room = CALL_BYTES_MAX as u32;
+    /// Reads an iovec list as (address, length) pairs, truncated to `LIST_MAX` buffers and `CALL_BYTES_MAX` bytes.
+    fn buffers(&self, list: u32, count: u32) -> Result<Vec<(u32, u32)>, CallError> {
+        let mut remaining = CALL_BYTES_MAX as u32;
         let mut buffers = Vec::new();
         for index in 0..count.min(LIST_MAX) {
             let entry = offset(list, index, 8)?;
-            let length = self.number(offset(entry, 1, 4)?)?.min(room);
+            let length = self.number(offset(entry, 1, 4)?)?.min(remaining);
             buffers.push((self.number(entry)?, length));
-            room -= length;
+            remaining -= length;
         }
         Ok(buffers)
     }
 }
 
-/// Where an entry of a list lies.
-fn offset(list: u32, index: u32, bytes: u32) -> Result<u32, Refusal> {
-    index.checked_mul(bytes).and_then(|by| list.checked_add(by)).ok_or(Refusal::Errno(FAULT))
+/// Returns the address of entry `index` in an array whose entries are `bytes` long.
+fn offset(list: u32, index: u32, bytes: u32) -> Result<u32, CallError> {
+    index.checked_mul(bytes).and_then(|by| list.checked_add(by)).ok_or(CallError::Errno(FAULT))
 }
 
-/// Does the work of a call on the module's memory.
+/// Runs the body of a WASI call with the module's memory, and converts its result to an error number or a trap.
 fn call(
     mut caller: Caller<'_, Host>,
-    work: impl FnOnce(&mut Memory<'_>, &mut Host) -> Called,
+    work: impl FnOnce(&mut Memory<'_>, &mut Host) -> CallResult,
 ) -> wasmtime::Result<i32> {
     let Some(Extern::Memory(memory)) = caller.get_export("memory") else {
-        wasmtime::bail!("the module exports no memory");
+        wasmtime::bail!("the module does not export its memory");
     };
     let (bytes, host) = memory.data_and_store_mut(&mut caller);
     match work(&mut Memory(bytes), host) {
         Ok(()) => Ok(0),
-        Err(Refusal::Errno(number)) => Ok(number),
-        Err(Refusal::Stop(stop)) => Err(stop.into()),
+        Err(CallError::Errno(number)) => Ok(number),
+        Err(CallError::Stop(stop)) => Err(stop.into()),
     }
 }
 
-/// Defines the calls that do something.
+/// Registers the supported WASI calls with the linker.
 pub(super) fn define(linker: &mut Linker<Host>) -> wasmtime::Result<()> {
-    type Its<'a> = Caller<'a, Host>;
-    linker.func_wrap(WASI, "args_sizes_get", |it: Its<'_>, count: u32, bytes: u32| {
-        call(it, |memory, host| text_sizes(memory, &host.arguments, count, bytes))
+    type HostCaller<'a> = Caller<'a, Host>;
+    linker.func_wrap(WASI, "args_sizes_get", |caller: HostCaller<'_>, count: u32, bytes: u32| {
+        call(caller, |memory, host| text_sizes(memory, &host.arguments, count, bytes))
     })?;
-    linker.func_wrap(WASI, "args_get", |it: Its<'_>, list: u32, text: u32| {
-        call(it, |memory, host| texts(memory, &host.arguments, list, text))
+    linker.func_wrap(WASI, "args_get", |caller: HostCaller<'_>, list: u32, text: u32| {
+        call(caller, |memory, host| texts(memory, &host.arguments, list, text))
     })?;
-    linker.func_wrap(WASI, "environ_sizes_get", |it: Its<'_>, count: u32, bytes: u32| {
-        call(it, |memory, host| text_sizes(memory, &host.variables, count, bytes))
+    linker.func_wrap(WASI, "environ_sizes_get", |caller: HostCaller<'_>, count: u32, bytes: u32| {
+        call(caller, |memory, host| text_sizes(memory, &host.variables, count, bytes))
     })?;
-    linker.func_wrap(WASI, "environ_get", |it: Its<'_>, list: u32, text: u32| {
-        call(it, |memory, host| texts(memory, &host.variables, list, text))
+    linker.func_wrap(WASI, "environ_get", |caller: HostCaller<'_>, list: u32, text: u32| {
+        call(caller, |memory, host| texts(memory, &host.variables, list, text))
     })?;
-    linker.func_wrap(WASI, "fd_read", |it: Its<'_>, file: u32, list: u32, count: u32, done: u32| {
-        call(it, |memory, host| read(memory, host, file, (list, count), done))
+    linker.func_wrap(WASI, "fd_read", |caller: HostCaller<'_>, file: u32, list: u32, count: u32, count_ptr: u32| {
+        call(caller, |memory, host| read(memory, host, file, (list, count), count_ptr))
     })?;
-    linker.func_wrap(WASI, "fd_write", |it: Its<'_>, file: u32, list: u32, count: u32, done: u32| {
-        call(it, |memory, host| write(memory, host, file, (list, count), done))
+    linker.func_wrap(
+        WASI,
+        "fd_write",
+        |caller: HostCaller<'_>, file: u32, list: u32, count: u32, count_ptr: u32| {
+            call(caller, |memory, host| write(memory, host, file, (list, count), count_ptr))
+        },
+    )?;
+    linker.func_wrap(WASI, "fd_close", |caller: HostCaller<'_>, file: u32| {
+        call(caller, |_, _| check_standard_stream(file))
     })?;
-    linker.func_wrap(WASI, "fd_close", |it: Its<'_>, file: u32| call(it, |_, _| stream(file)))?;
-    linker
-        .func_wrap(WASI, "fd_fdstat_set_flags", |it: Its<'_>, file: u32, _flags: u32| call(it, |_, _| stream(file)))?;
-    linker.func_wrap(WASI, "fd_fdstat_get", |it: Its<'_>, file: u32, told: u32| {
-        call(it, |memory, _| describe(memory, file, told))
+    linker.func_wrap(WASI, "fd_fdstat_set_flags", |caller: HostCaller<'_>, file: u32, _flags: u32| {
+        call(caller, |_, _| check_standard_stream(file))
     })?;
-    linker.func_wrap(WASI, "fd_filestat_get", |it: Its<'_>, file: u32, told: u32| {
-        // All zero: a file of a kind that has no name, without size and times.
-        call(it, |memory, _| stream(file).and_then(|()| memory.put(told, &[0; 64])))
+    linker.func_wrap(WASI, "fd_fdstat_get", |caller: HostCaller<'_>, file: u32, result_ptr: u32| {
+        call(caller, |memory, _| write_fdstat(memory, file, result_ptr))
     })?;
-    linker.func_wrap(WASI, "clock_res_get", |it: Its<'_>, clock: u32, told: u32| {
-        call(it, |memory, _| memory.put(told, &resolution(clock)?.to_le_bytes()))
+    linker.func_wrap(WASI, "fd_filestat_get", |caller: HostCaller<'_>, file: u32, result_ptr: u32| {
+        // An all-zero `filestat` describes a file of unknown type without size or timestamps.
+        call(caller, |memory, _| check_standard_stream(file).and_then(|()| memory.put(result_ptr, &[0; 64])))
     })?;
-    linker.func_wrap(WASI, "clock_time_get", |it: Its<'_>, clock: u32, _precision: u64, told: u32| {
-        call(it, |memory, host| memory.put(told, &now(host, clock)?.to_le_bytes()))
+    linker.func_wrap(WASI, "clock_res_get", |caller: HostCaller<'_>, clock: u32, result_ptr: u32| {
+        call(caller, |memory, _| memory.put(result_ptr, &resolution(clock)?.to_le_bytes()))
     })?;
-    linker.func_wrap(WASI, "random_get", |it: Its<'_>, at: u32, length: u32| {
-        call(it, |memory, host| random(memory, host, at, length))
+    linker.func_wrap(
+        WASI,
+        "clock_time_get",
+        |caller: HostCaller<'_>, clock: u32, _precision: u64, result_ptr: u32| {
+            call(caller, |memory, host| memory.put(result_ptr, &now(host, clock)?.to_le_bytes()))
+        },
+    )?;
+    linker.func_wrap(WASI, "random_get", |caller: HostCaller<'_>, at: u32, length: u32| {
+        call(caller, |memory, host| random(memory, host, at, length))
     })?;
-    linker.func_wrap(WASI, "poll_oneoff", |it: Its<'_>, asked: u32, told: u32, count: u32, done: u32| {
-        call(it, |memory, host| poll(memory, host, (asked, count), told, done))
-    })?;
+    linker.func_wrap(
+        WASI,
+        "poll_oneoff",
+        |caller: HostCaller<'_>, subscriptions_ptr: u32, result_ptr: u32, count: u32, count_ptr: u32| {
+            call(caller, |memory, host| poll(memory, host, (subscriptions_ptr, count), result_ptr, count_ptr))
+        },
+    )?;
     linker.func_wrap(WASI, "sched_yield", || 0i32)?;
     linker.func_wrap(WASI, "proc_exit", |code: i32| -> wasmtime::Result<()> { Err(Stop::Exit(code).into()) })?;
     Ok(())
 }
 
-/// Defines those of [`ABSENT`] that a module imports, as it declares them.
-pub(super) fn define_absent(linker: &mut Linker<Host>, module: &Module) -> wasmtime::Result<()> {
+/// Registers a failing stub for each call in [`UNSUPPORTED_CALLS`] that the module imports, with the signature that the
+/// module declares.
+pub(super) fn define_unsupported(linker: &mut Linker<Host>, module: &Module) -> wasmtime::Result<()> {
     for import in module.imports() {
         if let (WASI, ExternType::Func(kind)) = (import.module(), import.ty())
-            && ABSENT.contains(&import.name())
+            && UNSUPPORTED_CALLS.contains(&import.name())
             && matches!(kind.results().collect::<Vec<_>>()[..], [ValType::I32])
         {
             let is_of_file = import.name().starts_with("fd_");
@@ -195,19 +213,19 @@ pub(super) fn define_absent(linker: &mut Linker<Host>, module: &Module) -> wasmt
     Ok(())
 }
 
-/// Input, output and log are the only files.
-fn stream(file: u32) -> Called {
-    if file <= 2 { Ok(()) } else { Err(Refusal::Errno(BAD_DESCRIPTOR)) }
+/// Checks that the descriptor is standard input, output or error, which are a module's only files.
+fn check_standard_stream(file: u32) -> CallResult {
+    if file <= 2 { Ok(()) } else { Err(CallError::Errno(BAD_DESCRIPTOR)) }
 }
 
-fn text_sizes(memory: &mut Memory<'_>, texts: &[String], count: u32, bytes: u32) -> Called {
+fn text_sizes(memory: &mut Memory<'_>, texts: &[String], count: u32, bytes: u32) -> CallResult {
     let length: usize = texts.iter().map(|text| text.len() + 1).sum();
     memory.put(count, &(texts.len() as u32).to_le_bytes())?;
     memory.put(bytes, &(length as u32).to_le_bytes())
 }
 
-/// Writes texts one after the other, each with a zero at its end, and a list of where they begin.
-fn texts(memory: &mut Memory<'_>, texts: &[String], list: u32, mut at: u32) -> Called {
+/// Writes consecutive NUL-terminated strings at address `at`, and an array of pointers to them at address `list`.
+fn texts(memory: &mut Memory<'_>, texts: &[String], list: u32, mut at: u32) -> CallResult {
     for (index, text) in texts.iter().enumerate() {
         memory.put(offset(list, index as u32, 4)?, &at.to_le_bytes())?;
         memory.put(at, text.as_bytes())?;
@@ -218,9 +236,9 @@ fn texts(memory: &mut Memory<'_>, texts: &[String], list: u32, mut at: u32) -> C
     Ok(())
 }
 
-fn read(memory: &mut Memory<'_>, host: &mut Host, file: u32, (list, count): (u32, u32), done: u32) -> Called {
+fn read(memory: &mut Memory<'_>, host: &mut Host, file: u32, (list, count): (u32, u32), count_ptr: u32) -> CallResult {
     if file != 0 {
-        return Err(Refusal::Errno(BAD_DESCRIPTOR));
+        return Err(CallError::Errno(BAD_DESCRIPTOR));
     }
     let before = host.event.len();
     for (at, length) in memory.buffers(list, count)? {
@@ -228,73 +246,81 @@ fn read(memory: &mut Memory<'_>, host: &mut Host, file: u32, (list, count): (u32
         let buffer = memory.part(at, length)?;
         buffer.copy_from_slice(&host.event.split_to(length as usize));
     }
-    memory.put(done, &((before - host.event.len()) as u32).to_le_bytes())
+    memory.put(count_ptr, &((before - host.event.len()) as u32).to_le_bytes())
 }
 
-fn write(memory: &mut Memory<'_>, host: &mut Host, file: u32, (list, count): (u32, u32), done: u32) -> Called {
+fn write(memory: &mut Memory<'_>, host: &mut Host, file: u32, (list, count): (u32, u32), count_ptr: u32) -> CallResult {
     let mut written = 0;
     for (at, length) in memory.buffers(list, count)? {
         let bytes = memory.part(at, length)?;
         match file {
-            1 => host.answer(bytes)?,
+            1 => host.append_response(bytes)?,
             2 => host.log.print(bytes),
-            _ => return Err(Refusal::Errno(BAD_DESCRIPTOR)),
+            _ => return Err(CallError::Errno(BAD_DESCRIPTOR)),
         }
         written += length;
     }
-    memory.put(done, &written.to_le_bytes())
+    memory.put(count_ptr, &written.to_le_bytes())
 }
 
-/// `fdstat`: a file of an unknown kind, as a pipe is one, that can be read or written, and waited for.
-fn describe(memory: &mut Memory<'_>, file: u32, told: u32) -> Called {
+/// Writes the `fdstat` of a standard stream. Like a pipe, it has an unknown file type, is readable or writable, and can
+/// be polled.
+fn write_fdstat(memory: &mut Memory<'_>, file: u32, result_ptr: u32) -> CallResult {
     const READ: u64 = 1 << 1;
     const WRITE: u64 = 1 << 6;
     const WAIT: u64 = 1 << 27;
-    stream(file)?;
+    check_standard_stream(file)?;
     let rights = WAIT | if file == 0 { READ } else { WRITE };
     let mut described = [0; 24];
     described[8..16].copy_from_slice(&rights.to_le_bytes());
-    memory.put(told, &described)
+    memory.put(result_ptr, &described)
 }
 
-/// Nanoseconds between two readings.
-fn resolution(clock: u32) -> Result<u64, Refusal> {
+/// Returns the resolution of a WASI clock in nanoseconds.
+fn resolution(clock: u32) -> Result<u64, CallError> {
     match clock {
         0 => Ok(1_000_000),
         1 => Ok(1),
-        _ => Err(Refusal::Errno(INVALID)),
+        _ => Err(CallError::Errno(INVALID)),
     }
 }
 
-/// Nanoseconds since 1970, or on a clock that is never set.
-fn now(host: &Host, clock: u32) -> Result<u64, Refusal> {
+/// Returns the time in nanoseconds: since 1970 for the real-time clock, or since an arbitrary start for the monotonic
+/// clock.
+fn now(host: &Host, clock: u32) -> Result<u64, CallError> {
     let per_reading = resolution(clock)?;
     let clocks = &host.environment.clock;
     Ok(if clock == 0 { clocks.wall_ms().saturating_mul(per_reading) } else { clocks.elapsed().as_nanos() as u64 })
 }
 
-fn random(memory: &mut Memory<'_>, host: &Host, at: u32, length: u32) -> Called {
+fn random(memory: &mut Memory<'_>, host: &Host, at: u32, length: u32) -> CallResult {
     for bytes in memory.part(at, length)?.chunks_mut(CALL_BYTES_MAX) {
-        if host.end.is_cancelled() {
-            return Err(Stop::Ended.into());
+        if host.stop_token.is_cancelled() {
+            return Err(Stop::Cancelled.into());
         }
         host.environment.random.fill(bytes);
     }
     Ok(())
 }
 
-/// Waits for the first of several things. Input, output and log are always ready.
-fn poll(memory: &mut Memory<'_>, host: &Host, (asked, count): (u32, u32), told: u32, done: u32) -> Called {
+/// Implements `poll_oneoff`, which waits until the first subscription is ready. The standard streams are always ready.
+fn poll(
+    memory: &mut Memory<'_>,
+    host: &Host,
+    (subscriptions_ptr, count): (u32, u32),
+    result_ptr: u32,
+    count_ptr: u32,
+) -> CallResult {
     if count == 0 || count > LIST_MAX {
-        return Err(Refusal::Errno(INVALID));
+        return Err(CallError::Errno(INVALID));
     }
     let mut events: Vec<(Duration, [u8; 32])> = Vec::new();
     for index in 0..count {
-        let subscription = offset(asked, index, SUBSCRIPTION_BYTES)?;
+        let subscription = offset(subscriptions_ptr, index, SUBSCRIPTION_BYTES)?;
         let all: [u8; SUBSCRIPTION_BYTES as usize] = memory.get(subscription)?;
-        let (wait, error) = match due(host, &all) {
+        let (wait, error) = match time_until_ready(host, &all) {
             Ok(wait) => (wait, 0),
-            Err(Refusal::Errno(number)) => (Duration::ZERO, number),
+            Err(CallError::Errno(number)) => (Duration::ZERO, number),
             Err(stop) => return Err(stop),
         };
         let mut event = [0; 32];
@@ -308,21 +334,21 @@ fn poll(memory: &mut Memory<'_>, host: &Host, (asked, count): (u32, u32), told: 
         host.wait(first)?;
     }
     let happened: Vec<u8> = events.iter().filter(|(wait, _)| *wait <= first).flat_map(|(_, event)| *event).collect();
-    memory.put(told, &happened)?;
-    memory.put(done, &((happened.len() / 32) as u32).to_le_bytes())
+    memory.put(result_ptr, &happened)?;
+    memory.put(count_ptr, &((happened.len() / 32) as u32).to_le_bytes())
 }
 
-/// How long it is until what a subscription waits for.
-fn due(host: &Host, subscription: &[u8; SUBSCRIPTION_BYTES as usize]) -> Result<Duration, Refusal> {
+/// Returns the time until a poll subscription becomes ready.
+fn time_until_ready(host: &Host, subscription: &[u8; SUBSCRIPTION_BYTES as usize]) -> Result<Duration, CallError> {
     let number = |at: usize| subscription[at..].first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes));
     let long = |at: usize| subscription[at..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
     match subscription[8] {
         0 => {
-            let (clock, timeout, is_moment) = (number(16), long(24), subscription[40] & 1 == 1);
-            let passed = if is_moment { now(host, clock)? } else { resolution(clock).map(|_| 0)? };
+            let (clock, timeout, is_absolute) = (number(16), long(24), subscription[40] & 1 == 1);
+            let passed = if is_absolute { now(host, clock)? } else { resolution(clock).map(|_| 0)? };
             Ok(Duration::from_nanos(timeout.saturating_sub(passed)))
         }
-        1 | 2 => stream(number(16)).map(|()| Duration::ZERO),
-        _ => Err(Refusal::Errno(INVALID)),
+        1 | 2 => check_standard_stream(number(16)).map(|()| Duration::ZERO),
+        _ => Err(CallError::Errno(INVALID)),
     }
 }

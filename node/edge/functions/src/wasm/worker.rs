@@ -1,13 +1,13 @@
-//! The thread of an instance: takes events, and runs the module for each.
+//! The thread of a WebAssembly instance, which receives events and runs the module once for each.
 
 use super::{
-    host::{Host, MemoryBound, Stop, event_variables},
+    host::{Host, MemoryLimiter, Stop, event_variables},
     modules::Program,
     start_thread,
 };
 use crate::{
-    exchange::{Answer, Event, Exchange, Exit},
-    instance::{Instance, Memory},
+    exchange::{Event, EventResult, Exchange, Exit},
+    instance::{Instance, MemoryUsage},
     log::InstanceLog,
     pool::Lease,
 };
@@ -16,25 +16,25 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 use wasmtime::{Store, Trap, UpdateDeadline};
 
-/// How often a module that is to end is interrupted, until it has.
-const INTERRUPT_EVERY: Duration = Duration::from_millis(10);
+/// Interval between attempts to interrupt a cancelled WebAssembly module, repeated until the module has stopped.
+const INTERRUPT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What works on the events of an instance. Its end is told to the exchange.
+/// Processes the events of one WebAssembly instance, and reports the instance's exit through its `Exchange`.
 pub(crate) struct Worker {
     program: Arc<Program>,
     exchange: Arc<Exchange>,
     log: Arc<InstanceLog>,
-    memory: Arc<Memory>,
+    memory: Arc<MemoryUsage>,
     memory_mb: u32,
-    /// `NAME=value`.
+    /// Environment variables in the form `NAME=value`.
     variables: Vec<String>,
     environment: Environment,
     lease: Arc<Lease>,
 }
 
 impl Worker {
-    /// Starts the thread of an instance, and the task that interrupts it when the instance ends.
-    pub fn begin(instance: &Instance, program: Arc<Program>, variables: BTreeMap<String, String>) -> io::Result<()> {
+    /// Starts the instance's thread, and a task that interrupts the thread when the instance is stopped.
+    pub fn spawn(instance: &Instance, program: Arc<Program>, variables: BTreeMap<String, String>) -> io::Result<()> {
         let worker = Worker {
             program,
             exchange: instance.exchange.clone(),
@@ -46,13 +46,14 @@ impl Worker {
             lease: instance.lease.clone(),
         };
         let (engine, exchange) = (worker.program.engine().clone(), worker.exchange.clone());
-        let (end, environment) = (worker.lease.end().clone(), worker.environment.clone());
+        let (stop_token, environment) = (worker.lease.stop_token().clone(), worker.environment.clone());
         let interrupt = async move {
-            end.cancelled().await;
+            stop_token.cancelled().await;
             while !exchange.has_ended() {
-                // All modules notice; those that are not to end go on.
+                // Incrementing Wasmtime's epoch interrupts all running modules. Those that were not cancelled simply
+                // continue.
                 engine.increment_epoch();
-                environment.sleep(INTERRUPT_EVERY).await;
+                environment.sleep(INTERRUPT_INTERVAL).await;
             }
         };
         worker.environment.tasks.spawn("function instance", Box::pin(interrupt));
@@ -63,7 +64,7 @@ impl Worker {
     fn work(self, runtime: &Handle) {
         while let Some(event) = runtime.block_on(self.next()) {
             match self.run(&event, runtime) {
-                // Whoever asked may have given up.
+                // The caller may have stopped waiting.
                 Ok(answer) => drop(self.exchange.answer(&event.request_id, answer)),
                 Err(exit) => return self.exchange.end(exit),
             }
@@ -73,44 +74,45 @@ impl Worker {
     async fn next(&self) -> Option<Event> {
         tokio::select! {
             biased;
-            () = self.lease.end().cancelled() => None,
+            () = self.lease.stop_token().cancelled() => None,
             event = self.exchange.next() => event,
         }
     }
 
-    /// Has a fresh instance of the module work on an event.
-    fn run(&self, event: &Event, runtime: &Handle) -> Result<Answer, Exit> {
-        let end = self.lease.end().clone();
+    /// Runs a fresh instance of the module for one event.
+    fn run(&self, event: &Event, runtime: &Handle) -> Result<EventResult, Exit> {
+        let stop_token = self.lease.stop_token().clone();
         let host = Host {
             arguments: vec![self.program.name.clone()],
             variables: event_variables(event).chain(self.variables.iter().cloned()).collect(),
             event: event.payload.clone(),
-            answer: Vec::new(),
+            response: Vec::new(),
             log: self.log.clone(),
             environment: self.environment.clone(),
-            end: end.clone(),
+            stop_token: stop_token.clone(),
             runtime: runtime.clone(),
-            memory: MemoryBound::new(self.memory_mb),
+            memory: MemoryLimiter::new(self.memory_mb),
         };
         let mut store = Store::new(self.program.engine(), host);
         store.limiter(|host| &mut host.memory);
         store.set_epoch_deadline(1);
         store.epoch_deadline_callback(move |_| {
-            if end.is_cancelled() { Err(Stop::Ended.into()) } else { Ok(UpdateDeadline::Continue(1)) }
+            if stop_token.is_cancelled() { Err(Stop::Cancelled.into()) } else { Ok(UpdateDeadline::Continue(1)) }
         });
         let ended = self.program.run(&mut store);
         let host = store.into_data();
-        self.memory.had(host.memory.highest, ended.is_err() && host.memory.refused);
-        let Err(error) = ended else { return Ok(Answer::Response(host.answer.into())) };
+        self.memory.record_module_usage(host.memory.peak_bytes, ended.is_err() && host.memory.refused);
+        let Err(error) = ended else { return Ok(EventResult::Response(host.response.into())) };
         match error.downcast_ref() {
-            // As a runtime posts what a handler has raised.
-            Some(Stop::Exit(_)) if is_error_object(&host.answer) => Ok(Answer::Error(host.answer.into())),
+            // A module that prints an error object and exits with a failure is treated like a handler that raised an
+            // error.
+            Some(Stop::Exit(_)) if is_error_object(&host.response) => Ok(EventResult::Error(host.response.into())),
             Some(Stop::Exit(code)) => Err(Exit::Code(*code)),
-            Some(Stop::TooLarge) => Ok(Answer::TooLarge),
-            Some(Stop::Ended) => Err(Exit::Signal(libc::SIGKILL)),
+            Some(Stop::TooLarge) => Ok(EventResult::TooLarge),
+            Some(Stop::Cancelled) => Err(Exit::Signal(libc::SIGKILL)),
             None if host.memory.refused => Err(Exit::Signal(libc::SIGKILL)),
             None => {
-                // With the functions that it was in.
+                // The debug format includes the WebAssembly backtrace.
                 self.log.print(format!("{error:?}\n").as_bytes());
                 let trap = error.downcast_ref::<Trap>().map(Trap::to_string);
                 Err(Exit::Trapped(trap.unwrap_or_else(|| error.root_cause().to_string())))
@@ -120,13 +122,13 @@ impl Worker {
 }
 
 impl Drop for Worker {
-    /// Also where a thread has panicked.
+    /// Reports the instance's exit to any waiting invocation, even if the thread panicked.
     fn drop(&mut self) {
         self.exchange.end(Exit::Signal(libc::SIGKILL));
     }
 }
 
-/// Whether a module has printed an error as Lambda has it.
+/// Returns whether a module's output is a Lambda error object, which is JSON with an `errorType`.
 fn is_error_object(answer: &[u8]) -> bool {
     #[derive(serde::Deserialize)]
     struct Error {

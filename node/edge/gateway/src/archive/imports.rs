@@ -1,4 +1,4 @@
-//! Operations on imports and bulk operations. They only read and change the catalog: its leader reads the files.
+//! Import and bulk operations. They only read and change the catalog, and the catalog leader reads the files.
 
 use crate::dynamodb::OperationHandler;
 use stator_api::{
@@ -33,7 +33,7 @@ pub(super) async fn describe_import(handler: &mut OperationHandler<'_>) -> Resul
     if input.render(&catalog, &owner, now_ms, &mut handler.out).is_ok() {
         return Ok(());
     }
-    // Without a leader the copy may be old, and must not say that there is no such import.
+    // The catalog copy may be stale if no leader answered, so refresh it before reporting the import as not found.
     handler.refresh_catalog().await?;
     input.render(&gateway.tables.catalog(), &owner, now_ms, &mut handler.out)
 }
@@ -50,7 +50,8 @@ pub(super) async fn list_imports(handler: &mut OperationHandler<'_>) -> Result<(
 
 pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (StartBulkPutItems::parse(handler.body)?, handler.gateway);
-    // Without a table the catalog is asked all the same: it may know the token.
+    // Submit the change even if the table is missing, because this may be a retry whose client token the catalog
+    // already knows.
     handler.find_table(&input.table).await?;
     handler.authorize(input.put_action())?;
     let owner = gateway.owner()?;
@@ -61,7 +62,7 @@ pub(super) async fn start_bulk_puts(handler: &mut OperationHandler<'_>) -> Resul
     Ok(())
 }
 
-/// DescribeBulkOperation and CancelBulkOperation.
+/// Handles DescribeBulkOperation and CancelBulkOperation.
 pub(super) async fn bulk_operation(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let (input, gateway) = (BulkReference::parse(handler.body)?, handler.gateway);
     let now_ms = gateway.environment.clock.wall_ms();

@@ -1,25 +1,25 @@
-//! `requestParameters`: those members of a request that are known to hold no secret and no value. So not code, variables and filters of
-//! functions, patterns that logs are searched for, or statements.
+//! Builds an audit event's `requestParameters` from an allowlist of request fields that hold no secrets or item values.
+//! Function code, environment variables, event filters, log search patterns and PartiQL statements are never logged.
 
-use super::items::Notes;
+use super::items::Accesses;
 use crate::gateway::Gateway;
 use http::request;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use serde_json::{Map, Value, json};
-use stator_audit::{STATOR, shortened};
+use stator_audit::{STATOR, truncate_text};
 use std::fmt;
 
-/// Of a longer body only texts are told, and only their beginnings.
-const WHOLE_BYTES_MAX: usize = 64 << 10;
+/// For request bodies above this size, only string fields are logged, and they are truncated.
+const UNTRUNCATED_BYTES_MAX: usize = 64 << 10;
 
-/// The members that are told, in lower camel case and with blanks between them.
-struct Told {
-    texts: &'static str,
+/// The request fields that may be logged, as space-separated names in lower camel case.
+struct Allowlist {
+    strings: &'static str,
     others: &'static str,
 }
 
-const MANAGEMENT: Told = Told {
-    texts: "backupArn backupName sourceTableArn sourceTableName targetTableName billingModeOverride \
+const MANAGEMENT: Allowlist = Allowlist {
+    strings: "backupArn backupName sourceTableArn sourceTableName targetTableName billingModeOverride \
         importArn bulkOperationArn inputFormat inputCompressionType performanceTier \
         tableName indexName globalTableName resourceArn resourceARN streamArn billingMode tableClass policy resourcePolicy \
         contributorInsightsAction resourceId scalableDimension policyName functionName functionVersion name role runtime handler \
@@ -35,14 +35,15 @@ const MANAGEMENT: Told = Told {
         reservedConcurrentExecutions retentionInDays replicationFactor newReplicationFactor parameterNameValues",
 };
 
-/// Expressions have placeholders where values would be.
-const ITEMS: Told = Told {
-    texts: "indexName select returnValues returnConsumedCapacity conditionExpression updateExpression keyConditionExpression \
+/// Request fields that are logged for item operations. Expressions are safe to log, because they contain placeholders
+/// instead of values.
+const ITEMS: Allowlist = Allowlist {
+    strings: "indexName select returnValues returnConsumedCapacity conditionExpression updateExpression keyConditionExpression \
         filterExpression projectionExpression",
     others: "expressionAttributeNames consistentRead limit",
 };
 
-pub(super) fn of_management(
+pub(super) fn for_management_event(
     gateway: &Gateway,
     (service, operation): (&str, &str),
     head: &request::Parts,
@@ -51,47 +52,48 @@ pub(super) fn of_management(
     if let Some(administrator) = gateway.administrator.as_ref().filter(|_| service == STATOR) {
         return administrator.parameters(operation, body);
     }
-    let mut told = members(body, &MANAGEMENT);
-    // Lambda has some in the path and the query.
+    let mut logged = members(body, &MANAGEMENT);
+    // Lambda passes some parameters in the URL path and query string.
     if let Some(routed) = stator_lambda::route(head.method.as_str(), head.uri.path()) {
-        told.extend(routed.members.iter().map(|(name, value)| (lower(name), shortened(value).into())));
+        logged.extend(routed.members.iter().map(|(name, value)| (lower(name), truncate_text(value).into())));
         let query = stator_lambda::query(head.uri.query().unwrap_or_default());
         let qualifier = query.iter().find(|(name, _)| name == "Qualifier");
-        told.extend(qualifier.map(|(name, value)| (lower(name), shortened(value).into())));
+        logged.extend(qualifier.map(|(name, value)| (lower(name), truncate_text(value).into())));
     }
-    told.into()
+    logged.into()
 }
 
-/// `body`: of a request that was understood.
-pub(super) fn of_items(notes: &Notes, body: Option<&[u8]>) -> Value {
-    let mut told = members(body.unwrap_or_default(), &ITEMS);
-    if notes.tables.len() == 1 {
-        told.insert("tableName".to_owned(), json!(notes.tables.first()));
+/// Returns the audit parameters of an item operation. `body` is `Some` only if the request was valid.
+pub(super) fn for_data_event(accesses: &Accesses, body: Option<&[u8]>) -> Value {
+    let mut logged = members(body.unwrap_or_default(), &ITEMS);
+    if accesses.tables.len() == 1 {
+        logged.insert("tableName".to_owned(), json!(accesses.tables.first()));
     }
-    match notes.items.as_slice() {
+    match accesses.items.as_slice() {
         [] => {}
-        [Value::Object(one)] => told.extend(one.clone()),
-        several => drop(told.insert("requestItems".to_owned(), several.into())),
+        [Value::Object(one)] => logged.extend(one.clone()),
+        several => drop(logged.insert("requestItems".to_owned(), several.into())),
     }
-    told.into()
+    logged.into()
 }
 
-fn members(body: &[u8], told: &Told) -> Map<String, Value> {
+fn members(body: &[u8], allowlist: &Allowlist) -> Map<String, Value> {
     let mut found = Map::new();
-    let reader = Members { told, is_whole: body.len() <= WHOLE_BYTES_MAX, found: &mut found };
-    // Of what is no JSON, as much is told as could be read.
+    let reader = MemberVisitor { allowlist, is_whole: body.len() <= UNTRUNCATED_BYTES_MAX, found: &mut found };
+    // If the body is not valid JSON, log the request fields that were parsed before the error.
     let _ = serde_json::Deserializer::from_slice(body).deserialize_map(reader);
     found
 }
 
-/// Skips all other members without keeping them: they may be megabytes.
-struct Members<'a> {
-    told: &'a Told,
+/// A visitor that collects allowlisted request fields. Skips all others without buffering them, because they can be
+/// megabytes long.
+struct MemberVisitor<'a> {
+    allowlist: &'a Allowlist,
     is_whole: bool,
     found: &'a mut Map<String, Value>,
 }
 
-impl<'de> Visitor<'de> for Members<'_> {
+impl<'de> Visitor<'de> for MemberVisitor<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -100,17 +102,18 @@ impl<'de> Visitor<'de> for Members<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         if !self.is_whole {
-            self.found.insert("shortened".to_owned(), true.into());
+            self.found.insert("truncated".to_owned(), true.into());
         }
         while let Some(given) = members.next_key::<String>()? {
             let name = lower(&given);
-            // Only the Logs API spells so. To the others it is no member, and must not pass for the one that they act on.
+            // Only the Logs API uses lower camel case. A request field in the wrong case is ignored by its service, so
+            // it must not be logged in place of the real one.
             let is_member = (name == given) == (name.starts_with("log") || name == "retentionInDays");
-            let is_among = |names: &str| is_member && names.split(' ').any(|told| told == name);
-            if self.is_whole && (is_among(self.told.texts) || is_among(self.told.others)) {
+            let is_listed = |names: &str| is_member && names.split(' ').any(|allowed| allowed == name);
+            if self.is_whole && (is_listed(self.allowlist.strings) || is_listed(self.allowlist.others)) {
                 self.found.insert(name, members.next_value()?);
-            } else if is_among(self.told.texts) {
-                self.found.insert(name, members.next_value::<Option<String>>()?.as_deref().map(shortened).into());
+            } else if is_listed(self.allowlist.strings) {
+                self.found.insert(name, members.next_value::<Option<String>>()?.as_deref().map(truncate_text).into());
             } else {
                 members.next_value::<IgnoredAny>()?;
             }
@@ -119,7 +122,7 @@ impl<'de> Visitor<'de> for Members<'_> {
     }
 }
 
-/// As CloudTrail spells members.
+/// Lowercases the first character of a request field's name, as CloudTrail does.
 fn lower(name: &str) -> String {
     let mut name = name.to_owned();
     if let Some(first) = name.get_mut(..1) {

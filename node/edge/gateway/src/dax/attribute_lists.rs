@@ -1,5 +1,6 @@
-//! The names that clients know by the number of a list. Clients keep these numbers for ever, and use them with every node: so the names are
-//! stored in a system table before any client gets their number. Only an operator deletes them, all at once.
+//! DAX attribute lists: lists of attribute names that clients refer to by id. Clients cache the ids forever and use
+//! them with every node, so a list is stored in a system table before any client gets its id. Only an operator can
+//! delete lists, and only all at once.
 
 mod quota;
 
@@ -11,7 +12,7 @@ use stator_api::{
     operation::dax::{AttributeNames, ListIds},
 };
 use stator_catalog::SystemTable;
-use stator_cluster::{ChangeError, Consistency, Deadline, Door, Tables, known_system_table, system_table};
+use stator_cluster::{ChangeError, Consistency, Deadline, PartitionClient, Tables, known_system_table, system_table};
 use stator_dax::{EMPTY_LIST, attribute_list_id};
 use stator_expression::{Condition, Path, Test};
 use stator_item::{Item, Key, KeyPart, TableId, Value, row};
@@ -22,25 +23,25 @@ use stator_partition::{
 use stator_policy::Caller;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Most bytes of names that a node remembers. When that is full, it begins anew.
-const REMEMBERED_BYTES_MAX: usize = 32 << 20;
-/// About what a name takes in memory beside its letters.
-const NAME_BYTES: usize = 40;
-/// The attribute with the names.
+/// Capacity of a node's attribute list cache. The cache is cleared when it is full.
+const CACHE_BYTES_MAX: usize = 32 << 20;
+/// Approximate memory overhead of a cached name, in addition to its characters.
+const NAME_OVERHEAD_BYTES: usize = 40;
+/// Name of the item attribute in which a stored DAX attribute list keeps its names.
 const NAMES: &str = "n";
 
-/// The cluster's lists. This node remembers those that it has met.
+/// Access to the cluster's DAX attribute lists, with a local cache.
 pub(crate) struct AttributeLists {
-    door: Arc<dyn Door>,
+    partition_client: Arc<dyn PartitionClient>,
     tables: Arc<dyn Tables>,
     quota: Quota,
-    remembered: Mutex<Remembered>,
+    cache: Mutex<ListCache>,
 }
 
-/// Lists by their ids.
+/// Cached attribute lists, keyed by id.
 #[derive(Default)]
-struct Remembered {
-    /// The system table that has these lists.
+struct ListCache {
+    /// The system table that the cached lists were read from.
     table: Option<TableId>,
     lists: BTreeMap<u64, AttributeNames>,
     bytes: usize,
@@ -51,11 +52,12 @@ impl ListIds for AttributeLists {
         if names.is_empty() {
             return Some(EMPTY_LIST);
         }
-        let remembered = self.remembered.lock();
-        // Ends at the first number that is free.
+        let cache = self.cache.lock();
+        // A list's id is a salted hash of its names. On a collision, try the next salt, until the list is found or an
+        // id is not in the cache.
         for salt in 0.. {
             let id = attribute_list_id(names, salt);
-            if remembered.lists.get(&id)?.iter().eq(names) {
+            if cache.lists.get(&id)?.iter().eq(names) {
                 return Some(id);
             }
         }
@@ -64,38 +66,43 @@ impl ListIds for AttributeLists {
 }
 
 impl AttributeLists {
-    pub fn new(door: Arc<dyn Door>, tables: Arc<dyn Tables>, settings: &Settings) -> AttributeLists {
-        let quota = Quota::new(door.clone(), settings);
-        AttributeLists { door, tables, quota, remembered: Mutex::default() }
+    pub fn new(
+        partition_client: Arc<dyn PartitionClient>,
+        tables: Arc<dyn Tables>,
+        settings: &Settings,
+    ) -> AttributeLists {
+        let quota = Quota::new(partition_client.clone(), settings);
+        AttributeLists { partition_client, tables, quota, cache: Mutex::default() }
     }
 
-    /// Called before each request, so that after the lists were cleared no client gets an id that is not stored.
-    pub fn forget_if_cleared(&self) {
+    /// Drops the cache if an operator has cleared the lists. Called before each request, so that no client gets an id
+    /// that is no longer stored.
+    pub fn invalidate_if_cleared(&self) {
         let table = known_system_table(&*self.tables, SystemTable::AttributeLists);
-        let mut remembered = self.remembered.lock();
-        if remembered.table != table {
-            *remembered = Remembered { table, ..Remembered::default() };
+        let mut cache = self.cache.lock();
+        if cache.table != table {
+            *cache = ListCache { table, ..ListCache::default() };
         }
     }
 
-    fn remember(&self, table: TableId, id: u64, names: AttributeNames) {
-        let bytes: usize = names.iter().map(|name| name.len() + NAME_BYTES).sum();
-        let mut remembered = self.remembered.lock();
-        if remembered.table != Some(table) || remembered.bytes + bytes > REMEMBERED_BYTES_MAX {
-            *remembered = Remembered { table: Some(table), ..Remembered::default() };
+    fn add_to_cache(&self, table: TableId, id: u64, names: AttributeNames) {
+        let bytes: usize = names.iter().map(|name| name.len() + NAME_OVERHEAD_BYTES).sum();
+        let mut cache = self.cache.lock();
+        if cache.table != Some(table) || cache.bytes + bytes > CACHE_BYTES_MAX {
+            *cache = ListCache { table: Some(table), ..ListCache::default() };
         }
-        if remembered.lists.insert(id, names).is_none() {
-            remembered.bytes += bytes;
+        if cache.lists.insert(id, names).is_none() {
+            cache.bytes += bytes;
         }
     }
 
-    /// The names of a list. An error if nobody was told its number.
+    /// Returns the names in the list with this id. Fails if no such list is defined.
     pub async fn names(&self, id: u64, deadline: Deadline) -> Result<AttributeNames, ApiError> {
         if id == EMPTY_LIST {
             return Ok(AttributeNames::default());
         }
-        let remembered = self.remembered.lock().lists.get(&id).cloned();
-        if let Some(names) = remembered {
+        let cached = self.cache.lock().lists.get(&id).cloned();
+        if let Some(names) = cached {
             return Ok(names);
         }
         let names = match known_system_table(&*self.tables, SystemTable::AttributeLists) {
@@ -115,18 +122,21 @@ impl AttributeLists {
         id: u64,
         deadline: Deadline,
     ) -> Result<Option<AttributeNames>, ApiError> {
-        let (key, place) = (key(id), (table, key(id).token()));
-        let got =
-            self.door.ask(place, Get { key, projection: None }, Consistency::Strong, deadline).await.map_err(failed)?;
-        let names = got.item.map(|item| names_of(&item)).transpose()?;
+        let (key, target) = (key(id), (table, key(id).token()));
+        let result = self
+            .partition_client
+            .ask(target, Get { key, projection: None }, Consistency::Strong, deadline)
+            .await
+            .map_err(to_api_error)?;
+        let names = result.item.map(|item| names_of(&item)).transpose()?;
         if let Some(names) = &names {
-            self.remember(table, id, names.clone());
+            self.add_to_cache(table, id, names.clone());
         }
         Ok(names)
     }
 
-    /// The id of a list, under which its names are stored from now on. A new list counts towards the quota of
-    /// `caller`, which is `None` if signatures are not verified.
+    /// Returns the id of a list of names, and stores the list if it is new. A new list counts towards the quota of
+    /// `caller`, which is `None` if authentication is disabled.
     pub async fn define(
         &self,
         names: Vec<String>,
@@ -148,7 +158,7 @@ impl AttributeLists {
             let id = attribute_list_id(&names, salt);
             let stored = match self.stored_names(table, id, deadline).await? {
                 None if self.store_names((table, id), &names, caller, deadline).await? => return Ok(id),
-                // Another node was faster.
+                // Another node stored a list under this id first, so read that list.
                 None => self.stored_names(table, id, deadline).await?,
                 stored => stored,
             };
@@ -159,7 +169,7 @@ impl AttributeLists {
         }
     }
 
-    /// `false`: there is a list with that number.
+    /// Stores a new list under the id. Returns `false` if the id is already taken.
     async fn store_names(
         &self,
         (table, id): (TableId, u64),
@@ -175,23 +185,25 @@ impl AttributeLists {
         let missing = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
         let options = WriteOptions { condition: Some(missing), ..WriteOptions::default() };
         let put = Put { key: key(id), item: row::item_encoding(&item).into(), options };
-        match self.door.ask((table, key(id).token()), put, Consistency::Strong, deadline).await {
+        match self.partition_client.ask((table, key(id).token()), put, Consistency::Strong, deadline).await {
             Ok(_) => {
-                self.remember(table, id, names.clone());
+                self.add_to_cache(table, id, names.clone());
                 Ok(true)
             }
             Err(Refusal::ConditionFailed { .. }) => {
                 self.quota.release(table, caller, bytes, deadline).await;
                 Ok(false)
             }
-            // The list may be stored all the same, so its reservation stays.
-            Err(refusal) => Err(failed(refusal)),
+            // The write may have been applied despite the error, so keep the quota reservation.
+            Err(refusal) => Err(to_api_error(refusal)),
         }
     }
 }
 
-/// The system table is missing only while it is being cleared. "No such table" would be taken for the client's table.
-fn failed(refusal: Refusal) -> ApiError {
+/// Converts an error from the system table that stores the attribute lists. That table is missing only while the lists
+/// are being cleared. This is reported as "unavailable", because "not found" would make clients think that their own
+/// table is missing.
+fn to_api_error(refusal: Refusal) -> ApiError {
     if refusal == Refusal::NoSuchTable { ApiError::unavailable() } else { refusal.into() }
 }
 

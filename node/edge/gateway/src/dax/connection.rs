@@ -1,16 +1,16 @@
-//! One client's connection: a greeting, then requests, each answered before the next is read.
+//! A DAX client connection: a handshake, followed by requests. Each request is answered before the next one is read.
 
 use super::{SERVICE, requests};
 use crate::{
     admission::{Reservation, shed},
-    audit::Audited,
+    audit::AuditGuard,
     body::{BODY_BYTES_MAX, RequestBody},
     gateway::Gateway,
     receive::ReceivedRequest,
     reply_memory::{self, PendingReply},
     request_id::RequestId,
     service::{Call, CompletedRequest, UNKNOWN_OPERATION},
-    strangers::ClientConnection,
+    unauthenticated::ClientConnection,
 };
 use bytes::{Bytes, BytesMut};
 use http::request;
@@ -23,95 +23,97 @@ use std::{sync::Arc, time::Duration};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-/// Longest greeting, and longest request of somebody whose signature is not valid.
-const STRANGER_BYTES_MAX: usize = 64 << 10;
-/// Least room for what comes next. Idle connections have no more.
+/// Maximum size of the handshake, and of a request from an unauthenticated client.
+const UNAUTHENTICATED_BYTES_MAX: usize = 64 << 10;
+/// Minimum free space in the receive buffer before a read. Idle connections hold no more than this.
 const READ_BYTES_MIN: usize = 2 << 10;
-/// How long a client may take to close its end.
-const CLOSING_MAX: Duration = Duration::from_secs(2);
+/// How long to wait for the client to close its side of the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Who sends the requests of a connection.
-enum Sender {
-    /// Signatures are not verified.
+/// The authentication state of a DAX connection.
+enum AuthState {
+    /// Authentication is disabled.
     Anyone,
-    Known(Caller, Credential),
-    /// Why nobody can be believed to. Every request is answered with it, until a signature is valid.
+    Authenticated(Caller, Credential),
+    /// The connection is not authenticated. Every request fails with this error until the client sends a valid
+    /// signature.
     Refused(ApiError),
 }
 
-/// A message that has come, or why there will be none.
-enum Received<T> {
-    Whole(T),
-    /// The connection ended between two messages.
+/// The result of reading one message from the connection.
+enum ReadOutcome<T> {
+    Complete(T),
+    /// The connection was closed between two messages.
     End,
-    /// The rest of the message is not read, so nothing can follow it.
+    /// The message was rejected before its end was read, so the connection cannot be used further.
     Unreadable(ApiError),
 }
 
-/// A client's connection with what has come over it.
+/// A DAX client connection and its receive buffer.
 pub(super) struct Connection<S> {
     gateway: Arc<Gateway>,
     client: Arc<ClientConnection>,
     stream: S,
     received: BytesMut,
-    sender: Sender,
+    auth: AuthState,
     is_python: bool,
-    /// What requests over HTTP have: an empty one.
+    /// An empty HTTP request head, for the code that is shared with HTTP requests.
     head: request::Parts,
 }
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
     pub fn new(gateway: Arc<Gateway>, client: Arc<ClientConnection>, stream: S) -> Connection<S> {
-        let sender = match gateway.authenticator.verifies() {
-            true => Sender::Refused(ApiError::MissingAuthenticationToken),
-            false => Sender::Anyone,
+        let auth = match gateway.authenticator.is_enabled() {
+            true => AuthState::Refused(ApiError::MissingAuthenticationToken),
+            false => AuthState::Anyone,
         };
         let head = http::Request::new(()).into_parts().0;
-        Connection { gateway, client, stream, received: BytesMut::new(), sender, is_python: false, head }
+        Connection { gateway, client, stream, received: BytesMut::new(), auth, is_python: false, head }
     }
 
-    /// Serves until the client goes, or until `closing`, once the request under way is answered.
+    /// Serves requests until the client disconnects or `closing` is cancelled. A request in progress is answered first.
     pub async fn run(mut self, closing: CancellationToken) -> Result<(), String> {
         let ended = self.serve(closing).await;
-        // The system resets a connection that is closed with something unread, at which AWS's older client for JavaScript ends its
-        // whole application.
+        // Drain the socket before closing it. Closing with unread data sends a TCP reset, which makes AWS's older
+        // JavaScript DAX client crash the whole application.
         let environment = self.gateway.environment.clone();
-        let leave = async {
+        let drain = async {
             let mut is_open = self.stream.shutdown().await.is_ok();
             while is_open {
                 self.received.clear();
                 is_open = self.stream.read_buf(&mut self.received).await.is_ok_and(|length| length > 0);
             }
         };
-        environment.timeout(CLOSING_MAX, leave).await;
+        environment.timeout(CLOSE_TIMEOUT, drain).await;
         ended
     }
 
     async fn serve(&mut self, closing: CancellationToken) -> Result<(), String> {
-        let mut framer = MessageFramer::new(STRANGER_BYTES_MAX);
-        match self.receive(&closing, |bytes| framer.greeting(bytes)).await? {
-            Received::Whole(((_, user_agent), _)) => self.is_python = user_agent.starts_with("DaxPythonClient"),
-            Received::End => return Ok(()),
-            Received::Unreadable(error) => return Err(error.to_string()),
+        let mut framer = MessageFramer::new(UNAUTHENTICATED_BYTES_MAX);
+        match self.receive(&closing, |bytes| framer.handshake(bytes)).await? {
+            ReadOutcome::Complete(((_, user_agent), _)) => self.is_python = user_agent.starts_with("DaxPythonClient"),
+            ReadOutcome::End => return Ok(()),
+            ReadOutcome::Unreadable(error) => return Err(error.to_string()),
         }
-        if matches!(self.sender, Sender::Anyone) {
-            self.client.mark_known();
+        if matches!(self.auth, AuthState::Anyone) {
+            self.client.mark_authenticated();
         }
         loop {
-            let bytes_max = if matches!(self.sender, Sender::Refused(_)) { STRANGER_BYTES_MAX } else { BODY_BYTES_MAX };
+            let bytes_max =
+                if matches!(self.auth, AuthState::Refused(_)) { UNAUTHENTICATED_BYTES_MAX } else { BODY_BYTES_MAX };
             let mut framer = MessageFramer::new(bytes_max);
             match self.receive(&closing, |bytes| framer.request(bytes)).await? {
-                Received::Whole(((_, Method::AuthorizeConnection), body)) => {
+                ReadOutcome::Complete(((_, Method::AuthorizeConnection), body)) => {
                     self.authorize(&framer.arguments(&body.bytes));
                 }
-                Received::Whole(((_, method), body)) => {
+                ReadOutcome::Complete(((_, method), body)) => {
                     let arguments = framer.arguments(&body.bytes);
-                    // Boxed, as idle connections should not have the size of a request.
+                    // Box the future, so that idle connections do not take as much memory as a running request.
                     let (reply, pending) = Box::pin(self.answer(method, &arguments, body)).await;
                     self.send(&reply, pending.as_ref()).await?;
                 }
-                Received::End => return Ok(()),
-                Received::Unreadable(error) => {
+                ReadOutcome::End => return Ok(()),
+                ReadOutcome::Unreadable(error) => {
                     let reply = self.refuse_unread(error);
                     return self.send(&reply, None).await;
                 }
@@ -119,101 +121,108 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         }
     }
 
-    /// Receives a message, whose end `find` finds in what has come of it: its length, and what else is known by then.
+    /// Receives one message. `find` inspects the bytes received so far and, once the message is complete, returns its
+    /// length and parsed header.
     async fn receive<T>(
         &mut self,
         closing: &CancellationToken,
         mut find: impl FnMut(&[u8]) -> Result<Option<(usize, T)>, WireError>,
-    ) -> Result<Received<((usize, T), RequestBody)>, String> {
+    ) -> Result<ReadOutcome<((usize, T), RequestBody)>, String> {
         let (client, gateway) = (self.client.clone(), self.gateway.clone());
         let clock = &gateway.environment.clock;
-        let mut stranger_memory = client.stranger_memory();
+        let mut unauthenticated_memory = client.unauthenticated_memory();
         let mut reservation = Reservation::empty(&gateway.bodies);
-        let (mut began, mut reserved) = (clock.elapsed(), 0);
+        let (mut started_at, mut reserved) = (clock.elapsed(), 0);
         loop {
             let more = self.received.len() - reserved;
-            let has_memory =
-                if client.is_known() { reservation.grow(more) } else { stranger_memory.grow(more, clock.elapsed()) };
+            let has_memory = if client.is_authenticated() {
+                reservation.grow(more)
+            } else {
+                unauthenticated_memory.grow(more, clock.elapsed())
+            };
             if !has_memory {
-                return Ok(Received::Unreadable(shed(&gateway.metrics)));
+                return Ok(ReadOutcome::Unreadable(shed(&gateway.metrics)));
             }
             reserved += more;
             match find(&self.received) {
                 Ok(Some((length, found))) => {
                     let bytes = self.received.split_to(length).freeze();
                     if self.received.is_empty() {
-                        // Else an idle connection would keep the memory of its longest request.
+                        // Replace the buffer, or an idle connection would keep the memory of its largest request.
                         self.received = BytesMut::new();
                     }
                     gateway.metrics.received_bytes.inc_by(length as u64);
-                    return Ok(Received::Whole(((length, found), RequestBody::new(bytes, reservation))));
+                    return Ok(ReadOutcome::Complete(((length, found), RequestBody::new(bytes, reservation))));
                 }
                 Ok(None) => {}
-                Err(error) => return Ok(Received::Unreadable(error.into())),
+                Err(error) => return Ok(ReadOutcome::Unreadable(error.into())),
             }
             let is_idle = self.received.is_empty();
             if is_idle {
-                began = clock.elapsed();
+                started_at = clock.elapsed();
             }
-            let left = match (client.is_known(), is_idle) {
-                // Clients keep connections for as long as they want, and some of them lose a request when one is closed.
+            let left = match (client.is_authenticated(), is_idle) {
+                // No idle timeout: clients keep connections open indefinitely, and some lose a request if the server
+                // closes one.
                 (true, true) => Duration::MAX,
-                (true, false) => gateway.settings.body_wait_max,
-                (false, _) => (began + gateway.idle_timeout(&client)).saturating_sub(clock.elapsed()),
+                (true, false) => gateway.settings.body_timeout,
+                (false, _) => (started_at + gateway.idle_timeout(&client)).saturating_sub(clock.elapsed()),
             };
             self.received.reserve(READ_BYTES_MIN.max(self.received.len().min(BODY_BYTES_MAX / 16)));
             let read = gateway.environment.timeout(left, self.stream.read_buf(&mut self.received));
             let read = tokio::select! {
                 biased;
                 read = read => read,
-                () = closing.cancelled(), if is_idle => return Ok(Received::End),
+                () = closing.cancelled(), if is_idle => return Ok(ReadOutcome::End),
             };
             match read {
-                Some(Ok(0)) if is_idle => return Ok(Received::End),
-                Some(Ok(0)) => return Err("it ended within a request".to_owned()),
+                Some(Ok(0)) if is_idle => return Ok(ReadOutcome::End),
+                Some(Ok(0)) => return Err("the client closed the connection in the middle of a request".to_owned()),
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(error.to_string()),
-                None => return Err("nothing came for too long".to_owned()),
+                None => return Err("timed out waiting for data from the client".to_owned()),
             }
         }
     }
 
-    /// Finds out who sends the requests from now on. There is no reply: a refusal waits for the next request.
+    /// Handles `AuthorizeConnection`, which sets the caller for later requests. It has no reply, so a failure is
+    /// reported on the next request.
     fn authorize(&mut self, arguments: &[Bytes]) {
         let gateway = &self.gateway;
         let given = match Request::read(Method::AuthorizeConnection, arguments) {
             Ok(Request::AuthorizeConnection(given)) => given,
             Ok(_) => return,
-            Err(error) => return self.sender = Sender::Refused(error.into()),
+            Err(error) => return self.auth = AuthState::Refused(error.into()),
         };
-        self.sender = match gateway.authenticator.authorize_connection(&given, gateway.environment.clock.wall_ms()) {
-            Ok(None) => Sender::Anyone,
+        self.auth = match gateway.authenticator.authorize_connection(&given, gateway.environment.clock.wall_ms()) {
+            Ok(None) => AuthState::Anyone,
             Ok(Some((caller, credential))) => {
-                self.client.mark_known();
-                Sender::Known(caller, credential)
+                self.client.mark_authenticated();
+                AuthState::Authenticated(caller, credential)
             }
             Err(error) => {
-                // Clients for JavaScript do not tell their users.
+                // Log the failure, because the JavaScript DAX clients do not show it to their users.
                 let (peer, access_key) = (self.client.peer.address.map(tracing::field::display), &*given.access_key);
-                tracing::warn!(peer, access_key, %error, "a client of the accelerator has no valid signature");
-                Sender::Refused(error)
+                tracing::warn!(peer, access_key, %error, "a DAX client sent an invalid signature");
+                AuthState::Refused(error)
             }
         };
     }
 
-    /// Who sends the next request. A key that was disabled or deleted since the connection was authorized is refused.
+    /// Returns the caller of the next request. Fails if the access key was disabled or deleted after the connection was
+    /// authorized.
     fn caller(&self) -> Result<Option<Caller>, ApiError> {
-        match &self.sender {
-            Sender::Anyone => Ok(None),
-            Sender::Known(caller, credential) => {
-                let is_valid = self.gateway.authenticator.is_valid_still(caller, credential);
+        match &self.auth {
+            AuthState::Anyone => Ok(None),
+            AuthState::Authenticated(caller, credential) => {
+                let is_valid = self.gateway.authenticator.is_still_valid(caller, credential);
                 if is_valid { Ok(Some(caller.clone())) } else { Err(ApiError::UnrecognizedClient) }
             }
-            Sender::Refused(error) => Err(error.clone()),
+            AuthState::Refused(error) => Err(error.clone()),
         }
     }
 
-    /// The reply to a request and, if it is large, its memory.
+    /// Executes a request. Returns the reply and, if the reply is large, its memory reservation.
     async fn answer(
         &self,
         method: Method,
@@ -223,43 +232,43 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         let gateway = &*self.gateway;
         let received_at = gateway.environment.clock.elapsed();
         let caller = self.caller();
-        let mut asked = requests::Asked::new(Some(method), self.is_python);
-        // Whatever else there is to do, clients have to hear soon which nodes there are.
+        let mut state = requests::RequestState::new(Some(method), self.is_python);
+        // `Endpoints` bypasses admission control, because clients need the node list promptly even under overload.
         if method == Method::Endpoints && caller.is_ok() {
             let reply = requests::endpoints(&gateway.accelerators, &gateway.tables.catalog());
-            self.record((&gateway.ids.next(), received_at), caller.ok().flatten().as_ref(), &asked, reply.len());
+            self.record((&gateway.ids.next(), received_at), caller.ok().flatten().as_ref(), &state, reply.len());
             return (reply, None);
         }
         let outcome = caller.and_then(|caller| gateway.admit(body, caller));
-        let received = ReceivedRequest { received_at, is_read_whole: true, outcome };
+        let received = ReceivedRequest { received_at, is_fully_read: true, outcome };
         let id = gateway.ids.next();
         let call = Call::new(gateway, &id, &self.head, self.client.peer, &received);
-        let mut audited = Audited::begin(gateway, &call, SERVICE, Some(method.name().into()));
-        let reply = match audited.wait_for_room().await {
+        let mut audit_guard = AuditGuard::start(gateway, &call, SERVICE, Some(method.name().into()));
+        let reply = match audit_guard.wait_for_log().await {
             Ok(()) => loop {
-                if let Err(error) = reply_memory::wait_for_room(gateway, &call).await {
-                    break asked.refuse(gateway, &id, error);
+                if let Err(error) = reply_memory::wait_for_memory(gateway, &call).await {
+                    break state.refuse(gateway, &id, error);
                 }
-                let reply = asked.answer(gateway, &call, arguments).await;
-                if !call.reply_memory.is_short() {
+                let reply = state.answer(gateway, &call, arguments).await;
+                if !call.reply_memory.is_exhausted() {
                     break reply;
                 }
-                asked.refusal = None;
+                state.refusal = None;
             },
-            Err(error) => asked.refuse(gateway, &id, error),
+            Err(error) => state.refuse(gateway, &id, error),
         };
-        audited.end(asked.refusal.map(|(name, _)| name.into()));
-        self.record((&id, received_at), call.caller(), &asked, reply.len());
+        audit_guard.end(state.refusal.map(|(name, _)| name.into()));
+        self.record((&id, received_at), call.caller(), &state, reply.len());
         let pending = call.reply_memory.finish(reply.len());
         (reply, pending)
     }
 
-    /// The reply to a request that will not be read to its end.
+    /// Builds the error reply for a request that was rejected before it was fully read.
     fn refuse_unread(&self, error: ApiError) -> Vec<u8> {
         let (id, received_at) = (self.gateway.ids.next(), self.gateway.environment.clock.elapsed());
-        let mut asked = requests::Asked::new(None, self.is_python);
-        let reply = asked.refuse(&self.gateway, &id, error);
-        self.record((&id, received_at), None, &asked, reply.len());
+        let mut state = requests::RequestState::new(None, self.is_python);
+        let reply = state.refuse(&self.gateway, &id, error);
+        self.record((&id, received_at), None, &state, reply.len());
         reply
     }
 
@@ -267,17 +276,17 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         &self,
         (id, received_at): (&RequestId, Duration),
         caller: Option<&Caller>,
-        asked: &requests::Asked,
+        state: &requests::RequestState,
         sent_bytes: usize,
     ) {
-        let (error, status) = asked.refusal.map_or((None, 200), |(name, status)| (Some(name.into()), status));
+        let (error, status) = state.refusal.map_or((None, 200), |(name, status)| (Some(name.into()), status));
         self.gateway.record(&CompletedRequest {
             id,
             caller: caller.map(|caller| caller.access_key.as_str()),
             peer: self.client.peer,
             service: SERVICE,
-            operation: asked.method.map_or(UNKNOWN_OPERATION, Method::name).into(),
-            resource: asked.table.as_ref().map(|table| table.name.as_str()),
+            operation: state.method.map_or(UNKNOWN_OPERATION, Method::name).into(),
+            resource: state.table.as_ref().map(|table| table.name.as_str()),
             status,
             error,
             took: self.gateway.environment.clock.elapsed().saturating_sub(received_at),
@@ -285,25 +294,26 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Connection<S> {
         });
     }
 
-    /// Sends a reply. A client that takes nothing of it for too long is left.
+    /// Sends a reply. Fails if the client stops reading for too long.
     async fn send(&mut self, reply: &[u8], pending: Option<&Arc<PendingReply>>) -> Result<(), String> {
-        let (environment, wait_max) = (&self.gateway.environment, self.gateway.settings.body_wait_max);
+        let (environment, write_timeout) = (&self.gateway.environment, self.gateway.settings.body_timeout);
         if let Some(pending) = pending {
             self.gateway.slow_readers.watch(pending, &self.client.abort, environment);
         }
         let mut rest = reply;
         while !rest.is_empty() {
-            let sent = environment.timeout(wait_max, self.stream.write(rest)).await;
-            let sent = sent.ok_or("a reply was not taken")?.map_err(|error| error.to_string())?;
+            let sent = environment.timeout(write_timeout, self.stream.write(rest)).await;
+            let sent =
+                sent.ok_or("timed out waiting for the client to read a reply")?.map_err(|error| error.to_string())?;
             if sent == 0 {
-                return Err("it ended within a reply".to_owned());
+                return Err("the connection was closed in the middle of a reply".to_owned());
             }
             if let Some(pending) = pending {
                 pending.advance(sent);
             }
             rest = rest.get(sent..).unwrap_or_default();
         }
-        let flushed = environment.timeout(wait_max, self.stream.flush()).await;
-        flushed.ok_or("a reply was not taken")?.map_err(|error| error.to_string())
+        let flushed = environment.timeout(write_timeout, self.stream.flush()).await;
+        flushed.ok_or("timed out waiting for the client to read a reply")?.map_err(|error| error.to_string())
     }
 }

@@ -1,4 +1,4 @@
-//! Requests of the accelerator's clients: reads them, has the operation carried out, writes the reply.
+//! Parses DAX requests, executes them and encodes their replies.
 
 use crate::{
     authorization::Rights, dynamodb::OperationHandler, gateway::Gateway, request_id::RequestId,
@@ -6,8 +6,8 @@ use crate::{
 };
 use bytes::Bytes;
 use stator_api::{
-    ApiError, Operation, Wire,
-    error_table::Refused,
+    ApiError, ErrorResponse, Operation,
+    error_table::DaxErrorContext,
     operation::{
         DeleteItem, GetItem, PutItem, Query, Scan, UpdateItem,
         dax::{self, DaxItem, DaxPages, References, Reply, tables_of},
@@ -19,44 +19,45 @@ use stator_cluster::{Accelerators, Deadline};
 use stator_dax::{ItemRequest, Method, PageRequest, Request};
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
-/// Takes writes. Clients send them to such nodes only, so all nodes say it.
+/// The DAX role of a node that accepts writes. Clients send writes only to leaders, so every node reports this role.
 const LEADER: u64 = 1;
-/// How often a reply is written again because it needs further attribute lists. Once is enough, unless the node forgets them meanwhile.
-const WRITTEN_MAX: usize = 5;
+/// Maximum attempts to encode a reply that needs new attribute lists. One retry is enough unless the list cache is
+/// cleared in between.
+const ENCODE_ATTEMPTS_MAX: usize = 5;
 
-/// A request with what is known of it, for metrics and log.
-pub(super) struct Asked {
-    /// `None`: the request could not be read so far.
+/// The state of a DAX request that is needed for metrics and logging.
+pub(super) struct RequestState {
+    /// The request's method, or `None` if the request was rejected before its method was parsed.
     pub method: Option<Method>,
     is_python: bool,
     pub table: Option<Arc<TableDescription>>,
-    /// The error's name and status, once the request is refused.
+    /// The error name and status code, if the request failed.
     pub refusal: Option<(&'static str, u16)>,
 }
 
-impl Asked {
-    pub fn new(method: Option<Method>, is_python: bool) -> Asked {
-        Asked { method, is_python, table: None, refusal: None }
+impl RequestState {
+    pub fn new(method: Option<Method>, is_python: bool) -> RequestState {
+        RequestState { method, is_python, table: None, refusal: None }
     }
 
-    /// The reply to the request, whatever comes of it.
+    /// Executes the request and returns the encoded reply, which may be an error reply.
     pub async fn answer(&mut self, gateway: &Gateway, call: &Call<'_>, arguments: &[Bytes]) -> Vec<u8> {
-        gateway.attribute_lists.forget_if_cleared();
+        gateway.attribute_lists.invalidate_if_cleared();
         let mut schemas = Vec::new();
-        let answering = self.carry_out(gateway, call, arguments, &mut schemas);
+        let answering = self.execute(gateway, call, arguments, &mut schemas);
         let outcome = gateway.catch_panic(call.id, answering).await.unwrap_or_else(|| Err(ApiError::internal()));
         let error = match outcome {
             Ok(reply) => return reply,
-            Err(error) => gateway.what_is_missing(call, Wire::from(error.clone()).status).unwrap_or(error),
+            Err(error) => gateway.no_majority_error(call, ErrorResponse::from(error.clone()).status).unwrap_or(error),
         };
-        let deadline = gateway.deadline_in(gateway.settings.request_time_max);
-        for _ in 0..WRITTEN_MAX {
+        let deadline = gateway.deadline_in(gateway.settings.request_timeout);
+        for _ in 0..ENCODE_ATTEMPTS_MAX {
             let unknown = match self.try_refuse(gateway, call.id, error.clone(), &schemas) {
                 Ok(reply) => return reply,
                 Err(unknown) => unknown,
             };
             for names in unknown {
-                // Without a number for its names, an item cannot be shown.
+                // An item cannot be encoded without an attribute list id, so fall back to an error without items.
                 if define(gateway, call, names, deadline).await.is_err() {
                     return self.refuse(gateway, call.id, error);
                 }
@@ -65,7 +66,7 @@ impl Asked {
         self.refuse(gateway, call.id, error)
     }
 
-    /// A refusal without the items that belong to it.
+    /// Encodes an error reply without the items that the error would normally carry.
     pub fn refuse(&mut self, gateway: &Gateway, id: &RequestId, error: ApiError) -> Vec<u8> {
         self.try_refuse(gateway, id, error, &[]).unwrap_or_default()
     }
@@ -79,13 +80,14 @@ impl Asked {
     ) -> Result<Vec<u8>, BTreeSet<Vec<String>>> {
         let is_write = self.method.and_then(operation).is_some_and(is_write);
         let schemas: Vec<&KeySchema> = schemas.iter().collect();
-        let refused = Refused { is_write, is_python: self.is_python, request_id: id.as_str(), schemas: &schemas };
+        let refused =
+            DaxErrorContext { is_write, is_python: self.is_python, request_id: id.as_str(), schemas: &schemas };
         let (refusal, reply) = refused.reply(error, &gateway.attribute_lists);
         self.refusal = Some(refusal);
         reply.finish()
     }
 
-    async fn carry_out(
+    async fn execute(
         &mut self,
         gateway: &Gateway,
         call: &Call<'_>,
@@ -100,17 +102,17 @@ impl Asked {
         let mut handler = OperationHandler {
             operation: operation(method).unwrap_or(Operation::DescribeTable),
             gateway,
-            door: &*gateway.dax_door,
+            partition_client: &*gateway.dax_partition_client,
             call,
             body: b"",
-            deadline: gateway.deadline_in(gateway.settings.request_time_max),
-            writer: ChangedBy::at(0),
+            deadline: gateway.deadline_in(gateway.settings.request_timeout),
+            writer: ChangedBy::from_hops(0),
             table: &mut self.table,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
             out: Vec::new(),
         };
         let references = find_references(&mut handler, &request).await.map_err(|error| match error {
-            // Nothing was done yet, so a write may be sent again.
+            // Nothing has been executed yet, so return an error after which the client can safely retry a write.
             ApiError::Internal(_) => ApiError::unavailable(),
             error => error,
         })?;
@@ -124,7 +126,7 @@ impl Asked {
     }
 }
 
-/// DynamoDB's operation; `None`: it is a question about names.
+/// Returns the DynamoDB operation for a DAX method, or `None` if the method exists only in the DAX protocol.
 fn operation(method: Method) -> Option<Operation> {
     Some(match method {
         Method::BatchGetItem => Operation::BatchGetItem,
@@ -156,7 +158,7 @@ fn is_write(operation: Operation) -> bool {
     )
 }
 
-/// The most bytes of names that the items of the request take from their attribute lists.
+/// Returns an upper bound on the bytes of attribute names that the request's items get from their attribute lists.
 fn attribute_names_bytes(request: &Request, references: &References) -> usize {
     let items = match request {
         Request::BatchWriteItem(tables, _) => tables.iter().map(|table| table.writes.len()).sum::<usize>(),
@@ -167,7 +169,7 @@ fn attribute_names_bytes(request: &Request, references: &References) -> usize {
     items * lists.max().unwrap_or(0)
 }
 
-/// The tables and attribute lists that the request names.
+/// Resolves the tables and attribute lists that the request refers to.
 async fn find_references(handler: &mut OperationHandler<'_>, request: &Request) -> Result<References, ApiError> {
     let mut references = References::default();
     for table in tables_of(request)? {
@@ -199,7 +201,7 @@ async fn answer(
         Request::DefineAttributeListId(names) => {
             let id = define(gateway, handler.call, names.clone(), handler.deadline).await?;
             write(handler, |reply| {
-                reply.whole(id);
+                reply.unsigned(id);
                 Ok(())
             })
             .await
@@ -217,29 +219,29 @@ async fn answer(
             })
             .await
         }
-        Request::DeleteItem(asked) => one_item::<DeleteItem>(handler, asked, references).await,
-        Request::GetItem(asked) => one_item::<GetItem>(handler, asked, references).await,
-        Request::PutItem(asked) => one_item::<PutItem>(handler, asked, references).await,
-        Request::UpdateItem(asked) => one_item::<UpdateItem>(handler, asked, references).await,
-        Request::Query(asked) => many_items::<Query>(handler, asked, references).await,
-        Request::Scan(asked) => many_items::<Scan>(handler, asked, references).await,
-        Request::BatchGetItem(asked, options) => {
-            let input = dax::batch_get(asked, options, references)?;
+        Request::DeleteItem(dax_request) => one_item::<DeleteItem>(handler, dax_request, references).await,
+        Request::GetItem(dax_request) => one_item::<GetItem>(handler, dax_request, references).await,
+        Request::PutItem(dax_request) => one_item::<PutItem>(handler, dax_request, references).await,
+        Request::UpdateItem(dax_request) => one_item::<UpdateItem>(handler, dax_request, references).await,
+        Request::Query(dax_request) => many_items::<Query>(handler, dax_request, references).await,
+        Request::Scan(dax_request) => many_items::<Scan>(handler, dax_request, references).await,
+        Request::BatchGetItem(dax_request, options) => {
+            let input = dax::batch_get(dax_request, options, references)?;
             let (tables, outcomes) = handler.read_batch(&input).await?;
-            write(handler, |reply| dax::reply_to_batch_get(&input, asked, &tables, &outcomes, reply)).await
+            write(handler, |reply| dax::reply_to_batch_get(&input, dax_request, &tables, &outcomes, reply)).await
         }
-        Request::BatchWriteItem(asked, options) => {
-            let input = dax::batch_write(asked, options, references)?;
+        Request::BatchWriteItem(dax_request, options) => {
+            let input = dax::batch_write(dax_request, options, references)?;
             let (tables, outcomes) = handler.write_batch(&input).await?;
             write(handler, |reply| dax::reply_to_batch_write(&input, &tables, &outcomes, reply)).await
         }
-        Request::TransactGetItems(asked, options) => {
-            let input = dax::transact_get(asked, options, references)?;
-            let (tables, got) = handler.transact_get(&input).await?;
-            write(handler, |reply| dax::reply_to_transact_get(&input, asked, &tables, &got, reply)).await
+        Request::TransactGetItems(dax_request, options) => {
+            let input = dax::transact_get(dax_request, options, references)?;
+            let (tables, items) = handler.transact_get(&input).await?;
+            write(handler, |reply| dax::reply_to_transact_get(&input, dax_request, &tables, &items, reply)).await
         }
-        Request::TransactWriteItems(asked, options) => {
-            let input = dax::transact_write(asked, options, references)?;
+        Request::TransactWriteItems(dax_request, options) => {
+            let input = dax::transact_write(dax_request, options, references)?;
             let (tables, outcome) = handler.transact_write(&input).await?;
             write(handler, |reply| {
                 dax::reply_to_transact_write(&input, &tables, &outcome, reply);
@@ -252,44 +254,44 @@ async fn answer(
 
 async fn one_item<T: DaxItem>(
     handler: &mut OperationHandler<'_>,
-    asked: &ItemRequest,
+    dax_request: &ItemRequest,
     references: &References,
 ) -> Result<Vec<u8>, ApiError> {
-    let input = T::checked(asked, references)?;
+    let input = T::checked(dax_request, references)?;
     let (table, outcome) = handler.one_item(&input).await?;
     let answer = outcome?;
-    write(handler, |reply| input.reply(asked, &table, &answer, reply)).await
+    write(handler, |reply| input.reply(dax_request, &table, &answer, reply)).await
 }
 
 async fn many_items<T: DaxPages>(
     handler: &mut OperationHandler<'_>,
-    asked: &PageRequest,
+    dax_request: &PageRequest,
     references: &References,
 ) -> Result<Vec<u8>, ApiError> {
-    let input = T::checked(asked, references)?;
+    let input = T::checked(dax_request, references)?;
     let (table, paging) = handler.many_items(&input).await?;
-    write(handler, |reply| paging.reply_to_dax(asked, &table, reply)).await
+    write(handler, |reply| paging.reply_to_dax(dax_request, &table, reply)).await
 }
 
-/// The id of an attribute list. A new list counts towards the caller's quota.
+/// Returns the id of an attribute list. A new list counts towards the caller's quota.
 async fn define(gateway: &Gateway, call: &Call<'_>, names: Vec<String>, deadline: Deadline) -> Result<u64, ApiError> {
     let caller = Rights { gateway, call }.principal(&gateway.tables.catalog())?;
     gateway.attribute_lists.define(names, caller.as_ref(), deadline).await
 }
 
-/// Writes a reply, again if attribute lists in it had no number yet.
+/// Encodes a reply. If it needs attribute lists that have no id yet, defines them and encodes it again.
 async fn write(
     handler: &OperationHandler<'_>,
     write: impl Fn(&mut Reply<'_>) -> Result<(), ApiError>,
 ) -> Result<Vec<u8>, ApiError> {
     let gateway = handler.gateway;
-    let written = || -> Result<Result<Vec<u8>, BTreeSet<Vec<String>>>, ApiError> {
+    let encode = || -> Result<Result<Vec<u8>, BTreeSet<Vec<String>>>, ApiError> {
         let mut reply = Reply::new(&gateway.attribute_lists);
         write(&mut reply)?;
         Ok(reply.finish())
     };
-    for _ in 0..WRITTEN_MAX {
-        let unknown = match written()? {
+    for _ in 0..ENCODE_ATTEMPTS_MAX {
+        let unknown = match encode()? {
             Ok(reply) => return Ok(reply),
             Err(unknown) => unknown,
         };
@@ -303,11 +305,11 @@ async fn write(
 
 /// The error for an operation that succeeded, but whose reply needs an attribute list that could not be defined.
 ///
-/// A write gets an internal error, because no DAX client retries a write after one (see [`Refused`]). The Python client
+/// A write gets an internal error, because no DAX client retries a write after one (see [`DaxErrorContext`]). The Python client
 /// retries after a `ValidationException`, which would apply the write again.
 fn reply_error(operation: Operation, cause: ApiError) -> ApiError {
     match operation {
-        // Some of its items may be unprocessed.
+        // Do not claim that the write was applied, because some items of the batch may be unprocessed.
         Operation::BatchWriteItem => ApiError::internal(),
         _ if is_write(operation) => ApiError::Internal(format!(
             "The write was applied, so do not repeat it. Its return values cannot be sent: {cause}"
@@ -316,37 +318,37 @@ fn reply_error(operation: Operation, cause: ApiError) -> ApiError {
     }
 }
 
-/// The reply that names all nodes.
+/// Encodes the reply to `Endpoints`, which lists all nodes that serve DAX clients.
 pub(super) fn endpoints(accelerators: &Accelerators, catalog: &Catalog) -> Vec<u8> {
     let mut reply = Reply::new(&NoItems);
-    let nodes = accelerators.told(catalog);
+    let nodes = accelerators.advertised(catalog);
     reply.array(nodes.len());
     for (node, address) in nodes {
         let ip = address.ip().to_canonical();
         reply.map(7);
-        reply.whole(0);
-        reply.whole(node.0);
-        reply.whole(1);
+        reply.unsigned(0);
+        reply.unsigned(node.0);
+        reply.unsigned(1);
         reply.text(&ip.to_string());
-        reply.whole(2);
+        reply.unsigned(2);
         match ip {
             IpAddr::V4(ip) => reply.bytes(&ip.octets()),
             IpAddr::V6(ip) => reply.bytes(&ip.octets()),
         }
-        reply.whole(3);
-        reply.whole(address.port().into());
-        reply.whole(4);
-        reply.whole(LEADER);
-        // Zone, and the session of the leader, which nobody looks at.
-        reply.whole(5);
+        reply.unsigned(3);
+        reply.unsigned(address.port().into());
+        reply.unsigned(4);
+        reply.unsigned(LEADER);
+        // The availability zone and the leader session id, which clients ignore.
+        reply.unsigned(5);
         reply.text("");
-        reply.whole(6);
-        reply.whole(0);
+        reply.unsigned(6);
+        reply.unsigned(0);
     }
     reply.finish().unwrap_or_default()
 }
 
-/// Of replies without items.
+/// An empty attribute list lookup, for replies that contain no items.
 struct NoItems;
 
 impl dax::ListIds for NoItems {
@@ -360,10 +362,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_whose_reply_exceeds_the_quota_is_reported_as_applied() {
+    fn error_says_the_write_was_applied_if_its_reply_exceeds_the_attribute_list_quota() {
         let quota = || ApiError::Validation("the limit is reached".to_owned());
         let ApiError::Internal(text) = reply_error(Operation::UpdateItem, quota()) else {
-            panic!("clients would retry")
+            panic!("expected an internal error, because clients would retry the write after any other error")
         };
         assert!(text.starts_with("The write was applied") && text.ends_with("the limit is reached"), "{text}");
         assert!(matches!(reply_error(Operation::GetItem, quota()), ApiError::Validation(_)));

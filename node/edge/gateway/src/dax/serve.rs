@@ -1,20 +1,23 @@
-//! The accelerator's listener, and how a node leaves its clients.
+//! The DAX listener and its graceful shutdown.
 
-#![allow(clippy::disallowed_methods, reason = "sockets are real wherever they are served")]
+#![allow(clippy::disallowed_methods, reason = "listeners always use real sockets")]
 
 use super::connection::Connection;
-use crate::{authorization::Peer, gateway::Gateway, serve::configure_socket, strangers::ClientConnection, tls::Tls};
+use crate::{
+    authorization::Peer, gateway::Gateway, serve::configure_socket, tls::Tls, unauthenticated::ClientConnection,
+};
 use futures::FutureExt;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// How long clients have to hear that a node leaves, which they ask about every few seconds, and to go to others.
-const LEAVING: Duration = Duration::from_secs(10);
+/// How long a stopping node keeps serving so that DAX clients can move to other nodes. Clients refresh the node list
+/// every few seconds.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Gateway {
-    /// Serves clients of the accelerator, who find this node at `address`, until `shutdown`. Then it tells them to go to other nodes, serves
-    /// on until they have, and finishes what is under way.
+    /// Serves DAX clients until `shutdown`, advertising this node at `address`. Then removes the node from the endpoint
+    /// list, keeps serving until clients have moved to other nodes, and finishes the requests in progress.
     pub async fn serve_dax(
         self: Arc<Self>,
         (listener, address): (TcpListener, SocketAddr),
@@ -31,11 +34,11 @@ impl Gateway {
         self.accelerators.serve_at(Some(address));
         self.accept_until(shutdown.cancelled(), &listener, &accepted).await;
         tracker.close();
-        // Where there is no other node, clients are better off with this one for as long as it is there.
-        if self.accelerators.told(&self.tables.catalog()).len() > 1 {
+        // If this is the only node, keep advertising it, because clients have no other node to move to.
+        if self.accelerators.advertised(&self.tables.catalog()).len() > 1 {
             self.accelerators.serve_at(None);
-            let left = self.environment.timeout(LEAVING, tracker.wait()).map(|_| ());
-            self.accept_until(left, &listener, &accepted).await;
+            let drained = self.environment.timeout(DRAIN_TIMEOUT, tracker.wait()).map(|_| ());
+            self.accept_until(drained, &listener, &accepted).await;
         }
         drop(listener);
         closing.cancel();

@@ -1,18 +1,20 @@
-//! The size of the item that a batch last read from each table, as an estimate for the next batch.
+//! Tracks the size of the last item that a batch read from each table, as an estimate for the next batch.
 
 use stator_item::TableId;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// Tables may share a slot. A wrong estimate only makes a batch reserve too early or too late.
+/// Number of size estimates. Tables may share a slot, because a wrong estimate only makes a batch reserve too early or
+/// too late.
 const SLOTS: usize = 32;
-/// Sizes are rounded to this, so that reads of small items never write to the shared slots.
+/// Granularity of size estimates. Smaller items count as 0, so that reading them does not keep writing to the shared
+/// slots.
 const STEP_BYTES: usize = 32 << 10;
 
 #[derive(Default)]
 pub(super) struct ItemSizes([AtomicUsize; SLOTS]);
 
 impl ItemSizes {
-    /// In bytes; 0 if the last item was small or none was read.
+    /// Returns the rounded size in bytes of the last item read from the table, or 0 if it was small or none was read.
     pub fn last(&self, table: TableId) -> usize {
         self.slot(table).load(Relaxed)
     }

@@ -1,35 +1,36 @@
-//! Holds back requests that cannot reserve memory for a large reply, while the pool is overdrawn.
+//! While replies use more memory than the pool's limit (an overdraft), delays requests that may have a large reply but
+//! cannot reserve memory in advance.
 
 use crate::{admission::shed, dynamodb::OperationHandler, gateway::Gateway, service::Call};
 use stator_api::ApiError;
 use stator_partition::{
     Command,
     items::{Returns, WriteOptions},
-    transactions::{PlacedWrite, TransactionWrite},
+    transactions::{LocatedWrite, TransactionWrite},
 };
 
-/// Returns at once unless the pool is overdrawn.
+/// Waits until the reply pool is no longer overdrawn.
 ///
 /// # Errors
-/// `Throttled` if it is still overdrawn after the time limit of a request.
+/// `Throttled` if the pool is still overdrawn after the request timeout.
 pub(crate) async fn wait_for_end_of_overdraft(gateway: &Gateway, call: &Call<'_>) -> Result<(), ApiError> {
-    // A refused request may be unauthenticated, and must not be able to wait here.
+    // An already rejected request does not wait, because it may come from an unauthenticated client.
     if !gateway.replies.is_overdrawn() || call.received.outcome.is_err() {
         return Ok(());
     }
-    // Boxed, because it is rare and would enlarge the future of every request.
-    let time_max = gateway.settings.request_time_max;
-    let waiting = Box::pin(gateway.environment.timeout(time_max, gateway.replies.wait_for_end_of_overdraft()));
+    // Box this rarely used future, because it would otherwise enlarge the future of every request.
+    let limit = gateway.settings.request_timeout;
+    let waiting = Box::pin(gateway.environment.timeout(limit, gateway.replies.wait_for_end_of_overdraft()));
     waiting.await.ok_or_else(|| shed(&gateway.metrics))
 }
 
-/// As [`wait_for_end_of_overdraft`], before a write that may return items. Then renews the request's deadline, because
-/// a write that times out has an unknown outcome.
+/// Calls [`wait_for_end_of_overdraft`] before a write that may return items. After waiting, resets the request's
+/// deadline, because a write that times out has an unknown outcome.
 pub(crate) async fn wait_before_write(handler: &mut OperationHandler<'_>) -> Result<(), ApiError> {
     let gateway = handler.gateway;
     if gateway.replies.is_overdrawn() {
         wait_for_end_of_overdraft(gateway, handler.call).await?;
-        handler.deadline = gateway.deadline_in(gateway.settings.request_time_max);
+        handler.deadline = gateway.deadline_in(gateway.settings.request_timeout);
     }
     Ok(())
 }
@@ -45,7 +46,7 @@ pub(crate) fn write_returns_item(command: &Command) -> bool {
 }
 
 /// Whether one of a transaction's writes may return an item.
-pub(crate) fn transaction_returns_items(writes: &[PlacedWrite]) -> bool {
+pub(crate) fn transaction_returns_items(writes: &[LocatedWrite]) -> bool {
     writes.iter().any(|placed| match &placed.write {
         TransactionWrite::Put(put) => returns_item(&put.options),
         TransactionWrite::Update(update) => returns_item(&update.options),

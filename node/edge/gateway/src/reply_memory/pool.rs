@@ -1,4 +1,4 @@
-//! The memory that all replies of a node share.
+//! The memory pool that all replies of a node share.
 
 use super::{PAGE_RESERVATION_BYTES, item_sizes::ItemSizes};
 use prometheus_client::metrics::gauge::Gauge;
@@ -10,25 +10,26 @@ use tokio::sync::{Mutex, Notify};
 
 pub(crate) struct ReplyPool {
     bytes_max: usize,
-    /// Exceeds `bytes_max` while the pool is overdrawn.
+    /// The bytes currently reserved. Exceeds `bytes_max` while the pool is overdrawn.
     reserved: AtomicUsize,
     /// The number of requests that wait for memory.
     waiting: AtomicUsize,
-    /// Held by the first large request. Tokio's mutex is fair, so large requests are served in order of arrival.
+    /// Held by the large request at the head of the queue. Tokio's mutex is fair, so large requests are served in order
+    /// of arrival.
     queue: Mutex<()>,
     released: Notify,
     reserved_gauge: Gauge,
     pub(super) item_sizes: ItemSizes,
 }
 
-/// Part of the pool, released when dropped.
+/// A reserved part of the reply pool, released when dropped.
 pub(crate) struct ReplyReservation {
     pool: Arc<ReplyPool>,
     bytes: usize,
 }
 
-/// Counts a request as waiting until it is dropped.
-struct Waiting<'p>(&'p ReplyPool);
+/// Counts a request as waiting for memory until this guard is dropped.
+struct WaiterGuard<'p>(&'p ReplyPool);
 
 impl ReplyPool {
     pub fn new(bytes_max: usize, reserved_gauge: Gauge) -> Arc<ReplyPool> {
@@ -47,18 +48,18 @@ impl ReplyPool {
         ReplyReservation { pool: self.clone(), bytes: 0 }
     }
 
-    /// Waits for `bytes`, or for half of the pool if that is less. The caller sets the deadline.
+    /// Waits for and reserves `bytes`, capped at half of the pool. Has no timeout, so the caller must apply one.
     pub async fn reserve(self: &Arc<Self>, bytes: usize) -> ReplyReservation {
         let is_large = bytes > PAGE_RESERVATION_BYTES;
         let bytes = bytes.min(self.bytes_max / 2);
-        let _waiting = Waiting::begin(self);
+        let _waiting = WaiterGuard::new(self);
         let _first = if is_large { Some(self.queue.lock().await) } else { None };
         self.wait_until(|| self.try_add(bytes, self.limit(is_large))).await;
         ReplyReservation { pool: self.clone(), bytes }
     }
 
     pub async fn wait_for_end_of_overdraft(&self) {
-        let _waiting = Waiting::begin(self);
+        let _waiting = WaiterGuard::new(self);
         self.wait_until(|| !self.is_overdrawn()).await;
     }
 
@@ -70,14 +71,14 @@ impl ReplyPool {
         self.waiting.load(SeqCst) > 0
     }
 
-    /// Large replies leave a quarter of the pool to single items and pages.
+    /// Returns the limit on reserved bytes. Large replies must leave a quarter of the pool for single items and pages.
     fn limit(&self, is_large: bool) -> usize {
         if is_large { self.bytes_max / 4 * 3 } else { self.bytes_max }
     }
 
     async fn wait_until(&self, is_done: impl Fn() -> bool) {
         loop {
-            // Created before the check, so that no release between the two is missed.
+            // Subscribe before checking the condition, so that a release in between is not missed.
             let released = self.released.notified();
             if is_done() {
                 return;
@@ -109,7 +110,7 @@ impl ReplyReservation {
         self.bytes
     }
 
-    /// Grows to at least `bytes` if there is room now.
+    /// Grows the reservation to at least `bytes` without waiting. Returns `false` if the pool is too full.
     pub fn try_grow_to(&mut self, bytes: usize, is_large: bool) -> bool {
         let (pool, more) = (&self.pool, bytes.saturating_sub(self.bytes));
         let fits = pool.try_add(more, pool.limit(is_large));
@@ -136,14 +137,14 @@ impl Drop for ReplyReservation {
     }
 }
 
-impl<'p> Waiting<'p> {
-    fn begin(pool: &'p ReplyPool) -> Waiting<'p> {
+impl<'p> WaiterGuard<'p> {
+    fn new(pool: &'p ReplyPool) -> WaiterGuard<'p> {
         pool.waiting.fetch_add(1, SeqCst);
-        Waiting(pool)
+        WaiterGuard(pool)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, SeqCst);
     }

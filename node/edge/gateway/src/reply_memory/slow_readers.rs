@@ -16,26 +16,27 @@ use std::{
     time::Duration,
 };
 
-/// Stalls are counted in checks, not in time, so that a client is not blamed while this process gets no CPU.
+/// Interval between progress checks. Stalls are measured in checks instead of time, so that a client is not blamed
+/// while this process is starved of CPU.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// A reply may stall for this many checks while other requests wait for memory.
+/// Number of progress checks for which a reply may stall while other requests wait for memory.
 pub(super) const CONTENDED_CHECKS_MAX: u32 = 4;
 
-/// A reply that holds memory until it is written.
+/// A reply that holds reserved memory until it has been sent.
 pub(crate) struct PendingReply {
     _reservation: ReplyReservation,
     sent_bytes: AtomicUsize,
 }
 
 impl PendingReply {
-    /// A reply has stalled until its client has taken this many more bytes.
+    /// A client must read at least this many bytes for its reply to count as making progress.
     pub const PROGRESS_BYTES: usize = 128 << 10;
 
     pub fn new(reservation: ReplyReservation) -> Arc<PendingReply> {
         Arc::new(PendingReply { _reservation: reservation, sent_bytes: AtomicUsize::new(0) })
     }
 
-    /// Records that the connection has taken `bytes` more.
+    /// Records that `bytes` more of the reply were passed to the connection.
     pub fn advance(&self, bytes: usize) {
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
@@ -50,25 +51,25 @@ impl fmt::Debug for PendingReply {
 /// Watches the progress of all pending replies.
 pub(crate) struct SlowReaders {
     pool: Arc<ReplyPool>,
-    /// A reply may stall for this many checks while no request waits.
+    /// Number of progress checks for which a reply may stall while no request waits for memory.
     checks_max: u32,
-    /// Not empty exactly while the task that checks them runs.
-    watched: Mutex<Vec<Watched>>,
+    /// The pending replies. The checking task runs exactly while this list is not empty.
+    watched: Mutex<Vec<WatchedReply>>,
     closed: Counter,
 }
 
-struct Watched {
+struct WatchedReply {
     reply: Weak<PendingReply>,
     connection: AbortHandle,
-    /// `sent_bytes` at the last progress.
+    /// The value of `sent_bytes` when the reply last made progress.
     checkpoint: usize,
     stalled_checks: u32,
 }
 
 impl SlowReaders {
-    /// `stall_max`: how long a reply may stall while no request waits for memory.
-    pub fn new(pool: Arc<ReplyPool>, stall_max: Duration, closed: Counter) -> Arc<SlowReaders> {
-        let checks_max = u32::try_from(stall_max.as_millis() / CHECK_INTERVAL.as_millis()).unwrap_or(u32::MAX);
+    /// Creates the watcher. `stall_timeout` is how long a reply may stall while no request waits for memory.
+    pub fn new(pool: Arc<ReplyPool>, stall_timeout: Duration, closed: Counter) -> Arc<SlowReaders> {
+        let checks_max = u32::try_from(stall_timeout.as_millis() / CHECK_INTERVAL.as_millis()).unwrap_or(u32::MAX);
         Arc::new(SlowReaders { pool, checks_max, watched: Mutex::default(), closed })
     }
 
@@ -76,7 +77,7 @@ impl SlowReaders {
     pub fn watch(self: &Arc<Self>, reply: &Arc<PendingReply>, connection: &AbortHandle, environment: &Environment) {
         let (reply, connection) = (Arc::downgrade(reply), connection.clone());
         let mut watched = self.watched.lock();
-        watched.push(Watched { reply, connection, checkpoint: 0, stalled_checks: 0 });
+        watched.push(WatchedReply { reply, connection, checkpoint: 0, stalled_checks: 0 });
         if watched.len() == 1 {
             drop(watched);
             environment.tasks.spawn("slow readers", Box::pin(self.clone().run(environment.clone())));
@@ -97,20 +98,20 @@ impl SlowReaders {
         let is_contended = self.pool.has_waiters();
         let checks_max = if is_contended { self.checks_max.min(CONTENDED_CHECKS_MAX) } else { self.checks_max };
         let mut watched = self.watched.lock();
-        watched.retain_mut(|one| {
-            let Some(reply) = one.reply.upgrade() else { return false };
+        watched.retain_mut(|entry| {
+            let Some(reply) = entry.reply.upgrade() else { return false };
             let sent_bytes = reply.sent_bytes.load(Ordering::Relaxed);
-            if sent_bytes >= one.checkpoint + PendingReply::PROGRESS_BYTES {
-                (one.checkpoint, one.stalled_checks) = (sent_bytes, 0);
+            if sent_bytes >= entry.checkpoint + PendingReply::PROGRESS_BYTES {
+                (entry.checkpoint, entry.stalled_checks) = (sent_bytes, 0);
                 return true;
             }
-            one.stalled_checks += 1;
-            if one.stalled_checks <= checks_max {
+            entry.stalled_checks += 1;
+            if entry.stalled_checks <= checks_max {
                 return true;
             }
             tracing::warn!(is_contended, "closing the connection of a client that does not read its reply");
             self.closed.inc();
-            one.connection.abort();
+            entry.connection.abort();
             false
         });
         !watched.is_empty()

@@ -6,18 +6,18 @@ use std::{pin::pin, time::Duration};
 
 const MIB: usize = 1 << 20;
 
-/// A pool of 64 MiB, and the gauge of its reserved bytes.
+/// Returns a 64 MiB pool and the gauge of its reserved bytes.
 fn pool() -> (Arc<ReplyPool>, Gauge) {
     let reserved = Gauge::default();
     (ReplyPool::new(64 * MIB, reserved.clone()), reserved)
 }
 
 fn pending(pool: &Arc<ReplyPool>, length: usize) -> Arc<PendingReply> {
-    ReplyMemory::new(pool).finish(length).expect("the reply is not small")
+    ReplyMemory::new(pool).finish(length).expect("a large reply should hold a reservation")
 }
 
 #[test]
-fn a_small_reply_reserves_nothing_even_when_the_pool_is_full() {
+fn small_reply_needs_no_reservation_even_when_the_pool_is_full() {
     let (pool, reserved) = pool();
     let _full = pending(&pool, 64 * MIB);
     let memory = ReplyMemory::new(&pool);
@@ -27,7 +27,7 @@ fn a_small_reply_reserves_nothing_even_when_the_pool_is_full() {
 }
 
 #[test]
-fn a_reservation_covers_items_and_reply_then_only_the_reply_until_it_is_dropped() {
+fn reservation_shrinks_to_the_finished_reply_and_is_released_on_drop() {
     let (pool, reserved) = pool();
     let memory = ReplyMemory::new(&pool);
     memory.reserve(12 * MIB, 16 * MIB).unwrap();
@@ -40,26 +40,30 @@ fn a_reservation_covers_items_and_reply_then_only_the_reply_until_it_is_dropped(
 }
 
 #[test]
-fn a_large_read_without_room_waits_in_order_while_pages_pass() {
+fn large_reads_wait_for_memory_in_arrival_order_but_query_pages_skip_the_queue() {
     let (pool, _) = pool();
     let sending = pending(&pool, 30 * MIB);
     let [first, second, page] = [(); 3].map(|()| ReplyMemory::new(&pool));
     assert_eq!(first.reserve(12 * MIB, 16 * MIB), Err(Refusal::Overloaded));
     let mut waiting = pin!(first.wait());
     assert!(waiting.as_mut().now_or_never().is_none());
-    assert_eq!(second.reserve(2 * MIB, 16 * MIB), Err(Refusal::Overloaded), "it fits, but must not overtake");
+    assert_eq!(
+        second.reserve(2 * MIB, 16 * MIB),
+        Err(Refusal::Overloaded),
+        "the second read fits, but must not overtake the waiting read"
+    );
     assert_eq!(page.reserve(MIB, PAGE_BYTES_MAX), Ok(()));
     drop(sending);
     assert!(waiting.now_or_never().is_some());
-    assert_eq!(first.reserve(40 * MIB, 16 * MIB), Ok(()), "the second attempt is never refused");
+    assert_eq!(first.reserve(40 * MIB, 16 * MIB), Ok(()), "a read that queued for its worst case must not fail again");
 }
 
 #[test]
-fn a_batch_reserves_before_it_reads_while_the_items_of_its_table_are_large() {
+fn batch_reserves_memory_up_front_if_the_last_item_read_was_large() {
     let (pool, reserved) = pool();
     let read = |bytes| {
-        let got = stator_partition::items::Got { item: Some(vec![0; bytes].into()), read_bytes: 0 };
-        ReplyMemory::new(&pool).admit_to_batch(TableId(1), Ok(Reply::Got(got)), MIB).unwrap();
+        let result = stator_partition::items::GetReply { item: Some(vec![0; bytes].into()), read_bytes: 0 };
+        ReplyMemory::new(&pool).admit_to_batch(TableId(1), Ok(Reply::Get(result)), MIB).unwrap();
     };
     let reserved_ahead = |table| {
         let memory = ReplyMemory::new(&pool);
@@ -73,23 +77,30 @@ fn a_batch_reserves_before_it_reads_while_the_items_of_its_table_are_large() {
 }
 
 #[test]
-fn a_batch_queues_for_its_estimated_size_first_and_for_its_worst_case_second() {
+fn batch_read_waits_for_its_estimated_memory_first_and_for_its_maximum_if_that_is_too_little() {
     let (pool, reserved) = pool();
     let (_steady, sending) = (pending(&pool, 20 * MIB), pending(&pool, 44 * MIB));
     let memory = ReplyMemory::new(&pool);
     memory.reserve_for_batch(TableId(1), 100, 16 * MIB).unwrap();
-    let got = stator_partition::items::Got { item: Some(vec![0; 40_000].into()), read_bytes: 0 };
-    assert_eq!(memory.admit_to_batch(TableId(1), Ok(Reply::Got(got)), 16 * MIB), Err(Refusal::Overloaded));
+    let result = stator_partition::items::GetReply { item: Some(vec![0; 40_000].into()), read_bytes: 0 };
+    assert_eq!(memory.admit_to_batch(TableId(1), Ok(Reply::Get(result)), 16 * MIB), Err(Refusal::Overloaded));
     drop(sending);
-    assert!(memory.wait().now_or_never().is_some(), "the worst case would not fit");
+    assert!(
+        memory.wait().now_or_never().is_some(),
+        "the batch should wait only for its estimate, as its worst case does not fit"
+    );
     memory.reserve_for_batch(TableId(1), 100, 16 * MIB).unwrap();
     assert_eq!(reserved.get(), (20 << 20) + 8_000_000);
-    assert_eq!(memory.reserve(15 * MIB, 16 * MIB), Err(Refusal::Overloaded), "an estimate allows no overdraft");
+    assert_eq!(
+        memory.reserve(15 * MIB, 16 * MIB),
+        Err(Refusal::Overloaded),
+        "a batch that queued only for an estimate must not overdraw the pool"
+    );
     assert_eq!(memory.state.lock().shortage, Some(32 * MIB));
 }
 
 #[test]
-fn a_page_that_waits_passes_queued_batches_and_uses_the_whole_pool() {
+fn query_page_gets_memory_before_waiting_batch_reads_and_may_use_the_whole_pool() {
     let (pool, _) = pool();
     let (_steady, sending) = (pending(&pool, 56 * MIB), pending(&pool, 8 * MIB));
     let mut batch = pin!(pool.reserve(32 * MIB));
@@ -100,7 +111,7 @@ fn a_page_that_waits_passes_queued_batches_and_uses_the_whole_pool() {
 }
 
 #[test]
-fn an_overdraft_ends_when_enough_replies_are_written() {
+fn waiting_request_resumes_once_sent_replies_bring_memory_use_back_under_the_limit() {
     let (pool, _) = pool();
     let (_first, second) = (pending(&pool, 60 * MIB), pending(&pool, 6 * MIB));
     let mut waiting = pin!(pool.wait_for_end_of_overdraft());
@@ -110,22 +121,26 @@ fn an_overdraft_ends_when_enough_replies_are_written() {
 }
 
 #[test]
-fn a_reply_much_longer_than_its_items_overdraws_only_after_it_has_queued() {
+fn reply_larger_than_the_memory_pool_may_exceed_the_limit_only_after_waiting_its_turn() {
     let (pool, reserved) = pool();
     let memory = ReplyMemory::new(&pool);
     memory.reserve(16 * MIB, 16 * MIB).unwrap();
     assert_eq!(memory.reserve_reply(112 * MIB), Err(Refusal::Overloaded));
-    assert!(memory.is_short() && !pool.is_overdrawn());
+    assert!(memory.is_exhausted() && !pool.is_overdrawn());
     assert!(memory.wait().now_or_never().is_some());
     memory.reserve(16 * MIB, 16 * MIB).unwrap();
     assert_eq!(memory.reserve_reply(112 * MIB), Ok(()));
     assert_eq!(reserved.get(), 112 << 20);
-    assert_eq!(ReplyMemory::new(&pool).reserve_reply(MIB), Ok(()), "a write must not run again");
+    assert_eq!(
+        ReplyMemory::new(&pool).reserve_reply(MIB),
+        Ok(()),
+        "reserving a write's reply must not fail, because a write cannot be repeated"
+    );
 }
 
-/// Never yields, so only the test runs the checks.
+/// The test never yields, so the background task never runs and only the explicit checks count.
 #[tokio::test]
-async fn a_stalled_reader_is_disconnected_and_sooner_when_others_wait() {
+async fn stalled_reader_is_disconnected_sooner_when_requests_wait_for_memory() {
     for (is_contended, checks_max) in [(false, 40), (true, CONTENDED_CHECKS_MAX)] {
         let (pool, _) = pool();
         let readers = SlowReaders::new(pool.clone(), Duration::from_secs(20), Default::default());

@@ -1,8 +1,8 @@
-//! Operations, end to end, and what stands beside them.
+//! End-to-end tests of DynamoDB operations, probes and metrics.
 
 use super::{
     client::{Client, plain, request, set},
-    world::{Edge, Weather, open},
+    fixture::{Edge, Fault, no_auth},
 };
 use crate::{Port, Settings};
 use http::StatusCode;
@@ -23,8 +23,8 @@ fn get(artist: &str, title: &str) -> Json {
 }
 
 #[tokio::test]
-async fn items_are_written_and_read() {
-    let edge = Edge::start(open()).await;
+async fn item_can_be_put_read_updated_and_deleted() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     assert_eq!(client.ok("PutItem", put("Bach", "Air")).await, json!({}));
@@ -45,8 +45,8 @@ async fn items_are_written_and_read() {
 }
 
 #[tokio::test]
-async fn batches_and_pages_go_over_all_partitions() {
-    let edge = Edge::start(open()).await;
+async fn batch_and_scan_operations_cover_all_partitions() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     let artists: Vec<String> = (0..20).map(|number| format!("artist {number}")).collect();
@@ -55,8 +55,8 @@ async fn batches_and_pages_go_over_all_partitions() {
     assert_eq!(written, json!({"UnprocessedItems": {}}));
 
     let keys: Vec<Json> = artists.iter().map(|artist| song(artist, "a")).collect();
-    let got = client.ok("BatchGetItem", json!({"RequestItems": {"music": {"Keys": keys}}})).await;
-    assert_eq!(got["Responses"]["music"], Json::Array(keys));
+    let response = client.ok("BatchGetItem", json!({"RequestItems": {"music": {"Keys": keys}}})).await;
+    assert_eq!(response["Responses"]["music"], Json::Array(keys));
 
     let scanned = client.ok("Scan", json!({"TableName": "music"})).await;
     assert_eq!((&scanned["Count"], scanned.get("LastEvaluatedKey")), (&json!(20), None));
@@ -67,7 +67,7 @@ async fn batches_and_pages_go_over_all_partitions() {
             scan["ExclusiveStartKey"] = after;
         }
         let page = client.ok("Scan", scan).await;
-        seen += page["Count"].as_u64().expect("a count");
+        seen += page["Count"].as_u64().expect("the count should be a number");
         after = page.get("LastEvaluatedKey").cloned();
         if after.is_none() {
             break;
@@ -86,11 +86,11 @@ async fn batches_and_pages_go_over_all_partitions() {
 }
 
 #[tokio::test]
-async fn a_throttled_batch_is_an_error_and_so_is_a_missing_table() {
-    let edge = Edge::start(open()).await;
+async fn batch_get_fails_when_fully_throttled_or_table_is_missing() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
-    edge.world.weather.send_replace(Weather::Refuse(Refusal::Overloaded));
+    edge.cluster.fault.send_replace(Fault::Refuse(Refusal::Overloaded));
     let keys = json!({"RequestItems": {"music": {"Keys": [song("a", "b")]}}});
     assert_eq!(client.call("BatchGetItem", keys).await.error(), (400, "ThrottlingException".into()));
     let missing = json!({"RequestItems": {"missing": {"Keys": [song("a", "b")]}}});
@@ -98,8 +98,8 @@ async fn a_throttled_batch_is_an_error_and_so_is_a_missing_table() {
 }
 
 #[tokio::test]
-async fn what_is_throttled_says_by_what() {
-    let edge = Edge::start(open()).await;
+async fn throttling_error_names_the_reason_and_resource() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     let arn = "arn:aws:dynamodb:eu-central-1:000000000000:table/music";
@@ -116,7 +116,7 @@ async fn what_is_throttled_says_by_what() {
             entry: None,
         };
         let reason = throttled.reason();
-        edge.world.weather.send_replace(Weather::Refuse(Refusal::Throttled(Box::new(throttled))));
+        edge.cluster.fault.send_replace(Fault::Refuse(Refusal::Throttled(Box::new(throttled))));
         let reply = client.call("PutItem", put("a", "b")).await;
         assert_eq!(reply.error(), (400, error.into()));
         assert_eq!(reply.json()[member], json!([{"reason": reason, "resource": resource}]));
@@ -124,12 +124,13 @@ async fn what_is_throttled_says_by_what() {
 }
 
 #[tokio::test]
-async fn tables_come_and_go() {
-    let edge = Edge::start(open()).await;
+async fn table_can_be_created_tagged_updated_and_deleted() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     let created = client.create_table().await;
     assert_eq!(created["TableDescription"]["TableStatus"], "CREATING");
-    let arn = created["TableDescription"]["TableArn"].as_str().expect("an ARN").to_owned();
+    let arn =
+        created["TableDescription"]["TableArn"].as_str().expect("the reply should contain the table ARN").to_owned();
     assert_eq!(arn, "arn:aws:dynamodb:eu-central-1:000000000000:table/music");
     let named = json!({"TableName": "music"});
     assert_eq!(client.ok("DescribeTable", named.clone()).await["Table"]["TableStatus"], "ACTIVE");
@@ -156,17 +157,17 @@ async fn tables_come_and_go() {
 }
 
 #[tokio::test]
-async fn a_new_table_is_listed_by_a_node_that_has_not_heard_of_it() {
-    let edge = Edge::start(open()).await;
+async fn list_tables_includes_new_table_despite_stale_catalog() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
-    edge.world.lag();
+    edge.cluster.freeze_catalog();
     client.create_table().await;
     assert_eq!(client.ok("ListTables", json!({})).await, json!({"TableNames": ["music"]}));
 }
 
-/// The node's copy of the catalog still has the table that was deleted, not the one of the same name that came after.
+/// The node's stale catalog copy has the deleted table, and not the new table with the same name.
 #[tokio::test]
-async fn a_table_made_again_under_its_name_is_found() {
+async fn recreated_table_is_found_despite_stale_catalog() {
     let key = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
     let statement = |text: &str| json!({"Statement": text});
     for (operation, body) in [
@@ -177,10 +178,10 @@ async fn a_table_made_again_under_its_name_is_found() {
         ("ExecuteStatement", statement("INSERT INTO music VALUE {'artist': 'Bach', 'song': 'Air'}")),
         ("ExecuteStatement", statement("SELECT * FROM music WHERE artist = 'Bach'")),
     ] {
-        let edge = Edge::start(open()).await;
+        let edge = Edge::start(no_auth()).await;
         let mut client = Client::connect(&edge).await;
         client.create_table().await;
-        edge.world.lag();
+        edge.cluster.freeze_catalog();
         client.ok("DeleteTable", json!({"TableName": "music"})).await;
         client.create_table().await;
         client.ok(operation, body).await;
@@ -189,14 +190,14 @@ async fn a_table_made_again_under_its_name_is_found() {
 
 #[tokio::test]
 async fn batch_execute_statement_retries_only_the_statements_on_a_recreated_table() {
-    let edge = Edge::start(open()).await;
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     let other = json!({"TableName": "other", "BillingMode": "PAY_PER_REQUEST",
         "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}],
         "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}]});
     client.ok("CreateTable", other).await;
-    for (of_other, of_music, expected) in [
+    for (other_statement, music_statement, expected) in [
         // A second INSERT into `other` would fail with DuplicateItem.
         (
             "INSERT INTO other VALUE {'id': 'a'}",
@@ -209,31 +210,31 @@ async fn batch_execute_statement_retries_only_the_statements_on_a_recreated_tabl
             json!({"TableName": "other", "Item": {"id": {"S": "a"}}}),
         ),
     ] {
-        edge.world.lag();
+        edge.cluster.freeze_catalog();
         client.ok("DeleteTable", json!({"TableName": "music"})).await;
         client.create_table().await;
-        let statements = json!({"Statements": [{"Statement": of_other}, {"Statement": of_music}]});
+        let statements = json!({"Statements": [{"Statement": other_statement}, {"Statement": music_statement}]});
         let reply = client.ok("BatchExecuteStatement", statements).await;
         assert_eq!(reply["Responses"], json!([expected, {"TableName": "music"}]));
     }
 }
 
 #[tokio::test]
-async fn a_reply_is_not_held_back_for_ever() {
-    let edge = Edge::start(open()).await;
+async fn create_table_replies_even_if_the_table_stays_in_creating() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
-    *edge.world.finishes.lock() = false;
+    *edge.cluster.auto_complete.lock() = false;
     assert_eq!(client.create_table().await["TableDescription"]["TableStatus"], "CREATING");
     let described = client.ok("DescribeTable", json!({"TableName": "music"})).await;
     assert_eq!(described["Table"]["TableStatus"], "CREATING");
-    edge.world.finish();
+    edge.cluster.complete_table_changes();
     let described = client.ok("DescribeTable", json!({"TableName": "music"})).await;
     assert_eq!(described["Table"]["TableStatus"], "ACTIVE");
 }
 
 #[tokio::test]
-async fn what_is_unknown_is_refused() {
-    let edge = Edge::start(open()).await;
+async fn unknown_operation_and_malformed_body_are_rejected() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     let unknown = "UnknownOperationException".to_owned();
     assert_eq!(client.call("TransactSing", json!({})).await.error(), (400, unknown.clone()));
@@ -250,20 +251,20 @@ async fn what_is_unknown_is_refused() {
 }
 
 #[tokio::test]
-async fn a_mistake_in_the_program_is_answered_and_counted() {
-    let edge = Edge::start(open()).await;
+async fn panics_and_partition_errors_get_error_responses_and_are_counted() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
-    for (weather, status, error) in [
-        (Weather::Panic, 500, "InternalServerError"),
-        (Weather::Refuse(Refusal::DeadlinePassed), 500, "InternalServerError"),
-        (Weather::Refuse(Refusal::Unavailable("no quorum".into())), 503, "ServiceUnavailableException"),
-        (Weather::Refuse(Refusal::Overloaded), 400, "ThrottlingException"),
+    for (fault, status, error) in [
+        (Fault::Panic, 500, "InternalServerError"),
+        (Fault::Refuse(Refusal::DeadlinePassed), 500, "InternalServerError"),
+        (Fault::Refuse(Refusal::Unavailable("no quorum".into())), 503, "ServiceUnavailableException"),
+        (Fault::Refuse(Refusal::Overloaded), 400, "ThrottlingException"),
     ] {
-        edge.world.weather.send_replace(weather);
+        edge.cluster.fault.send_replace(fault);
         assert_eq!(client.call("PutItem", put("a", "b")).await.error(), (status, error.into()));
     }
-    edge.world.weather.send_replace(Weather::Fair);
+    edge.cluster.fault.send_replace(Fault::None);
     client.ok("PutItem", put("a", "b")).await;
     let metrics = client.get("/metrics").await;
     for line in [
@@ -274,12 +275,12 @@ async fn a_mistake_in_the_program_is_answered_and_counted() {
         "stator_gateway_connections 1",
         "stator_gateway_requests_in_flight 0",
     ] {
-        assert!(metrics.text().lines().any(|shown| shown == line), "{line}\n{}", metrics.text());
+        assert!(metrics.text().lines().any(|actual| actual == line), "{line}\n{}", metrics.text());
     }
 }
 
 #[tokio::test]
-async fn probes_need_no_credentials() {
+async fn health_and_metrics_endpoints_need_no_credentials() {
     let edge = Edge::start(crate::Settings::default()).await;
     let mut client = Client::connect(&edge).await;
     assert_eq!(client.get("/").await.text(), "healthy: dynamodb.eu-central-1.amazonaws.com ");
@@ -298,8 +299,8 @@ async fn probes_need_no_credentials() {
 }
 
 #[tokio::test]
-async fn metrics_can_be_for_operators_only_who_have_no_api() {
-    let settings = || Settings { metrics_for_operators_only: true, ..open() };
+async fn metrics_can_be_restricted_to_the_operator_port_which_does_not_serve_the_api() {
+    let settings = || Settings { metrics_for_operators_only: true, ..no_auth() };
     let edge = Edge::start(settings()).await;
     let mut client = Client::connect(&edge).await;
     assert_eq!(client.get("/metrics").await.status, StatusCode::NOT_FOUND);
@@ -314,8 +315,8 @@ async fn metrics_can_be_for_operators_only_who_have_no_api() {
 }
 
 #[tokio::test]
-async fn a_connection_serves_a_thousand_requests() {
-    let edge = Edge::start(open()).await;
+async fn one_connection_serves_a_thousand_requests() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     for number in 0..1_000 {

@@ -1,8 +1,8 @@
-//! Signatures, checked over the wire.
+//! Tests of signature verification over real connections.
 
 use super::{
     client::{Client, plain, request, set, sign},
-    world::{ACCESS_KEY, Edge, SECRET},
+    fixture::{ACCESS_KEY, Edge, SECRET},
 };
 use crate::Settings;
 use bytes::Bytes;
@@ -16,57 +16,57 @@ use stator_environment::{Clock, SystemClock};
 const BODY: &str = "{}";
 const MINUTE_MS: u64 = 60_000;
 
-/// Who signs, and when.
-struct Signing {
+/// The credentials and time with which a test request is signed.
+struct SigningOptions {
     access_key: &'static str,
     secret: &'static str,
     now_ms: u64,
 }
 
-fn signing() -> Signing {
-    Signing { access_key: ACCESS_KEY, secret: SECRET, now_ms: SystemClock.wall_ms() }
+fn signing() -> SigningOptions {
+    SigningOptions { access_key: ACCESS_KEY, secret: SECRET, now_ms: SystemClock.wall_ms() }
 }
 
-fn signed(host: &str, by: Signing) -> Request<Full<Bytes>> {
+fn signed(host: &str, by: SigningOptions) -> Request<Full<Bytes>> {
     let mut signer = Signer::new(by.access_key, by.secret, "mars-north-1");
     sign(request("ListTables", BODY), (host, BODY), &mut signer, by.now_ms)
 }
 
 #[tokio::test]
-async fn signatures_are_verified() {
+async fn only_requests_with_a_valid_and_timely_signature_are_accepted() {
     let edge = Edge::start(Settings::default()).await;
     let mut client = Client::connect(&edge).await;
     let host = client.host().to_owned();
-    let again = || signed(&host, signing());
-    assert_eq!(client.send(again()).await.status, StatusCode::OK);
-    // The derived key is kept: a second request meets it.
-    assert_eq!(client.send(again()).await.status, StatusCode::OK);
+    let valid_request = || signed(&host, signing());
+    assert_eq!(client.send(valid_request()).await.status, StatusCode::OK);
+    // The second request uses the cached signing key.
+    assert_eq!(client.send(valid_request()).await.status, StatusCode::OK);
 
-    let mut tampered = again();
+    let mut tampered = valid_request();
     *tampered.body_mut() = Full::new(Bytes::from_static(b"{ }"));
-    let mut retargeted = again();
+    let mut retargeted = valid_request();
     set(&mut retargeted, "x-amz-target", "DynamoDB_20120810.DescribeLimits");
-    let mut incomplete = again();
+    let mut incomplete = valid_request();
     set(&mut incomplete, "authorization", "AWS4-HMAC-SHA256 Credential=x");
     let now_ms = signing().now_ms;
     for (case, request, error) in [
         ("nothing", request("ListTables", BODY), "MissingAuthenticationToken"),
-        ("parts missing", incomplete, "IncompleteSignature"),
-        ("unknown key", signed(&host, Signing { access_key: "AKIDOTHER", ..signing() }), "UnrecognizedClient"),
-        ("wrong secret", signed(&host, Signing { secret: "other", ..signing() }), "InvalidSignature"),
-        ("other body", tampered, "InvalidSignature"),
-        ("other operation", retargeted, "InvalidSignature"),
-        ("expired", signed(&host, Signing { now_ms: now_ms - 16 * MINUTE_MS, ..signing() }), "InvalidSignature"),
-        ("early", signed(&host, Signing { now_ms: now_ms + 16 * MINUTE_MS, ..signing() }), "InvalidSignature"),
+        ("incomplete authorization header", incomplete, "IncompleteSignature"),
+        ("unknown key", signed(&host, SigningOptions { access_key: "AKIDOTHER", ..signing() }), "UnrecognizedClient"),
+        ("wrong secret", signed(&host, SigningOptions { secret: "other", ..signing() }), "InvalidSignature"),
+        ("tampered body", tampered, "InvalidSignature"),
+        ("tampered operation", retargeted, "InvalidSignature"),
+        ("expired", signed(&host, SigningOptions { now_ms: now_ms - 16 * MINUTE_MS, ..signing() }), "InvalidSignature"),
+        ("early", signed(&host, SigningOptions { now_ms: now_ms + 16 * MINUTE_MS, ..signing() }), "InvalidSignature"),
     ] {
         assert_eq!(client.send(request).await.error(), (400, format!("{error}Exception")), "{case}");
     }
-    let late = signed(&host, Signing { now_ms: now_ms - 14 * MINUTE_MS, ..signing() });
+    let late = signed(&host, SigningOptions { now_ms: now_ms - 14 * MINUTE_MS, ..signing() });
     assert_eq!(client.send(late).await.status, StatusCode::OK);
 }
 
 #[tokio::test]
-async fn over_http2_the_authority_is_the_host() {
+async fn http2_signature_uses_the_authority_as_host_header() {
     let edge = Edge::start(Settings::default()).await;
     let mut client = Client::connect_http2(&edge).await;
     let host = client.host().to_owned();
@@ -80,8 +80,9 @@ async fn presigned_requests_are_verified() {
     let edge = Edge::start(Settings::default()).await;
     let mut client = Client::connect(&edge).await;
     let host = client.host().to_owned();
-    // The date comes from a signed header's, which is made of the same clock.
-    let date = signed(&host, signing()).headers()["x-amz-date"].to_str().expect("a date").to_owned();
+    // Borrow a correctly formatted current date from the headers of a signed request.
+    let date =
+        signed(&host, signing()).headers()["x-amz-date"].to_str().expect("the date header should be ASCII").to_owned();
     let query = presigned_query(&host, &date);
     let with = |query: &str| {
         let mut presigned = plain("POST", &format!("/?{query}"));
@@ -96,7 +97,7 @@ async fn presigned_requests_are_verified() {
     assert_eq!(client.send(with(&longer)).await.error(), (400, "InvalidSignatureException".into()));
 }
 
-/// By the book, and by hand: our signer makes headers only.
+/// Builds a presigned query string by hand, following the specification, because our signer only produces headers.
 fn presigned_query(host: &str, date: &str) -> String {
     let day = &date[..8];
     let scope = format!("{day}/us-east-1/dynamodb/aws4_request");
@@ -111,7 +112,7 @@ fn presigned_query(host: &str, date: &str) -> String {
     );
     let text = format!("AWS4-HMAC-SHA256\n{date}\n{scope}\n{}", hex::encode(Sha256::digest(canonical)));
     let mac = |key: &[u8], part: &str| {
-        let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
+        let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length");
         mac.update(part.as_bytes());
         mac.finalize().into_bytes().to_vec()
     };

@@ -1,8 +1,8 @@
-//! Bodies: compressed, too large, cut off; and what browsers are told.
+//! Tests of compressed, oversized and incomplete request bodies, and of the memory budget for requests.
 
 use super::{
     client::{Client, request, set},
-    world::{Edge, Weather, open, soon},
+    fixture::{Edge, Fault, no_auth, with_timeout},
 };
 use crate::{Settings, body::BODY_BYTES_MAX};
 use flate2::{
@@ -20,13 +20,13 @@ use tokio::{
 
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(bytes).expect("memory takes whatever is written");
-    encoder.finish().expect("memory takes whatever is written")
+    encoder.write_all(bytes).expect("writing to memory cannot fail");
+    encoder.finish().expect("writing to memory cannot fail")
 }
 
 #[tokio::test]
 async fn requests_and_replies_may_be_compressed() {
-    let edge = Edge::start(open()).await;
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     let text = "x".repeat(20_000);
@@ -39,22 +39,22 @@ async fn requests_and_replies_may_be_compressed() {
     let get = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}});
     let plain = client.call("GetItem", get.clone()).await;
     assert_eq!(plain.header("content-encoding"), "");
-    let mut asking = request("GetItem", get.to_string());
-    set(&mut asking, "accept-encoding", "deflate, gzip");
-    let small = client.send(asking.clone()).await;
+    let mut get_request = request("GetItem", get.to_string());
+    set(&mut get_request, "accept-encoding", "deflate, gzip");
+    let small = client.send(get_request.clone()).await;
     assert_eq!(small.header("content-encoding"), "gzip");
     assert_eq!(small.header("x-amz-crc32"), crc32fast::hash(&small.body).to_string());
     assert!(small.body.len() < 1_000);
-    let mut unpacked = Vec::new();
-    GzDecoder::new(&small.body[..]).read_to_end(&mut unpacked).expect("it is gzip");
-    assert_eq!(unpacked, plain.body);
+    let mut decompressed = Vec::new();
+    GzDecoder::new(&small.body[..]).read_to_end(&mut decompressed).expect("the reply should be valid gzip");
+    assert_eq!(decompressed, plain.body);
 
-    set(&mut asking, "accept-encoding", "deflate");
-    let small = client.send(asking).await;
+    set(&mut get_request, "accept-encoding", "deflate");
+    let small = client.send(get_request).await;
     assert_eq!(small.header("content-encoding"), "deflate");
-    let mut unpacked = Vec::new();
-    ZlibDecoder::new(&small.body[..]).read_to_end(&mut unpacked).expect("it is deflate");
-    assert_eq!(unpacked, plain.body);
+    let mut decompressed = Vec::new();
+    ZlibDecoder::new(&small.body[..]).read_to_end(&mut decompressed).expect("the reply should be valid deflate");
+    assert_eq!(decompressed, plain.body);
 
     let mut bomb = request("PutItem", gzip(&vec![b' '; BODY_BYTES_MAX + 1]));
     set(&mut bomb, "content-encoding", "gzip");
@@ -64,13 +64,13 @@ async fn requests_and_replies_may_be_compressed() {
     assert_eq!(client.send(damaged).await.error(), (400, "SerializationException".into()));
 }
 
-/// Sends bytes and reads until the server closes.
+/// Sends raw bytes, and returns everything received until the server closes the connection.
 async fn exchange(edge: &Edge, bytes: &[u8]) -> String {
-    let mut stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
-    stream.write_all(bytes).await.expect("the bytes are sent");
+    let mut stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
+    stream.write_all(bytes).await.expect("sending should succeed");
     let mut answer = Vec::new();
-    let closed = soon(stream.read_to_end(&mut answer)).await;
-    // A connection is reset, not ended, where bytes are left unread.
+    let closed = with_timeout(stream.read_to_end(&mut answer)).await;
+    // The connection is reset instead of closed cleanly if the server leaves bytes unread.
     assert!(closed.map_or_else(|error| error.kind() == ErrorKind::ConnectionReset, |_| true));
     String::from_utf8_lossy(&answer).into_owned()
 }
@@ -79,8 +79,8 @@ const HEAD: &str = "POST / HTTP/1.1\r\nhost: localhost\r\nx-amz-target: DynamoDB
                     content-type: application/x-amz-json-1.0\r\n";
 
 #[tokio::test]
-async fn bodies_that_are_too_large_are_refused_unread() {
-    let edge = Edge::start(open()).await;
+async fn oversized_body_is_rejected_without_being_read() {
+    let edge = Edge::start(no_auth()).await;
     let answer = exchange(&edge, format!("{HEAD}content-length: {}\r\n\r\n", BODY_BYTES_MAX + 1).as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
     assert!(answer.contains("RequestEntityTooLargeException") && answer.contains("connection: close"), "{answer}");
@@ -89,18 +89,21 @@ async fn bodies_that_are_too_large_are_refused_unread() {
 }
 
 #[tokio::test]
-async fn requests_that_never_end_are_closed() {
-    let wait_max = std::time::Duration::from_millis(100);
-    let edge = Edge::start(Settings { head_wait_max: wait_max, body_wait_max: wait_max, ..open() }).await;
+async fn stalled_and_idle_connections_are_closed_after_the_timeout() {
+    let short_timeout = std::time::Duration::from_millis(100);
+    let edge = Edge::start(Settings { header_timeout: short_timeout, body_timeout: short_timeout, ..no_auth() }).await;
     for (case, sent) in
-        [("nothing", String::new()), ("part of what might be HTTP/2", "PR".into()), ("part of a head", HEAD.into())]
+        [("nothing", String::new()), ("partial HTTP/2 preface", "PR".into()), ("partial headers", HEAD.into())]
     {
         assert_eq!(exchange(&edge, sent.as_bytes()).await, "", "{case}");
     }
     let part_of_a_body = exchange(&edge, format!("{HEAD}content-length: 2\r\n\r\n{{").as_bytes()).await;
     assert!(part_of_a_body.starts_with("HTTP/1.1 503 "), "{part_of_a_body}");
-    assert!(part_of_a_body.contains("RequestTimeoutException"), "SDKs send it again: {part_of_a_body}");
-    // Idle after a request, over either protocol.
+    assert!(
+        part_of_a_body.contains("RequestTimeoutException"),
+        "expected a timeout error, which SDKs retry: {part_of_a_body}"
+    );
+    // A connection that goes idle after a request is closed too, with both HTTP/1.1 and HTTP/2.
     let mut client = Client::connect(&edge).await;
     client.ok("ListTables", json!({})).await;
     client.closed().await;
@@ -110,27 +113,27 @@ async fn requests_that_never_end_are_closed() {
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_has_no_effect() {
-    let edge = Edge::start(open()).await;
-    let mut stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
-    stream.write_all(format!("{HEAD}content-length: 20\r\n\r\n{{}}").as_bytes()).await.expect("it is sent");
-    stream.shutdown().await.expect("the sending side closes");
+async fn request_with_truncated_body_is_not_executed() {
+    let edge = Edge::start(no_auth()).await;
+    let mut stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
+    stream.write_all(format!("{HEAD}content-length: 20\r\n\r\n{{}}").as_bytes()).await.expect("sending should succeed");
+    stream.shutdown().await.expect("closing the sending side should succeed");
     let mut answer = Vec::new();
-    soon(stream.read_to_end(&mut answer)).await.expect("the server closes");
+    with_timeout(stream.read_to_end(&mut answer)).await.expect("the server should close the connection");
     assert!(!String::from_utf8_lossy(&answer).contains(" 200 "));
     Client::connect(&edge).await.ok("ListTables", json!({})).await;
 }
 
 #[tokio::test]
-async fn what_is_too_much_at_once_is_throttled() {
-    let edge = Edge::start(Settings { requests_max: 1, bodies_bytes_max: 1_000, ..open() }).await;
+async fn requests_over_the_concurrency_or_memory_limit_are_throttled() {
+    let edge = Edge::start(Settings { requests_max: 1, bodies_bytes_max: 1_000, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     let large = request("ListTables", " ".repeat(1_001));
     assert_eq!(client.send(large).await.error(), (400, "ThrottlingException".into()));
 
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
-    edge.world.weather.send_replace(Weather::Wait);
+    edge.cluster.fault.send_replace(Fault::Wait);
     let mut waiting = Client::connect(&edge).await;
     let get = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}});
     let first = tokio::spawn(async move { waiting.call("GetItem", get).await });
@@ -138,19 +141,19 @@ async fn what_is_too_much_at_once_is_throttled() {
         tokio::task::yield_now().await;
     }
     assert_eq!(client.call("ListTables", json!({})).await.error(), (400, "ThrottlingException".into()));
-    edge.world.weather.send_replace(Weather::Fair);
-    assert_eq!(soon(first).await.expect("no panic").status, StatusCode::OK);
+    edge.cluster.fault.send_replace(Fault::None);
+    assert_eq!(with_timeout(first).await.expect("the task should not panic").status, StatusCode::OK);
     client.ok("ListTables", json!({})).await;
 }
 
 #[tokio::test]
-async fn a_request_that_needs_more_than_the_budget_runs_alone_while_small_ones_are_served() {
-    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..open() }).await;
+async fn requests_over_the_memory_budget_run_one_at_a_time_without_blocking_small_ones() {
+    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     let list = vec![json!({"SS": [""]}); 1_000];
     let put = json!({"TableName": "music", "Item": {"artist": {"S": "a"}, "song": {"S": "b"}, "list": {"L": list}}});
-    edge.world.weather.send_replace(Weather::Wait);
+    edge.cluster.fault.send_replace(Fault::Wait);
     let mut puts = Vec::new();
     for _ in 0..2 {
         let (mut client, put) = (Client::connect(&edge).await, put.clone());
@@ -163,16 +166,16 @@ async fn a_request_that_needs_more_than_the_budget_runs_alone_while_small_ones_a
         tokio::task::yield_now().await;
     }
     client.ok("DescribeLimits", json!({})).await;
-    edge.world.weather.send_replace(Weather::Fair);
+    edge.cluster.fault.send_replace(Fault::None);
     for put in puts {
-        assert_eq!(soon(put).await.expect("no panic").status, StatusCode::OK);
+        assert_eq!(with_timeout(put).await.expect("the task should not panic").status, StatusCode::OK);
     }
     assert!(client.get("/metrics").await.text().contains("requests_over_budget_total 2"));
 }
 
 #[tokio::test]
-async fn requests_of_the_logs_and_dax_apis_are_charged_for_their_parsed_form() {
-    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..open() }).await;
+async fn parsed_cloudwatch_logs_and_dax_api_requests_count_against_the_memory_budget() {
+    let edge = Edge::start(Settings { bodies_bytes_max: 100_000, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     let list = vec![0; 1_000];
     let body = json!({"unknown": list}).to_string();

@@ -1,8 +1,8 @@
-//! Requests of web pages, to every service of the port.
+//! Tests of CORS and `Host` checks for every service on the client port.
 
 use super::{
     client::{Client, Reply, plain, request, set},
-    world::{Edge, open},
+    fixture::{Edge, no_auth},
 };
 use crate::Settings;
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use http_body_util::Full;
 
 const ALLOWED: &str = "access-control-allow-origin";
 
-/// One request for each service, by what a page without a preflight may send, too.
+/// Returns one request for each service, including requests that a page can send without a preflight.
 fn requests() -> [(&'static str, Request<Full<Bytes>>); 8] {
     let mut streams = request("ListStreams", "{}");
     set(&mut streams, "x-amz-target", "DynamoDBStreams_20120810.ListStreams");
@@ -39,8 +39,8 @@ async fn send(client: &mut Client, mut request: Request<Full<Bytes>>, name: &str
 }
 
 #[tokio::test]
-async fn foreign_pages_reach_no_service_where_anyone_may_call() {
-    let edge = Edge::start(open()).await;
+async fn without_auth_every_service_rejects_foreign_origins_and_hosts() {
+    let edge = Edge::start(no_auth()).await;
     for (service, request) in requests() {
         let mut client = Client::connect(&edge).await;
         let own = send(&mut client, request.clone(), "origin", "http://localhost:4200").await;
@@ -53,8 +53,8 @@ async fn foreign_pages_reach_no_service_where_anyone_may_call() {
             let mut client = Client::connect(&edge).await;
             let refused = send(&mut client, request.clone(), name, value).await;
             assert_eq!(refused.status, StatusCode::BAD_REQUEST, "{service}, {name}");
-            let told = refused.text();
-            assert!(told.contains("AccessDeniedException") && told.contains(flag), "{service}: {told}");
+            let body = refused.text();
+            assert!(body.contains("AccessDeniedException") && body.contains(flag), "{service}: {body}");
             assert_eq!(refused.header(ALLOWED), "", "{service}");
         }
     }
@@ -64,14 +64,14 @@ async fn foreign_pages_reach_no_service_where_anyone_may_call() {
 }
 
 #[tokio::test]
-async fn signed_requests_may_come_from_listed_pages() {
+async fn with_auth_only_listed_origins_get_cors_headers() {
     let allowed_origins = vec!["https://a.example".into()];
     let edge = Edge::start(Settings { allowed_origins, ..Settings::default() }).await;
     let mut client = Client::connect(&edge).await;
-    let mut asking = plain("OPTIONS", "/");
-    set(&mut asking, "access-control-request-method", "PUT");
-    set(&mut asking, "access-control-request-headers", "x-amz-target");
-    let preflight = send(&mut client, asking.clone(), "origin", "https://a.example").await;
+    let mut options = plain("OPTIONS", "/");
+    set(&mut options, "access-control-request-method", "PUT");
+    set(&mut options, "access-control-request-headers", "x-amz-target");
+    let preflight = send(&mut client, options.clone(), "origin", "https://a.example").await;
     assert_eq!((preflight.status, preflight.header(ALLOWED)), (StatusCode::OK, "*"));
     assert_eq!(preflight.header("access-control-allow-headers"), "x-amz-target");
     assert_eq!(preflight.header("access-control-allow-methods"), "PUT");
@@ -81,11 +81,15 @@ async fn signed_requests_may_come_from_listed_pages() {
     assert_eq!(client.send(bare).await.header("access-control-allow-methods"), "POST");
 
     let refused = send(&mut client, request("ListTables", "{}"), "origin", "https://a.example").await;
-    assert_eq!(refused.error(), (400, "MissingAuthenticationTokenException".into()), "errors can be read as well");
+    assert_eq!(
+        refused.error(),
+        (400, "MissingAuthenticationTokenException".into()),
+        "an unsigned request from an allowed origin should get a readable authentication error"
+    );
     assert_eq!((refused.header(ALLOWED), refused.header("vary")), ("*", "origin"));
     assert!(refused.header("access-control-expose-headers").contains("x-amzn-RequestId"));
 
-    let other = send(&mut client, asking, "origin", "http://localhost").await;
+    let other = send(&mut client, options, "origin", "http://localhost").await;
     assert_eq!((other.status, other.header(ALLOWED)), (StatusCode::NOT_FOUND, ""));
     let other = send(&mut client, request("ListTables", "{}"), "origin", "http://localhost").await;
     assert_eq!(other.header(ALLOWED), "");

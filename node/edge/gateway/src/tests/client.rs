@@ -1,6 +1,6 @@
-//! A client over bare hyper, so that tests see every byte.
+//! A minimal test client built directly on hyper, so that tests see the exact bytes of each reply.
 
-use super::world::{Edge, soon};
+use super::fixture::{Edge, with_timeout};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use stator_api::sigv4::{SignedRequest, Signer};
 use tokio::net::TcpStream;
 
-/// A reply, whole.
+/// A fully received HTTP reply.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -23,16 +23,16 @@ impl Reply {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// The body, whose checksum and request id are right.
+    /// Parses the body as JSON, after asserting that the checksum, request id and other standard headers are valid.
     pub fn json(&self) -> Json {
         assert_eq!(self.header("x-amz-crc32"), crc32fast::hash(&self.body).to_string());
         assert_eq!(self.header("x-amzn-requestid").len(), 52);
         assert_eq!(self.header("content-type"), "application/x-amz-json-1.0");
         assert!(!self.header("date").is_empty());
-        serde_json::from_slice(&self.body).expect("the body is JSON")
+        serde_json::from_slice(&self.body).expect("the body should be JSON")
     }
 
-    /// Status and the error's short name.
+    /// Returns the status code and the error's short name.
     pub fn error(&self) -> (u16, String) {
         let json = self.json();
         let name = json["__type"].as_str().and_then(|name| name.split('#').nth(1)).unwrap_or_default();
@@ -40,7 +40,7 @@ impl Reply {
     }
 
     pub fn text(&self) -> &str {
-        std::str::from_utf8(&self.body).expect("the body is text")
+        std::str::from_utf8(&self.body).expect("the body should be UTF-8")
     }
 }
 
@@ -49,7 +49,7 @@ enum Sender {
     Http2(http2::SendRequest<Full<Bytes>>),
 }
 
-/// One connection.
+/// A test client with a single HTTP connection.
 pub struct Client {
     sender: Sender,
     host: String,
@@ -57,7 +57,7 @@ pub struct Client {
 
 impl Client {
     pub async fn connect(edge: &Edge) -> Client {
-        let stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
+        let stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
         Client::over(stream, edge.address.to_string()).await
     }
 
@@ -65,13 +65,14 @@ impl Client {
     where
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
     {
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.expect("it speaks HTTP/1.1");
+        let (sender, connection) =
+            http1::handshake(TokioIo::new(stream)).await.expect("the HTTP/1.1 handshake should succeed");
         tokio::spawn(connection);
         Client { sender: Sender::Http1(sender), host }
     }
 
     pub async fn connect_http2(edge: &Edge) -> Client {
-        let stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
+        let stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
         Client::over_http2(stream, edge.address.to_string()).await
     }
 
@@ -80,7 +81,7 @@ impl Client {
         S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
     {
         let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
-        let (sender, connection) = handshake.await.expect("it speaks HTTP/2");
+        let (sender, connection) = handshake.await.expect("the HTTP/2 handshake should succeed");
         tokio::spawn(connection);
         Client { sender: Sender::Http2(sender), host }
     }
@@ -93,8 +94,8 @@ impl Client {
     pub async fn closed(&mut self) {
         while !self.is_closed() {
             let ready = match &mut self.sender {
-                Sender::Http1(sender) => soon(sender.ready()).await,
-                Sender::Http2(sender) => soon(sender.ready()).await,
+                Sender::Http1(sender) => with_timeout(sender.ready()).await,
+                Sender::Http2(sender) => with_timeout(sender.ready()).await,
             };
             if ready.is_err() {
                 return;
@@ -113,9 +114,9 @@ impl Client {
     pub async fn try_send(&mut self, mut request: Request<Full<Bytes>>) -> Result<Reply, hyper::Error> {
         let response = match &mut self.sender {
             Sender::Http1(sender) => {
-                let host = HeaderValue::from_str(&self.host).expect("an address is a header");
+                let host = HeaderValue::from_str(&self.host).expect("the host should be a valid header value");
                 request.headers_mut().entry("host").or_insert(host);
-                soon(async {
+                with_timeout(async {
                     sender.ready().await?;
                     sender.send_request(request).await
                 })
@@ -124,24 +125,24 @@ impl Client {
             Sender::Http2(sender) => {
                 let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
                 let uri = format!("http://{}{path}", self.host);
-                *request.uri_mut() = uri.parse().expect("an address and a path are a URI");
-                soon(sender.send_request(request)).await?
+                *request.uri_mut() = uri.parse().expect("the URI should be valid");
+                with_timeout(sender.send_request(request)).await?
             }
         };
         let (head, body) = response.into_parts();
-        let body = soon(body.collect()).await?.to_bytes();
+        let body = with_timeout(body.collect()).await?.to_bytes();
         Ok(Reply { status: head.status, headers: head.headers, body })
     }
 
     pub async fn send(&mut self, request: Request<Full<Bytes>>) -> Reply {
-        self.try_send(request).await.expect("there is a reply")
+        self.try_send(request).await.expect("the server should reply")
     }
 
     pub async fn call(&mut self, operation: &str, body: Json) -> Reply {
         self.send(request(operation, body.to_string())).await
     }
 
-    /// The reply of a call that is no error.
+    /// Calls an operation, asserts that it succeeds, and returns the reply's JSON.
     pub async fn ok(&mut self, operation: &str, body: Json) -> Json {
         let reply = self.call(operation, body).await;
         assert_eq!(reply.status, StatusCode::OK, "{operation}: {}", reply.text());
@@ -152,7 +153,7 @@ impl Client {
         self.send(plain("GET", path)).await
     }
 
-    /// A table `music` with the hash key `artist` and the range key `song`.
+    /// Creates the table `music` with the hash key `artist` and the range key `song`.
     pub async fn create_table(&mut self) -> Json {
         let attribute = |name: &str| serde_json::json!({"AttributeName": name, "AttributeType": "S"});
         let key = |name: &str, kind: &str| serde_json::json!({"AttributeName": name, "KeyType": kind});
@@ -169,7 +170,7 @@ impl Client {
     }
 }
 
-/// A request of the API, not signed.
+/// Builds an unsigned DynamoDB request.
 pub fn request(operation: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> {
     let mut request = plain("POST", "/");
     *request.body_mut() = Full::new(body.into());
@@ -179,7 +180,7 @@ pub fn request(operation: &str, body: impl Into<Bytes>) -> Request<Full<Bytes>> 
     request
 }
 
-/// A request of the API to `host`, signed with its body.
+/// Signs a DynamoDB request for the given host and body.
 pub fn sign(
     mut request: Request<Full<Bytes>>,
     (host, body): (&str, &str),
@@ -189,18 +190,18 @@ pub fn sign(
     let target = request.headers()["x-amz-target"].clone();
     let headers: [(&str, &[u8]); 2] = [("host", host.as_bytes()), ("x-amz-target", target.as_bytes())];
     let unsigned = SignedRequest { method: "POST", path: "/", query: "", headers: &headers, body: body.as_bytes() };
-    let made = signer.sign(&unsigned, now_ms);
-    set(&mut request, "authorization", &made.authorization);
-    set(&mut request, "x-amz-date", &made.date);
+    let signature = signer.sign(&unsigned, now_ms);
+    set(&mut request, "authorization", &signature.authorization);
+    set(&mut request, "x-amz-date", &signature.date);
     request
 }
 
 pub fn plain(method: &str, path: &str) -> Request<Full<Bytes>> {
     let request = Request::builder().method(method).uri(path).body(Full::default());
-    request.expect("method and path are well-formed")
+    request.expect("the method and path should be valid")
 }
 
 pub fn set(request: &mut Request<Full<Bytes>>, name: &str, value: &str) {
-    let name: HeaderName = name.parse().expect("a header's name");
-    request.headers_mut().insert(name, HeaderValue::from_str(value).expect("a header's value"));
+    let name: HeaderName = name.parse().expect("the header name should be valid");
+    request.headers_mut().insert(name, HeaderValue::from_str(value).expect("the header value should be valid"));
 }

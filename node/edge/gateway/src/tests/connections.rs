@@ -1,8 +1,8 @@
-//! Connections: HTTP/2, TLS, how many, and the end.
+//! Tests of connection handling: HTTP/2, TLS, half-closed connections and shutdown.
 
 use super::{
     client::Client,
-    world::{Edge, Weather, open, soon},
+    fixture::{Edge, Fault, no_auth, with_timeout},
 };
 use crate::{Port, Settings, Tls, TlsSettings, tls::provider};
 use http::StatusCode;
@@ -17,8 +17,8 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 #[tokio::test]
-async fn http2_serves_many_at_once() {
-    let edge = Edge::start(open()).await;
+async fn http2_connection_serves_multiple_requests() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect_http2(&edge).await;
     client.create_table().await;
     let put = json!({"TableName": "music", "Item": {"artist": {"S": "a"}, "song": {"S": "b"}}});
@@ -28,35 +28,37 @@ async fn http2_serves_many_at_once() {
 }
 
 #[tokio::test]
-async fn tls_offers_both_protocols() {
-    let made = rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("a certificate");
-    let directory = tempfile::tempdir().expect("a directory");
+async fn tls_listener_serves_http1_and_http2() {
+    let generated =
+        rcgen::generate_simple_self_signed(vec!["localhost".into()]).expect("generating a certificate should succeed");
+    let directory = tempfile::tempdir().expect("creating a temporary directory should succeed");
     let settings =
         TlsSettings { certificate: directory.path().join("cert.pem"), key: directory.path().join("key.pem") };
-    let problem = Tls::load(&settings).map(|_| ()).expect_err("there is no file");
-    assert!(problem.to_string().contains("--tls-cert"), "{problem}");
-    fs::write(&settings.certificate, made.cert.pem()).expect("it is written");
-    fs::write(&settings.key, "no key").expect("it is written");
-    let problem = Tls::load(&settings).map(|_| ()).expect_err("there is no key");
-    assert!(problem.to_string().contains("--tls-key"), "{problem}");
-    fs::write(&settings.key, made.signing_key.serialize_pem()).expect("it is written");
-    let tls = Tls::load(&settings).expect("both are there");
-    let edge = Edge::start_with(open(), Port::Clients(Some(tls))).await;
+    let error = Tls::load(&settings).map(|_| ()).expect_err("loading should fail without a certificate file");
+    assert!(error.to_string().contains("--tls-cert"), "{error}");
+    fs::write(&settings.certificate, generated.cert.pem()).expect("writing the file should succeed");
+    fs::write(&settings.key, "no key").expect("writing the file should succeed");
+    let error = Tls::load(&settings).map(|_| ()).expect_err("loading should fail with an invalid key");
+    assert!(error.to_string().contains("--tls-key"), "{error}");
+    fs::write(&settings.key, generated.signing_key.serialize_pem()).expect("writing the file should succeed");
+    let tls = Tls::load(&settings).expect("the certificate and key should load");
+    let edge = Edge::start_with(no_auth(), Port::Clients(Some(tls))).await;
 
     for protocol in ["h2", "http/1.1", ""] {
         let mut roots = RootCertStore::empty();
-        roots.add(made.cert.der().clone()).expect("a root");
+        roots.add(generated.cert.der().clone()).expect("the root certificate should be valid");
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .expect("the usual versions")
+            .expect("the default TLS versions should be supported")
             .with_root_certificates(roots)
             .with_no_client_auth();
         if !protocol.is_empty() {
             config.alpn_protocols = vec![protocol.into()];
         }
-        let stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
-        let name = ServerName::try_from("localhost").expect("a name");
-        let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("a handshake");
+        let stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
+        let name = ServerName::try_from("localhost").expect("the server name should be valid");
+        let stream =
+            TlsConnector::from(Arc::new(config)).connect(name, stream).await.expect("the TLS handshake should succeed");
         let mut client = match protocol {
             "h2" => Client::over_http2(stream, "localhost".into()).await,
             _ => Client::over(stream, "localhost".into()).await,
@@ -66,39 +68,39 @@ async fn tls_offers_both_protocols() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_sending_gets_its_reply() {
-    let edge = Edge::start(open()).await;
+async fn half_closed_connection_still_receives_its_reply() {
+    let edge = Edge::start(no_auth()).await;
     Client::connect(&edge).await.create_table().await;
-    edge.world.weather.send_replace(Weather::Wait);
+    edge.cluster.fault.send_replace(Fault::Wait);
     let body = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}}).to_string();
-    let mut stream = TcpStream::connect(edge.address).await.expect("the listener accepts");
+    let mut stream = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
     let head = format!(
         "POST / HTTP/1.1\r\nhost: localhost\r\nx-amz-target: DynamoDB_20120810.GetItem\r\n\
          content-type: application/x-amz-json-1.0\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    stream.write_all((head + &body).as_bytes()).await.expect("sent");
-    stream.shutdown().await.expect("nothing more is sent");
-    let mut looking = Client::connect(&edge).await;
+    stream.write_all((head + &body).as_bytes()).await.expect("sending should succeed");
+    stream.shutdown().await.expect("closing the sending side should succeed");
+    let mut metrics_client = Client::connect(&edge).await;
     let waits = async {
-        while !looking.get("/metrics").await.text().contains("requests_in_flight 1") {
+        while !metrics_client.get("/metrics").await.text().contains("requests_in_flight 1") {
             tokio::task::yield_now().await;
         }
     };
-    soon(waits).await;
-    edge.world.weather.send_replace(Weather::Fair);
+    with_timeout(waits).await;
+    edge.cluster.fault.send_replace(Fault::None);
     let mut reply = String::new();
-    soon(stream.read_to_string(&mut reply)).await.expect("a reply");
+    with_timeout(stream.read_to_string(&mut reply)).await.expect("the request should get a reply");
     assert!(reply.starts_with("HTTP/1.1 200 OK") && reply.ends_with("{}"), "{reply}");
 }
 
 #[tokio::test]
-async fn a_shutdown_lets_requests_finish_and_closes_the_rest() {
-    let edge = Edge::start(open()).await;
+async fn shutdown_finishes_requests_in_flight_and_closes_idle_connections() {
+    let edge = Edge::start(no_auth()).await;
     let mut idle = Client::connect(&edge).await;
     idle.create_table().await;
-    let silent = TcpStream::connect(edge.address).await.expect("the listener accepts");
-    edge.world.weather.send_replace(Weather::Wait);
+    let silent = TcpStream::connect(edge.address).await.expect("connecting to the gateway should succeed");
+    edge.cluster.fault.send_replace(Fault::Wait);
     let mut busy = Client::connect(&edge).await;
     let get = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}});
     let in_flight = tokio::spawn(async move { busy.call("GetItem", get).await });
@@ -107,22 +109,22 @@ async fn a_shutdown_lets_requests_finish_and_closes_the_rest() {
     }
     edge.shutdown.cancel();
     idle.closed().await;
-    assert!(!edge.serving.is_finished(), "a request is under way");
-    assert!(TcpStream::connect(edge.address).await.is_err(), "nobody new is let in");
-    edge.world.weather.send_replace(Weather::Fair);
-    let reply = soon(in_flight).await.expect("no panic");
+    assert!(!edge.serving.is_finished(), "the server should keep running while a request is in flight");
+    assert!(TcpStream::connect(edge.address).await.is_err(), "new connections should be refused during shutdown");
+    edge.cluster.fault.send_replace(Fault::None);
+    let reply = with_timeout(in_flight).await.expect("the task should not panic");
     assert_eq!(reply.status, StatusCode::OK);
-    soon(edge.serving).await.expect("no panic");
+    with_timeout(edge.serving).await.expect("the task should not panic");
     drop(silent);
 }
 
 #[tokio::test]
-async fn a_shutdown_does_not_wait_for_ever() {
-    let shutdown_time_max = std::time::Duration::from_millis(50);
-    let edge = Edge::start(Settings { shutdown_time_max, ..open() }).await;
+async fn shutdown_aborts_requests_after_the_timeout() {
+    let shutdown_timeout = std::time::Duration::from_millis(50);
+    let edge = Edge::start(Settings { shutdown_timeout, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
-    edge.world.weather.send_replace(Weather::Wait);
+    edge.cluster.fault.send_replace(Fault::Wait);
     let mut busy = Client::connect(&edge).await;
     let get = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}});
     let in_flight =
@@ -131,6 +133,9 @@ async fn a_shutdown_does_not_wait_for_ever() {
         tokio::task::yield_now().await;
     }
     edge.shutdown.cancel();
-    soon(edge.serving).await.expect("no panic");
-    assert!(soon(in_flight).await.expect("no panic").is_err(), "it was cut off");
+    with_timeout(edge.serving).await.expect("the task should not panic");
+    assert!(
+        with_timeout(in_flight).await.expect("the task should not panic").is_err(),
+        "the request should be aborted at the shutdown timeout"
+    );
 }

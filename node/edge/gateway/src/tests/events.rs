@@ -1,13 +1,13 @@
-//! Asynchronous events and their destinations, and invocations on a node whose catalog lags.
+//! Tests of asynchronous Lambda events and their destinations, and of invocations on a node with a stale catalog.
 
 use super::{
-    functions::{FUNCTIONS, Node, in_a_while, request},
-    world::soon,
+    fixture::with_timeout,
+    functions::{FUNCTIONS, Node, request, test_deadline},
 };
 use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Change, NodeInfo, SystemTable};
-use stator_cluster::{Consistency, Door, Tables, system_table};
+use stator_cluster::{Consistency, PartitionClient, Tables, system_table};
 use stator_environment::{Clock, Environment, SystemClock};
 use stator_invocation::FunctionCredentials;
 use stator_item::{Item, Key, KeyPart, Number, Token, Value, row::item_encoding};
@@ -22,7 +22,7 @@ use std::{
 
 const DAY_MS: u64 = 86_400_000;
 
-/// The system's clock, with its wall time ahead by so many milliseconds.
+/// The system clock, with its wall time moved ahead by the stored number of milliseconds.
 #[derive(Default)]
 struct ClockAhead(AtomicU64);
 
@@ -37,7 +37,7 @@ impl Clock for ClockAhead {
 }
 
 async fn until(condition: impl Fn() -> bool) {
-    soon(async {
+    with_timeout(async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -45,12 +45,12 @@ async fn until(condition: impl Fn() -> bool) {
     .await;
 }
 
-/// The value of `stator_invocation_NAME_total`.
+/// Returns the value of the metric `stator_invocation_<name>_total`.
 fn counter(node: &Node, name: &str) -> u64 {
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &node.registry).expect("metrics are encoded");
+    prometheus_client::encoding::text::encode(&mut text, &node.registry).expect("encoding metrics should succeed");
     let prefix = format!("stator_invocation_{name}_total ");
-    text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect("the counter exists")
+    text.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok()).expect("the counter should exist")
 }
 
 async fn on_success(node: &mut Node, function: &str, arn: &str) {
@@ -64,15 +64,17 @@ async fn item(node: &mut Node, id: &str) -> Json {
     node.client.ok("GetItem", json!({ "TableName": "records", "Key": { "id": { "S": id } } })).await["Item"].clone()
 }
 
-/// Adds an event to the first queue as format 5 wrote it. Events sort by `request`. Without a payload, the item refers
-/// to a piece that does not exist.
+/// Adds an event to the first queue, encoded as in storage format 5. Events are ordered by `request`. If `payload` is
+/// `None`, the item refers to a payload chunk that does not exist.
 async fn enqueue(node: &Node, function: &str, request: &str, payload: Option<&'static str>) -> Key {
     enqueue_at(node, function, request, payload, 1).await
 }
 
 async fn enqueue_at(node: &Node, function: &str, request: &str, payload: Option<&'static str>, due_ms: u64) -> Key {
-    let world = node.edge.world.clone();
-    let table = system_table(&*world, SystemTable::FunctionEvents, in_a_while()).await.expect("the table is created");
+    let cluster = node.edge.cluster.clone();
+    let table = system_table(&*cluster, SystemTable::FunctionEvents, test_deadline())
+        .await
+        .expect("creating the system table should succeed");
     let range = format!("{due_ms:015}/{request}");
     let texts = [
         (SystemTable::HASH, "queue/00"),
@@ -92,21 +94,24 @@ async fn enqueue_at(node: &Node, function: &str, request: &str, payload: Option<
     item.extend(numbers.map(|(name, number)| (name.to_owned(), Value::Number(Number::from_u64(number)))));
     item.extend(payload.map(|payload| ("data".to_owned(), Value::Binary(Bytes::from(payload)))));
     let key = Key { hash: KeyPart::String("queue/00".to_owned()), range: Some(KeyPart::String(range)) };
-    let place = (table, key.token());
+    let target = (table, key.token());
     let put = Put { key: key.clone(), item: item_encoding(&item).into(), options: WriteOptions::default() };
-    let door: Arc<dyn Door> = world;
-    door.ask(place, put, Consistency::Strong, in_a_while()).await.expect("the event is stored");
+    let partition_client: Arc<dyn PartitionClient> = cluster;
+    partition_client
+        .ask(target, put, Consistency::Strong, test_deadline())
+        .await
+        .expect("storing the event should succeed");
     key
 }
 
 #[tokio::test]
-async fn a_dead_letter_larger_than_an_item_is_split_and_keeps_its_bytes() {
+async fn dead_letter_larger_than_an_item_is_split_without_losing_bytes() {
     let mut node = Node::start().await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("f", json!({ "DeadLetterConfig": { "TargetArn": arn } })).await;
     let payload = format!(r#"["fail", 123456789012345678901234567890, "{}"]"#, "x".repeat(450_000));
     let request = node.event("f", payload.clone()).await;
-    let first = soon(async {
+    let first = with_timeout(async {
         loop {
             let first = item(&mut node, &request).await;
             if !first.is_null() {
@@ -118,32 +123,35 @@ async fn a_dead_letter_larger_than_an_item_is_split_and_keeps_its_bytes() {
     .await;
     assert_eq!(first["parts"]["N"], "2");
     let second = item(&mut node, &format!("{request}#2")).await;
-    let letter = [&first, &second].map(|part| part["record"]["S"].as_str().expect("a string")).concat();
-    assert!(letter == payload, "the letter differs from the event");
+    let letter =
+        [&first, &second].map(|part| part["record"]["S"].as_str().expect("the record should be a string")).concat();
+    assert!(letter == payload, "the reassembled dead letter differs from the event payload");
     assert_eq!((node.runs(), counter(&node, "events_discarded")), (3, 1));
 }
 
 #[tokio::test]
-async fn an_unavailable_destination_is_retried_without_calling_the_function_again() {
+async fn unavailable_destination_is_retried_without_invoking_the_function_again() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    let world = node.edge.world.clone();
-    system_table(&*world, SystemTable::FunctionEvents, in_a_while()).await.expect("the table is created");
-    // The destination stays CREATING, and refuses writes.
-    *world.finishes.lock() = false;
-    let arn = node.records().await;
+    let cluster = node.edge.cluster.clone();
+    system_table(&*cluster, SystemTable::FunctionEvents, test_deadline())
+        .await
+        .expect("creating the system table should succeed");
+    // Keep the destination table in CREATING, so that it rejects writes.
+    *cluster.auto_complete.lock() = false;
+    let arn = node.create_records_table().await;
     on_success(&mut node, "f", &arn).await;
     let request = node.event("f", "1").await;
     until(|| counter(&node, "delivery_retries") >= 3).await;
-    world.finish();
-    assert_eq!(node.record(&request).await["responsePayload"], 1);
+    cluster.complete_table_changes();
+    assert_eq!(node.wait_for_record(&request).await["responsePayload"], 1);
     assert_eq!(node.runs(), 1);
 }
 
 #[tokio::test]
-async fn an_event_runs_behind_the_backlog_of_a_function_that_hangs() {
+async fn event_is_not_blocked_by_the_backlog_of_a_hanging_function() {
     let mut node = Node::start().await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("slow", json!({})).await;
     node.create("f", json!({})).await;
     on_success(&mut node, "f", &arn).await;
@@ -151,13 +159,13 @@ async fn an_event_runs_behind_the_backlog_of_a_function_that_hangs() {
         enqueue(&node, "slow", &format!("a{number}"), Some("\"hang\"")).await;
     }
     enqueue(&node, "f", "b", Some("1")).await;
-    assert_eq!(node.record("b").await["requestPayload"], 1);
+    assert_eq!(node.wait_for_record("b").await["requestPayload"], 1);
 }
 
 #[tokio::test]
-async fn copies_of_finished_events_are_removed_and_do_not_block_their_queue() {
+async fn queued_duplicates_of_finished_events_are_removed_without_running_or_blocking_later_events() {
     let mut node = Node::start().await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("f", json!({})).await;
     on_success(&mut node, "f", &arn).await;
     let mut copies = Vec::new();
@@ -165,13 +173,24 @@ async fn copies_of_finished_events_are_removed_and_do_not_block_their_queue() {
         copies.push(enqueue(&node, "f", &format!("a{number}"), None).await);
     }
     enqueue(&node, "f", "b", Some("1")).await;
-    assert_eq!(node.record("b").await["requestPayload"], 1);
-    let table = node.edge.world.catalog().system_table(SystemTable::FunctionEvents).expect("it exists").id;
-    let door: Arc<dyn Door> = node.edge.world.clone();
-    soon(async {
+    assert_eq!(node.wait_for_record("b").await["requestPayload"], 1);
+    let table = node
+        .edge
+        .cluster
+        .catalog()
+        .system_table(SystemTable::FunctionEvents)
+        .expect("the catalog entry should exist")
+        .id;
+    let partition_client: Arc<dyn PartitionClient> = node.edge.cluster.clone();
+    with_timeout(async {
         for key in copies {
-            let (place, get) = ((table, key.token()), Get { key, projection: None });
-            while door.ask(place, get.clone(), Consistency::Strong, in_a_while()).await.expect("a reply").item.is_some()
+            let (target, get) = ((table, key.token()), Get { key, projection: None });
+            while partition_client
+                .ask(target, get.clone(), Consistency::Strong, test_deadline())
+                .await
+                .expect("the request should get a reply")
+                .item
+                .is_some()
             {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -182,9 +201,9 @@ async fn copies_of_finished_events_are_removed_and_do_not_block_their_queue() {
 }
 
 #[tokio::test]
-async fn a_destination_whose_policy_denies_the_role_gets_no_item() {
+async fn delivery_to_a_destination_table_fails_if_its_policy_denies_the_function_role() {
     let mut node = Node::start().await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("f", json!({})).await;
     on_success(&mut node, "f", &arn).await;
     let role = json!({ "AWS": "arn:aws:iam::000000000000:role/any" });
@@ -197,24 +216,24 @@ async fn a_destination_whose_policy_denies_the_role_gets_no_item() {
 }
 
 #[tokio::test]
-async fn a_function_created_again_gets_no_events_of_the_deleted_one() {
+async fn recreated_function_gets_no_events_of_the_deleted_function() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    // Both changes are made before the worker can run, so it never finds the name unused.
+    // Delete and recreate the function before the event worker runs, so that the worker never sees the name unused.
     node.event("f", "\"never\"").await;
-    let world = node.edge.world.clone();
-    let old = world.catalog().functions().get("f").expect("it exists").clone();
+    let cluster = node.edge.cluster.clone();
+    let old = cluster.catalog().functions().get("f").expect("the catalog entry should exist").clone();
     for change in recreate(&old) {
-        world.change(change, in_a_while()).await.expect("the change is made");
+        cluster.change(change, test_deadline()).await.expect("the catalog change should succeed");
     }
     until(|| counter(&node, "events_discarded") == 1).await;
 
-    let credentials = FunctionCredentials::new(world, Environment::system());
-    let issued = stator_functions::Credentials::issue(&credentials, old.id.0).await;
-    assert!(issued.is_err(), "an instance of the deleted function gets no credentials");
+    let credentials = FunctionCredentials::new(cluster, Environment::system());
+    let issued = stator_functions::CredentialIssuer::issue(&credentials, old.id.0).await;
+    assert!(issued.is_err(), "an instance of the deleted function should get no credentials");
 }
 
-/// The changes that delete a function and create another one with its name.
+/// Returns the catalog changes that delete a function and create a new one with the same name.
 fn recreate(old: &stator_catalog::Function) -> [Change; 2] {
     use stator_catalog::{FunctionChange, FunctionChangeKind, FunctionSpec, UploadedCode};
     let configuration = old.latest.configuration.clone();
@@ -228,33 +247,36 @@ fn recreate(old: &stator_catalog::Function) -> [Change; 2] {
 }
 
 #[tokio::test]
-async fn an_invocation_sees_an_acknowledged_change_although_the_catalog_lags() {
+async fn deleted_function_cannot_be_invoked_through_a_node_with_a_stale_catalog() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    let world = node.edge.world.clone();
+    let cluster = node.edge.cluster.clone();
     let other = NodeInfo { directory: 2, start_counter: 1, format: 2, ..NodeInfo::default() };
-    world.change(Change::AddNode { node: other, token: None }, in_a_while()).await.expect("the node joins");
+    cluster
+        .change(Change::AddNode { node: other, token: None }, test_deadline())
+        .await
+        .expect("adding the node should succeed");
     let invocations = format!("{FUNCTIONS}/f/invocations");
     assert_eq!(node.send("POST", &invocations, "1").await.status, 200);
-    world.lag();
+    cluster.freeze_catalog();
     assert_eq!(node.send("DELETE", &format!("{FUNCTIONS}/f"), "").await.status, 204);
     assert_eq!(node.send("POST", &invocations, "1").await.status, 404);
 }
 
 #[tokio::test]
-async fn an_event_runs_although_the_wall_clock_jumps_beyond_its_maximum_age() {
+async fn event_runs_even_if_the_wall_clock_jumps_past_its_maximum_age() {
     let clock = Arc::new(ClockAhead::default());
     let mut node = Node::start_in(Environment { clock: clock.clone(), ..Environment::system() }).await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("f", json!({})).await;
     on_success(&mut node, "f", &arn).await;
     clock.0.store(DAY_MS, Ordering::Relaxed);
     enqueue(&node, "f", "a", Some("1")).await;
-    assert_eq!(node.record("a").await["requestPayload"], 1);
+    assert_eq!(node.wait_for_record("a").await["requestPayload"], 1);
 }
 
 #[tokio::test]
-async fn an_event_written_while_the_clock_was_ahead_runs_and_is_retried() {
+async fn event_queued_while_the_clock_was_ahead_runs_and_is_retried() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
     enqueue_at(&node, "f", "a", Some("\"fail\""), SystemClock.wall_ms() + DAY_MS).await;
@@ -263,22 +285,31 @@ async fn an_event_written_while_the_clock_was_ahead_runs_and_is_retried() {
 }
 
 #[tokio::test]
-async fn a_large_event_that_cannot_be_queued_leaves_no_payload_behind() {
+async fn large_event_that_cannot_be_queued_leaves_no_stored_payload() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    let world = node.edge.world.clone();
-    let table = system_table(&*world, SystemTable::FunctionEvents, in_a_while()).await.expect("the table is created");
-    *world.unavailable.lock() = (0..16).map(|queue| Token::of(&KeyPart::String(format!("queue/{queue:02}")))).collect();
+    let cluster = node.edge.cluster.clone();
+    let table = system_table(&*cluster, SystemTable::FunctionEvents, test_deadline())
+        .await
+        .expect("creating the system table should succeed");
+    *cluster.unavailable.lock() =
+        (0..16).map(|queue| Token::of(&KeyPart::String(format!("queue/{queue:02}")))).collect();
     let mut event = request("POST", &format!("{FUNCTIONS}/f/invocations"), format!("\"{}\"", "x".repeat(20_000)));
-    event.headers_mut().insert("x-amz-invocation-type", "Event".parse().expect("a header value"));
+    event.headers_mut().insert("x-amz-invocation-type", "Event".parse().expect("the header value should be valid"));
     let reply = node.client.send(event).await;
     assert_ne!(reply.status, 202);
     let hash = KeyPart::String(format!("payload/{}", reply.header("x-amzn-requestid")));
     let key = Key { hash, range: Some(KeyPart::String("0000".to_owned())) };
-    let (place, get) = ((table, key.token()), Get { key, projection: None });
-    let door: Arc<dyn Door> = world;
-    soon(async {
-        while door.ask(place, get.clone(), Consistency::Strong, in_a_while()).await.expect("a reply").item.is_some() {
+    let (target, get) = ((table, key.token()), Get { key, projection: None });
+    let partition_client: Arc<dyn PartitionClient> = cluster;
+    with_timeout(async {
+        while partition_client
+            .ask(target, get.clone(), Consistency::Strong, test_deadline())
+            .await
+            .expect("the request should get a reply")
+            .item
+            .is_some()
+        {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })

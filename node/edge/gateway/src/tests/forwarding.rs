@@ -1,8 +1,8 @@
-//! Requests that come through another region.
+//! Tests of requests forwarded from another region.
 
 use super::{
     client::{request, set, sign},
-    world::{ACCESS_KEY, Edge, SECRET, open},
+    fixture::{ACCESS_KEY, Edge, SECRET, no_auth},
 };
 use crate::Settings;
 use bytes::Bytes;
@@ -12,12 +12,12 @@ use http_body_util::{BodyExt, Full};
 use stator_api::sigv4::Signer;
 use stator_catalog::Secret;
 use stator_environment::{Clock, SystemClock};
-use stator_regions::{ClientEdge, ClientReply, ClientRequest};
+use stator_regions::{ClientReply, ClientRequest, ForwardedRequestHandler};
 use std::io::Read;
 
-const OWN: &str = "eu-central-1";
+const OWN_REGION: &str = "eu-central-1";
 
-/// As another region sends it.
+/// Converts a request into the form in which another region forwards it.
 async fn forwarded(request: Request<Full<Bytes>>) -> ClientRequest {
     let (head, body) = request.into_parts();
     let headers = head.headers.iter().map(|(name, value)| (name.to_string(), value.as_bytes().to_vec().into()));
@@ -25,7 +25,7 @@ async fn forwarded(request: Request<Full<Bytes>>) -> ClientRequest {
         method: head.method.to_string(),
         target: head.uri.to_string(),
         headers: Secret(headers.collect()),
-        body: Secret(body.collect().await.expect("nothing can fail").to_bytes()),
+        body: Secret(body.collect().await.expect("reading an in-memory body cannot fail").to_bytes()),
         address: None,
         is_secure: true,
     }
@@ -43,46 +43,53 @@ fn text(reply: &ClientReply) -> String {
 }
 
 #[tokio::test]
-async fn a_request_through_another_region_is_served_for_its_signature_alone() {
+async fn forwarded_request_is_served_only_with_a_valid_signature() {
     let edge = Edge::start(Settings::default()).await;
-    let reply =
-        edge.gateway.answer_client(forwarded(signed("ListTables", OWN, SECRET)).await).await.expect("it is answered");
+    let reply = edge
+        .gateway
+        .answer_client(forwarded(signed("ListTables", OWN_REGION, SECRET)).await)
+        .await
+        .expect("the forwarded request should get a reply");
     assert_eq!((reply.status, text(&reply)), (200, r#"{"TableNames":[]}"#.to_owned()));
     let names: Vec<&str> = reply.headers.0.iter().map(|(name, _)| name.as_str()).collect();
     assert!(["content-type", "x-amzn-requestid", "x-amz-crc32"].iter().all(|name| names.contains(name)), "{names:?}");
 
-    let mut changed = forwarded(signed("ListTables", OWN, SECRET)).await;
+    let mut changed = forwarded(signed("ListTables", OWN_REGION, SECRET)).await;
     changed.body.0 = Bytes::from_static(b"{ }");
-    let wrong = forwarded(signed("ListTables", OWN, "other")).await;
-    for (case, request) in [("another body", changed), ("another secret", wrong)] {
-        let reply = edge.gateway.answer_client(request).await.expect("it is answered");
+    let wrong = forwarded(signed("ListTables", OWN_REGION, "other")).await;
+    for (case, request) in [("tampered body", changed), ("wrong secret", wrong)] {
+        let reply = edge.gateway.answer_client(request).await.expect("the forwarded request should get a reply");
         assert!(reply.status == 400 && text(&reply).contains("InvalidSignature"), "{case}: {}", text(&reply));
     }
 }
 
 #[tokio::test]
-async fn what_no_region_forwards_is_not_taken() {
+async fn forwarded_request_must_be_a_control_operation_signed_for_this_region() {
     let edge = Edge::start(Settings::default()).await;
     let unsigned = request("ListTables", "{}");
     for (case, request) in [
         ("no signature", unsigned),
-        ("an item", signed("GetItem", OWN, SECRET)),
-        ("to be forwarded again", signed("ListTables", "eu-west-1", SECRET)),
+        ("item operation", signed("GetItem", OWN_REGION, SECRET)),
+        ("signed for a third region", signed("ListTables", "eu-west-1", SECRET)),
     ] {
         assert!(edge.gateway.answer_client(forwarded(request).await).await.is_err(), "{case}");
     }
-    let anyone = Edge::start(open()).await;
-    assert!(anyone.gateway.answer_client(forwarded(signed("ListTables", OWN, SECRET)).await).await.is_err());
+    let no_auth_edge = Edge::start(no_auth()).await;
+    assert!(
+        no_auth_edge.gateway.answer_client(forwarded(signed("ListTables", OWN_REGION, SECRET)).await).await.is_err()
+    );
 }
 
 #[tokio::test]
-async fn a_compressed_request_is_forwarded_as_it_was_signed() {
-    let edge = Edge::start(open()).await;
-    let mut packed = Vec::new();
-    GzEncoder::new(&b"{}"[..], Compression::fast()).read_to_end(&mut packed).expect("memory can be read");
+async fn compressed_request_keeps_its_original_body_so_the_other_region_can_verify_the_signature() {
+    let edge = Edge::start(no_auth()).await;
+    let mut gzipped = Vec::new();
+    GzEncoder::new(&b"{}"[..], Compression::fast())
+        .read_to_end(&mut gzipped)
+        .expect("compressing in memory cannot fail");
     let mut compressed = request("ListTables", "");
     set(&mut compressed, "content-encoding", "gzip");
-    let received = edge.gateway.receive_whole(&compressed.into_parts().0, packed.clone().into());
-    let body = received.outcome.expect("anyone may call").body;
-    assert_eq!((&body.bytes[..], &body.as_sent()[..]), (&b"{}"[..], &packed[..]));
+    let received = edge.gateway.receive_forwarded(&compressed.into_parts().0, gzipped.clone().into());
+    let body = received.outcome.expect("the request should be admitted, because authentication is disabled").body;
+    assert_eq!((&body.bytes[..], &body.as_sent()[..]), (&b"{}"[..], &gzipped[..]));
 }

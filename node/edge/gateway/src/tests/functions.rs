@@ -1,8 +1,8 @@
-//! The Lambda API from end to end, but for what runs code: that is a function of the tests.
+//! End-to-end tests of the Lambda API, with a fake runner in place of real function execution.
 
 use super::{
     client::{Client, Reply, plain, set},
-    world::{Edge, World, open, soon},
+    fixture::{Edge, FakeCluster, no_auth, with_timeout},
 };
 use crate::Port;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -14,8 +14,8 @@ use serde_json::{Value as Json, json};
 use stator_catalog::{Change, FunctionChange, FunctionChangeKind};
 use stator_cluster::{Deadline, Tables};
 use stator_environment::{BoxFuture, Environment};
-use stator_functions::{Deployment, FailureKind, Invocation, Invoked, Outcome, RunError};
-use stator_invocation::{Functions, FunctionsParts, Runs, Settings, StoredCode};
+use stator_functions::{Deployment, FailureKind, Invocation, InvocationResult, Outcome, RunError};
+use stator_invocation::{FunctionRunner, Functions, FunctionsDeps, Settings, StoredCode};
 use std::{
     io::{Cursor, Write},
     sync::{
@@ -28,23 +28,28 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 
 pub const FUNCTIONS: &str = "/2015-03-31/functions";
 const ROLE: &str = "arn:aws:iam::000000000000:role/any";
-/// A runtime for which the tests' machine has no sandbox.
-const UNSAFE: &str = "nodejs18.x";
+/// A runtime for which the fake runner reports that no sandbox is available.
+const NO_SANDBOX_RUNTIME: &str = "nodejs18.x";
 
-/// Answers with the event, or fails if that asks for it. `"never"`: it cannot be run. `"hang"`: it never answers.
+/// A fake function runner that echoes the event. The event `"fail"` makes the function fail, `"never"` reports no
+/// capacity, and `"hang"` never returns.
 #[derive(Default)]
-struct Echo {
+struct EchoRunner {
     runs: AtomicUsize,
-    /// Each call with the event `"hang"` holds a clone, and never returns.
+    /// Counts hanging invocations: each invocation with the event `"hang"` holds a clone.
     hanging: Arc<()>,
 }
 
-impl Runs for Echo {
-    fn run(&self, _deployment: Arc<Deployment>, invocation: Invocation) -> BoxFuture<'_, Result<Invoked, RunError>> {
+impl FunctionRunner for EchoRunner {
+    fn run(
+        &self,
+        _deployment: Arc<Deployment>,
+        invocation: Invocation,
+    ) -> BoxFuture<'_, Result<InvocationResult, RunError>> {
         self.runs.fetch_add(1, Ordering::Relaxed);
         let payload = invocation.payload;
         let outcome = match &payload[..] {
-            b"\"never\"" => return Box::pin(async { Err(RunError::NoRoom) }),
+            b"\"never\"" => return Box::pin(async { Err(RunError::NoCapacity) }),
             b"\"hang\"" => {
                 let held = self.hanging.clone();
                 return Box::pin(async move {
@@ -56,16 +61,17 @@ impl Runs for Echo {
                 let payload = Bytes::from_static(b"{\"errorType\":\"Any\"}");
                 Outcome::Failed { kind: FailureKind::Unhandled, payload }
             }
-            _ => Outcome::Answered { payload },
+            _ => Outcome::Succeeded { payload },
         };
         let took = Duration::from_millis(1);
         let log_tail = b"START".to_vec();
-        let invoked = Invoked { outcome, log_tail, duration: took, billed: took, init: None, max_memory_mb: 1 };
+        let invoked =
+            InvocationResult { outcome, log_tail, duration: took, billed: took, init: None, max_memory_mb: 1 };
         Box::pin(async { Ok(invoked) })
     }
 
     fn refusal<'a>(&'a self, runtime: &'a str) -> BoxFuture<'a, Option<RunError>> {
-        Box::pin(async move { (runtime == UNSAFE).then(|| RunError::Sandbox("namespaces".to_owned())) })
+        Box::pin(async move { (runtime == NO_SANDBOX_RUNTIME).then(|| RunError::Sandbox("namespaces".to_owned())) })
     }
 
     fn retire(&self, _arn: &str) {}
@@ -77,7 +83,7 @@ pub struct Node {
     pub edge: Edge,
     pub client: Client,
     pub registry: Registry,
-    echo: Arc<Echo>,
+    echo: Arc<EchoRunner>,
     invoker: Arc<dyn stator_invocation::Invoker>,
     tasks: Vec<stator_environment::Task>,
 }
@@ -94,32 +100,32 @@ impl Node {
         Node::start_in(Environment::system()).await
     }
 
-    /// Only the functions use `environment`, not the gateway.
+    /// Starts a node whose Lambda backend uses `environment`. The gateway still uses the system environment.
     pub async fn start_in(environment: Environment) -> Node {
-        let (world, echo) = (World::new(), Arc::new(Echo::default()));
+        let (cluster, echo) = (FakeCluster::new(), Arc::new(EchoRunner::default()));
         let quick = Duration::from_millis(5);
-        let parts = FunctionsParts {
+        let deps = FunctionsDeps {
             environment,
-            door: world.clone(),
-            tables: world.clone(),
+            partition_client: cluster.clone(),
+            tables: cluster.clone(),
             runner: echo.clone(),
             settings: Settings {
-                retry_waits: [quick, quick],
+                retry_delays: [quick, quick],
                 throttle_waits: [quick, quick],
-                events_look_every: quick,
+                event_poll_interval: quick,
                 ..Settings::default()
             },
         };
         let mut registry = Registry::default();
-        let functions = Functions::new(parts, &mut registry);
-        let tasks = functions.begin();
+        let functions = Functions::new(deps, &mut registry);
+        let tasks = functions.start();
         let invoker = functions.clone();
-        let edge = Edge::serve(world, Some(functions), open(), Port::Clients(None)).await;
+        let edge = Edge::serve(cluster, Some(functions), no_auth(), Port::Clients(None)).await;
         let client = Client::connect(&edge).await;
         Node { edge, client, registry, echo, invoker, tasks }
     }
 
-    /// How many calls have reached a function.
+    /// Returns the number of invocations that have reached the function runner.
     pub fn runs(&self) -> usize {
         self.echo.runs.load(Ordering::Relaxed)
     }
@@ -150,8 +156,8 @@ impl Node {
         reply.header("x-amzn-requestid").to_owned()
     }
 
-    /// A table that takes records, and its ARN.
-    pub async fn records(&mut self) -> String {
+    /// Creates a destination table for invocation records, and returns its ARN.
+    pub async fn create_records_table(&mut self) -> String {
         let reply = self
             .client
             .ok(
@@ -164,17 +170,17 @@ impl Node {
                 }),
             )
             .await;
-        reply["TableDescription"]["TableArn"].as_str().expect("an ARN").to_owned()
+        reply["TableDescription"]["TableArn"].as_str().expect("the reply should contain the table ARN").to_owned()
     }
 
-    /// Waits for the record of a request.
-    pub async fn record(&mut self, request: &str) -> Json {
+    /// Waits until the destination table has the invocation record for a request id, and returns it.
+    pub async fn wait_for_record(&mut self, request: &str) -> Json {
         let key = json!({ "TableName": "records", "Key": { "id": { "S": request } } });
-        soon(async {
+        with_timeout(async {
             loop {
                 let reply = self.client.ok("GetItem", key.clone()).await;
                 if let Some(record) = reply["Item"]["record"]["S"].as_str() {
-                    return serde_json::from_str(record).expect("a record is JSON");
+                    return serde_json::from_str(record).expect("the record should be JSON");
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -184,7 +190,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn dropping_a_mappings_call_ends_the_execution() {
+async fn dropping_an_event_source_invocation_cancels_the_execution() {
     let mut node = Node::start().await;
     node.create("slow", json!({})).await;
     let deadline = Deadline(Environment::system().clock.elapsed() + Duration::from_secs(600));
@@ -209,33 +215,37 @@ pub fn request(method: &str, path: &str, body: impl Into<Bytes>) -> Request<Full
 
 fn zipped(text: &str) -> Vec<u8> {
     let mut writer = ZipWriter::new(Cursor::new(Vec::new()));
-    writer.start_file("app.py", SimpleFileOptions::default()).expect("a file");
-    writer.write_all(text.as_bytes()).expect("memory takes whatever is written");
-    writer.finish().expect("memory takes whatever is written").into_inner()
+    writer.start_file("app.py", SimpleFileOptions::default()).expect("adding a file to the zip should succeed");
+    writer.write_all(text.as_bytes()).expect("writing to memory cannot fail");
+    writer.finish().expect("writing to memory cannot fail").into_inner()
 }
 
 fn json_of(reply: &Reply) -> Json {
-    serde_json::from_slice(&reply.body).expect("the body is JSON")
+    serde_json::from_slice(&reply.body).expect("the body should be JSON")
 }
 
 #[tokio::test]
-async fn functions_are_made_invoked_and_deleted() {
+async fn function_can_be_created_invoked_and_deleted() {
     let mut node = Node::start().await;
-    let made = node.create("f", json!({})).await;
-    assert_eq!(made.status, 201, "{}", made.text());
-    assert_eq!(made.header("content-type"), "application/json");
-    assert_eq!(made.header("x-amzn-requestid").len(), 36);
+    let created = node.create("f", json!({})).await;
+    assert_eq!(created.status, 201, "{}", created.text());
+    assert_eq!(created.header("content-type"), "application/json");
+    assert_eq!(created.header("x-amzn-requestid").len(), 36);
 
-    let shown = json_of(&node.send("GET", &format!("{FUNCTIONS}/f/"), "").await);
-    let location = shown["Code"]["Location"].as_str().expect("a location").to_owned();
-    let path = location.strip_prefix(&format!("http://{}", node.client.host())).expect("this node").to_owned();
+    let description = json_of(&node.send("GET", &format!("{FUNCTIONS}/f/"), "").await);
+    let location =
+        description["Code"]["Location"].as_str().expect("the reply should contain the code location").to_owned();
+    let path = location
+        .strip_prefix(&format!("http://{}", node.client.host()))
+        .expect("the code location should point to this node")
+        .to_owned();
     let zip = node.client.get(&path).await;
     assert_eq!((zip.status.as_u16(), zip.body.to_vec()), (200, zipped("f")));
     assert_eq!(node.client.get(&path[..path.len() - 3]).await.status, 403);
 
-    let mut asked = request("POST", &format!("{FUNCTIONS}/f/invocations"), "{\"a\":1}");
-    set(&mut asked, "x-amz-log-type", "Tail");
-    let reply = node.client.send(asked).await;
+    let mut invocation = request("POST", &format!("{FUNCTIONS}/f/invocations"), "{\"a\":1}");
+    set(&mut invocation, "x-amz-log-type", "Tail");
+    let reply = node.client.send(invocation).await;
     assert_eq!((reply.status.as_u16(), reply.text()), (200, "{\"a\":1}"));
     assert_eq!(reply.header("x-amz-executed-version"), "$LATEST");
     assert_eq!(reply.header("x-amz-log-result"), STANDARD.encode("START"));
@@ -253,7 +263,7 @@ async fn functions_are_made_invoked_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_was_not_built_in_is_refused_by_name() {
+async fn runtime_missing_from_the_build_is_rejected_and_named_in_the_error() {
     let mut node = Node::start().await;
     let wasm = json!({ "Runtime": "provided.wasm", "Handler": "main.wasm" });
     let refused = node.create("f", wasm.clone()).await;
@@ -265,16 +275,16 @@ async fn a_runtime_that_was_not_built_in_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_function_that_would_have_no_sandbox_is_refused_and_the_way_out_named() {
+async fn function_is_rejected_if_no_sandbox_is_available_and_the_error_names_the_override_flag() {
     let mut node = Node::start().await;
-    let refused = node.create("f", json!({ "Runtime": UNSAFE })).await;
+    let refused = node.create("f", json!({ "Runtime": NO_SANDBOX_RUNTIME })).await;
     assert_eq!((refused.status.as_u16(), refused.header("x-amzn-errortype")), (400, "InvalidParameterValueException"));
     let text = refused.text();
     assert!(text.contains("namespaces") && text.contains("--functions-sandbox best-effort"), "{text}");
 }
 
 #[tokio::test]
-async fn no_client_sees_or_reaches_the_clusters_own_tables() {
+async fn system_tables_are_hidden_from_clients() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
     let list = node.client.ok("ListTables", json!({})).await;
@@ -291,9 +301,9 @@ async fn no_client_sees_or_reaches_the_clusters_own_tables() {
 }
 
 #[tokio::test]
-async fn events_end_with_a_record() {
+async fn async_event_outcome_is_delivered_to_its_destination() {
     let mut node = Node::start().await;
-    let arn = node.records().await;
+    let arn = node.create_records_table().await;
     node.create("f", json!({ "DeadLetterConfig": { "TargetArn": arn } })).await;
     let config = json!({ "DestinationConfig": { "OnSuccess": { "Destination": arn } } });
     let path = "/2019-09-25/functions/f/event-invoke-config";
@@ -301,13 +311,13 @@ async fn events_end_with_a_record() {
     assert_eq!(configured.status, 200, "{}", configured.text());
 
     let good = node.event("f", "[1]").await;
-    let record = node.record(&good).await;
+    let record = node.wait_for_record(&good).await;
     assert_eq!(record["requestContext"]["condition"], "Success");
     assert_eq!((&record["requestPayload"], &record["responsePayload"]), (&json!([1]), &json!([1])));
     let runs = node.echo.runs.load(Ordering::Relaxed);
     let bad = node.event("f", "\"fail\"").await;
-    assert_eq!(node.record(&bad).await, json!("fail"), "a dead letter is the event itself");
-    assert_eq!(node.echo.runs.load(Ordering::Relaxed) - runs, 3, "one try and two retries");
+    assert_eq!(node.wait_for_record(&bad).await, json!("fail"), "a dead letter should be the original event");
+    assert_eq!(node.echo.runs.load(Ordering::Relaxed) - runs, 3, "expected one attempt and two retries");
 
     let config = json!({
         "MaximumRetryAttempts": 0,
@@ -318,14 +328,14 @@ async fn events_end_with_a_record() {
     let updated = node.send("PUT", &format!("{FUNCTIONS}/f/configuration"), update.to_string()).await;
     assert_eq!(updated.status, 200, "{}", updated.text());
     let bad = node.event("f", "\"fail\"").await;
-    let record = node.record(&bad).await;
+    let record = node.wait_for_record(&bad).await;
     assert_eq!(record["requestContext"]["condition"], "RetriesExhausted");
     assert_eq!(record["requestContext"]["approximateInvokeCount"], 1);
     assert_eq!(record["responseContext"]["functionError"], "Unhandled");
 }
 
 #[tokio::test]
-async fn large_bodies_are_for_code_only() {
+async fn large_body_is_accepted_only_for_code_uploads() {
     let mut node = Node::start().await;
     let large = Bytes::from(vec![b'x'; 7 << 20]);
     let reply = node.send("POST", &format!("{FUNCTIONS}/f/versions"), large.clone()).await;
@@ -335,35 +345,46 @@ async fn large_bodies_are_for_code_only() {
     assert_eq!(reply.status, 413);
     let mut client = Client::connect(&node.edge).await;
     let reply = client.send(request("POST", FUNCTIONS, large)).await;
-    assert_eq!(reply.header("x-amzn-errortype"), "InvalidRequestContentException", "it was read whole");
+    assert_eq!(
+        reply.header("x-amzn-errortype"),
+        "InvalidRequestContentException",
+        "the body should be read in full and fail only at parsing"
+    );
 }
 
-pub fn in_a_while() -> Deadline {
+pub fn test_deadline() -> Deadline {
     Deadline(Environment::system().clock.elapsed() + Duration::from_secs(20))
 }
 
 #[tokio::test]
-async fn code_is_kept_as_long_as_a_version_or_a_new_upload_needs_it() {
+async fn garbage_collection_keeps_function_code_that_is_in_use_or_recently_uploaded() {
     let mut node = Node::start().await;
     node.create("f", json!({})).await;
-    let (world, environment) = (node.edge.world.clone(), Environment::system());
-    let code = StoredCode::new(world.clone(), world.clone(), environment.clone());
-    let used = world.catalog().functions().get("f").expect("it is there").latest.code.sha256;
+    let (cluster, environment) = (node.edge.cluster.clone(), Environment::system());
+    let code = StoredCode::new(cluster.clone(), cluster.clone(), environment.clone());
+    let used = cluster.catalog().functions().get("f").expect("the function should exist").latest.code.sha256;
     let large = Bytes::from(vec![7; 1_000_000]);
-    let unused = code.write(large.clone(), in_a_while()).await.expect("it is stored").code.sha256;
-    assert_eq!(code.read(unused, in_a_while()).await, Ok(Some(large.clone())));
+    let unused = code.write(large.clone(), test_deadline()).await.expect("storing the code should succeed").code.sha256;
+    assert_eq!(code.read(unused, test_deadline()).await, Ok(Some(large.clone())));
 
     let now_ms = environment.clock.wall_ms();
     let hour = Duration::from_secs(3_600);
-    assert_eq!(code.sweep(hour, now_ms).await, Ok(0), "an upload may not have ended");
+    assert_eq!(
+        code.sweep(hour, now_ms).await,
+        Ok(0),
+        "recent unused code should be kept, because its upload may still be in progress"
+    );
     let later_ms = now_ms + 2 * 3_600_000;
     assert_eq!(code.sweep(hour, later_ms).await, Ok(1));
-    assert_eq!(code.read(unused, in_a_while()).await, Ok(None));
-    assert!(code.read(used, in_a_while()).await.is_ok_and(|zip| zip.is_some()));
+    assert_eq!(code.read(unused, test_deadline()).await, Ok(None));
+    assert!(code.read(used, test_deadline()).await.is_ok_and(|zip| zip.is_some()));
 
     let kind = FunctionChangeKind::Delete { version: None };
     let change = FunctionChange { function: "f".into(), kind, revision: 0, expected_revision: None };
-    world.change(Change::Function(Box::new(change)), in_a_while()).await.expect("it is deleted");
+    cluster
+        .change(Change::Function(Box::new(change)), test_deadline())
+        .await
+        .expect("deleting the function should succeed");
     assert_eq!(code.sweep(hour, later_ms).await, Ok(1));
-    assert_eq!(code.read(used, in_a_while()).await, Ok(None));
+    assert_eq!(code.read(used, test_deadline()).await, Ok(None));
 }

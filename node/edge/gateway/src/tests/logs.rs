@@ -1,6 +1,7 @@
-//! Logs of functions over partitions in memory: what is printed is told, once and in its order, whatever happens on the way.
+//! Tests of Lambda function logs on in-memory partitions. Printed lines must be returned exactly once and in order,
+//! even after failures.
 
-use super::world::{Weather, World};
+use super::fixture::{FakeCluster, Fault};
 use prometheus_client::registry::Registry;
 use serde_json::{Value as Json, json};
 use stator_environment::{Environment, Task};
@@ -14,7 +15,7 @@ const GROUP: &str = "/aws/lambda/f";
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 struct Node {
-    world: Arc<World>,
+    cluster: Arc<FakeCluster>,
     logs: Arc<Logs>,
     tasks: Vec<Task>,
 }
@@ -25,11 +26,11 @@ impl Drop for Node {
     }
 }
 
-fn node(world: Arc<World>, settings: Settings) -> Node {
-    let (door, tables) = (world.clone(), world.clone());
-    let logs = Logs::new(door, tables, Environment::system(), settings, &mut Registry::default());
-    let tasks = logs.begin();
-    Node { world, logs, tasks }
+fn node(cluster: Arc<FakeCluster>, settings: Settings) -> Node {
+    let (partition_client, tables) = (cluster.clone(), cluster.clone());
+    let logs = Logs::new(partition_client, tables, Environment::system(), settings, &mut Registry::default());
+    let tasks = logs.start();
+    Node { cluster, logs, tasks }
 }
 
 fn now_ms() -> u64 {
@@ -43,11 +44,15 @@ impl Node {
 
     async fn ask(&self, operation: Operation, body: Json) -> Result<Json, LogsError> {
         let reply = self.logs.answer(operation, body.to_string().as_bytes()).await?;
-        Ok(if reply.is_empty() { Json::Null } else { serde_json::from_slice(&reply).expect("JSON") })
+        Ok(if reply.is_empty() {
+            Json::Null
+        } else {
+            serde_json::from_slice(&reply).expect("the reply should be JSON")
+        })
     }
 
-    /// Messages of all streams, page by page of so many.
-    async fn told(&self, limit: u64) -> Vec<String> {
+    /// Reads the messages of all log streams, in pages of `limit` events.
+    async fn read_messages(&self, limit: u64) -> Vec<String> {
         let (mut messages, mut token) = (Vec::new(), Json::Null);
         loop {
             let body = json!({ "logGroupName": GROUP, "limit": limit, "nextToken": token });
@@ -56,8 +61,12 @@ impl Node {
                 Err(LogsError::ResourceNotFound(_)) => return Vec::new(),
                 Err(error) => panic!("{error}"),
             };
-            let events = page["events"].as_array().expect("a list");
-            messages.extend(events.iter().map(|event| event["message"].as_str().expect("text").trim_end().to_owned()));
+            let events = page["events"].as_array().expect("the events should be an array");
+            messages.extend(
+                events.iter().map(|event| {
+                    event["message"].as_str().expect("the value should be a string").trim_end().to_owned()
+                }),
+            );
             token = page["nextToken"].clone();
             if token.is_null() {
                 return messages;
@@ -65,28 +74,28 @@ impl Node {
         }
     }
 
-    async fn until_told(&self, count: usize) -> Vec<String> {
+    async fn wait_for_messages(&self, count: usize) -> Vec<String> {
         for _ in 0..1_000 {
-            let told = self.told(10_000).await;
-            if told.len() >= count {
-                return told;
+            let messages = self.read_messages(10_000).await;
+            if messages.len() >= count {
+                return messages;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("so many lines are not told: {count}");
+        panic!("timed out waiting for {count} log lines");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_are_told_in_the_order_of_their_times_in_pages_of_any_size() {
-    let node = node(World::new(), Settings::default());
-    let begin_ms = now_ms() - 1_000_000;
+async fn log_events_are_returned_in_timestamp_order_for_any_page_size() {
+    let node = node(FakeCluster::new(), Settings::default());
+    let start_ms = now_ms() - 1_000_000;
     let mut expected = Vec::new();
     for step in 0..40 {
         let stream = ["a", "b", "c"][step % 3];
         let lines: Vec<String> = (0..5).map(|line| format!("{step:02}/{line}")).collect();
-        // Several at one moment.
-        node.logs.write(GROUP, stream, begin_ms + (step as u64 / 4) * 1_000, lines.clone());
+        // Four consecutive steps share one timestamp.
+        node.logs.write(GROUP, stream, start_ms + (step as u64 / 4) * 1_000, lines.clone());
         expected.extend(lines.into_iter().map(|line| (step / 4, stream, line)));
         if step % 7 == 0 {
             tokio::time::sleep(Duration::from_millis(150)).await;
@@ -94,9 +103,9 @@ async fn streams_are_told_in_the_order_of_their_times_in_pages_of_any_size() {
     }
     expected.sort();
     let expected: Vec<String> = expected.into_iter().map(|(_, _, line)| line).collect();
-    assert_eq!(node.until_told(200).await, expected);
+    assert_eq!(node.wait_for_messages(200).await, expected);
     for limit in [1, 3, 64] {
-        assert_eq!(node.told(limit).await, expected, "pages of {limit}");
+        assert_eq!(node.read_messages(limit).await, expected, "pages of {limit}");
     }
     for (stream, own) in
         ["a", "b", "c"].map(|stream| (stream, json!({ "logGroupName": GROUP, "logStreamName": stream })))
@@ -107,9 +116,11 @@ async fn streams_are_told_in_the_order_of_their_times_in_pages_of_any_size() {
             let mut body = own.clone();
             body["limit"] = 7.into();
             body["nextToken"] = token.clone();
-            let page = node.ask(Operation::GetLogEvents, body).await.expect("a page");
-            let events = page["events"].as_array().expect("a list");
-            let events = events.iter().map(|event| event["message"].as_str().expect("text").trim_end().to_owned());
+            let page = node.ask(Operation::GetLogEvents, body).await.expect("GetLogEvents should succeed");
+            let events = page["events"].as_array().expect("the events should be an array");
+            let events = events
+                .iter()
+                .map(|event| event["message"].as_str().expect("the value should be a string").trim_end().to_owned());
             all.splice(0..0, events);
             if page["nextBackwardToken"] == token {
                 break;
@@ -123,77 +134,89 @@ async fn streams_are_told_in_the_order_of_their_times_in_pages_of_any_size() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_wait_for_the_table_and_are_there_once() {
-    let node = node(World::new(), Settings::default());
-    node.world.weather.send_replace(Weather::Refuse(Refusal::Overloaded));
+async fn lines_buffered_during_overload_are_stored_exactly_once() {
+    let node = node(FakeCluster::new(), Settings::default());
+    node.cluster.fault.send_replace(Fault::Refuse(Refusal::Overloaded));
     node.write("a", now_ms(), &["1", "2"]);
     tokio::time::sleep(Duration::from_millis(500)).await;
     node.write("a", now_ms(), &["3"]);
-    node.world.weather.send_replace(Weather::Fair);
-    assert_eq!(node.until_told(3).await, ["1", "2", "3"]);
+    node.cluster.fault.send_replace(Fault::None);
+    assert_eq!(node.wait_for_messages(3).await, ["1", "2", "3"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_too_much_is_dropped_and_the_log_says_so() {
-    let node = node(World::new(), Settings { log_bytes_max: 10_000, ..Settings::default() });
-    node.world.weather.send_replace(Weather::Wait);
-    // Never waits, however much it is.
+async fn lines_over_the_buffer_limit_are_dropped_and_reported_in_the_log() {
+    let node = node(FakeCluster::new(), Settings { log_bytes_max: 10_000, ..Settings::default() });
+    node.cluster.fault.send_replace(Fault::Wait);
+    // Writing a log line never blocks, even when the buffer is full.
     for line in 0..1_000 {
         node.write("a", now_ms(), &[&format!("{line:04}")]);
     }
-    node.world.weather.send_replace(Weather::Fair);
-    tokio::time::timeout(Duration::from_secs(10), node.logs.flush()).await.expect("what waits is stored");
-    let told = node.told(10_000).await;
-    assert_eq!(told.last().map(String::as_str), Some("0999"));
-    let (notes, lines): (Vec<_>, Vec<_>) = told.iter().partition(|message| message.starts_with("[stator]"));
+    node.cluster.fault.send_replace(Fault::None);
+    tokio::time::timeout(Duration::from_secs(10), node.logs.flush())
+        .await
+        .expect("flushing the buffered lines should not time out");
+    let messages = node.read_messages(10_000).await;
+    assert_eq!(messages.last().map(String::as_str), Some("0999"));
+    let (notes, lines): (Vec<_>, Vec<_>) = messages.iter().partition(|message| message.starts_with("[stator]"));
     let missing: usize = notes
         .iter()
-        .map(|note| note.split(' ').nth(1).and_then(|count| count.parse::<usize>().ok()).expect("a count"))
+        .map(|note| {
+            note.split(' ').nth(1).and_then(|count| count.parse::<usize>().ok()).expect("the count should be a number")
+        })
         .sum();
-    assert!(missing > 0 && missing + lines.len() == 1_000, "{missing} are missing, {} are there", lines.len());
-    assert!(lines.is_sorted(), "what is left is in its order");
+    assert!(
+        missing > 0 && missing + lines.len() == 1_000,
+        "expected 1,000 lines in total, but {missing} were reported as dropped and {} were stored",
+        lines.len()
+    );
+    assert!(lines.is_sorted(), "the remaining lines should be in order");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_goes_on_after_what_is_there() {
-    let first = node(World::new(), Settings::default());
+async fn new_lines_follow_existing_lines_even_if_the_clock_is_behind() {
+    let first = node(FakeCluster::new(), Settings::default());
     let at_ms = now_ms();
     first.write("a", at_ms, &["1"]);
-    assert_eq!(first.until_told(1).await, ["1"]);
-    // Another node, or one that has forgotten the stream, with a clock that is behind.
-    let second = node(first.world.clone(), Settings::default());
+    assert_eq!(first.wait_for_messages(1).await, ["1"]);
+    // Simulate a node that has no cached state for the log stream and whose clock is behind.
+    let second = node(first.cluster.clone(), Settings::default());
     second.write("a", at_ms - 500_000, &["2"]);
-    assert_eq!(second.until_told(2).await, ["1", "2"]);
+    assert_eq!(second.wait_for_messages(2).await, ["1", "2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_deleted_is_gone_and_what_comes_is_anew() {
-    let node = node(World::new(), Settings::default());
+async fn deleted_log_group_is_recreated_without_its_old_lines() {
+    let node = node(FakeCluster::new(), Settings::default());
     node.write("a", now_ms(), &["1"]);
-    node.until_told(1).await;
+    node.wait_for_messages(1).await;
     let stream = json!({ "logGroupName": GROUP, "logStreamName": "a" });
-    node.ask(Operation::DeleteLogStream, stream).await.expect("it is there");
-    assert_eq!(node.told(10).await, Vec::<String>::new());
-    node.ask(Operation::DeleteLogGroup, json!({ "logGroupName": GROUP })).await.expect("it is there");
+    node.ask(Operation::DeleteLogStream, stream).await.expect("deleting the log stream should succeed");
+    assert_eq!(node.read_messages(10).await, Vec::<String>::new());
+    node.ask(Operation::DeleteLogGroup, json!({ "logGroupName": GROUP }))
+        .await
+        .expect("deleting the log group should succeed");
     let again = node.ask(Operation::DeleteLogGroup, json!({ "logGroupName": GROUP })).await;
     assert_eq!(again, Err(LogsError::no_such_group()));
-    // Whoever does not know the old group makes it anew.
-    let other = super::logs::node(node.world.clone(), Settings::default());
+    // A node that has not cached the deleted log group creates it again.
+    let other = super::logs::node(node.cluster.clone(), Settings::default());
     other.write("a", now_ms(), &["2"]);
-    assert_eq!(other.until_told(1).await, ["2"]);
+    assert_eq!(other.wait_for_messages(1).await, ["2"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_older_than_its_retention_is_not_told() {
-    let node = node(World::new(), Settings::default());
+async fn lines_older_than_the_retention_period_are_not_returned() {
+    let node = node(FakeCluster::new(), Settings::default());
     node.write("a", now_ms() - 20 * DAY_MS, &["three weeks"]);
     node.write("b", now_ms() - 5 * DAY_MS, &["a week"]);
     node.write("c", now_ms(), &["today"]);
-    assert_eq!(node.until_told(2).await, ["a week", "today"], "14 days at first");
+    assert_eq!(node.wait_for_messages(2).await, ["a week", "today"], "the default retention should be 14 days");
     let retention = |days: u32| json!({ "logGroupName": GROUP, "retentionInDays": days });
-    node.ask(Operation::PutRetentionPolicy, retention(3)).await.expect("it is set");
-    assert_eq!(node.told(10).await, ["today"]);
-    node.ask(Operation::DeleteRetentionPolicy, json!({ "logGroupName": GROUP })).await.expect("it is set");
-    // It may still have been on its way.
-    assert_eq!(node.until_told(3).await, ["three weeks", "a week", "today"]);
+    node.ask(Operation::PutRetentionPolicy, retention(3)).await.expect("setting the retention policy should succeed");
+    assert_eq!(node.read_messages(10).await, ["today"]);
+    node.ask(Operation::DeleteRetentionPolicy, json!({ "logGroupName": GROUP }))
+        .await
+        .expect("deleting the retention policy should succeed");
+    // Wait, because the oldest line may not have been stored yet.
+    assert_eq!(node.wait_for_messages(3).await, ["three weeks", "a week", "today"]);
 }

@@ -1,13 +1,13 @@
-//! ARNs of tables of other regions and accounts.
+//! Tests of table ARNs that belong to other regions or accounts.
 
 use super::{
-    resource_policies::{Person, table},
-    world::{ACCESS_KEY, Edge, SECRET, open},
+    fixture::{ACCESS_KEY, Edge, SECRET, no_auth},
+    resource_policies::{SignedClient, table},
 };
 use crate::Settings;
 use serde_json::{Value as Json, json};
 
-/// Requests that name a table in each of the ways in which one can be named.
+/// Returns requests that cover every way of naming a table.
 fn requests(table: &str) -> [(&'static str, Json); 13] {
     let key = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
     let values = json!({":a": {"S": "Bach"}});
@@ -31,26 +31,27 @@ fn requests(table: &str) -> [(&'static str, Json); 13] {
     ]
 }
 
-/// Where keys are verified, the refusal says what the ARN would be. Where anyone may call, a client's region is its own affair.
+/// With authentication, the error suggests the correct ARN. Without authentication, any region and account are
+/// accepted.
 #[tokio::test]
-async fn tables_of_other_owners_are_refused_where_there_are_any() {
-    for (settings, is_verified) in [(Settings::default(), true), (open(), false)] {
+async fn arn_of_another_region_or_account_is_rejected_only_with_auth() {
+    for (settings, is_verified) in [(Settings::default(), true), (no_auth(), false)] {
         let edge = Edge::start(settings).await;
-        let mut person = Person::new(&edge, ACCESS_KEY, SECRET).await;
-        person.ok("CreateTable", table(json!({}))).await;
+        let mut client = SignedClient::new(&edge, ACCESS_KEY, SECRET).await;
+        client.ok("CreateTable", table(json!({}))).await;
         for (region, account, error) in [
             ("eu-central-1", "000000000000", None),
             ("us-east-1", "000000000000", Some("ValidationException")),
             ("eu-central-1", "111111111111", Some("AccessDeniedException")),
         ] {
             for (operation, body) in requests(&format!("arn:aws:dynamodb:{region}:{account}:table/music")) {
-                let reply = person.call(operation, body).await;
+                let reply = client.call(operation, body).await;
                 match error.filter(|_| is_verified) {
                     None => assert_eq!(reply.status, 200, "{operation}: {}", reply.text()),
                     Some(error) => {
                         assert_eq!(reply.error(), (400, error.into()), "{operation} of {region}, {account}");
-                        let cure = "would be arn:aws:dynamodb:eu-central-1:000000000000:table/music";
-                        assert!(reply.text().contains(cure), "{}", reply.text());
+                        let hint = "would be arn:aws:dynamodb:eu-central-1:000000000000:table/music";
+                        assert!(reply.text().contains(hint), "{}", reply.text());
                     }
                 }
             }

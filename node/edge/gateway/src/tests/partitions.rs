@@ -1,4 +1,4 @@
-//! Partitions in memory: what the Door of these tests leads to.
+//! In-memory partitions behind the fake partition client of the gateway tests.
 
 use bytes::Bytes;
 use stator_catalog::TokenRange;
@@ -59,7 +59,7 @@ impl ReadRows for Rows {
     }
 }
 
-/// One partition that is its own quorum.
+/// An in-memory partition that applies commands immediately, without Raft.
 pub struct Partition {
     state: PartitionState,
     rows: Rows,
@@ -80,13 +80,15 @@ impl Partition {
 
     pub fn answer(&mut self, command: &Command) -> Result<Reply, Refusal> {
         if !command.is_write() {
-            return command.read(&self.state.for_strong_read(command), &self.rows).expect("maps can be read");
+            return command
+                .read(&self.state.for_strong_read(command), &self.rows)
+                .expect("reading in-memory rows cannot fail");
         }
         self.commands_count += 1;
         let wall_ms = 1_000 + self.commands_count;
         let call = Call {
             id: CommandId(self.commands_count.into()),
-            birth: Timestamp { wall_ms, counter: 0, node: 1 },
+            start_ts: Timestamp { wall_ms, counter: 0, node: 1 },
             attempt: Attempt::First,
             command,
         };
@@ -98,11 +100,12 @@ impl Partition {
             stream_quota_bytes: stator_partition::streams::STREAM_BYTES_MAX,
             row_bytes_max: usize::MAX,
         };
-        let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).expect("maps can be read");
+        let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 })
+            .expect("reading in-memory rows cannot fail");
         if let Some(effects) = evaluated.effects {
             let mut pack = Pack::default();
             pack.add(effects, evaluated.timestamp, &mut overlay);
-            let entry = pack.take(&overlay).expect("something is in the pack");
+            let entry = pack.take(&overlay).expect("the pack should contain the effects that were just added");
             let applied = apply(entry, TERM, &mut self.state);
             self.rows.write(&applied.writes);
         }

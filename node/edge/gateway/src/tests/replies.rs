@@ -1,8 +1,8 @@
-//! Large replies when their memory is short.
+//! Tests of large replies when the reply memory pool is exhausted.
 
 use super::{
     client::Client,
-    world::{Edge, open, soon},
+    fixture::{Edge, no_auth, with_timeout},
 };
 use crate::Settings;
 use serde_json::{Value as Json, json};
@@ -15,9 +15,9 @@ fn key(song: &str) -> Json {
     json!({"artist": {"S": "a"}, "song": {"S": song}})
 }
 
-/// An edge with one large and one small item.
-async fn edge(request_time_max: Duration) -> (Edge, Client) {
-    let edge = Edge::start(Settings { replies_bytes_max: POOL_BYTES, request_time_max, ..open() }).await;
+/// Starts a gateway whose table holds one large and one small item.
+async fn edge(request_timeout: Duration) -> (Edge, Client) {
+    let edge = Edge::start(Settings { replies_bytes_max: POOL_BYTES, request_timeout, ..no_auth() }).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
     for (song, bytes) in [("large", TEXT_BYTES), ("small", 10)] {
@@ -28,7 +28,7 @@ async fn edge(request_time_max: Duration) -> (Edge, Client) {
     (edge, client)
 }
 
-/// Each operation that returns items, asking for the large one.
+/// Returns a request that reads the large item, for each operation that returns items.
 fn large_reads() -> Vec<(&'static str, Json)> {
     let get = json!({"TableName": "music", "Key": key("large")});
     let select = json!({"Statement": "SELECT * FROM music WHERE artist = 'a' AND song = 'large'"});
@@ -49,7 +49,7 @@ fn large_reads() -> Vec<(&'static str, Json)> {
 }
 
 #[tokio::test]
-async fn large_reads_are_throttled_while_the_pool_stays_full_and_small_ones_are_served() {
+async fn exhausted_reply_memory_throttles_large_reads_but_not_small_reads() {
     let (edge, mut client) = edge(Duration::from_millis(100)).await;
     let mut full = edge.gateway.replies.empty();
     full.force_to(POOL_BYTES);
@@ -60,7 +60,7 @@ async fn large_reads_are_throttled_while_the_pool_stays_full_and_small_ones_are_
 }
 
 #[tokio::test]
-async fn a_large_read_that_waited_for_memory_gets_its_whole_reply() {
+async fn large_read_that_waited_for_memory_gets_its_complete_reply() {
     let (edge, mut client) = edge(Duration::from_secs(60)).await;
     let pool = &edge.gateway.replies;
     for (operation, body) in large_reads() {
@@ -74,14 +74,14 @@ async fn a_large_read_that_waited_for_memory_gets_its_whole_reply() {
             }
             drop(full);
         };
-        let (reply, ()) = tokio::join!(client.ok(operation, body), soon(release));
+        let (reply, ()) = tokio::join!(client.ok(operation, body), with_timeout(release));
         assert_eq!(reply, expected, "{operation}");
     }
     assert_eq!(edge.gateway.metrics.reply_bytes.get(), 0);
 }
 
 #[tokio::test]
-async fn an_overdraft_throttles_writes_that_return_items_but_not_other_writes_or_small_reads() {
+async fn reply_memory_over_its_limit_throttles_only_writes_that_return_items() {
     let (edge, mut client) = edge(Duration::from_millis(100)).await;
     let mut overdraft = edge.gateway.replies.empty();
     overdraft.force_to(2 * POOL_BYTES);

@@ -1,8 +1,8 @@
-//! Resource-based policies: who is denied what, operation by operation.
+//! Tests that resource-based policies are enforced for each operation and kind of caller.
 
 use super::{
     client::{Client, Reply, request, set, sign},
-    world::{ACCESS_KEY, Edge, SECRET, open},
+    fixture::{ACCESS_KEY, Edge, SECRET, no_auth},
 };
 use crate::Settings;
 use serde_json::{Value as Json, json};
@@ -19,17 +19,17 @@ use std::{collections::BTreeMap, time::Duration};
 const TABLE: &str = "arn:aws:dynamodb:eu-central-1:000000000000:table/music";
 const ADA: &str = "arn:aws:iam::000000000000:user/ADA";
 
-/// Whoever signs with one access key, over a connection of its own.
-pub struct Person {
+/// A test client that signs its requests with one access key, on its own connection.
+pub struct SignedClient {
     client: Client,
     signer: Signer,
     token: Option<String>,
 }
 
-impl Person {
-    pub async fn new(edge: &Edge, access_key: &str, secret: &str) -> Person {
+impl SignedClient {
+    pub async fn new(edge: &Edge, access_key: &str, secret: &str) -> SignedClient {
         let signer = Signer::new(access_key, secret, "eu-central-1");
-        Person { client: Client::connect(edge).await, signer, token: None }
+        SignedClient { client: Client::connect(edge).await, signer, token: None }
     }
 
     pub async fn call(&mut self, operation: &str, body: Json) -> Reply {
@@ -52,7 +52,7 @@ impl Person {
         reply.json()
     }
 
-    /// Denied in a policy's words, not in others.
+    /// Calls an operation, asserts that it fails with `AccessDeniedException`, and returns the error message.
     async fn denied(&mut self, operation: &str, body: Json) -> String {
         let reply = self.call(operation, body).await;
         assert_eq!(reply.error(), (400, "AccessDeniedException".to_owned()), "{operation}: {}", reply.text());
@@ -64,19 +64,20 @@ impl Person {
     }
 }
 
-/// A table `music` with a stream and an index, the cluster's first key, and another one.
-async fn begin() -> (Edge, Person, Person) {
+/// Starts a gateway with a table `music` that has a stream and an index. Also returns clients for the root key and the
+/// user `ADA`.
+async fn setup() -> (Edge, SignedClient, SignedClient) {
     let edge = Edge::start(Settings::default()).await;
     let (id, secret) = ("ADA".to_owned(), Secret("hers".into()));
     change(&edge, Change::CreateAccessKey { id, secret, description: String::new(), is_root: false }).await;
-    let mut root = Person::new(&edge, ACCESS_KEY, SECRET).await;
+    let mut root = SignedClient::new(&edge, ACCESS_KEY, SECRET).await;
     root.ok("CreateTable", table(json!({}))).await;
-    let ada = Person::new(&edge, "ADA", "hers").await;
+    let ada = SignedClient::new(&edge, "ADA", "hers").await;
     (edge, root, ada)
 }
 
 async fn change(edge: &Edge, change: Change) {
-    edge.world.change(change, Deadline(Duration::MAX)).await.expect("the change is made");
+    edge.cluster.change(change, Deadline(Duration::MAX)).await.expect("the catalog change should succeed");
 }
 
 pub fn table(more: Json) -> Json {
@@ -91,13 +92,13 @@ pub fn table(more: Json) -> Json {
         "StreamSpecification": {"StreamEnabled": true, "StreamViewType": "KEYS_ONLY"},
         "BillingMode": "PAY_PER_REQUEST",
     });
-    for (name, value) in more.as_object().expect("members") {
+    for (name, value) in more.as_object().expect("the value should be a JSON object") {
         table[name] = value.clone();
     }
     table
 }
 
-fn denying(principal: &str, action: &str, resource: &str) -> Json {
+fn deny_policy(principal: &str, action: &str, resource: &str) -> Json {
     json!({"Statement": {"Effect": "Deny", "Principal": {"AWS": principal}, "Action": action, "Resource": resource}})
 }
 
@@ -108,9 +109,9 @@ fn query(index: Option<&str>) -> Json {
 }
 
 #[tokio::test]
-async fn one_key_is_denied_one_action_on_one_index() {
-    let (_edge, mut root, mut ada) = begin().await;
-    root.put_policy(TABLE, &denying(ADA, "dynamodb:Query", &format!("{TABLE}/index/by_year"))).await;
+async fn deny_statement_applies_only_to_the_access_key_action_and_index_that_it_names() {
+    let (_edge, mut root, mut ada) = setup().await;
+    root.put_policy(TABLE, &deny_policy(ADA, "dynamodb:Query", &format!("{TABLE}/index/by_year"))).await;
     assert_eq!(
         ada.denied("Query", query(Some("by_year"))).await,
         "User: arn:aws:iam::000000000000:user/ADA is not authorized to perform: dynamodb:Query on resource: \
@@ -119,16 +120,17 @@ async fn one_key_is_denied_one_action_on_one_index() {
     ada.ok("Query", query(None)).await;
     ada.ok("Scan", json!({"TableName": "music", "IndexName": "by_year"})).await;
     root.ok("Query", query(Some("by_year"))).await;
-    // Another policy is another one at once, though the old one was parsed and kept.
-    root.put_policy(TABLE, &denying(ADA, "dynamodb:Scan", "*")).await;
+    // A new policy takes effect immediately, although the old policy is cached.
+    root.put_policy(TABLE, &deny_policy(ADA, "dynamodb:Scan", "*")).await;
     ada.ok("Query", query(Some("by_year"))).await;
     ada.denied("Scan", json!({"TableName": "music"})).await;
     root.ok("DeleteResourcePolicy", json!({"ResourceArn": TABLE})).await;
     ada.ok("Scan", json!({"TableName": "music"})).await;
 }
 
-/// A request that a policy of the table, or of its stream, is asked about. A new operation has to say here whether it has one.
-fn asking(operation: Operation, stream: &str) -> Option<Json> {
+/// Returns a request for the operation if a table or stream policy applies to it. The match is exhaustive, so that
+/// every new operation must be classified.
+fn policy_checked_request(operation: Operation, stream: &str) -> Option<Json> {
     let song = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
     let keyed = json!({"TableName": "music", "Key": song});
     let named = json!({"TableName": "music"});
@@ -185,9 +187,9 @@ fn asking(operation: Operation, stream: &str) -> Option<Json> {
             let shard = "shardId-00000000000000000000-00000001";
             json!({"StreamArn": stream, "ShardId": shard, "ShardIteratorType": "LATEST"})
         }
-        // Each statement has an outcome of its own; an iterator has to be there first: both have tests below.
+        // These have their own tests below: each batch statement has its own outcome, and GetRecords needs an iterator.
         Operation::BatchExecuteStatement | Operation::GetRecords => return None,
-        // There is no policy yet, or they are about no table of their own.
+        // No policy applies: the table does not exist yet, or the request does not name a table.
         Operation::CreateTable
         | Operation::DescribeEndpoints
         | Operation::DescribeExport
@@ -203,7 +205,7 @@ fn asking(operation: Operation, stream: &str) -> Option<Json> {
         | Operation::ListBulkOperations
         | Operation::ListStreams
         | Operation::ListTables => return None,
-        // Those of global tables' first version find no table.
+        // The legacy global table operations never find a table.
         Operation::CreateGlobalTable
         | Operation::DescribeGlobalTable
         | Operation::DescribeGlobalTableSettings
@@ -225,46 +227,53 @@ fn asking(operation: Operation, stream: &str) -> Option<Json> {
 }
 
 #[tokio::test]
-async fn every_operation_on_a_table_or_stream_asks_its_policy() {
-    let (edge, mut root, mut ada) = begin().await;
+async fn every_table_and_stream_operation_checks_the_policy() {
+    let (edge, mut root, mut ada) = setup().await;
     let described = root.ok("DescribeTable", json!({"TableName": "music"})).await;
-    let stream = described["Table"]["LatestStreamArn"].as_str().expect("a stream").to_owned();
+    let stream = described["Table"]["LatestStreamArn"].as_str().expect("the table should have a stream").to_owned();
     for resource in [TABLE, &stream] {
-        root.put_policy(resource, &denying(ADA, "*", "*")).await;
+        root.put_policy(resource, &deny_policy(ADA, "*", "*")).await;
     }
     for operation in Operation::ALL {
-        if let Some(body) = asking(*operation, &stream) {
-            let told = ada.denied(operation.name(), body).await;
-            assert!(told.ends_with("with an explicit deny in a resource-based policy"), "{told}");
+        if let Some(body) = policy_checked_request(*operation, &stream) {
+            let message = ada.denied(operation.name(), body).await;
+            assert!(message.ends_with("with an explicit deny in a resource-based policy"), "{message}");
         }
     }
-    assert!(edge.world.catalog().table("music").is_some(), "nothing was done");
+    assert!(edge.cluster.catalog().table("music").is_some(), "the denied DeleteTable should have had no effect");
 }
 
 #[tokio::test]
-async fn records_are_denied_by_the_streams_own_policy() {
-    let (_edge, mut root, mut ada) = begin().await;
+async fn get_records_checks_the_stream_policy_not_the_table_policy() {
+    let (_edge, mut root, mut ada) = setup().await;
     let described = root.ok("DescribeTable", json!({"TableName": "music"})).await;
     let stream = described["Table"]["LatestStreamArn"].clone();
     let shards = ada.ok("DescribeStream", json!({"StreamArn": stream})).await;
     let shard = shards["StreamDescription"]["Shards"][0]["ShardId"].clone();
     let from = json!({"StreamArn": stream, "ShardId": shard, "ShardIteratorType": "TRIM_HORIZON"});
     let iterator = ada.ok("GetShardIterator", from).await;
-    root.put_policy(TABLE, &denying(ADA, "*", "*")).await;
+    root.put_policy(TABLE, &deny_policy(ADA, "*", "*")).await;
     ada.ok("GetRecords", iterator.clone()).await;
-    root.put_policy(stream.as_str().expect("text"), &denying(ADA, "dynamodb:GetRecords", "*")).await;
-    let told = ada.denied("GetRecords", iterator.clone()).await;
-    assert!(told.contains(stream.as_str().expect("text")), "{told}");
+    root.put_policy(
+        stream.as_str().expect("the value should be a string"),
+        &deny_policy(ADA, "dynamodb:GetRecords", "*"),
+    )
+    .await;
+    let message = ada.denied("GetRecords", iterator.clone()).await;
+    assert!(message.contains(stream.as_str().expect("the value should be a string")), "{message}");
     root.ok("GetRecords", iterator).await;
 }
 
 #[tokio::test]
-async fn transactions_and_statements_ask_for_each_of_their_parts() {
-    let (_edge, mut root, mut ada) = begin().await;
+async fn each_item_of_a_transaction_or_partiql_request_is_authorized_for_its_own_action() {
+    let (_edge, mut root, mut ada) = setup().await;
     let key = json!({"artist": {"S": "Bach"}, "song": {"S": "Air"}});
     let of = |more: Json| {
         let mut body = json!({"TableName": "music"});
-        more.as_object().expect("members").iter().for_each(|(name, value)| body[name] = value.clone());
+        more.as_object()
+            .expect("the value should be a JSON object")
+            .iter()
+            .for_each(|(name, value)| body[name] = value.clone());
         body
     };
     let check = json!({"ConditionCheck": of(json!({"Key": key, "ConditionExpression": "attribute_not_exists(x)"}))});
@@ -290,17 +299,17 @@ async fn transactions_and_statements_ask_for_each_of_their_parts() {
         ("PartiQLSelect", "ExecuteTransaction", exists.clone()),
         ("PartiQLDelete", "ExecuteTransaction", exists),
     ] {
-        root.put_policy(TABLE, &denying(ADA, &format!("dynamodb:{action}"), TABLE)).await;
-        let told = ada.denied(operation, body.clone()).await;
-        assert!(told.contains(&format!("to perform: dynamodb:{action} on resource: {TABLE} ")), "{told}");
-        root.put_policy(TABLE, &denying(ADA, &format!("dynamodb:{operation}"), TABLE)).await;
+        root.put_policy(TABLE, &deny_policy(ADA, &format!("dynamodb:{action}"), TABLE)).await;
+        let message = ada.denied(operation, body.clone()).await;
+        assert!(message.contains(&format!("to perform: dynamodb:{action} on resource: {TABLE} ")), "{message}");
+        root.put_policy(TABLE, &deny_policy(ADA, &format!("dynamodb:{operation}"), TABLE)).await;
         ada.ok(operation, body).await;
     }
-    root.put_policy(TABLE, &denying(ADA, "dynamodb:PartiQLSelect", &format!("{TABLE}/index/*"))).await;
+    root.put_policy(TABLE, &deny_policy(ADA, "dynamodb:PartiQLSelect", &format!("{TABLE}/index/*"))).await;
     ada.denied("ExecuteStatement", statement("SELECT * FROM music.by_year")).await;
     ada.ok("ExecuteStatement", statement("SELECT * FROM music")).await;
 
-    root.put_policy(TABLE, &denying(ADA, "dynamodb:PartiQLInsert", "*")).await;
+    root.put_policy(TABLE, &deny_policy(ADA, "dynamodb:PartiQLInsert", "*")).await;
     let batch = json!({"Statements": [
         {"Statement": "INSERT INTO music VALUE {'artist': 'Bach', 'song': 'Newer'}"},
         {"Statement": format!("UPDATE music SET x = 2 {at}")},
@@ -311,15 +320,15 @@ async fn transactions_and_statements_ask_for_each_of_their_parts() {
 }
 
 #[tokio::test]
-async fn nobody_locks_themselves_out_by_mistake() {
-    let (_edge, mut root, mut ada) = begin().await;
-    let everybody = denying("*", "dynamodb:*", "*").to_string();
-    let mut put = json!({"ResourceArn": TABLE, "Policy": everybody});
-    for person in [&mut root, &mut ada] {
-        let refused = person.call("PutResourcePolicy", put.clone()).await;
+async fn policy_that_locks_out_its_caller_requires_confirmation() {
+    let (_edge, mut root, mut ada) = setup().await;
+    let deny_all = deny_policy("*", "dynamodb:*", "*").to_string();
+    let mut put = json!({"ResourceArn": TABLE, "Policy": deny_all});
+    for client in [&mut root, &mut ada] {
+        let refused = client.call("PutResourcePolicy", put.clone()).await;
         assert_eq!(refused.error(), (400, "ValidationException".into()));
-        let create = table(json!({"TableName": "other", "ResourcePolicy": everybody}));
-        assert_eq!(person.call("CreateTable", create).await.error(), (400, "ValidationException".into()));
+        let create = table(json!({"TableName": "other", "ResourcePolicy": deny_all}));
+        assert_eq!(client.call("CreateTable", create).await.error(), (400, "ValidationException".into()));
     }
     put["ConfirmRemoveSelfResourceAccess"] = json!(true);
     ada.ok("PutResourcePolicy", put.clone()).await;
@@ -331,19 +340,19 @@ async fn nobody_locks_themselves_out_by_mistake() {
 }
 
 #[tokio::test]
-async fn a_new_table_is_denied_from_the_first_moment() {
-    let (edge, mut root, mut ada) = begin().await;
-    // This node hears of the table only when it asks.
-    edge.world.lag();
-    let policy = denying(ADA, "dynamodb:Scan", "*").to_string();
+async fn policy_of_a_new_table_applies_immediately_despite_stale_catalog() {
+    let (edge, mut root, mut ada) = setup().await;
+    // Make the node's catalog copy stale, so that it learns of the new table only by asking the leader.
+    edge.cluster.freeze_catalog();
+    let policy = deny_policy(ADA, "dynamodb:Scan", "*").to_string();
     root.ok("CreateTable", table(json!({"TableName": "other", "ResourcePolicy": policy}))).await;
     ada.denied("Scan", json!({"TableName": "other"})).await;
     ada.ok("Scan", json!({"TableName": "music"})).await;
 }
 
 #[tokio::test]
-async fn conditions_know_the_connection() {
-    let (_edge, mut root, mut ada) = begin().await;
+async fn policy_conditions_use_source_ip_secure_transport_and_current_time() {
+    let (_edge, mut root, mut ada) = setup().await;
     for (condition, is_denied) in [
         (json!({"Bool": {"aws:SecureTransport": "false"}}), true),
         (json!({"Bool": {"aws:SecureTransport": "true"}}), false),
@@ -351,7 +360,7 @@ async fn conditions_know_the_connection() {
         (json!({"NotIpAddress": {"aws:SourceIp": "127.0.0.0/8"}}), false),
         (json!({"DateLessThan": {"aws:CurrentTime": "2020-01-01T00:00:00Z"}}), false),
     ] {
-        let mut policy = denying(ADA, "dynamodb:Scan", "*");
+        let mut policy = deny_policy(ADA, "dynamodb:Scan", "*");
         policy["Statement"]["Condition"] = condition.clone();
         root.put_policy(TABLE, &policy).await;
         let status = ada.call("Scan", json!({"TableName": "music"})).await.status;
@@ -359,13 +368,13 @@ async fn conditions_know_the_connection() {
     }
 }
 
-/// A node with TLS also listens without, for the functions on its machine.
+/// A node with TLS also has a plain listener for the Lambda functions on its machine.
 #[tokio::test]
-async fn what_never_leaves_the_machine_is_as_secure_as_tls() {
+async fn local_plain_connection_counts_as_secure_transport_if_clients_use_tls() {
     for (clients_use_tls, is_denied) in [(false, true), (true, false)] {
         let edge = Edge::start(Settings { clients_use_tls, ..Settings::default() }).await;
-        let mut root = Person::new(&edge, ACCESS_KEY, SECRET).await;
-        let mut policy = denying("*", "dynamodb:Scan", "*");
+        let mut root = SignedClient::new(&edge, ACCESS_KEY, SECRET).await;
+        let mut policy = deny_policy("*", "dynamodb:Scan", "*");
         policy["Statement"]["Condition"] = json!({"Bool": {"aws:SecureTransport": "false"}});
         root.ok("CreateTable", table(json!({"ResourcePolicy": policy.to_string()}))).await;
         assert_eq!(root.call("Scan", json!({"TableName": "music"})).await.status == 400, is_denied);
@@ -373,8 +382,8 @@ async fn what_never_leaves_the_machine_is_as_secure_as_tls() {
 }
 
 #[tokio::test]
-async fn a_function_is_a_session_of_its_role() {
-    let (edge, mut root, _ada) = begin().await;
+async fn function_is_authorized_as_a_session_of_its_role() {
+    let (edge, mut root, _ada) = setup().await;
     let configuration = FunctionConfiguration {
         runtime: "python3.12".into(),
         role: "arn:aws:iam::000000000000:role/service/reader".into(),
@@ -391,31 +400,34 @@ async fn a_function_is_a_session_of_its_role() {
     let spec = FunctionSpec { name: "orders".into(), configuration, is_arm: false, tags: BTreeMap::new() };
     let code = UploadedCode { code: FunctionCode { sha256: [1; 32], bytes: 9 }, uploaded_ms: 1_000 };
     let kind = FunctionChangeKind::Create { spec: Box::new(spec), code, publish: false, code_bytes_max: None };
-    let made = FunctionChange { function: "orders".into(), kind, revision: 1, expected_revision: None };
-    change(&edge, Change::Function(Box::new(made))).await;
+    let create_function = FunctionChange { function: "orders".into(), kind, revision: 1, expected_revision: None };
+    change(&edge, Change::Function(Box::new(create_function))).await;
 
-    let catalog = edge.world.catalog();
-    let id = catalog.functions().get("orders").expect("made").id;
-    let key = SessionKey::of(&catalog, SystemClock.wall_ms()).expect("the cluster is made");
+    let catalog = edge.cluster.catalog();
+    let id = catalog.functions().get("orders").expect("the function should exist").id;
+    let key = SessionKey::of(&catalog, SystemClock.wall_ms()).expect("the cluster should be bootstrapped");
     let session = key.issue(id, SystemClock.wall_ms() + 60_000, 7);
     let signer = Signer::new(session.access_key, session.secret, "eu-central-1").with_session_token(&session.token);
-    let mut function = Person { client: Client::connect(&edge).await, signer, token: Some(session.token) };
+    let mut function = SignedClient { client: Client::connect(&edge).await, signer, token: Some(session.token) };
 
-    root.put_policy(TABLE, &denying("arn:aws:iam::000000000000:role/other", "*", "*")).await;
+    root.put_policy(TABLE, &deny_policy("arn:aws:iam::000000000000:role/other", "*", "*")).await;
     function.ok("Scan", json!({"TableName": "music"})).await;
-    root.put_policy(TABLE, &denying("arn:aws:iam::000000000000:role/service/reader", "*", "*")).await;
-    let told = function.denied("Scan", json!({"TableName": "music"})).await;
-    assert!(told.starts_with("User: arn:aws:sts::000000000000:assumed-role/reader/orders is not authorized"), "{told}");
+    root.put_policy(TABLE, &deny_policy("arn:aws:iam::000000000000:role/service/reader", "*", "*")).await;
+    let message = function.denied("Scan", json!({"TableName": "music"})).await;
+    assert!(
+        message.starts_with("User: arn:aws:sts::000000000000:assumed-role/reader/orders is not authorized"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
-async fn where_anyone_may_call_policies_are_only_kept() {
-    let edge = Edge::start(open()).await;
+async fn without_auth_policies_are_stored_but_not_enforced() {
+    let edge = Edge::start(no_auth()).await;
     let mut client = Client::connect(&edge).await;
     client.create_table().await;
-    let everybody = denying("*", "dynamodb:*", "*").to_string();
-    let put = client.ok("PutResourcePolicy", json!({"ResourceArn": TABLE, "Policy": everybody})).await;
-    let got = client.ok("GetResourcePolicy", json!({"ResourceArn": TABLE})).await;
-    assert_eq!(got, json!({"Policy": everybody, "RevisionId": put["RevisionId"]}));
+    let deny_all = deny_policy("*", "dynamodb:*", "*").to_string();
+    let put = client.ok("PutResourcePolicy", json!({"ResourceArn": TABLE, "Policy": deny_all})).await;
+    let response = client.ok("GetResourcePolicy", json!({"ResourceArn": TABLE})).await;
+    assert_eq!(response, json!({"Policy": deny_all, "RevisionId": put["RevisionId"]}));
     client.ok("Scan", json!({"TableName": "music"})).await;
 }

@@ -1,10 +1,10 @@
-//! What happens around the requests of every service alike.
+//! Tests of the request handling that all services share: metrics, logging and compression.
 
 use super::{
     bodies::gzip,
     client::{request, set},
+    fixture::Fault,
     functions::{self, FUNCTIONS, Node},
-    world::Weather,
 };
 use http::Request;
 use http_body_util::Full;
@@ -18,7 +18,7 @@ use tracing::{
     span::{Attributes, Id, Record},
 };
 
-/// What the log says at the level `warn`, an event a line.
+/// A tracing subscriber that captures each `warn` event as one line.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -53,7 +53,7 @@ fn targeting(target: &str, body: &'static str) -> Request<Full<bytes::Bytes>> {
 }
 
 #[tokio::test]
-async fn requests_are_counted_whatever_service_they_are_for() {
+async fn requests_of_every_service_are_counted_in_metrics() {
     let mut node = Node::start().await;
     for (request, status) in [
         (targeting("DynamoDB_20120810.TagResource", "{}"), 400),
@@ -90,17 +90,17 @@ async fn requests_are_counted_whatever_service_they_are_for() {
         let failed = error.map(|error| format!("errors_total{{operation=\"{operation}\",error=\"{error}\"}} 1"));
         for line in [Some(counted), Some(timed), failed].into_iter().flatten() {
             let line = format!("stator_gateway_{line}");
-            assert!(metrics.text().lines().any(|shown| shown == line), "{line}\n{}", metrics.text());
+            assert!(metrics.text().lines().any(|actual| actual == line), "{line}\n{}", metrics.text());
         }
     }
 }
 
-/// Clients show the error's text only if it comes as their service would write it.
+/// Clients show the error message only if it is in their service's error format.
 #[tokio::test]
-async fn services_that_are_not_here_are_named() {
+async fn unsupported_service_gets_an_error_in_its_own_format() {
     let mut node = Node::start().await;
     let form = "application/x-www-form-urlencoded; charset=utf-8";
-    for (service, content_type, target, begin) in [
+    for (service, content_type, target, prefix) in [
         ("s3", "", "", "<Error><Code>UnknownOperationException</Code><Message>Stator does not serve s3. "),
         (
             "sts",
@@ -123,19 +123,23 @@ async fn services_that_are_not_here_are_named() {
         set(&mut request, "authorization", &scope);
         set(&mut request, "content-type", content_type);
         let reply = node.client.send(request).await;
-        assert!(reply.text().starts_with(begin), "{service}: {}", reply.text());
-        assert!(reply.status.is_client_error(), "clients try again after {}", reply.status);
+        assert!(reply.text().starts_with(prefix), "{service}: {}", reply.text());
+        assert!(
+            reply.status.is_client_error(),
+            "expected a 4xx status so that clients do not retry, got {}",
+            reply.status
+        );
     }
 }
 
 #[tokio::test]
-async fn the_log_warns_of_every_services_failures() {
+async fn server_errors_of_every_service_are_logged_as_warnings() {
     let warnings = Warnings::default();
     let _guard = tracing::subscriber::set_default(warnings.clone());
     let mut node = Node::start().await;
     node.client.create_table().await;
-    for weather in [Weather::Panic, Weather::Refuse(Refusal::Unavailable("no quorum".into()))] {
-        node.edge.world.weather.send_replace(weather);
+    for fault in [Fault::Panic, Fault::Refuse(Refusal::Unavailable("no quorum".into()))] {
+        node.edge.cluster.fault.send_replace(fault);
         warnings.0.lock().clear();
         let get = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "song": {"S": "b"}}});
         assert!(node.client.call("GetItem", get).await.status.is_server_error());
@@ -146,14 +150,14 @@ async fn the_log_warns_of_every_services_failures() {
         for (service, operation) in [("dynamodb", "GetItem"), ("lambda", "CreateFunction"), ("logs", "CreateLogGroup")]
         {
             let names = format!("service=\"{service}\" operation=\"{operation}\"");
-            let tells = |line: &&String| line.contains("request failed") && line.contains(&names);
-            assert_eq!(warnings.iter().filter(tells).count(), 1, "{names}: {warnings:#?}");
+            let is_failure_warning = |line: &&String| line.contains("request failed") && line.contains(&names);
+            assert_eq!(warnings.iter().filter(is_failure_warning).count(), 1, "{names}: {warnings:#?}");
         }
     }
 }
 
 #[tokio::test]
-async fn bodies_for_lambda_may_be_compressed() {
+async fn lambda_request_body_may_be_compressed() {
     let mut node = Node::start().await;
     assert_eq!(node.create("f", json!({})).await.status, 201);
     let path = format!("{FUNCTIONS}/f/invocations");

@@ -1,16 +1,17 @@
-//! The queue of lines that functions have printed and that are not stored yet. Bounded in bytes.
+//! A size-limited buffer for function log lines that are not stored yet.
 //!
-//! Guarantees: the lines of a stream are taken in their order, one batch at a time. After dropped lines the next batch has their number.
+//! Guarantees: each stream's lines are taken in order, one batch at a time. If lines are dropped, the next batch
+//! reports how many.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-/// The memory that a line takes beside its text.
-const LINE_BYTES: usize = 64;
+/// Memory overhead of a buffered line in bytes, in addition to its text.
+const LINE_OVERHEAD_BYTES: usize = 64;
 
-/// A stream by its names.
+/// Identifies a log stream by its group name and stream name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct StreamName {
     pub group: String,
@@ -19,14 +20,14 @@ pub(crate) struct StreamName {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Line {
-    /// Milliseconds since 1970.
+    /// The time at which the line was printed, in milliseconds since 1970.
     pub at_ms: u64,
     pub text: String,
 }
 
 impl Line {
     fn bytes(&self) -> usize {
-        self.text.len() + LINE_BYTES
+        self.text.len() + LINE_OVERHEAD_BYTES
     }
 }
 
@@ -34,7 +35,7 @@ impl Line {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Batch {
     pub name: StreamName,
-    /// The number of lines that were dropped before these. `dropped_ms`: when the last of them came.
+    /// The number of lines dropped before this batch. `dropped_ms` is the timestamp of the last dropped line.
     pub dropped: u64,
     pub dropped_ms: u64,
     pub lines: Vec<Line>,
@@ -42,21 +43,21 @@ pub(crate) struct Batch {
 }
 
 #[derive(Default)]
-struct Waiting {
+struct StreamBuffer {
     lines: VecDeque<Line>,
     bytes: usize,
     dropped: u64,
     dropped_ms: u64,
-    /// When the first line began to wait.
+    /// The time since which the oldest buffered line has been waiting.
     since: Duration,
     /// Whether a batch of the stream is being stored.
-    is_leaving: bool,
+    has_batch_in_flight: bool,
 }
 
-/// Lines of all streams.
+/// The buffered log lines of all streams.
 pub(crate) struct LineQueue {
-    streams: BTreeMap<StreamName, Waiting>,
-    /// The bytes of all lines, those of batches that are being stored included.
+    streams: BTreeMap<StreamName, StreamBuffer>,
+    /// The total size of all lines, including batches that are being stored.
     bytes: usize,
     bytes_max: usize,
 }
@@ -74,12 +75,12 @@ impl LineQueue {
         self.streams.is_empty()
     }
 
-    /// Whether lines of the stream wait, or are being stored.
+    /// Returns whether the stream has lines that are buffered or being stored.
     pub fn has(&self, name: &StreamName) -> bool {
         self.streams.contains_key(name)
     }
 
-    /// Adds lines. Returns how many old ones were dropped for them.
+    /// Appends lines to a stream. Returns the number of old lines that were dropped to stay within the size limit.
     pub fn push(&mut self, name: StreamName, at_ms: u64, lines: Vec<String>, now: Duration) -> u64 {
         let waiting = self.streams.entry(name).or_default();
         if waiting.lines.is_empty() {
@@ -94,32 +95,34 @@ impl LineQueue {
         if self.bytes > self.bytes_max { self.drop_oldest() } else { 0 }
     }
 
-    /// Drops the oldest lines of the largest streams. Frees an eighth of the queue, so that it is not called for each new line.
+    /// Drops the oldest lines of the largest streams. Frees an eighth of the buffer, so that this need not run for
+    /// every new line.
     fn drop_oldest(&mut self) -> u64 {
-        let wanted = self.bytes_max / 8 * 7;
+        let target_bytes = self.bytes_max / 8 * 7;
         let mut dropped = 0;
-        while self.bytes > wanted {
-            let Some(most) = self.streams.values_mut().max_by_key(|waiting| waiting.bytes) else { break };
-            let enough = most.bytes / 2;
-            let Some(first) = most.lines.front() else { break };
-            debug_assert!(first.bytes() <= most.bytes, "the bytes of a stream are those of its lines");
-            while most.bytes > enough && self.bytes > wanted {
-                let Some(line) = most.lines.pop_front() else { break };
-                most.bytes -= line.bytes();
+        while self.bytes > target_bytes {
+            let Some(largest) = self.streams.values_mut().max_by_key(|waiting| waiting.bytes) else { break };
+            let enough = largest.bytes / 2;
+            let Some(first) = largest.lines.front() else { break };
+            debug_assert!(first.bytes() <= largest.bytes, "a stream's byte count must include all of its lines");
+            while largest.bytes > enough && self.bytes > target_bytes {
+                let Some(line) = largest.lines.pop_front() else { break };
+                largest.bytes -= line.bytes();
                 self.bytes -= line.bytes();
-                most.dropped += 1;
-                most.dropped_ms = line.at_ms;
+                largest.dropped += 1;
+                largest.dropped_ms = line.at_ms;
                 dropped += 1;
             }
         }
         dropped
     }
 
-    /// The due batch that has waited longest. A stream's batch is due when it has `batch_bytes`, or its first line has waited for `wait`.
+    /// Takes the due batch that has waited longest. A stream's batch is due once it reaches `batch_bytes` or its first
+    /// line has waited for `wait`.
     pub fn take(&mut self, now: Duration, wait: Duration, batch_bytes: usize) -> Option<Batch> {
-        let is_due = |waiting: &Waiting| {
-            let is_there = !waiting.lines.is_empty() || waiting.dropped > 0;
-            !waiting.is_leaving && is_there && (waiting.bytes >= batch_bytes || now >= waiting.since + wait)
+        let is_due = |waiting: &StreamBuffer| {
+            let has_content = !waiting.lines.is_empty() || waiting.dropped > 0;
+            !waiting.has_batch_in_flight && has_content && (waiting.bytes >= batch_bytes || now >= waiting.since + wait)
         };
         let due = self.streams.iter_mut().filter(|(_, waiting)| is_due(waiting));
         let (name, waiting) = due.min_by_key(|(_, waiting)| waiting.since)?;
@@ -132,25 +135,25 @@ impl LineQueue {
         }
         waiting.bytes -= bytes;
         waiting.since = now;
-        waiting.is_leaving = true;
+        waiting.has_batch_in_flight = true;
         let dropped = std::mem::take(&mut waiting.dropped);
         Some(Batch { name: name.clone(), dropped, dropped_ms: waiting.dropped_ms, lines, bytes })
     }
 
-    /// To be called when a batch is stored.
-    pub fn left(&mut self, batch: &Batch) {
+    /// Records that a batch was stored, and frees its space in the buffer.
+    pub fn mark_stored(&mut self, batch: &Batch) {
         self.finish(batch, 0);
     }
 
-    /// To be called when a batch is given up. Its lines count as dropped.
-    pub fn lost(&mut self, batch: &Batch) {
+    /// Records that a batch could not be stored. Its lines count as dropped.
+    pub fn mark_lost(&mut self, batch: &Batch) {
         self.finish(batch, batch.dropped + batch.lines.len() as u64);
     }
 
     fn finish(&mut self, batch: &Batch, dropped: u64) {
         self.bytes -= batch.bytes;
         let Some(waiting) = self.streams.get_mut(&batch.name) else { return };
-        waiting.is_leaving = false;
+        waiting.has_batch_in_flight = false;
         if dropped > 0 {
             waiting.dropped += dropped;
             waiting.dropped_ms = batch.lines.last().map_or(batch.dropped_ms, |line| line.at_ms).max(waiting.dropped_ms);
@@ -183,22 +186,22 @@ mod tests {
     }
 
     #[test]
-    fn lines_wait_a_while_and_leave_in_their_order() {
+    fn lines_are_batched_after_a_delay_and_taken_in_order() {
         let mut queue = LineQueue::new(10_000);
         push(&mut queue, "a", &["1", "2"], 0);
         push(&mut queue, "b", &["3"], 50);
         assert_eq!(take(&mut queue, 99), None);
-        let first = take(&mut queue, 100).expect("it is due");
+        let first = take(&mut queue, 100).expect("a batch must be due");
         assert_eq!((first.name.stream.as_str(), texts(&first)), ("a", vec!["1", "2"]));
         push(&mut queue, "a", &["4"], 110);
-        assert_eq!(texts(&take(&mut queue, 300).expect("it is due")), ["3"]);
-        assert_eq!(take(&mut queue, 300), None, "a batch of a stream at a time");
-        queue.left(&first);
-        assert_eq!(texts(&take(&mut queue, 300).expect("it is due")), ["4"]);
+        assert_eq!(texts(&take(&mut queue, 300).expect("a batch must be due")), ["3"]);
+        assert_eq!(take(&mut queue, 300), None, "a stream may have only one batch in flight");
+        queue.mark_stored(&first);
+        assert_eq!(texts(&take(&mut queue, 300).expect("a batch must be due")), ["4"]);
     }
 
     #[test]
-    fn a_batch_has_its_bytes_and_at_least_a_line() {
+    fn batch_respects_the_size_limit_but_holds_at_least_one_line() {
         let mut queue = LineQueue::new(10_000);
         let long = "x".repeat(1_000);
         push(&mut queue, "a", &["1", "2", "3", "4", "5", &long, "6"], 0);
@@ -206,35 +209,43 @@ mod tests {
         for now_ms in (1_000..).step_by(1_000) {
             let Some(batch) = take(&mut queue, now_ms) else { break };
             taken.push(batch.lines.len());
-            queue.left(&batch);
+            queue.mark_stored(&batch);
         }
         assert_eq!(taken, [4, 1, 1, 1]);
         assert!(queue.is_empty() && queue.bytes() == 0);
     }
 
     #[test]
-    fn what_is_too_much_is_dropped_from_its_beginning_and_told() {
+    fn full_buffer_drops_oldest_lines_of_largest_stream_and_reports_the_count() {
         let mut queue = LineQueue::new(8 * 65);
         push(&mut queue, "quiet", &["q"], 0);
         let dropped = push(&mut queue, "noisy", &["0", "1", "2", "3", "4", "5", "6", "7", "8"], 0);
         assert_eq!(dropped, 3);
-        let quiet = take(&mut queue, 100).expect("it is due");
-        let noisy = take(&mut queue, 100).expect("it is due");
+        let quiet = take(&mut queue, 100).expect("a batch must be due");
+        let noisy = take(&mut queue, 100).expect("a batch must be due");
         let [quiet, noisy] = if quiet.name.stream == "quiet" { [quiet, noisy] } else { [noisy, quiet] };
         assert_eq!((texts(&quiet), quiet.dropped), (vec!["q"], 0));
         assert_eq!((texts(&noisy)[0], noisy.dropped), ("3", 3));
-        queue.lost(&noisy);
-        let again = take(&mut queue, 500).expect("the rest is due");
-        assert_eq!((texts(&again), again.dropped), (vec!["7", "8"], 7), "four that were lost, and three from before");
+        queue.mark_lost(&noisy);
+        let again = take(&mut queue, 500).expect("the remaining lines must be due");
+        assert_eq!(
+            (texts(&again), again.dropped),
+            (vec!["7", "8"], 7),
+            "the dropped count must include four lost lines and three earlier ones"
+        );
     }
 
     #[test]
-    fn what_is_under_way_counts() {
+    fn in_flight_batches_count_against_the_buffer_limit() {
         let mut queue = LineQueue::new(4 * 65);
         push(&mut queue, "a", &["1", "2", "3", "4"], 0);
-        let batch = take(&mut queue, 100).expect("it is due");
-        assert_eq!(push(&mut queue, "b", &["5"], 100), 1, "there is no room but for what leaves");
-        queue.left(&batch);
+        let batch = take(&mut queue, 100).expect("a batch must be due");
+        assert_eq!(
+            push(&mut queue, "b", &["5"], 100),
+            1,
+            "the in-flight batch fills the buffer, so the new line must be dropped"
+        );
+        queue.mark_stored(&batch);
         assert_eq!(push(&mut queue, "b", &["6"], 100), 0);
     }
 }

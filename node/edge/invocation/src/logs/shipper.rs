@@ -1,7 +1,8 @@
-//! Stores lines as batches of events. Stores one batch of a stream at a time, so that events stay in order.
+//! Stores buffered log lines as batches of events. Each stream has only one batch in flight, so its events stay in
+//! order.
 //!
-//! A batch that fails is tried again under the same key, so it is stored once. After a while it is given up, and the next batch of the
-//! stream says so.
+//! A failed batch is retried under the same key, so it is stored at most once. If it keeps failing, it is discarded,
+//! and the stream's next batch reports the missing lines.
 
 use super::{
     Logs,
@@ -17,48 +18,50 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// Bytes of text in a batch. A single line may be longer, and still fits an item.
+/// Maximum size of a batch of log lines. A single line may exceed it and still fits in an item.
 pub(super) const BATCH_BYTES: usize = 64 << 10;
-/// How long a line waits for others.
+/// The time that a log line waits for more lines to fill its batch.
 const BATCH_WAIT: Duration = Duration::from_millis(100);
-/// How often to look for due batches while lines wait, and while none do.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
-const IDLE_LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Batches that are stored at once.
+/// Intervals between checks for due batches: while lines are buffered, and while the buffer is empty.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of batches that are stored concurrently.
 const BATCHES_CONCURRENT_MAX: usize = 8;
-/// How long one attempt may take, all attempts of a batch together, and the first and longest wait between them.
-const TRY_MAX: Duration = Duration::from_secs(5);
-const TRIES_MAX: Duration = Duration::from_secs(60);
+/// Retry policy for storing a batch: the timeout of one attempt, the total timeout, and the initial and maximum
+/// backoff.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const TOTAL_RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_WAITS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
-/// For how long this node relies on what it has read of a group. So a deleted group may get lines for this time and one attempt more;
-/// [`sweep`](super::sweep) waits longer.
-const GROUP_KNOWN_FOR: Duration = Duration::from_secs(30);
-/// How far the `until` of a stream's item is ahead of its last event when it is raised, and how often the item is updated at least.
+/// The time for which this node caches a log group. A deleted group can receive lines for this long plus one write
+/// attempt, so [`sweep`](super::sweep) waits longer than that.
+const GROUP_CACHE_TTL: Duration = Duration::from_secs(30);
+/// A log stream's metadata item stores `until`, an upper bound on its event times. These constants set how far ahead of
+/// the last event that bound is placed, and how often a write refreshes the item.
 const UNTIL_AHEAD_MS: u64 = 60_000;
-const TELL_EVERY: Duration = Duration::from_secs(30);
-/// Groups and streams that this node remembers. Others are read again when they are needed.
-const KNOWN_MAX: usize = 10_000;
+const STREAM_UPDATE_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of cached log groups, and of cached log streams. Evicted entries are read again when needed.
+const CACHE_ENTRIES_MAX: usize = 10_000;
 
-/// The groups and streams that this node writes to.
+/// Caches the log groups and log streams that this node writes to.
 #[derive(Default)]
 pub(super) struct Streams {
     groups: Mutex<BTreeMap<String, (Group, Duration)>>,
-    open: Mutex<BTreeMap<StreamName, Open>>,
+    open: Mutex<BTreeMap<StreamName, OpenStream>>,
 }
 
-/// A stream that is being written.
+/// The write state of a log stream.
 #[derive(Clone)]
-struct Open {
+struct OpenStream {
     group_id: String,
-    /// The stream, as it is in its item.
+    /// The stream's metadata as stored in its item.
     stream: Stream,
-    told: Duration,
-    /// The first free place for its next event.
+    updated_at: Duration,
+    /// The position for the stream's next event.
     next: Cursor,
 }
 
-/// A batch, encoded, with the places of its events.
-struct Sealed {
+/// An encoded batch of log events, with their positions in the stream.
+struct EncodedBatch {
     first: Cursor,
     last_ms: u64,
     count: u64,
@@ -66,14 +69,14 @@ struct Sealed {
 }
 
 impl Logs {
-    /// Runs for as long as the node does.
+    /// Stores due batches of log lines for as long as the node runs.
     pub(super) async fn ship(self: Arc<Logs>) {
-        let room = Arc::new(Semaphore::new(BATCHES_CONCURRENT_MAX));
+        let permits = Arc::new(Semaphore::new(BATCHES_CONCURRENT_MAX));
         loop {
-            let look_every = if self.lines.lock().is_empty() { IDLE_LOOK_EVERY } else { LOOK_EVERY };
-            self.environment.timeout(look_every, self.wake.notified()).await;
+            let poll_interval = if self.lines.lock().is_empty() { IDLE_POLL_INTERVAL } else { POLL_INTERVAL };
+            self.environment.timeout(poll_interval, self.wake.notified()).await;
             let wait = if self.is_closing.load(Ordering::Relaxed) { Duration::ZERO } else { BATCH_WAIT };
-            while let Ok(permit) = room.clone().try_acquire_owned() {
+            while let Ok(permit) = permits.clone().try_acquire_owned() {
                 let now = self.environment.clock.elapsed();
                 let Some(batch) = self.lines.lock().take(now, wait, BATCH_BYTES) else { break };
                 let logs = self.clone();
@@ -88,19 +91,19 @@ impl Logs {
     }
 
     async fn ship_batch(&self, batch: Batch) {
-        let until = self.environment.clock.elapsed() + TRIES_MAX;
+        let until = self.environment.clock.elapsed() + TOTAL_RETRY_TIMEOUT;
         let mut wait = RETRY_WAITS[0];
         loop {
-            match self.put_batch(&batch, self.deadline(TRY_MAX)).await {
+            match self.put_batch(&batch, self.deadline(ATTEMPT_TIMEOUT)).await {
                 Ok(()) => {
                     self.metrics.lines.inc_by(batch.lines.len() as u64);
                     return self.finish(&batch, true);
                 }
                 Err(error) => {
                     let group = &batch.name.group;
-                    tracing::debug!(group, %error, "lines of a function cannot be stored now");
+                    tracing::debug!(group, %error, "cannot store function log lines");
                     if self.environment.clock.elapsed() + wait >= until {
-                        tracing::warn!(group, %error, lines = batch.lines.len(), "lines of a function are given up");
+                        tracing::warn!(group, %error, lines = batch.lines.len(), "discarding function log lines that repeatedly failed to be stored");
                         self.metrics.dropped.inc_by(batch.lines.len() as u64);
                         return self.finish(&batch, false);
                     }
@@ -114,13 +117,15 @@ impl Logs {
     fn finish(&self, batch: &Batch, is_stored: bool) {
         let mut lines = self.lines.lock();
         if is_stored {
-            lines.left(batch);
+            lines.mark_stored(batch);
         } else {
-            lines.lost(batch);
-            // The batch may be stored after all, so its keys must not be used again. The stream is read anew, and continues after `until`.
+            lines.mark_lost(batch);
+            // The batch may have been stored despite the error, so its keys must not be reused. Evict the log stream
+            // from the cache, so that it is reloaded and continues after `until`, the stored upper bound on its event
+            // times.
             drop(self.streams.open.lock().remove(&batch.name));
         }
-        self.metrics.waiting_bytes.set(i64::try_from(lines.bytes()).unwrap_or(i64::MAX));
+        self.metrics.pending_bytes.set(i64::try_from(lines.bytes()).unwrap_or(i64::MAX));
     }
 
     async fn put_batch(&self, batch: &Batch, deadline: Deadline) -> Result<(), LogsError> {
@@ -128,85 +133,85 @@ impl Logs {
         let known = self.streams.open.lock().get(&batch.name).filter(|open| open.group_id == group.id).cloned();
         let mut open = match known {
             Some(open) => open,
-            None => self.open(&group, batch, deadline).await?,
+            None => self.open_stream(&group, batch, deadline).await?,
         };
-        let mut sealed = seal(batch, open.next);
+        let mut encoded = encode_lines(batch, open.next);
         let now = self.environment.clock.elapsed();
-        if sealed.last_ms > open.stream.until_ms || now >= open.told + TELL_EVERY {
-            let told = self.times(&open.stream, &sealed);
-            if self.store.change_stream(&group, &told, deadline).await? {
-                open = Open { stream: told, told: now, ..open };
+        if encoded.last_ms > open.stream.until_ms || now >= open.updated_at + STREAM_UPDATE_INTERVAL {
+            let updated = self.with_updated_times(&open.stream, &encoded);
+            if self.store.change_stream(&group, &updated, deadline).await? {
+                open = OpenStream { stream: updated, updated_at: now, ..open };
             } else {
-                // The stream was deleted, and is created again with another id.
-                open = self.open(&group, batch, deadline).await?;
-                sealed = seal(batch, open.next);
+                // The stream was deleted, so recreate it with a new id.
+                open = self.open_stream(&group, batch, deadline).await?;
+                encoded = encode_lines(batch, open.next);
             }
         }
-        self.remember(&batch.name, &open);
+        self.cache_stream(&batch.name, &open);
         let now_ms = self.environment.clock.wall_ms();
-        let (times, events) = ((sealed.first, sealed.last_ms), (sealed.events, now_ms));
+        let (times, events) = ((encoded.first, encoded.last_ms), (encoded.events, now_ms));
         self.store.put_batch((&group, &open.stream), times, events, deadline).await?;
-        open.next = Cursor { at_ms: sealed.last_ms, number: sealed.first.number + sealed.count };
-        self.remember(&batch.name, &open);
+        open.next = Cursor { at_ms: encoded.last_ms, number: encoded.first.number + encoded.count };
+        self.cache_stream(&batch.name, &open);
         Ok(())
     }
 
-    /// The stream's item, with the times after a batch.
-    fn times(&self, stream: &Stream, sealed: &Sealed) -> Stream {
+    /// Returns the stream's metadata with its timestamps updated for a new batch.
+    fn with_updated_times(&self, stream: &Stream, encoded: &EncodedBatch) -> Stream {
         Stream {
-            last_ms: sealed.last_ms,
+            last_ms: encoded.last_ms,
             ingested_ms: self.environment.clock.wall_ms(),
-            until_ms: stream.until_ms.max(sealed.last_ms.saturating_add(UNTIL_AHEAD_MS)),
+            until_ms: stream.until_ms.max(encoded.last_ms.saturating_add(UNTIL_AHEAD_MS)),
             ..stream.clone()
         }
     }
 
-    fn remember(&self, name: &StreamName, open: &Open) {
+    fn cache_stream(&self, name: &StreamName, open: &OpenStream) {
         let mut streams = self.streams.open.lock();
-        if streams.len() >= KNOWN_MAX && !streams.contains_key(name) {
-            // Items of streams in use are updated often. So this drops the half with the oldest updates.
-            let mut told: Vec<Duration> = streams.values().map(|open| open.told).collect();
-            told.sort_unstable();
-            let middle = told[told.len() / 2];
-            streams.retain(|_, open| open.told > middle);
+        if streams.len() >= CACHE_ENTRIES_MAX && !streams.contains_key(name) {
+            // Evict the half of the streams with the oldest updates. Active streams are updated often, so they stay.
+            let mut update_times: Vec<Duration> = streams.values().map(|open| open.updated_at).collect();
+            update_times.sort_unstable();
+            let middle = update_times[update_times.len() / 2];
+            streams.retain(|_, open| open.updated_at > middle);
         }
         streams.insert(name.clone(), open.clone());
     }
 
-    /// Creates the stream, or reads the existing one.
-    async fn open(&self, group: &Group, batch: &Batch, deadline: Deadline) -> Result<Open, LogsError> {
-        let begin = Cursor::default();
-        let sealed = seal(batch, begin);
-        let told = self.environment.clock.elapsed();
+    /// Creates the log stream, or loads it if it already exists.
+    async fn open_stream(&self, group: &Group, batch: &Batch, deadline: Deadline) -> Result<OpenStream, LogsError> {
+        let start = Cursor::default();
+        let encoded = encode_lines(batch, start);
+        let updated_at = self.environment.clock.elapsed();
         let new = Stream {
             name: batch.name.stream.clone(),
             id: self.new_id(),
             created_ms: self.environment.clock.wall_ms(),
-            first_ms: sealed.first.at_ms,
-            last_ms: sealed.last_ms,
+            first_ms: encoded.first.at_ms,
+            last_ms: encoded.last_ms,
             ingested_ms: 0,
             until_ms: 0,
         };
-        let new = self.times(&new, &sealed);
+        let new = self.with_updated_times(&new, &encoded);
         if self.store.add_stream(group, &new, deadline).await? {
-            return Ok(Open { group_id: group.id.clone(), stream: new, told, next: begin });
+            return Ok(OpenStream { group_id: group.id.clone(), stream: new, updated_at, next: start });
         }
-        let there = self.store.stream(&group.id, &batch.name.stream, deadline).await?;
-        // The stream existed and was deleted just now. The next attempt creates it.
-        let there = there.ok_or_else(LogsError::internal)?;
-        // All its events are before `until`, so new events come after them.
-        let next = Cursor::at(there.until_ms.saturating_add(1));
-        Ok(Open { group_id: group.id.clone(), stream: there, told, next })
+        let existing = self.store.stream(&group.id, &batch.name.stream, deadline).await?;
+        // If the stream was deleted in the meantime, fail this attempt. The next attempt creates the stream.
+        let existing = existing.ok_or_else(LogsError::internal)?;
+        // No existing event is later than the stream's `until` bound, so start new events after it.
+        let next = Cursor::at(existing.until_ms.saturating_add(1));
+        Ok(OpenStream { group_id: group.id.clone(), stream: existing, updated_at, next })
     }
 
-    /// The group, created if it does not exist.
+    /// Returns the log group, creating it if it does not exist.
     async fn group_to_write(&self, name: &str, deadline: Deadline) -> Result<Group, LogsError> {
         let now = self.environment.clock.elapsed();
         let known = self.streams.groups.lock().get(name).cloned();
-        if let Some((group, _)) = known.filter(|(_, since)| now < *since + GROUP_KNOWN_FOR) {
+        if let Some((group, _)) = known.filter(|(_, since)| now < *since + GROUP_CACHE_TTL) {
             return Ok(group);
         }
-        self.store.made_table(deadline).await?;
+        self.store.ensure_table(deadline).await?;
         let group = match self.store.group(name, deadline).await? {
             Some(group) => group,
             None => {
@@ -217,14 +222,14 @@ impl Logs {
                     retention_days: self.settings.log_retention_days,
                 };
                 if !self.store.add_group(&group, deadline).await? {
-                    // Another node has created it just now. The next attempt finds it.
+                    // Another node has just created the group. The next attempt finds it.
                     return Err(LogsError::internal());
                 }
                 group
             }
         };
         let mut groups = self.streams.groups.lock();
-        if groups.len() >= KNOWN_MAX {
+        if groups.len() >= CACHE_ENTRIES_MAX {
             groups.clear();
         }
         groups.insert(name.to_owned(), (group.clone(), now));
@@ -232,16 +237,16 @@ impl Logs {
     }
 }
 
-/// Encodes a batch for the places from `next` on. The times of events never go back, even if the clock does, as that would change their
-/// order.
-fn seal(batch: &Batch, next: Cursor) -> Sealed {
-    let note =
+/// Encodes a batch with event positions starting at `next`. Event timestamps never decrease, even if the clock goes
+/// back, because that would reorder the events.
+fn encode_lines(batch: &Batch, next: Cursor) -> EncodedBatch {
+    let notice =
         format!("[stator] {} lines are missing here: they came faster than they could be stored\n", batch.dropped);
-    let note = (batch.dropped > 0).then_some((batch.dropped_ms, note));
-    // Each message ends with a newline, as at Lambda.
+    let notice = (batch.dropped > 0).then_some((batch.dropped_ms, notice));
+    // End each message with a newline, as Lambda does.
     let lines = batch.lines.iter().map(|line| (line.at_ms, format!("{}\n", line.text)));
     let mut last_ms = next.at_ms;
-    let events: Vec<(u64, String)> = note
+    let events: Vec<(u64, String)> = notice
         .into_iter()
         .chain(lines)
         .map(|(at_ms, text)| {
@@ -250,7 +255,7 @@ fn seal(batch: &Batch, next: Cursor) -> Sealed {
         })
         .collect();
     let first_ms = events.first().map_or(last_ms, |(at_ms, _)| *at_ms);
-    Sealed {
+    EncodedBatch {
         first: Cursor { at_ms: first_ms, number: next.number },
         last_ms,
         count: events.len() as u64,

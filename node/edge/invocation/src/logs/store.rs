@@ -1,17 +1,18 @@
-//! Groups, streams and batches of events as items of a system table.
+//! Stores log groups, log streams and batches of log events as items of a system table.
 //!
 //! | hash key | range key | item |
 //! |---|---|---|
-//! | `groups` | group | its id, when it was made, its retention |
-//! | `streams/GROUP ID` | stream | its id, its times |
+//! | `groups` | group name | id, creation time, retention |
+//! | `streams/GROUP ID` | stream name | id, timestamps |
 //! | `events/STREAM ID` | time and number of the first event | a batch of events |
-//! | `deleted` | ids of a deleted group or stream | when |
+//! | `deleted` | ids of a deleted group or stream | deletion time |
 //!
-//! Ids are never used again, so a group or stream that is created again under its name has no old contents. A stream's item is written
-//! before its first batch. It has a time (`until`) that no event is later than, and that is raised *before* a later batch is stored. So a
-//! search can skip streams that ended before its start, and misses no event.
+//! Ids are never reused, so a group or stream that is recreated under the same name starts empty. A stream's item is
+//! written before its first batch. The item has an upper bound (`until`) for the times of its events, which is raised
+//! *before* a later batch is stored. A search can therefore skip streams that ended before its start time without
+//! missing any event.
 
-use crate::system_items::{Asking, SystemItems, number, text};
+use crate::system_items::{PageOptions, SystemItems, number, text};
 use stator_catalog::SystemTable;
 use stator_cluster::{Consistency, Deadline};
 use stator_expression::{Comparator, Condition, Operand, Path, RangeCondition, Test};
@@ -19,64 +20,64 @@ use stator_item::{Item, Number, TableId, Value};
 use stator_logs::{Cursor, DAY_MS, Event, Group, LogsError, Stream, decode_batch, operation::STREAMS_MAX};
 use stator_partition::Refusal;
 
-/// Most log groups of a cluster.
+/// Maximum number of log groups in a cluster.
 pub(super) const GROUPS_MAX: usize = 20_000;
 const GROUPS: &str = "groups";
 pub(super) const DELETED: &str = "deleted";
-/// Items of a list that are read at once.
+/// Number of items read per page when listing.
 const LIST_PAGE: usize = 5_000;
 
-/// A batch of events as it is stored.
+/// A batch of log events, decoded from one stored item.
 pub(super) struct StoredBatch {
-    /// The range key of its item.
+    /// The range key of the batch's item.
     pub key: String,
     pub events: Vec<Event>,
 }
 
-/// A deleted group or stream whose contents are still to be removed.
+/// A tombstone for a deleted log group or stream whose contents still have to be removed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Deleted {
+pub(super) enum Tombstone {
     Group { id: String, name: String },
     Stream { id: String, group_id: String, name: String },
 }
 
-impl Deleted {
+impl Tombstone {
     fn key(&self) -> String {
         match self {
-            Deleted::Group { id, name } => format!("group:{id}:{name}"),
-            Deleted::Stream { id, group_id, name } => format!("stream:{id}:{group_id}:{name}"),
+            Tombstone::Group { id, name } => format!("group:{id}:{name}"),
+            Tombstone::Stream { id, group_id, name } => format!("stream:{id}:{group_id}:{name}"),
         }
     }
 
-    fn read(key: &str) -> Option<Deleted> {
-        // No name has a colon.
+    fn read(key: &str) -> Option<Tombstone> {
+        // Splitting at colons is safe, because group and stream names cannot contain them.
         match *key.split(':').collect::<Vec<_>>() {
-            ["group", id, name] => Some(Deleted::Group { id: id.to_owned(), name: name.to_owned() }),
+            ["group", id, name] => Some(Tombstone::Group { id: id.to_owned(), name: name.to_owned() }),
             ["stream", id, group_id, name] => {
-                Some(Deleted::Stream { id: id.to_owned(), group_id: group_id.to_owned(), name: name.to_owned() })
+                Some(Tombstone::Stream { id: id.to_owned(), group_id: group_id.to_owned(), name: name.to_owned() })
             }
             _ => None,
         }
     }
 }
 
-/// Reads and writes the system table of logs.
+/// Reads and writes the system table that holds function logs.
 #[derive(Clone)]
 pub(super) struct LogStore {
     pub items: SystemItems,
 }
 
 impl LogStore {
-    /// The table, if it exists.
+    /// Returns the id of the log table, if the table exists.
     pub fn table(&self) -> Option<TableId> {
-        self.items.known(SystemTable::FunctionLogs)
+        self.items.existing_table(SystemTable::FunctionLogs)
     }
 
-    /// The table, created if it does not exist.
-    pub async fn made_table(&self, deadline: Deadline) -> Result<TableId, LogsError> {
-        let made = self.items.table(SystemTable::FunctionLogs, deadline).await;
-        made.map_err(|error| {
-            tracing::debug!(%error, "the table of logs cannot be made");
+    /// Returns the id of the log table, creating the table if it does not exist.
+    pub async fn ensure_table(&self, deadline: Deadline) -> Result<TableId, LogsError> {
+        let result = self.items.table(SystemTable::FunctionLogs, deadline).await;
+        result.map_err(|error| {
+            tracing::debug!(%error, "cannot create the system table for function logs");
             LogsError::internal()
         })
     }
@@ -87,35 +88,35 @@ impl LogStore {
         Ok(item.and_then(|item| read_group(&item)))
     }
 
-    /// All groups, by their names.
+    /// Returns all log groups, ordered by name.
     pub async fn groups(&self, deadline: Deadline) -> Result<Vec<Group>, Refusal> {
         let items = self.list(GROUPS, None, GROUPS_MAX, deadline).await?;
         Ok(items.iter().filter_map(read_group).collect())
     }
 
-    /// Creates a group. `false` if one of that name exists.
+    /// Creates a log group. Returns `false` if a group with that name exists.
     pub async fn add_group(&self, group: &Group, deadline: Deadline) -> Result<bool, LogsError> {
-        let table = self.made_table(deadline).await?;
+        let table = self.ensure_table(deadline).await?;
         let condition = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
         Ok(self.items.put_if(table, (GROUPS, &group.name), group_item(group), Some(condition), deadline).await?)
     }
 
-    /// Replaces the group with the same id. `false` if it was deleted.
+    /// Updates the log group that has the same id. Returns `false` if it has been deleted.
     pub async fn change_group(&self, group: &Group, deadline: Deadline) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
         let item = group_item(group);
         self.items.put_if(table, (GROUPS, &group.name), item, Some(has_id(&group.id)), deadline).await
     }
 
-    /// Deletes a group; its contents are removed later. `false` if it was deleted before.
+    /// Deletes a log group. Its contents are removed later. Returns `false` if it was already deleted.
     pub async fn delete_group(&self, group: &Group, now_ms: u64, deadline: Deadline) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
-        let deleted = Deleted::Group { id: group.id.clone(), name: group.name.clone() };
-        self.note(table, &deleted, now_ms, deadline).await?;
+        let deleted = Tombstone::Group { id: group.id.clone(), name: group.name.clone() };
+        self.put_tombstone(table, &deleted, now_ms, deadline).await?;
         self.items.delete(table, (GROUPS, &group.name), Some(has_id(&group.id)), deadline).await
     }
 
-    /// Streams of a group with that prefix, by their names.
+    /// Returns a group's log streams whose names start with `prefix`, ordered by name.
     pub async fn streams(
         &self,
         group_id: &str,
@@ -126,13 +127,13 @@ impl LogStore {
         let items = self.list(&streams_of(group_id), range, STREAMS_MAX + 1, deadline).await?;
         if items.len() > STREAMS_MAX {
             return Err(LogsError::invalid(format!(
-                "The log group has more than {STREAMS_MAX} log streams: name some of them, or a longer prefix"
+                "The log group has more than {STREAMS_MAX} log streams: specify stream names or a longer prefix"
             )));
         }
         Ok(items.iter().filter_map(read_stream).collect())
     }
 
-    /// The first streams of a group, at most `streams_max`.
+    /// Returns the first `streams_max` log streams of a group.
     pub async fn first_streams(
         &self,
         group_id: &str,
@@ -149,13 +150,13 @@ impl LogStore {
         Ok(item.and_then(|item| read_stream(&item)))
     }
 
-    /// Creates a stream. `false` if one of that name exists.
+    /// Creates a log stream. Returns `false` if a stream with that name exists.
     pub async fn add_stream(&self, group: &Group, stream: &Stream, deadline: Deadline) -> Result<bool, Refusal> {
         let condition = Condition::test(Test::NotExists(Path::attribute(SystemTable::HASH)));
         self.put_stream(group, stream, condition, deadline).await
     }
 
-    /// Replaces the stream with the same id. `false` if it was deleted.
+    /// Updates the log stream that has the same id. Returns `false` if it has been deleted.
     pub async fn change_stream(&self, group: &Group, stream: &Stream, deadline: Deadline) -> Result<bool, Refusal> {
         self.put_stream(group, stream, has_id(&stream.id), deadline).await
     }
@@ -167,12 +168,12 @@ impl LogStore {
         condition: Condition,
         deadline: Deadline,
     ) -> Result<bool, Refusal> {
-        let Some(table) = self.table() else { return Err(gone()) };
-        let item = expiring(stream_item(stream), group, stream.until_ms);
+        let Some(table) = self.table() else { return Err(table_missing()) };
+        let item = with_expiry(stream_item(stream), group, stream.until_ms);
         self.items.put_if(table, (&streams_of(&group.id), &stream.name), item, Some(condition), deadline).await
     }
 
-    /// Deletes a stream; its events are removed later. `false` if it was deleted before.
+    /// Deletes a log stream. Its events are removed later. Returns `false` if it was already deleted.
     pub async fn delete_stream(
         &self,
         group_id: &str,
@@ -182,13 +183,14 @@ impl LogStore {
     ) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
         let (id, name) = (stream.id.clone(), stream.name.clone());
-        let deleted = Deleted::Stream { id, group_id: group_id.to_owned(), name };
-        self.note(table, &deleted, now_ms, deadline).await?;
+        let deleted = Tombstone::Stream { id, group_id: group_id.to_owned(), name };
+        self.put_tombstone(table, &deleted, now_ms, deadline).await?;
         let key = (&*streams_of(group_id), &*stream.name);
         self.items.delete(table, key, Some(has_id(&stream.id)), deadline).await
     }
 
-    /// Stores a batch of events. The `until` of their stream's item must be stored, and not before the last event.
+    /// Stores a batch of log events. The stream's stored upper bound on event times (`until`) must already cover the
+    /// last event.
     pub async fn put_batch(
         &self,
         (group, stream): (&Group, &Stream),
@@ -196,17 +198,20 @@ impl LogStore {
         (events, ingested_ms): (Vec<u8>, u64),
         deadline: Deadline,
     ) -> Result<(), Refusal> {
-        debug_assert!(last_ms <= stream.until_ms, "a search may pass over these events");
-        let Some(table) = self.table() else { return Err(gone()) };
+        debug_assert!(
+            last_ms <= stream.until_ms,
+            "the stream's time bound must cover the batch, or a search could skip its events"
+        );
+        let Some(table) = self.table() else { return Err(table_missing()) };
         let item = Item::from([
             ("events".to_owned(), Value::Binary(events.into())),
-            ("ingested".to_owned(), whole(ingested_ms)),
+            ("ingested".to_owned(), number_value(ingested_ms)),
         ]);
-        let item = expiring(item, group, last_ms);
+        let item = with_expiry(item, group, last_ms);
         self.items.put(table, (&events_of(&stream.id), &first.key()), item, deadline).await
     }
 
-    /// Batches of a stream in a range of keys, from either end.
+    /// Reads a stream's batches within a key range, in forward or backward order.
     pub async fn batches(
         &self,
         stream_id: &str,
@@ -216,30 +221,37 @@ impl LogStore {
         deadline: Deadline,
     ) -> Result<Vec<StoredBatch>, Refusal> {
         let Some(table) = self.table() else { return Ok(Vec::new()) };
-        let asking = Asking { range, after: None, backward, items_max: batches_max };
-        let page = self.items.page(table, &events_of(stream_id), asking, Consistency::Strong, deadline).await?;
+        let options = PageOptions { range, after: None, backward, items_max: batches_max };
+        let page = self.items.page(table, &events_of(stream_id), options, Consistency::Strong, deadline).await?;
         page.items.iter().map(read_batch).collect()
     }
 
-    /// The deleted groups and streams that still have contents, and when each was deleted.
-    pub async fn deleted(&self, deadline: Deadline) -> Result<Vec<(Deleted, u64)>, Refusal> {
+    /// Returns the tombstones of deleted log groups and streams, each with its deletion time in milliseconds
+    /// since 1970.
+    pub async fn deleted(&self, deadline: Deadline) -> Result<Vec<(Tombstone, u64)>, Refusal> {
         let items = self.list(DELETED, None, GROUPS_MAX, deadline).await?;
-        let read = |item: &Item| Some((Deleted::read(text(item, SystemTable::RANGE)?)?, number(item, "at")?));
+        let read = |item: &Item| Some((Tombstone::read(text(item, SystemTable::RANGE)?)?, number(item, "at")?));
         Ok(items.iter().filter_map(read).collect())
     }
 
-    async fn note(&self, table: TableId, deleted: &Deleted, now_ms: u64, deadline: Deadline) -> Result<(), Refusal> {
-        let item = Item::from([("at".to_owned(), whole(now_ms))]);
+    async fn put_tombstone(
+        &self,
+        table: TableId,
+        deleted: &Tombstone,
+        now_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(), Refusal> {
+        let item = Item::from([("at".to_owned(), number_value(now_ms))]);
         self.items.put(table, (DELETED, &deleted.key()), item, deadline).await
     }
 
-    /// Forgets a deleted group or stream, once its contents are removed.
-    pub async fn forget(&self, deleted: &Deleted, deadline: Deadline) -> Result<(), Refusal> {
+    /// Removes the tombstone of a deleted log group or stream after its contents are gone.
+    pub async fn remove_tombstone(&self, deleted: &Tombstone, deadline: Deadline) -> Result<(), Refusal> {
         let Some(table) = self.table() else { return Ok(()) };
         self.items.delete(table, (DELETED, &deleted.key()), None, deadline).await.map(drop)
     }
 
-    /// Removes up to `batches_max` batches of a deleted stream. `true` if there may be more.
+    /// Removes up to `batches_max` batches of a deleted stream. Returns `true` if more may remain.
     pub async fn clear_events(&self, stream_id: &str, batches_max: usize, deadline: Deadline) -> Result<bool, Refusal> {
         let Some(table) = self.table() else { return Ok(false) };
         let batches = self.list(&events_of(stream_id), None, batches_max, deadline).await?;
@@ -250,13 +262,13 @@ impl LogStore {
         Ok(!batches.is_empty())
     }
 
-    /// Removes the item of a stream whose group was deleted and whose events are removed.
+    /// Removes a stream's item after its group was deleted and its events were removed.
     pub async fn clear_stream(&self, group_id: &str, name: &str, deadline: Deadline) -> Result<(), Refusal> {
         let Some(table) = self.table() else { return Ok(()) };
         self.items.delete(table, (&streams_of(group_id), name), None, deadline).await.map(drop)
     }
 
-    /// The items of a hash key, at most as many as asked for.
+    /// Returns up to `items_max` items that have the given hash key.
     async fn list(
         &self,
         hash: &str,
@@ -268,8 +280,8 @@ impl LogStore {
         let (mut items, mut after) = (Vec::new(), None);
         while items.len() < items_max {
             let page = (range.clone(), after);
-            let most = LIST_PAGE.min(items_max - items.len()) as u64;
-            let page = self.items.query(table, hash, page, most, Consistency::Strong, deadline).await?;
+            let page_size = LIST_PAGE.min(items_max - items.len()) as u64;
+            let page = self.items.query(table, hash, page, page_size, Consistency::Strong, deadline).await?;
             items.extend(page.items);
             after = page.stopped;
             if after.is_none() {
@@ -294,19 +306,19 @@ fn has_id(id: &str) -> Condition {
     Condition::test(Test::Compare(Comparator::Equal, own, Operand::Value(Value::String(id.to_owned()))))
 }
 
-fn gone() -> Refusal {
-    Refusal::Unavailable("the table of logs is not there".to_owned())
+fn table_missing() -> Refusal {
+    Refusal::Unavailable("the system table for function logs does not exist".to_owned())
 }
 
-fn whole(number: u64) -> Value {
+fn number_value(number: u64) -> Value {
     Value::Number(Number::from_u64(number))
 }
 
 /// Sets the item's expiry to the end of the group's retention, counted from the last event.
-fn expiring(mut item: Item, group: &Group, last_ms: u64) -> Item {
+fn with_expiry(mut item: Item, group: &Group, last_ms: u64) -> Item {
     if let Some(days) = group.retention_days {
         let end_ms = last_ms.saturating_add(u64::from(days) * DAY_MS);
-        item.insert(SystemTable::EXPIRES.to_owned(), whole(end_ms.div_ceil(1_000)));
+        item.insert(SystemTable::EXPIRES.to_owned(), number_value(end_ms.div_ceil(1_000)));
     }
     item
 }
@@ -314,9 +326,9 @@ fn expiring(mut item: Item, group: &Group, last_ms: u64) -> Item {
 fn group_item(group: &Group) -> Item {
     let mut item = Item::from([
         ("id".to_owned(), Value::String(group.id.clone())),
-        ("created".to_owned(), whole(group.created_ms)),
+        ("created".to_owned(), number_value(group.created_ms)),
     ]);
-    item.extend(group.retention_days.map(|days| ("retention".to_owned(), whole(u64::from(days)))));
+    item.extend(group.retention_days.map(|days| ("retention".to_owned(), number_value(u64::from(days)))));
     item
 }
 
@@ -332,11 +344,11 @@ fn read_group(item: &Item) -> Option<Group> {
 fn stream_item(stream: &Stream) -> Item {
     Item::from([
         ("id".to_owned(), Value::String(stream.id.clone())),
-        ("created".to_owned(), whole(stream.created_ms)),
-        ("first".to_owned(), whole(stream.first_ms)),
-        ("last".to_owned(), whole(stream.last_ms)),
-        ("ingested".to_owned(), whole(stream.ingested_ms)),
-        ("until".to_owned(), whole(stream.until_ms)),
+        ("created".to_owned(), number_value(stream.created_ms)),
+        ("first".to_owned(), number_value(stream.first_ms)),
+        ("last".to_owned(), number_value(stream.last_ms)),
+        ("ingested".to_owned(), number_value(stream.ingested_ms)),
+        ("until".to_owned(), number_value(stream.until_ms)),
     ])
 }
 
@@ -353,10 +365,10 @@ fn read_stream(item: &Item) -> Option<Stream> {
 }
 
 fn read_batch(item: &Item) -> Result<StoredBatch, Refusal> {
-    let damaged = |what: &str| Refusal::Unavailable(format!("events of a log: {what}"));
+    let damaged = |reason: &str| Refusal::Unavailable(format!("corrupt batch of log events: {reason}"));
     let key = text(item, SystemTable::RANGE).unwrap_or_default().to_owned();
-    let first = Cursor::from_key(&key).ok_or_else(|| damaged("their key is none"))?;
-    let Some(Value::Binary(bytes)) = item.get("events") else { return Err(damaged("there are none")) };
+    let first = Cursor::from_key(&key).ok_or_else(|| damaged("invalid range key"))?;
+    let Some(Value::Binary(bytes)) = item.get("events") else { return Err(damaged("the events attribute is missing")) };
     let ingested_ms = number(item, "ingested").unwrap_or_default();
     let events = decode_batch(bytes).map_err(|error| damaged(&error.to_string()))?;
     let numbered = events.into_iter().zip(first.number..);
@@ -370,14 +382,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_deleted_is_read_again() {
+    fn tombstone_round_trips_through_its_key() {
         let name = "2026/01/02/[$LATEST]0a".to_owned();
         for deleted in [
-            Deleted::Group { id: "1".to_owned(), name: "/aws/lambda/f".to_owned() },
-            Deleted::Stream { id: "1".to_owned(), group_id: "2".to_owned(), name },
+            Tombstone::Group { id: "1".to_owned(), name: "/aws/lambda/f".to_owned() },
+            Tombstone::Stream { id: "1".to_owned(), group_id: "2".to_owned(), name },
         ] {
-            assert_eq!(Deleted::read(&deleted.key()), Some(deleted));
+            assert_eq!(Tombstone::read(&deleted.key()), Some(deleted));
         }
-        assert_eq!(Deleted::read("else:1"), None);
+        assert_eq!(Tombstone::read("else:1"), None);
     }
 }

@@ -1,6 +1,7 @@
-//! Writing, reading and deleting the file of a key. Each name is opened from the folder above it, so no link leads out.
+//! Writes, reads and deletes the file that stores an object. Each path component is opened relative to its parent
+//! folder, so that a symbolic link cannot lead outside the store.
 
-use super::listing::{Listings, entries};
+use super::listing::{ListingCache, entries};
 use crate::KEY_BYTES_MAX;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -21,34 +22,36 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// How the names of files begin that are being written. They lie at the top, where one look finds those that a crash has left.
-pub(super) const TEMPORARY: &str = ".stator+writing-";
-/// No write takes so long.
+/// Name prefix of files that are still being written. They are kept in the root folder, so that one listing finds all
+/// leftovers of a crash.
+pub(super) const TEMP_FILE_PREFIX: &str = ".stator+writing-";
+/// Age at which a temporary file is considered abandoned, because no write takes this long.
 const TEMPORARY_AGE_MAX: Duration = Duration::from_secs(3_600);
-/// A delete may remove a folder that a write has just made.
+/// Maximum attempts to move a file into place. Retries are needed because a concurrent delete can remove a folder that
+/// the write has just created.
 const ATTEMPTS_MAX: usize = 100;
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
-/// What a write does where its key is taken.
+/// The behavior of a write when its key already exists.
 #[derive(Clone, Copy)]
-pub(super) enum Taken {
+pub(super) enum IfExists {
     Replace,
-    Refuse,
+    Fail,
 }
 
 pub(super) struct Folder {
     pub path: PathBuf,
-    pub listings: Listings,
-    /// When old temporary files were last looked for.
+    pub listings: ListingCache,
+    /// When the folder was last scanned for abandoned temporary files.
     cleaned: Mutex<Option<Instant>>,
 }
 
 impl Folder {
     pub fn new(path: PathBuf) -> Folder {
-        Folder { path, listings: Listings::default(), cleaned: Mutex::new(None) }
+        Folder { path, listings: ListingCache::default(), cleaned: Mutex::new(None) }
     }
 
-    pub fn top(&self) -> Result<OwnedFd, ObjectError> {
+    pub fn open_root(&self) -> Result<OwnedFd, ObjectError> {
         open(&self.path, FOLDER, Mode::empty()).map_err(|error| match error {
             Errno::NOENT | Errno::NOTDIR => {
                 ObjectError::NoSuchBucket(format!("the folder {} does not exist", self.path.display()))
@@ -58,7 +61,7 @@ impl Folder {
     }
 
     pub fn failed(&self, action: &str, key: &str, error: &io::Error) -> ObjectError {
-        let text = format!("{action} {}: {error}", self.name_of(key));
+        let text = format!("failed to {action} {}: {error}", self.name_of(key));
         let is_link = error.raw_os_error() == Some(Errno::LOOP.raw_os_error());
         match error.kind() {
             ErrorKind::PermissionDenied
@@ -76,25 +79,29 @@ impl Folder {
         format!("{}/{key}", self.path.display())
     }
 
-    /// Returns the etag.
-    pub fn write(&self, key: &str, bytes: &[u8], taken: Taken) -> Result<String, ObjectError> {
-        let Some((above, name)) = path_of(key) else {
-            return Err(ObjectError::Denied(format!("{key:?} cannot be a file in {}", self.path.display())));
+    /// Writes an object atomically, through a temporary file, and returns its ETag.
+    pub fn write(&self, key: &str, bytes: &[u8], if_exists: IfExists) -> Result<String, ObjectError> {
+        let Some((parent, name)) = split_key(key) else {
+            return Err(ObjectError::Denied(format!(
+                "the key {key:?} is not a valid file path in {}",
+                self.path.display()
+            )));
         };
-        let top = self.top()?;
-        self.clean(&top);
-        let temporary = format!("{TEMPORARY}{:016x}", SystemRandom.next_u64());
+        let top = self.open_root()?;
+        self.remove_stale_temp_files(&top);
+        let temporary = format!("{TEMP_FILE_PREFIX}{:016x}", SystemRandom.next_u64());
         let written = write_file(&top, &temporary, bytes).and_then(|etag| {
             let mut placed = Err(Errno::NOENT);
             for _ in 0..ATTEMPTS_MAX {
-                placed = place(&top, &temporary, (&above, name), taken);
+                placed = move_into_place(&top, &temporary, (&parent, name), if_exists);
                 if placed != Err(Errno::NOENT) {
                     break;
                 }
             }
             Ok(placed.map(|()| etag)?)
         });
-        // It is gone already where it was renamed; else `clean` gets what this leaves.
+        // After a rename, the temporary file no longer exists. If this unlink fails otherwise,
+        // `remove_stale_temp_files` removes the file later.
         let _ = unlinkat(&top, &temporary, AtFlags::empty());
         written.map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => ObjectError::AlreadyExists(self.name_of(key)),
@@ -103,11 +110,11 @@ impl Folder {
     }
 
     pub fn read(&self, key: &str, range: Range<u64>, etag: Option<&str>) -> Result<Bytes, ObjectError> {
-        let (top, missing) = (self.top()?, || ObjectError::NotFound(self.name_of(key)));
-        let (above, name) = path_of(key).ok_or_else(missing)?;
-        // Opening a named pipe would wait for its writer.
+        let (top, missing) = (self.open_root()?, || ObjectError::NotFound(self.name_of(key)));
+        let (parent, name) = split_key(key).ok_or_else(missing)?;
+        // Without `NONBLOCK`, opening a named pipe would block until it has a writer.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let opened = descend(&top, &above, false)
+        let opened = descend(&top, &parent, false)
             .and_then(|folders| openat(folders.last().unwrap_or(&top), name, flags, Mode::empty()))
             .and_then(|file| Ok((fstat(&file)?, File::from(file))));
         let (status, mut file) = match opened {
@@ -125,7 +132,7 @@ impl Folder {
             }
             Ok(fstat(&file)?)
         };
-        // Afterwards, as other programs change files where they are.
+        // Check the ETag after reading, because other programs may modify files in place.
         let status = read().map_err(|error| self.failed("read", key, &error))?;
         if etag.is_some_and(|etag| etag != etag_of(&status)) {
             return Err(ObjectError::Changed(self.name_of(key)));
@@ -134,12 +141,12 @@ impl Folder {
     }
 
     pub fn delete(&self, key: &str) -> Result<(), ObjectError> {
-        let top = self.top()?;
-        let Some((above, name)) = path_of(key) else { return Ok(()) };
-        let deleted = descend(&top, &above, false).and_then(|mut folders| {
+        let top = self.open_root()?;
+        let Some((parent, name)) = split_key(key) else { return Ok(()) };
+        let deleted = descend(&top, &parent, false).and_then(|mut folders| {
             unlinkat(folders.last().unwrap_or(&top), name, AtFlags::empty())?;
             fsync(folders.last().unwrap_or(&top))?;
-            for name in above.iter().rev() {
+            for name in parent.iter().rev() {
                 folders.pop();
                 if unlinkat(folders.last().unwrap_or(&top), *name, AtFlags::REMOVEDIR).is_err() {
                     break;
@@ -153,8 +160,9 @@ impl Folder {
         }
     }
 
-    /// Removes what crashes have left, now and then. What cannot be removed takes room and does no other harm.
-    fn clean(&self, top: &OwnedFd) {
+    /// Removes temporary files left by crashes, at most once an hour. Errors are ignored, because a leftover file only
+    /// wastes space.
+    fn remove_stale_temp_files(&self, top: &OwnedFd) {
         {
             let mut cleaned = self.cleaned.lock();
             if cleaned.is_some_and(|cleaned| cleaned.elapsed() < TEMPORARY_AGE_MAX) {
@@ -163,7 +171,7 @@ impl Folder {
             *cleaned = Some(Instant::now());
         }
         let is_old = |status: Stat| age_of(&status) > TEMPORARY_AGE_MAX;
-        for name in entries(top).unwrap_or_default().iter().filter(|name| name.starts_with(TEMPORARY)) {
+        for name in entries(top).unwrap_or_default().iter().filter(|name| name.starts_with(TEMP_FILE_PREFIX)) {
             if statat(top, name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(is_old) {
                 let _ = unlinkat(top, name, AtFlags::empty());
             }
@@ -171,11 +179,11 @@ impl Folder {
     }
 }
 
-/// The names of the folders above a key's file, and the file's. `None`: no file can have this key.
-fn path_of(key: &str) -> Option<(Vec<&str>, &str)> {
+/// Splits a key into its parent folder names and its file name. Returns `None` if the key is not a valid file path.
+fn split_key(key: &str) -> Option<(Vec<&str>, &str)> {
     let mut names: Vec<&str> = key.split('/').collect();
     let is_name =
-        |name: &&str| !matches!(*name, "" | "." | "..") && !name.contains('\0') && !name.starts_with(TEMPORARY);
+        |name: &&str| !matches!(*name, "" | "." | "..") && !name.contains('\0') && !name.starts_with(TEMP_FILE_PREFIX);
     if key.len() > KEY_BYTES_MAX || !names.iter().all(is_name) {
         return None;
     }
@@ -183,18 +191,18 @@ fn path_of(key: &str) -> Option<(Vec<&str>, &str)> {
     Some((names, name))
 }
 
-pub(super) fn open_folder(above: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
-    openat(above, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())
+pub(super) fn open_folder(parent: &OwnedFd, name: &str) -> Result<OwnedFd, Errno> {
+    openat(parent, name, FOLDER | OFlags::NOFOLLOW, Mode::empty())
 }
 
-/// Opens each folder of a path; with `makes` also those that are missing.
-fn descend(top: &OwnedFd, names: &[&str], makes: bool) -> Result<Vec<OwnedFd>, Errno> {
+/// Opens each folder along a path. Creates missing folders if `create` is set.
+fn descend(top: &OwnedFd, names: &[&str], create: bool) -> Result<Vec<OwnedFd>, Errno> {
     let mut folders: Vec<OwnedFd> = Vec::new();
     for name in names {
-        let above = folders.last().unwrap_or(top);
-        let folder = match open_folder(above, name) {
-            Err(Errno::NOENT) if makes => match mkdirat(above, *name, Mode::from_raw_mode(0o777)) {
-                Ok(()) | Err(Errno::EXIST) => open_folder(above, name),
+        let parent = folders.last().unwrap_or(top);
+        let folder = match open_folder(parent, name) {
+            Err(Errno::NOENT) if create => match mkdirat(parent, *name, Mode::from_raw_mode(0o777)) {
+                Ok(()) | Err(Errno::EXIST) => open_folder(parent, name),
                 Err(error) => Err(error),
             },
             opened => opened,
@@ -204,25 +212,31 @@ fn descend(top: &OwnedFd, names: &[&str], makes: bool) -> Result<Vec<OwnedFd>, E
     Ok(folders)
 }
 
-/// Returns the etag.
+/// Creates, writes and syncs a new file, and returns its ETag.
 fn write_file(top: &OwnedFd, name: &str, bytes: &[u8]) -> io::Result<String> {
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mut file = File::from(openat(top, name, flags, Mode::from_raw_mode(0o666))?);
     file.write_all(bytes)?;
-    // The kernel's own time moves in steps of milliseconds, within which two files could get one etag. Not every mount allows this.
+    // Set a precise mtime, because the kernel's timestamps advance in steps of milliseconds and two files could get the
+    // same ETag. Errors are ignored, because some mounts do not allow this.
     let _ = file.set_modified(SystemTime::now());
     file.sync_all()?;
     Ok(etag_of(&fstat(&file)?))
 }
 
-/// Gives a whole file its name, durably.
-fn place(top: &OwnedFd, temporary: &str, (above, name): (&[&str], &str), taken: Taken) -> Result<(), Errno> {
-    let folders = descend(top, above, true)?;
+/// Durably moves a fully written temporary file to its final path.
+fn move_into_place(
+    top: &OwnedFd,
+    temporary: &str,
+    (parent, name): (&[&str], &str),
+    if_exists: IfExists,
+) -> Result<(), Errno> {
+    let folders = descend(top, parent, true)?;
     let folder = folders.last().unwrap_or(top);
-    let placed = match taken {
-        Taken::Replace => renameat(top, temporary, folder, name),
-        Taken::Refuse => match renameat_with(top, temporary, folder, name, RenameFlags::NOREPLACE) {
-            // NFS knows no such rename.
+    let placed = match if_exists {
+        IfExists::Replace => renameat(top, temporary, folder, name),
+        IfExists::Fail => match renameat_with(top, temporary, folder, name, RenameFlags::NOREPLACE) {
+            // NFS does not support `RENAME_NOREPLACE`, so fall back to a hard link.
             Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {
                 linkat(top, temporary, folder, name, AtFlags::empty())
             }
@@ -230,13 +244,14 @@ fn place(top: &OwnedFd, temporary: &str, (above, name): (&[&str], &str), taken: 
         },
     };
     if matches!(placed, Ok(()) | Err(Errno::EXIST)) {
-        // All of them, and also for a file that was there: who made them may not have come as far as this.
+        // Sync every parent folder, even if the file already existed, because the writer that created the folders may
+        // not have synced them.
         folders.iter().rev().chain([top]).try_for_each(fsync)?;
     }
     placed
 }
 
-/// Whether an error says that no file has a key.
+/// Returns whether `error` means that no file exists for the key.
 pub(super) fn is_missing(error: Errno) -> bool {
     matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::ISDIR | Errno::LOOP | Errno::NAMETOOLONG)
 }
@@ -245,12 +260,13 @@ pub(super) fn is_file(status: &Stat) -> bool {
     FileType::from_raw_mode(status.st_mode) == FileType::RegularFile
 }
 
-/// Another one whenever the file or folder is changed or replaced. It is no checksum.
+/// Derives an ETag from the inode number, mtime and size. It changes whenever the file or folder is modified or
+/// replaced, but it is not a checksum.
 pub(super) fn etag_of(status: &Stat) -> String {
     format!("{:x}-{:x}.{:x}-{:x}", status.st_ino, status.st_mtime, status.st_mtime_nsec, status.st_size)
 }
 
-/// How long ago it was last changed.
+/// Returns the time since the file or folder was last modified.
 pub(super) fn age_of(status: &Stat) -> Duration {
     let changed = Duration::from_secs(status.st_mtime.max(0) as u64) + Duration::from_nanos(status.st_mtime_nsec as _);
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(changed)

@@ -1,6 +1,7 @@
-//! A page of the keys in a folder, in the order of their bytes. Only folders that can hold keys of the page are read.
+//! Lists one page of a folder store's keys, in byte order. Reads only the subfolders that can contain keys of that
+//! page.
 
-use super::files::{Folder, TEMPORARY, age_of, etag_of, is_file, is_missing, open_folder};
+use super::files::{Folder, TEMP_FILE_PREFIX, age_of, etag_of, is_file, is_missing, open_folder};
 use crate::KEY_BYTES_MAX;
 use parking_lot::Mutex;
 use rustix::{
@@ -10,17 +11,17 @@ use rustix::{
 use stator_environment::{Object, ObjectError, objects::LISTED_OBJECTS_MAX};
 use std::{collections::VecDeque, os::fd::OwnedFd, sync::Arc, time::Duration};
 
-/// Large folders whose names are kept for the next page.
-const KEPT_MAX: usize = 4;
+/// Maximum number of large folders whose sorted listings are cached for the next page.
+const CACHED_LISTINGS_MAX: usize = 4;
 
-/// The sorted names of large folders that were listed last, each with its path and its etag of then. Without them every page would
-/// read and sort the whole folder again.
+/// Caches the sorted entry names of recently listed large folders, together with each folder's path and ETag at that
+/// time. Without this cache, every page would read and sort the whole folder again.
 #[derive(Default)]
-pub(super) struct Listings(Mutex<VecDeque<(String, String, Names)>>);
+pub(super) struct ListingCache(Mutex<VecDeque<(String, String, Names)>>);
 
 type Names = Arc<Vec<String>>;
 
-impl Listings {
+impl ListingCache {
     fn sorted(&self, folder: &OwnedFd, path: &str, is_first_page: bool) -> Result<Names, Errno> {
         let status = fstat(folder)?;
         let etag = etag_of(&status);
@@ -28,23 +29,25 @@ impl Listings {
         {
             return Ok(names.clone());
         }
-        // A further change within the same step of the file system's clock would leave the etag as it is.
+        // Do not cache a folder that was just modified, because a second change within the same tick of the file
+        // system's clock would not change its ETag.
         let step = Duration::from_millis(if status.st_mtime_nsec == 0 { 2_000 } else { 50 });
-        let is_settled = age_of(&status) > step;
+        let is_cacheable = age_of(&status) > step;
         let mut names = entries(folder)?;
         names.sort_unstable();
         let names = Arc::new(names);
-        if is_settled && names.len() > LISTED_OBJECTS_MAX {
+        if is_cacheable && names.len() > LISTED_OBJECTS_MAX {
             let mut kept = self.0.lock();
             kept.retain(|kept| kept.0 != path);
-            kept.truncate(KEPT_MAX - 1);
+            kept.truncate(CACHED_LISTINGS_MAX - 1);
             kept.push_front((path.to_owned(), etag, names.clone()));
         }
         Ok(names)
     }
 }
 
-/// The names in a folder that are text. Those of folders end in `/`, and so sort as the keys in them do.
+/// Returns the names in a folder that are valid UTF-8. Subfolder names get a trailing `/`, so that they sort like the
+/// keys inside them.
 pub(super) fn entries(folder: &OwnedFd) -> Result<Vec<String>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(folder)? {
@@ -63,14 +66,15 @@ pub(super) fn entries(folder: &OwnedFd) -> Result<Vec<String>, Errno> {
 }
 
 struct Page<'a> {
-    listings: &'a Listings,
+    listings: &'a ListingCache,
     prefix: &'a str,
     after: Option<&'a str>,
     objects: Vec<Object>,
 }
 
 impl Page<'_> {
-    /// `path`: empty, or ends in `/`. Keys have a greatest length, so this ends.
+    /// Adds the matching objects in `folder` to the page, recursively. `path` is empty or ends in `/`. The maximum key
+    /// length bounds the recursion depth.
     fn fill(&mut self, folder: &OwnedFd, path: &str) -> Result<(), Errno> {
         let rest = self.prefix.strip_prefix(path).unwrap_or_default();
         if let Some((name, _)) = rest.split_once('/') {
@@ -101,7 +105,7 @@ impl Page<'_> {
             return Ok(());
         }
         match open_folder(folder, name).and_then(|folder| self.fill(&folder, &path)) {
-            // A file system that is mounted here brings this one along.
+            // The root of a mounted file system contains `lost+found`, which is usually unreadable. Skip it.
             Err(Errno::ACCESS) if path == "lost+found/" => Ok(()),
             Err(error) if is_missing(error) => Ok(()),
             filled => filled,
@@ -110,7 +114,7 @@ impl Page<'_> {
 
     fn add(&mut self, folder: &OwnedFd, path: &str, name: &str) -> Result<(), Errno> {
         let key = format!("{path}{name}");
-        if name.starts_with(TEMPORARY) || key.len() > KEY_BYTES_MAX {
+        if name.starts_with(TEMP_FILE_PREFIX) || key.len() > KEY_BYTES_MAX {
             return Ok(());
         }
         match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -127,7 +131,7 @@ impl Page<'_> {
 impl Folder {
     pub fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Object>, ObjectError> {
         let mut page = Page { listings: &self.listings, prefix, after, objects: Vec::new() };
-        page.fill(&self.top()?, "").map_err(|error| self.failed("list", prefix, &error.into()))?;
+        page.fill(&self.open_root()?, "").map_err(|error| self.failed("list", prefix, &error.into()))?;
         Ok(page.objects)
     }
 }

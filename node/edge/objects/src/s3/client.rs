@@ -1,4 +1,4 @@
-//! HTTP and HTTPS for `object_store`, over the hyper and rustls that the program has anyway.
+//! An HTTP(S) client for `object_store`, built on hyper and rustls, which the binary already includes.
 
 use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
@@ -15,9 +15,9 @@ use object_store::{
 };
 use std::time::Duration;
 
-const CONNECT_MAX: Duration = Duration::from_secs(3);
-/// S3 closes a connection that is idle for 20 s.
-const IDLE_MAX: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Idle connections are dropped after this time, because S3 closes them after 20 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
@@ -28,11 +28,14 @@ impl Connector {
         let mut plain = connect::HttpConnector::new();
         plain.enforce_http(false);
         plain.set_nodelay(true);
-        plain.set_connect_timeout(Some(CONNECT_MAX));
+        plain.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tls.alpn_protocols.clear();
         let secure = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX).pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
+        builder
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX);
         Connector(builder.build(secure.wrap_connector(plain)))
     }
 }
@@ -49,7 +52,7 @@ impl HttpService for Connector {
         let response = self.0.request(request).await.map_err(|error| {
             HttpError::new(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
         })?;
-        let cut = |error| HttpError::new(HttpErrorKind::Interrupted, error);
-        Ok(response.map(|body| HttpResponseBody::new(body.map_err(cut))))
+        let interrupted = |error| HttpError::new(HttpErrorKind::Interrupted, error);
+        Ok(response.map(|body| HttpResponseBody::new(body.map_err(interrupted))))
     }
 }

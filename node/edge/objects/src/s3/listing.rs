@@ -1,4 +1,4 @@
-//! A page of ListObjectsV2.
+//! Fetches one page of objects with S3's ListObjectsV2.
 
 use super::{S3Objects, request::Request};
 use http::Method;
@@ -6,7 +6,8 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use stator_environment::{Object, ObjectError, objects::LISTED_OBJECTS_MAX};
 
-/// A bucket with versions answers with pages that are empty while it passes deleted objects.
+/// Maximum number of consecutive empty pages to follow. A versioned bucket returns empty pages while it skips deleted
+/// objects.
 const EMPTY_PAGES_MAX: usize = 1_000;
 
 #[derive(Deserialize)]
@@ -16,12 +17,12 @@ struct Listing {
     next_continuation_token: Option<String>,
     encoding_type: Option<String>,
     #[serde(default)]
-    contents: Vec<Listed>,
+    contents: Vec<ListedObject>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Listed {
+struct ListedObject {
     key: String,
     size: u64,
     #[serde(rename = "ETag", default)]
@@ -30,10 +31,11 @@ struct Listed {
 
 impl S3Objects {
     pub(super) async fn page(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Object>, ObjectError> {
-        let wrong = |reason: &str| ObjectError::Unavailable(format!("list {}: {reason}", self.name_of(prefix)));
+        let list_error =
+            |reason: &str| ObjectError::Unavailable(format!("failed to list {}: {reason}", self.name_of(prefix)));
         let mut token = None;
         for _ in 0..EMPTY_PAGES_MAX {
-            // XML cannot bear every character of a key.
+            // Request URL-encoded keys, because XML cannot represent every character that a key may contain.
             let mut query = vec![("list-type", "2".to_owned()), ("encoding-type", "url".to_owned())];
             query.push(("prefix", format!("{}{prefix}", self.prefix)));
             query.extend(after.map(|after| ("start-after", format!("{}{after}", self.prefix))));
@@ -42,26 +44,32 @@ impl S3Objects {
             if !reply.status.is_success() {
                 return Err(reply.error(&self.name_of(prefix)));
             }
-            let listing: Listing =
-                quick_xml::de::from_reader(&reply.body[..]).map_err(|error| wrong(&format!("no listing: {error}")))?;
+            let listing: Listing = quick_xml::de::from_reader(&reply.body[..])
+                .map_err(|error| list_error(&format!("the response is not a valid object listing: {error}")))?;
             if listing.contents.is_empty() && listing.is_truncated {
-                token = Some(listing.next_continuation_token.ok_or_else(|| wrong("a page names no next one"))?);
+                token = Some(
+                    listing
+                        .next_continuation_token
+                        .ok_or_else(|| list_error("a truncated page has no continuation token"))?,
+                );
                 continue;
             }
-            let objects = self.objects_of(listing).ok_or_else(|| wrong("a key was not asked for"))?;
-            // Who pages by keys would else miss some, or never end.
+            let objects = self.objects_of(listing).ok_or_else(|| {
+                list_error("the server returned a key that is malformed or outside the requested prefix")
+            })?;
+            // Callers paginate by the last key. With unsorted keys, they would miss objects or never finish.
             let keys = after.into_iter().chain(objects.iter().map(|object| object.key.as_str()));
             if !keys.is_sorted_by(|a, b| a < b) || objects.iter().any(|object| !object.key.starts_with(prefix)) {
-                return Err(wrong("the server does not list keys in their order"));
+                return Err(list_error("the server returned keys out of order or outside the requested prefix"));
             }
             return Ok(objects);
         }
-        Err(wrong("too many pages are empty"))
+        Err(list_error("the server returned too many consecutive empty pages"))
     }
 
     fn objects_of(&self, listing: Listing) -> Option<Vec<Object>> {
         let is_encoded = listing.encoding_type.as_deref() == Some("url");
-        let object = |Listed { mut key, size, etag }| {
+        let object = |ListedObject { mut key, size, etag }| {
             if is_encoded {
                 key = percent_decode_str(&key.replace('+', " ")).decode_utf8().ok()?.into_owned();
             }

@@ -1,4 +1,4 @@
-//! One request to S3: its address, its signature, a few attempts, and what a refusal means.
+//! Sends one S3 request: builds the URL, signs the request, retries it and classifies error responses.
 
 use super::{S3Objects, is_region};
 use crate::KEY_BYTES_MAX;
@@ -16,34 +16,36 @@ use std::{error::Error, ops::Range, time::Duration};
 use tokio::time::{sleep, timeout};
 use url::Url;
 
-/// Before the second attempt and the third. Whoever calls tries again later, and tells the operator.
-const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
-/// For all attempts together.
-const CALL_MAX: Duration = Duration::from_secs(300);
-/// For credentials, for the beginning of a reply, and for each further piece of it.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// An upload gets time for this rate besides.
-const BYTES_A_SECOND_MIN: u64 = 256 << 10;
-/// Of a reply that is no object: a page of the longest keys has 3 MB.
+/// Delays before the second and third attempt. After that, the caller reports the error to the operator and retries
+/// later.
+const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
+/// Timeout for a request, including all its retries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for each step of an attempt: fetching credentials, receiving the response headers, and receiving each chunk
+/// of the body.
+const STEP_TIMEOUT: Duration = Duration::from_secs(15);
+/// Slowest supported upload rate. An upload's timeout is extended by the time that its body takes at this rate.
+const UPLOAD_BYTES_PER_SECOND_MIN: u64 = 256 << 10;
+/// Maximum size of an XML response body. A listing page with keys of maximum length takes 3 MB.
 const DOCUMENT_BYTES_MAX: u64 = 8 << 20;
-/// What Signature Version 4 escapes.
-const IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-const IN_PATH: &AsciiSet = &IN_QUERY.remove(b'/');
+/// The characters that Signature Version 4 percent-encodes in a query string.
+const QUERY_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const PATH_ENCODE_SET: &AsciiSet = &QUERY_ENCODE_SET.remove(b'/');
 
 pub(super) struct Request<'a> {
     pub method: Method,
-    /// `None`: the bucket itself.
+    /// The object key, or `None` for a request on the bucket itself.
     pub key: Option<&'a str>,
     pub query: Vec<(&'static str, String)>,
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
-    /// The part of the object that is asked for.
-    pub wanted: Option<Range<u64>>,
+    /// The byte range of the object to read.
+    pub range: Option<Range<u64>>,
 }
 
 impl Request<'_> {
     pub fn new(method: Method, key: &str) -> Request<'_> {
-        Request { method, key: Some(key), query: Vec::new(), headers: Vec::new(), body: Bytes::new(), wanted: None }
+        Request { method, key: Some(key), query: Vec::new(), headers: Vec::new(), body: Bytes::new(), range: None }
     }
 }
 
@@ -51,13 +53,13 @@ pub(super) struct Reply {
     pub status: StatusCode,
     headers: HeaderMap,
     pub body: Bytes,
-    /// An attempt before this one may have had an effect.
-    pub is_repeated: bool,
+    /// Whether the request was retried, in which case an earlier attempt may have taken effect.
+    pub was_retried: bool,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-struct Refusal {
+struct ErrorResponse {
     code: String,
     message: String,
 }
@@ -71,16 +73,16 @@ impl Reply {
         self.header("etag").trim_matches('"').to_owned()
     }
 
-    /// What a reply that is no success means for the object or bucket `name`.
+    /// Converts an unsuccessful response into an error about the object or bucket `name`.
     pub fn error(&self, name: &str) -> ObjectError {
-        let Refusal { code, message } = quick_xml::de::from_reader(&self.body[..]).unwrap_or_default();
+        let ErrorResponse { code, message } = quick_xml::de::from_reader(&self.body[..]).unwrap_or_default();
         let text = match code.as_str() {
             "" => format!("{name}: HTTP {}", self.status),
             _ => format!("{name}: {message:.500} ({code:.64}, HTTP {})", self.status.as_u16()),
         };
         match (self.status.as_u16(), code.as_str()) {
             (_, "NoSuchBucket" | "InvalidBucketName") => ObjectError::NoSuchBucket(text),
-            // A 404 without this code may be a proxy's that has lost its server.
+            // Require the `NoSuchKey` code, because a plain 404 may come from a proxy that has lost its backend.
             (404, "NoSuchKey") => ObjectError::NotFound(name.to_owned()),
             (_, "RequestTimeout" | "IncompleteBody" | "BadDigest" | "XAmzContentSHA256Mismatch" | "ExpiredToken")
             | (404 | 408 | 409 | 429, _) => ObjectError::Unavailable(text),
@@ -91,82 +93,88 @@ impl Reply {
 }
 
 impl S3Objects {
-    /// The last reply, whatever its status.
+    /// Sends a request, retrying transient failures. Returns the last response, even if its status is an error.
     pub(super) async fn send(&self, request: &Request<'_>) -> Result<Reply, ObjectError> {
         let name = self.name_of(request.key.unwrap_or_default());
         let attempts = async {
-            let mut is_repeated = false;
-            for pause in PAUSES {
+            let mut was_retried = false;
+            for delay in RETRY_DELAYS {
                 let reason = match self.attempt(request, &name).await {
-                    Ok(reply) if reply.status.is_success() => return Ok(Reply { is_repeated, ..reply }),
-                    Ok(reply) if self.follows_region(&reply) => continue,
+                    Ok(reply) if reply.status.is_success() => return Ok(Reply { was_retried, ..reply }),
+                    Ok(reply) if self.follow_region_redirect(&reply) => continue,
                     Ok(reply) => match reply.error(&name) {
                         ObjectError::Unavailable(reason) => reason,
-                        _ => return Ok(Reply { is_repeated, ..reply }),
+                        _ => return Ok(Reply { was_retried, ..reply }),
                     },
                     Err(ObjectError::Unavailable(reason)) => reason,
                     Err(error) => return Err(error),
                 };
-                tracing::warn!(method = %request.method, reason, "a request to S3 has failed and is sent again");
-                is_repeated = true;
-                sleep(pause).await;
+                tracing::warn!(method = %request.method, reason, "S3 request failed, retrying");
+                was_retried = true;
+                sleep(delay).await;
             }
-            Ok(Reply { is_repeated, ..self.attempt(request, &name).await? })
+            Ok(Reply { was_retried, ..self.attempt(request, &name).await? })
         };
-        timeout(CALL_MAX, attempts).await.unwrap_or_else(|_| Err(too_slow(&name, CALL_MAX)))
+        timeout(CALL_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(timeout_error(&name, CALL_TIMEOUT)))
     }
 
-    /// Whether the server says that the bucket is in another region, which is then taken.
-    fn follows_region(&self, reply: &Reply) -> bool {
-        let (told, mut region) = (reply.header("x-amz-bucket-region"), self.region.lock());
-        let follows = is_region(told) && *region != told;
-        if follows {
-            told.clone_into(&mut region);
+    /// Switches to the bucket's region if the response names a different one. Returns whether the region changed.
+    fn follow_region_redirect(&self, reply: &Reply) -> bool {
+        let (reported, mut region) = (reply.header("x-amz-bucket-region"), self.region.lock());
+        let changed = is_region(reported) && *region != reported;
+        if changed {
+            reported.clone_into(&mut region);
         }
-        follows
+        changed
     }
 
     async fn attempt(&self, request: &Request<'_>, name: &str) -> Result<Reply, ObjectError> {
         let signed = self.signed(request, name).await?;
-        let wait = SILENCE_MAX + Duration::from_secs(request.body.len() as u64 / BYTES_A_SECOND_MIN);
-        let response = timeout(wait, self.server.client.execute(signed)).await.map_err(|_| too_slow(name, wait))?;
-        receive(response.map_err(|error| cut_off(name, &error))?, request.wanted.clone(), name).await
+        let wait = STEP_TIMEOUT + Duration::from_secs(request.body.len() as u64 / UPLOAD_BYTES_PER_SECOND_MIN);
+        let response =
+            timeout(wait, self.server.client.execute(signed)).await.map_err(|_| timeout_error(name, wait))?;
+        receive(response.map_err(|error| transport_error(name, &error))?, request.range.clone(), name).await
     }
 
     async fn signed(&self, request: &Request<'_>, name: &str) -> Result<HttpRequest, ObjectError> {
         let denied = |reason: &str| ObjectError::Denied(format!("{name}: {reason}"));
         let region = self.region.lock().clone();
-        let url = self.url(request, &region).ok_or_else(|| denied("no request can name this"))?;
+        let url =
+            self.url(request, &region).ok_or_else(|| denied("the key cannot be represented in an S3 request URL"))?;
         let mut http = http::Request::builder().method(&request.method).uri(url);
         let owner = self.bucket.owner.clone().map(|owner| ("x-amz-expected-bucket-owner", owner));
         let length = (request.method == Method::PUT).then(|| ("content-length", request.body.len().to_string()));
         for (header, value) in request.headers.iter().chain(&owner).chain(&length) {
             if !value.is_ascii() {
-                return Err(denied(&format!("{header} cannot be {value:?}")));
+                return Err(denied(&format!("the header {header} has the non-ASCII value {value:?}")));
             }
             http = http.header(*header, value);
         }
         let mut http = http.body(request.body.clone().into()).map_err(|error| denied(&error.to_string()))?;
 
-        let credential = timeout(SILENCE_MAX, self.server.credentials.get_credential()).await;
-        let credential = credential.map_err(|_| "no answer".to_owned()).and_then(|got| got.map_err(|e| e.to_string()));
+        let credential = timeout(STEP_TIMEOUT, self.server.credentials.get_credential()).await;
+        let credential = credential
+            .map_err(|_| "the credential provider timed out".to_owned())
+            .and_then(|got| got.map_err(|e| e.to_string()));
         let credential = credential.map_err(|reason| {
             ObjectError::Unavailable(format!(
-                "{name}: no credentials for S3: give the node AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a role ({reason})"
+                "{name}: no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY on the node, or give it an IAM role ({reason})"
             ))
         })?;
-        // The signer would panic at these.
+        // The signer would panic on credentials that are not valid HTTP header values.
         if credential.token.iter().chain([&credential.key_id]).any(|text| HeaderValue::from_str(text).is_err()) {
-            return Err(denied("the node's credentials for S3 have characters that no credentials have"));
+            return Err(denied("the node's S3 credentials contain invalid characters"));
         }
-        // It hashes the body, by which the server tells one that was damaged on its way.
+        // Sign on a blocking thread, because signing hashes the body. The server uses that hash to detect corruption in
+        // transit.
         let signing = tokio::task::spawn_blocking(move || {
             AwsAuthorizer::new(&credential, "s3", &region).try_authorize(&mut http, None).map(|()| http)
         });
-        signing.await.map_err(|error| cut_off(name, &error))?.map_err(|error| denied(&error.to_string()))
+        signing.await.map_err(|error| transport_error(name, &error))?.map_err(|error| denied(&error.to_string()))
     }
 
-    /// `None` unless it stays as it is when it is parsed, which `..` in a key would not.
+    /// Builds the request URL. Returns `None` if the key is empty or too long, or if URL parsing would alter it, as it
+    /// does with `..`.
     fn url(&self, request: &Request<'_>, region: &str) -> Option<String> {
         let bucket = &self.bucket.name;
         let is_host = bucket.len() <= 63 && bucket.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
@@ -178,28 +186,35 @@ impl S3Objects {
         };
         match request.key {
             Some(key) if key.is_empty() || self.prefix.len() + key.len() > KEY_BYTES_MAX => return None,
-            Some(key) => url += &format!("/{}", utf8_percent_encode(&format!("{}{key}", self.prefix), IN_PATH)),
+            Some(key) => url += &format!("/{}", utf8_percent_encode(&format!("{}{key}", self.prefix), PATH_ENCODE_SET)),
             None if self.server.endpoint.is_none() && is_host => url.push('/'),
             None => {}
         }
-        for (place, (name, value)) in request.query.iter().enumerate() {
-            url += &format!("{}{name}={}", if place == 0 { '?' } else { '&' }, utf8_percent_encode(value, IN_QUERY));
+        for (position, (name, value)) in request.query.iter().enumerate() {
+            url += &format!(
+                "{}{name}={}",
+                if position == 0 { '?' } else { '&' },
+                utf8_percent_encode(value, QUERY_ENCODE_SET)
+            );
         }
         Url::parse(&url).is_ok_and(|parsed| parsed.as_str() == url).then_some(url)
     }
 }
 
-/// Reads a reply: of an object what is wanted, also where the server sends all of it; of anything else a bounded part.
-async fn receive(response: HttpResponse, wanted: Option<Range<u64>>, name: &str) -> Result<Reply, ObjectError> {
+/// Reads a response. For an object, keeps only the requested byte range, even if the server sends the whole object. Any
+/// other body is cut off at a size limit.
+async fn receive(response: HttpResponse, range: Option<Range<u64>>, name: &str) -> Result<Reply, ObjectError> {
     let (head, mut body) = response.into_parts();
-    let mut reply = Reply { status: head.status, headers: head.headers, body: Bytes::new(), is_repeated: false };
-    let kept = match (wanted, reply.status) {
-        (Some(wanted), StatusCode::OK) => wanted,
-        (Some(wanted), StatusCode::PARTIAL_CONTENT) => {
-            if !reply.header("content-range").starts_with(&format!("bytes {}-", wanted.start)) {
-                return Err(ObjectError::Unavailable(format!("{name}: the server has sent another range")));
+    let mut reply = Reply { status: head.status, headers: head.headers, body: Bytes::new(), was_retried: false };
+    let kept = match (range, reply.status) {
+        (Some(range), StatusCode::OK) => range,
+        (Some(range), StatusCode::PARTIAL_CONTENT) => {
+            if !reply.header("content-range").starts_with(&format!("bytes {}-", range.start)) {
+                return Err(ObjectError::Unavailable(format!(
+                    "{name}: the server returned a different byte range than requested"
+                )));
             }
-            0..wanted.end - wanted.start
+            0..range.end - range.start
         }
         _ => 0..DOCUMENT_BYTES_MAX,
     };
@@ -207,9 +222,9 @@ async fn receive(response: HttpResponse, wanted: Option<Range<u64>>, name: &str)
     let mut bytes = Vec::with_capacity(announced.min(kept.end - kept.start).min(64 << 20) as usize);
     let mut position = 0;
     while position <= kept.end
-        && let Some(frame) = timeout(SILENCE_MAX, body.frame()).await.map_err(|_| too_slow(name, SILENCE_MAX))?
+        && let Some(frame) = timeout(STEP_TIMEOUT, body.frame()).await.map_err(|_| timeout_error(name, STEP_TIMEOUT))?
     {
-        let data = frame.map_err(|error| cut_off(name, &error))?.into_data().unwrap_or_default();
+        let data = frame.map_err(|error| transport_error(name, &error))?.into_data().unwrap_or_default();
         let within = |bound: u64| bound.saturating_sub(position).min(data.len() as u64) as usize;
         bytes.extend_from_slice(&data[within(kept.start)..within(kept.end)]);
         position += data.len() as u64;
@@ -218,12 +233,12 @@ async fn receive(response: HttpResponse, wanted: Option<Range<u64>>, name: &str)
     Ok(reply)
 }
 
-fn too_slow(name: &str, wait: Duration) -> ObjectError {
-    ObjectError::Unavailable(format!("{name}: no answer within {} s", wait.as_secs()))
+fn timeout_error(name: &str, wait: Duration) -> ObjectError {
+    ObjectError::Unavailable(format!("{name}: no response within {} s", wait.as_secs()))
 }
 
-/// With the deepest cause, which is the one that says something.
-fn cut_off(name: &str, error: &(dyn Error + 'static)) -> ObjectError {
+/// Builds an `Unavailable` error from the root cause of `error`, which has the most informative message.
+fn transport_error(name: &str, error: &(dyn Error + 'static)) -> ObjectError {
     let cause = std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error);
     ObjectError::Unavailable(format!("{name}: {cause}"))
 }

@@ -1,7 +1,7 @@
-//! Answers the requests of a pass from this region's partitions.
+//! Serves the requests of an anti-entropy pass from this region's partitions.
 
 use super::{
-    protocol::{Delivery, Question, Request, Response},
+    protocol::{Delivery, Operation, Request, Response},
     replicas::active_replicas,
 };
 use crate::messages::Answer;
@@ -13,61 +13,65 @@ use stator_partition::{
     regions::{
         RegionFeedStatus, ShowRegionFeeds,
         anti_entropy::{
-            Detail, Digest, KEYS_MAX, RaiseFloor, ReadDigest, ReadVersions, Repair, Repaired, StoredVersion,
+            Detail, Digest, KEYS_MAX, RaiseFloor, ReadDigest, ReadVersions, Repair, RepairReply, StoredVersion,
             digest_scheme,
         },
     },
 };
 use std::{sync::Arc, time::Duration};
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// Most bytes of rows that one request reads or returns. The response then fits in a message between regions.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum bytes of rows that one request reads or returns, so that the response fits in a message between regions.
 pub(super) const READ_BYTES_MAX: u64 = 3 << 20;
-/// Most partitions in one digest. They are read in turn.
+/// Maximum number of partitions that one digest covers. The partitions are read sequentially.
 const PARTITIONS_MAX: usize = 64;
-/// Coordinators of other releases recognize the refusal by this text, so it must not change.
+/// Refusal message for an unknown table. Coordinators on other releases match on this text, so it must not change.
 pub(super) const UNKNOWN_TABLE: &str = "it has no replica of the table";
 
 pub(crate) async fn answer_region(node: &Arc<Node>, from: RegionId, request: Request) -> Answer {
     let answered = async {
-        let (table, regions) = admit(node, from, &request)?;
-        answer(node, table, &regions, request.question).await.map_err(|refusal| refusal.to_string())
+        let (table, regions) = validate_request(node, from, &request)?;
+        answer(node, table, &regions, request.operation).await.map_err(|refusal| refusal.to_string())
     };
     answered.await.map_or_else(Answer::Refused, |response| Answer::AntiEntropy(Box::new(response)))
 }
 
-/// Returns the table and the regions of its replicas, this one first.
-fn admit(node: &Node, from: RegionId, request: &Request) -> Result<(TableId, Vec<RegionId>), String> {
+/// Checks that both regions agree on the digest scheme and the replicas. Returns the table and the regions of its
+/// replicas, the local region first.
+fn validate_request(node: &Node, from: RegionId, request: &Request) -> Result<(TableId, Vec<RegionId>), String> {
     if request.scheme != digest_scheme() {
-        return Err("its release computes tokens or digests differently: run the same release in all regions".into());
+        return Err(
+            "the regions' releases compute tokens or digests differently. Run the same release in all regions".into()
+        );
     }
     let catalog = node.catalog();
     let (table, global) = global_table::table_of(&catalog, request.group).ok_or(UNKNOWN_TABLE)?;
     let regions: Vec<RegionId> = active_replicas(&catalog, table)?.into_iter().map(|(region, _)| region).collect();
     if global.version() != request.replicas_version || !regions.contains(&from) {
-        return Err("it does not know of the same replicas yet".to_owned());
+        return Err("the regions do not agree on the table's replicas yet".to_owned());
     }
     Ok((table, regions))
 }
 
-/// `regions`: those of all replicas, this one first.
+/// Executes one anti-entropy operation on the local table. `regions` lists the regions of all replicas, the local
+/// region first.
 pub(super) async fn answer(
     node: &Arc<Node>,
     table: TableId,
     regions: &[RegionId],
-    question: Question,
+    operation: Operation,
 ) -> Result<Response, Refusal> {
-    let partitions = Partitions { node, table, deadline: node.deadline(ANSWER_MAX) };
-    Ok(match question {
-        Question::RaiseFloor => Response::Floor(partitions.ask_all(RaiseFloor).await?.into_iter().min().unwrap_or(0)),
-        Question::Deliveries => {
+    let partitions = TablePartitions { node, table, deadline: node.deadline(REQUEST_TIMEOUT) };
+    Ok(match operation {
+        Operation::RaiseFloor => Response::Floor(partitions.ask_all(RaiseFloor).await?.into_iter().min().unwrap_or(0)),
+        Operation::Deliveries => {
             let (feeds, others) = (partitions.ask_all(ShowRegionFeeds).await?, regions.get(1..).unwrap_or_default());
             Response::Deliveries(feeds.iter().map(|feeds| delivery(feeds, others)).collect::<Result<_, _>>()?)
         }
-        Question::Digest(read) => Response::Digest(partitions.digest(read).await?),
-        Question::Versions(read) => Response::Versions(partitions.versions(read).await?),
-        Question::Repair(repair) => Response::Repaired(partitions.repair(repair).await?),
-        Question::Forget(ids) => {
+        Operation::Digest(read) => Response::Digest(partitions.digest(read).await?),
+        Operation::Versions(read) => Response::Versions(partitions.versions(read).await?),
+        Operation::Repair(repair) => Response::Repaired(partitions.repair(repair).await?),
+        Operation::Forget(ids) => {
             check_count(ids.len())?;
             let changed = node.change(PassChange::Forget { ids }.of(table), partitions.deadline).await;
             changed.map(|_| Response::Done).map_err(|error| Refusal::Unavailable(error.to_string()))?
@@ -76,36 +80,42 @@ pub(super) async fn answer(
 }
 
 fn delivery(feeds: &[RegionFeedStatus], others: &[RegionId]) -> Result<Delivery, Refusal> {
-    let unknown = || Refusal::Unavailable("a partition does not know of other regions yet".to_owned());
+    let unknown = || Refusal::Unavailable("a partition has not learned of the table's other regions yet".to_owned());
     let last_change = feeds.first().ok_or_else(unknown)?.last_change;
-    // A partition that still sends to a region that has left has not begun the copy that replaces its writes.
+    // If a partition still replicates to a removed region, it has not yet started to send all its items again. That
+    // full copy makes up for writes that the removed region did not deliver.
     let is_current = feeds.len() == others.len() && feeds.iter().all(|feed| others.contains(&feed.region));
-    let cursors = feeds.iter().map(|feed| (is_current && feed.is_filled).then_some(feed.cursor));
+    let cursors = feeds.iter().map(|feed| (is_current && feed.is_backfilled).then_some(feed.cursor));
     Ok(Delivery { last_change, delivered: cursors.min().flatten() })
 }
 
 fn check_count(count: usize) -> Result<(), Refusal> {
-    if count > KEYS_MAX { Err(Refusal::Invalid(format!("a question has at most {KEYS_MAX} keys"))) } else { Ok(()) }
+    if count > KEYS_MAX {
+        Err(Refusal::Invalid(format!("a request may contain at most {KEYS_MAX} keys")))
+    } else {
+        Ok(())
+    }
 }
 
-struct Partitions<'a> {
+struct TablePartitions<'a> {
     node: &'a Arc<Node>,
     table: TableId,
     deadline: Deadline,
 }
 
-impl Partitions<'_> {
+impl TablePartitions<'_> {
     async fn ask<A: Ask>(&self, token: Token, command: A) -> Result<A::Answer, Refusal> {
-        self.node.door().ask((self.table, token), command, Consistency::Strong, self.deadline).await
+        self.node.partition_client().ask((self.table, token), command, Consistency::Strong, self.deadline).await
     }
 
     async fn ask_all<A: Ask + Clone>(&self, command: A) -> Result<Vec<A::Answer>, Refusal> {
         let catalog = self.node.catalog();
-        let answers = self.node.door().ask_all((&catalog, self.table), &command, self.deadline).await;
+        let answers = self.node.partition_client().ask_all((&catalog, self.table), &command, self.deadline).await;
         if answers.is_empty() { Err(Refusal::NoSuchTable) } else { answers.into_iter().collect() }
     }
 
-    /// Splits a list into runs that belong to one partition each. Lists in token order have few runs.
+    /// Splits a list into runs of consecutive entries that belong to the same partition. A list in token order has few
+    /// runs.
     fn runs<T: Clone>(&self, all: &[T], key: impl Fn(&T) -> &Key) -> Vec<(Token, Vec<T>)> {
         let catalog = self.node.catalog();
         let partition = |one: &T| catalog.routing().partition(self.table, key(one).token()).map(|found| found.id);
@@ -113,10 +123,12 @@ impl Partitions<'_> {
         runs.filter_map(|run| Some((key(run.first()?).token(), run.to_vec()))).collect()
     }
 
-    /// Continues across partitions, because the coordinator's region may have fewer of them.
+    /// Computes the digest of a key range. The range may span several partitions, because the coordinator's region may
+    /// have fewer partitions than this one.
     async fn digest(&self, mut read: ReadDigest) -> Result<Digest, Refusal> {
         read.bytes_max = read.bytes_max.min(READ_BYTES_MAX);
-        // The tombstones of a page are dropped by one partition.
+        // A digest that lists tombstones covers only one partition, because the later request to drop these tombstones
+        // goes to a single partition.
         let partitions = if read.detail == Detail::SumsAndTombstones { 1 } else { PARTITIONS_MAX };
         let mut digest = Digest::default();
         for _ in 0..partitions {
@@ -143,7 +155,7 @@ impl Partitions<'_> {
         Ok(versions)
     }
 
-    async fn repair(&self, repair: Repair) -> Result<Repaired, Refusal> {
+    async fn repair(&self, repair: Repair) -> Result<RepairReply, Refusal> {
         check_count(repair.items.len())?;
         let (mut busy, mut first) = (Vec::new(), 0);
         for (token, items) in self.runs(&repair.items, |item| &item.key) {
@@ -151,7 +163,7 @@ impl Partitions<'_> {
             busy.extend(self.ask(token, Repair { items }).await?.busy.into_iter().map(|index| first + index));
             first += count;
         }
-        Ok(Repaired { busy })
+        Ok(RepairReply { busy })
     }
 }
 
@@ -161,13 +173,13 @@ mod tests {
     use stator_changelog::SequenceNumber;
 
     #[test]
-    fn partition_counts_as_delivered_only_with_complete_copies_to_exactly_the_current_replicas() {
-        let feed = |region, is_filled, cursor| RegionFeedStatus {
+    fn replication_progress_is_unknown_during_backfill_or_if_the_region_list_is_outdated() {
+        let feed = |region, is_backfilled, cursor| RegionFeedStatus {
             region: RegionId(region),
-            is_filled,
+            is_backfilled,
             cursor: SequenceNumber(cursor),
             last_change: SequenceNumber(9),
-            lacks_from_ms: None,
+            oldest_pending_ms: None,
         };
         for (feeds, expected) in [
             (vec![feed(1, true, 7), feed(2, true, 5)], Some(5)),

@@ -1,9 +1,10 @@
-//! Finds differences: digests narrow a page down to suspects, and a second look after replication confirms them.
+//! Finds items that differ between regions. Digests narrow a page down to suspect keys, and a second read after
+//! replication has caught up confirms the differences.
 
 use super::{
     PassError,
     answer::READ_BYTES_MAX,
-    replicas::{OWN, Replicas},
+    replicas::{LOCAL, Replicas},
 };
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -11,29 +12,30 @@ use stator_item::{Key, Token};
 use stator_partition::regions::anti_entropy::{Detail, Digest, KeyRange, ReadDigest, StoredVersion, Verdict};
 use std::collections::BTreeMap;
 
-/// Attempts to find a range that every region can read within its byte limit.
+/// Maximum attempts to find a key range that every region can read within its byte limit.
 const ATTEMPTS_MAX: usize = 8;
 
-/// A range within one partition of this region, after its digests were compared.
+/// The result of comparing the digests of one key range. The range lies within one partition of the local region.
 pub(super) struct Page {
     pub range: KeyRange,
-    /// This region's digest.
+    /// The local region's digest of the range.
     pub own: Digest,
-    /// The keys whose items were not the same everywhere, in token order. Most are writes in flight.
+    /// Keys whose items differed between regions, in token order. Most of them are writes that are still being
+    /// replicated.
     pub suspects: Vec<Key>,
-    /// The bytes of rows that the busiest region has read.
+    /// The largest number of row bytes that any one region read for this page.
     pub bytes_read: u64,
 }
 
 /// A key that differs between regions, and that replication will not make equal.
 pub(super) struct Difference {
     pub key: Key,
-    /// For each region.
+    /// The stored version of the item in each region, by region index.
     pub stored: Vec<Option<StoredVersion>>,
     pub verdict: Verdict,
 }
 
-/// Compares about `page_bytes` of rows from `start` on.
+/// Compares about `page_bytes` of rows between all regions, beginning at the key `start`.
 pub(super) async fn compare_page(
     replicas: &Replicas<'_>,
     start: Bytes,
@@ -42,23 +44,23 @@ pub(super) async fn compare_page(
 ) -> Result<Page, PassError> {
     let mut range = KeyRange { start, end: None };
     let read = |region, range: &KeyRange, bytes_max| {
-        let detail = if region == OWN { Detail::SumsAndTombstones } else { Detail::Sums };
+        let detail = if region == LOCAL { Detail::SumsAndTombstones } else { Detail::Sums };
         replicas.digest(region, ReadDigest { range: range.clone(), watermark_ms, bytes_max, detail })
     };
-    let own = read(OWN, &range, page_bytes).await?;
+    let own = read(LOCAL, &range, page_bytes).await?;
     let mut bytes_read = vec![0; replicas.regions.len()];
-    (range.end, bytes_read[OWN]) = (own.end.clone(), own.bytes_read);
-    let mut digests = BTreeMap::from([(OWN, own)]);
+    (range.end, bytes_read[LOCAL]) = (own.end.clone(), own.bytes_read);
+    let mut digests = BTreeMap::from([(LOCAL, own)]);
     for _ in 0..ATTEMPTS_MAX {
         let covers = |region: &usize| digests.get(region).is_some_and(|digest| digest.end == range.end);
         let missing: Vec<usize> = replicas.all().filter(|region| !covers(region)).collect();
         if missing.is_empty() {
-            let own = digests.remove(&OWN).unwrap_or_default();
+            let own = digests.remove(&LOCAL).unwrap_or_default();
             let buckets = digests.values().fold(0, |buckets, other| buckets | own.differing_buckets(other));
             let suspects = suspects(replicas, &range, watermark_ms, buckets, &mut bytes_read).await?;
             return Ok(Page { range, own, suspects, bytes_read: bytes_read.into_iter().max().unwrap_or(0) });
         }
-        // Twice the limit, so that a few more items in another region do not shorten the range.
+        // Allow twice the byte limit, so that a few extra items in another region do not shorten the range.
         let answers = try_join_all(missing.iter().map(|region| read(*region, &range, 2 * page_bytes))).await?;
         for (region, digest) in missing.into_iter().zip(answers) {
             range.shorten(digest.end.clone());
@@ -69,7 +71,7 @@ pub(super) async fn compare_page(
     Err(PassError::Contended)
 }
 
-/// Lists the keys of the differing buckets in all regions, and returns those that differ.
+/// Lists the keys in the digest buckets that differ between regions, and returns the keys whose items differ.
 async fn suspects(
     replicas: &Replicas<'_>,
     range: &KeyRange,
@@ -95,10 +97,11 @@ async fn suspects(
     Ok(hashes.into_keys().map(|(_, key)| key).collect())
 }
 
-/// Returns the suspects that differ both before and after all regions have delivered their changes.
+/// Returns the suspect keys that differ both before and after all regions have replicated their pending changes.
 ///
-/// The watermark alone is not enough: an expiry bears the version of its item, so it can be in flight below any
-/// watermark. But every change that the first look saw is in some region's change log, and is then delivered.
+/// Waiting for the replication watermark is not enough. A TTL deletion carries the old version of its item, so it can
+/// still be in flight below any watermark. But every change that the first read saw is in some region's change log, so
+/// waiting for these logs to be delivered is enough.
 pub(super) async fn confirm(
     replicas: &Replicas<'_>,
     suspects: Vec<Key>,
@@ -119,8 +122,9 @@ pub(super) async fn confirm(
     Ok(both.filter_map(|(before, stored)| confirmed(before, stored, watermark_ms)).collect())
 }
 
-/// The difference by the second reading, `stored`, if the greatest version is the same and has still not reached all
-/// regions. Older versions may have changed, because a stale region can expire its item at any time.
+/// Checks a suspected difference between regions against a second read, `stored`. Returns the difference if the item's
+/// highest version is unchanged and still has not reached all regions. Older versions may have changed, because a stale
+/// region can expire its item at any time.
 fn confirmed(before: Difference, stored: Vec<Option<StoredVersion>>, watermark_ms: u64) -> Option<Difference> {
     let verdict = Verdict::of(&stored, watermark_ms);
     let still_differs = verdict == before.verdict || matches!(verdict, Verdict::Repair { .. });
@@ -146,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn difference_is_confirmed_despite_an_expiry_unless_the_greatest_version_changed_or_arrived() {
+    fn difference_is_confirmed_unless_newest_version_changed_or_was_replicated() {
         let expired = |wall_ms| tombstone(wall_ms, true);
         for (first, second, is_confirmed) in [
             (vec![item(2), item(1)], vec![item(2), item(1)], true),

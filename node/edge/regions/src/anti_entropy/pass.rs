@@ -1,10 +1,10 @@
-//! Takes a pass from one checkpoint in the catalog to the next.
+//! Advances an anti-entropy pass from one checkpoint in the catalog to the next.
 
 use super::{
     PassError, RateLimit,
     compare::{Difference, Page, compare_page, confirm},
     repair::{apply_resolution, repair},
-    replicas::{OWN, Replicas},
+    replicas::{LOCAL, Replicas},
 };
 use bytes::Bytes;
 use stator_catalog::{
@@ -16,14 +16,14 @@ use stator_item::{Key, KeyPart, TableId};
 use stator_partition::regions::anti_entropy::{DropVerifiedTombstones, KEYS_MAX};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// The most that [`Limits::page_bytes`] may be. Another region reads up to twice as much for the same page.
+/// Upper limit of [`Limits::page_bytes`]. Another region reads up to twice as many bytes for the same page.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
-/// A checkpoint is saved after this time, or when suspects and tombstones take this much memory.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
+/// A checkpoint is saved after this interval, or earlier if suspect keys and tombstones use `HELD_BYTES_MAX` of memory.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 const HELD_BYTES_MAX: usize = 1 << 20;
-/// The memory of a suspect or a tombstone beside its key.
-const ENTRY_BYTES: usize = 256;
-const WRITE_MAX: Duration = Duration::from_secs(10);
+/// Estimated memory of one suspect or tombstone entry in bytes, excluding its key.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub struct Limits {
     /// Bytes of rows that one digest covers.
@@ -31,8 +31,8 @@ pub struct Limits {
     pub rate: RateLimit,
 }
 
-/// Works on a pass until it has saved the next checkpoint. It may be cancelled at any point and called again, also by
-/// two nodes at once: all its writes are conditional.
+/// Runs an anti-entropy pass until it has saved the next checkpoint. All its writes are conditional, so the call may be
+/// cancelled at any point and repeated, even by two nodes at once.
 pub async fn continue_pass(node: &Arc<Node>, table: TableId, pass: &Pass, limits: &Limits) -> Result<(), PassError> {
     let replicas = Replicas::of(node, table)?;
     if replicas.version != pass.replicas_version {
@@ -50,7 +50,7 @@ pub async fn continue_pass(node: &Arc<Node>, table: TableId, pass: &Pass, limits
 }
 
 async fn save(replicas: &Replicas<'_>, change: PassChange) -> Result<(), PassError> {
-    match replicas.node.change(change.of(replicas.table), replicas.node.deadline(WRITE_MAX)).await? {
+    match replicas.node.change(change.of(replicas.table), replicas.node.deadline(WRITE_TIMEOUT)).await? {
         Outcome::Unchanged => Err(PassError::Superseded),
         _ => Ok(()),
     }
@@ -74,7 +74,8 @@ async fn compare_and_repair(
     }
     match pass.resolution {
         Some(resolution) if !undecided.is_empty() => {
-            // Only as a fence: a pass that was replaced must not go on applying its choice.
+            // This write is only a fence. It fails if the anti-entropy pass was replaced, so that the operator's
+            // resolution for the old pass is not applied.
             save(replicas, PassChange::Repairing { number: pass.number, step: pass.step, count }).await?;
             apply_resolution(replicas, &undecided, resolution).await?;
             checkpoint.counts.resolved = undecided.len() as u64;
@@ -93,24 +94,25 @@ async fn compare_and_repair(
     Ok(checkpoint)
 }
 
-/// Compares pages until a checkpoint is due. Returns those that have suspects or tombstones.
+/// Compares key ranges (pages) between regions until a checkpoint is due. Returns the pages that have tombstones or
+/// keys that may differ.
 async fn compare_pages(
     replicas: &Replicas<'_>,
     checkpoint: &mut Checkpoint,
     limits: &Limits,
 ) -> Result<Vec<Page>, PassError> {
-    let (environment, due) = (replicas.node.environment(), replicas.node.deadline(CHECKPOINT_EVERY));
+    let (environment, due) = (replicas.node.environment(), replicas.node.deadline(CHECKPOINT_INTERVAL));
     let (mut pages, mut held_bytes) = (Vec::new(), 0);
     while let Some(start) = checkpoint.next.clone() {
-        let (begun, page_bytes) = (environment.clock.elapsed(), limits.page_bytes.min(PAGE_BYTES_MAX));
+        let (started_at, page_bytes) = (environment.clock.elapsed(), limits.page_bytes.min(PAGE_BYTES_MAX));
         let page = compare_page(replicas, start, checkpoint.watermark_ms, page_bytes).await?;
-        limits.rate.consume(environment, begun, page.bytes_read).await;
+        limits.rate.consume(environment, started_at, page.bytes_read).await;
         checkpoint.counts.compared += page.own.compared;
         checkpoint.counts.too_new += page.own.too_new;
         checkpoint.next.clone_from(&page.range.end);
         let suspects = page.suspects.iter().map(|key| key.hash.size() + key.range.as_ref().map_or(0, KeyPart::size));
         let tombstones = page.own.tombstones.iter().map(|tombstone| tombstone.row_key.len());
-        let bytes: usize = suspects.chain(tombstones).map(|key_bytes| key_bytes + ENTRY_BYTES).sum();
+        let bytes: usize = suspects.chain(tombstones).map(|key_bytes| key_bytes + ENTRY_OVERHEAD_BYTES).sum();
         if bytes > 0 {
             held_bytes += bytes;
             pages.push(page);
@@ -122,8 +124,9 @@ async fn compare_pages(
     Ok(pages)
 }
 
-/// Drops this region's tombstones in the pages that have no difference. They were read before the digests, so no
-/// region had their items by then. The tombstones of suspects stay, because their deletes may still be in flight.
+/// Drops the local region's tombstones in pages without a confirmed difference. The tombstones were read before the
+/// other regions' digests, so no region still had the deleted items. Tombstones of suspect keys are kept, because their
+/// deletes may still be in flight.
 async fn drop_tombstones(
     replicas: &Replicas<'_>,
     pages: &[Page],
@@ -137,10 +140,11 @@ async fn drop_tombstones(
         }
         let tombstones = page.own.tombstones_except(replicas.table, &page.suspects);
         for tombstones in tombstones.chunks(KEYS_MAX) {
-            let (place, deadline) = ((replicas.table, page.range.first_token()), node.deadline(WRITE_MAX));
+            let (target, deadline) = ((replicas.table, page.range.first_token()), node.deadline(WRITE_TIMEOUT));
             let command = DropVerifiedTombstones { tombstones: tombstones.to_vec() };
-            let count = node.door().ask(place, command, Consistency::Strong, deadline).await;
-            dropped += count.map_err(|refusal| replicas.failure(OWN, format!("cannot drop tombstones: {refusal}")))?;
+            let count = node.partition_client().ask(target, command, Consistency::Strong, deadline).await;
+            dropped +=
+                count.map_err(|refusal| replicas.failure(LOCAL, format!("cannot drop tombstones: {refusal}")))?;
         }
     }
     Ok(dropped)

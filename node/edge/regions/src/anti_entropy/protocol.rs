@@ -1,48 +1,52 @@
-//! The requests of a pass and their responses. Regions send them since cluster format 5.
+//! The requests and responses of an anti-entropy pass. Regions exchange them from cluster format 5 on.
 
 use serde::{Deserialize, Serialize};
 use stator_changelog::SequenceNumber;
-use stator_partition::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, Repaired, StoredVersion};
+use stator_partition::regions::anti_entropy::{Digest, ReadDigest, ReadVersions, Repair, RepairReply, StoredVersion};
 
-/// A request about the global table `group`. It is refused unless the receiver agrees on the other fields.
+/// An anti-entropy request for the global table `group`. The receiver refuses it unless its own replica set version and
+/// digest scheme are the same.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Request {
     pub(super) group: u128,
-    /// `GlobalTable::version`.
+    /// The version of the table's replica set at the sender, from `GlobalTable::version`.
     pub(super) replicas_version: u64,
-    /// `digest_scheme`.
+    /// Identifies how the sender computes tokens and digests. See `digest_scheme`.
     pub(super) scheme: u64,
-    pub(super) question: Question,
+    pub(super) operation: Operation,
 }
 
-/// The commands of partitions apply to the whole table here.
+/// An anti-entropy operation. Variants that wrap a partition command apply it to the whole table.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum Operation {
     RaiseFloor,
     Deliveries,
     Digest(ReadDigest),
     Versions(ReadVersions),
     Repair(Repair),
-    /// The ids of undecided items that the operator has resolved.
+    /// Removes these ids from the list of differing items that await the operator's decision, because the operator has
+    /// resolved them.
     Forget(Vec<u64>),
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// The lowest floor of all partitions, in milliseconds since 1970.
+    /// The lowest version floor of all partitions, in milliseconds since 1970. Future writes get versions at or above
+    /// the floor.
     Floor(u64),
-    /// For each partition, in token order.
+    /// The replication progress of each partition, in token order.
     Deliveries(Vec<Delivery>),
     Digest(Digest),
     Versions(Vec<Option<StoredVersion>>),
-    Repaired(Repaired),
+    Repaired(RepairReply),
     Done,
 }
 
-/// How far all other regions have the changes of one partition.
+/// The progress of replicating one partition's changes to all other regions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Delivery {
     pub(super) last_change: SequenceNumber,
-    /// The lowest saved cursor. `None`: a copy is under way, or the partition does not know the current replicas yet.
+    /// The lowest saved replication cursor. `None` while a full copy is in progress, or if the partition does not know
+    /// the current replicas yet.
     pub(super) delivered: Option<SequenceNumber>,
 }

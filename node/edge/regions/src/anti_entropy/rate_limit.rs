@@ -1,4 +1,4 @@
-//! Limits the bytes per second that all passes of a node read together.
+//! Limits the combined read rate, in bytes per second, of all anti-entropy passes on a node.
 
 use parking_lot::Mutex;
 use stator_environment::Environment;
@@ -6,26 +6,27 @@ use std::time::Duration;
 
 pub struct RateLimit {
     bytes_per_second: u64,
-    /// When the bytes consumed so far are paid for, on the node's elapsed clock.
-    paid_at: Mutex<Duration>,
+    /// The monotonic time at which the bytes read so far are paid off at the permitted rate.
+    reserved_until: Mutex<Duration>,
 }
 
 impl RateLimit {
     pub fn new(bytes_per_second: u64) -> RateLimit {
-        RateLimit { bytes_per_second: bytes_per_second.max(1), paid_at: Mutex::default() }
+        RateLimit { bytes_per_second: bytes_per_second.max(1), reserved_until: Mutex::default() }
     }
 
-    /// Waits for as long as the rate requires for work that began at `begun`, on the elapsed clock.
-    pub(super) async fn consume(&self, environment: &Environment, begun: Duration, bytes: u64) {
-        let until = self.reserve(begun, bytes);
+    /// Sleeps long enough to keep the rate, after reading `bytes` in work that started at the monotonic time
+    /// `started_at`.
+    pub(super) async fn consume(&self, environment: &Environment, started_at: Duration, bytes: u64) {
+        let until = self.reserve(started_at, bytes);
         environment.sleep(until.saturating_sub(environment.clock.elapsed())).await;
     }
 
-    fn reserve(&self, begun: Duration, bytes: u64) -> Duration {
-        let mut paid_at = self.paid_at.lock();
+    fn reserve(&self, started_at: Duration, bytes: u64) -> Duration {
+        let mut reserved_until = self.reserved_until.lock();
         let cost = Duration::from_micros(bytes.saturating_mul(1_000_000) / self.bytes_per_second);
-        *paid_at = begun.max(*paid_at).saturating_add(cost);
-        *paid_at
+        *reserved_until = started_at.max(*reserved_until).saturating_add(cost);
+        *reserved_until
     }
 }
 
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn concurrent_work_shares_the_rate_and_idle_time_earns_no_burst() {
+    fn rate_limit_is_shared_by_concurrent_readers_and_allows_no_burst_after_idling() {
         let (limit, second) = (RateLimit::new(1_000), Duration::from_secs(1));
         assert_eq!(limit.reserve(Duration::ZERO, 2_000), 2 * second);
         assert_eq!(limit.reserve(second, 1_000), 3 * second);

@@ -1,10 +1,10 @@
-//! Changes items: by the version rule, or as the operator has chosen.
+//! Repairs items that differ between regions, either by copying the highest version or as the operator has chosen.
 
 use super::{
     PassError, RateLimit,
     compare::Difference,
-    protocol::{Question, Response},
-    replicas::{OWN, Replicas},
+    protocol::{Operation, Response},
+    replicas::{LOCAL, Replicas},
 };
 use stator_catalog::anti_entropy::{Resolution, UndecidedItem};
 use stator_cluster::Node;
@@ -14,10 +14,10 @@ use stator_partition::regions::anti_entropy::{
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-/// Bytes of items in one message, unless a single item is larger. Small enough for a slow link.
+/// Maximum bytes of items in one message, unless a single item is larger. Small enough for a slow link.
 const BATCH_BYTES_MAX: u64 = 256 << 10;
-/// Items that a transaction holds are sent again after this time.
-const BUSY_RETRY_AFTER: Duration = Duration::from_millis(100);
+/// Delay before retrying the repair of items that a transaction has locked.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
 const BUSY_ATTEMPTS_MAX: usize = 100;
 
 impl Difference {
@@ -33,7 +33,8 @@ impl Difference {
         self.newest().and_then(|stored| stored.content.as_ref()).map_or(0, |content| content.bytes)
     }
 
-    /// `None`: the version rule decides it.
+    /// Describes the difference as an item that the operator must resolve. Returns `None` if the highest version wins
+    /// automatically.
     pub fn undecided(&self, replicas: &Replicas<'_>) -> Option<UndecidedItem> {
         let Verdict::Undecided { holders, contents_differ } = &self.verdict else { return None };
         Some(UndecidedItem {
@@ -46,7 +47,7 @@ impl Difference {
     }
 }
 
-/// Copies the greatest version of each difference to the regions that have an older one.
+/// Copies the highest version of each differing item to the regions that have an older version.
 pub(super) async fn repair(
     replicas: &Replicas<'_>,
     differences: &[Difference],
@@ -59,16 +60,16 @@ pub(super) async fn repair(
         while !rest.is_empty() {
             let (count, bytes) = next_batch(rest.iter().map(|difference| difference.item_bytes()));
             let (environment, (batch, later)) = (replicas.node.environment(), rest.split_at(count));
-            let begun = environment.clock.elapsed();
+            let started_at = environment.clock.elapsed();
             repair_batch(replicas, source, batch, bytes).await?;
-            rate.consume(environment, begun, bytes).await;
+            rate.consume(environment, started_at, bytes).await;
             rest = later;
         }
     }
     Ok(())
 }
 
-/// How many of the first items fit in one message, at least one, and their bytes.
+/// Returns how many leading items fit in one message (at least one), and their total size in bytes.
 fn next_batch(sizes: impl Iterator<Item = u64>) -> (usize, u64) {
     let (mut count, mut bytes) = (0, 0_u64);
     for size in sizes.take(KEYS_MAX) {
@@ -90,12 +91,12 @@ async fn repair_batch(
     let fetched = replicas.versions(source, ReadVersions { keys, item_bytes_max }).await?;
     let mut repairs: BTreeMap<usize, Vec<ItemRepair>> = BTreeMap::new();
     for (difference, fetched) in batch.iter().zip(fetched) {
-        // If a client has written the item since, replication makes it equal.
+        // Skip an item that a client has written since the comparison, because normal replication delivers that write.
         let Some(StoredVersion { version, content }) = fetched.filter(|now| now.version == difference.version()) else {
             continue;
         };
         let Verdict::Repair { stale, .. } = &difference.verdict else { continue };
-        // An item is missing from the response if another one has grown and taken its room.
+        // The response omits an item if another item has grown and used up the byte limit.
         let item = content.map(|content| content.item.ok_or(PassError::Contended)).transpose()?;
         for region in stale {
             let expected = difference.stored[*region].as_ref().map_or(Timestamp::MIN, |stored| stored.version);
@@ -106,12 +107,12 @@ async fn repair_batch(
     send(replicas, repairs).await
 }
 
-/// Sends each region at most [`KEYS_MAX`] repairs.
+/// Sends each region its repairs (at most [`KEYS_MAX`]), and retries items that a transaction has locked.
 async fn send(replicas: &Replicas<'_>, repairs: BTreeMap<usize, Vec<ItemRepair>>) -> Result<(), PassError> {
     'regions: for (region, mut items) in repairs {
         for _ in 0..BUSY_ATTEMPTS_MAX {
-            let question = Question::Repair(Repair { items: items.clone() });
-            let Response::Repaired(repaired) = replicas.ask(region, question).await? else {
+            let operation = Operation::Repair(Repair { items: items.clone() });
+            let Response::Repaired(repaired) = replicas.ask(region, operation).await? else {
                 return Err(replicas.unexpected(region));
             };
             let busy = repaired.busy.into_iter().take(KEYS_MAX);
@@ -119,14 +120,15 @@ async fn send(replicas: &Replicas<'_>, repairs: BTreeMap<usize, Vec<ItemRepair>>
             if items.is_empty() {
                 continue 'regions;
             }
-            replicas.node.environment().sleep(BUSY_RETRY_AFTER).await;
+            replicas.node.environment().sleep(BUSY_RETRY_DELAY).await;
         }
         return Err(PassError::Contended);
     }
     Ok(())
 }
 
-/// Applies the operator's choice in one region that has the item, this one if possible. Replication does the rest.
+/// Applies the operator's resolution to each item in one region that has it, preferably the local region. Replication
+/// carries the result to the other regions.
 pub(super) async fn apply_resolution(
     replicas: &Replicas<'_>,
     items: &[UndecidedItem],
@@ -141,25 +143,27 @@ pub(super) async fn apply_resolution(
             repairs.entry(holder.ok_or(PassError::Superseded)?).or_default().push(repair);
         }
         send(replicas, repairs).await?;
-        forget(replicas, items).await?;
+        remove_from_undecided_lists(replicas, items).await?;
     }
     Ok(())
 }
 
-/// Takes at most [`KEYS_MAX`] items off the lists of all regions.
-async fn forget(replicas: &Replicas<'_>, items: &[UndecidedItem]) -> Result<(), PassError> {
+/// Removes up to [`KEYS_MAX`] items from every region's list of differing items that await the operator's decision.
+async fn remove_from_undecided_lists(replicas: &Replicas<'_>, items: &[UndecidedItem]) -> Result<(), PassError> {
     for region in replicas.all() {
-        let forgotten = replicas.ask(region, Question::Forget(items.iter().map(|item| item.id).collect())).await;
-        // Another region corrects its list with its next pass.
-        if region == OWN {
+        let forgotten = replicas.ask(region, Operation::Forget(items.iter().map(|item| item.id).collect())).await;
+        // Ignore errors from other regions, because their next anti-entropy pass corrects their lists of undecided
+        // items.
+        if region == LOCAL {
             forgotten?;
         }
     }
     Ok(())
 }
 
-/// Keeps or deletes listed items in all regions, and takes them off the list. Returns the ids of the items that were
-/// left alone because they have been written or have become equal since the pass.
+/// Applies the operator's decision to keep or delete differing items in all regions, and removes them from the list of
+/// undecided items. Returns the ids of the items that were skipped because they were written or became equal since the
+/// anti-entropy pass.
 pub async fn resolve(
     node: &Arc<Node>,
     table: TableId,
@@ -179,7 +183,7 @@ pub async fn resolve(
     }
     apply_resolution(&replicas, &current, resolution).await?;
     for items in changed.chunks(KEYS_MAX) {
-        forget(&replicas, items).await?;
+        remove_from_undecided_lists(&replicas, items).await?;
     }
     Ok(changed.iter().map(|item| item.id).collect())
 }

@@ -1,9 +1,10 @@
-//! The replicas of one global table, as the coordinator of a pass asks them. They are addressed by index.
+//! The client through which the coordinator of an anti-entropy pass calls a global table's replicas. Replicas are
+//! addressed by index.
 
 use super::{
     PassError,
     answer::{UNKNOWN_TABLE, answer},
-    protocol::{Delivery, Question, Request, Response},
+    protocol::{Delivery, Operation, Request, Response},
 };
 use crate::{
     messages::{Answer, Message},
@@ -26,18 +27,20 @@ use std::{
     time::Duration,
 };
 
-/// The index of this region.
-pub(super) const OWN: usize = 0;
-/// The timeouts of the attempts at one call: short for a lost message, then longer for a slow link.
+/// The index of the local region in the list of replicas.
+pub(super) const LOCAL: usize = 0;
+/// Timeouts of the successive attempts of one call. The first is short to recover from a lost message, and later ones
+/// are longer to allow for a slow link.
 const TIMEOUTS: [Duration; 3] = [Duration::from_secs(3), Duration::from_secs(8), Duration::from_secs(20)];
-/// Senders save their cursors once a second.
-const POLL_EVERY: Duration = Duration::from_millis(500);
-const DELIVERY_MAX: Duration = Duration::from_secs(60);
+/// Interval for polling replication progress. Senders save their cursors once a second.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The regions of a table's replicas with their names, this one first. An error says why they cannot be compared now.
+/// Returns the id and name of each region with a replica of the table, the local region first. The error explains why
+/// the replicas cannot be compared now.
 pub(super) fn active_replicas(catalog: &Catalog, table: TableId) -> Result<Vec<(RegionId, String)>, String> {
     if catalog.format() < ANTI_ENTROPY_FORMAT {
-        return Err("some of its nodes run an older release without anti-entropy: upgrade them".to_owned());
+        return Err("some of the region's nodes run an older release without anti-entropy. Upgrade them".to_owned());
     }
     let global = catalog.regions().own().zip(catalog.regions().table(table));
     let (own, global) = global.ok_or("the table has no replica in another region")?;
@@ -46,8 +49,8 @@ pub(super) fn active_replicas(catalog: &Catalog, table: TableId) -> Result<Vec<(
     replicas
         .map(|(region, replica)| match replica.status {
             ReplicaStatus::Active => Ok((region, replica.region.clone())),
-            ReplicaStatus::Creating => Err(format!("the replica in {} is still being filled", replica.region)),
-            _ => Err(format!("the replica in {} is leaving", replica.region)),
+            ReplicaStatus::Creating => Err(format!("the replica in {} is still being backfilled", replica.region)),
+            _ => Err(format!("the replica in {} is being removed", replica.region)),
         })
         .collect()
 }
@@ -56,7 +59,7 @@ pub(super) struct Replicas<'a> {
     pub node: &'a Arc<Node>,
     pub table: TableId,
     pub regions: Vec<RegionId>,
-    /// `GlobalTable::version`.
+    /// The version of the table's replica set, from `GlobalTable::version`.
     pub version: u64,
     names: Vec<String>,
     group: u128,
@@ -85,15 +88,15 @@ impl<'a> Replicas<'a> {
     }
 
     pub fn unexpected(&self, region: usize) -> PassError {
-        self.failure(region, "sent a response that does not fit the question")
+        self.failure(region, "sent a response that does not match the request")
     }
 
-    pub async fn ask(&self, region: usize, question: Question) -> Result<Response, PassError> {
-        if region == OWN {
-            let answered = answer(self.node, self.table, &self.regions, question).await;
-            return answered.map_err(|refusal| self.failure(OWN, format!("cannot answer: {refusal}")));
+    pub async fn ask(&self, region: usize, operation: Operation) -> Result<Response, PassError> {
+        if region == LOCAL {
+            let answered = answer(self.node, self.table, &self.regions, operation).await;
+            return answered.map_err(|refusal| self.failure(LOCAL, format!("cannot answer: {refusal}")));
         }
-        let request = Request { group: self.group, replicas_version: self.version, scheme: digest_scheme(), question };
+        let request = Request { group: self.group, replicas_version: self.version, scheme: digest_scheme(), operation };
         let body = stator_format::encode(&Message::AntiEntropy(Box::new(request)), 256).into();
         match stator_format::decode(&self.call(region, body).await?) {
             Ok(Answer::AntiEntropy(response)) => Ok(*response),
@@ -116,19 +119,20 @@ impl<'a> Replicas<'a> {
                 Err(RegionError::TimedOut(_)) => continue,
                 Err(RegionError::Unreachable(_, reason)) => format!("is unreachable: {reason}"),
                 Err(RegionError::Refused(_, reason)) => {
-                    format!("rejects the request ({reason}): if it runs an older release, upgrade it")
+                    format!("rejected the request ({reason}). If the region runs an older release, upgrade it")
                 }
             };
             return Err(self.failure(region, reason));
         }
-        Err(self.failure(region, "does not answer in time"))
+        Err(self.failure(region, "did not respond in time"))
     }
 
-    /// Returns a watermark of the present: all regions have received each other's writes below it, except those that
-    /// bear an old version (expiries, and transactions that were already prepared).
+    /// Establishes a watermark at about the current time. When this returns, all regions have received each other's
+    /// writes below the watermark, except writes that carry an old version (TTL deletions, and transactions that were
+    /// already prepared).
     pub async fn agree_on_watermark(&self) -> Result<u64, PassError> {
         let floors = try_join_all(self.all().map(|region| async move {
-            match self.ask(region, Question::RaiseFloor).await? {
+            match self.ask(region, Operation::RaiseFloor).await? {
                 Response::Floor(floor_ms) => Ok(floor_ms),
                 _ => Err(self.unexpected(region)),
             }
@@ -144,10 +148,10 @@ impl<'a> Replicas<'a> {
     }
 
     async fn await_delivery_from(&self, region: usize) -> Result<(), PassError> {
-        let (environment, deadline) = (self.node.environment(), self.node.deadline(DELIVERY_MAX));
+        let (environment, deadline) = (self.node.environment(), self.node.deadline(DELIVERY_TIMEOUT));
         let mut first: Option<Vec<Delivery>> = None;
         while environment.clock.elapsed() < deadline.0 {
-            let Response::Deliveries(now) = self.ask(region, Question::Deliveries).await? else {
+            let Response::Deliveries(now) = self.ask(region, Operation::Deliveries).await? else {
                 return Err(self.unexpected(region));
             };
             let first = first.get_or_insert_with(|| now.clone());
@@ -155,13 +159,13 @@ impl<'a> Replicas<'a> {
             if first.len() == now.len() && first.iter().zip(&now).all(is_delivered) {
                 return Ok(());
             }
-            environment.sleep(POLL_EVERY).await;
+            environment.sleep(POLL_INTERVAL).await;
         }
         Err(PassError::Backlog(self.names[region].clone()))
     }
 
     pub async fn digest(&self, region: usize, read: ReadDigest) -> Result<Digest, PassError> {
-        match self.ask(region, Question::Digest(read)).await? {
+        match self.ask(region, Operation::Digest(read)).await? {
             Response::Digest(digest) => Ok(digest),
             _ => Err(self.unexpected(region)),
         }
@@ -169,13 +173,13 @@ impl<'a> Replicas<'a> {
 
     pub async fn versions(&self, region: usize, read: ReadVersions) -> Result<Vec<Option<StoredVersion>>, PassError> {
         let count = read.keys.len();
-        match self.ask(region, Question::Versions(read)).await? {
+        match self.ask(region, Operation::Versions(read)).await? {
             Response::Versions(versions) if versions.len() == count => Ok(versions),
             _ => Err(self.unexpected(region)),
         }
     }
 
-    /// For each key, its version in each region.
+    /// Returns the stored version of each key in each region, indexed by key and then by region.
     pub async fn versions_everywhere(&self, keys: &[Key]) -> Result<Vec<Vec<Option<StoredVersion>>>, PassError> {
         let mut by_key = Vec::with_capacity(keys.len());
         for keys in keys.chunks(KEYS_MAX) {

@@ -4,30 +4,30 @@ use stator_catalog::TokenRange;
 use stator_consensus::StateMachine;
 
 #[tokio::test(start_paused = true)]
-async fn a_stored_partition_is_told_as_it_is() {
-    let node = Node::alone(1);
-    let stored = || check_stored(&node.parts.rows, PARTITION).unwrap();
-    let whole = || match stored() {
-        Stored::Whole { table, digest, checked } => (table, digest, checked.items, checked.findings_count),
+async fn offline_check_reports_partition_as_empty_complete_corrupt_or_installing_a_snapshot() {
+    let node = Node::standalone(1);
+    let stored = || check_stored(&node.deps.rows, PARTITION).unwrap();
+    let complete = || match stored() {
+        PartitionCheck::Complete { table, digest, checked } => (table, digest, checked.items, checked.findings_count),
         other => panic!("{other:?}"),
     };
-    assert_eq!(stored(), Stored::Nothing);
+    assert_eq!(stored(), PartitionCheck::Nothing);
     let machine = fill(&node, &partition(), "a");
     let digest = Digest::of(&*machine.snapshot().unwrap()).unwrap();
-    assert_eq!(whole(), (Some("table".to_owned()), digest, 3, 0));
+    assert_eq!(complete(), (Some("table".to_owned()), digest, 3, 0));
     node.disk.set(Family::State, keys::applied_key(PARTITION), None);
-    assert_eq!(whole().3, 1, "nothing says how far it has come");
+    assert_eq!(complete().3, 1, "a missing applied position must be reported");
     node.disk.set(Family::Items, item_key("a1"), None);
-    assert!(whole().3 > 1, "an item is missing");
+    assert!(complete().3 > 1, "a missing item must be reported");
     node.disk.set(Family::State, keys::applied_key(PARTITION), Some("damage"));
-    assert!(check_stored(&node.parts.rows, PARTITION).is_err());
+    assert!(check_stored(&node.deps.rows, PARTITION).is_err());
     machine.install().unwrap();
-    assert_eq!(stored(), Stored::Installing);
+    assert_eq!(stored(), PartitionCheck::Installing);
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_partition_with_a_row_is_listed_once_but_the_catalog() {
-    let node = Node::alone(1);
+async fn stored_partitions_lists_each_partition_once_and_skips_the_catalog() {
+    let node = Node::standalone(1);
     let partitions = [5, 6, 255, 256, u64::MAX - 1].map(PartitionId);
     for partition in partitions.into_iter().chain([PartitionId::CATALOG]) {
         node.disk.set(Family::State, keys::applied_key(partition), Some("row"));
@@ -37,8 +37,8 @@ async fn every_partition_with_a_row_is_listed_once_but_the_catalog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_index_is_held_against_all_whole_partitions_of_its_table() {
-    let node = Node::alone(1);
+async fn offline_check_compares_each_index_with_all_fully_stored_partitions_of_its_table() {
+    let node = Node::standalone(1);
     let halves = |rows, id| [0, 1].map(|half| partition_of(rows, id + half, TokenRange::slice(half, 2)));
     let open = |partition| {
         let machine = node.machine(&partition);
@@ -53,12 +53,12 @@ async fn each_index_is_held_against_all_whole_partitions_of_its_table() {
     for receiver in &receivers {
         sources.iter().for_each(|source| apply(receiver, deliver(source, receiver.shared.description())));
     }
-    // Of each index: the items and the entries that were compared, and the findings.
+    // Returns, for each index, the counts of compared items, compared index entries and findings.
     let compared = || -> Vec<_> {
-        let told = |StoredIndex { table, index, compared: check::Compared { checked, .. } }| {
-            (format!("{table} {index}"), [checked.items, checked.index_entries, checked.findings_count])
+        let summarize = |StoredIndex { table, index, compared: check::IndexComparison { report, .. } }| {
+            (format!("{table} {index}"), [report.items, report.index_entries, report.findings_count])
         };
-        check_stored_indexes(&node.parts.rows).unwrap().into_iter().map(told).collect()
+        check_stored_indexes(&node.deps.rows).unwrap().into_iter().map(summarize).collect()
     };
     let both = |counts| ["table index10", "table index11"].map(|name| (name.to_owned(), counts));
     assert_eq!(compared(), both([10, 10, 0]));

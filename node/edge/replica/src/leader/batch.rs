@@ -1,37 +1,39 @@
-//! Batching: commands wait a moment for others to share an entry with, where entries are slow.
+//! Batching: when log entries are slow to commit, commands wait briefly so that they can share an entry.
 //!
-//! An entry costs three replicas a sync, and a dozen messages between tasks; one more command in it costs little. On a busy machine
-//! clients that were just answered ask again a moment too late for the next entry, which leaves half empty. So where an entry takes
-//! milliseconds, the leader holds the next one back until as many commands wait as were answered, but at most for as long as an entry
-//! takes. On three nodes that share two cores this shortens every percentile.
+//! Each entry costs a disk sync on three replicas and a dozen messages between tasks, whereas one more command in an
+//! entry costs little. On a busy machine, clients that just got a reply send their next request slightly too late for
+//! the next entry, which is then half empty. So if an entry takes milliseconds, the leader delays the next one until as
+//! many new commands have arrived as were just answered, but no longer than an entry takes. On three nodes sharing two
+//! cores, this lowers every latency percentile.
 //!
-//! While entries are in flight, commands wait too, unless they are many.
+//! Commands also wait while entries are in flight, unless the batch is large.
 //!
-//! When one partition of a node flushes its batch, the others flush theirs: one sync makes all entries durable, and they share
-//! messages. With twelve partitions at work on two cores that is a tenth more transactions.
+//! When one partition flushes its batch, the node's other partitions flush theirs, so that the entries share one sync
+//! and their messages. With twelve busy partitions on two cores, this raises transaction throughput by 10 %.
 //!
-//! Guarantees, if nothing is in flight: a single client does not wait, no command waits where entries take less than [`ENTRY_MIN`],
-//! and none waits longer than [`WAIT_MAX`]. A batch keeps the order of its commands, but the leader may defer writes to
-//! large items to the next batch.
+//! Guarantees when no entry is in flight: a single client never waits, no command waits if entries take less than
+//! [`ENTRY_TIME_MIN`], and no command waits longer than [`WAIT_MAX`]. A batch preserves the order of its commands, but
+//! the leader may defer writes to large items to the next batch.
 
-use super::COMMANDS_AT_ONCE;
+use super::BATCH_COMMANDS_MAX;
 use std::time::Duration;
 
-/// No batch waits for entries that are faster than this: timers count milliseconds.
-const ENTRY_MIN: Duration = Duration::from_millis(2);
-/// How long a batch waits at most.
+/// A batch is not delayed if entries commit faster than this, because timers have only millisecond resolution.
+const ENTRY_TIME_MIN: Duration = Duration::from_millis(2);
+/// Maximum time that a batch waits for more commands.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// Commands that will share the next entry.
 pub(super) struct Batch<C> {
     commands: Vec<C>,
-    /// When it is flushed at the latest, on the elapsed clock. `None` while entries are in flight, or if it is empty.
+    /// The latest time to flush the batch, on the monotonic clock. `None` if the batch is empty or entries are in
+    /// flight.
     deadline: Option<Duration>,
-    /// With this many commands it is flushed before its deadline.
+    /// The number of commands at which the batch is flushed before its deadline.
     expected: usize,
-    /// The number of commands in the batch before.
+    /// The number of commands in the previous batch.
     last: usize,
-    /// About how long an entry takes from proposal to reply.
+    /// Moving average of the time from an entry's proposal to its reply.
     entry_time: Duration,
 }
 
@@ -42,7 +44,7 @@ impl<C> Default for Batch<C> {
 }
 
 impl<C> Batch<C> {
-    /// The commands so far. New ones are put at the end.
+    /// Returns the batched commands. Callers append new ones.
     pub fn commands(&mut self) -> &mut Vec<C> {
         &mut self.commands
     }
@@ -51,17 +53,17 @@ impl<C> Batch<C> {
         self.commands.is_empty()
     }
 
-    /// Whether to flush it now, even if entries are in flight.
+    /// Returns whether the batch must be flushed now, even if entries are in flight.
     pub fn is_due(&self, now: Duration, ahead_min: usize) -> bool {
         self.commands.len() >= ahead_min || self.is_ready(now)
     }
 
-    /// To be called when nothing is in flight: from now on the batch has a deadline. `true`: flush it at once.
+    /// Sets the batch's deadline, and returns whether to flush immediately. Call this when no entry is in flight.
     pub fn set_deadline(&mut self, now: Duration) -> bool {
         if self.commands.is_empty() || self.deadline.is_some() {
             return false;
         }
-        self.expected = (self.last + self.commands.len()).min(COMMANDS_AT_ONCE);
+        self.expected = (self.last + self.commands.len()).min(BATCH_COMMANDS_MAX);
         self.deadline = Some(now + self.linger());
         self.is_ready(now)
     }
@@ -70,30 +72,30 @@ impl<C> Batch<C> {
         self.deadline.is_some_and(|deadline| deadline <= now || self.commands.len() >= self.expected)
     }
 
-    /// Whether it takes more commands.
+    /// Returns whether the batch can hold more commands.
     pub fn has_room(&self) -> bool {
-        self.commands.len() < COMMANDS_AT_ONCE
+        self.commands.len() < BATCH_COMMANDS_MAX
     }
 
-    /// How long to wait for more commands once nothing is in flight.
+    /// Returns how long to wait for more commands once no entry is in flight.
     fn linger(&self) -> Duration {
-        let shares = self.last > 1 && self.entry_time >= ENTRY_MIN;
+        let shares = self.last > 1 && self.entry_time >= ENTRY_TIME_MIN;
         if shares { self.entry_time.min(WAIT_MAX) } else { Duration::ZERO }
     }
 
-    /// The time until its deadline, if it has one.
+    /// Returns the time until the batch's deadline, if it has one.
     pub fn time_left(&self, now: Duration) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.saturating_sub(now))
     }
 
-    /// Empties the batch, as its commands now go into an entry.
+    /// Removes and returns the batched commands, so that they can be packed into an entry.
     pub fn take(&mut self) -> Vec<C> {
         self.deadline = None;
         self.last = self.commands.len();
         std::mem::take(&mut self.commands)
     }
 
-    /// Learns the time that an entry took from its proposal to its reply.
+    /// Adds an entry's time from proposal to reply to the moving average.
     pub fn record_entry_time(&mut self, time: Duration) {
         self.entry_time = (self.entry_time * 7 + time) / 8;
     }
@@ -107,13 +109,14 @@ mod tests {
 
     const NEVER: usize = usize::MAX;
 
-    /// Adds commands, and says whether the batch is to be flushed now.
+    /// Adds commands to the batch, and returns whether it must be flushed now.
     fn add(batch: &mut Batch<usize>, commands: &[usize], now: Duration, ahead_min: usize) -> bool {
         batch.commands().extend(commands);
         batch.is_due(now, ahead_min)
     }
 
-    /// A batch after one of `last` commands, where entries take `entry_time`.
+    /// Returns an empty batch, as if the previous batch had `last` commands and log entries took `entry_time` on
+    /// average.
     fn after(last: usize, entry_time: Duration) -> Batch<usize> {
         let mut batch = Batch::default();
         batch.commands().extend(0..last);
@@ -123,55 +126,58 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_alone_or_for_fast_entries() {
+    fn batch_is_not_delayed_for_a_single_client_or_when_log_entries_commit_quickly() {
         for (last, entry_time) in [(0, 8 * MS), (1, 8 * MS), (8, MS)] {
             let mut batch = after(last, entry_time);
             assert!(!add(&mut batch, &[1], MS, NEVER));
             assert!(batch.set_deadline(MS), "{last} commands in {entry_time:?}");
             assert_eq!(batch.take(), [1]);
             assert_eq!(batch.time_left(MS), None);
-            assert!(!batch.set_deadline(MS), "nobody waits");
+            assert!(!batch.set_deadline(MS), "an empty batch must not be flushed");
         }
     }
 
     #[test]
-    fn an_entry_waits_for_those_who_were_answered() {
+    fn batch_waits_for_as_many_new_commands_as_the_previous_batch_had() {
         let mut batch = after(2, 8 * MS);
         assert!(!add(&mut batch, &[1, 2], MS, NEVER));
         assert!(!batch.set_deadline(MS));
         assert!(!add(&mut batch, &[3], 2 * MS, NEVER));
-        assert!(add(&mut batch, &[4], 2 * MS, NEVER), "two were answered, two came meanwhile");
+        assert!(
+            add(&mut batch, &[4], 2 * MS, NEVER),
+            "the batch is due: 2 commands were waiting, and 2 more match the previous batch"
+        );
         assert_eq!(batch.take(), [1, 2, 3, 4]);
     }
 
     #[test]
-    fn while_entries_are_in_flight_only_many_go_on() {
+    fn only_a_large_batch_is_flushed_while_entries_are_in_flight() {
         let mut batch = after(1, MS);
         assert!(!add(&mut batch, &[1, 2], MS, 3));
-        assert_eq!(batch.time_left(MS), None, "the entry in flight is waited for");
+        assert_eq!(batch.time_left(MS), None, "a batch has no deadline while an entry is in flight");
         assert!(add(&mut batch, &[3], MS, 3));
     }
 
     #[test]
-    fn the_wait_is_bounded() {
+    fn batch_delay_is_bounded() {
         for (entry_time, longest) in [(8 * MS, 8 * MS), (900 * MS, WAIT_MAX)] {
             let mut batch = after(50, entry_time);
             assert!(!add(&mut batch, &[1], MS, NEVER));
             assert!(!batch.set_deadline(MS));
-            let left = batch.time_left(MS).expect("one waits");
+            let left = batch.time_left(MS).expect("the batch has a deadline");
             assert!(left > longest * 9 / 10 && left <= longest, "{left:?}");
-            assert!(add(&mut batch, &[2], MS + longest, NEVER), "the time is over");
+            assert!(add(&mut batch, &[2], MS + longest, NEVER), "the batch must be due at its deadline");
         }
     }
 
     #[test]
-    fn those_who_come_later_do_not_prolong_the_wait_and_fill_the_batch_only_so_far() {
+    fn later_commands_do_not_extend_the_deadline_and_batch_size_is_limited() {
         let mut batch = after(50, 900 * MS);
         for now in [MS, 2 * MS] {
             assert!(!add(&mut batch, &[1], now, NEVER) && !batch.set_deadline(now));
             assert_eq!(batch.time_left(MS), Some(WAIT_MAX));
         }
-        for (count, has_room) in [(COMMANDS_AT_ONCE - 1, true), (COMMANDS_AT_ONCE, false)] {
+        for (count, has_room) in [(BATCH_COMMANDS_MAX - 1, true), (BATCH_COMMANDS_MAX, false)] {
             batch.commands().resize(count, 1);
             assert_eq!(batch.has_room(), has_room);
         }

@@ -1,23 +1,24 @@
-//! An evaluation: the effects that a leader has worked out since it last began on applied state, and the replies that wait for them.
+//! An evaluation holds the pending writes (effects) that a leader has computed since it last started from the applied
+//! state, and the replies that wait for those writes.
 //!
-//! Guarantees: a reply is sent when everything that it was evaluated on is applied, and never before. When an evaluation ends, its
-//! remaining replies are "try again", even if their entries are committed later.
+//! Guarantees: a reply is sent only after all log entries that it depends on are applied. When an evaluation ends, its
+//! pending replies become retryable errors, even if their entries are committed later.
 
 use crate::{
     effects_memory::{self, Reservation},
-    mailbox::Waiting,
-    rows::{LiveRows, is_beyond_reach},
+    mailbox::QueuedCommand,
+    rows::{LiveRows, is_not_in_memory},
     settings::Settings,
-    shared::{Notice, Shared},
+    shared::{AppliedNotice, Shared},
 };
 use bytes::Bytes;
-use stator_environment::Reach;
+use stator_environment::MaxReadTier;
 use stator_item::Timestamp;
 use stator_mutants::Mutant;
 use stator_partition::{
     Command, CommandId, PartitionState, Refusal, Reply, codec,
     effects::EntryNumber,
-    evaluate::{Attempt, Base, Call, Evaluated, Now, evaluate},
+    evaluate::{Attempt, Base, Call, EvalResult, Now, evaluate},
     overlay::Overlay,
     pack::Pack,
     rows::ReadError,
@@ -25,20 +26,21 @@ use stator_partition::{
 use std::{collections::VecDeque, time::Duration};
 use tokio::sync::oneshot;
 
-/// A write to a larger row can take milliseconds, because the row may have thousands of values to decode and measure.
+/// Size limit of a row that counts as small. A write to a larger row can take milliseconds, because the row may have
+/// thousands of values to decode and measure.
 const SMALL_ROW_BYTES_MAX: usize = 16 << 10;
 
-/// A reply that is not sent yet.
-pub(super) struct Answer {
+/// A reply that has not been sent yet.
+pub(super) struct PendingReply {
     reply: Result<Reply, Refusal>,
     reply_to: oneshot::Sender<Result<Reply, Refusal>>,
-    /// Goes out once this entry is applied; `None`: it depends on nothing in flight.
+    /// The entry that must be applied before the reply is sent, or `None` if the reply depends on no in-flight entry.
     after: Option<EntryNumber>,
 }
 
-impl Answer {
+impl PendingReply {
     fn send(self) {
-        // An error says that the caller has stopped waiting, as its deadline has passed.
+        // Sending fails if the caller has stopped waiting because its deadline passed.
         let _ = self.reply_to.send(self.reply);
     }
 
@@ -47,43 +49,45 @@ impl Answer {
     }
 }
 
-/// What evaluating a command came to.
-pub(super) enum Turn {
-    /// The command is answered, or will be once its effects are applied.
-    Taken,
-    /// The command changes nothing, so its answer is a strong read and needs the lease.
-    NeedsLease(Box<Answer>),
-    /// The command was not evaluated, as a row that it needs is not in memory.
-    NeedsRows(Box<Waiting>),
+/// The outcome of evaluating one command.
+pub(super) enum EvaluationOutcome {
+    /// The reply has been sent, or will be sent once the command's writes are applied.
+    Handled,
+    /// The command changes nothing, so its reply is a strong read and needs confirmed leadership.
+    NeedsLease(Box<PendingReply>),
+    /// The command was not evaluated, because a row that it needs is not in memory.
+    NeedsRows(Box<QueuedCommand>),
     /// The command was not evaluated, because it needs a large row and the batch's time slice is over.
-    Deferred(Box<Waiting>),
+    Deferred(Box<QueuedCommand>),
 }
 
-/// An entry that is packed or proposed, and not yet applied.
+/// A log entry that is being built or has been proposed, and is not yet applied.
 struct InFlight {
     number: EntryNumber,
-    answers: Vec<Answer>,
-    /// Released when the entry is applied or the evaluation ends.
+    answers: Vec<PendingReply>,
+    /// Memory reserved for the log entry's writes. Released when the entry is applied or the evaluation ends.
     reservations: Vec<Reservation>,
 }
 
 pub(super) struct Evaluation {
     overlay: Overlay,
     pack: Pack,
-    /// In the order of their numbers; the last one may still be open.
+    /// The unapplied log entries, ordered by number. The last one may still be accepting the writes of further
+    /// commands.
     in_flight: VecDeque<InFlight>,
-    /// The lowest birth among the commands since the last call of [`Evaluation::take_lowest_birth_ms`], without those refused as too old.
-    lowest_birth_ms: Option<u64>,
+    /// The lowest start timestamp among the commands evaluated since the last call of `take_lowest_start_ms`, excluding
+    /// commands refused as too old.
+    lowest_start_ms: Option<u64>,
 }
 
 impl Evaluation {
-    /// Begins on applied state. `numbered` is the highest entry number given out in the term.
-    pub fn new(term: u64, state: &PartitionState, numbered: EntryNumber) -> Evaluation {
+    /// Starts an evaluation from the applied state. `last_assigned` is the highest entry number assigned in the term.
+    pub fn new(term: u64, state: &PartitionState, last_assigned: EntryNumber) -> Evaluation {
         Evaluation {
-            overlay: Overlay::new(term, state, numbered),
+            overlay: Overlay::new(term, state, last_assigned),
             pack: Pack::default(),
             in_flight: VecDeque::new(),
-            lowest_birth_ms: None,
+            lowest_start_ms: None,
         }
     }
 
@@ -99,98 +103,94 @@ impl Evaluation {
         self.in_flight.len() < settings.entries_in_flight_max && !self.overlay.is_full()
     }
 
-    /// Whether no entry is in flight.
+    /// Returns whether no entry is in flight.
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty()
     }
 
-    /// The lowest birth among the commands since the last call, by the clocks of the nodes that they came to first.
-    pub fn take_lowest_birth_ms(&mut self) -> Option<u64> {
-        self.lowest_birth_ms.take()
+    /// Returns and resets the lowest start timestamp (in ms) among the commands since the last call. Each timestamp
+    /// comes from the clock of the node that first received the command.
+    pub fn take_lowest_start_ms(&mut self) -> Option<u64> {
+        self.lowest_start_ms.take()
     }
 
     pub fn is_entry_full(&self) -> bool {
         self.pack.is_full()
     }
 
-    /// Evaluates a command on top of all earlier ones, and packs its effects. From `slice_end` on, by the elapsed
-    /// clock, a command that needs a large row is deferred.
-    pub fn evaluate(&mut self, shared: &Shared, waiting: Waiting, slice_end: Duration) -> Turn {
-        let Waiting { request, reply_to, reach } = waiting;
+    /// Evaluates a command on top of all earlier ones, and adds its writes to the current log entry. Once the monotonic
+    /// clock reaches `slice_end`, a command that needs a large row is deferred.
+    pub fn evaluate(&mut self, shared: &Shared, queued: QueuedCommand, slice_end: Duration) -> EvaluationOutcome {
+        let QueuedCommand { request, reply_to, read_tier } = queued;
         let now = shared.environment.clock.elapsed();
         if request.deadline <= now {
-            let _ = reply_to.send(Err(Refusal::DeadlinePassed));
-            return Turn::Taken;
+            return refuse(reply_to, Refusal::DeadlinePassed);
         }
-        let table = shared.limiting_table();
+        let table = shared.enforced_table();
         let admitted = shared.metering.admit(&request, table.as_deref(), now);
         if let Err(throttled) = &admitted
             && !request.command.has_request_token()
             && !stator_mutants::is(Mutant::ThrottleTooLate)
         {
-            // This answer needs no lease: the command had no effect, even if another replica leads by now.
-            let _ = reply_to.send(Err(Refusal::Throttled(throttled.clone())));
-            return Turn::Taken;
+            // A throttling reply needs no lease: the command had no effect, even if another replica is the leader by
+            // now.
+            return refuse(reply_to, Refusal::Throttled(throttled.clone()));
         }
-        let call = Call { id: request.id, birth: request.birth, attempt: request.attempt, command: &request.command };
+        let call =
+            Call { id: request.id, start_ts: request.start_ts, attempt: request.attempt, command: &request.command };
         let row_bytes_max = if now < slice_end { usize::MAX } else { SMALL_ROW_BYTES_MAX };
-        let mut evaluated = match self.call(shared, &call, request.epoch, reach, row_bytes_max) {
+        let mut evaluated = match self.call(shared, &call, request.epoch, read_tier, row_bytes_max) {
             Ok(evaluated) => evaluated,
-            Err(ReadError::AboveLimit) => return Turn::Deferred(Box::new(Waiting { request, reply_to, reach })),
-            Err(error) if is_beyond_reach(&error) => {
-                return Turn::NeedsRows(Box::new(Waiting { request, reply_to, reach }));
+            Err(ReadError::AboveLimit) => {
+                return EvaluationOutcome::Deferred(Box::new(QueuedCommand { request, reply_to, read_tier }));
+            }
+            Err(error) if is_not_in_memory(&error) => {
+                return EvaluationOutcome::NeedsRows(Box::new(QueuedCommand { request, reply_to, read_tier }));
             }
             Err(error) => {
                 shared.fail(&error);
-                let _ = reply_to.send(Err(Refusal::Unavailable("its rows cannot be read".to_owned())));
-                return Turn::Taken;
+                return refuse(reply_to, Refusal::Unavailable("the partition's rows cannot be read".to_owned()));
             }
         };
         if !matches!(evaluated.reply, Err(Refusal::TooOld)) {
-            let birth_ms = request.birth.wall_ms;
-            self.lowest_birth_ms = Some(self.lowest_birth_ms.map_or(birth_ms, |lowest| lowest.min(birth_ms)));
+            let start_ms = request.start_ts.wall_ms;
+            self.lowest_start_ms = Some(self.lowest_start_ms.map_or(start_ms, |lowest| lowest.min(start_ms)));
         }
         if let Err(throttled) = &admitted
-            && !tells_of_earlier_request(&evaluated.reply)
+            && !refers_to_earlier_request(&evaluated.reply)
             && !stator_mutants::is(Mutant::ThrottleTooLate)
         {
-            // The effects are dropped here, so the command did nothing.
-            let _ = reply_to.send(Err(Refusal::Throttled(throttled.clone())));
-            return Turn::Taken;
+            // Returning here discards the evaluated writes, so the throttled command changes nothing.
+            return refuse(reply_to, Refusal::Throttled(throttled.clone()));
         }
         let Ok(reservation) = reserve_memory(shared, &request.command, &evaluated) else {
-            let _ = reply_to.send(Err(Refusal::Overloaded));
-            return Turn::Taken;
+            return refuse(reply_to, Refusal::Overloaded);
         };
-        // A repeat that changes nothing was paid for by the first attempt. A `Prepare` that succeeds without effects
-        // is a first attempt that its repeat has overtaken.
-        let is_duplicate = request.attempt == Attempt::Repeated || matches!(evaluated.reply, Ok(Reply::Prepared(_)));
-        let is_paid = evaluated.effects.is_none() && is_duplicate;
+        let is_paid = is_already_charged(request.attempt, &evaluated);
         if !is_paid && let Err(throttled) = shared.metering.charge(&request, &evaluated.reply, table.as_deref(), now) {
-            let _ = reply_to.send(Err(Refusal::Throttled(throttled)));
-            return Turn::Taken;
+            return refuse(reply_to, Refusal::Throttled(throttled));
         }
-        shared.metering.receive(&mut evaluated.reply, table.as_deref(), now);
+        shared.metering.charge_delivery(&mut evaluated.reply, table.as_deref(), now);
         let Some(effects) = evaluated.effects else {
-            let answer = Answer { reply: evaluated.reply, reply_to, after: evaluated.based_on };
-            return Turn::NeedsLease(Box::new(answer));
+            let answer = PendingReply { reply: evaluated.reply, reply_to, after: evaluated.based_on };
+            return EvaluationOutcome::NeedsLease(Box::new(answer));
         };
-        shared.watchers.tell(shared.partition, self.pack.number(&self.overlay), &effects);
+        shared.watchers.invalidate(shared.partition, self.pack.number(&self.overlay), &effects);
         self.pack.add(effects, evaluated.timestamp, &mut self.overlay);
         if let Some(reservation) = reservation {
             self.in_flight_entry(self.overlay.last_entry()).reservations.push(reservation);
         }
         let reply = admitted.map_err(Refusal::Throttled).and(evaluated.reply);
-        self.hold(Answer { reply, reply_to, after: Some(self.overlay.last_entry()) });
-        Turn::Taken
+        self.reply_when_applied(PendingReply { reply, reply_to, after: Some(self.overlay.last_entry()) });
+        EvaluationOutcome::Handled
     }
 
-    /// Evaluates a command of the replica itself. Its reply is dropped.
-    pub fn evaluate_own(&mut self, shared: &Shared, id: CommandId, birth: Timestamp, command: &Command) {
+    /// Evaluates a command issued by the replica itself, and discards the reply.
+    pub fn evaluate_own(&mut self, shared: &Shared, id: CommandId, start_ts: Timestamp, command: &Command) {
         let epoch = shared.state.read().epoch();
-        let call = Call { id, birth, attempt: Attempt::First, command };
-        match self.call(shared, &call, epoch, Reach::Disk, usize::MAX) {
-            Ok(Evaluated { effects: Some(effects), timestamp, .. }) => {
+        let call = Call { id, start_ts, attempt: Attempt::First, command };
+        match self.call(shared, &call, epoch, MaxReadTier::Disk, usize::MAX) {
+            Ok(EvalResult { effects: Some(effects), timestamp, .. }) => {
                 self.pack.add(effects, timestamp, &mut self.overlay);
                 self.in_flight_entry(self.overlay.last_entry());
             }
@@ -204,24 +204,25 @@ impl Evaluation {
         shared: &Shared,
         call: &Call<'_>,
         epoch: u64,
-        reach: Reach,
+        read_tier: MaxReadTier,
         row_bytes_max: usize,
-    ) -> Result<Evaluated, ReadError> {
+    ) -> Result<EvalResult, ReadError> {
         shared.metrics.evaluated();
         let state = shared.state.read();
         if epoch < state.epoch() {
-            return Ok(Evaluated {
+            return Ok(EvalResult {
                 effects: None,
                 timestamp: state.last_timestamp(),
                 reply: Err(Refusal::StaleEpoch { current: state.epoch() }),
                 based_on: None,
             });
         }
-        // Rows are read after the overlay. The overlay drops an effect only when it is in the rows, so every write is seen in one of them.
+        // Read the overlay of pending writes first, and the stored rows second. A write leaves the overlay only once it
+        // is in the rows, so no write can be missed.
         let base = Base {
             state: &state,
             overlay: &self.overlay,
-            rows: &LiveRows { rows: &*shared.rows, reach },
+            rows: &LiveRows { rows: &*shared.rows, read_tier },
             stream_quota_bytes: shared.settings.stream_quota_bytes,
             row_bytes_max,
         };
@@ -231,8 +232,8 @@ impl Evaluation {
         evaluate(call, &base, now)
     }
 
-    /// Sends a reply once the entries that it was evaluated on are applied, or now if they are.
-    pub fn hold(&mut self, answer: Answer) {
+    /// Sends a reply once the entries that it depends on are applied, or immediately if they already are.
+    pub fn reply_when_applied(&mut self, answer: PendingReply) {
         let Some(number) = answer.after else { return answer.send() };
         if number > self.overlay.applied_entry() && !stator_mutants::is(stator_mutants::Mutant::ReplyBeforeApplied) {
             self.in_flight_entry(number).answers.push(answer);
@@ -249,15 +250,15 @@ impl Evaluation {
         &mut self.in_flight[at]
     }
 
-    /// Ends the open entry and encodes it. `None` if no effects were packed.
+    /// Closes the current log entry and returns its encoding, or `None` if no command has added writes to it.
     pub fn close_entry(&mut self) -> Option<Bytes> {
         let entry = self.pack.take(&self.overlay)?;
         Some(codec::encode_entry(&entry).into())
     }
 
-    /// Sends the replies that waited for these entries. `false`: an entry of this evaluation had no effect, so everything that was
-    /// evaluated on top of it is void.
-    pub fn on_applied(&mut self, notices: &[Notice]) -> bool {
+    /// Sends the replies that waited for the applied entries. Returns `false` if an entry of this evaluation had no
+    /// effect, which invalidates everything evaluated on top of it.
+    pub fn on_applied(&mut self, notices: &[AppliedNotice]) -> bool {
         let term = self.term();
         for notice in notices.iter().filter(|notice| notice.term == term) {
             let Some(front) = self.in_flight.front() else { continue };
@@ -269,15 +270,15 @@ impl Evaluation {
             }
             self.overlay.release(notice.number);
             while let Some(entry) = self.in_flight.pop_front_if(|entry| entry.number <= notice.number) {
-                // Before the replies, so that the client's next write finds the room.
+                // Release the memory before replying, so that it is available for the client's next write.
                 drop(entry.reservations);
-                entry.answers.into_iter().for_each(Answer::send);
+                entry.answers.into_iter().for_each(PendingReply::send);
             }
         }
         true
     }
 
-    /// Ends the evaluation: all waiting replies become "try again".
+    /// Ends the evaluation, and fails all pending replies with a retryable error.
     pub fn abandon(self, reason: &'static str) {
         for answer in self.in_flight.into_iter().flat_map(|entry| entry.answers) {
             answer.unavailable(reason);
@@ -285,24 +286,40 @@ impl Evaluation {
     }
 }
 
-/// Checks that the node has memory for the command's request token, and reserves memory for its effects.
-fn reserve_memory(shared: &Shared, command: &Command, evaluated: &Evaluated) -> Result<Option<Reservation>, Refusal> {
-    if lacks_room_for_token(shared, command, evaluated) {
+/// Replies with a refusal immediately, which completes the command.
+fn refuse(reply_to: oneshot::Sender<Result<Reply, Refusal>>, refusal: Refusal) -> EvaluationOutcome {
+    let _ = reply_to.send(Err(refusal));
+    EvaluationOutcome::Handled
+}
+
+/// Returns whether another attempt of the command has already been charged capacity. That is true of a retry that
+/// writes nothing. It is also true of a `Prepare` that succeeds without writing, which is a first attempt that arrived
+/// after its retry.
+fn is_already_charged(attempt: Attempt, evaluated: &EvalResult) -> bool {
+    let is_duplicate = attempt == Attempt::Repeated || matches!(evaluated.reply, Ok(Reply::Prepared(_)));
+    evaluated.effects.is_none() && is_duplicate
+}
+
+/// Checks that the node has memory for the command's request token, and reserves memory for the command's pending
+/// writes.
+fn reserve_memory(shared: &Shared, command: &Command, evaluated: &EvalResult) -> Result<Option<Reservation>, Refusal> {
+    if exceeds_token_memory(shared, command, evaluated) {
         shared.metrics.overloaded();
         return Err(Refusal::Overloaded);
     }
     effects_memory::reserve(shared, command, evaluated.effects.as_ref())
 }
 
-/// Whether the command brings a new request token, and the node has no memory for more.
-fn lacks_room_for_token(shared: &Shared, command: &Command, evaluated: &Evaluated) -> bool {
+/// Returns whether the command has a new request token while the node's memory for tokens is exhausted.
+fn exceeds_token_memory(shared: &Shared, command: &Command, evaluated: &EvalResult) -> bool {
     command.has_request_token()
         && evaluated.effects.is_some()
-        && !tells_of_earlier_request(&evaluated.reply)
+        && !refers_to_earlier_request(&evaluated.reply)
         && shared.request_tokens.bytes_of_node() >= shared.settings.request_tokens_bytes_max
 }
 
-/// Whether the reply speaks of an earlier request with the same token. "Throttled" would then say that nothing was done, which is wrong.
-fn tells_of_earlier_request(reply: &Result<Reply, Refusal>) -> bool {
+/// Returns whether the reply refers to an earlier request with the same token. Such a reply must not be replaced by a
+/// throttling error, which would wrongly imply that nothing was written.
+fn refers_to_earlier_request(reply: &Result<Reply, Refusal>) -> bool {
     matches!(reply, Ok(Reply::Repeated(_)) | Err(Refusal::TokenMismatch | Refusal::TransactionInProgress))
 }

@@ -1,13 +1,13 @@
-//! Capacity between nodes. What single requests consume is tested with their replicas.
+//! Tests of capacity sharing between nodes. The cost of individual requests is tested with running replicas.
 
 use super::*;
 use crate::testing::*;
 use stator_catalog::{Billing, OnDemandThroughput};
-use stator_partition::items::Got;
+use stator_partition::items::GetReply;
 
 const INDEX: TableId = INDEXES[0];
 
-/// A table with an index of that id, of which ten units a second may be read.
+/// Returns a table with a global index of the given id, limited to ten read units per second.
 fn limited(index: TableId) -> TableDescription {
     let (mut table, most) = (indexed(1), OnDemandThroughput { read_units_max: Some(10), write_units_max: None });
     table.global_indexes[0].id = index;
@@ -19,18 +19,18 @@ fn meters() -> Arc<Meters> {
     Meters::new(Throttling::Enforce, Arc::new(Metrics::new(&mut Default::default())))
 }
 
-/// One of two partitions of an index, led from the beginning of time.
+/// Returns the metering of one of an index's two partitions, led by this node since time zero.
 fn half(meters: &Arc<Meters>, index: TableId, number: u64) -> Metering {
     let metering = Metering::new(meters.clone(), PartitionId(number), index);
     metering.lead(TokenRange::slice(number, 2), Duration::ZERO);
     metering
 }
 
-/// How many reads of one unit the partition takes at that moment.
+/// Returns how many one-unit reads the partition admits at `now`.
 fn reads(metering: &Metering, index: TableId, now: Duration) -> usize {
-    let (request, table) = (Node::alone(1).request(get("a")), limited(index));
+    let (request, table) = (Node::standalone(1).request(get("a")), limited(index));
     let read = |_: &usize| {
-        let got = Ok(Reply::Got(Got::default()));
+        let got = Ok(Reply::Get(GetReply::default()));
         metering
             .admit(&request, Some(&table), now)
             .and_then(|()| metering.charge(&request, &got, Some(&table), now))
@@ -40,7 +40,7 @@ fn reads(metering: &Metering, index: TableId, now: Duration) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn partitions_of_a_node_share_the_capacity_of_their_tokens() {
+async fn partitions_led_by_one_node_pool_their_shares_of_the_provisioned_capacity() {
     let meters = meters();
     let [first, second] = [0, 1].map(|number| half(&meters, INDEX, number));
     assert_eq!((reads(&first, INDEX, Duration::ZERO), reads(&second, INDEX, Duration::ZERO)), (10, 0));
@@ -49,19 +49,23 @@ async fn partitions_of_a_node_share_the_capacity_of_their_tokens() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_throttles_borrows_what_another_has_saved() {
+async fn throttled_node_is_granted_unused_capacity_of_another_node() {
     let (here, there, now) = (meters(), meters(), 4 * SECOND);
     let (hot, idle) = (half(&here, INDEX, 0), half(&there, INDEX, 1));
     assert_eq!((reads(&idle, INDEX, Duration::ZERO), reads(&hot, INDEX, now)), (5, 5));
-    let [request] = here.take_requests(9)[..] else { panic!("one pool is empty") };
+    let [request] = here.take_requests(9)[..] else { panic!("expected exactly one capacity request") };
     assert_eq!(here.take_requests(9), []);
-    assert_eq!(meters().lend(&limited(INDEX), request, now), Loan::default(), "that node has nothing of the index");
-    here.borrow(request.rows, request.pool, there.lend(&limited(INDEX), request, now));
+    assert_eq!(
+        meters().grant_capacity(&limited(INDEX), request, now),
+        CapacityGrant::default(),
+        "a node without partitions of the index must grant no capacity"
+    );
+    here.receive_grant(request.rows, request.pool, there.grant_capacity(&limited(INDEX), request, now));
     assert_eq!((reads(&hot, INDEX, now), reads(&idle, INDEX, now)), (10, 10));
 }
 
 #[tokio::test(start_paused = true)]
-async fn requests_are_bounded_and_deleted_indexes_leave_nothing() {
+async fn capacity_requests_are_limited_and_meters_of_deleted_indexes_are_removed() {
     let (meters, indexes) = (meters(), [11, 12, 13].map(TableId));
     for index in indexes {
         reads(&half(&meters, index, 0), index, Duration::ZERO);
@@ -70,6 +74,6 @@ async fn requests_are_bounded_and_deleted_indexes_leave_nothing() {
     meters.retain(|index| index != indexes[1]);
     assert_eq!(
         meters.consumed(),
-        [indexes[0], indexes[2]].map(|index| (index, ConsumedHalves { read: 10, write: 0 })).into()
+        [indexes[0], indexes[2]].map(|index| (index, ConsumedHalfUnits { read: 10, write: 0 })).into()
     );
 }

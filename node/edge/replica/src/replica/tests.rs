@@ -1,8 +1,8 @@
-//! Replicas in their Raft groups, as their callers see them.
+//! Tests of replicas in real Raft groups, through their public interface.
 
 mod caches;
 mod capacity;
-mod forgetting;
+mod cleanup;
 mod reads;
 mod writes;
 
@@ -11,12 +11,13 @@ use crate::{StoredState, stored_state, testing::*};
 use stator_catalog::TableDescription;
 use stator_partition::items::Count;
 
-/// The state behind a replica that runs.
-fn machine(host: &Host) -> Machine {
-    Machine { shared: host.replica.shared.clone(), leads: Arc::default() }
+/// Returns a state machine that shares the state of a running replica.
+fn machine(host: &Host) -> PartitionStateMachine {
+    PartitionStateMachine { shared: host.replica.shared.clone(), leads: Arc::default() }
 }
 
-/// A group that refuses entries of more than so many bytes: their proposals are lost, and the leader stays.
+/// Returns a setup whose group rejects entries larger than `entry_bytes_max`. Such proposals are lost without a change
+/// of leader.
 fn refusing_above(entry_bytes_max: usize) -> Setup {
     let mut setup = Setup::default();
     setup.groups.entry_bytes_max = entry_bytes_max;
@@ -28,38 +29,41 @@ fn until_second(last_s: u64) -> Window {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_says_where_it_lies() {
+async fn replica_reports_its_table_token_range_and_description() {
     let partition = partition_of(TABLE, 8, TokenRange::slice(1, 3));
-    let host = Setup { partition: partition.clone(), ..Setup::default() }.sole().await;
+    let host = Setup { partition: partition.clone(), ..Setup::default() }.single_voter().await;
     assert_eq!((host.replica.table_id(), host.replica.tokens()), (TABLE, partition.tokens));
-    assert_eq!(host.replica.place(), Place { table: TABLE, token: partition.tokens.first });
+    assert_eq!(host.replica.location(), ItemLocation { table: TABLE, token: partition.tokens.first });
     assert_eq!(stored_description(&*host.node.disk, partition.id).unwrap(), Some(partition));
     assert_eq!(stored_description(&*host.node.disk, PARTITION).unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closed_replica_lets_nobody_wait_and_answers_nothing() {
+async fn closed_replica_fails_pending_and_new_requests() {
     let [leader, ..] = Setup::of(expiring(table())).voters::<3>().await;
-    leader.node.cut_off();
+    leader.node.isolate();
     let proposed = leader.send(put("a", 1));
     sleep(10 * MS).await;
     let waiting = leader.send(put("b", 1));
     sleep(10 * MS).await;
-    let feeding = leader.replica.feeding();
+    let feed_status = leader.replica.feed_status();
     leader.replica.close().await;
-    assert!(feeding.has_changed().unwrap() && feeding.borrow().closed);
+    assert!(feed_status.has_changed().unwrap() && feed_status.borrow().closed);
     assert_unavailable(proposed.await);
     assert!(matches!(waiting.await, Err(Refusal::Unavailable(_) | Refusal::NotLeader { .. })));
     assert_unavailable(leader.send(put("c", 1)).await);
     assert_unavailable(leader.send(get("a")).await);
     assert_eq!(leader.replica.applied(|_| ()), None);
-    assert!(!leader.replica.may_be_due(until_second(9)) && leader.replica.due(until_second(9), 9).is_none());
-    assert!(leader.node.parts.groups.groups().is_empty());
+    assert!(
+        !leader.replica.may_have_expired_items(until_second(9))
+            && leader.replica.start_expiry_pass(until_second(9), 9).is_none()
+    );
+    assert!(leader.node.deps.groups.groups().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_comes_back_from_its_durable_rows_and_its_log() {
-    let host = Setup::default().sole().await;
+async fn replica_recovers_from_durable_rows_and_log_after_a_crash() {
+    let host = Setup::default().single_voter().await;
     let first = host.node.request(insert("a", 1));
     let reply = host.submit(first.clone()).await;
     host.node.disk.flush().unwrap();
@@ -68,12 +72,12 @@ async fn a_replica_comes_back_from_its_durable_rows_and_its_log() {
     let node = host.node.clone();
     drop(host);
     sleep(SECOND).await;
-    assert_eq!(node.request_tokens(), 0, "no task holds the closed replica");
+    assert_eq!(node.request_tokens(), 0, "no task may keep the closed replica alive");
     node.disk.memory.crash(|_| 0);
     let host = Host::open(node, &partition()).await;
-    host.leading().await;
+    host.wait_for_lease().await;
     assert_eq!((host.number("a").await, host.number("b").await), (Some(1), Some(2)));
-    assert_eq!(host.submit(host.node.again(&first)).await, reply);
+    assert_eq!(host.submit(host.node.retry(&first)).await, reply);
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,26 +86,26 @@ async fn replicas_have_the_same_digest_when_they_have_the_same_rows() {
     hosts[0].send(put("a", 1)).await.unwrap();
     sleep(SECOND).await;
     hosts[2].node.disk.set(stator_environment::Family::Items, item_key("a"), None);
-    let [leader, sound, damaged] = hosts.map(|host| host.replica.digest().unwrap());
-    assert!(leader.position.is_some() && leader == sound);
+    let [leader, healthy, damaged] = hosts.map(|host| host.replica.digest().unwrap());
+    assert!(leader.position.is_some() && leader == healthy);
     assert!(leader.position == damaged.position && leader.hash != damaged.hash);
 }
 
 #[tokio::test(start_paused = true)]
-async fn removal_is_durable_and_takes_all_rows_of_the_partition_and_no_other() {
-    let node = Node::alone(1);
+async fn removing_a_partition_durably_deletes_all_its_rows_and_no_others() {
+    let node = Node::standalone(1);
     let [before, removed, after] =
         [0, 1, 2].map(|number| partition_of(TABLE, 6 + number, TokenRange::slice(number, 3)));
     fill(&node, &before, "a");
     fill(&node, &after, "a");
     let others = node.disk.all_rows();
-    let state = |number| stored_state(&*node.disk, PARTITION, Node::alone(number).replica_id(PARTITION)).unwrap();
+    let state = |number| stored_state(&*node.disk, PARTITION, Node::standalone(number).replica_id(PARTITION)).unwrap();
     for is_installing in [false, true] {
         let machine = fill(&node, &removed, "a");
         if is_installing {
             machine.install().unwrap();
         }
-        assert_eq!((state(1), state(2)), (StoredState::Own, StoredState::Others));
+        assert_eq!((state(1), state(2)), (StoredState::Own, StoredState::OtherReplica));
         node.disk.flush().unwrap();
         remove(&*node.disk, &removed).unwrap();
         node.disk.memory.crash(|_| 0);
@@ -110,15 +114,15 @@ async fn removal_is_durable_and_takes_all_rows_of_the_partition_and_no_other() {
     }
     fill(&node, &removed, "a");
     node.disk.set(stator_environment::Family::State, stator_partition::keys::owner_key(PARTITION), None);
-    assert_eq!(state(2), StoredState::Own, "rows without an owner are not given up");
+    assert_eq!(state(2), StoredState::Own, "rows without a recorded owner must count as this replica's");
 }
 
 #[tokio::test(start_paused = true)]
-async fn items_are_due_from_their_second_on() {
-    let host = Setup::of(expiring(table())).sole().await;
-    let first_due = || (0..200).find(|second| host.replica.may_be_due(until_second(*second)));
-    let pass = |second, at_most| host.replica.due(until_second(second), at_most).unwrap();
-    assert_eq!(first_due(), Some(0), "nothing is known before the first pass");
+async fn ttl_scan_finds_items_once_their_expiry_time_is_reached() {
+    let host = Setup::of(expiring(table())).single_voter().await;
+    let first_due = || (0..200).find(|second| host.replica.may_have_expired_items(until_second(*second)));
+    let pass = |second, at_most| host.replica.start_expiry_pass(until_second(second), at_most).unwrap();
+    assert_eq!(first_due(), Some(0), "before the first expiry pass, any item may have expired");
     drop(pass(10, 9));
     assert_eq!(first_due(), None);
     for (second, first) in [(100, 100), (150, 100), (50, 50)] {
@@ -130,28 +134,28 @@ async fn items_are_due_from_their_second_on() {
         assert_eq!((due.count, due.row_keys.len() as u64, first_due()), (count, count, Some(50)));
     }
     pass(100, 9).end(2);
-    assert_eq!(pass(150, 9).due.count, 1, "what was deleted is not looked at again");
+    assert_eq!(pass(150, 9).due.count, 1, "the time range of deleted items must not be scanned again");
     host.node.disk.fail();
-    assert!(host.replica.due(until_second(150), 9).is_none() && host.node.must_stop());
+    assert!(host.replica.start_expiry_pass(until_second(150), 9).is_none() && host.node.must_stop());
 
-    let host = Setup::default().sole().await;
-    assert!(!host.replica.may_be_due(until_second(150)), "its table has no time to live");
+    let host = Setup::default().single_voter().await;
+    assert!(!host.replica.may_have_expired_items(until_second(150)), "items cannot expire in a table without TTL");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pass_takes_only_so_many_items_and_none_of_a_replica_that_is_being_closed() {
-    let host = Setup::of(expiring(table())).sole().await;
+async fn ttl_scan_respects_its_item_limit_and_fails_on_a_closing_replica() {
+    let host = Setup::of(expiring(table())).single_voter().await;
     futures::future::join_all((0..100).map(|number| host.send(put(&format!("a{number}"), 1)))).await;
-    let due = host.replica.due(until_second(1), 1).unwrap().due.clone();
+    let due = host.replica.start_expiry_pass(until_second(1), 1).unwrap().due.clone();
     assert!(due.count == 100 && due.row_keys.len() < 100);
     let shared = host.replica.shared.clone();
     host.node.disk.before_next(move || shared.set_closed());
-    assert!(host.replica.due(until_second(1), 1).is_none());
+    assert!(host.replica.start_expiry_pass(until_second(1), 1).is_none());
 }
 
 #[tokio::test(start_paused = true)]
-async fn state_and_rows_are_changed_and_viewed_under_one_lock() {
-    let host = Setup::of(expiring(table())).sole().await;
+async fn partition_state_is_locked_while_rows_are_written_or_a_storage_snapshot_is_taken() {
+    let host = Setup::of(expiring(table())).single_voter().await;
     let next_is_locked = || {
         let shared = host.replica.shared.clone();
         host.node.disk.before_next(move || shared.state.is_locked())
@@ -161,7 +165,7 @@ async fn state_and_rows_are_changed_and_viewed_under_one_lock() {
     locked.push(next_is_locked());
     host.replica.digest().unwrap();
     locked.push(next_is_locked());
-    host.replica.due(until_second(1), 1).unwrap();
+    host.replica.start_expiry_pass(until_second(1), 1).unwrap();
     locked.push(next_is_locked());
     host.send(TableDescription { version: 2, ..table() }).await.unwrap();
     assert_eq!(locked.iter_mut().map(|locked| locked.try_recv().unwrap()).collect::<Vec<_>>(), [true; 4]);

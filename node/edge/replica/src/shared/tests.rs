@@ -1,12 +1,12 @@
-//! What applying entries leaves behind, and tells.
+//! Tests of the state that applying entries stores, and of the notifications that it sends.
 
 use super::*;
-use crate::{machine::Machine, testing::*};
+use crate::{state_machine::PartitionStateMachine, testing::*};
 use stator_catalog::archive::ChainId;
 use stator_consensus::{Committed, StateMachine};
 use stator_partition::{
     Close, Command,
-    archive::{Cut, KeepChains},
+    archive::{ArchiveBarrier, KeepChains},
     global_indexes::{Backfill, MoveFeed},
     parts::PartChange,
     regions::RegionsChange,
@@ -21,33 +21,36 @@ fn keep(chains: &[u64]) -> Command {
 }
 
 #[tokio::test(start_paused = true)]
-async fn position_members_and_state_are_stored_together() {
-    let node = Node::alone(1);
+async fn applied_log_position_raft_membership_and_partition_state_are_stored_atomically() {
+    let node = Node::standalone(1);
     let machine = node.machine(&partition());
     let members =
         |index, members: &'static str| Committed { membership: Some(members.into()), ..committed(3, index, None) };
-    let stands = |machine: &Machine| {
+    let observe = |machine: &PartitionStateMachine| {
         let shared = &machine.shared;
         (machine.applied().unwrap(), shared.progress.borrow().term, shared.state.read().clone())
     };
     machine.apply(vec![members(0, "first"), members(1, "second"), committed(3, 2, None)]).unwrap();
-    assert!(crate::stored_description(&*node.disk, PARTITION).unwrap().is_some(), "a state begins with its log");
+    assert!(
+        crate::stored_description(&*node.disk, PARTITION).unwrap().is_some(),
+        "applying the first entries must store the partition's state"
+    );
     assert_eq!(machine.durable().unwrap(), None);
     node.disk.flush().unwrap();
-    let flushed = stands(&machine);
+    let flushed = observe(&machine);
     machine.apply(vec![committed(3, 3, None), committed(4, 4, Some(&next_entry(&machine, 4, table())))]).unwrap();
     machine.apply(Vec::new()).unwrap();
-    let applied = stands(&machine);
+    let applied = observe(&machine);
     assert_eq!((&applied.0, applied.1), (&Applied { position: position(4, 4), membership: "second".into() }, 4));
-    assert_eq!(stands(&node.machine(&partition())), applied);
+    assert_eq!(observe(&node.machine(&partition())), applied);
     assert_eq!(machine.durable().unwrap(), position(3, 2));
     node.disk.memory.crash(|batches| batches - 1);
-    assert_eq!(stands(&node.machine(&partition())), flushed, "nothing is left of the last entries");
+    assert_eq!(observe(&node.machine(&partition())), flushed, "the crash must discard the last entries completely");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_hears_what_came_of_each_entry_and_a_follower_keeps_nothing() {
-    let machine = Node::alone(1).machine(&partition());
+async fn applying_a_log_entry_queues_a_notification_on_a_leader_but_not_on_a_follower() {
+    let machine = Node::standalone(1).machine(&partition());
     machine.leads.store(true, Ordering::Release);
     apply(&machine, table());
     let entry = next_entry(&machine, TERM, put("a", 1));
@@ -66,9 +69,9 @@ async fn a_leader_hears_what_came_of_each_entry_and_a_follower_keeps_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_whose_entry_cannot_be_read_or_written_is_not_served() {
+async fn replica_becomes_unusable_if_an_entry_cannot_be_decoded_or_written() {
     for is_readable in [false, true] {
-        let node = Node::alone(1);
+        let node = Node::standalone(1);
         let machine = node.machine(&partition());
         let mut entry = committed(TERM, 0, Some(&next_entry(&machine, TERM, table())));
         match is_readable {
@@ -81,69 +84,73 @@ async fn a_state_whose_entry_cannot_be_read_or_written_is_not_served() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_rows_are_not_opened() {
+async fn open_fails_on_corrupt_state_rows() {
     for key in [keys::applied_key(PARTITION), keys::state_bounds(PARTITION).0.into()] {
-        let node = Node::alone(1);
+        let node = Node::standalone(1);
         fill(&node, &partition(), "a");
         node.disk.set(Family::State, key, Some("damage"));
-        assert!(matches!(Shared::open(partition(), ReplicaId(1), &node.parts), Err(DiskError::Damaged(_))));
+        assert!(matches!(Shared::open(partition(), ReplicaId(1), &node.deps), Err(DiskError::Damaged(_))));
     }
     let full = ReadError::Rows(Box::new(DiskError::Full { action: "read" }));
-    assert!(matches!(damaged(full), DiskError::Full { .. }), "an error of the disk is no damage");
+    assert!(matches!(damaged(full), DiskError::Full { .. }), "an I/O error must not be reported as corruption");
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_kind_of_consumer_hears_of_changes() {
+async fn write_notifies_every_kind_of_change_log_consumer() {
     let second = |table| Command::from(TableDescription { version: 2, ..table });
     for consumer in [second(indexed(1)), second(streamed(table())), replicate(1).into(), keep(&[1])] {
-        let machine = Node::alone(1).machine(&partition());
+        let machine = Node::standalone(1).machine(&partition());
         apply(&machine, table());
         apply(&machine, consumer);
-        let mut feeding = machine.shared.feeding.subscribe();
+        let mut feed_status = machine.shared.feed_status.subscribe();
         for number in 1..=2 {
             apply(&machine, put("a", number));
-            assert!(feeding.has_changed().unwrap());
-            assert_eq!(feeding.borrow_and_update().last_change, SequenceNumber(number));
+            assert!(feed_status.has_changed().unwrap());
+            assert_eq!(feed_status.borrow_and_update().last_change, SequenceNumber(number));
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumers_are_woken_by_each_thing_that_they_follow_and_by_nothing_else() {
-    let node = Node::alone(1);
+async fn change_log_consumers_are_notified_only_when_the_log_or_its_consumers_change() {
+    let node = Node::standalone(1);
     let machine = node.machine(&partition());
-    let mut feeding = machine.shared.feeding.subscribe();
+    let mut feed_status = machine.shared.feed_status.subscribe();
     let mut other_index = TableDescription { version: 3, ..indexed(2) };
     other_index.global_indexes.remove(0);
     for (command, expected) in [
         (Command::from(table()), (0, 0, vec![], vec![])),
         (keep(&[1]), (0, 0, vec![], vec![])),
         (put("a", 1).into(), (1, 0, vec![], vec![])),
-        (Cut { at_ms: 9 }.into(), (1, 9, vec![], vec![])),
+        (ArchiveBarrier { at_ms: 9 }.into(), (1, 9, vec![], vec![])),
         (keep(&[]), (0, 9, vec![], vec![])),
         (replicate(1).into(), (1, 9, vec![], vec![region(1)])),
         (replicate(2).into(), (1, 9, vec![], vec![region(1), region(2)])),
         (TableDescription { version: 2, ..indexed(1) }.into(), (1, 9, vec![INDEXES[0]], vec![region(1), region(2)])),
         (other_index.into(), (1, 9, vec![INDEXES[1]], vec![region(1), region(2)])),
     ] {
-        let before = feeding.borrow_and_update().clone();
+        let before = feed_status.borrow_and_update().clone();
         apply(&machine, command);
-        let told = feeding.borrow().clone();
-        assert_eq!(feeding.has_changed().unwrap(), told != before);
-        assert_eq!(told, *node.machine(&partition()).shared.feeding.borrow(), "a restart tells the same");
-        let regions = told.regions.iter().map(|(region, _)| *region).collect();
-        assert_eq!((told.last_change.0, told.cut_ms, told.indexes, regions), expected);
+        let status = feed_status.borrow().clone();
+        assert_eq!(feed_status.has_changed().unwrap(), status != before);
+        assert_eq!(
+            status,
+            *node.machine(&partition()).shared.feed_status.borrow(),
+            "the feed status must be the same after a restart"
+        );
+        let regions = status.regions.iter().map(|(region, _)| *region).collect();
+        assert_eq!((status.last_change.0, status.barrier_ms, status.indexes, regions), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn consumers_hear_of_a_new_copy_for_a_region() {
-    let machine = Node::alone(1).machine(&partition());
+async fn change_log_consumers_are_notified_when_a_region_needs_a_new_full_copy_of_the_items() {
+    let machine = Node::standalone(1).machine(&partition());
     apply(&machine, table());
     apply(&machine, replicate(1));
-    let copies = || machine.shared.feeding.borrow().regions.clone();
+    let copies = || machine.shared.feed_status.borrow().regions.clone();
     let before = copies();
-    // No command has this effect unless the change log is huge.
+    // Build the state change by hand, because a command produces it only if the change log is huge.
     let mut entry = next_entry(&machine, TERM, replicate(2));
     entry.effects[0].parts = vec![PartChange::Regions(RegionsChange::Copy(region(1)))];
     machine.apply(vec![committed(TERM, 2, Some(&entry))]).unwrap();
@@ -151,8 +158,8 @@ async fn consumers_hear_of_a_new_copy_for_a_region() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_stays_active_while_an_index_lacks_changes() {
-    let machine = Node::alone(1).machine(&partition());
+async fn group_does_not_quiesce_while_an_index_is_behind() {
+    let machine = Node::standalone(1).machine(&partition());
     apply(&machine, indexed(1));
     apply(&machine, put("a", 1));
     assert!(!machine.may_quiesce());
@@ -161,8 +168,8 @@ async fn a_group_stays_active_while_an_index_lacks_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_table_leaves_no_items_and_no_changes_that_nobody_is_owed() {
-    let node = Node::alone(1);
+async fn deleting_a_table_removes_its_items_and_unneeded_change_records() {
+    let node = Node::standalone(1);
     let machine = node.machine(&partition());
     for command in [table().into(), keep(&[1]), put("a", 1).into(), keep(&[]), Close.into()] {
         apply(&machine, command);

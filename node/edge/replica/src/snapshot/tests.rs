@@ -1,41 +1,41 @@
 use super::*;
-use crate::{StoredState, machine::Machine, stored_state, testing::*};
+use crate::{StoredState, state_machine::PartitionStateMachine, stored_state, testing::*};
 use stator_catalog::{PartitionDescription, TokenRange};
 use stator_consensus::{Digest, StateMachine};
 use stator_environment::disk::Write;
 use std::sync::atomic::Ordering;
 
-fn pieces(source: &dyn SnapshotSource, bytes_max: usize) -> Vec<Bytes> {
-    let (mut pieces, mut cursor) = (Vec::new(), None);
+fn chunks(source: &dyn SnapshotSource, bytes_max: usize) -> Vec<Bytes> {
+    let (mut chunks, mut cursor) = (Vec::new(), None);
     for _ in 0..1_000 {
-        let (piece, next) = source.chunk(cursor, bytes_max).unwrap();
-        pieces.push(piece);
+        let (chunk, next) = source.chunk(cursor, bytes_max).unwrap();
+        chunks.push(chunk);
         cursor = next;
         if cursor.is_none() {
-            return pieces;
+            return chunks;
         }
     }
-    panic!("the snapshot does not end")
+    panic!("the snapshot has more than 1,000 chunks")
 }
 
-/// One of three partitions that follow each other, by their ids and by their tokens.
+/// Returns one of three partitions with consecutive ids and adjacent token ranges.
 fn third(number: u64) -> PartitionDescription {
     partition_of(TABLE, PARTITION.0 - 1 + number, TokenRange::slice(number, 3))
 }
 
-fn install(receiver: &Machine, source: &dyn SnapshotSource, bytes_max: usize) {
+fn install(receiver: &PartitionStateMachine, source: &dyn SnapshotSource, bytes_max: usize) {
     let mut sink = receiver.install().unwrap();
-    pieces(source, bytes_max).into_iter().for_each(|piece| sink.chunk(piece).unwrap());
+    chunks(source, bytes_max).into_iter().for_each(|chunk| sink.chunk(chunk).unwrap());
     sink.finish(source.applied()).unwrap();
 }
 
-fn digest(machine: &Machine) -> Digest {
+fn digest(machine: &PartitionStateMachine) -> Digest {
     Digest::of(&*machine.snapshot().unwrap()).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn pieces_of_any_size_have_each_row_of_the_ranges_once() {
-    let disk = Node::alone(1).disk;
+async fn snapshot_contains_each_row_exactly_once_for_any_chunk_size() {
+    let disk = Node::standalone(1).disk;
     let keys = ["a", "b", "b\0", "b\0\0", "b\x01", "c", "d", "e"];
     for family in [Family::Items, Family::Changes, Family::State] {
         keys.iter().for_each(|key| disk.set(family, *key, Some("value")));
@@ -56,29 +56,32 @@ async fn pieces_of_any_size_have_each_row_of_the_ranges_once() {
     let ranges = ranges.map(|(family, start, end)| (family, KeyRange { start: start.into(), end: Some(end.into()) }));
     let source = Source { view: disk.view().unwrap(), applied: Applied::default(), ranges: ranges.to_vec() };
     for bytes_max in 1..200 {
-        let pieces = pieces(&source, bytes_max);
-        assert!(pieces.iter().all(|piece| piece.len() < bytes_max + 20), "only the last row is beyond the size");
-        let writes: Vec<_> = pieces.into_iter().flat_map(|piece| read_piece(piece).unwrap().writes).collect();
-        assert_eq!(writes, expected, "pieces of {bytes_max} bytes");
+        let chunks = chunks(&source, bytes_max);
+        assert!(
+            chunks.iter().all(|chunk| chunk.len() < bytes_max + 20),
+            "a chunk may exceed the size limit only by its last row"
+        );
+        let writes: Vec<_> = chunks.into_iter().flat_map(|chunk| decode_chunk(chunk).unwrap().writes).collect();
+        assert_eq!(writes, expected, "chunks of {bytes_max} bytes");
     }
-    assert_eq!(read_piece(source.empty_piece()).unwrap(), WriteBatch::default());
+    assert_eq!(decode_chunk(source.empty_chunk()).unwrap(), WriteBatch::default());
 }
 
 #[test]
-fn a_damaged_piece_is_refused() {
-    let mut piece = BytesMut::from(&[PIECE_VERSION][..]);
-    put_row(&mut piece, Family::State, b"key", b"value");
-    let cut = (0..piece.len()).filter(|length| *length != 1).map(|length| piece[..length].to_vec());
-    let unknown = [0, 1].map(|at| [&piece[..at], &[9], &piece[at + 1..]].concat());
-    for damaged in cut.chain(unknown) {
-        assert!(matches!(read_piece(damaged.clone().into()), Err(DiskError::Damaged(_))), "{damaged:?}");
+fn corrupt_snapshot_chunk_is_rejected() {
+    let mut chunk = BytesMut::from(&[CHUNK_VERSION][..]);
+    put_row(&mut chunk, Family::State, b"key", b"value");
+    let truncated = (0..chunk.len()).filter(|length| *length != 1).map(|length| chunk[..length].to_vec());
+    let unknown = [0, 1].map(|at| [&chunk[..at], &[9], &chunk[at + 1..]].concat());
+    for damaged in truncated.chain(unknown) {
+        assert!(matches!(decode_chunk(damaged.clone().into()), Err(DiskError::Damaged(_))), "{damaged:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_replaces_all_of_the_partition_as_of_one_moment_and_nothing_of_its_neighbours() {
+async fn snapshot_replaces_the_whole_partition_and_leaves_adjacent_ones_unchanged() {
     for (bytes_max, has_state) in [(1, true), (300, false), (1 << 20, true)] {
-        let (from, to) = (Node::alone(1), Node::alone(2));
+        let (from, to) = (Node::standalone(1), Node::standalone(2));
         for (node, prefix) in [(&from, "from"), (&to, "to")] {
             fill(node, &third(0), prefix);
             fill(node, &third(2), prefix);
@@ -88,15 +91,15 @@ async fn a_snapshot_replaces_all_of_the_partition_as_of_one_moment_and_nothing_o
         expected.extend(from.disk.all_rows().into_iter().filter(|(key, _)| !neighbours.contains_key(key)));
         let owner = (Family::State, keys::owner_key(PARTITION).to_vec());
         expected.insert(owner, to.replica_id(PARTITION).0.to_be_bytes().to_vec());
-        let (applied, feeding) = (sender.applied().unwrap(), sender.shared.feeding.borrow().clone());
-        // What is loaded lacks what is kept only in memory.
+        let (applied, feed_status) = (sender.applied().unwrap(), sender.shared.feed_status.borrow().clone());
+        // Reload the expected state from disk, because a loaded state lacks the fields that exist only in memory.
         let state = from.machine(&third(1)).shared.state.read().clone();
         let source = sender.snapshot().unwrap();
         apply(&sender, replicate(2));
 
         let receiver = if has_state { fill(&to, &third(1), "old") } else { to.machine(&third(1)) };
         if has_state {
-            // More change records and entries than the snapshot has.
+            // Give the receiver more change records and entries than the snapshot has.
             let name =
                 (0..).map(|number| format!("more{number}")).find(|name| third(1).tokens.contains(key(name).token()));
             apply(&receiver, transact(put(&name.unwrap(), 1), token("more", 1)));
@@ -106,31 +109,34 @@ async fn a_snapshot_replaces_all_of_the_partition_as_of_one_moment_and_nothing_o
 
         assert_eq!(to.disk.all_rows(), expected);
         let shared = &receiver.shared;
-        assert_eq!((receiver.applied().unwrap(), shared.feeding.borrow().clone()), (applied, feeding));
+        assert_eq!((receiver.applied().unwrap(), shared.feed_status.borrow().clone()), (applied, feed_status));
         assert_eq!(*shared.state.read(), state);
         assert_eq!((shared.unusable(), to.request_tokens()), (None, 1));
-        assert!(shared.no_expiry_before_s.load(Ordering::Acquire) <= 50, "the new items are looked at");
+        assert!(
+            shared.no_expiry_before_s.load(Ordering::Acquire) <= 50,
+            "the installed items must be checked for expiry"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn from_its_beginning_to_its_end_an_installation_leaves_no_state_whatever_a_crash_keeps() {
-    let sender = fill(&Node::alone(1), &partition(), "new");
+async fn partly_installed_snapshot_exposes_no_state_even_after_a_crash() {
+    let sender = fill(&Node::standalone(1), &partition(), "new");
     let source = sender.snapshot().unwrap();
-    let pieces = pieces(&*source, 1_000);
-    let has_no_state = |machine: &Machine| {
+    let chunks = chunks(&*source, 1_000);
+    let has_no_state = |machine: &PartitionStateMachine| {
         machine.shared.unusable().is_some()
             && (machine.applied().unwrap(), machine.durable().unwrap()) == (Applied::default(), None)
     };
-    for (taken, survivors) in (0..=pieces.len()).flat_map(|taken| [0, 1, u64::MAX].map(|kept| (taken, kept))) {
-        let node = Node::alone(2);
+    for (taken, survivors) in (0..=chunks.len()).flat_map(|taken| [0, 1, u64::MAX].map(|kept| (taken, kept))) {
+        let node = Node::standalone(2);
         let receiver = fill(&node, &partition(), "old");
         let mut sink = receiver.install().unwrap();
-        pieces[..taken].iter().for_each(|piece| sink.chunk(piece.clone()).unwrap());
+        chunks[..taken].iter().for_each(|chunk| sink.chunk(chunk.clone()).unwrap());
         assert!(has_no_state(&receiver));
         node.disk.memory.crash(|_| survivors);
         let receiver = node.machine(&partition());
-        assert!(has_no_state(&receiver), "{taken} pieces, {survivors} batches");
+        assert!(has_no_state(&receiver), "{taken} chunks, {survivors} batches");
         assert_eq!(stored_state(&*node.disk, PARTITION, node.replica_id(PARTITION)).unwrap(), StoredState::Own);
 
         install(&receiver, &*source, 1_000);
@@ -140,12 +146,12 @@ async fn from_its_beginning_to_its_end_an_installation_leaves_no_state_whatever_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_between_any_two_batches_of_an_installation_leaves_a_whole_state_or_the_mark() {
-    let sender = fill(&Node::alone(1), &partition(), "new");
+async fn crash_during_snapshot_install_leaves_the_state_complete_or_marked_as_incomplete() {
+    let sender = fill(&Node::standalone(1), &partition(), "new");
     let source = sender.snapshot().unwrap();
-    let pieces = pieces(&*source, 1_000);
-    for survivors in 0..pieces.len() as u64 + 5 {
-        let node = Node::alone(2);
+    let chunks = chunks(&*source, 1_000);
+    for survivors in 0..chunks.len() as u64 + 5 {
+        let node = Node::standalone(2);
         let receiver = fill(&node, &partition(), "old");
         let whole = [digest(&receiver), digest(&sender)];
         node.disk.flush().unwrap();
@@ -158,8 +164,8 @@ async fn a_crash_between_any_two_batches_of_an_installation_leaves_a_whole_state
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_are_stopped_before_an_installation_touches_a_row() {
-    let node = Node::alone(1);
+async fn reads_are_blocked_before_snapshot_install_modifies_a_row() {
+    let node = Node::standalone(1);
     let machine = fill(&node, &partition(), "old");
     let shared = machine.shared.clone();
     let mut is_stopped = node.disk.before_next(move || shared.unusable().is_some());

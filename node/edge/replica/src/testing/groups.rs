@@ -1,4 +1,4 @@
-//! Replicas that run, in Raft groups of one voter or of three.
+//! Test fixtures for running replicas in Raft groups of one or three voters.
 
 use super::{MS, Node, Outcome, SECOND, get, number_of, partition, sleep, table, timed};
 use crate::{Replica, Request, Settings};
@@ -7,7 +7,7 @@ use stator_consensus::Activity;
 use stator_partition::{Command, Reply};
 use std::sync::Arc;
 
-/// By default groups do not quiesce.
+/// The configuration of a test group. By default, groups do not quiesce.
 pub(crate) struct Setup {
     pub table: TableDescription,
     pub partition: PartitionDescription,
@@ -35,23 +35,23 @@ impl Setup {
         Setup { groups: Default::default(), ..Setup::default() }
     }
 
-    pub async fn sole(&self) -> Host {
+    pub async fn single_voter(&self) -> Host {
         let [host] = self.voters().await;
         host
     }
 
-    /// The replicas of a group that knows its table, the leader first.
+    /// Starts a Raft group and sends it the table description. Returns the replicas, with the leader first.
     pub async fn voters<const COUNT: usize>(&self) -> [Host; COUNT] {
-        let (wire, mut hosts) = (Arc::default(), Vec::new());
+        let (network, mut hosts) = (Arc::default(), Vec::new());
         for number in 1..=COUNT as u64 {
-            hosts.push(Host::open(Node::new(number, self, Arc::clone(&wire)), &self.partition).await);
+            hosts.push(Host::open(Node::new(number, self, Arc::clone(&network)), &self.partition).await);
         }
         hosts[0].others = hosts[1..].iter().map(|host| host.node.clone()).collect();
         let voters: Vec<_> = hosts.iter().map(|host| (host.replica.group().replica(), host.node.id)).collect();
         hosts[0].replica.group().initialize(&voters, 30 * SECOND).await.unwrap();
-        hosts[0].leading().await;
+        hosts[0].wait_for_lease().await;
         hosts[0].replica.ask(self.table.clone()).await.unwrap();
-        // Followers hear of the commit with the next heartbeat at the latest.
+        // Followers learn of the commit with the next heartbeat at the latest.
         sleep(300 * MS).await;
         hosts.try_into().ok().unwrap()
     }
@@ -61,33 +61,33 @@ impl Setup {
 pub(crate) struct Host {
     pub node: Node,
     pub replica: Arc<Replica>,
-    /// The nodes of its group, which run on even if the test does not name them.
+    /// Keeps the group's other nodes running, even if the test does not hold on to them.
     others: Vec<Node>,
 }
 
 impl Host {
     pub async fn open(node: Node, partition: &PartitionDescription) -> Host {
-        let replica = Replica::open(&node.parts, partition.clone(), node.replica_id(partition.id)).await.unwrap();
+        let replica = Replica::open(&node.deps, partition.clone(), node.replica_id(partition.id)).await.unwrap();
         Host { node, replica: Arc::new(replica), others: Vec::new() }
     }
 
-    /// Waits until it has a lease.
-    pub async fn leading(&self) {
+    /// Waits until the replica has the leader lease.
+    pub async fn wait_for_lease(&self) {
         until(10 * MS, || self.replica.group().lease().is_some()).await;
     }
 
-    pub async fn quiescent(&self) {
+    pub async fn wait_until_quiescent(&self) {
         until(SECOND, || self.replica.group().activity() != Activity::Active).await;
     }
 
     pub async fn transfer(&self, to: &Host) {
         self.replica.group().transfer(to.replica.group().replica(), 5 * SECOND).await.unwrap();
-        to.leading().await;
+        to.wait_for_lease().await;
         sleep(300 * MS).await;
     }
 
-    /// Submits a request, whether its outcome is awaited or not. Requests that are submitted without an await between them are in the
-    /// mailbox together, in their order.
+    /// Submits a request, even if the returned future is never awaited. Requests submitted without an await between
+    /// them reach the mailbox together and in order.
     pub fn submit(&self, request: Request) -> impl Future<Output = Outcome> + use<> {
         let replica = self.replica.clone();
         let task = tokio::spawn(async move { timed(replica.submit(request)).await.0 });
@@ -98,19 +98,19 @@ impl Host {
         self.submit(self.node.request(command))
     }
 
-    /// The `n` of an item, by a strong read.
+    /// Returns the attribute `n` of an item, using a strong read.
     pub async fn number(&self, name: &str) -> Option<i64> {
         match self.send(get(name)).await {
-            Ok(Reply::Got(got)) => got.item.map(|item| number_of(&item)),
+            Ok(Reply::Get(got)) => got.item.map(|item| number_of(&item)),
             other => panic!("{other:?}"),
         }
     }
 }
 
-async fn until(every: std::time::Duration, is_so: impl Fn() -> bool) {
+async fn until(interval: std::time::Duration, condition: impl Fn() -> bool) {
     timed(async {
-        while !is_so() {
-            sleep(every).await;
+        while !condition() {
+            sleep(interval).await;
         }
     })
     .await;

@@ -1,19 +1,19 @@
-//! A node on paused time: its clock, its disk, and its end of the network.
+//! A test node that runs on Tokio's paused time, with a fake clock, disk and network.
 
 use super::{MS, SECOND, Setup, sleep};
-use crate::{Consistency, Meters, Metrics, Parts, Request, machine::Machine, shared::Shared};
+use crate::{Consistency, Meters, Metrics, ReplicaDeps, Request, shared::Shared, state_machine::PartitionStateMachine};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use stator_catalog::PartitionDescription;
 use stator_consensus::Groups;
 use stator_environment::{
-    BoxFuture, Clock, Direction, DiskError, Environment, Family, Handler, KeyRange, Network, NetworkError, Random,
-    Reach, Rows, RowsView, Service, Task, Tasks, WriteBatch,
+    BoxFuture, Clock, Direction, DiskError, Environment, Family, Handler, KeyRange, MaxReadTier, Network, NetworkError,
+    Random, Rows, RowsView, Service, Task, Tasks, WriteBatch,
 };
 use stator_item::{NodeId, PartitionId, ReplicaId, Timestamp};
 use stator_partition::{Attempt, Command, CommandId};
-use stator_storage::memory::{MemoryLog, MemoryRows, Syncing};
+use stator_storage::memory::{MemoryLog, MemoryRows, SyncMode};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::ControlFlow,
@@ -28,17 +28,17 @@ use tokio::{
     time::Instant,
 };
 
-/// Clock, randomness and tasks.
-pub(crate) struct Paused {
-    begun: Instant,
+/// A deterministic clock, random generator and task spawner on Tokio's paused time.
+pub(crate) struct TestRuntime {
+    started: Instant,
     random: AtomicU64,
-    /// By how much the wall clock was set forward.
+    /// How far the wall clock has been set forward, in milliseconds.
     pub ahead_ms: AtomicU64,
 }
 
-impl Paused {
-    fn new(seed: u64) -> Arc<Paused> {
-        Arc::new(Paused { begun: Instant::now(), random: seed.into(), ahead_ms: 0.into() })
+impl TestRuntime {
+    fn new(seed: u64) -> Arc<TestRuntime> {
+        Arc::new(TestRuntime { started: Instant::now(), random: seed.into(), ahead_ms: 0.into() })
     }
 
     fn environment(self: &Arc<Self>) -> Environment {
@@ -47,20 +47,20 @@ impl Paused {
 }
 
 pub(crate) fn environment() -> Environment {
-    Paused::new(1).environment()
+    TestRuntime::new(1).environment()
 }
 
-impl Clock for Paused {
+impl Clock for TestRuntime {
     fn wall_ms(&self) -> u64 {
-        1_600_000_000_000 + self.begun.elapsed().as_millis() as u64 + self.ahead_ms.load(Ordering::Relaxed)
+        1_600_000_000_000 + self.started.elapsed().as_millis() as u64 + self.ahead_ms.load(Ordering::Relaxed)
     }
 
     fn elapsed(&self) -> Duration {
-        1_000 * SECOND + self.begun.elapsed()
+        1_000 * SECOND + self.started.elapsed()
     }
 }
 
-impl Random for Paused {
+impl Random for TestRuntime {
     fn fill(&self, bytes: &mut [u8]) {
         for byte in bytes {
             let next = self.random.load(Ordering::Relaxed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -70,7 +70,7 @@ impl Random for Paused {
     }
 }
 
-impl Tasks for Paused {
+impl Tasks for TestRuntime {
     fn spawn(&self, _name: &'static str, future: BoxFuture<'static, ()>) -> Task {
         Task::new(tokio::spawn(future))
     }
@@ -83,33 +83,33 @@ impl Tasks for Paused {
     }
 }
 
-/// Rows in memory, at which a test can step in as another thread would.
+/// In-memory rows, with hooks that let a test simulate another thread or a fault.
 #[derive(Default)]
 pub(crate) struct Disk {
     pub memory: MemoryRows,
-    /// Single rows leave the cache as soon as they are read.
+    /// If set, every memory-only read of a single row fails, as if the row had been evicted from the cache.
     pub has_no_cache: AtomicBool,
-    /// Flushes do nothing, so that a crash can go back to any batch.
+    /// If set, flushes do nothing, so that a simulated crash can roll back to any batch.
     pub ignores_flushes: AtomicBool,
     before_next: Mutex<Option<Box<dyn FnOnce() + Send>>>,
 }
 
 impl Disk {
-    /// Does something right before the next read, view or write.
+    /// Runs `work` immediately before the next read, view or write, and returns a receiver for its result.
     pub fn before_next<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> oneshot::Receiver<T> {
         let (sender, done) = oneshot::channel();
         *self.before_next.lock() = Some(Box::new(move || drop(sender.send(work()))));
         done
     }
 
-    fn reached(&self) -> &MemoryRows {
+    fn after_hook(&self) -> &MemoryRows {
         let work = self.before_next.lock().take();
         work.into_iter().for_each(|work| work());
         &self.memory
     }
 
     pub fn fail(&self) {
-        self.memory.fail(DiskError::Failed { action: "a read", reason: "it is a test".to_owned() });
+        self.memory.fail(DiskError::Failed { action: "a read", reason: "failure injected by the test".to_owned() });
     }
 
     pub fn all_rows(&self) -> BTreeMap<(Family, Vec<u8>), Vec<u8>> {
@@ -124,7 +124,7 @@ impl Disk {
         rows
     }
 
-    /// Puts or deletes a row behind the replicas' backs.
+    /// Puts or deletes a row directly, bypassing the replicas.
     pub fn set(&self, family: Family, key: impl Into<Bytes>, value: Option<&'static str>) {
         let mut batch = WriteBatch::default();
         match value {
@@ -136,23 +136,23 @@ impl Disk {
 }
 
 impl Rows for Disk {
-    fn get_within(&self, reach: Reach, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        if reach == Reach::Memory && self.has_no_cache.load(Ordering::Relaxed) {
+    fn get_within(&self, read_tier: MaxReadTier, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
+        if read_tier == MaxReadTier::Memory && self.has_no_cache.load(Ordering::Relaxed) {
             return Err(DiskError::NotInMemory);
         }
-        self.reached().get_within(reach, family, key)
+        self.after_hook().get_within(read_tier, family, key)
     }
 
     fn get_durable(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         self.memory.get_durable(family, key)
     }
 
-    fn view_within(&self, reach: Reach) -> Result<Arc<dyn RowsView>, DiskError> {
-        self.reached().view_within(reach)
+    fn view_within(&self, read_tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError> {
+        self.after_hook().view_within(read_tier)
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError> {
-        self.reached().write(batch)
+        self.after_hook().write(batch)
     }
 
     fn flush(&self) -> Result<(), DiskError> {
@@ -168,21 +168,22 @@ impl Rows for Disk {
     }
 }
 
-/// A message takes two milliseconds each way. Those of a node that is cut off wait until it is back, or until their deadline.
+/// A fake network with a latency of 2 ms each way. Messages to or from an isolated node wait until it reconnects, or
+/// until their deadline.
 #[derive(Default)]
-pub(super) struct Wire {
+pub(super) struct TestNetwork {
     handlers: Mutex<BTreeMap<(NodeId, Service), Arc<dyn Handler>>>,
-    cut: watch::Sender<BTreeSet<NodeId>>,
+    isolated: watch::Sender<BTreeSet<NodeId>>,
 }
 
-impl Wire {
+impl TestNetwork {
     async fn hop(&self, ends: [NodeId; 2]) {
         sleep(2 * MS).await;
-        let _ = self.cut.subscribe().wait_for(|cut| !ends.iter().any(|end| cut.contains(end))).await;
+        let _ = self.isolated.subscribe().wait_for(|isolated| !ends.iter().any(|end| isolated.contains(end))).await;
     }
 }
 
-struct Port(NodeId, Arc<Wire>);
+struct Port(NodeId, Arc<TestNetwork>);
 
 impl Network for Port {
     fn call(
@@ -192,12 +193,12 @@ impl Network for Port {
         body: Bytes,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Bytes, NetworkError>> {
-        let (from, wire) = (self.0, self.1.clone());
+        let (from, network) = (self.0, self.1.clone());
         let call = async move {
-            wire.hop([from, to]).await;
-            let handler = wire.handlers.lock()[&(to, service)].clone();
+            network.hop([from, to]).await;
+            let handler = network.handlers.lock()[&(to, service)].clone();
             let answer = handler.handle(from, body).await;
-            wire.hop([from, to]).await;
+            network.hop([from, to]).await;
             answer.map_err(|reason| NetworkError::Refused(to, reason))
         };
         Box::pin(async move { tokio::time::timeout(deadline, call).await.unwrap_or(Err(NetworkError::TimedOut(to))) })
@@ -207,30 +208,30 @@ impl Network for Port {
         self.1.handlers.lock().insert((self.0, service), handler);
     }
 
-    fn introduce(&self, _node: NodeId, _address: &str) {}
+    fn register_peer(&self, _node: NodeId, _address: &str) {}
 }
 
 #[derive(Clone)]
 pub(crate) struct Node {
     pub id: NodeId,
-    pub parts: Parts,
-    pub clock: Arc<Paused>,
+    pub deps: ReplicaDeps,
+    pub clock: Arc<TestRuntime>,
     pub disk: Arc<Disk>,
-    wire: Arc<Wire>,
+    network: Arc<TestNetwork>,
 }
 
 impl Node {
-    /// A node without others.
-    pub fn alone(number: u64) -> Node {
+    /// Creates a standalone node with its own network.
+    pub fn standalone(number: u64) -> Node {
         Node::new(number, &Setup::default(), Arc::default())
     }
 
-    pub(super) fn new(number: u64, setup: &Setup, wire: Arc<Wire>) -> Node {
-        let (id, clock, disk) = (NodeId(number), Paused::new(number), Arc::<Disk>::default());
-        let (port, log) = (Arc::new(Port(id, wire.clone())), Arc::new(MemoryLog::new(Syncing::AtOnce)));
+    pub(super) fn new(number: u64, setup: &Setup, network: Arc<TestNetwork>) -> Node {
+        let (id, clock, disk) = (NodeId(number), TestRuntime::new(number), Arc::<Disk>::default());
+        let (port, log) = (Arc::new(Port(id, network.clone())), Arc::new(MemoryLog::new(SyncMode::Immediate)));
         let mut registry = Registry::default();
         let metrics = Arc::new(Metrics::new(&mut registry));
-        let parts = Parts {
+        let deps = ReplicaDeps {
             groups: Groups::new(setup.groups.clone(), id, clock.environment(), port, log, &mut registry),
             rows: disk.clone(),
             environment: clock.environment(),
@@ -243,40 +244,40 @@ impl Node {
             effects_memory: Arc::default(),
             failure: Arc::default(),
         };
-        Node { id, parts, clock, disk, wire }
+        Node { id, deps, clock, disk, network }
     }
 
-    pub fn cut_off(&self) {
-        self.wire.cut.send_replace([self.id].into());
+    pub fn isolate(&self) {
+        self.network.isolated.send_replace([self.id].into());
     }
 
     pub fn heal(&self) {
-        self.wire.cut.send_replace([].into());
+        self.network.isolated.send_replace([].into());
     }
 
     pub fn must_stop(&self) -> bool {
-        self.parts.failure.borrow().is_some()
+        self.deps.failure.borrow().is_some()
     }
 
     pub fn request_tokens(&self) -> usize {
-        self.parts.request_tokens.load(Ordering::Relaxed)
+        self.deps.request_tokens.load(Ordering::Relaxed)
     }
 
     pub fn replica_id(&self, partition: PartitionId) -> ReplicaId {
         ReplicaId(10 * partition.0 + self.id.0)
     }
 
-    /// The partition's state on this node, without a Raft group.
-    pub fn machine(&self, partition: &PartitionDescription) -> Machine {
-        let shared = Shared::open(partition.clone(), self.replica_id(partition.id), &self.parts).unwrap();
-        Machine { shared: Arc::new(shared), leads: Arc::default() }
+    /// Opens the partition's state machine on this node, without a Raft group.
+    pub fn machine(&self, partition: &PartitionDescription) -> PartitionStateMachine {
+        let shared = Shared::open(partition.clone(), self.replica_id(partition.id), &self.deps).unwrap();
+        PartitionStateMachine { shared: Arc::new(shared), leads: Arc::default() }
     }
 
-    /// The first attempt of a new command, strong, with five seconds of time.
+    /// Builds the first attempt of a new command, with strong consistency and a five-second deadline.
     pub fn request(&self, command: impl Into<Command>) -> Request {
         Request {
             id: CommandId(self.clock.next_u128()),
-            birth: Timestamp { wall_ms: self.clock.wall_ms(), counter: 0, node: 0 },
+            start_ts: Timestamp { wall_ms: self.clock.wall_ms(), counter: 0, node: 0 },
             attempt: Attempt::First,
             epoch: 1,
             deadline: self.clock.elapsed() + 5 * SECOND,
@@ -289,8 +290,8 @@ impl Node {
         Request { consistency: Consistency::Eventual, ..self.request(command) }
     }
 
-    /// A later attempt, with five seconds of its own.
-    pub fn again(&self, request: &Request) -> Request {
+    /// Builds a retry of `request` with a new five-second deadline.
+    pub fn retry(&self, request: &Request) -> Request {
         Request { attempt: Attempt::Repeated, deadline: self.clock.elapsed() + 5 * SECOND, ..request.clone() }
     }
 }

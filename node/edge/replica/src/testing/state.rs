@@ -1,14 +1,14 @@
-//! A replica's state without a Raft group: the test makes its entries.
+//! Test helpers that drive a replica's state machine without a Raft group, by building its entries directly.
 
 use super::{Node, attribute, expiring, indexed, key, put, replicate, streamed, token, transact};
 use crate::{
-    machine::Machine,
     rows::{LiveRows, ViewedRows},
+    state_machine::PartitionStateMachine,
 };
 use bytes::Bytes;
 use stator_catalog::{IndexProjection, LocalIndex, PartitionDescription, TableDescription};
 use stator_consensus::{Committed, LogPosition, StateMachine};
-use stator_environment::Reach;
+use stator_environment::MaxReadTier;
 use stator_item::{IndexNumber, Timestamp, key::row_key_token};
 use stator_partition::{
     Attempt, Base, Call, Command, CommandId, Entry, Now, Overlay, Pack, Reply, codec, evaluate,
@@ -18,23 +18,23 @@ use stator_partition::{
 
 pub(crate) const TERM: u64 = 4;
 
-/// The entry that a leader of that term would make of the command.
-pub(crate) fn next_entry(machine: &Machine, term: u64, command: impl Into<Command>) -> Entry {
+/// Returns the entry that a leader in `term` would propose for the command.
+pub(crate) fn next_entry(machine: &PartitionStateMachine, term: u64, command: impl Into<Command>) -> Entry {
     let (shared, state) = (&machine.shared, machine.shared.state.read());
     let wall_ms = shared.environment.clock.wall_ms();
-    let (id, birth) = (CommandId(shared.environment.random.next_u128()), Timestamp { wall_ms, counter: 0, node: 0 });
-    let call = Call { id, birth, attempt: Attempt::First, command: &command.into() };
+    let (id, start_ts) = (CommandId(shared.environment.random.next_u128()), Timestamp { wall_ms, counter: 0, node: 0 });
+    let call = Call { id, start_ts, attempt: Attempt::First, command: &command.into() };
     let (mut overlay, mut pack) = (Overlay::new(term, &state, state.last_entry()), Pack::default());
     let base = Base {
         state: &state,
         overlay: &overlay,
-        rows: &LiveRows { rows: &*shared.rows, reach: Reach::Disk },
+        rows: &LiveRows { rows: &*shared.rows, read_tier: MaxReadTier::Disk },
         stream_quota_bytes: shared.settings.stream_quota_bytes,
         row_bytes_max: usize::MAX,
     };
     let evaluated = evaluate(&call, &base, Now { wall_ms, regions_ms: None, node: 1 }).unwrap();
     evaluated.reply.unwrap();
-    pack.add(evaluated.effects.expect("it changes something"), evaluated.timestamp, &mut overlay);
+    pack.add(evaluated.effects.expect("the command should have effects"), evaluated.timestamp, &mut overlay);
     pack.take(&overlay).unwrap()
 }
 
@@ -43,18 +43,18 @@ pub(crate) fn committed(term: u64, index: u64, entry: Option<&Entry>) -> Committ
     Committed { position: LogPosition { term, index }, payload, membership: None }
 }
 
-pub(crate) fn apply_in(machine: &Machine, term: u64, command: impl Into<Command>) {
+pub(crate) fn apply_in(machine: &PartitionStateMachine, term: u64, command: impl Into<Command>) {
     let index = machine.shared.applied().position.map_or(0, |position| position.index + 1);
     machine.apply(vec![committed(term, index, Some(&next_entry(machine, term, command)))]).unwrap();
 }
 
-pub(crate) fn apply(machine: &Machine, command: impl Into<Command>) {
+pub(crate) fn apply(machine: &PartitionStateMachine, command: impl Into<Command>) {
     apply_in(machine, TERM, command);
 }
 
-/// A partition with rows of every kind: three items whose names begin so, with their local index, collections and expiries, a
-/// tombstone, change records, a request token and members.
-pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) -> Machine {
+/// Creates a partition with rows of every kind: three items whose names start with `prefix`, their local index, item
+/// collection and expiry rows, a tombstone, change records, a request token and a membership.
+pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) -> PartitionStateMachine {
     let machine = node.machine(partition);
     let members = Committed { membership: Some(Bytes::from(prefix.to_owned())), ..committed(TERM, 0, None) };
     machine.apply(vec![members]).unwrap();
@@ -70,13 +70,21 @@ pub(crate) fn fill(node: &Node, partition: &PartitionDescription, prefix: &str) 
     machine
 }
 
-/// What a partition of a table has for a partition of one of its indexes.
-pub(crate) fn deliver(source: &Machine, receiver: &PartitionDescription) -> Delivery {
+/// Returns the pending changes of a table partition for one partition of a global index.
+pub(crate) fn deliver(source: &PartitionStateMachine, receiver: &PartitionDescription) -> Delivery {
     let state = source.shared.state.read();
     let command = Command::from(ReadFeed { index: receiver.table, after: None, backfill: None, bytes_max: 1 << 30 });
     let read = command.read(&state.for_strong_read(&command), &ViewedRows(source.shared.rows.view().unwrap()));
     let Ok(Ok(Reply::Feed(mut feed))) = read else { panic!("{read:?}") };
     feed.changes.retain(|row| receiver.tokens.contains(row_key_token(&row.key).unwrap().1));
     let (index, source, page) = (receiver.table, state.tokens(), Vec::new());
-    Delivery { index, source, begun: feed.begun, after: feed.after, up_to: feed.up_to, changes: feed.changes, page }
+    Delivery {
+        index,
+        source,
+        start_sequence: feed.start_sequence,
+        after: feed.after,
+        up_to: feed.up_to,
+        changes: feed.changes,
+        page,
+    }
 }

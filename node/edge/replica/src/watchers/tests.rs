@@ -13,199 +13,233 @@ fn written(name: &str) -> Effects {
     Effects { rows: vec![RowWrite { key, value: None }], ..Effects::default() }
 }
 
-struct World {
+struct Fixture {
     environment: Environment,
     watchers: Watchers,
     watcher: Arc<Watcher>,
 }
 
-impl World {
-    /// A partition that tells one cache.
-    fn watched(holds: Holds) -> World {
-        let world = World { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
-        world.watchers.begin(TERM, EntryNumber(3));
-        assert_eq!(world.watchers.add(&world.watcher, holds), Some(EntryNumber(3)));
-        world
+impl Fixture {
+    /// Creates a partition that one cache watches.
+    fn watched(wait_policy: WaitPolicy) -> Fixture {
+        let fixture = Fixture { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
+        fixture.watchers.start(TERM, EntryNumber(3));
+        assert_eq!(fixture.watchers.add(&fixture.watcher, wait_policy), Some(EntryNumber(3)));
+        fixture
     }
 
-    fn lend(&self, time: Duration) -> bool {
-        self.watchers.lend(&self.watcher, TERM, self.environment.clock.elapsed() + time)
+    fn grant_lease(&self, time: Duration) -> bool {
+        self.watchers.grant_lease(&self.watcher, TERM, self.environment.clock.elapsed() + time)
     }
 
-    fn tell(&self, entry: u64) {
-        self.watchers.tell(PARTITION, EntryNumber(entry), &written("a"));
+    fn invalidate(&self, entry: u64) {
+        self.watchers.invalidate(PARTITION, EntryNumber(entry), &written("a"));
         self.watchers.announce();
     }
 
-    /// How long a reply to a write would wait.
+    /// Returns how long the reply to a write would wait for the caches.
     async fn delay(&self) -> Duration {
-        timed(self.watchers.settled(&self.environment, Holds::Writes)).await.1
+        timed(self.watchers.wait_for_caches(&self.environment, WaitPolicy::Writes)).await.1
     }
 
-    /// Another cache that holds writes, with a loan of that time.
-    fn another(&self, time: Duration) -> Arc<Watcher> {
+    /// Adds another cache that delays writes, with a lease of the given duration.
+    fn add_cache(&self, time: Duration) -> Arc<Watcher> {
         let watcher = Arc::default();
-        self.watchers.add(&watcher, Holds::Writes).unwrap();
-        assert!(self.watchers.lend(&watcher, TERM, self.environment.clock.elapsed() + time));
+        self.watchers.add(&watcher, WaitPolicy::Writes).unwrap();
+        assert!(self.watchers.grant_lease(&watcher, TERM, self.environment.clock.elapsed() + time));
         watcher
     }
 
-    fn is_settled(&self, holds: Holds) -> bool {
-        self.watchers.settled(&self.environment, holds).now_or_never().is_some()
+    fn can_reply(&self, wait_policy: WaitPolicy) -> bool {
+        self.watchers.wait_for_caches(&self.environment, wait_policy).now_or_never().is_some()
     }
 }
 
 const LONG: Duration = Duration::from_secs(3_600);
 
 #[tokio::test(start_paused = true)]
-async fn replies_wait_until_the_cache_knows() {
-    let world = World::watched(Holds::Writes);
-    assert!(world.lend(LONG) && world.is_settled(Holds::Writes));
-    world.tell(4);
-    assert!(!world.is_settled(Holds::Writes), "the cache may still answer with what was there before");
-    assert!(world.is_settled(Holds::Everything), "it was not promised for reads");
-    let (news, last) = world.watcher.news();
-    assert_eq!(news.iter().map(|news| news.entry).collect::<Vec<_>>(), [EntryNumber(4)]);
-    world.tell(5);
-    world.watcher.confirm(last);
-    assert!(!world.is_settled(Holds::Writes));
-    assert_eq!(world.watcher.news().0.len(), 1, "what is confirmed is not told again");
-    world.watcher.confirm(last + 1);
-    assert!(world.is_settled(Holds::Writes));
+async fn replies_wait_until_the_cache_confirms_invalidations() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(LONG) && fixture.can_reply(WaitPolicy::Writes));
+    fixture.invalidate(4);
+    assert!(
+        !fixture.can_reply(WaitPolicy::Writes),
+        "the reply must wait, because the cache may still serve the old value"
+    );
+    assert!(
+        fixture.can_reply(WaitPolicy::WritesAndReads),
+        "strong reads must not wait for a cache that delays only writes"
+    );
+    let (invalidations, last) = fixture.watcher.invalidations();
+    assert_eq!(invalidations.iter().map(|invalidation| invalidation.entry).collect::<Vec<_>>(), [EntryNumber(4)]);
+    fixture.invalidate(5);
+    fixture.watcher.confirm(last);
+    assert!(!fixture.can_reply(WaitPolicy::Writes));
+    assert_eq!(fixture.watcher.invalidations().0.len(), 1, "a confirmed invalidation must not be sent again");
+    fixture.watcher.confirm(last + 1);
+    assert!(fixture.can_reply(WaitPolicy::Writes));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_that_may_not_answer_any_more_delays_nobody() {
-    let world = World::watched(Holds::Writes);
-    world.tell(4);
-    assert!(world.is_settled(Holds::Writes), "nothing was lent yet");
-    assert!(world.lend(Duration::from_millis(30)));
-    assert_eq!(world.delay().await, 30 * MS);
-    world.watchers.remove(&world.watcher);
-    assert!(!world.lend(LONG) && world.is_settled(Holds::Writes));
+async fn cache_without_a_lease_does_not_delay_replies() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    fixture.invalidate(4);
+    assert!(fixture.can_reply(WaitPolicy::Writes), "the cache has no lease yet, so replies must not wait");
+    assert!(fixture.grant_lease(Duration::from_millis(30)));
+    assert_eq!(fixture.delay().await, 30 * MS);
+    fixture.watchers.remove(&fixture.watcher);
+    assert!(!fixture.grant_lease(LONG) && fixture.can_reply(WaitPolicy::Writes));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_of_another_term_is_lent_nothing() {
-    let world = World::watched(Holds::Writes);
-    world.watchers.end();
-    assert_eq!(world.watchers.add(&Arc::default(), Holds::Writes), None, "nobody evaluates now");
-    world.watchers.begin(TERM, EntryNumber(8));
-    assert!(world.lend(LONG), "the same leader goes on");
-    world.watchers.begin(TERM + 1, EntryNumber(9));
-    assert!(!world.lend(LONG), "another one may have written meanwhile");
-    assert_eq!(world.watchers.add(&world.watcher, Holds::Writes), Some(EntryNumber(9)));
-    assert!(!world.lend(LONG), "the lease of the former term says nothing of this one");
+async fn cache_that_subscribed_in_another_term_gets_no_lease() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    fixture.watchers.end();
+    assert_eq!(
+        fixture.watchers.add(&Arc::default(), WaitPolicy::Writes),
+        None,
+        "a watch cannot start between evaluations"
+    );
+    fixture.watchers.start(TERM, EntryNumber(8));
+    assert!(fixture.grant_lease(LONG), "a watch must survive a new evaluation in the same term");
+    fixture.watchers.start(TERM + 1, EntryNumber(9));
+    assert!(
+        !fixture.grant_lease(LONG),
+        "a watch must end with its term, because another leader may have written since"
+    );
+    assert_eq!(fixture.watchers.add(&fixture.watcher, WaitPolicy::Writes), Some(EntryNumber(9)));
+    assert!(!fixture.grant_lease(LONG), "a leader lease of the previous term must not back a cache lease in this term");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_that_confirms_nothing_is_bounded_and_lent_no_more() {
-    let world = World::watched(Holds::Writes);
-    assert!(world.lend(Duration::from_millis(30)));
+async fn cache_that_never_confirms_has_a_bounded_queue_and_gets_no_new_lease() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(Duration::from_millis(30)));
     let many = Effects { rows: vec![written("a").rows[0].clone(); 10_000], ..Effects::default() };
     for entry in 4..20 {
-        world.watchers.tell(PARTITION, EntryNumber(entry), &many);
+        fixture.watchers.invalidate(PARTITION, EntryNumber(entry), &many);
     }
-    assert!(!world.lend(LONG), "it was not told everything");
-    assert!(world.watcher.unconfirmed.lock().bytes <= UNCONFIRMED_BYTES_MAX);
-    world.watcher.confirm(world.watcher.news().1);
-    world.tell(20);
-    assert!(!world.lend(LONG), "what it has missed is not made up for");
-    assert_eq!(world.delay().await, 30 * MS);
-    world.watchers.add(&world.watcher, Holds::Writes).unwrap();
+    assert!(!fixture.grant_lease(LONG), "a cache that missed invalidations must get no lease");
+    assert!(fixture.watcher.unconfirmed.lock().bytes <= UNCONFIRMED_BYTES_MAX);
+    fixture.watcher.confirm(fixture.watcher.invalidations().1);
+    fixture.invalidate(20);
+    assert!(!fixture.grant_lease(LONG), "confirming the queue must not revive a watch that missed invalidations");
+    assert_eq!(fixture.delay().await, 30 * MS);
+    fixture.watchers.add(&fixture.watcher, WaitPolicy::Writes).unwrap();
     for entry in 21..40 {
-        world.watchers.tell(PARTITION, EntryNumber(entry), &many);
-        world.watcher.confirm(world.watcher.news().1);
+        fixture.watchers.invalidate(PARTITION, EntryNumber(entry), &many);
+        fixture.watcher.confirm(fixture.watcher.invalidations().1);
     }
-    assert!(world.lend(LONG) && world.is_settled(Holds::Writes), "it has begun anew, and keeps up");
+    assert!(
+        fixture.grant_lease(LONG) && fixture.can_reply(WaitPolicy::Writes),
+        "a cache that resubscribed and keeps up must get a lease"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn replies_wait_for_each_cache_by_its_own_loan() {
-    let world = World::watched(Holds::Writes);
-    assert!(world.lend(10 * MS));
-    let [confirming, silent, leaving] = [LONG, 40 * MS, LONG].map(|time| world.another(time));
-    world.tell(4);
-    for watcher in [&world.watcher, &confirming, &silent, &leaving] {
-        assert!(watcher.has_news().now_or_never().is_some());
+async fn replies_wait_for_each_cache_at_most_until_its_own_lease_expires() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(10 * MS));
+    let [confirming, silent, leaving] = [LONG, 40 * MS, LONG].map(|time| fixture.add_cache(time));
+    fixture.invalidate(4);
+    for watcher in [&fixture.watcher, &confirming, &silent, &leaving] {
+        assert!(watcher.wait_for_invalidations().now_or_never().is_some());
     }
     confirming.confirm(1);
-    world.watchers.remove(&leaving);
-    assert_eq!(world.delay().await, 40 * MS);
+    fixture.watchers.remove(&leaving);
+    assert_eq!(fixture.delay().await, 40 * MS);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reply_waits_for_a_renewed_loan_but_not_for_later_news() {
-    let world = World::watched(Holds::Writes);
-    assert!(world.lend(30 * MS));
-    (4..=5).for_each(|entry| world.tell(entry));
+async fn reply_waits_through_a_cache_lease_renewal_but_not_for_invalidations_of_later_writes() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(30 * MS));
+    (4..=5).for_each(|entry| fixture.invalidate(entry));
     let cache = async {
         sleep(20 * MS).await;
-        world.watcher.confirm(1);
-        assert!(world.lend(LONG));
+        fixture.watcher.confirm(1);
+        assert!(fixture.grant_lease(LONG));
         sleep(50 * MS).await;
-        world.tell(6);
-        world.watcher.confirm(2);
+        fixture.invalidate(6);
+        fixture.watcher.confirm(2);
     };
-    assert_eq!(tokio::join!(world.delay(), cache).0, 70 * MS);
+    assert_eq!(tokio::join!(fixture.delay(), cache).0, 70 * MS);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_hears_of_written_items_when_they_are_announced_until_it_confirms() {
-    let world = World::watched(Holds::Writes);
-    let has_news = || world.watcher.has_news().now_or_never().is_some();
-    world.watchers.tell(PARTITION, EntryNumber(4), &Effects::default());
-    world.watchers.announce();
-    assert!(!has_news(), "no item was written");
+async fn invalidation_is_sent_once_announced_and_stays_queued_until_the_cache_confirms_it() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    let has_invalidations = || fixture.watcher.wait_for_invalidations().now_or_never().is_some();
+    fixture.watchers.invalidate(PARTITION, EntryNumber(4), &Effects::default());
+    fixture.watchers.announce();
+    assert!(!has_invalidations(), "a command that writes no item must cause no invalidation");
     let both = Effects { rows: [written("a").rows, written("b").rows].concat(), ..Effects::default() };
-    world.watchers.tell(PARTITION, EntryNumber(5), &both);
-    assert!(!has_news());
-    let (_, time) = timed(async { tokio::join!(world.watcher.has_news(), async { world.watchers.announce() }) }).await;
+    fixture.watchers.invalidate(PARTITION, EntryNumber(5), &both);
+    assert!(!has_invalidations());
+    let (_, time) =
+        timed(async { tokio::join!(fixture.watcher.wait_for_invalidations(), async { fixture.watchers.announce() }) })
+            .await;
     let row_keys = both.rows.iter().map(|row| row.key.to_vec()).collect();
-    assert_eq!(world.watcher.news(), (vec![News { partition: PARTITION, entry: EntryNumber(5), row_keys }], 1));
-    assert!(time.is_zero() && has_news());
+    assert_eq!(
+        fixture.watcher.invalidations(),
+        (vec![Invalidation { partition: PARTITION, entry: EntryNumber(5), row_keys }], 1)
+    );
+    assert!(time.is_zero() && has_invalidations());
     for number in [1, 0] {
-        world.watcher.confirm(number);
-        assert!(!has_news() && world.watcher.news() == (Vec::new(), 1), "a late confirmation takes nothing back");
+        fixture.watcher.confirm(number);
+        assert!(
+            !has_invalidations() && fixture.watcher.invalidations() == (Vec::new(), 1),
+            "an out-of-order confirmation must not undo a later one"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_that_begins_anew_is_told_once_and_from_the_last_entry_on() {
-    let world = World::watched(Holds::Writes);
-    world.watchers.remove(&world.watcher);
-    world.tell(4);
-    for holds in [Holds::Everything, Holds::Writes] {
-        assert_eq!(world.watchers.add(&world.watcher, holds), Some(EntryNumber(4)));
+async fn resubscribed_cache_starts_at_the_last_log_entry_and_gets_no_duplicate_invalidations() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    fixture.watchers.remove(&fixture.watcher);
+    fixture.invalidate(4);
+    for wait_policy in [WaitPolicy::WritesAndReads, WaitPolicy::Writes] {
+        assert_eq!(fixture.watchers.add(&fixture.watcher, wait_policy), Some(EntryNumber(4)));
     }
-    assert!(world.lend(LONG));
-    world.tell(5);
-    assert_eq!(world.watcher.news().0.len(), 1);
-    assert!(world.is_settled(Holds::Everything) && !world.is_settled(Holds::Writes), "its last promise counts");
-    world.watchers.end();
-    world.watchers.begin(TERM, EntryNumber(5));
-    assert!(!world.is_settled(Holds::Writes), "it still answers under the same lease");
+    assert!(fixture.grant_lease(LONG));
+    fixture.invalidate(5);
+    assert_eq!(fixture.watcher.invalidations().0.len(), 1);
+    assert!(
+        fixture.can_reply(WaitPolicy::WritesAndReads) && !fixture.can_reply(WaitPolicy::Writes),
+        "the wait policy of the latest subscription must apply"
+    );
+    fixture.watchers.end();
+    fixture.watchers.start(TERM, EntryNumber(5));
+    assert!(
+        !fixture.can_reply(WaitPolicy::Writes),
+        "replies must still wait, because the cache lease outlives the evaluation"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn caches_from_before_a_restart_are_waited_for_once() {
-    let world = World { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
-    world.watchers.inherit(&world.environment, 50 * MS);
+async fn replies_wait_once_for_cache_leases_from_before_a_restart() {
+    let fixture = Fixture { environment: environment(), watchers: Watchers::default(), watcher: Arc::default() };
+    fixture.watchers.inherit(&fixture.environment, 50 * MS);
     sleep(20 * MS).await;
-    world.watchers.begin(TERM, EntryNumber(3));
-    assert_eq!((world.delay().await, world.delay().await), (30 * MS, Duration::ZERO));
+    fixture.watchers.start(TERM, EntryNumber(3));
+    assert_eq!((fixture.delay().await, fixture.delay().await), (30 * MS, Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reply_after_a_close_does_not_wait_for_the_lease_of_a_new_watch() {
-    let world = World::watched(Holds::Writes);
-    assert!(world.lend(30 * MS));
-    world.watchers.tell(PARTITION, EntryNumber(4), &Effects { state: Some(StateChange::Close), ..Effects::default() });
-    assert!(!world.lend(LONG));
+async fn reply_to_closing_a_partition_does_not_wait_for_the_lease_of_a_later_cache_subscription() {
+    let fixture = Fixture::watched(WaitPolicy::Writes);
+    assert!(fixture.grant_lease(30 * MS));
+    fixture.watchers.invalidate(
+        PARTITION,
+        EntryNumber(4),
+        &Effects { state: Some(StateChange::Close), ..Effects::default() },
+    );
+    assert!(!fixture.grant_lease(LONG));
     let cache = async {
         sleep(10 * MS).await;
-        assert_eq!(world.watchers.add(&world.watcher, Holds::Writes), Some(EntryNumber(4)));
-        assert!(world.lend(LONG));
+        assert_eq!(fixture.watchers.add(&fixture.watcher, WaitPolicy::Writes), Some(EntryNumber(4)));
+        assert!(fixture.grant_lease(LONG));
     };
-    assert_eq!(tokio::join!(world.delay(), cache).0, 30 * MS);
+    assert_eq!(tokio::join!(fixture.delay(), cache).0, 30 * MS);
 }

@@ -1,23 +1,23 @@
-//! [`RaftLog`] in memory: what can be read, what is durable, and the calls between the two.
+//! An in-memory [`RaftLog`]. It tracks the readable state, the durable state, and the calls that are not yet synced.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stator_environment::{DiskError, Done, RaftLog, ReplicaLogState};
+use stator_environment::{DiskError, DoneCallback, RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// When calls become durable.
-pub enum Syncing {
-    /// Each before it returns; `done` is called on the caller's thread.
-    AtOnce,
-    /// When [`MemoryLog::sync`] is called. The hook is told whenever a call waits and none did before; it must not call the
-    /// log itself, but have that done.
+/// Determines when calls to a [`MemoryLog`] become durable.
+pub enum SyncMode {
+    /// Every call is durable before it returns, and its `done` callback runs on the caller's thread.
+    Immediate,
+    /// Calls become durable when [`MemoryLog::sync`] is called. The hook runs whenever the queue of unsynced calls
+    /// becomes non-empty. It must schedule the sync and not call the log directly.
     OnDemand(Box<dyn Fn() + Send + Sync>),
 }
 
-/// A log that survives nothing but [`MemoryLog::crash`], and that only as far as it was synced.
+/// An in-memory Raft log that can simulate a crash: [`MemoryLog::crash`] discards unsynced calls.
 pub struct MemoryLog {
-    syncing: Syncing,
+    sync_mode: SyncMode,
     state: Mutex<State>,
 }
 
@@ -25,7 +25,7 @@ pub struct MemoryLog {
 struct State {
     visible: Logs,
     durable: Logs,
-    waiting: VecDeque<(ReplicaId, Call, Option<Done>)>,
+    waiting: VecDeque<(ReplicaId, Call, Option<DoneCallback>)>,
     failure: Option<DiskError>,
 }
 
@@ -48,17 +48,17 @@ enum Call {
 }
 
 impl MemoryLog {
-    pub fn new(syncing: Syncing) -> MemoryLog {
-        MemoryLog { syncing, state: Mutex::default() }
+    pub fn new(sync_mode: SyncMode) -> MemoryLog {
+        MemoryLog { sync_mode, state: Mutex::default() }
     }
 
-    /// How many calls wait to become durable.
+    /// Returns the number of calls that are not yet durable.
     pub fn waiting(&self) -> usize {
         self.state.lock().waiting.len()
     }
 
-    /// Makes the `count` oldest waiting calls durable and reports them done, in their order. To be like a disk, a caller
-    /// asks how many wait, lets the time of a sync pass, then syncs that many.
+    /// Makes the `count` oldest unsynced calls durable and runs their `done` callbacks in order. To mimic a disk, read
+    /// the number of unsynced calls, sleep for the duration of a sync, and then sync that many.
     pub fn sync(&self, count: usize) {
         let mut dones = Vec::new();
         let mut state = self.state.lock();
@@ -76,11 +76,11 @@ impl MemoryLog {
         }
     }
 
-    /// Loses calls that were not synced; their `done` is never called. `survivors` is told how many there are and says how
-    /// many of them, the oldest, survive all the same. A failure is over.
+    /// Simulates a crash, which discards unsynced calls without running their `done` callbacks. `survivors` receives
+    /// the number of unsynced calls and returns how many of the oldest survive anyway. Clears any injected failure.
     pub fn crash(&self, survivors: impl FnOnce(usize) -> usize) {
         let mut state = self.state.lock();
-        // What waits behind a call that failed was never written: else the log would have a gap.
+        // Calls queued after a failed call were never written. Keeping them would leave a gap in the log.
         let survivors = survivors(state.waiting.len()) * usize::from(state.failure.is_none());
         let lost = std::mem::take(&mut state.waiting);
         for (replica, call, _) in lost.into_iter().take(survivors) {
@@ -90,17 +90,17 @@ impl MemoryLog {
         state.failure = None;
     }
 
-    /// Forgets everything, as if somebody had removed its files. Only while no process uses it.
+    /// Erases the log, as if its files had been deleted. Call this only while no node is using the log.
     pub fn wipe(&self) {
         *self.state.lock() = State::default();
     }
 
-    /// From now on nothing becomes durable, and every call is told so.
+    /// Injects a disk failure. From now on, every call fails with `failure` and nothing becomes durable.
     pub fn fail(&self, failure: DiskError) {
         self.state.lock().failure = Some(failure);
     }
 
-    fn call(&self, replica: ReplicaId, call: Call, done: Option<Done>) {
+    fn call(&self, replica: ReplicaId, call: Call, done: Option<DoneCallback>) {
         let mut state = self.state.lock();
         let refused = match state.failure.clone() {
             Some(failure) => Some(failure),
@@ -114,15 +114,15 @@ impl MemoryLog {
         let first = state.waiting.is_empty();
         state.waiting.push_back((replica, call, done));
         drop(state);
-        match &self.syncing {
-            Syncing::AtOnce => self.sync(usize::MAX),
-            Syncing::OnDemand(hook) if first => hook(),
-            Syncing::OnDemand(_) => {}
+        match &self.sync_mode {
+            SyncMode::Immediate => self.sync(usize::MAX),
+            SyncMode::OnDemand(hook) if first => hook(),
+            SyncMode::OnDemand(_) => {}
         }
     }
 }
 
-/// Whether an append follows what is there.
+/// Checks that an append continues the replica's log without a gap or an overlap.
 fn check(logs: &Logs, replica: ReplicaId, call: &Call) -> Result<(), DiskError> {
     let (Call::Append(entries), Some(log)) = (call, logs.get(&replica)) else { return Ok(()) };
     let Some((first, _)) = entries.first() else { return Ok(()) };
@@ -131,7 +131,7 @@ fn check(logs: &Logs, replica: ReplicaId, call: &Call) -> Result<(), DiskError> 
         Some((last, _)) => *first == last + 1,
         None => purged.is_none_or(|purged| *first > purged),
     };
-    let reason = || format!("entry {first} does not follow the last one");
+    let reason = || format!("entry {first} does not directly follow the last entry");
     if fits { Ok(()) } else { Err(DiskError::Failed { action: "append to the Raft log", reason: reason() }) }
 }
 
@@ -169,11 +169,11 @@ impl RaftLog for MemoryLog {
         ReplicaLogState { vote: log.vote.clone(), purged: log.purged.clone(), last }
     }
 
-    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: Done) {
+    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
         self.call(replica, Call::Append(entries), Some(done));
     }
 
-    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: Done) {
+    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback) {
         self.call(replica, Call::Vote(vote), Some(done));
     }
 
@@ -200,7 +200,7 @@ impl RaftLog for MemoryLog {
         Ok(found)
     }
 
-    fn remove(&self, replica: ReplicaId, done: Done) {
+    fn remove(&self, replica: ReplicaId, done: DoneCallback) {
         self.call(replica, Call::Remove, Some(done));
     }
 

@@ -1,9 +1,10 @@
-//! Rows and a log in memory, with a disk's habits: what is not flushed or synced is lost by a crash on demand.
+//! In-memory rows and Raft log that behave like a disk: a simulated crash loses everything that was not flushed or
+//! synced.
 //!
-//! For the simulation and for tests. They keep the same contracts as the real ones, and the same tests hold both to it.
+//! Used by the simulation and by tests. Shared contract tests check that they behave like the on-disk implementations.
 
 mod log;
 mod rows;
 
-pub use log::{MemoryLog, Syncing};
+pub use log::{MemoryLog, SyncMode};
 pub use rows::MemoryRows;

@@ -1,9 +1,10 @@
-//! [`Rows`] in memory: every row keeps its versions, so views, durable reads and crashes are all reads at a batch number.
+//! An in-memory, multi-version implementation of [`Rows`]. Snapshots, durable reads and crashes are all implemented as
+//! reads at a given batch number.
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use stator_environment::{
-    Direction, DiskError, Family, KeyRange, Reach, Rows, RowsView, WriteBatch,
+    Direction, DiskError, Family, KeyRange, MaxReadTier, Rows, RowsView, WriteBatch,
     disk::{Visit, Write},
 };
 use std::{
@@ -14,7 +15,7 @@ use std::{
 
 type Key = (Family, Bytes);
 
-/// Rows that survive nothing but [`MemoryRows::crash`], and that only as far as they were flushed.
+/// In-memory rows that can simulate a crash: [`MemoryRows::crash`] discards unflushed batches.
 #[derive(Default)]
 pub struct MemoryRows {
     versions: Arc<RwLock<Versions>>,
@@ -22,17 +23,18 @@ pub struct MemoryRows {
 
 #[derive(Default)]
 struct Versions {
-    /// The batches that changed a row, oldest first, and what they made of it.
+    /// The versions of each row as (batch number, value), oldest first. A value of `None` is a deletion.
     rows: BTreeMap<Key, VecDeque<(u64, Option<Bytes>)>>,
     /// Number of the last batch.
     last: u64,
     /// Number of the last batch that is durable.
     durable: u64,
-    /// How many views there are of each batch number.
+    /// The number of open views (snapshots) at each batch number.
     views: BTreeMap<u64, usize>,
     failure: Option<DiskError>,
     is_nearly_full: bool,
-    /// Rows that were written since the last flush, or read since: those that a cache has. The others lie on the disk.
+    /// Keys that count as cached, because they were written or read since the last flush. All other rows count as being
+    /// on disk only.
     in_memory: BTreeSet<Key>,
 }
 
@@ -41,8 +43,9 @@ impl MemoryRows {
         MemoryRows::default()
     }
 
-    /// Loses batches that were not flushed. `survivors` is told how many there are and says how many of them, the oldest,
-    /// survive all the same (as a flush may have begun by itself). Views end here; a failure is over.
+    /// Simulates a crash, which discards unflushed batches. `survivors` receives their number and returns how many of
+    /// the oldest survive anyway, as after a background flush. Open views become invalid, and any injected failure is
+    /// cleared.
     pub fn crash(&self, survivors: impl FnOnce(u64) -> u64) {
         let mut versions = self.versions.write();
         let unflushed = versions.last - versions.durable;
@@ -57,11 +60,11 @@ impl MemoryRows {
         versions.in_memory.clear();
     }
 
-    pub fn set_nearly_full(&self, is_so: bool) {
-        self.versions.write().is_nearly_full = is_so;
+    pub fn set_nearly_full(&self, is_nearly_full: bool) {
+        self.versions.write().is_nearly_full = is_nearly_full;
     }
 
-    /// From now on every read, write and flush fails.
+    /// Injects a disk failure. From now on, every read, write and flush fails.
     pub fn fail(&self, failure: DiskError) {
         self.versions.write().failure = Some(failure);
     }
@@ -78,21 +81,27 @@ impl Versions {
         Ok(row.and_then(|row| version(row, at)))
     }
 
-    /// The same, of a reader that waits for the disk or does not.
-    fn get_within(&mut self, reach: Reach, family: Family, key: &[u8], at: u64) -> Result<Option<Bytes>, DiskError> {
+    /// Reads a row as of batch `at`, accessing no storage tier slower than `tier`.
+    fn get_within(
+        &mut self,
+        tier: MaxReadTier,
+        family: Family,
+        key: &[u8],
+        at: u64,
+    ) -> Result<Option<Bytes>, DiskError> {
         self.check()?;
         let key = (family, Bytes::copy_from_slice(key));
         let Some(row) = self.rows.get(&key) else { return Ok(None) };
         let found = version(row, at);
-        self.fetch(reach, key)?;
+        self.fetch(tier, key)?;
         Ok(found)
     }
 
-    fn fetch(&mut self, reach: Reach, key: Key) -> Result<(), DiskError> {
-        match reach {
-            Reach::Memory if !self.in_memory.contains(&key) => return Err(DiskError::NotInMemory),
-            Reach::Memory => {}
-            Reach::Disk => drop(self.in_memory.insert(key)),
+    fn fetch(&mut self, tier: MaxReadTier, key: Key) -> Result<(), DiskError> {
+        match tier {
+            MaxReadTier::Memory if !self.in_memory.contains(&key) => return Err(DiskError::NotInMemory),
+            MaxReadTier::Memory => {}
+            MaxReadTier::Disk => drop(self.in_memory.insert(key)),
         }
         Ok(())
     }
@@ -103,7 +112,7 @@ impl Versions {
         self.in_memory.insert(key.clone());
         let row = self.rows.entry(key).or_default();
         row.push_back((self.last, value));
-        // A version is needed as long as something reads at or above it and below the next one.
+        // Drop the oldest version once every view and the durable state see a newer one.
         while row.get(1).is_some_and(|(batch, _)| *batch <= needed) {
             row.pop_front();
         }
@@ -116,7 +125,7 @@ impl Versions {
     ) -> impl DoubleEndedIterator<Item = (&Key, &VecDeque<(u64, Option<Bytes>)>)> {
         let start = (family, range.start.clone());
         let end = match &range.end {
-            // An end before the start must not make the map panic.
+            // Clamp the end, because `BTreeMap::range` panics if the end is before the start.
             Some(end) => Bound::Excluded((family, end.clone().max(range.start.clone()))),
             None => Bound::Unbounded,
         };
@@ -143,10 +152,10 @@ fn version(row: &VecDeque<(u64, Option<Bytes>)>, at: u64) -> Option<Bytes> {
 }
 
 impl Rows for MemoryRows {
-    fn get_within(&self, reach: Reach, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
+    fn get_within(&self, tier: MaxReadTier, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
         let mut versions = self.versions.write();
         let last = versions.last;
-        versions.get_within(reach, family, key, last)
+        versions.get_within(tier, family, key, last)
     }
 
     fn get_durable(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
@@ -154,8 +163,8 @@ impl Rows for MemoryRows {
         versions.get(family, key, versions.durable)
     }
 
-    fn view_within(&self, reach: Reach) -> Result<Arc<dyn RowsView>, DiskError> {
-        MemoryView::take(&self.versions, reach)
+    fn view_within(&self, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError> {
+        MemoryView::take(&self.versions, tier)
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), DiskError> {
@@ -193,32 +202,32 @@ impl Rows for MemoryRows {
 struct MemoryView {
     versions: Arc<RwLock<Versions>>,
     at: u64,
-    reach: Reach,
+    tier: MaxReadTier,
 }
 
 impl MemoryView {
-    fn take(all: &Arc<RwLock<Versions>>, reach: Reach) -> Result<Arc<dyn RowsView>, DiskError> {
+    fn take(all: &Arc<RwLock<Versions>>, tier: MaxReadTier) -> Result<Arc<dyn RowsView>, DiskError> {
         let mut versions = all.write();
         versions.check()?;
         let at = versions.last;
         *versions.views.entry(at).or_default() += 1;
-        Ok(Arc::new(MemoryView { versions: Arc::clone(all), at, reach }))
+        Ok(Arc::new(MemoryView { versions: Arc::clone(all), at, tier }))
     }
 }
 
 impl RowsView for MemoryView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError> {
-        self.versions.write().get_within(self.reach, family, key, self.at)
+        self.versions.write().get_within(self.tier, family, key, self.at)
     }
 
     fn scan(&self, family: Family, range: &KeyRange, direction: Direction, visit: Visit<'_>) -> Result<(), DiskError> {
-        // Collected first: the visitor may write.
+        // Collect the rows first and release the lock, because the visitor may write.
         let rows: Vec<(Bytes, Bytes)> = {
             let mut versions = self.versions.write();
             versions.check()?;
             let found: Vec<_> =
                 versions.keys(family, range).map(|(key, row)| (key.clone(), version(row, self.at))).collect();
-            found.iter().try_for_each(|(key, _)| versions.fetch(self.reach, key.clone()))?;
+            found.iter().try_for_each(|(key, _)| versions.fetch(self.tier, key.clone()))?;
             found.into_iter().filter_map(|((_, key), value)| Some((key, value?))).collect()
         };
         let mut visit_row = |(key, value): &(Bytes, Bytes)| visit(key, value);

@@ -1,11 +1,11 @@
-//! What a segment file is made of: a header, then frames, one for each batch, each at a multiple of eight bytes.
+//! The format of a log segment file: a header, followed by one frame per batch. Frames are aligned to eight bytes.
 //!
-//! All checksums are CRC32C, begun with the log's salt, a random number: bytes that somebody else wrote (an item that
-//! holds a copy of some log, say) never pass for a frame of this log.
+//! Frame checksums are CRC32C, seeded with the log's random salt. Foreign bytes, such as an item that contains a copy
+//! of another log, are therefore never mistaken for a frame of this log.
 
 use stator_environment::DiskError;
 
-/// The format that this program writes, and the newest that it reads.
+/// The segment format version that this program writes, and the newest one that it can read.
 pub(crate) const FORMAT_VERSION: u8 = 1;
 pub(crate) const SEGMENT_HEADER_BYTES: usize = 64;
 pub(crate) const FRAME_HEADER_BYTES: usize = 32;
@@ -13,16 +13,16 @@ const SEGMENT_MAGIC: &[u8; 8] = b"STATORLG";
 const FRAME_MAGIC: u32 = 0x5374_6652;
 const ALIGNMENT: usize = 8;
 
-const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGNMENT), "frames begin at multiples of eight");
-const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(ALIGNMENT), "frames begin at multiples of eight");
+const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(ALIGNMENT), "frames must be aligned to eight bytes");
+const _: () = assert!(FRAME_HEADER_BYTES.is_multiple_of(ALIGNMENT), "frames must be aligned to eight bytes");
 
-/// The first bytes of a segment file. Their place and checksum are the same in every format version.
+/// The header at the start of a segment file. Its position and checksum are the same in every format version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SegmentHeader {
     pub number: u32,
-    /// Random, the same in all segments of a log.
+    /// A random seed for frame checksums, shared by all segments of a log.
     pub salt: u32,
-    /// The batch that the first frame holds. All before it were durable when this segment was begun.
+    /// Number of the batch in the segment's first frame. All earlier batches were durable when the segment was created.
     pub first_batch: u64,
     /// The durable length of the file before its first frame was written. 0 if the file grows with each write: on a
     /// file system without `fallocate`, or in segments of earlier releases, which ignore this field.
@@ -44,14 +44,14 @@ impl SegmentHeader {
     }
 
     pub fn decode(bytes: &[u8], file: &str) -> Result<SegmentHeader, DiskError> {
-        let damaged = |what: &str| DiskError::Damaged(format!("{what} of log segment {file}"));
-        let header = bytes.get(..SEGMENT_HEADER_BYTES).ok_or_else(|| damaged("the end is missing in the header"))?;
+        let damaged = |problem: &str| DiskError::Damaged(format!("{problem} of log segment {file}"));
+        let header = bytes.get(..SEGMENT_HEADER_BYTES).ok_or_else(|| damaged("truncated header"))?;
         if &header[0..8] != SEGMENT_MAGIC || u32_at(header, 60) != crc32c::crc32c(&header[..60]) {
-            return Err(damaged("the checksum does not fit the header"));
+            return Err(damaged("checksum mismatch in the header"));
         }
         if header[8] > FORMAT_VERSION {
             let reason = format!(
-                "log segment {file} has format {}, this program reads up to {FORMAT_VERSION}: start a newer one",
+                "log segment {file} has format {}, but this program only supports up to {FORMAT_VERSION}: start a newer stator",
                 header[8]
             );
             return Err(DiskError::Failed { action: "open the Raft log", reason });
@@ -65,12 +65,12 @@ impl SegmentHeader {
     }
 }
 
-/// What stands before a batch's records.
+/// The header that precedes the records of one batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FrameHeader {
     pub batch: u64,
-    /// Every batch up to this one was durable before this one was written. So a bad frame of a batch at or below it is
-    /// damage and not an unfinished write.
+    /// The last batch that was durable before this frame was written. An invalid frame at or below that batch number is
+    /// therefore corruption and not a torn write.
     pub synced: u64,
     pub body_bytes: u32,
     body_checksum: u32,
@@ -90,22 +90,23 @@ impl FrameHeader {
         })
     }
 
-    /// The records behind the header, if all of them are there and as they were written.
+    /// Returns the records that follow the header, or `None` if they are incomplete or fail the checksum.
     pub fn body<'a>(&self, bytes: &'a [u8], salt: u32) -> Option<&'a [u8]> {
         let body = bytes.get(FRAME_HEADER_BYTES..)?.get(..self.body_bytes as usize)?;
         (crc32c::crc32c_append(salt, body) == self.body_checksum).then_some(body)
     }
 
-    /// With the header, and what is left free for the next frame's place.
+    /// Returns the size of the whole frame in bytes, including the header and the alignment padding.
     pub fn frame_bytes(&self) -> usize {
         (FRAME_HEADER_BYTES + self.body_bytes as usize).next_multiple_of(ALIGNMENT)
     }
 }
 
-/// Makes a frame of `buffer`, which holds room for the header and then the records, and fills it up to its full length.
+/// Turns `buffer` into a frame by filling in the header and adding alignment padding. `buffer` must hold space for the
+/// header, followed by the records.
 pub(crate) fn seal(buffer: &mut Vec<u8>, salt: u32, batch: u64, synced: u64) {
     let body = &buffer[FRAME_HEADER_BYTES..];
-    let body_bytes = u32::try_from(body.len()).expect("a batch is limited far below 4 GB");
+    let body_bytes = u32::try_from(body.len()).expect("the batch size limit should be far below 4 GB");
     let body_checksum = crc32c::crc32c_append(salt, body);
     let header = &mut buffer[..FRAME_HEADER_BYTES];
     header[0..4].copy_from_slice(&FRAME_MAGIC.to_le_bytes());
@@ -118,8 +119,8 @@ pub(crate) fn seal(buffer: &mut Vec<u8>, salt: u32, batch: u64, synced: u64) {
     buffer.resize(buffer.len().next_multiple_of(ALIGNMENT), 0);
 }
 
-/// Whether `bytes`, which begin at a multiple of eight, hold the header of a frame that was written when `batch` was
-/// durable.
+/// Returns whether `bytes` contains the header of a frame that was written after `batch` became durable. `bytes` must
+/// start at an offset that is a multiple of eight.
 pub(crate) fn proves_durable(bytes: &[u8], salt: u32, batch: u64) -> bool {
     let mut rest = bytes;
     while rest.len() >= FRAME_HEADER_BYTES {
@@ -142,9 +143,9 @@ pub(crate) fn ends_inside_frame(segment: &[u8], end: usize, salt: u32) -> bool {
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes were sliced"))
+    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("the slice should be four bytes long"))
 }
 
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes were sliced"))
+    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("the slice should be eight bytes long"))
 }

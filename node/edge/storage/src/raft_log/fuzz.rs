@@ -1,12 +1,12 @@
-//! The way in for fuzzers: bytes as if they stood in the log.
+//! Fuzzing entry point for the Raft log's decoders.
 
 use super::{
     frame::{FrameHeader, SEGMENT_HEADER_BYTES, SegmentHeader, proves_durable},
     record,
 };
 
-/// Reads bytes as a segment's beginning, as the tail of one, as the records of a frame (whose checksum a fuzzer would not
-/// find out), and as an entry read alone.
+/// Decodes `bytes` in four ways: as the start of a segment, as the tail of a segment, as a single entry, and as the
+/// records of a frame. Records are decoded directly because a fuzzer cannot guess the frame checksum.
 pub fn read_segment(bytes: &[u8]) {
     if let Ok(header) = SegmentHeader::decode(bytes, "a file")
         && let Some(rest) = bytes.get(SEGMENT_HEADER_BYTES..)

@@ -1,7 +1,8 @@
-//! Where every entry is: in memory, in a segment, or both. What the log knows is here; what it still has to write is not.
+//! The in-memory index of the Raft log. It records where each entry is stored: in memory, in a segment, or both. The
+//! queue of unwritten records is kept separately.
 //!
-//! A call changes the index at once, under its sequence number. Once its record is written, the log's thread places it:
-//! from then on its entries can be read from their segment and may leave the memory.
+//! Each call on the log gets a sequence number and updates the index immediately. After writing the call's record, the
+//! writer thread stores its location. From then on, its entries can be read from the segment and evicted from memory.
 
 use super::{
     record::{Change, ENTRY_HEADER_BYTES},
@@ -18,32 +19,33 @@ use std::{
     sync::Arc,
 };
 
-/// A segment's file and how much of it is still needed.
+/// A segment file and the amount of live data in it.
 pub(crate) struct Segment {
     pub file: Arc<File>,
     pub path: PathBuf,
-    /// Up to where it is written.
+    /// Number of bytes written to the file.
     pub bytes: u64,
-    /// How much of that are entries that can still be read.
+    /// Number of bytes that belong to live entries, which have not been purged, truncated or moved.
     pub live_bytes: u64,
-    /// The call that made something in here unneeded. Before that call is durable, a crash brings it back.
+    /// Sequence number of the last log operation (such as a purge) that made data in this segment obsolete. The segment
+    /// must be kept until that operation is durable, because a crash would undo the operation.
     pub released_at: u64,
 }
 
-/// An entry, where it was found.
-pub(crate) enum Piece {
+/// The source from which an entry can be read: its cached bytes, or its location in a segment file.
+pub(crate) enum EntrySource {
     Memory(Bytes),
     Disk(Location, Arc<File>),
 }
 
-/// Entries that stand in an old segment, one after the other.
-pub(crate) struct Run {
+/// Consecutive entries of one replica that are stored in an old segment.
+pub(crate) struct EntryRun {
     pub replica: ReplicaId,
     pub first: u64,
     pub locations: Vec<Location>,
 }
 
-/// Entries of one call that are kept in memory.
+/// An append call whose entries are cached in memory.
 struct RecentCall {
     replica: ReplicaId,
     sequence: u64,
@@ -58,7 +60,7 @@ pub(crate) struct Index {
     recent_bytes: usize,
 }
 
-/// Charged for each call in `recent`, on top of its entries.
+/// Memory overhead that is counted for each cached append call, in addition to its entries.
 const RECENT_CALL_BYTES: usize = 64;
 
 impl Index {
@@ -70,7 +72,8 @@ impl Index {
         self.replicas.get(&replica).map(ReplicaIndex::state).unwrap_or_default()
     }
 
-    /// Adds entries that are not written yet. Says why not, if they do not follow the last one.
+    /// Adds entries that have not been written yet. Returns an error message if they do not directly follow the last
+    /// entry.
     pub fn append(&mut self, replica: ReplicaId, sequence: u64, first: u64, entries: &[Bytes]) -> Result<(), String> {
         if entries.is_empty() {
             return Ok(());
@@ -92,9 +95,10 @@ impl Index {
         log.truncate(index, |location| release(&mut self.segments, location, sequence));
     }
 
-    /// Whether a change is a purge below the mark. It has no effect, and its record must not pass for that of the mark: else the
-    /// segment with the real one would go.
-    pub fn is_overtaken(&self, replica: ReplicaId, change: &Change) -> bool {
+    /// Returns whether `change` is a purge below the replica's current purge index. Such a purge has no effect and must
+    /// not be logged. If it were, its record would be mistaken for the replica's latest purge, and the segment that
+    /// holds the real latest purge would be deleted.
+    pub fn is_stale_purge(&self, replica: ReplicaId, change: &Change) -> bool {
         let Change::Purge(index, _) = change else { return false };
         self.replicas.get(&replica).is_some_and(|log| log.is_purged_beyond(*index))
     }
@@ -114,18 +118,19 @@ impl Index {
         log.clear(|location| release(&mut self.segments, location, sequence));
     }
 
-    /// The entries of one call stand in a segment now.
-    pub fn place(&mut self, replica: ReplicaId, sequence: u64, first: u64, locations: &[Location]) {
+    /// Records the locations at which the entries of call `sequence` were written.
+    pub fn set_locations(&mut self, replica: ReplicaId, sequence: u64, first: u64, locations: &[Location]) {
         let Some(log) = self.replicas.get_mut(&replica) else { return };
         for (index, location) in (first..).zip(locations) {
-            if log.place(index, *location, sequence) {
+            if log.set_location(index, *location, sequence) {
                 occupy(&mut self.segments, *location);
             }
         }
     }
 
-    /// Entries have moved from one segment to another, except those that are no longer where they were.
-    pub fn place_moved(&mut self, run: &Run, sequence: u64, locations: &[Location]) {
+    /// Records the new locations of entries that were copied out of an old segment. Skips entries that were removed or
+    /// replaced in the meantime.
+    pub fn set_moved_locations(&mut self, run: &EntryRun, sequence: u64, locations: &[Location]) {
         let Some(log) = self.replicas.get_mut(&run.replica) else { return };
         for ((index, from), to) in (run.first..).zip(&run.locations).zip(locations) {
             if log.replace(index, *from, *to) {
@@ -135,7 +140,7 @@ impl Index {
         }
     }
 
-    /// Entries met while the log is opened.
+    /// Adds entries that were read from a segment during recovery.
     pub fn replay(&mut self, replica: ReplicaId, first: u64, locations: &[Location]) {
         let log = self.replicas.entry(replica).or_default();
         for (location, index) in locations.iter().zip(first..) {
@@ -145,11 +150,11 @@ impl Index {
         }
     }
 
-    /// After the last replayed record no entry may be missing between others.
-    pub fn settle(&mut self) -> Result<(), DiskError> {
+    /// Finishes recovery. Fails with `Damaged` if the entries of any replica have a gap.
+    pub fn finish_replay(&mut self) -> Result<(), DiskError> {
         for (replica, log) in &mut self.replicas {
-            log.settle().map_err(|index| {
-                DiskError::Damaged(format!("entry {index} of replica {replica} is missing in the log"))
+            log.finish_replay().map_err(|index| {
+                DiskError::Damaged(format!("entry {index} of replica {replica} is missing from the Raft log"))
             })?;
         }
         Ok(())
@@ -167,44 +172,44 @@ impl Index {
         }
     }
 
-    /// Lets the oldest written entries go from memory until the rest fits.
-    pub fn forget_recent(&mut self, written: u64, bytes_max: usize) {
+    /// Evicts the oldest written entries from memory until the cache is no larger than `bytes_max`.
+    pub fn evict_recent(&mut self, written: u64, bytes_max: usize) {
         while self.recent_bytes > bytes_max {
             let Some(call) = self.recent.pop_front_if(|call| call.sequence <= written) else { return };
             self.recent_bytes -= call.bytes;
             if let Some(log) = self.replicas.get_mut(&call.replica) {
-                log.forget_recent(call.sequence);
+                log.evict_recent(call.sequence);
             }
         }
     }
 
-    pub fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Vec<(u64, Piece)> {
+    pub fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Vec<(u64, EntrySource)> {
         let Some(log) = self.replicas.get(&replica) else { return Vec::new() };
-        let mut pieces = Vec::new();
+        let mut sources = Vec::new();
         let mut bytes = 0;
         for index in start..end {
-            let piece = match (log.recent(index), log.location(index)) {
-                (Some(entry), _) => Piece::Memory(entry),
+            let source = match (log.recent(index), log.location(index)) {
+                (Some(entry), _) => EntrySource::Memory(entry),
                 (None, Some(location)) => match self.segments.get(&location.segment) {
-                    Some(segment) => Piece::Disk(location, Arc::clone(&segment.file)),
+                    Some(segment) => EntrySource::Disk(location, Arc::clone(&segment.file)),
                     None => break,
                 },
                 (None, None) => break,
             };
-            bytes += match &piece {
-                Piece::Memory(entry) => entry.len(),
-                Piece::Disk(location, _) => location.bytes as usize,
+            bytes += match &source {
+                EntrySource::Memory(entry) => entry.len(),
+                EntrySource::Disk(location, _) => location.bytes as usize,
             };
-            if bytes > bytes_max && !pieces.is_empty() {
+            if bytes > bytes_max && !sources.is_empty() {
                 break;
             }
-            pieces.push((index, piece));
+            sources.push((index, source));
         }
-        pieces
+        sources
     }
 
-    /// The votes and purge marks that stand in a segment, as the records that write them again.
-    pub fn kept_in(&self, segment: u32) -> Vec<(ReplicaId, Change)> {
+    /// Returns the votes and purge markers that are stored in `segment`, as records that can be written again.
+    pub fn metadata_records_in(&self, segment: u32) -> Vec<(ReplicaId, Change)> {
         let kept = self.replicas.iter().flat_map(|(replica, log)| {
             let vote = log.vote.clone().filter(|_| log.vote_segment == segment).map(Change::Vote);
             let purged = log.purged.clone().filter(|_| log.purged_segment == segment);
@@ -214,19 +219,19 @@ impl Index {
         kept.collect()
     }
 
-    /// Entries that stand in a segment, beginning with those of the first replica above `after`: one replica's share, up to
-    /// about `bytes_max`.
-    pub fn stragglers(&self, segment: u32, after: Option<ReplicaId>, bytes_max: usize) -> Vec<Run> {
+    /// Returns about `bytes_max` bytes of live entries in `segment`. They all belong to one replica: the first at or
+    /// after `after` that has entries in the segment.
+    pub fn live_runs_in(&self, segment: u32, after: Option<ReplicaId>, bytes_max: usize) -> Vec<EntryRun> {
         let replicas = (after.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded);
         let found = self.replicas.range(replicas).find_map(|(replica, log)| {
             let runs = log.runs_in(segment, bytes_max);
             (!runs.is_empty()).then_some((*replica, runs))
         });
         let Some((replica, runs)) = found else { return Vec::new() };
-        runs.into_iter().map(|(first, locations)| Run { replica, first, locations }).collect()
+        runs.into_iter().map(|(first, locations)| EntryRun { replica, first, locations }).collect()
     }
 
-    /// Whether an entry still stands where it stood.
+    /// Returns whether a replica's entry is still stored at `location`.
     pub fn is_at(&self, replica: ReplicaId, index: u64, location: Location) -> bool {
         self.replicas.get(&replica).and_then(|log| log.location(index)) == Some(location)
     }

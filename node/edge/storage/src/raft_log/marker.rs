@@ -15,14 +15,15 @@ use std::{
 
 #[derive(Clone, Copy)]
 pub(crate) enum Marker {
-    /// Moves before a segment is removed, so a crash can leave a segment below it.
+    /// Names the oldest segment. Updated before a segment is deleted, so a crash can leave an older segment behind.
     Oldest,
-    /// Moves after a segment is durable, so a crash can leave a segment above it.
+    /// Names the newest segment. Updated after a new segment is durable, so a crash can leave a newer segment behind.
     Newest,
 }
 
 impl Marker {
-    /// The segment number, or `None` if only earlier releases have written this log.
+    /// Returns the segment number in the marker's file name, or `None` if only releases without markers have written
+    /// this log.
     pub fn get(self, directory: &Path) -> Result<Option<u32>, DiskError> {
         let failed = |error: io::Error| file_error("list the log segments", directory, &error);
         let mut number = None;
@@ -34,7 +35,7 @@ impl Marker {
         Ok(number)
     }
 
-    /// The marker is durable when this returns.
+    /// Points the marker at segment `number`. The change is durable when this returns.
     pub fn set(self, directory: &Path, number: u32) -> Result<(), DiskError> {
         let path = self.path(directory, number);
         let result = match self.get(directory)? {
@@ -42,7 +43,7 @@ impl Marker {
             Some(previous) => fs::rename(self.path(directory, previous), &path),
             None => OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).map(drop),
         };
-        result.map_err(|error| file_error("mark an end of the Raft log", &path, &error))?;
+        result.map_err(|error| file_error("update a marker file of the Raft log", &path, &error))?;
         sync_directory(directory)
     }
 
@@ -62,15 +63,15 @@ impl Marker {
 pub(crate) fn check(directory: &Path, segments: &[(u32, PathBuf)]) -> Result<(), DiskError> {
     let missing = |number: u32| {
         let path = segment::path(directory, number);
-        DiskError::Damaged(format!("log segment {} is missing: put it back, or replace this node", path.display()))
+        DiskError::Damaged(format!("log segment {} is missing: restore the file, or replace this node", path.display()))
     };
     let Some(newest) = Marker::Newest.get(directory)? else { return Ok(()) };
     let (first, last) = (segments.first().map(|(number, _)| *number), segments.last().map(|(number, _)| *number));
     if last < Some(newest) {
         return Err(missing(newest));
     }
-    // An earlier release removes segments without moving the markers. It also begins a segment at every start, so the
-    // oldest marker is reliable only while the newest one is current.
+    // Earlier releases delete segments without updating the markers. They also create a segment at every start, so the
+    // `Oldest` marker is reliable only if the `Newest` marker is up to date.
     match Marker::Oldest.get(directory)? {
         Some(oldest) if last == Some(newest) && first > Some(oldest) => Err(missing(oldest)),
         _ => Ok(()),

@@ -1,15 +1,16 @@
-//! The log of all Raft replicas of a node, on disk.
+//! The on-disk log that all Raft replicas of a node share.
 //!
-//! A call changes the index in memory and queues a record; the log's own thread writes all records that wait as one
-//! batch, syncs it, and reports it done (group commit). Batch n + 1 is written only when batch n is durable. Segments are
-//! dropped from the oldest on, once nothing in them is needed; what keeps an old one alive for too long is moved.
+//! Each call updates the in-memory index and queues a record. The writer thread writes all queued records as one batch,
+//! syncs it and runs the callbacks (group commit). Batch n + 1 is written only after batch n is durable. Segments are
+//! deleted oldest first, once they hold no live data. Entries that pin an old segment for too long are copied to the
+//! newest one.
 //!
-//! After a write or sync has failed nothing is written any more and every call is told so: the node must stop.
+//! After a failed write or sync, nothing more is written and every call fails. The node must then stop.
 
+mod file_worker;
 mod frame;
 pub mod fuzz;
 mod index;
-mod keeper;
 mod marker;
 mod reclaim;
 mod record;
@@ -23,11 +24,11 @@ mod tests;
 
 use crate::{error::file_error, metrics::LogMetrics, settings::Settings};
 use bytes::Bytes;
-use index::{Index, Piece};
+use index::{EntrySource, Index};
 use parking_lot::{Condvar, Mutex};
 use record::{Change, ENTRY_HEADER_BYTES};
 use replica_index::Location;
-use stator_environment::{DiskError, Done, RaftLog, ReplicaLogState};
+use stator_environment::{DiskError, DoneCallback, RaftLog, ReplicaLogState};
 use stator_item::ReplicaId;
 use std::{
     collections::VecDeque,
@@ -40,10 +41,10 @@ use std::{
 };
 use writer::Writer;
 
-/// Called once, when the log can no longer be written, with the reason.
+/// Callback that is invoked once, with the error, when the Raft log can no longer be written.
 pub type FailureHook = Box<dyn FnOnce(DiskError) + Send>;
 
-/// [`RaftLog`] in segment files. Dropping it writes what is queued and waits for that.
+/// A [`RaftLog`] stored in segment files. Dropping it blocks until all queued records are written.
 pub struct FileLog {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
@@ -58,34 +59,37 @@ struct Shared {
 #[derive(Default)]
 struct State {
     index: Index,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<QueuedRecord>,
     queued_bytes: usize,
-    /// Number of the last call.
+    /// Sequence number of the most recent call on the log.
     sequence: u64,
     failure: Option<DiskError>,
     failure_hook: Option<FailureHook>,
     stopping: bool,
 }
 
-/// A record that waits to be written.
-struct Queued {
+/// A record that is queued for the writer thread.
+struct QueuedRecord {
     replica: ReplicaId,
     change: Change,
     sequence: u64,
-    /// For entries that move: where they were.
+    /// The previous locations of the entries, if this record copies them out of an old segment.
     moved_from: Option<Vec<Location>>,
-    /// A call that cannot be done; it waits only to be told so in its turn.
+    /// Set if the call was rejected. The record is then not written, and is queued only so that its callback runs in
+    /// order.
     refused: Option<DiskError>,
-    done: Option<Done>,
+    done: Option<DoneCallback>,
 }
 
 impl FileLog {
-    /// Opens the log in `directory`, or begins a new one there. `Damaged`: the node must give up its replicas.
+    /// Opens the log in `directory`, or creates a new one. A `Damaged` error means that the node's replicas must be
+    /// replaced.
     pub fn open(directory: &Path, settings: &Settings, metrics: LogMetrics) -> Result<FileLog, DiskError> {
         let recovered = recover::recover(directory)?;
         let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics });
         let writer = Writer::start(Arc::clone(&shared), directory, settings, recovered)?;
-        FileLog::run(shared, writer).map_err(|error| file_error("start the log's thread", directory, &error))
+        FileLog::run(shared, writer)
+            .map_err(|error| file_error("start the Raft log's writer thread", directory, &error))
     }
 
     fn run(shared: Arc<Shared>, writer: Writer) -> io::Result<FileLog> {
@@ -93,12 +97,12 @@ impl FileLog {
         Ok(FileLog { shared, thread: Some(thread) })
     }
 
-    /// Bytes of calls that are not written yet.
+    /// Returns the total size in bytes of the records that are not yet written.
     pub fn queued_bytes(&self) -> usize {
         self.shared.state.lock().queued_bytes
     }
 
-    /// Sets what is called when the log fails; at once, if it has failed already.
+    /// Sets the callback to run when the log fails. If the log has already failed, the callback runs immediately.
     pub fn on_failure(&self, hook: FailureHook) {
         let mut state = self.shared.state.lock();
         match state.failure.clone() {
@@ -110,10 +114,10 @@ impl FileLog {
         }
     }
 
-    /// Changes the index and queues the record, as one step.
-    fn call(&self, replica: ReplicaId, change: Change, done: Option<Done>) {
+    /// Atomically applies a change to the index and queues its record.
+    fn call(&self, replica: ReplicaId, change: Change, done: Option<DoneCallback>) {
         let mut state = self.shared.state.lock();
-        if state.index.is_overtaken(replica, &change) {
+        if state.index.is_stale_purge(replica, &change) {
             return;
         }
         state.sequence += 1;
@@ -123,7 +127,7 @@ impl FileLog {
             None => state.change(replica, sequence, &change).err(),
         };
         if refused.is_none() || done.is_some() {
-            state.enqueue(Queued { replica, change, sequence, moved_from: None, refused, done });
+            state.enqueue(QueuedRecord { replica, change, sequence, moved_from: None, refused, done });
         }
         drop(state);
         self.shared.wake.notify_one();
@@ -145,13 +149,13 @@ impl State {
         Ok(())
     }
 
-    fn enqueue(&mut self, queued: Queued) {
+    fn enqueue(&mut self, queued: QueuedRecord) {
         self.queued_bytes += queued.bytes();
         self.queue.push_back(queued);
     }
 }
 
-impl Queued {
+impl QueuedRecord {
     fn bytes(&self) -> usize {
         self.change.bytes()
     }
@@ -166,17 +170,17 @@ impl RaftLog for FileLog {
         self.shared.state.lock().index.state(replica)
     }
 
-    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: Done) {
+    fn append(&self, replica: ReplicaId, entries: Vec<(u64, Bytes)>, done: DoneCallback) {
         let first = entries.first().map_or(0, |(index, _)| *index);
         debug_assert!(
             (first..).zip(&entries).all(|(expected, (index, _))| expected == *index),
-            "a gap within an append"
+            "the entries of an append must have consecutive indexes"
         );
         let entries: Vec<Bytes> = entries.into_iter().map(|(_, entry)| entry).collect();
         self.call(replica, Change::Entries { first, entries }, Some(done));
     }
 
-    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: Done) {
+    fn save_vote(&self, replica: ReplicaId, vote: Bytes, done: DoneCallback) {
         self.call(replica, Change::Vote(vote), Some(done));
     }
 
@@ -189,11 +193,11 @@ impl RaftLog for FileLog {
     }
 
     fn read(&self, replica: ReplicaId, start: u64, end: u64, bytes_max: usize) -> Result<Vec<(u64, Bytes)>, DiskError> {
-        let pieces = self.shared.state.lock().index.read(replica, start, end, bytes_max);
-        read_pieces(pieces)
+        let sources = self.shared.state.lock().index.read(replica, start, end, bytes_max);
+        load_entries(sources)
     }
 
-    fn remove(&self, replica: ReplicaId, done: Done) {
+    fn remove(&self, replica: ReplicaId, done: DoneCallback) {
         self.call(replica, Change::Remove, Some(done));
     }
 
@@ -206,23 +210,24 @@ impl Drop for FileLog {
     fn drop(&mut self) {
         self.shared.state.lock().stopping = true;
         self.shared.wake.notify_one();
-        // The last handle may be dropped by a `done`, on the log's own thread, which then ends by itself.
+        // A `done` callback may drop the last handle on the writer thread. That thread cannot join itself, and exits on
+        // its own.
         if let Some(thread) = self.thread.take().filter(|thread| thread.thread().id() != thread::current().id())
             && thread.join().is_err()
         {
-            tracing::error!("the log's thread panicked");
+            tracing::error!("the Raft log's writer thread panicked");
         }
     }
 }
 
-/// Fetches what is not in memory; neighbours on disk with one read.
-fn read_pieces(pieces: Vec<(u64, Piece)>) -> Result<Vec<(u64, Bytes)>, DiskError> {
-    let mut entries = Vec::with_capacity(pieces.len());
+/// Loads entries from memory or from disk. Entries that are adjacent on disk are fetched with a single read.
+fn load_entries(sources: Vec<(u64, EntrySource)>) -> Result<Vec<(u64, Bytes)>, DiskError> {
+    let mut entries = Vec::with_capacity(sources.len());
     let mut run: Vec<(u64, Location)> = Vec::new();
     let mut run_file: Option<Arc<File>> = None;
-    for (index, piece) in pieces {
-        let follows = match (&piece, run.last()) {
-            (Piece::Disk(location, _), Some((_, last))) => {
+    for (index, source) in sources {
+        let follows = match (&source, run.last()) {
+            (EntrySource::Disk(location, _), Some((_, last))) => {
                 location.segment == last.segment && u64::from(location.offset) == end_of(last)
             }
             _ => false,
@@ -230,9 +235,9 @@ fn read_pieces(pieces: Vec<(u64, Piece)>) -> Result<Vec<(u64, Bytes)>, DiskError
         if !follows && let Some(file) = run_file.take() {
             read_run(&file, &std::mem::take(&mut run), &mut entries)?;
         }
-        match piece {
-            Piece::Memory(entry) => entries.push((index, entry)),
-            Piece::Disk(location, file) => {
+        match source {
+            EntrySource::Memory(entry) => entries.push((index, entry)),
+            EntrySource::Disk(location, file) => {
                 run.push((index, location));
                 run_file = Some(file);
             }
@@ -257,15 +262,15 @@ fn read_run(file: &File, run: &[(u64, Location)], entries: &mut Vec<(u64, Bytes)
     for (index, location) in run {
         let mut entry = bytes.split_to(ENTRY_HEADER_BYTES + location.bytes as usize);
         if !record::verify_entry(&entry) {
-            let place = format!("segment {:08x}, byte {}", location.segment, location.offset);
-            return Err(DiskError::Damaged(format!("entry {index} in the Raft log: {place}")));
+            let position = format!("segment {:08x}, byte {}", location.segment, location.offset);
+            return Err(DiskError::Damaged(format!("checksum mismatch in Raft log entry {index} at {position}")));
         }
         entries.push((*index, entry.split_off(ENTRY_HEADER_BYTES)));
     }
     Ok(())
 }
 
-/// Whether a directory holds any part of a log.
+/// Returns whether `directory` contains any log segment files.
 pub(crate) fn has_segments(directory: &Path) -> std::io::Result<bool> {
     for entry in std::fs::read_dir(directory)? {
         if entry?.path().extension().is_some_and(|extension| extension == "log") {

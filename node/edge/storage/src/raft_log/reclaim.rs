@@ -1,102 +1,107 @@
-//! Giving space back: drops the oldest segment once nothing in it is needed.
+//! Reclaims disk space by deleting the oldest segment once it holds no live data.
 //!
-//! Only ever the oldest, as records act on what older segments hold: a truncation must not be gone while what it cut off
-//! is still there. Votes and purge marks in it are written again. Its entries are waited for, unless more of the log is
-//! dead than alive: then they are written again as well, a bit with each batch, so that a quiet replica cannot hold the
-//! log of the busy ones.
+//! Only the oldest segment is ever deleted, because records affect the data in older segments. For example, a
+//! truncation record must outlive the entries that it removed. The segment's votes and purge markers are first
+//! rewritten to the newest segment. Its entries are normally left until they are purged. If the log holds more dead
+//! than live bytes, they are rewritten too, a few with each batch, so that an idle replica cannot pin the segments
+//! filled by busy ones.
 
 #[cfg(test)]
 mod tests;
 
 use super::{
-    Queued, State,
-    index::{Piece, Run},
-    read_pieces,
+    QueuedRecord, State,
+    index::{EntryRun, EntrySource},
+    load_entries,
     record::Change,
     writer::Writer,
 };
 use stator_environment::DiskError;
 use std::path::PathBuf;
 
-/// How much is moved with one batch.
+/// Approximate limit on the bytes of entries that are copied out of an old segment per batch.
 const MOVE_BYTES_MAX: usize = 1 << 20;
 
-enum Step {
+enum ReclaimStep {
     Nothing,
     Drop(u32, PathBuf),
-    Move(u32, Vec<(Run, Vec<(u64, Piece)>)>),
+    Move(u32, Vec<(EntryRun, Vec<(u64, EntrySource)>)>),
 }
 
 impl Writer {
-    /// Called between two batches.
+    /// Deletes obsolete segments, or queues the live records of the oldest segment for rewriting. Called between
+    /// batches.
     pub(super) fn reclaim(&mut self) -> Result<(), DiskError> {
         while self.written >= self.reclaim_after {
             match self.next_step() {
-                Step::Nothing => return Ok(()),
-                Step::Drop(number, path) => {
-                    // What made the segment unneeded must be durable before it goes.
+                ReclaimStep::Nothing => return Ok(()),
+                ReclaimStep::Drop(number, path) => {
+                    // The records that made the segment obsolete must be durable before it is deleted.
                     self.sync()?;
                     self.shared.state.lock().index.segments.remove(&number);
                     self.moved_up_to = None;
-                    self.keeper.remove(path);
+                    self.file_worker.remove(path);
                 }
-                Step::Move(number, runs) if runs.is_empty() => {
-                    tracing::error!(segment = number, "a log segment counts entries that nobody knows");
+                ReclaimStep::Move(number, runs) if runs.is_empty() => {
+                    tracing::error!(
+                        segment = number,
+                        "a Raft log segment has a non-zero live byte count, but the index has no entries in it"
+                    );
                     self.moved_up_to = None;
                     return Ok(());
                 }
-                Step::Move(_, runs) => self.move_entries(runs)?,
+                ReclaimStep::Move(_, runs) => self.move_entries(runs)?,
             }
         }
         Ok(())
     }
 
-    fn next_step(&mut self) -> Step {
+    fn next_step(&mut self) -> ReclaimStep {
         let mut state = self.shared.state.lock();
         let state = &mut *state;
         let (size, live) = (state.index.bytes(), state.index.live_bytes());
-        let Some((&number, oldest)) = state.index.segments.first_key_value() else { return Step::Nothing };
+        let Some((&number, oldest)) = state.index.segments.first_key_value() else { return ReclaimStep::Nothing };
         if number == self.active.number || state.stopping {
-            return Step::Nothing;
+            return ReclaimStep::Nothing;
         }
         if oldest.live_bytes > 0 {
             let dead = size.saturating_sub(live);
             if dead <= live.max(2 * self.segment_bytes) {
-                return Step::Nothing;
+                return ReclaimStep::Nothing;
             }
-            let runs = state.index.stragglers(number, self.moved_up_to, MOVE_BYTES_MAX);
-            let with_pieces = |run: Run| {
-                let pieces =
+            let runs = state.index.live_runs_in(number, self.moved_up_to, MOVE_BYTES_MAX);
+            let with_sources = |run: EntryRun| {
+                let sources =
                     state.index.read(run.replica, run.first, run.first + run.locations.len() as u64, usize::MAX);
-                (run, pieces)
+                (run, sources)
             };
-            return Step::Move(number, runs.into_iter().map(with_pieces).collect());
+            return ReclaimStep::Move(number, runs.into_iter().map(with_sources).collect());
         }
         if oldest.released_at > self.written {
-            return Step::Nothing;
+            return ReclaimStep::Nothing;
         }
         let path = oldest.path.clone();
-        let kept = state.index.kept_in(number);
+        let kept = state.index.metadata_records_in(number);
         if kept.is_empty() {
-            return Step::Drop(number, path);
+            return ReclaimStep::Drop(number, path);
         }
         for (replica, change) in kept {
-            self.reclaim_after = state.enqueue_own(replica, change, None);
+            self.reclaim_after = state.enqueue_rewrite(replica, change, None);
         }
-        Step::Nothing
+        ReclaimStep::Nothing
     }
 
-    /// Queues entries to be written again, except those that have gone meanwhile.
-    fn move_entries(&mut self, runs: Vec<(Run, Vec<(u64, Piece)>)>) -> Result<(), DiskError> {
-        for (run, pieces) in runs {
-            let entries = read_pieces(pieces)?;
+    /// Queues entries for rewriting to the newest segment, skipping any that were removed in the meantime.
+    fn move_entries(&mut self, runs: Vec<(EntryRun, Vec<(u64, EntrySource)>)>) -> Result<(), DiskError> {
+        for (run, sources) in runs {
+            let entries = load_entries(sources)?;
             let mut state = self.shared.state.lock();
             self.moved_up_to = Some(run.replica);
             let still_there = entries.into_iter().zip(&run.locations);
             let still_there = still_there.filter(|((index, _), from)| state.index.is_at(run.replica, *index, **from));
             for ((first, entry), from) in still_there.collect::<Vec<_>>() {
                 let change = Change::Entries { first, entries: vec![entry] };
-                self.reclaim_after = state.enqueue_own(run.replica, change, Some(vec![*from]));
+                self.reclaim_after = state.enqueue_rewrite(run.replica, change, Some(vec![*from]));
             }
         }
         Ok(())
@@ -104,8 +109,9 @@ impl Writer {
 }
 
 impl State {
-    /// Queues a record of the log's own, which changes nothing that can be seen. Returns its number.
-    fn enqueue_own(
+    /// Queues a record that rewrites existing data and does not change the log's visible state. Returns its sequence
+    /// number.
+    fn enqueue_rewrite(
         &mut self,
         replica: stator_item::ReplicaId,
         change: Change,
@@ -113,7 +119,7 @@ impl State {
     ) -> u64 {
         self.sequence += 1;
         let sequence = self.sequence;
-        self.enqueue(Queued { replica, change, sequence, moved_from, refused: None, done: None });
+        self.enqueue(QueuedRecord { replica, change, sequence, moved_from, refused: None, done: None });
         sequence
     }
 }

@@ -1,27 +1,27 @@
-//! The records of a batch: what happened to the logs of its replicas, in order.
+//! Encodes and decodes the records of a batch. Each record is one change to one replica's log.
 
 use bytes::Bytes;
 use stator_environment::DiskError;
 use stator_item::ReplicaId;
 
-/// Before each entry's bytes: their length and checksum, so that an entry is verified when it is read alone.
+/// Size of the length and checksum that precede each entry, which allow verifying an entry without reading its frame.
 pub(crate) const ENTRY_HEADER_BYTES: usize = 8;
 
-/// A change of one replica's log.
+/// A change to one replica's log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
-    /// Entries with indexes from `first` on. Also written when entries move out of an old segment, so replay puts them in
-    /// place and takes none away.
+    /// Entries with consecutive indexes starting at `first`. This record is also written when entries are moved out of
+    /// an old segment, so replaying it never removes later entries.
     Entries {
         first: u64,
         entries: Vec<Bytes>,
     },
     Vote(Bytes),
-    /// Entries above the index are gone.
+    /// Removes the entries above this index.
     Truncate(u64),
-    /// Entries up to the index are gone.
+    /// Removes the entries up to and including this index, and stores the purge marker.
     Purge(u64, Bytes),
-    /// The replica is gone.
+    /// Removes all of the replica's state.
     Remove,
 }
 
@@ -32,7 +32,7 @@ const PURGE: u8 = 4;
 const REMOVE: u8 = 5;
 
 impl Change {
-    /// About what the record takes in memory and on disk.
+    /// Returns the approximate size of the record in bytes, both in memory and on disk.
     pub fn bytes(&self) -> usize {
         const HEADER_BYTES: usize = 32;
         HEADER_BYTES
@@ -43,7 +43,7 @@ impl Change {
             }
     }
 
-    /// Appends the record to `buffer` and tells for each entry where in the buffer it begins.
+    /// Appends the encoded record to `buffer`, and calls `entry_at` with the buffer offset of each entry.
     pub fn encode(&self, replica: ReplicaId, buffer: &mut Vec<u8>, mut entry_at: impl FnMut(usize)) {
         let kind = match self {
             Change::Entries { .. } => ENTRIES,
@@ -76,15 +76,16 @@ impl Change {
     }
 }
 
-/// A record as it is met while a log is opened: entries as the places where they stand, counted from the body's start.
+/// A record decoded during recovery. Each entry is given as its offset in the frame's body and its length.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Replayed {
-    Entries { first: u64, places: Vec<(usize, usize)> },
+pub(crate) enum ReplayedRecord {
+    Entries { first: u64, spans: Vec<(usize, usize)> },
     Other(Change),
 }
 
-/// Reads the records of a body whose checksum was right, so anything unreadable was written so.
-pub(crate) fn decode(body: &[u8], mut record: impl FnMut(ReplicaId, Replayed)) -> Result<(), DiskError> {
+/// Decodes the records in a frame's body. The checksum has already been verified, so a decoding error means that
+/// invalid data was written.
+pub(crate) fn decode(body: &[u8], mut record: impl FnMut(ReplicaId, ReplayedRecord)) -> Result<(), DiskError> {
     let mut reader = Reader { body, at: 0 };
     while reader.at < body.len() {
         let kind = reader.take(1)?[0];
@@ -93,29 +94,31 @@ pub(crate) fn decode(body: &[u8], mut record: impl FnMut(ReplicaId, Replayed)) -
             ENTRIES => {
                 let first = reader.u64()?;
                 let count = reader.length()?;
-                let mut places = Vec::with_capacity(count.min(body.len() / ENTRY_HEADER_BYTES));
+                let mut spans = Vec::with_capacity(count.min(body.len() / ENTRY_HEADER_BYTES));
                 for _ in 0..count {
                     let (at, bytes) = (reader.at, reader.length()?);
                     reader.take(4 + bytes)?;
-                    places.push((at, bytes));
+                    spans.push((at, bytes));
                 }
                 if first.checked_add(count as u64).is_none() {
-                    return Err(DiskError::Damaged(format!("the Raft log holds {count} entries from {first} on")));
+                    return Err(DiskError::Damaged(format!(
+                        "a Raft log record has {count} entries starting at index {first}, which overflows"
+                    )));
                 }
-                Replayed::Entries { first, places }
+                ReplayedRecord::Entries { first, spans }
             }
-            VOTE => Replayed::Other(Change::Vote(reader.bytes()?)),
-            TRUNCATE => Replayed::Other(Change::Truncate(reader.u64()?)),
-            PURGE => Replayed::Other(Change::Purge(reader.u64()?, reader.bytes()?)),
-            REMOVE => Replayed::Other(Change::Remove),
-            other => return Err(DiskError::Damaged(format!("the Raft log holds a record of unknown kind {other}"))),
+            VOTE => ReplayedRecord::Other(Change::Vote(reader.bytes()?)),
+            TRUNCATE => ReplayedRecord::Other(Change::Truncate(reader.u64()?)),
+            PURGE => ReplayedRecord::Other(Change::Purge(reader.u64()?, reader.bytes()?)),
+            REMOVE => ReplayedRecord::Other(Change::Remove),
+            other => return Err(DiskError::Damaged(format!("the Raft log contains a record of unknown kind {other}"))),
         };
         record(replica, replayed);
     }
     Ok(())
 }
 
-/// Checks an entry read alone, with its header in front.
+/// Returns whether a single entry, given with its header, has the right length and checksum.
 pub(crate) fn verify_entry(bytes: &[u8]) -> bool {
     let mut reader = Reader { body: bytes, at: 0 };
     let (Ok(length), Ok(checksum)) = (reader.length(), reader.take(4)) else { return false };
@@ -124,7 +127,7 @@ pub(crate) fn verify_entry(bytes: &[u8]) -> bool {
 }
 
 fn put_length(buffer: &mut Vec<u8>, length: usize) {
-    let length = u32::try_from(length).expect("entries and marks are limited far below 4 GB");
+    let length = u32::try_from(length).expect("entries, votes and purge markers should be far smaller than 4 GB");
     buffer.extend_from_slice(&length.to_le_bytes());
 }
 
@@ -141,17 +144,17 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], DiskError> {
         let bytes = self.body.get(self.at..).and_then(|rest| rest.get(..count));
-        let bytes = bytes.ok_or_else(|| DiskError::Damaged("a record of the Raft log ends too early".into()))?;
+        let bytes = bytes.ok_or_else(|| DiskError::Damaged("a Raft log record is truncated".into()))?;
         self.at += count;
         Ok(bytes)
     }
 
     fn u64(&mut self) -> Result<u64, DiskError> {
-        Ok(u64::from_le_bytes(self.take(8)?.try_into().expect("eight bytes were taken")))
+        Ok(u64::from_le_bytes(self.take(8)?.try_into().expect("the slice should be eight bytes long")))
     }
 
     fn length(&mut self) -> Result<usize, DiskError> {
-        Ok(u32::from_le_bytes(self.take(4)?.try_into().expect("four bytes were taken")) as usize)
+        Ok(u32::from_le_bytes(self.take(4)?.try_into().expect("the slice should be four bytes long")) as usize)
     }
 
     fn bytes(&mut self) -> Result<Bytes, DiskError> {

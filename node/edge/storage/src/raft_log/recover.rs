@@ -1,18 +1,19 @@
-//! Opening a log: reads every segment from the first to the last, and tells an unfinished write from damage.
+//! Raft log recovery: replays all segments in order, and distinguishes a torn write from corruption.
 //!
-//! Batches are numbered without a gap, and each frame says up to which batch all was durable when it was written. So:
-//! a frame that is bad or missing, with proof behind it that its batch was durable once, is damage, and the log does not
-//! open. Without such proof it is the end of the log, however many garbage bytes follow: a write that no one heard
-//! reported as done. The proof is a later segment or the header of a later frame.
+//! Batches are numbered consecutively, and each frame records the last batch that was durable when it was written. A
+//! later frame header or a later segment can therefore prove that a batch was once durable. An invalid or missing frame
+//! with such proof is corruption, and the log fails to open. Without proof, it is a write that was never acknowledged
+//! and marks the end of the log, however much garbage follows.
 //!
-//! What was read without such proof may stand in the memory of the operating system alone: a sync of it may have failed, and
-//! ended the process that wrote it. Then its pages count as clean, and no other sync writes them. So it is written once more.
+//! Valid frames without proof may exist only in the page cache, because the previous process may have exited after a
+//! failed sync. Their pages then count as clean, and no later sync writes them. Recovery therefore writes these frames
+//! again.
 
 use super::{
     frame::{self, FRAME_HEADER_BYTES, FrameHeader, SEGMENT_HEADER_BYTES, SegmentHeader},
     index::{Index, Segment},
     marker,
-    record::{self, Change, Replayed},
+    record::{self, Change, ReplayedRecord},
     replica_index::Location,
     segment,
 };
@@ -21,36 +22,37 @@ use stator_environment::DiskError;
 use stator_item::ReplicaId;
 use std::{collections::VecDeque, fs::File, path::Path, sync::Arc};
 
-/// A log as it was found.
+/// The state of the log as read from disk at startup.
 #[derive(Default)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredLog {
     pub index: Index,
-    /// Of the newest segment; none if the log is new.
+    /// Header of the newest segment, or `None` if the log is new.
     pub last_header: Option<SegmentHeader>,
     /// The number of the next batch.
     pub next_batch: u64,
-    /// The end of the newest segment.
+    /// The last frames of the newest segment, which may not be durable yet.
     tail: Option<Tail>,
 }
 
-/// The frames at the end of a segment that nothing proves to have been durable.
+/// The frames at the end of a segment that are not proven to be durable by a later frame.
 struct Tail {
     file: Arc<File>,
     at: usize,
     frames: Vec<u8>,
 }
 
-impl Recovered {
-    /// Makes sure that what was read is there again next time. Before that nothing may rest on it.
+impl RecoveredLog {
+    /// Rewrites and syncs the log's tail, so that the recovered state survives another crash. Call this before acting
+    /// on that state.
     pub fn make_durable(&self) -> Result<(), DiskError> {
         let Some(Tail { file, at, frames }) = &self.tail else { return Ok(()) };
-        segment::write_again(file, *at as u64, frames)?;
+        segment::rewrite(file, *at as u64, frames)?;
         segment::close(file, (at + frames.len()) as u64)
     }
 }
 
-pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
-    let mut recovered = Recovered { next_batch: 1, ..Recovered::default() };
+pub(crate) fn recover(directory: &Path) -> Result<RecoveredLog, DiskError> {
+    let mut recovered = RecoveredLog { next_batch: 1, ..RecoveredLog::default() };
     let segments = segment::list(directory)?;
     marker::check(directory, &segments)?;
     segment::remove_prepared(directory)?;
@@ -69,12 +71,12 @@ pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
             released_at: 0,
         };
         recovered.index.segments.insert(*number, segment);
-        let Frames { unproven, end } = replay_segment(&mut recovered, header, &bytes, path)?;
+        let FrameOffsets { unproven, end } = replay_segment(&mut recovered, header, &bytes, path)?;
         if let Some(segment) = recovered.index.segments.get_mut(number) {
             segment.bytes = end as u64;
         }
-        // The others were closed before the next one was begun. What is unreadable in them stays, as evidence: the next
-        // header will not fit.
+        // Only the newest segment can have a torn tail, because the others were closed before their successor was
+        // created. Corruption in them makes the next segment's header check fail, and is left on disk as evidence.
         if position + 1 == segments.len() {
             check_length(header, &bytes, path, end)?;
             if bytes.get(end..hole_at).unwrap_or_default().iter().any(|byte| *byte != 0) {
@@ -84,12 +86,12 @@ pub(crate) fn recover(directory: &Path) -> Result<Recovered, DiskError> {
             recovered.tail = Some(Tail { file, at: unproven, frames });
         }
     }
-    recovered.index.settle()?;
+    recovered.index.finish_replay()?;
     Ok(recovered)
 }
 
-/// A segment must take over exactly where the one before ended.
-fn check_header(recovered: &Recovered, number: u32, path: &Path, bytes: &[u8]) -> Result<SegmentHeader, DiskError> {
+/// Decodes a segment's header, and checks that the segment continues exactly where the previous one ended.
+fn check_header(recovered: &RecoveredLog, number: u32, path: &Path, bytes: &[u8]) -> Result<SegmentHeader, DiskError> {
     let header = SegmentHeader::decode(bytes, &path.display().to_string())?;
     let fits = match recovered.last_header {
         None => header.first_batch > 0,
@@ -97,7 +99,7 @@ fn check_header(recovered: &Recovered, number: u32, path: &Path, bytes: &[u8]) -
     };
     if header.number != number || !fits {
         return Err(DiskError::Damaged(format!(
-            "log segment {} begins with batch {}, but batch {} is the next: batches that were durable are missing",
+            "log segment {} starts with batch {}, but batch {} was expected: durable batches are missing",
             path.display(),
             header.first_batch,
             recovered.next_batch
@@ -106,19 +108,19 @@ fn check_header(recovered: &Recovered, number: u32, path: &Path, bytes: &[u8]) -
     Ok(header)
 }
 
-/// Where the good frames of a segment end, and the first of them that no later one proves to have been durable.
-struct Frames {
+/// Byte offsets in a segment: the first valid frame that is not proven to be durable, and the end of the valid frames.
+struct FrameOffsets {
     unproven: usize,
     end: usize,
 }
 
-/// Replays the good frames.
+/// Replays a segment's frames into the index, stopping at the first invalid frame.
 fn replay_segment(
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredLog,
     header: SegmentHeader,
     bytes: &[u8],
     path: &Path,
-) -> Result<Frames, DiskError> {
+) -> Result<FrameOffsets, DiskError> {
     let mut at = SEGMENT_HEADER_BYTES;
     let mut unproven = VecDeque::new();
     while let Some(rest) = bytes.get(at..) {
@@ -134,44 +136,47 @@ fn replay_segment(
         at += frame.frame_bytes();
     }
     let end = at.min(bytes.len());
-    Ok(Frames { unproven: unproven.front().map_or(end, |(_, at)| *at), end })
+    Ok(FrameOffsets { unproven: unproven.front().map_or(end, |(_, at)| *at), end })
 }
 
-fn replay_record(index: &mut Index, segment: u32, body_at: usize, replica: ReplicaId, replayed: Replayed) {
+fn replay_record(index: &mut Index, segment: u32, body_at: usize, replica: ReplicaId, replayed: ReplayedRecord) {
     match replayed {
-        Replayed::Entries { first, places } => {
+        ReplayedRecord::Entries { first, spans } => {
             let locations: Vec<Location> =
-                places.iter().map(|(at, bytes)| location(segment, body_at + at, *bytes)).collect();
+                spans.iter().map(|(at, bytes)| location(segment, body_at + at, *bytes)).collect();
             index.replay(replica, first, &locations);
         }
-        Replayed::Other(change) if index.is_overtaken(replica, &change) => {}
-        Replayed::Other(Change::Vote(vote)) => {
+        ReplayedRecord::Other(change) if index.is_stale_purge(replica, &change) => {}
+        ReplayedRecord::Other(Change::Vote(vote)) => {
             index.vote(replica, vote);
             index.vote_written(replica, segment);
         }
-        Replayed::Other(Change::Purge(through, mark)) => {
+        ReplayedRecord::Other(Change::Purge(through, mark)) => {
             index.purge(replica, 0, through, mark);
             index.mark_written(replica, segment);
         }
-        Replayed::Other(Change::Truncate(above)) => index.truncate(replica, 0, above),
-        Replayed::Other(Change::Remove) => index.remove(replica, 0),
-        Replayed::Other(Change::Entries { .. }) => unreachable!("entries are decoded as places"),
+        ReplayedRecord::Other(Change::Truncate(above)) => index.truncate(replica, 0, above),
+        ReplayedRecord::Other(Change::Remove) => index.remove(replica, 0),
+        ReplayedRecord::Other(Change::Entries { .. }) => {
+            unreachable!("entry records are always decoded as ReplayedRecord::Entries")
+        }
     }
 }
 
 pub(crate) fn location(segment: u32, offset: usize, bytes: usize) -> Location {
-    let fits = |count: usize| u32::try_from(count).expect("a segment is smaller than 4 GB");
+    let fits = |count: usize| u32::try_from(count).expect("a segment should be smaller than 4 GB");
     Location { segment, offset: fits(offset), bytes: fits(bytes) }
 }
 
-/// A crash does not shorten a preallocated file, so a short one may have lost acknowledged batches.
+/// Checks the length of a preallocated segment file. A crash does not shorten such a file, so a short one may have lost
+/// acknowledged batches.
 ///
 /// The exception is `segment::close`, which shortens the newest segment before the next one exists. It always cuts
 /// between two frames, so only a file that ends inside a frame is refused.
 fn check_length(header: SegmentHeader, bytes: &[u8], path: &Path, end: usize) -> Result<(), DiskError> {
     if (bytes.len() as u64) < header.reserved_bytes && frame::ends_inside_frame(bytes, end, header.salt) {
         return Err(DiskError::Damaged(format!(
-            "log segment {} is truncated at byte {}: put the complete file back, or replace this node",
+            "log segment {} is truncated at byte {}: restore the complete file, or replace this node",
             path.display(),
             bytes.len()
         )));
@@ -179,9 +184,10 @@ fn check_length(header: SegmentHeader, bytes: &[u8], path: &Path, end: usize) ->
     Ok(())
 }
 
-/// What stands behind the last good frame of the last segment must be what an unfinished write left.
+/// Checks that the bytes after the last valid frame of the newest segment are a torn write, and not a corrupted durable
+/// batch.
 fn check_tail(
-    recovered: &Recovered,
+    recovered: &RecoveredLog,
     header: SegmentHeader,
     unread: &[u8],
     path: &Path,
@@ -189,7 +195,7 @@ fn check_tail(
 ) -> Result<(), DiskError> {
     if frame::proves_durable(unread, header.salt, recovered.next_batch) {
         return Err(DiskError::Damaged(format!(
-            "log segment {} is unreadable at byte {end} (batch {}), and batches that were written later follow",
+            "log segment {} is corrupt at byte {end} (batch {}): later batches follow, so this is not a torn write",
             path.display(),
             recovered.next_batch
         )));

@@ -1,4 +1,4 @@
-//! The log of one replica: where its entries are, its vote, its purge mark.
+//! The in-memory index of one replica's log: its entry locations, its vote and its purge marker.
 
 use bytes::Bytes;
 use stator_environment::ReplicaLogState;
@@ -7,7 +7,8 @@ use std::{
     mem,
 };
 
-/// Where an entry stands: its header is at `offset`, its `bytes` follow. Segment 0 means nowhere.
+/// The location of an entry on disk. Its header is at `offset`, followed by `bytes` bytes of data. Segment 0 means that
+/// the entry is not written yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Location {
     pub segment: u32,
@@ -15,23 +16,24 @@ pub(crate) struct Location {
     pub bytes: u32,
 }
 
-const NOWHERE: Location = Location { segment: 0, offset: 0, bytes: 0 };
+const NO_LOCATION: Location = Location { segment: 0, offset: 0, bytes: 0 };
 
 #[derive(Default)]
 pub(crate) struct ReplicaIndex {
     pub vote: Option<Bytes>,
-    /// The segment with the last vote that was written. Not that of one which still waits: until that is durable, a crash
-    /// must find the one before.
+    /// The segment that holds the last written vote. A vote that is still queued does not count, because the previous
+    /// vote must survive a crash until the new one is durable.
     pub vote_segment: u32,
     pub purged: Option<(u64, Bytes)>,
     pub purged_segment: u32,
-    /// Index of the first entry, when there is one.
+    /// Index of the first entry. Meaningless if there are no entries.
     first: u64,
     locations: VecDeque<Location>,
-    /// While a log is opened: entries in whatever order, with holes for those that were moved and come later, or are purged
-    /// later. By index, so that a hole of any width takes no memory.
+    /// Entry locations collected during recovery. Entries arrive in any order, with gaps for those that were moved to a
+    /// later segment or are purged later. This is a map so that a gap of any size takes no memory.
     replayed: BTreeMap<u64, Location>,
-    /// The last entries, and the calls that brought them. Holds at least all that are not written.
+    /// The most recent entries, each with the sequence number of its append call. Always includes all unwritten
+    /// entries.
     recent: VecDeque<(u64, Bytes)>,
 }
 
@@ -58,10 +60,10 @@ impl ReplicaIndex {
     }
 
     pub fn location(&self, index: u64) -> Option<Location> {
-        self.locations.get(self.position(index)?).copied().filter(|location| *location != NOWHERE)
+        self.locations.get(self.position(index)?).copied().filter(|location| *location != NO_LOCATION)
     }
 
-    /// Where in `recent` an entry is, if it is there.
+    /// Returns the position of entry `index` in `recent`, or `None` if it is not cached.
     fn recent_position(&self, index: u64) -> Option<usize> {
         let not_recent = self.locations.len() - self.recent.len();
         self.position(index)?.checked_sub(not_recent)
@@ -75,13 +77,13 @@ impl ReplicaIndex {
         let purged = self.purged.as_ref().map(|(index, _)| *index);
         if self.locations.is_empty() {
             if purged.is_some_and(|purged| first <= purged) {
-                return Err(format!("entry {first} lies at or below the purge mark {purged:?}"));
+                return Err(format!("entry {first} is at or below the purged index {purged:?}"));
             }
             self.first = first;
         } else if first != self.next() {
-            return Err(format!("entry {first} does not follow the last one, {:?}", self.last()));
+            return Err(format!("entry {first} does not directly follow the last entry, {:?}", self.last()));
         }
-        self.locations.extend(entries.iter().map(|_| NOWHERE));
+        self.locations.extend(entries.iter().map(|_| NO_LOCATION));
         self.recent.extend(entries.iter().map(|entry| (sequence, entry.clone())));
         Ok(())
     }
@@ -99,7 +101,7 @@ impl ReplicaIndex {
     }
 
     pub fn purge(&mut self, index: u64, mark: Bytes, mut released: impl FnMut(Location)) {
-        debug_assert!(!self.is_purged_beyond(index), "a purge mark never goes back");
+        debug_assert!(!self.is_purged_beyond(index), "the purged index must never decrease");
         self.purged = Some((index, mark));
         let above = self.replayed.split_off(&index.saturating_add(1));
         mem::replace(&mut self.replayed, above).into_values().for_each(&mut released);
@@ -118,13 +120,14 @@ impl ReplicaIndex {
         self.recent.clear();
     }
 
-    /// Sets the place of an entry, if it is the one that came with call `sequence`. What is not written is recent.
-    pub fn place(&mut self, index: u64, location: Location, sequence: u64) -> bool {
+    /// Sets the location of a newly written entry. Returns `false` if the entry appended by call `sequence` has since
+    /// been removed or replaced. Checking `recent` is enough, because it holds all unwritten entries.
+    pub fn set_location(&mut self, index: u64, location: Location, sequence: u64) -> bool {
         let recent = self.recent_position(index).and_then(|position| self.recent.get(position));
         if recent.is_none_or(|(call, _)| *call != sequence) {
             return false;
         }
-        self.replace(index, NOWHERE, location)
+        self.replace(index, NO_LOCATION, location)
     }
 
     pub fn replace(&mut self, index: u64, from: Location, to: Location) -> bool {
@@ -137,13 +140,13 @@ impl ReplicaIndex {
         same
     }
 
-    /// Sets the place of an entry met while the log is opened, in whatever order, and returns the place before.
+    /// Records an entry's location during recovery, in any order, and returns its previous location.
     pub fn replay(&mut self, index: u64, location: Location) -> Location {
-        self.replayed.insert(index, location).unwrap_or(NOWHERE)
+        self.replayed.insert(index, location).unwrap_or(NO_LOCATION)
     }
 
-    /// Ends the opening of the log. `Err`: the first entry that is missing between others.
-    pub fn settle(&mut self) -> Result<(), u64> {
+    /// Finishes recovery. If the entries have a gap, returns the first missing index as the error.
+    pub fn finish_replay(&mut self) -> Result<(), u64> {
         let Some((&first, _)) = self.replayed.first_key_value() else { return Ok(()) };
         if let Some((_, missing)) = self.replayed.keys().zip(first..).find(|(index, expected)| *index != expected) {
             return Err(missing);
@@ -153,13 +156,13 @@ impl ReplicaIndex {
         Ok(())
     }
 
-    /// Lets the entries of the calls up to `sequence` go from memory; they are written.
-    pub fn forget_recent(&mut self, sequence: u64) {
+    /// Evicts the entries of all calls up to `sequence` from memory. These calls must already be written.
+    pub fn evict_recent(&mut self, sequence: u64) {
         while self.recent.pop_front_if(|(call, _)| *call <= sequence).is_some() {}
         shrink(&mut self.recent);
     }
 
-    /// The entries in one segment, as runs of neighbours, up to about `bytes_max`.
+    /// Returns about `bytes_max` bytes of the entries stored in `segment`, grouped into runs of consecutive indexes.
     pub fn runs_in(&self, segment: u32, bytes_max: usize) -> Vec<(u64, Vec<Location>)> {
         let mut runs: Vec<(u64, Vec<Location>)> = Vec::new();
         let mut bytes = 0;
@@ -177,7 +180,7 @@ impl ReplicaIndex {
     }
 }
 
-/// Gives memory back after a burst.
+/// Releases a queue's excess capacity after a burst.
 fn shrink<T>(queue: &mut VecDeque<T>) {
     if queue.capacity() > 64 && queue.capacity() / 4 > queue.len() {
         queue.shrink_to(queue.len() * 2);

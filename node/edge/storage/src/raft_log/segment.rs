@@ -1,6 +1,7 @@
-//! The files of a log: `0000000a.log` and so on, and `prepared`, the next one, whose space is reserved already.
+//! The segment files of the Raft log, named like `0000000a.log`. The next segment is preallocated under the name
+//! `prepared`.
 //!
-//! A file gets its name only after its header is durable, so one with a name and a bad header is damaged.
+//! A file gets its final name only after its header is durable, so a `.log` file with an invalid header is corrupt.
 
 use super::{
     frame::{SEGMENT_HEADER_BYTES, SegmentHeader},
@@ -18,31 +19,32 @@ use std::{
 
 const PREPARED: &str = "prepared";
 
-/// A file with reserved space and no name of its own yet.
-pub(crate) struct Prepared {
+/// A preallocated file that will become the next segment.
+pub(crate) struct PreparedSegment {
     pub file: File,
     pub capacity: u64,
 }
 
-/// Reserves space for the next segment.
-pub(crate) fn prepare(directory: &Path, capacity: u64) -> Result<Prepared, DiskError> {
+/// Creates and preallocates the file for the next segment.
+pub(crate) fn prepare(directory: &Path, capacity: u64) -> Result<PreparedSegment, DiskError> {
     let path = directory.join(PREPARED);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(true).mode(0o600).open(&path);
     let file = file.map_err(|error| file_error("create a log segment", &path, &error))?;
-    reserve(&file, capacity).map_err(|error| file_error("reserve space for the log", &path, &error))?;
-    Ok(Prepared { file, capacity })
+    reserve(&file, capacity).map_err(|error| file_error("preallocate a log segment", &path, &error))?;
+    Ok(PreparedSegment { file, capacity })
 }
 
-/// Makes the prepared file a segment of the log, with at least `capacity` bytes. Sets `header.reserved_bytes`.
-pub(crate) fn begin(
+/// Turns the preallocated file into a segment of at least `capacity` bytes. Writes `header` with `reserved_bytes`
+/// filled in, and renames the file.
+pub(crate) fn activate(
     directory: &Path,
-    prepared: &Prepared,
+    prepared: &PreparedSegment,
     mut header: SegmentHeader,
     capacity: u64,
 ) -> Result<PathBuf, DiskError> {
     let path = path(directory, header.number);
-    let failed = |error: &io::Error| file_error("begin a log segment", &path, error);
+    let failed = |error: &io::Error| file_error("start a new log segment", &path, error);
     if capacity > prepared.capacity {
         reserve(&prepared.file, capacity).map_err(|error| failed(&error))?;
     }
@@ -55,7 +57,7 @@ pub(crate) fn begin(
     Ok(path)
 }
 
-/// Removes a segment for good. Does no harm when it is called again.
+/// Durably deletes a segment. Idempotent.
 pub(crate) fn remove(directory: &Path, path: &Path) -> Result<(), DiskError> {
     if let Some((oldest, _)) = list(directory)?.into_iter().find(|(_, other)| other != path) {
         Marker::Oldest.set(directory, oldest)?;
@@ -66,7 +68,7 @@ pub(crate) fn remove(directory: &Path, path: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// Removes a file that an earlier process prepared and never began.
+/// Deletes the preallocated file that a previous process left unused, if there is one.
 pub(crate) fn remove_prepared(directory: &Path) -> Result<(), DiskError> {
     let path = directory.join(PREPARED);
     match fs::remove_file(&path) {
@@ -75,7 +77,7 @@ pub(crate) fn remove_prepared(directory: &Path) -> Result<(), DiskError> {
     }
 }
 
-/// The segments of a directory by number.
+/// Returns the number and path of each segment in `directory`, sorted by number.
 pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     let failed = |error: io::Error| file_error("list the log segments", directory, &error);
     let mut segments = Vec::new();
@@ -90,11 +92,12 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<(u32, PathBuf)>, DiskError> {
     Ok(segments)
 }
 
-/// What a segment holds.
+/// The contents of a segment file.
 pub(crate) struct Contents {
     pub bytes: Vec<u8>,
-    /// From here on the bytes are the zeros of a hole, which cost neither time nor memory until they are looked at. The hole is mostly
-    /// reserved space, but file systems that compress also make holes of zeros that were written.
+    /// Offset of the sparse hole at the end of the file. The bytes from here on are zeros that cost neither time nor
+    /// memory until they are accessed. The hole is usually preallocated space, but compressing file systems also turn
+    /// written zeros into holes.
     pub hole_at: usize,
 }
 
@@ -119,12 +122,13 @@ pub(crate) fn read(path: &Path) -> io::Result<(File, Contents)> {
     Ok((file, Contents { bytes, hole_at }))
 }
 
-/// Writes what a segment holds there already, so that its pages are synced with the segment.
-pub(crate) fn write_again(file: &File, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
-    file.write_all_at(bytes, at).map_err(|error| io_error("write the end of the Raft log again", &error))
+/// Rewrites bytes that the segment already contains, which marks their pages dirty so that the next sync writes them to
+/// disk.
+pub(crate) fn rewrite(file: &File, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    file.write_all_at(bytes, at).map_err(|error| io_error("rewrite the end of the Raft log", &error))
 }
 
-/// Gives back what is reserved behind the end of a segment.
+/// Truncates a segment to `bytes` bytes, which frees its unused preallocated space, and syncs it.
 pub(crate) fn close(file: &File, bytes: u64) -> Result<(), DiskError> {
     let failed = |error: io::Error| io_error("close a log segment", &error);
     file.set_len(bytes.max(SEGMENT_HEADER_BYTES as u64)).map_err(failed)?;
@@ -141,7 +145,8 @@ pub(crate) fn path(directory: &Path, number: u32) -> PathBuf {
     directory.join(format!("{number:08x}.log"))
 }
 
-/// File systems that cannot reserve space grow the file as it is written.
+/// Preallocates `capacity` bytes. Does nothing on file systems without `fallocate`, where the file grows with each
+/// write.
 fn reserve(file: &File, capacity: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, capacity) {
         Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),

@@ -1,13 +1,13 @@
-//! The log's own thread: writes what waits as one batch, makes it durable, reports it done.
+//! The Raft log's writer thread. It writes the queued records as one batch, syncs the batch and runs the callbacks.
 
 use super::{
-    Queued, Shared,
+    QueuedRecord, Shared,
+    file_worker::FileWorker,
     frame::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
-    index::{Run, Segment},
-    keeper::Keeper,
+    index::{EntryRun, Segment},
     marker::Marker,
     record::Change,
-    recover::{Recovered, location},
+    recover::{RecoveredLog, location},
     replica_index::Location,
     segment,
 };
@@ -25,35 +25,35 @@ use std::{
     time::Instant,
 };
 
-/// A batch ends with the record that reaches this size.
+/// Soft limit on the size of a batch. The record that reaches this size is the last one in the batch.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// What the buffer keeps between batches.
+/// Capacity that the encoding buffer retains between batches.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
 pub(super) struct Writer {
     pub(super) shared: Arc<Shared>,
-    pub(super) keeper: Keeper,
+    pub(super) file_worker: FileWorker,
     directory: PathBuf,
     pub(super) segment_bytes: u64,
     durability: Durability,
     pub(super) recent_bytes_max: usize,
-    pub(super) active: Active,
+    pub(super) active: ActiveSegment,
     salt: u32,
     /// The number of the next batch.
     batch: u64,
-    /// Every batch up to this one is durable.
+    /// Number of the last durable batch. All earlier batches are durable too.
     synced: u64,
     buffer: Vec<u8>,
-    /// The last call that is written.
+    /// Sequence number of the last call that has been written.
     pub(super) written: u64,
-    /// No reclaiming before this call is written: it belongs to the last round.
+    /// Sequence number of the last record queued by reclaiming. Reclaiming pauses until that record is written.
     pub(super) reclaim_after: u64,
-    /// Up to which replica the oldest segment has been looked through for entries to move.
+    /// The replica at which the search for live entries in the oldest segment resumes.
     pub(super) moved_up_to: Option<ReplicaId>,
 }
 
 /// The segment that is being written.
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub number: u32,
     pub file: Arc<File>,
     offset: u64,
@@ -61,15 +61,15 @@ pub(super) struct Active {
 }
 
 impl Writer {
-    /// Makes what was recovered durable, and begins a new segment behind it.
+    /// Makes the recovered log durable and starts a new segment after it.
     pub fn start(
         shared: Arc<Shared>,
         directory: &Path,
         settings: &Settings,
-        recovered: Recovered,
+        recovered: RecoveredLog,
     ) -> Result<Writer, DiskError> {
         recovered.make_durable()?;
-        let Recovered { index, last_header, next_batch, .. } = recovered;
+        let RecoveredLog { index, last_header, next_batch, .. } = recovered;
         let salt = match last_header {
             Some(header) => header.salt,
             None => random_salt()?,
@@ -80,17 +80,18 @@ impl Writer {
             first_batch: next_batch,
             reserved_bytes: 0,
         };
-        // Before the new segment makes the newest marker current: an earlier release may have left both behind.
+        // Update the `Oldest` marker before the new segment updates `Newest`, because an earlier release may have left
+        // both outdated.
         Marker::Oldest.set(directory, index.segments.keys().next().copied().unwrap_or(header.number))?;
-        let mut keeper = Keeper::start(directory.to_owned())
-            .map_err(|error| crate::error::file_error("start the log's keeper", directory, &error))?;
+        let mut file_worker = FileWorker::start(directory.to_owned())
+            .map_err(|error| crate::error::file_error("start the Raft log's file worker thread", directory, &error))?;
         shared.state.lock().index = index;
         let segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        let active = begin_segment(&shared, directory, &mut keeper, header, segment_bytes)?;
-        drop_empty(&shared, &keeper, active.number);
+        let active = start_segment(&shared, directory, &mut file_worker, header, segment_bytes)?;
+        drop_empty(&shared, &file_worker, active.number);
         Ok(Writer {
             shared,
-            keeper,
+            file_worker,
             directory: directory.to_owned(),
             segment_bytes,
             durability: settings.durability,
@@ -125,8 +126,9 @@ impl Writer {
         }
     }
 
-    /// Waits for records and takes them, as many as make a batch. None when the log is closed and all is written.
-    pub(super) fn next_batch(&self) -> Option<Vec<Queued>> {
+    /// Waits for queued records and dequeues one batch of them. Returns `None` once the log is closed and the queue is
+    /// empty.
+    pub(super) fn next_batch(&self) -> Option<Vec<QueuedRecord>> {
         let mut state = self.shared.state.lock();
         while state.queue.is_empty() {
             if state.stopping {
@@ -145,13 +147,13 @@ impl Writer {
         Some(batch)
     }
 
-    pub(super) fn write(&mut self, batch: &[Queued]) -> Result<(), DiskError> {
+    pub(super) fn write(&mut self, batch: &[QueuedRecord]) -> Result<(), DiskError> {
         if let Some(failure) = self.shared.state.lock().failure.clone() {
             return Err(failure);
         }
         let entries = self.encode(batch);
         if batch.iter().any(|queued| queued.refused.is_none()) {
-            self.make_room()?;
+            self.roll_over_if_full()?;
             let wrote = self.active.file.write_all_at(&self.buffer, self.active.offset);
             wrote.map_err(|error| io_error("write the Raft log", &error))?;
             self.batch += 1;
@@ -163,17 +165,17 @@ impl Writer {
         let entries: Vec<Location> =
             entries.into_iter().map(|(at, bytes)| location(self.active.number, body_at + at, bytes)).collect();
         self.active.offset += self.buffer.len() as u64;
-        self.place(batch, &entries);
+        self.update_index(batch, &entries);
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         if self.active.offset > self.segment_bytes / 2 {
-            self.keeper.prepare(self.segment_bytes);
+            self.file_worker.prepare(self.segment_bytes);
         }
         Ok(())
     }
 
-    /// Makes the frame of the batch in the buffer; returns where in it the entries are, and how long.
-    fn encode(&mut self, batch: &[Queued]) -> Vec<(usize, usize)> {
+    /// Encodes the batch as a frame in `buffer`. Returns the offset and length of each entry in that frame.
+    fn encode(&mut self, batch: &[QueuedRecord]) -> Vec<(usize, usize)> {
         self.buffer.clear();
         if batch.iter().all(|queued| queued.refused.is_some()) {
             return Vec::new();
@@ -191,8 +193,8 @@ impl Writer {
         positions.into_iter().zip(lengths).collect()
     }
 
-    /// Goes on to the next segment if the frame does not fit into this one.
-    fn make_room(&mut self) -> Result<(), DiskError> {
+    /// Starts a new segment if the encoded frame does not fit into the active one.
+    fn roll_over_if_full(&mut self) -> Result<(), DiskError> {
         let frame_bytes = self.buffer.len() as u64;
         if self.active.offset + frame_bytes <= self.active.capacity {
             return Ok(());
@@ -206,11 +208,11 @@ impl Writer {
             reserved_bytes: 0,
         };
         let capacity = self.segment_bytes.max(frame_bytes + SEGMENT_HEADER_BYTES as u64);
-        self.active = begin_segment(&self.shared, &self.directory, &mut self.keeper, header, capacity)?;
+        self.active = start_segment(&self.shared, &self.directory, &mut self.file_worker, header, capacity)?;
         Ok(())
     }
 
-    /// Makes all that was written durable.
+    /// Makes all written batches durable.
     pub(super) fn sync(&mut self) -> Result<(), DiskError> {
         if self.synced + 1 == self.batch {
             return Ok(());
@@ -222,8 +224,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Tells the index where the records of the batch are now.
-    fn place(&mut self, batch: &[Queued], mut locations: &[Location]) {
+    /// Updates the index with the locations of the batch's records, and updates the metrics.
+    fn update_index(&mut self, batch: &[QueuedRecord], mut locations: &[Location]) {
         let segment = self.active.number;
         let mut state = self.shared.state.lock();
         let state = &mut *state;
@@ -239,10 +241,10 @@ impl Writer {
                     locations = rest;
                     entries_count += entries.len();
                     match &queued.moved_from {
-                        None => state.index.place(replica, sequence, *first, mine),
+                        None => state.index.set_locations(replica, sequence, *first, mine),
                         Some(from) => {
-                            let run = Run { replica, first: *first, locations: from.clone() };
-                            state.index.place_moved(&run, sequence, mine);
+                            let run = EntryRun { replica, first: *first, locations: from.clone() };
+                            state.index.set_moved_locations(&run, sequence, mine);
                         }
                     }
                 }
@@ -254,10 +256,11 @@ impl Writer {
         state.queued_bytes = state.queued_bytes.saturating_sub(bytes);
         if let Some(active) = state.index.segments.get_mut(&segment) {
             active.bytes = self.active.offset;
-            // A call that still waits may have made these records unneeded before they had a place to release.
+            // A later log operation that is still queued may have made these records obsolete before they were written.
+            // Keep the segment until that operation is written too.
             active.released_at = active.released_at.max(state.queue.back().map_or(0, |queued| queued.sequence));
         }
-        state.index.forget_recent(self.written, self.recent_bytes_max);
+        state.index.evict_recent(self.written, self.recent_bytes_max);
         let metrics = &self.shared.metrics;
         metrics.batch_bytes.observe(self.buffer.len() as f64);
         metrics.batch_entries.observe(entries_count as f64);
@@ -265,10 +268,10 @@ impl Writer {
         metrics.segments.set(state.index.segments.len() as i64);
     }
 
-    /// From now on nothing is written.
-    fn fail(&self, failure: &DiskError, batch: &[Queued]) {
+    /// Marks the log as failed and runs the failure hook. Nothing is written afterwards.
+    fn fail(&self, failure: &DiskError, batch: &[QueuedRecord]) {
         let mut state = self.shared.state.lock();
-        let bytes: usize = batch.iter().map(Queued::bytes).sum();
+        let bytes: usize = batch.iter().map(QueuedRecord::bytes).sum();
         state.queued_bytes = state.queued_bytes.saturating_sub(bytes);
         if state.failure.is_some() {
             return;
@@ -283,45 +286,47 @@ impl Writer {
     }
 }
 
-/// Without its votes a node could vote twice; a removed replica must not come back.
-fn must_be_synced(queued: &Queued) -> bool {
+/// Returns whether a record must be synced even with relaxed durability. A node that loses its vote could vote twice,
+/// and a removed replica must not reappear.
+fn must_be_synced(queued: &QueuedRecord) -> bool {
     matches!(queued.change, Change::Vote(_) | Change::Remove)
 }
 
 const SEGMENT_BYTES_MIN: u64 = 4 << 10;
-/// Places in a segment are counted in 32 bits; a batch that is larger than its segment makes it longer.
+/// Maximum segment size. It leaves headroom because offsets are 32 bits wide and an oversized batch extends its
+/// segment.
 const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
-fn begin_segment(
+fn start_segment(
     shared: &Shared,
     directory: &Path,
-    keeper: &mut Keeper,
+    file_worker: &mut FileWorker,
     header: SegmentHeader,
     capacity: u64,
-) -> Result<Active, DiskError> {
-    let prepared = keeper.take_prepared(capacity)?;
-    let path = segment::begin(directory, &prepared, header, capacity)?;
+) -> Result<ActiveSegment, DiskError> {
+    let prepared = file_worker.take_prepared(capacity)?;
+    let path = segment::activate(directory, &prepared, header, capacity)?;
     let capacity = capacity.max(prepared.capacity);
     let file = Arc::new(prepared.file);
     let offset = SEGMENT_HEADER_BYTES as u64;
     let segment = Segment { file: Arc::clone(&file), path, bytes: offset, live_bytes: 0, released_at: 0 };
     shared.state.lock().index.segments.insert(header.number, segment);
-    Ok(Active { number: header.number, file, offset, capacity })
+    Ok(ActiveSegment { number: header.number, file, offset, capacity })
 }
 
-/// Earlier starts may have begun segments and written nothing.
-fn drop_empty(shared: &Shared, keeper: &Keeper, active: u32) {
+/// Deletes the empty segments left by earlier runs that wrote nothing.
+fn drop_empty(shared: &Shared, file_worker: &FileWorker, active: u32) {
     let mut state = shared.state.lock();
     let is_empty =
         |number: &u32, segment: &mut Segment| *number != active && segment.bytes <= SEGMENT_HEADER_BYTES as u64;
     for (_, segment) in state.index.segments.extract_if(.., is_empty) {
-        keeper.remove(segment.path);
+        file_worker.remove(segment.path);
     }
 }
 
 fn random_salt() -> Result<u32, DiskError> {
     let mut salt = [0; 4];
     rustix::rand::getrandom(&mut salt, rustix::rand::GetRandomFlags::empty())
-        .map_err(|error| io_error("draw a random number", &error.into()))?;
+        .map_err(|error| io_error("generate the Raft log's random salt", &error.into()))?;
     Ok(u32::from_le_bytes(salt))
 }

@@ -1,13 +1,13 @@
-//! How what RocksDB says becomes a [`DiskError`].
+//! Converts RocksDB errors to [`DiskError`].
 
 use stator_environment::DiskError;
 
-/// RocksDB gives its kinds of errors as the first words of a text.
+/// Classifies a RocksDB error by its kind, which RocksDB encodes in the first words of the message.
 pub(super) fn rocksdb_error(action: &'static str, error: &rocksdb::Error) -> DiskError {
     match error.kind() {
-        // Said only to readers that may not wait.
+        // RocksDB returns `Incomplete` only for memory-only reads.
         rocksdb::ErrorKind::Incomplete => DiskError::NotInMemory,
-        rocksdb::ErrorKind::Corruption => DiskError::Damaged(format!("{action}: {error}")),
+        rocksdb::ErrorKind::Corruption => DiskError::Damaged(format!("failed to {action}: {error}")),
         rocksdb::ErrorKind::IOError if error.as_ref().contains("No space left on device") => DiskError::Full { action },
         _ => DiskError::Failed { action, reason: error.to_string() },
     }

@@ -1,18 +1,19 @@
-//! How RocksDB is set up.
+//! RocksDB configuration.
 
 use crate::settings::Settings;
 use rocksdb::{BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options, WriteBufferManager};
 use stator_environment::Family;
 
-/// Deletions in a row that make a table file worth compacting. Who looks for the first item of a queue passes all that were deleted before
-/// it, until they are compacted away.
-const DELETIONS_KEPT_MAX: usize = 1_024;
+/// Number of closely spaced tombstones that triggers compaction of an SST file. Until they are compacted away, every
+/// scan for the head of a queue has to skip the tombstones of all earlier items.
+const TOMBSTONE_COMPACTION_THRESHOLD: usize = 1_024;
 
-/// A write buffer in which one step of a scan has passed so many deletions is flushed with the next write, so that they can be compacted
-/// away. Not earlier, or table files would be tiny. As text, as the bindings have no function for it.
+/// Flushes a memtable at the next write once a single scan step has skipped this many tombstones in it, so that they
+/// can be compacted away. A lower value would produce tiny SST files. The option is a string because the Rust bindings
+/// have no setter for it.
 const FLUSH_TRIGGER: &str = "memtable_op_scan_flush_trigger=8192";
 
-/// Memory that all families share.
+/// The block cache and write buffer budget that all column families share.
 pub(crate) struct Budget {
     pub cache: Cache,
     pub write_buffers: WriteBufferManager,
@@ -23,7 +24,8 @@ impl Budget {
     pub fn new(settings: &Settings) -> Budget {
         let cache = Cache::new_lru_cache(settings.cache_bytes());
         let write_buffer_bytes = settings.write_buffer_bytes();
-        // Writers are not stopped when the budget is used up: flushes that begin then are enough to stay near it.
+        // Do not stall writers when the budget is exceeded. The flushes that this triggers keep usage close to the
+        // budget.
         let write_buffers =
             WriteBufferManager::new_write_buffer_manager_with_cache(write_buffer_bytes, false, cache.clone());
         Budget { cache, write_buffers, write_buffer_bytes }
@@ -38,7 +40,7 @@ pub(crate) fn database(budget: &Budget, settings: &Settings) -> Options {
     options.set_write_buffer_manager(&budget.write_buffers);
     options.set_max_background_jobs(i32::try_from(settings.background_threads.max(2)).unwrap_or(2));
     options.set_max_open_files(i32::try_from(settings.table_files_max).unwrap_or(i32::MAX));
-    // Spreads the writing out of table files, or the log's syncs would wait behind a burst.
+    // Sync SST files incrementally, so that Raft log syncs do not wait behind a burst of writes.
     options.set_bytes_per_sync(1 << 20);
     options.set_skip_stats_update_on_db_open(true);
     options.set_stats_dump_period_sec(0);
@@ -53,25 +55,32 @@ pub(crate) fn family(budget: &Budget, settings: &Settings, family: Family) -> Op
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&budget.cache);
     blocks.set_block_size(16 << 10);
-    // Indexes and filters count in the cache, or memory would grow with the data.
+    // Keep index and filter blocks in the block cache, so that memory usage does not grow with the data.
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // Changes are read in order and never looked up alone.
+    // Change records need no Bloom filter, because they are only scanned and never looked up by key.
     if family != Family::Changes {
         blocks.set_bloom_filter(10.0, false);
     }
-    let mut options = Options::default().get_options_from_string(FLUSH_TRIGGER).expect("RocksDB has this option");
+    let mut options = Options::default()
+        .get_options_from_string(FLUSH_TRIGGER)
+        .expect("RocksDB should support the flush trigger option");
     options.set_block_based_table_factory(&blocks);
     options.set_compression_type(DBCompressionType::Lz4);
-    // The write buffer manager decides when to flush; this only keeps one family from using all of it.
+    // The write buffer manager decides when to flush. This limit only keeps one column family from using the whole
+    // budget.
     options.set_write_buffer_size(budget.write_buffer_bytes / 2);
     options.set_max_write_buffer_number(4);
-    options.add_compact_on_deletion_collector_factory(2 * DELETIONS_KEPT_MAX, DELETIONS_KEPT_MAX, 0.0);
+    options.add_compact_on_deletion_collector_factory(
+        2 * TOMBSTONE_COMPACTION_THRESHOLD,
+        TOMBSTONE_COMPACTION_THRESHOLD,
+        0.0,
+    );
     if let Some(file_bytes) = settings.small_file_bytes {
         let buffer_bytes = usize::try_from(file_bytes).unwrap_or(usize::MAX);
         options.set_write_buffer_size(buffer_bytes.min(budget.write_buffer_bytes / 2));
         options.set_target_file_size_base(file_bytes);
-        // Also the size from which a deleted range starts a compaction by itself.
+        // This is also the size at which a deleted range triggers a compaction on its own.
         options.set_max_bytes_for_level_base(4 * file_bytes);
         options.set_max_compaction_bytes(8 * file_bytes);
     }

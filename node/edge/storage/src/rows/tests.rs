@@ -1,4 +1,5 @@
-//! What RocksDB must do for us: crashes leave whole batches in order, and damage is seen.
+//! Tests the RocksDB behavior that Stator relies on: a crash preserves a prefix of whole batches, and corruption is
+//! detected.
 
 mod contract;
 
@@ -14,10 +15,10 @@ use tempfile::TempDir;
 
 fn open(directory: &Path) -> RocksRows {
     let settings = Settings { memory_bytes: 8 << 20, ..Settings::default() };
-    RocksRows::open(directory, &settings).expect("the rows open")
+    RocksRows::open(directory, &settings).expect("open the database")
 }
 
-/// A row and, in another family, the applied index: as apply writes them.
+/// Writes a row and, in another column family, the applied index, as a replica does when it applies an entry.
 fn apply(rows: &RocksRows, index: u64) {
     let mut batch = WriteBatch::default();
     batch.put(Family::Items, index.to_be_bytes().to_vec(), noise(index));
@@ -25,7 +26,7 @@ fn apply(rows: &RocksRows, index: u64) {
     rows.write(batch).expect("written");
 }
 
-/// Bytes that do not compress, other ones for every seed.
+/// Returns 1 KiB of incompressible bytes that differ for every seed.
 fn noise(seed: u64) -> Vec<u8> {
     let mut state = seed;
     let words = std::iter::repeat_with(|| {
@@ -36,17 +37,18 @@ fn noise(seed: u64) -> Vec<u8> {
 }
 
 fn number(value: Option<Bytes>) -> u64 {
-    value.map_or(0, |bytes| u64::from_be_bytes(bytes[..].try_into().expect("eight bytes")))
+    value.map_or(0, |bytes| u64::from_be_bytes(bytes[..].try_into().expect("the value should be eight bytes long")))
 }
 
-/// What a kill would leave: the files as they are at one moment.
+/// Simulates a process kill by taking a point-in-time copy of the database's files.
 fn kill(directory: &Path) -> TempDir {
     loop {
-        let copy = tempfile::tempdir().expect("a directory");
+        let copy = tempfile::tempdir().expect("create a temp directory");
         let before = files(directory);
-        // Compaction may remove files meanwhile. All it does changes the manifest: without a change there was none.
+        // Compaction may delete files during the copy. It always changes the manifest, so an unchanged listing means
+        // that the copy is consistent.
         let copied = before.iter().all(|(path, _)| {
-            let name = path.file_name().expect("a name");
+            let name = path.file_name().expect("get the file name");
             fs::copy(path, copy.path().join(name)).is_ok()
         });
         if copied && files(directory) == before {
@@ -55,17 +57,17 @@ fn kill(directory: &Path) -> TempDir {
     }
 }
 
-/// The files of a directory, and how long they are.
+/// Returns the path and size of each file in `directory`.
 fn files(directory: &Path) -> BTreeMap<PathBuf, Option<u64>> {
-    let paths = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("an entry").path());
+    let paths = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("read a directory entry").path());
     paths.map(|path| (path.clone(), fs::metadata(&path).ok().map(|file| file.len()))).collect()
 }
 
 #[test]
-fn a_kill_leaves_rows_and_applied_index_that_agree() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn rows_and_applied_index_are_consistent_after_kill() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
-    // More than the write buffers hold, so that a flush begins by itself.
+    // Write more than the write buffers hold, to trigger a background flush.
     let last = 3000;
     (1..=last).for_each(|index| apply(&rows, index));
     rows.flush().expect("flushed");
@@ -74,7 +76,10 @@ fn a_kill_leaves_rows_and_applied_index_that_agree() {
     let killed = kill(directory.path());
     let found = open(killed.path());
     let applied = number(found.get(Family::State, b"applied").expect("read"));
-    assert!(applied >= last && applied == durable, "{applied} found, {durable} was said to be durable");
+    assert!(
+        applied >= last && applied == durable,
+        "the applied index is {applied} after the kill, but {durable} was reported as durable"
+    );
     for index in 1..last + 100 {
         let there = found.get(Family::Items, &index.to_be_bytes()).expect("read").is_some();
         assert_eq!(there, index <= applied, "row {index}, applied {applied}");
@@ -82,32 +87,33 @@ fn a_kill_leaves_rows_and_applied_index_that_agree() {
 }
 
 #[test]
-fn a_byte_that_changed_in_a_table_file_is_damage_to_whoever_reads_it() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn reads_and_scans_of_corrupted_sst_block_fail_as_damaged() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     (1..=300).for_each(|index| apply(&rows, index));
     rows.flush().expect("flushed");
     drop(rows);
     let table = largest_table(directory.path());
-    let mut bytes = fs::read(&table).expect("the table");
+    let mut bytes = fs::read(&table).expect("read the SST file");
     bytes[1000] ^= 1;
     fs::write(&table, bytes).expect("written");
     let rows = open(directory.path());
     let reads = (1..=300_u64).map(|index| rows.get(Family::Items, &index.to_be_bytes()));
     let damaged = reads.filter(|read| matches!(read, Err(DiskError::Damaged(_)))).count();
-    assert!((1..100).contains(&damaged), "{damaged} reads met the changed block");
+    assert!((1..100).contains(&damaged), "only reads of the corrupted block should fail, but {damaged} failed");
     let all = KeyRange { start: Bytes::new(), end: None };
-    let view = rows.view().expect("a view");
+    let view = rows.view().expect("create a view");
     let scanned = view.scan(Family::Items, &all, Direction::Forward, &mut |_, _| std::ops::ControlFlow::Continue(()));
     assert!(matches!(scanned, Err(DiskError::Damaged(_))), "{scanned:?}");
 }
 
-/// As in a queue, and where items expire: who looks for the first must not pass all that were ever before it.
+/// In queues and tables with expiring items, a scan for the first item must not have to skip every item that was ever
+/// deleted.
 #[test]
-fn deletions_that_a_scan_passes_are_compacted_away() {
-    let directory = tempfile::tempdir().expect("a directory");
-    // With write buffers so large that none is flushed for its size.
-    let rows = RocksRows::open(directory.path(), &Settings::default()).expect("the rows open");
+fn tombstones_skipped_by_scans_are_compacted_away() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
+    // The default write buffers are large enough that their size never triggers a flush here.
+    let rows = RocksRows::open(directory.path(), &Settings::default()).expect("open the database");
     let write_all = |write: &dyn Fn(&mut WriteBatch, Vec<u8>)| {
         let mut batch = WriteBatch::default();
         (0..20_000_u64).for_each(|number| write(&mut batch, number.to_be_bytes().to_vec()));
@@ -116,18 +122,18 @@ fn deletions_that_a_scan_passes_are_compacted_away() {
     write_all(&|batch, key| batch.put(Family::Items, key, &b"value"[..]));
     rows.flush().expect("flushed");
     write_all(&|batch, key| batch.delete(Family::Items, key));
-    let family = rows.database.family(Family::Items).expect("a family");
+    let family = rows.database.family(Family::Items).expect("get the column family");
     let left = || {
         let buffered = rows.database.db.property_int_value_cf(family, "rocksdb.num-deletes-active-mem-table");
         let range = KeyRange { start: Bytes::new(), end: Some(Bytes::from_static(&[1])) };
-        buffered.expect("a property").expect("a figure") + rows.size(Family::Items, &range)
+        buffered.expect("read the property").expect("the property should exist") + rows.size(Family::Items, &range)
     };
-    assert!(left() > 0, "nothing is there to be removed");
+    assert!(left() > 0, "there should be tombstones to compact");
     let deadline = Instant::now() + Duration::from_secs(60);
     while left() > 0 {
-        assert!(Instant::now() < deadline, "they are still there");
-        assert!(scan_items(&*rows.view().expect("a view")).expect("scanned") <= 1);
-        // A write buffer is flushed with a write.
+        assert!(Instant::now() < deadline, "the tombstones were not compacted away in time");
+        assert!(scan_items(&*rows.view().expect("create a view")).expect("scanned") <= 1);
+        // RocksDB flushes a write buffer that is marked for flushing only at the next write.
         let mut other = WriteBatch::default();
         other.put(Family::Items, &b"other"[..], &b"value"[..]);
         rows.write(other).expect("written");
@@ -137,10 +143,10 @@ fn deletions_that_a_scan_passes_are_compacted_away() {
 
 #[test]
 fn a_deleted_range_frees_its_space_on_a_small_disk_without_further_writes() {
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let settings = Settings::default().for_disk_bytes(150 << 20);
-    let rows = RocksRows::open(directory.path(), &settings).expect("the rows open");
-    // 12 MiB: far less than starts a compaction on a large disk.
+    let rows = RocksRows::open(directory.path(), &settings).expect("open the database");
+    // Write 12 MiB, which is far too little to trigger a compaction with the settings for a large disk.
     (0..12 << 10).for_each(|index| apply(&rows, index));
     rows.flush().expect("flushed");
     let all = KeyRange { start: Bytes::new(), end: None };
@@ -150,22 +156,22 @@ fn a_deleted_range_frees_its_space_on_a_small_disk_without_further_writes() {
     rows.write(batch).expect("written");
     rows.flush().expect("flushed");
     let deadline = Instant::now() + Duration::from_secs(60);
-    // Less than the base level may stay.
+    // Data below the size of RocksDB's base level may remain uncompacted.
     while rows.size(Family::Items, &all) > 5 << 20 {
-        assert!(Instant::now() < deadline, "the space is not freed");
+        assert!(Instant::now() < deadline, "the deleted range's disk space was not freed in time");
         thread::sleep(Duration::from_millis(20));
     }
 }
 
 fn largest_table(directory: &Path) -> PathBuf {
-    let files = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("an entry").path());
+    let files = fs::read_dir(directory).expect("listed").map(|entry| entry.expect("read a directory entry").path());
     let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
-    tables.max_by_key(|path| fs::metadata(path).expect("it is there").len()).expect("a table")
+    tables.max_by_key(|path| fs::metadata(path).expect("read the metadata").len()).expect("an SST file should exist")
 }
 
 #[test]
-fn a_view_outlives_the_handle_and_sizes_and_figures_are_told() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn view_outlives_database_handle_and_sizes_and_metrics_are_reported() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     let mut registry = Registry::default();
     rows.register(&mut registry);
@@ -180,7 +186,7 @@ fn a_view_outlives_the_handle_and_sizes_and_figures_are_told() {
     let shown = text.lines().find_map(|line| line.strip_prefix("stator_storage_rows_table_bytes "));
     assert!(shown.is_some_and(|bytes| bytes.parse::<u64>().is_ok_and(|bytes| bytes > 250_000)), "{text}");
 
-    let view = rows.view().expect("a view");
+    let view = rows.view().expect("create a view");
     let mut batch = WriteBatch::default();
     batch.delete_range(Family::Items, range(None));
     rows.write(batch).expect("written");
@@ -189,7 +195,7 @@ fn a_view_outlives_the_handle_and_sizes_and_figures_are_told() {
     assert!(view.get(Family::Items, &7_u64.to_be_bytes()).expect("read").is_some());
 }
 
-/// Everything that a view's scan of the items says.
+/// Scans the whole `Items` column family and returns the number of rows.
 fn scan_items(view: &dyn RowsView) -> Result<usize, DiskError> {
     let mut count = 0;
     let all = KeyRange { start: Bytes::new(), end: None };
@@ -201,32 +207,35 @@ fn scan_items(view: &dyn RowsView) -> Result<usize, DiskError> {
 }
 
 #[test]
-fn a_read_in_memory_never_waits_for_the_disk() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn memory_only_read_of_uncached_row_fails_instead_of_reading_disk() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     (1..=300).for_each(|index| apply(&rows, index));
     let key = 7_u64.to_be_bytes();
-    let in_memory = |rows: &RocksRows| rows.get_within(Reach::Memory, Family::Items, &key);
-    assert!(in_memory(&rows).is_ok_and(|row| row.is_some()), "it waits for a flush");
+    let in_memory = |rows: &RocksRows| rows.get_within(MaxReadTier::Memory, Family::Items, &key);
+    assert!(in_memory(&rows).is_ok_and(|row| row.is_some()), "an unflushed row should be readable from memory");
     drop(rows);
 
     let rows = open(directory.path());
     assert!(matches!(in_memory(&rows), Err(DiskError::NotInMemory)));
-    let view = rows.view_within(Reach::Memory).expect("a view");
+    let view = rows.view_within(MaxReadTier::Memory).expect("create a view");
     assert!(matches!(view.get(Family::Items, &key), Err(DiskError::NotInMemory)));
-    assert!(matches!(scan_items(&*view), Err(DiskError::NotInMemory)), "and not fewer rows");
+    assert!(
+        matches!(scan_items(&*view), Err(DiskError::NotInMemory)),
+        "the scan should fail instead of skipping uncached rows"
+    );
     let found = rows.get(Family::Items, &key).expect("read");
-    assert_eq!(in_memory(&rows).expect("its block is cached"), found);
-    assert!(matches!(scan_items(&*view), Err(DiskError::NotInMemory)), "other blocks are not");
-    assert_eq!(scan_items(&*rows.view().expect("a view")).expect("scanned"), 300);
-    assert_eq!(scan_items(&*view).expect("all blocks are cached"), 300);
+    assert_eq!(in_memory(&rows).expect("the row's block should be cached now"), found);
+    assert!(matches!(scan_items(&*view), Err(DiskError::NotInMemory)), "the other blocks should still be uncached");
+    assert_eq!(scan_items(&*rows.view().expect("create a view")).expect("scanned"), 300);
+    assert_eq!(scan_items(&*view).expect("all blocks should be cached now"), 300);
 }
 
 #[test]
-fn a_flush_that_begins_by_itself_takes_all_families_along() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn background_flush_is_atomic_across_column_families() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
-    // Writes wait when all buffers are full, so a flush has ended long before the last of these.
+    // Writes stall when all write buffers are full, so a flush is certain to finish long before this loop ends.
     let is_flushed = (1..50_000).any(|index| {
         apply(&rows, index);
         rows.get_durable(Family::Items, &1_u64.to_be_bytes()).expect("read").is_some()
@@ -235,12 +244,12 @@ fn a_flush_that_begins_by_itself_takes_all_families_along() {
     let killed = kill(directory.path());
     let found = open(killed.path());
     let applied = number(found.get(Family::State, b"applied").expect("read"));
-    assert_eq!(scan_items(&*found.view().expect("a view")).expect("scanned") as u64, applied);
+    assert_eq!(scan_items(&*found.view().expect("create a view")).expect("scanned") as u64, applied);
 }
 
 #[test]
-fn a_size_is_that_of_its_family_and_range() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn size_counts_only_the_given_column_family_and_key_range() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     (0..400).for_each(|index| apply(&rows, index));
     rows.flush().expect("flushed");
@@ -257,27 +266,27 @@ fn a_size_is_that_of_its_family_and_range() {
 }
 
 #[test]
-fn a_range_without_an_end_has_the_highest_keys() {
-    let directory = tempfile::tempdir().expect("a directory");
+fn delete_of_unbounded_range_includes_the_highest_keys() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
     let rows = open(directory.path());
     let mut batch = WriteBatch::default();
     batch.put(Family::Items, vec![0xff; 31], Bytes::new());
     batch.delete_range(Family::Items, KeyRange { start: Bytes::new(), end: None });
     rows.write(batch).expect("written");
-    assert_eq!(scan_items(&*rows.view().expect("a view")).expect("scanned"), 0);
+    assert_eq!(scan_items(&*rows.view().expect("create a view")).expect("scanned"), 0);
 }
 
 #[test]
-fn the_disk_is_nearly_full_with_less_room_than_the_reserve() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let disk = rustix::fs::statvfs(directory.path()).expect("its sizes");
+fn disk_is_nearly_full_when_free_space_is_below_reserve() {
+    let directory = tempfile::tempdir().expect("create a temp directory");
+    let disk = rustix::fs::statvfs(directory.path()).expect("read the file system's size");
     let [free, all] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize);
     let default = (free > 2 * RESERVE_BYTES || free > all / 2).then_some((None, false));
     for (reserve_bytes, expected) in
         [(Some(0), false), (Some(free / 8), false), (Some(all), all > 0)].into_iter().chain(default)
     {
         let settings = Settings { reserve_bytes, ..Settings::default() };
-        let rows = RocksRows::open(directory.path(), &settings).expect("the rows open");
-        assert_eq!(rows.is_nearly_full(), expected, "{reserve_bytes:?} bytes of {free}");
+        let rows = RocksRows::open(directory.path(), &settings).expect("open the database");
+        assert_eq!(rows.is_nearly_full(), expected, "reserve of {reserve_bytes:?} bytes, {free} bytes free");
     }
 }

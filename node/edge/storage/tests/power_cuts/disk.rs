@@ -1,7 +1,7 @@
-//! A model of a file system that knows what is synced, and what a power cut may make of the rest.
+//! A file system model that tracks which changes are synced, and computes the states that a power cut can leave.
 //!
-//! A sync of a file covers its bytes and its length, not its name; a sync of a directory covers the names in it. Of what is not
-//! synced, each sector, each change of a length and each change of a name is kept or lost by itself. A rename is atomic.
+//! Syncing a file covers its contents and length, but not its name. Syncing a directory covers the names in it. Each
+//! unsynced sector, length change and name change survives or is lost independently. A rename is atomic.
 
 use crate::{folder::Folder, trace::Syscall};
 use fastrand::Rng;
@@ -28,7 +28,7 @@ enum Change {
         bytes: Vec<u8>,
     },
     Resize(usize),
-    /// Takes a name away, gives one, or both at once.
+    /// Removes a directory entry (`from`), adds one (`to`), or does both atomically for a rename.
     Name {
         inode: Inode,
         from: Option<String>,
@@ -62,15 +62,16 @@ impl Content {
 #[derive(Clone, Default)]
 struct Node {
     is_directory: bool,
-    /// What processes see.
+    /// The contents that processes see, including unsynced changes.
     cached: Content,
     synced: Content,
-    /// What lies between the two, each with the number of its call.
+    /// The changes since the last sync, each with the sequence number of its system call.
     unsynced: Vec<(usize, Change)>,
 }
 
 impl Node {
-    /// What is left if `keeps` decides about each unsynced piece. `in_order`: nothing is kept behind a piece that is lost.
+    /// Returns the contents after a power cut. `keeps` decides whether each unsynced change or sector survives. If
+    /// `in_order` is set, nothing after the first loss survives.
     fn after_cut(&self, in_order: bool, mut keeps: impl FnMut() -> bool) -> Content {
         let (mut left, mut cached) = (self.synced.clone(), self.synced.clone());
         for (_, change) in &self.unsynced {
@@ -88,7 +89,7 @@ impl Node {
                 match keeps() {
                     true => left.write(start, &cached.bytes[start..end]),
                     false if in_order => return left,
-                    // The new length may reach the disk without the bytes.
+                    // The file's new length may reach the disk even though its data does not.
                     false if keeps() => left.grow(end),
                     false => {}
                 }
@@ -98,7 +99,7 @@ impl Node {
     }
 }
 
-/// What a power cut takes of all that is not synced.
+/// Selects the unsynced changes that a power cut loses.
 #[derive(Clone, Copy, Debug)]
 pub enum Loss {
     Nothing,
@@ -106,26 +107,27 @@ pub enum Loss {
     Seeded(u64),
 }
 
-/// RocksDB needs more than POSIX promises, namely what ext4 does by default. It renames `CURRENT` to point to a manifest whose name
-/// it has not synced, and takes a manifest for damaged whose unsynced end is anything but a prefix of what was appended.
+/// Returns whether changes to `path` must reach the disk in order. RocksDB relies on this default behavior of ext4,
+/// which POSIX does not guarantee. It points `CURRENT` at a manifest whose name it has not synced, and it treats a
+/// manifest as corrupt unless its unsynced tail is a prefix of the appended data.
 fn is_kept_in_order(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name == "rows" || name.starts_with("MANIFEST-")
 }
 
-/// All that lies under one path.
+/// A model of the directory tree under one root path.
 #[derive(Clone)]
 pub struct Disk {
     root: PathBuf,
     nodes: Vec<Node>,
-    /// What each descriptor under the root stands for, and where it writes next.
+    /// The inode and write offset of each open file descriptor under the root.
     descriptors: BTreeMap<usize, (Inode, usize)>,
     calls: usize,
 }
 
 impl Disk {
-    /// A disk on which all of `folder` is synced.
-    pub fn holding(folder: &Folder) -> Disk {
+    /// Creates a disk that contains `folder`, fully synced.
+    pub fn from_folder(folder: &Folder) -> Disk {
         let nodes = vec![Node { is_directory: true, ..Node::default() }];
         let mut disk = Disk { root: PathBuf::new(), nodes, descriptors: BTreeMap::new(), calls: 0 };
         for (path, bytes) in &folder.0 {
@@ -139,12 +141,13 @@ impl Disk {
         disk
     }
 
-    /// The disk as a new process has it, under `root`. What the one before has not synced is still at risk.
+    /// Returns the disk as a new process sees it under `root`. Changes that the previous process did not sync can still
+    /// be lost.
     pub fn mounted_at(self, root: &Path) -> Disk {
         Disk { root: root.to_owned(), descriptors: BTreeMap::new(), ..self }
     }
 
-    /// Says whether the call changed anything here.
+    /// Applies a system call to the model. Returns whether the call affected this disk.
     pub fn apply(&mut self, call: &Syscall) -> bool {
         self.calls += 1;
         self.try_apply(call).is_some()
@@ -174,10 +177,10 @@ impl Disk {
                 self.create(path.strip_prefix(&self.root).ok()?, true);
             }
             Syscall::Rename(from, to) => {
-                assert_eq!(from.parent(), to.parent(), "the model knows no rename between directories");
-                self.take_name(from, Some(name(to)))?;
+                assert_eq!(from.parent(), to.parent(), "the model does not support renames across directories");
+                self.unlink_or_rename(from, Some(name(to)))?;
             }
-            Syscall::Unlink(path) => self.take_name(path, None)?,
+            Syscall::Unlink(path) => self.unlink_or_rename(path, None)?,
         }
         Some(())
     }
@@ -209,7 +212,7 @@ impl Disk {
         inode
     }
 
-    fn take_name(&mut self, path: &Path, to: Option<String>) -> Option<()> {
+    fn unlink_or_rename(&mut self, path: &Path, to: Option<String>) -> Option<()> {
         let path = path.strip_prefix(&self.root).ok()?;
         let (inode, parent) = (self.find(path).unwrap(), self.find(path.parent().unwrap()).unwrap());
         self.change(parent, Change::Name { inode, from: Some(name(path)), to });
@@ -221,13 +224,14 @@ impl Disk {
         self.nodes[inode].unsynced.push((self.calls, change));
     }
 
-    /// What is there after a power cut now.
-    pub fn cut(&self, loss: Loss) -> Folder {
+    /// Returns the files that would remain after a power cut at this point.
+    pub fn after_power_cut(&self, loss: Loss) -> Folder {
         let mut random = Rng::with_seed(if let Loss::Seeded(seed) = loss { seed } else { 0 });
         let mut folder = Folder::default();
         let mut waiting = vec![(PathBuf::new(), ROOT)];
         while let Some((path, inode)) = waiting.pop() {
-            // Each file has its own luck: else a long one would never be whole beside one that is lost.
+            // Choose the survival rate per file. Otherwise a large file would never survive intact while another file
+            // is lost.
             let percent_kept = match loss {
                 Loss::Nothing => 100,
                 Loss::Everything => 0,

@@ -1,4 +1,4 @@
-//! Records a process, cuts the power after each of its steps, and judges what is left.
+//! Records a process's system calls, simulates a power cut after each disk change, and checks the remaining files.
 
 use crate::{
     disk::{Disk, Loss},
@@ -18,54 +18,59 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Makes a test the recorded process: its seed, the number of its calls, and its folder.
+/// Environment variable that makes a test act as the recorded child process. Holds the seed, the number of calls and
+/// the folder.
 const RECORDED: &str = "STATOR_POWER_CUTS_RECORDED";
 const ROUNDS: &str = "STATOR_POWER_CUTS_ROUNDS";
-/// The recorded process writes this and a number of calls, so that the trace shows when they were acknowledged.
+/// The recorded process prints this prefix and a call count to stderr, so that the trace shows when calls were
+/// acknowledged.
 const ACKNOWLEDGED: &str = "acknowledged ";
 const CALLS_AFTER_CRASH: usize = 3;
-/// Writing and opening again costs more than all the rest of a judgement.
+/// Only one in this many power cuts is followed by writing and reopening, which costs more than the rest of the check.
 const CUTS_PER_WRITE: usize = 8;
 
-/// A process that one test starts would hold the lock of another test's data directory for a moment.
+/// Serializes the tests, because a child process of one test would briefly inherit the lock on another test's data
+/// directory.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
-/// How much is tried in a round.
+/// The amount of testing done in one round.
 #[derive(Clone, Copy)]
 pub struct Plan {
     pub calls: usize,
-    /// Cuts after each step beside the one that loses everything.
+    /// Number of random power cuts after each step, in addition to the one that loses all unsynced changes.
     pub seeded_cuts: usize,
-    /// After so many of the steps a second process is recorded and explored: once after a kill, once after a power cut.
+    /// Number of steps after which a restarted process is also recorded and checked: once after a kill, and once after
+    /// a power cut.
     pub restarts: usize,
 }
 
-/// What was reached.
+/// Counts of the cases that a test run has covered.
 #[derive(Default, Debug)]
 pub struct Tally {
     pub steps: usize,
     pub cuts: usize,
     pub restarts: usize,
-    /// Segments and table files.
+    /// Number of deleted log segments and SST files.
     pub files_removed: usize,
 }
 
-/// Explores the store, or is the recorded process. `test` is the caller's name, by which it is run again.
+/// Runs the power cut test for store `S`. In the recorded child process, runs the workload instead and returns `None`.
+/// `test` is the calling test's name, which is needed to start the child.
 pub fn explore<S: Store>(test: &str, plan: Plan) -> Option<Tally> {
-    if let Ok(order) = env::var(RECORDED) {
-        be_recorded::<S>(&order).unwrap();
+    if let Ok(spec) = env::var(RECORDED) {
+        run_recorded_workload::<S>(&spec).unwrap();
         return None;
     }
-    let _turn = ONE_AT_A_TIME.lock();
+    let _guard = ONE_AT_A_TIME.lock();
     let mut tally = Tally::default();
     for round in 0..env::var(ROUNDS).map_or(1, |rounds| rounds.parse().unwrap()) {
-        // The syncs of the recoveries would take most of the time on a real disk.
+        // Prefer tmpfs, because on a real disk the syncs during recovery would dominate the run time.
         let scratch = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         let mut explorer = Explorer { test, scratch, random: Rng::with_seed(round), tally: &mut tally };
         let start = Start::<S> {
-            disk: Disk::holding(&Folder::default()),
+            disk: Disk::from_folder(&Folder::default()),
             allowed: &[S::State::default()],
-            story: format!("round {round}"),
+            history: format!("round {round}"),
         };
         explorer.explore(start, plan);
     }
@@ -73,12 +78,12 @@ pub fn explore<S: Store>(test: &str, plan: Plan) -> Option<Tally> {
     Some(tally)
 }
 
-fn be_recorded<S: Store>(order: &str) -> Outcome<()> {
-    let [seed, calls, root] = order.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Err(order.into()) };
+fn run_recorded_workload<S: Store>(spec: &str) -> Outcome<()> {
+    let [seed, calls, root] = spec.splitn(3, ' ').collect::<Vec<_>>()[..] else { return Err(spec.into()) };
     let acknowledge: Acknowledge =
         Arc::new(|count| std::io::stderr().write_all(format!("{ACKNOWLEDGED}{count}\n").as_bytes()).unwrap());
     let store = S::open(Path::new(root))?;
-    // A node acts on what it finds at its start, so that must stay, too.
+    // Treat the recovered state as acknowledged, because a node acts on it and it must survive the next crash.
     acknowledge(0);
     store.perform(Script::<S>::new(store.read()?, seed.parse()?, calls.parse()?).calls, &acknowledge)
 }
@@ -88,17 +93,17 @@ fn acknowledgement(call: &Syscall) -> Option<usize> {
     str::from_utf8(bytes).ok()?.strip_prefix(ACKNOWLEDGED)?.trim_end().parse().ok()
 }
 
-/// The numbers of the calls that change the disk.
+/// Returns the indexes of the system calls that change the disk.
 fn steps(mut disk: Disk, calls: &[Syscall]) -> impl Iterator<Item = usize> {
     (0..calls.len()).filter(move |number| disk.apply(&calls[*number]))
 }
 
-/// What a process starts with.
+/// The initial conditions of a recorded process.
 struct Start<'a, S: Store> {
     disk: Disk,
-    /// The states that a crash may leave until the store is open.
+    /// The states that a crash may leave before the store has finished opening.
     allowed: &'a [S::State],
-    story: String,
+    history: String,
 }
 
 struct Explorer<'a> {
@@ -109,17 +114,17 @@ struct Explorer<'a> {
 }
 
 impl Explorer<'_> {
-    fn explore<S: Store>(&mut self, Start { disk, mut allowed, story }: Start<'_, S>, plan: Plan) {
+    fn explore<S: Store>(&mut self, Start { disk, mut allowed, history }: Start<'_, S>, plan: Plan) {
         let home = self.scratch.path().join(if plan.restarts > 0 { "first" } else { "second" });
-        let (folder, seed) = (disk.cut(Loss::Nothing), self.random.u64(..));
-        let script = Script::<S>::new(self.judge::<S>(&folder, allowed, &story), seed, plan.calls);
+        let (folder, seed) = (disk.after_power_cut(Loss::Nothing), self.random.u64(..));
+        let script = Script::<S>::new(self.check_folder::<S>(&folder, allowed, &history), seed, plan.calls);
         folder.write(&home);
-        let order = format!("{seed} {} {}", plan.calls, home.display());
-        let calls = trace::record(self.test, (RECORDED, &order), &home.with_extension("strace"));
+        let spec = format!("{seed} {} {}", plan.calls, home.display());
+        let calls = trace::record(self.test, (RECORDED, &spec), &home.with_extension("strace"));
         let mut disk = disk.mounted_at(&home);
         let restarts = self.random.choose_multiple(steps(disk.clone(), &calls), plan.restarts.min(calls.len()));
         let mut acknowledged = None;
-        let mut judged = BTreeSet::new();
+        let mut checked = BTreeSet::new();
         for (number, call) in calls.iter().enumerate() {
             let changed = disk.apply(call);
             if let Some(count) = acknowledgement(call) {
@@ -128,28 +133,32 @@ impl Explorer<'_> {
                 continue;
             }
             self.count(call);
-            let story = format!("{story}, after {} (call {number}, acknowledged: {acknowledged:?})", describe(call));
+            let history =
+                format!("{history}, after {} (call {number}, acknowledged: {acknowledged:?})", describe(call));
             let seeded: Vec<Loss> = (0..plan.seeded_cuts).map(|_| Loss::Seeded(self.random.u64(..))).collect();
             for loss in [Loss::Everything].into_iter().chain(seeded) {
-                let folder = disk.cut(loss);
-                if judged.insert((fingerprint(&folder), acknowledged)) {
-                    self.judge::<S>(&folder, allowed, &format!("{story} a power cut ({loss:?})"));
+                let folder = disk.after_power_cut(loss);
+                if checked.insert((fingerprint(&folder), acknowledged)) {
+                    self.check_folder::<S>(&folder, allowed, &format!("{history}, then a power cut ({loss:?})"));
                 }
             }
             if restarts.contains(&number) {
-                self.restart::<S>(&disk, allowed, &story, plan);
+                self.restart::<S>(&disk, allowed, &history, plan);
             }
         }
         assert!(acknowledged.is_some(), "no test is named {}", self.test);
-        assert!(disk.cut(Loss::Nothing) == Folder::read(&home), "files were changed in a way that the model misses");
+        assert!(
+            disk.after_power_cut(Loss::Nothing) == Folder::read(&home),
+            "the real files differ from the model: a system call is not traced or not modeled"
+        );
     }
 
-    fn restart<S: Store>(&mut self, disk: &Disk, allowed: &[S::State], story: &str, plan: Plan) {
+    fn restart<S: Store>(&mut self, disk: &Disk, allowed: &[S::State], history: &str, plan: Plan) {
         let plan = Plan { calls: CALLS_AFTER_CRASH, restarts: 0, ..plan };
-        let after_cut = Disk::holding(&disk.cut(Loss::Seeded(self.random.u64(..))));
+        let after_cut = Disk::from_folder(&disk.after_power_cut(Loss::Seeded(self.random.u64(..))));
         for (disk, crash) in [(disk.clone(), "a kill"), (after_cut, "a power cut")] {
             self.tally.restarts += 1;
-            self.explore(Start::<S> { disk, allowed, story: format!("{story} {crash} and a restart") }, plan);
+            self.explore(Start::<S> { disk, allowed, history: format!("{history}, then {crash} and a restart") }, plan);
         }
     }
 
@@ -162,8 +171,9 @@ impl Explorer<'_> {
         }
     }
 
-    /// Returns what the folder holds. Threads make each record another one, so a failure keeps its evidence.
-    fn judge<S: Store>(&mut self, folder: &Folder, allowed: &[S::State], story: &str) -> S::State {
+    /// Checks that `folder` recovers to an allowed state, and returns that state. Keeps the files on failure, because
+    /// thread scheduling makes a trace impossible to reproduce.
+    fn check_folder<S: Store>(&mut self, folder: &Folder, allowed: &[S::State], history: &str) -> S::State {
         self.tally.cuts += 1;
         let root = self.scratch.path().join("judged");
         folder.write(&root);
@@ -173,7 +183,7 @@ impl Explorer<'_> {
             self.scratch.disable_cleanup(true);
             fs::write(root.with_extension("txt"), error.to_string()).unwrap();
             let evidence = self.scratch.path().display();
-            panic!("{story}: {:.300}\nThe traces, the folder and the whole error are in {evidence}", error.to_string())
+            panic!("{history}: {:.300}\nThe traces, the folder and the full error are in {evidence}", error.to_string())
         })
     }
 }
@@ -183,7 +193,7 @@ fn check<S: Store>(root: &Path, allowed: &[S::State], write_seed: Option<u64>) -
     let found = store.read()?;
     if !allowed.contains(&found) {
         let least = &allowed[0];
-        return Err(format!("no allowed prefix of the calls: {found:#?}\nThe shortest leaves {least:#?}").into());
+        return Err(format!("the recovered state matches no allowed prefix of the calls: {found:#?}\nState after the shortest allowed prefix: {least:#?}").into());
     }
     if let Some(seed) = write_seed {
         let Script { calls, states } = Script::<S>::new(found.clone(), seed, CALLS_AFTER_CRASH);
@@ -191,7 +201,10 @@ fn check<S: Store>(root: &Path, allowed: &[S::State], write_seed: Option<u64>) -
         drop(store);
         let (again, expected) = (S::open(root)?.read()?, &states[CALLS_AFTER_CRASH]);
         if again != *expected {
-            return Err(format!("written to and opened again, it holds {again:#?}\nExpected: {expected:#?}").into());
+            return Err(format!(
+                "after more writes and a reopen, the store contains {again:#?}\nExpected: {expected:#?}"
+            )
+            .into());
         }
     }
     Ok(found)

@@ -1,4 +1,4 @@
-//! A tree of files as a value.
+//! An in-memory copy of a directory tree.
 
 use std::{
     collections::BTreeMap,
@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The bytes of each file, and `None` for each directory, by relative path. A directory comes before what it holds.
+/// Maps each relative path to the file's contents, or to `None` for a directory. A directory sorts before its children.
 #[derive(Default, PartialEq, Hash)]
 pub struct Folder(pub BTreeMap<PathBuf, Option<Vec<u8>>>);
 
@@ -25,7 +25,7 @@ impl Folder {
         folder
     }
 
-    /// Replaces what is at `root`.
+    /// Writes the tree to `root`, replacing any existing contents.
     pub fn write(&self, root: &Path) {
         if root.exists() {
             fs::remove_dir_all(root).unwrap();

@@ -1,10 +1,11 @@
-//! The Raft log: a few busy replicas and a quiet one in the smallest segments, so that segments roll, entries move and old files go.
+//! The power cut workload for the Raft log. A few busy replicas and one mostly idle replica write to minimum-size
+//! segments, so that segments roll over, entries are moved and old files are deleted.
 
 use crate::store::{Acknowledge, Outcome, Store, value};
 use bytes::Bytes;
 use fastrand::Rng;
 use prometheus_client::registry::Registry;
-use stator_environment::{Done, RaftLog};
+use stator_environment::{DoneCallback, RaftLog};
 use stator_item::ReplicaId;
 use stator_storage::{DataDirectory, Durability, FileLog, LogMetrics, Settings};
 use std::{collections::BTreeMap, path::Path, sync::Arc, sync::mpsc::channel};
@@ -54,7 +55,7 @@ impl<const STRICT: bool> Store for Log<STRICT> {
             let first = state.purged.as_ref().map_or(1, |(index, _)| index + 1);
             let entries = BTreeMap::from_iter(self.log.read(replica, first, u64::MAX, usize::MAX)?);
             if entries.keys().last() != state.last.as_ref() {
-                return Err(format!("the entries of replica {replica} do not reach from {first} to {state:?}").into());
+                return Err(format!("the entries of replica {replica}, read from index {first}, do not end at the last index in {state:?}").into());
             }
             replicas.insert(replica, Replica { vote: state.vote, purged: state.purged, entries });
         }
@@ -64,13 +65,13 @@ impl<const STRICT: bool> Store for Log<STRICT> {
     fn perform(&self, calls: Vec<Self::Call>, acknowledge: &Acknowledge) -> Outcome<()> {
         let mut calls = (1..).zip(calls).peekable();
         while calls.peek().is_some() {
-            // A few at a time, so that some share a batch.
+            // Issue three calls at a time, so that some of them share a batch.
             let (sender, results) = channel();
             for (count, (replica, call)) in calls.by_ref().take(3) {
-                let is_promise = STRICT || matches!(call, Call::Vote(_) | Call::Remove);
+                let promises_durability = STRICT || matches!(call, Call::Vote(_) | Call::Remove);
                 let (sender, acknowledge) = (sender.clone(), Arc::clone(acknowledge));
-                let done: Done = Box::new(move |result| {
-                    if result.is_ok() && is_promise {
+                let done: DoneCallback = Box::new(move |result| {
+                    if result.is_ok() && promises_durability {
                         acknowledge(count);
                     }
                     sender.send(result).unwrap();
@@ -99,9 +100,9 @@ impl<const STRICT: bool> Store for Log<STRICT> {
             50..52 => Call::Append(vec![(last + 1, value(random, 2 * SEGMENT_BYTES))]),
             52..62 => Call::Vote(value(random, 0)),
             62..70 => Call::Truncate(random.u64(purged..=last)),
-            // Beyond the last entry, as after a snapshot, or not.
+            // The purge may go past the last entry, as it does after a snapshot is installed.
             70..90 => Call::Purge(random.u64(purged.midpoint(last)..=last + 1), value(random, 0)),
-            // One that a snapshot has overtaken.
+            // A stale purge, at or below an index that a snapshot has already purged.
             90..97 => Call::Purge(random.u64(..=purged), value(random, 0)),
             _ => Call::Remove,
         };

@@ -1,8 +1,9 @@
-//! The real log and the real rows under a recorded disk.
+//! Tests the real Raft log and RocksDB row store against simulated power cuts.
 //!
-//! Each test runs itself once more under `strace` (`trace`), replays the record on a model of a file system (`disk`), and after each
-//! step opens what a power cut may leave (`explorer`). That must be the state after a prefix of the calls, with all that were
-//! acknowledged. `STATOR_POWER_CUTS_ROUNDS=100` tries more workloads than the first.
+//! Each test reruns itself under `strace` (`trace`) and replays the system calls on a file system model (`disk`). After
+//! each step, it opens the files that a power cut could leave (`explorer`). They must hold the state after a prefix of
+//! the calls that includes all acknowledged calls. Set `STATOR_POWER_CUTS_ROUNDS=100` to try 100 workloads instead of
+//! one.
 
 #![cfg(target_os = "linux")]
 
@@ -21,26 +22,29 @@ use log::{RelaxedLog, StrictLog};
 const BUSY_LOG: Plan = Plan { calls: 200, seeded_cuts: 3, restarts: 5 };
 
 #[test]
-fn a_first_start_may_end_anywhere() {
+fn first_start_recovers_from_crash_at_any_step() {
     let plan = Plan { calls: 0, seeded_cuts: 1, restarts: usize::MAX };
-    explore::<StrictLog>("a_first_start_may_end_anywhere", plan);
+    explore::<StrictLog>("first_start_recovers_from_crash_at_any_step", plan);
 }
 
 #[test]
-fn a_strict_log_keeps_all_that_was_done() {
-    let tally = explore::<StrictLog>("a_strict_log_keeps_all_that_was_done", BUSY_LOG);
-    assert!(tally.is_none_or(|tally| tally.files_removed >= 5), "the workload lets too few segments go");
+fn strict_durability_keeps_all_acknowledged_log_writes_after_power_cut() {
+    let tally = explore::<StrictLog>("strict_durability_keeps_all_acknowledged_log_writes_after_power_cut", BUSY_LOG);
+    assert!(tally.is_none_or(|tally| tally.files_removed >= 5), "the workload deleted too few log segments");
 }
 
 #[test]
-fn a_relaxed_log_keeps_all_up_to_a_vote_or_a_removal() {
-    let tally = explore::<RelaxedLog>("a_relaxed_log_keeps_all_up_to_a_vote_or_a_removal", BUSY_LOG);
-    assert!(tally.is_none_or(|tally| tally.files_removed >= 5), "the workload lets too few segments go");
+fn relaxed_durability_keeps_log_writes_up_to_last_vote_or_replica_removal_after_power_cut() {
+    let tally = explore::<RelaxedLog>(
+        "relaxed_durability_keeps_log_writes_up_to_last_vote_or_replica_removal_after_power_cut",
+        BUSY_LOG,
+    );
+    assert!(tally.is_none_or(|tally| tally.files_removed >= 5), "the workload deleted too few log segments");
 }
 
 #[cfg(feature = "rocksdb")]
 #[test]
-fn rows_keep_whole_batches_up_to_the_last_flush() {
+fn rows_keep_whole_batches_up_to_last_flush_after_power_cut() {
     let plan = Plan { calls: 11, seeded_cuts: 1, restarts: 1 };
-    explore::<rows::NodeRows>("rows_keep_whole_batches_up_to_the_last_flush", plan);
+    explore::<rows::NodeRows>("rows_keep_whole_batches_up_to_last_flush_after_power_cut", plan);
 }

@@ -1,4 +1,5 @@
-//! The rows: batches over all families and few keys, flushed so often that table files are compacted and removed.
+//! The power cut workload for RocksDB. Batches touch a few keys in all column families, and are flushed often enough
+//! that SST files are compacted and deleted.
 
 use crate::{
     log::StrictLog,
@@ -15,7 +16,7 @@ const BATCHES_PER_FLUSH: usize = 2;
 
 pub struct NodeRows {
     rows: RocksRows,
-    /// Rows without a log are refused.
+    /// Opened only because a data directory that has rows but no Raft log is rejected.
     _log: StrictLog,
 }
 

@@ -1,42 +1,43 @@
-//! What the log and the rows have in common: calls change a state, and a crash leaves the state after a prefix of them.
+//! The common interface of the Raft log and the row store in these tests. Calls change a state, and a crash must leave
+//! the state after some prefix of the calls.
 
 use fastrand::Rng;
 use std::{error::Error, fmt::Debug, path::Path, sync::Arc};
 
 pub type Outcome<T> = Result<T, Box<dyn Error>>;
 
-/// Is told how many calls, counted from the first, the store has promised to keep.
+/// Callback that receives the length of the prefix of calls that the store has acknowledged as durable.
 pub type Acknowledge = Arc<dyn Fn(usize) + Send + Sync>;
 
-/// A part of the product, with its model and its workload.
+/// A storage component under test, together with its reference model and workload generator.
 pub trait Store: Sized {
-    /// All that can be read.
+    /// The complete readable contents of the store.
     type State: Clone + Default + PartialEq + Debug;
     type Call;
 
-    /// Opens it as a node does, in a data directory somewhere under `root`.
+    /// Opens the store as a node would, in a data directory under `root`.
     fn open(root: &Path) -> Outcome<Self>;
 
     fn read(&self) -> Outcome<Self::State>;
 
-    /// Makes the calls, and returns when a clean shutdown would keep them all.
+    /// Executes the calls, and returns once a clean shutdown would preserve all of them.
     fn perform(&self, calls: Vec<Self::Call>, acknowledge: &Acknowledge) -> Outcome<()>;
 
-    /// Chooses a call that is allowed in `state`.
+    /// Generates a random call that is valid in `state`.
     fn choose(state: &Self::State, random: &mut Rng) -> Self::Call;
 
-    /// The model.
+    /// Applies `call` to the reference model's `state`.
     fn apply(state: &mut Self::State, call: &Self::Call);
 }
 
-/// Calls, and the state after each prefix of them, the empty one included.
+/// A sequence of calls, and the expected state after each prefix of it, including the empty prefix.
 pub struct Script<S: Store> {
     pub calls: Vec<S::Call>,
     pub states: Vec<S::State>,
 }
 
 impl<S: Store> Script<S> {
-    /// The same in every process that has the same state and seed.
+    /// Generates `length` calls. Deterministic, so every process with the same state and seed gets the same script.
     pub fn new(mut state: S::State, seed: u64, length: usize) -> Script<S> {
         let mut random = Rng::with_seed(seed);
         let mut script = Script { calls: Vec::new(), states: vec![state.clone()] };
@@ -50,7 +51,7 @@ impl<S: Store> Script<S> {
     }
 }
 
-/// Bytes that no other call has written.
+/// Returns a random value, long enough to be distinct from the values of all other calls.
 pub fn value(random: &mut Rng, padding_max: usize) -> bytes::Bytes {
     let length = 8 + random.usize(..=padding_max);
     (0..length).map(|_| random.alphanumeric() as u8).collect()

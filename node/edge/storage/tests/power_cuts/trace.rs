@@ -1,13 +1,13 @@
-//! Records what a process does to its files. `strace` sees the system calls of Rust and of RocksDB alike, and needs neither a seam in
-//! the product nor any privilege.
+//! Records a process's file operations with `strace`, which sees the system calls of both Rust and RocksDB, and needs
+//! neither hooks in production code nor privileges.
 
 use std::{collections::BTreeMap, fs, path::Path, path::PathBuf, process::Command};
 
-/// A question mark stands before the calls that not every architecture has.
+/// The system calls for `strace` to record. A leading `?` marks calls that do not exist on every architecture.
 const TRACED: &str = "trace=?open,openat,write,pwrite64,ftruncate,fallocate,fsync,fdatasync,\
                       ?rename,?renameat,renameat2,?unlink,unlinkat,?mkdir,mkdirat";
 
-/// A system call that has succeeded.
+/// A successful system call.
 #[derive(Debug)]
 pub enum Syscall {
     Open {
@@ -15,7 +15,7 @@ pub enum Syscall {
         path: PathBuf,
         truncate: bool,
     },
-    /// Without a place it writes where the descriptor's last write ended.
+    /// A write at offset `at`, or at the descriptor's current position if `at` is `None`.
     Write {
         descriptor: usize,
         at: Option<usize>,
@@ -29,7 +29,8 @@ pub enum Syscall {
         descriptor: usize,
         length: usize,
     },
-    /// `overlapped` calls of other threads ended while it ran. It promises nothing about them.
+    /// An `fsync` or `fdatasync`. `overlapped` is the number of calls that other threads completed while it ran, which
+    /// it does not make durable.
     Sync {
         descriptor: usize,
         overlapped: usize,
@@ -39,12 +40,13 @@ pub enum Syscall {
     Unlink(PathBuf),
 }
 
-/// Runs `test` of this program with one more variable in its environment, and returns its calls in the order in which they ended.
+/// Runs the test named `test` under `strace` with one extra environment variable. Returns its system calls in order of
+/// completion.
 pub fn record(test: &str, (variable, value): (&str, &str), trace: &Path) -> Vec<Syscall> {
     let mut strace = Command::new("strace");
     strace.args(["-f", "--seccomp-bpf", "-qq", "-xx", "-s", "1000000", "-e", "signal=none", "-e", TRACED, "-o"]);
     strace.arg(trace).arg(std::env::current_exe().unwrap()).args(["--exact", test, "--nocapture"]).env(variable, value);
-    let output = strace.output().expect("strace is installed: setup/debian-packages.txt");
+    let output = strace.output().expect("strace should be installed (see setup/debian-packages.txt)");
     assert!(output.status.success(), "the recorded process failed: {}", String::from_utf8_lossy(&output.stderr));
     parse(&fs::read_to_string(trace).unwrap())
 }
@@ -67,7 +69,8 @@ fn parse(trace: &str) -> Vec<Syscall> {
     calls
 }
 
-/// `None` for a call that failed or changes nothing. Strings are all hexadecimal, so no comma or bracket stands in them.
+/// Parses one line of `strace` output. Returns `None` for a call that failed or changes nothing. Strings are
+/// hex-escaped, so they contain no commas or parentheses.
 fn parse_call(text: &str, overlapped: usize) -> Option<Syscall> {
     let (call, result) = text.rsplit_once(" = ")?;
     let result: usize = result.parse().ok()?;
@@ -89,7 +92,7 @@ fn parse_call(text: &str, overlapped: usize) -> Option<Syscall> {
         "mkdir" | "mkdirat" => Syscall::MakeDirectory(path()),
         "rename" | "renameat" | "renameat2" => Syscall::Rename(path(), path()),
         "unlink" | "unlinkat" => Syscall::Unlink(path()),
-        _ => panic!("{name} is not traced"),
+        _ => panic!("unexpected system call in the trace: {name}"),
     })
 }
 

@@ -1,21 +1,21 @@
-//! Partitions that do all that they are asked, unless a test says otherwise. `a` and `b` are the halves of one table, and `c` is the half of
-//! another one that has the same tokens as `a`.
+//! Fake partitions on which every command succeeds, unless a test scripts another behaviour. `a` and `b` are the two
+//! halves of one table. `c` belongs to another table and has the same token range as `a`.
 
-use super::without_words;
-use crate::{Coordinator, Transacted};
+use super::without_message;
+use crate::{Coordinator, WriteOutcome};
 use parking_lot::Mutex;
 use stator_catalog::{
     Catalog, Change, ClusterIdentity, NodeInfo, Outcome, Secret, Stamp, SystemTable, TableDescription, TokenRange,
 };
-use stator_cluster::{CatalogTest, ChangeError, Consistency, Deadline, Door, Tables};
+use stator_cluster::{CatalogPredicate, ChangeError, Consistency, Deadline, PartitionClient, Tables};
 use stator_environment::{BoxFuture, Clock, Environment};
 use stator_item::{Key, KeyPart, TableId, Timestamp, Token};
 use stator_partition::{
     Command, Refusal, Reply,
-    items::{Got, Written},
+    items::{GetReply, WriteReply},
     transactions::{
-        Committed, Decision, Finished, ItemVersion, Place, PlacedWrite, Prepared, RequestToken, TransactGot,
-        TransactedOne, TransactionWrite,
+        CommitRecord, Decision, FinishResult, ItemLocation, ItemVersion, LocatedWrite, PrepareResult, RequestToken,
+        TransactGetResult, TransactOneResult, TransactionWrite,
     },
 };
 use std::{sync::Arc, time::Duration};
@@ -24,10 +24,10 @@ use tokio::time::{Instant, sleep};
 pub const NOW_MS: u64 = 1_000_000;
 /// The timestamp of every commit.
 pub const COMMITTED: Timestamp = at(99);
-/// How long a client waits.
-pub const PATIENCE: Duration = Duration::from_secs(2);
-/// How long a command takes.
-const STEP: Duration = Duration::from_millis(1);
+/// The client's request timeout.
+pub const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The default latency of a command.
+const COMMAND_LATENCY: Duration = Duration::from_millis(1);
 
 const ONE: TableId = TableId(100);
 const OTHER: TableId = TableId(101);
@@ -38,7 +38,7 @@ pub const fn at(wall_ms: u64) -> Timestamp {
     Timestamp { wall_ms, counter: 0, node: 0 }
 }
 
-/// The timestamp of a partition's prepares.
+/// Returns the timestamp that a partition assigns to its prepares.
 pub fn prepared_in(partition: char) -> Timestamp {
     at(match partition {
         'a' => 40,
@@ -47,7 +47,7 @@ pub fn prepared_in(partition: char) -> Timestamp {
     })
 }
 
-fn partition_of(Place { table, token }: Place) -> char {
+fn partition_of(ItemLocation { table, token }: ItemLocation) -> char {
     match table {
         ONE if LOWER.contains(token) => 'a',
         ONE => 'b',
@@ -55,44 +55,45 @@ fn partition_of(Place { table, token }: Place) -> char {
     }
 }
 
-/// An item for each letter, in the partition of that name.
-pub fn items(layout: &str) -> impl Iterator<Item = (Place, Key)> {
+/// Returns one item per character of `layout`, in the partition of that name.
+pub fn items(layout: &str) -> impl Iterator<Item = (ItemLocation, Key)> {
     let mut keys = (0..).map(|number: u32| Key { hash: KeyPart::String(number.to_string()), range: None });
     layout.chars().map(move |partition| {
-        let key = keys.find(|key| UPPER.contains(key.token()) == (partition == 'b')).expect("keys have no end");
-        (Place { table: if partition == 'c' { OTHER } else { ONE }, token: key.token() }, key)
+        let key =
+            keys.find(|key| UPPER.contains(key.token()) == (partition == 'b')).expect("the key iterator is infinite");
+        (ItemLocation { table: if partition == 'c' { OTHER } else { ONE }, token: key.token() }, key)
     })
 }
 
-/// The result of a write, which tells its item.
-pub fn written(write: &TransactionWrite) -> Written {
-    Written { old_bytes: write.key().token().0, ..Written::default() }
+/// Returns a fake write result that identifies the written item.
+pub fn written(write: &TransactionWrite) -> WriteReply {
+    WriteReply { old_bytes: write.key().token().0, ..WriteReply::default() }
 }
 
-/// The same of a read.
-pub fn got(key: &Key) -> Got {
-    Got { item: Some(key.token().0.to_string().into()), read_bytes: 1 }
+/// Returns a fake read result that identifies the item.
+pub fn got(key: &Key) -> GetReply {
+    GetReply { item: Some(key.token().0.to_string().into()), read_bytes: 1 }
 }
 
-/// A command that was sent.
+/// A command that the coordinator sent.
 #[derive(Clone, Debug)]
-pub struct Sent {
-    /// As a story has it.
+pub struct SentCommand {
+    /// The command's name in a trace, such as `prepare a`.
     pub name: String,
-    pub place: Place,
+    pub location: ItemLocation,
     pub command: Command,
-    /// `None`: it has one of its own.
-    pub birth: Option<Timestamp>,
+    /// The start timestamp that the coordinator passed, or `None` if it left that to the partition client.
+    pub start_ts: Option<Timestamp>,
 }
 
-/// What a partition does with a command in place of the usual.
+/// A scripted behaviour that replaces a partition's default handling of one command.
 #[derive(Clone)]
-#[allow(clippy::large_enum_variant, reason = "a script has a few")]
-pub enum Does {
+#[allow(clippy::large_enum_variant, reason = "a test creates only a few values")]
+pub enum Behavior {
     Answer(Result<Reply, Refusal>),
-    /// The usual, if the deadline allows it.
-    Take(Duration),
-    /// It does not even end at the deadline.
+    /// Sends the default reply after this delay, unless the deadline passes first.
+    Delay(Duration),
+    /// Never replies, not even at the deadline.
     Hang,
 }
 
@@ -100,48 +101,51 @@ pub enum Does {
 struct State {
     catalog: Catalog,
     catalog_failure: Option<ChangeError>,
-    script: Vec<(&'static str, Does)>,
-    /// From the first command of that name on, nobody knows where the tables lie.
-    lost_from: Option<&'static str>,
-    is_lost: bool,
-    births: u64,
-    sent: Vec<Sent>,
-    story: Vec<(Duration, String)>,
+    script: Vec<(&'static str, Behavior)>,
+    /// Routing information becomes unavailable at the first command with this name.
+    unrouted_from: Option<&'static str>,
+    is_unrouted: bool,
+    start_ts_count: u64,
+    sent: Vec<SentCommand>,
+    trace: Vec<(Duration, String)>,
 }
 
-pub struct Partitions {
-    begun: Instant,
+pub struct FakePartitions {
+    started: Instant,
     state: Mutex<State>,
 }
 
-impl Partitions {
-    pub fn new() -> Arc<Partitions> {
+impl FakePartitions {
+    pub fn new() -> Arc<FakePartitions> {
         let mut state = State::default();
         let node = NodeInfo { directory: 1, start_counter: 1, format: 1, ..NodeInfo::default() };
         let (region, account_id) = Default::default();
         let identity = ClusterIdentity { cluster_id: 1, region, account_id, authority: Secret::default() };
-        state.catalog.step(Change::InitCluster { identity, node }, &Stamp { now_ms: NOW_MS }).expect("a cluster");
-        Arc::new(Partitions { begun: Instant::now(), state: Mutex::new(state) })
+        state
+            .catalog
+            .step(Change::InitCluster { identity, node }, &Stamp { now_ms: NOW_MS })
+            .expect("the cluster should initialize");
+        Arc::new(FakePartitions { started: Instant::now(), state: Mutex::new(state) })
     }
 
-    /// The next command of that name is met so, after those that were scripted before.
-    pub fn does(self: Arc<Self>, name: &'static str, does: Does) -> Arc<Self> {
-        self.state.lock().script.push((name, does));
+    /// Scripts the behaviour for one command with this name. Behaviours for the same name are used in order.
+    pub fn script(self: Arc<Self>, name: &'static str, script: Behavior) -> Arc<Self> {
+        self.state.lock().script.push((name, script));
         self
     }
 
     pub fn answers(self: Arc<Self>, name: &'static str, reply: Reply) -> Arc<Self> {
-        self.does(name, Does::Answer(Ok(reply)))
+        self.script(name, Behavior::Answer(Ok(reply)))
     }
 
     pub fn refuses(self: Arc<Self>, name: &'static str, refusal: Refusal) -> Arc<Self> {
-        self.does(name, Does::Answer(Err(refusal)))
+        self.script(name, Behavior::Answer(Err(refusal)))
     }
 
-    /// The tables' partitions are not known from that command on, or at all.
+    /// Makes routing information unavailable from the command named `from` on, or from the start if it is `None`.
     pub fn unrouted(self: Arc<Self>, from: Option<&'static str>) -> Arc<Self> {
         let mut state = self.state.lock();
-        (state.lost_from, state.is_lost) = (from, from.is_none());
+        (state.unrouted_from, state.is_unrouted) = (from, from.is_none());
         drop(state);
         self
     }
@@ -156,59 +160,61 @@ impl Partitions {
     }
 
     pub fn deadline(&self) -> Deadline {
-        Deadline(self.elapsed() + PATIENCE)
+        Deadline(self.elapsed() + CLIENT_TIMEOUT)
     }
 
-    /// What the client hears, and the story until all is over.
+    /// Runs a write transaction, and returns the client's outcome and the complete trace of commands.
     pub async fn write(
         self: &Arc<Self>,
-        writes: &[PlacedWrite],
+        writes: &[LocatedWrite],
         request: Option<RequestToken>,
-    ) -> (Result<Transacted, Refusal>, String) {
+    ) -> (Result<WriteOutcome, Refusal>, String) {
         let coordinator = self.coordinator();
         let writing = coordinator.write(writes.to_vec(), request, self.deadline());
-        let outcome = tokio::time::timeout(PATIENCE + STEP, writing).await.expect("a reply by the deadline");
-        self.state.lock().story.push((self.elapsed(), "reply".to_owned()));
-        (without_words(outcome), self.story().await)
+        let outcome = tokio::time::timeout(CLIENT_TIMEOUT + COMMAND_LATENCY, writing)
+            .await
+            .expect("the coordinator should reply by the deadline");
+        self.state.lock().trace.push((self.elapsed(), "reply".to_owned()));
+        (without_message(outcome), self.take_trace().await)
     }
 
-    /// The story since it was told last, once all is over.
-    pub async fn story(&self) -> String {
+    /// Waits for background work to finish, and returns the trace of commands since the last call.
+    pub async fn take_trace(&self) -> String {
         sleep(Duration::from_secs(60)).await;
-        let mut story = std::mem::take(&mut self.state.lock().story);
-        story.sort();
-        let at_once = story.chunk_by(|one, other| one.0 == other.0);
+        let mut trace = std::mem::take(&mut self.state.lock().trace);
+        trace.sort();
+        let at_once = trace.chunk_by(|one, other| one.0 == other.0);
         let names = |steps: &[(Duration, String)]| Vec::from_iter(steps.iter().map(|(_, name)| &**name)).join(", ");
         Vec::from_iter(at_once.map(names)).join(" > ")
     }
 
-    /// The commands whose names begin so.
-    pub fn sent(&self, name: &str) -> Vec<Sent> {
+    /// Returns the sent commands whose names start with `name`.
+    pub fn sent(&self, name: &str) -> Vec<SentCommand> {
         self.state.lock().sent.iter().filter(|sent| sent.name.starts_with(name)).cloned().collect()
     }
 
     fn send(
         &self,
-        place: Place,
+        location: ItemLocation,
         command: Command,
-        birth: Option<Timestamp>,
+        start_ts: Option<Timestamp>,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         Box::pin(async move {
-            let (name, usual) = usual(partition_of(place), &command);
-            let does = {
+            let (name, default_reply) = default_reply(partition_of(location), &command);
+            let behavior = {
                 let mut state = self.state.lock();
-                assert!(state.sent.len() < 10_000, "commands have no end");
-                state.is_lost |= state.lost_from == Some(&name);
-                state.story.push((self.elapsed(), name.clone()));
+                assert!(state.sent.len() < 10_000, "the coordinator sent 10,000 commands and seems to be looping");
+                state.is_unrouted |= state.unrouted_from == Some(&name);
+                state.trace.push((self.elapsed(), name.clone()));
                 let scripted = state.script.iter().position(|(of, _)| *of == name);
-                state.sent.push(Sent { name, place, command, birth });
-                scripted.map_or(Does::Take(STEP), |at| state.script.remove(at).1)
+                state.sent.push(SentCommand { name, location, command, start_ts });
+                scripted.map_or(Behavior::Delay(COMMAND_LATENCY), |at| state.script.remove(at).1)
             };
-            let (time, outcome) = match does {
-                Does::Answer(outcome) => (STEP, outcome),
-                Does::Take(time) => (time, Ok(usual)),
-                Does::Hang => std::future::pending().await,
+            let (time, outcome) = match behavior {
+                Behavior::Answer(outcome) => (COMMAND_LATENCY, outcome),
+                Behavior::Delay(time) => (time, Ok(default_reply)),
+                Behavior::Hang => std::future::pending().await,
             };
             let left = deadline.0.saturating_sub(self.elapsed());
             sleep(time.min(left)).await;
@@ -217,33 +223,34 @@ impl Partitions {
     }
 }
 
-/// A command's name, and its usual answer.
-fn usual(partition: char, command: &Command) -> (String, Reply) {
+/// Returns a command's name in the trace, and its default reply.
+fn default_reply(partition: char, command: &Command) -> (String, Reply) {
     let all = |writes: &[TransactionWrite]| writes.iter().map(written).collect();
     let (step, reply) = match command {
-        Command::Put(_) => return ("claim".to_owned(), Reply::Written(Written::default())),
-        Command::Prepare(prepare) => {
-            ("prepare", Reply::Prepared(Prepared { timestamp: prepared_in(partition), written: all(&prepare.writes) }))
-        }
+        Command::Put(_) => return ("claim".to_owned(), Reply::Written(WriteReply::default())),
+        Command::Prepare(prepare) => (
+            "prepare",
+            Reply::Prepared(PrepareResult { timestamp: prepared_in(partition), written: all(&prepare.writes) }),
+        ),
         Command::TransactOne(one) => {
-            let done = TransactedOne { timestamp: COMMITTED, written: all(&one.writes) };
-            (if one.elsewhere.is_some() { "decide" } else { "write" }, Reply::Transacted(done))
+            let done = TransactOneResult { timestamp: COMMITTED, written: all(&one.writes) };
+            (if one.others.is_some() { "decide" } else { "write" }, Reply::Transacted(done))
         }
         Command::Decide(_) => (
             "commit",
-            Reply::Decided(Decision::Committed(Committed { timestamp: COMMITTED, participants: Vec::new() })),
+            Reply::Decided(Decision::Committed(CommitRecord { timestamp: COMMITTED, participants: Vec::new() })),
         ),
         Command::Finish(finish) => {
             let step = finish.committed.map_or("drop", |at| if at == COMMITTED { "finish" } else { "misdate" });
-            (step, Reply::Finished(Finished { is_more: false }))
+            (step, Reply::Finished(FinishResult { has_more: false }))
         }
         Command::Forget(_) => ("forget", Reply::Done),
         Command::TransactGet(read) => {
-            let shown = |key| if read.versions_only { Got::default() } else { got(key) };
+            let result = |key| if read.versions_only { GetReply::default() } else { got(key) };
             let each = read
                 .gets
                 .iter()
-                .map(|get| Some(TransactGot { version: ItemVersion::Item(at(1)), got: shown(&get.key) }));
+                .map(|get| Some(TransactGetResult { version: ItemVersion::Item(at(1)), got: result(&get.key) }));
             (if read.versions_only { "compare" } else { "read" }, Reply::TransactGot(each.collect()))
         }
         other => panic!("{other:?}"),
@@ -251,19 +258,19 @@ fn usual(partition: char, command: &Command) -> (String, Reply) {
     (format!("{step} {partition}"), reply)
 }
 
-impl Clock for Partitions {
+impl Clock for FakePartitions {
     fn wall_ms(&self) -> u64 {
         NOW_MS
     }
 
     fn elapsed(&self) -> Duration {
-        Duration::from_secs(3_600) + self.begun.elapsed()
+        Duration::from_secs(3_600) + self.started.elapsed()
     }
 }
 
-impl Door for Partitions {
+impl PartitionClient for FakePartitions {
     fn table<'a>(&'a self, _: &'a str, _: Deadline) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
-        panic!("a coordinator is given places")
+        panic!("the coordinator must not look up tables by name")
     }
 
     fn submit(
@@ -275,32 +282,32 @@ impl Door for Partitions {
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
         assert_eq!(consistency, Consistency::Strong);
-        self.send(Place { table, token }, command, None, deadline)
+        self.send(ItemLocation { table, token }, command, None, deadline)
     }
 
-    fn birth(&self) -> Timestamp {
+    fn new_start_ts(&self) -> Timestamp {
         let mut state = self.state.lock();
-        state.births += 1;
-        at(NOW_MS + state.births)
+        state.start_ts_count += 1;
+        at(NOW_MS + state.start_ts_count)
     }
 
-    fn submit_born(
+    fn submit_with_start_ts(
         &self,
         table: TableId,
         token: Token,
         command: Command,
-        birth: Timestamp,
+        start_ts: Timestamp,
         deadline: Deadline,
     ) -> BoxFuture<'_, Result<Reply, Refusal>> {
-        self.send(Place { table, token }, command, Some(birth), deadline)
+        self.send(ItemLocation { table, token }, command, Some(start_ts), deadline)
     }
 
     fn partition_tokens(&self, _table: TableId, token: Token) -> Option<TokenRange> {
-        [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_lost)
+        [LOWER, UPPER].into_iter().find(|half| half.contains(token) && !self.state.lock().is_unrouted)
     }
 }
 
-impl Tables for Partitions {
+impl Tables for FakePartitions {
     fn catalog(&self) -> Arc<Catalog> {
         Arc::new(self.state.lock().catalog.clone())
     }
@@ -309,20 +316,23 @@ impl Tables for Partitions {
         Box::pin(async { self.catalog() })
     }
 
-    /// Makes the table of request tokens, which is ready at once.
+    /// Applies the change that creates the request token table, and marks the table as ready immediately.
     fn change(&self, change: Change, _deadline: Deadline) -> BoxFuture<'_, Result<Outcome, ChangeError>> {
         Box::pin(async move {
             let (mut state, now) = (self.state.lock(), Stamp { now_ms: NOW_MS });
             state.catalog_failure.take().map_or(Ok(()), Err)?;
             state.catalog.step(change, &now)?;
-            let table = state.catalog.system_table(SystemTable::RequestTokens).expect("it was made");
+            let table = state
+                .catalog
+                .system_table(SystemTable::RequestTokens)
+                .expect("the request token table was just created");
             let ready = Change::TableReady { id: table.id, version: table.version };
             Ok(state.catalog.step(ready, &now)?)
         })
     }
 
-    fn becomes<'a>(&'a self, is_so: CatalogTest<'a>, _deadline: Deadline) -> BoxFuture<'a, bool> {
-        Box::pin(async move { is_so(&self.catalog()) })
+    fn wait_until_catalog<'a>(&'a self, condition: CatalogPredicate<'a>, _deadline: Deadline) -> BoxFuture<'a, bool> {
+        Box::pin(async move { condition(&self.catalog()) })
     }
 
     fn fresh(&self, _deadline: Deadline) -> BoxFuture<'_, Option<Arc<Catalog>>> {

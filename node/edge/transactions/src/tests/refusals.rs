@@ -1,85 +1,86 @@
-//! Each refusal and lost answer at each step. Intents are dropped only if the transaction can never be committed, and only then is the
-//! client told that nothing was done.
+//! Tests of every refusal and lost reply at every step of a transaction. Only if the transaction can never commit may
+//! the coordinator drop its intents and report that nothing was written.
 
 use super::{
-    Partitions, cancelled, deletes,
-    partitions::{COMMITTED, Does, PATIENCE, at},
+    FakePartitions, cancelled, deletes,
+    partitions::{Behavior, CLIENT_TIMEOUT, COMMITTED, at},
     request, throttled, unavailable,
 };
-use crate::Transacted;
+use crate::WriteOutcome;
 use stator_catalog::CatalogRefusal;
 use stator_cluster::ChangeError;
 use stator_item::NodeId;
 use stator_partition::{
     Command, Refusal, Reply,
-    items::Written,
+    items::WriteReply,
     transactions::{
         CancellationReason::{CollectionFull, Conflict, ProvisionedThroughputExceeded, Throttled},
-        Committed, Decision, Finish, Forget, Repeated, TransactionId,
+        CommitRecord, Decision, DuplicateRequest, Finish, Forget, TransactionId,
     },
 };
 
-/// Two items in the home and in `b`, one in `c`.
+/// Two items in partition `a`, which decides the transaction, two in `b` and one in `c`.
 const LAYOUT: &str = "abcab";
 const DISK_FULL: Refusal = Refusal::DiskFull(NodeId(1));
-/// What a home says only if it has not committed.
-const SURE: [Refusal; 4] = [Refusal::TokenMismatch, Refusal::TransactionInProgress, Refusal::NoSuchTable, DISK_FULL];
+/// Refusals that prove that the deciding (home) partition has not committed.
+const DEFINITE_REFUSALS: [Refusal; 4] =
+    [Refusal::TokenMismatch, Refusal::TransactionInProgress, Refusal::NoSuchTable, DISK_FULL];
 
-/// After these a command may have had its effect.
-fn unsure() -> [Result<Reply, Refusal>; 4] {
+/// Returns the outcomes after which a command may or may not have taken effect.
+fn ambiguous_outcomes() -> [Result<Reply, Refusal>; 4] {
     [Err(Refusal::DeadlinePassed), Err(unavailable()), Err(Refusal::NotLeader { leader: None }), Ok(Reply::Done)]
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_partition_tells_its_refusal_and_throttling_as_a_cancellation() {
-    let passed_on = SURE.into_iter().chain([Refusal::DeadlinePassed, cancelled(".x", Conflict)]);
+async fn single_partition_write_returns_refusals_and_cancels_when_throttled() {
+    let passed_on = DEFINITE_REFUSALS.into_iter().chain([Refusal::DeadlinePassed, cancelled(".x", Conflict)]);
     let others = [(Err(throttled()), cancelled("xx", ProvisionedThroughputExceeded)), (Ok(Reply::Done), unavailable())];
-    for (answer, told) in passed_on.map(|refusal| (Err(refusal.clone()), refusal)).chain(others) {
-        let partitions = Partitions::new().does("write a", Does::Answer(answer));
-        assert_eq!(partitions.write(&deletes("aa"), None).await, (Err(told), "write a > reply".to_owned()));
+    for (answer, expected) in passed_on.map(|refusal| (Err(refusal.clone()), refusal)).chain(others) {
+        let partitions = FakePartitions::new().script("write a", Behavior::Answer(answer));
+        assert_eq!(partitions.write(&deletes("aa"), None).await, (Err(expected), "write a > reply".to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_its_claim_a_transaction_has_no_effect() {
-    for (layout, story) in [("aa", "claim > reply"), (LAYOUT, "claim, prepare b, prepare c > drop b, drop c > reply")] {
-        for (refusal, told) in [
+async fn transaction_has_no_effect_if_its_request_token_cannot_be_recorded() {
+    for (layout, trace) in [("aa", "claim > reply"), (LAYOUT, "claim, prepare b, prepare c > drop b, drop c > reply")] {
+        for (refusal, expected) in [
             (Refusal::ConditionFailed { old_item: None }, Refusal::TokenMismatch),
             (Refusal::NoSuchTable, unavailable()),
             (Refusal::DeadlinePassed, Refusal::DeadlinePassed),
             (DISK_FULL, DISK_FULL),
         ] {
-            let partitions = Partitions::new().refuses("claim", refusal);
-            assert_eq!(partitions.write(&deletes(layout), request()).await, (Err(told), story.to_owned()));
+            let partitions = FakePartitions::new().refuses("claim", refusal);
+            assert_eq!(partitions.write(&deletes(layout), request()).await, (Err(expected), trace.to_owned()));
         }
     }
     let refused = ChangeError::Refused(CatalogRefusal::NotInitialised);
-    for (failure, told) in [(refused, unavailable()), (ChangeError::DeadlinePassed, Refusal::DeadlinePassed)] {
-        let partitions = Partitions::new().without_catalog(failure);
-        assert_eq!(partitions.write(&deletes("aa"), request()).await, (Err(told), "reply".to_owned()));
+    for (failure, expected) in [(refused, unavailable()), (ChangeError::DeadlinePassed, Refusal::DeadlinePassed)] {
+        let partitions = FakePartitions::new().without_catalog(failure);
+        assert_eq!(partitions.write(&deletes("aa"), request()).await, (Err(expected), "reply".to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_participant_that_has_not_prepared_has_all_drop_their_intents() {
+async fn failed_prepare_drops_the_intents_of_all_participants() {
     let mut cases = vec![
         (Err(cancelled(".x", Conflict)), cancelled("....x", Conflict)),
         (Err(Refusal::Overloaded), cancelled(".x..x", Throttled)),
         (Err(throttled()), cancelled(".x..x", ProvisionedThroughputExceeded)),
         (Err(Refusal::TooOld), unavailable()),
     ];
-    cases.extend(SURE.map(|refusal| (Err(refusal.clone()), refusal)));
-    cases.extend(unsure().map(|answer| (answer, unavailable())));
-    for (answer, told) in cases {
-        let partitions = Partitions::new().does("prepare b", Does::Answer(answer));
-        let story = "prepare b, prepare c > prepare a > drop a, drop b, drop c > reply";
-        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(told), story.to_owned()));
+    cases.extend(DEFINITE_REFUSALS.map(|refusal| (Err(refusal.clone()), refusal)));
+    cases.extend(ambiguous_outcomes().map(|answer| (answer, unavailable())));
+    for (answer, expected) in cases {
+        let partitions = FakePartitions::new().script("prepare b", Behavior::Answer(answer));
+        let trace = "prepare b, prepare c > prepare a > drop a, drop b, drop c > reply";
+        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(expected), trace.to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_reasons_of_all_partitions_are_told_in_the_order_of_the_request() {
-    let partitions = Partitions::new()
+async fn cancellation_reasons_of_all_partitions_are_in_request_order() {
+    let partitions = FakePartitions::new()
         .refuses("prepare a", cancelled(".x", CollectionFull))
         .refuses("prepare b", cancelled("x.", Conflict))
         .refuses("prepare c", Refusal::Overloaded);
@@ -88,18 +89,23 @@ async fn the_reasons_of_all_partitions_are_told_in_the_order_of_the_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_refusals_the_client_hears_the_graver_one() {
+async fn client_receives_the_more_severe_of_two_refusals() {
     for of_request in [Refusal::Invalid("why".to_owned()), DISK_FULL] {
-        let [mismatch, in_progress, no_table, _] = SURE;
-        let gravest_first =
+        let [mismatch, in_progress, no_table, _] = DEFINITE_REFUSALS;
+        let most_severe_first =
             [mismatch, in_progress, no_table, of_request, cancelled("x", Conflict), Refusal::DeadlinePassed];
-        for (at, graver) in gravest_first.iter().enumerate() {
-            for lesser in &gravest_first[at + 1..] {
+        for (at, more_severe) in most_severe_first.iter().enumerate() {
+            for less_severe in &most_severe_first[at + 1..] {
                 for (one, other, items) in [("prepare b", "prepare c", ".x."), ("prepare c", "prepare b", "..x")] {
-                    let partitions = Partitions::new().refuses(one, graver.clone()).refuses(other, lesser.clone());
-                    let is_of_item = matches!(graver, Refusal::Cancelled(_));
-                    let told = if is_of_item { cancelled(items, Conflict) } else { graver.clone() };
-                    assert_eq!(partitions.write(&deletes("abc"), None).await.0, Err(told), "beside {lesser:?}");
+                    let partitions =
+                        FakePartitions::new().refuses(one, more_severe.clone()).refuses(other, less_severe.clone());
+                    let is_of_item = matches!(more_severe, Refusal::Cancelled(_));
+                    let expected = if is_of_item { cancelled(items, Conflict) } else { more_severe.clone() };
+                    assert_eq!(
+                        partitions.write(&deletes("abc"), None).await.0,
+                        Err(expected),
+                        "the less severe refusal was {less_severe:?}"
+                    );
                 }
             }
         }
@@ -107,49 +113,51 @@ async fn of_two_refusals_the_client_hears_the_graver_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_participant_that_does_not_hear_of_an_abort_does_not_hold_up_the_reply() {
-    let partitions =
-        Partitions::new().refuses("prepare b", Refusal::NoSuchTable).does("drop c", Does::Take(10 * PATIENCE));
+async fn slow_participant_does_not_block_the_reply_to_an_aborted_transaction() {
+    let partitions = FakePartitions::new()
+        .refuses("prepare b", Refusal::NoSuchTable)
+        .script("drop c", Behavior::Delay(10 * CLIENT_TIMEOUT));
     assert_eq!(partitions.write(&deletes(LAYOUT), None).await.0, Err(Refusal::NoSuchTable));
 }
 
 #[tokio::test(start_paused = true)]
-async fn intents_are_dropped_also_after_the_clients_deadline() {
-    let partitions =
-        Partitions::new().does("prepare b", Does::Take(10 * PATIENCE)).refuses("drop c", Refusal::Overloaded);
+async fn intents_are_dropped_even_after_the_client_deadline() {
+    let partitions = FakePartitions::new()
+        .script("prepare b", Behavior::Delay(10 * CLIENT_TIMEOUT))
+        .refuses("drop c", Refusal::Overloaded);
     assert!(partitions.write(&deletes(LAYOUT), None).await.0.is_err());
     assert_eq!((partitions.sent("drop c").len(), partitions.sent("decide").len()), (2, 0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_home_that_refuses_its_writes_has_the_others_drop_their_intents() {
+async fn refusal_by_the_deciding_partition_drops_the_intents_of_other_participants() {
     let mut cases = vec![
         (Err(cancelled(".x", CollectionFull)), cancelled("...x.", CollectionFull)),
         (Err(Refusal::Overloaded), cancelled("x..x.", Throttled)),
         (Err(throttled()), cancelled("x..x.", ProvisionedThroughputExceeded)),
         (Ok(Reply::Decided(Decision::Aborted)), cancelled("x....", Conflict)),
     ];
-    cases.extend(SURE.map(|refusal| (Err(refusal.clone()), refusal)));
-    for (answer, told) in cases {
-        let partitions = Partitions::new().does("decide a", Does::Answer(answer));
-        let story = "prepare b, prepare c > decide a > drop b, drop c > reply";
-        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(told), story.to_owned()));
+    cases.extend(DEFINITE_REFUSALS.map(|refusal| (Err(refusal.clone()), refusal)));
+    for (answer, expected) in cases {
+        let partitions = FakePartitions::new().script("decide a", Behavior::Answer(answer));
+        let trace = "prepare b, prepare c > decide a > drop b, drop c > reply";
+        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(expected), trace.to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_decision_that_may_stand_is_left_to_the_sweep() {
-    // An earlier attempt may have committed, and be forgotten as a command by now.
-    let committed = Decision::Committed(Committed { timestamp: COMMITTED, participants: Vec::new() });
-    for answer in unsure().into_iter().chain([Err(Refusal::TooOld), Ok(Reply::Decided(committed))]) {
-        let partitions = Partitions::new().does("decide a", Does::Answer(answer));
-        let story = "prepare b, prepare c > decide a > reply";
-        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(Refusal::DeadlinePassed), story.to_owned()));
+async fn transaction_with_an_unknown_decision_is_left_to_recovery() {
+    // `TooOld` is ambiguous too: an earlier attempt may have committed, and its command id may have been dropped since.
+    let committed = Decision::Committed(CommitRecord { timestamp: COMMITTED, participants: Vec::new() });
+    for answer in ambiguous_outcomes().into_iter().chain([Err(Refusal::TooOld), Ok(Reply::Decided(committed))]) {
+        let partitions = FakePartitions::new().script("decide a", Behavior::Answer(answer));
+        let trace = "prepare b, prepare c > decide a > reply";
+        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(Refusal::DeadlinePassed), trace.to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn on_the_long_way_the_home_drops_its_intents_too_unless_it_may_have_committed() {
+async fn failed_commit_drops_the_intents_of_the_deciding_partition_unless_it_may_have_committed() {
     let dropped = "drop a, drop b, drop c > reply";
     let mut cases = vec![
         ("prepare a", Err(cancelled("x.", Conflict)), cancelled("x....", Conflict), dropped.to_owned()),
@@ -162,86 +170,91 @@ async fn on_the_long_way_the_home_drops_its_intents_too_unless_it_may_have_commi
     ];
     let aborted =
         [(Ok(Reply::Decided(Decision::Aborted)), cancelled("x....", Conflict)), (Err(Refusal::TooOld), unavailable())];
-    let refused = SURE.map(|refusal| (Err(refusal.clone()), refusal)).into_iter().chain(aborted);
-    cases.extend(refused.map(|(answer, told)| ("commit a", answer, told, format!("commit a > {dropped}"))));
-    cases.extend(unsure().map(|answer| ("commit a", answer, Refusal::DeadlinePassed, "commit a > reply".to_owned())));
-    for (step, answer, told, end) in cases {
+    let refused = DEFINITE_REFUSALS.map(|refusal| (Err(refusal.clone()), refusal)).into_iter().chain(aborted);
+    cases.extend(refused.map(|(answer, expected)| ("commit a", answer, expected, format!("commit a > {dropped}"))));
+    cases.extend(
+        ambiguous_outcomes().map(|answer| ("commit a", answer, Refusal::DeadlinePassed, "commit a > reply".to_owned())),
+    );
+    for (step, answer, expected, end) in cases {
         let partitions =
-            Partitions::new().refuses("decide a", Refusal::TooLargeForOne).does(step, Does::Answer(answer));
-        let story = format!("prepare b, prepare c > decide a > prepare a > {end}");
-        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(told), story));
+            FakePartitions::new().refuses("decide a", Refusal::TooLargeForOne).script(step, Behavior::Answer(answer));
+        let trace = format!("prepare b, prepare c > decide a > prepare a > {end}");
+        assert_eq!(partitions.write(&deletes(LAYOUT), None).await, (Err(expected), trace));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeated_request_drops_its_own_intents_and_finishes_the_first_transaction() {
-    let first = TransactionId { birth: at(5), number: 5 };
-    let participants = deletes("bc").into_iter().map(|placed| placed.place).collect();
-    let unfinished = Some((first, Committed { timestamp: COMMITTED, participants }));
-    // Who says that it was carried out; on the last way the first transaction's intent is met before.
+async fn retry_of_a_committed_request_drops_its_own_intents_and_finishes_the_first_transaction() {
+    let first = TransactionId { start_ts: at(5), number: 5 };
+    let participants = deletes("bc").into_iter().map(|placed| placed.location).collect();
+    let unfinished = Some((first, CommitRecord { timestamp: COMMITTED, participants }));
+    // `step` is the command that reports the earlier commit. In the last case, a participant first hits the earlier
+    // transaction's intent.
     for (layout, step, before) in [
         ("aa", "write a", "claim > write a"),
         ("ab", "decide a", "claim, prepare b > decide a > drop b"),
         ("ab", "prepare a", "claim, prepare b > prepare a > drop a, drop b"),
     ] {
         let repeating = |unfinished| {
-            let partitions = Partitions::new().answers(step, Reply::Repeated(Repeated { unfinished }));
+            let partitions = FakePartitions::new().answers(step, Reply::Repeated(DuplicateRequest { unfinished }));
             if step == "prepare a" {
                 partitions.refuses("prepare b", Refusal::TransactionInProgress)
             } else {
                 partitions
             }
         };
-        let (writes, repeated) = (deletes(layout), Ok(Transacted::Repeated));
+        let (writes, repeated) = (deletes(layout), Ok(WriteOutcome::Repeated));
         assert_eq!(repeating(None).write(&writes, request()).await, (repeated.clone(), format!("{before} > reply")));
 
-        let (partitions, story) = (repeating(unfinished.clone()), format!("{before} > finish b, finish c > reply"));
-        assert_eq!(partitions.write(&writes, request()).await, (repeated, format!("{story} > forget a")));
+        let (partitions, trace) = (repeating(unfinished.clone()), format!("{before} > finish b, finish c > reply"));
+        assert_eq!(partitions.write(&writes, request()).await, (repeated, format!("{trace} > forget a")));
         let command = |name| partitions.sent(name).remove(0).command;
         assert_eq!(command("finish"), Command::from(Finish { transaction: first, committed: Some(COMMITTED) }));
         assert_eq!(command("forget"), Command::from(Forget { transactions: vec![first] }));
 
-        let hindered = repeating(unfinished.clone()).refuses("finish c", unavailable());
-        assert_eq!(hindered.write(&writes, request()).await, (Err(Refusal::TransactionInProgress), story));
+        let failing = repeating(unfinished.clone()).refuses("finish c", unavailable());
+        assert_eq!(failing.write(&writes, request()).await, (Err(Refusal::TransactionInProgress), trace));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_with_token_is_not_cancelled_unless_the_home_has_looked_the_token_up() {
+async fn transaction_is_cancelled_only_after_the_deciding_partition_checked_its_request_token() {
     for (of_home, expected) in [
         (Refusal::DeadlinePassed, unavailable()),
         (Refusal::Overloaded, Refusal::Overloaded),
         (cancelled("x", Conflict), cancelled("xx", Conflict)),
     ] {
-        let partitions = Partitions::new().refuses("prepare b", cancelled("x", Conflict)).refuses("prepare a", of_home);
+        let partitions =
+            FakePartitions::new().refuses("prepare b", cancelled("x", Conflict)).refuses("prepare a", of_home);
         assert_eq!(partitions.write(&deletes("ab"), request()).await.0, Err(expected));
     }
-    let partitions = Partitions::new().refuses("decide a", Refusal::Overloaded);
+    let partitions = FakePartitions::new().refuses("decide a", Refusal::Overloaded);
     assert_eq!(partitions.write(&deletes("ab"), request()).await.0, Err(Refusal::Overloaded));
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_with_token_is_not_cancelled_if_a_participant_may_have_intents_of_the_first_attempt() {
+async fn transaction_with_request_token_is_not_cancelled_if_an_earlier_attempt_may_still_commit() {
     for (of_participant, expected) in [
         (Refusal::Overloaded, Refusal::Overloaded),
         (Refusal::DeadlinePassed, unavailable()),
         (Refusal::TransactionInProgress, Refusal::TransactionInProgress),
         (throttled(), cancelled(".xx", ProvisionedThroughputExceeded)),
     ] {
-        let partitions = Partitions::new().refuses("prepare b", throttled()).refuses("prepare c", of_participant);
+        let partitions = FakePartitions::new().refuses("prepare b", throttled()).refuses("prepare c", of_participant);
         assert_eq!(partitions.write(&deletes("abc"), request()).await.0, Err(expected));
     }
-    let partitions = Partitions::new().refuses("prepare b", Refusal::Overloaded);
-    let story = "claim, prepare b > prepare a > drop a, drop b > reply".to_owned();
-    assert_eq!(partitions.write(&deletes("ab"), request()).await, (Err(Refusal::Overloaded), story));
+    let partitions = FakePartitions::new().refuses("prepare b", Refusal::Overloaded);
+    let trace = "claim, prepare b > prepare a > drop a, drop b > reply".to_owned();
+    assert_eq!(partitions.write(&deletes("ab"), request()).await, (Err(Refusal::Overloaded), trace));
 }
 
 #[tokio::test(start_paused = true)]
-async fn throttling_cancels_a_first_attempt_but_not_a_retry() {
-    let retried = || Partitions::new().answers("claim", Reply::Written(Written { old_bytes: 1, ..Written::default() }));
+async fn throttled_transaction_is_cancelled_on_first_attempt_but_gets_retryable_error_on_retry() {
+    let retried =
+        || FakePartitions::new().answers("claim", Reply::Written(WriteReply { old_bytes: 1, ..WriteReply::default() }));
     for (layout, step, items) in [("a", "write a", "x"), ("ab", "decide a", "x."), ("ab", "prepare b", ".x")] {
         let writes = deletes(layout);
-        let first = Partitions::new().refuses(step, throttled());
+        let first = FakePartitions::new().refuses(step, throttled());
         assert_eq!(first.write(&writes, request()).await.0, Err(cancelled(items, ProvisionedThroughputExceeded)));
         for (refusal, expected) in [
             (throttled(), Refusal::Overloaded),
@@ -255,11 +268,11 @@ async fn throttling_cancels_a_first_attempt_but_not_a_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleted_table_resets_the_claim_of_a_first_attempt_but_not_of_a_retry() {
+async fn transaction_on_a_deleted_table_releases_its_request_token_only_on_the_first_attempt() {
     for (old_bytes, end) in [(0, "claim > reply"), (1, "reply")] {
-        let claimed = Reply::Written(Written { old_bytes, ..Written::default() });
-        let partitions = Partitions::new().answers("claim", claimed).refuses("decide a", Refusal::NoSuchTable);
-        let story = format!("claim, prepare c > decide a > drop c > {end}");
-        assert_eq!(partitions.write(&deletes("ac"), request()).await, (Err(Refusal::NoSuchTable), story));
+        let claimed = Reply::Written(WriteReply { old_bytes, ..WriteReply::default() });
+        let partitions = FakePartitions::new().answers("claim", claimed).refuses("decide a", Refusal::NoSuchTable);
+        let trace = format!("claim, prepare c > decide a > drop c > {end}");
+        assert_eq!(partitions.write(&deletes("ac"), request()).await, (Err(Refusal::NoSuchTable), trace));
     }
 }

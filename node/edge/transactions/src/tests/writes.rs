@@ -1,8 +1,9 @@
-//! Transactions that are committed: what is sent where, in which order, and what is left to do after the reply.
+//! Tests of transactions that commit: which commands go to which partitions, in which order, and the cleanup after the
+//! reply.
 
 use super::{
-    Partitions, deletes,
-    partitions::{Does, NOW_MS, PATIENCE, Sent, at, prepared_in},
+    FakePartitions, deletes,
+    partitions::{Behavior, CLIENT_TIMEOUT, NOW_MS, SentCommand, at, prepared_in},
     request, unavailable, written,
 };
 use stator_catalog::SystemTable;
@@ -12,107 +13,116 @@ use stator_item::{Item, Key, KeyPart, Value};
 use stator_partition::{
     Command, Refusal, Reply,
     transactions::{
-        Decide, Elsewhere, FORGET_AT_ONCE_MAX, Finish, Finished, Forget, Place, PlacedWrite, Prepare, TransactOne,
-        TransactionId, TransactionWrite, Verdict,
+        Decide, FORGET_AT_ONCE_MAX, Finish, FinishResult, Forget, ItemLocation, LocatedWrite, Prepare,
+        PreparedParticipants, TransactOne, TransactionId, TransactionWrite, Verdict,
     },
 };
 use std::collections::BTreeSet;
 
-fn of(writes: &[PlacedWrite], positions: &[usize]) -> Vec<TransactionWrite> {
+fn of(writes: &[LocatedWrite], positions: &[usize]) -> Vec<TransactionWrite> {
     positions.iter().map(|at| writes[*at].write.clone()).collect()
 }
 
-fn places(writes: &[PlacedWrite], positions: &[usize]) -> Vec<Place> {
-    Vec::from_iter(BTreeSet::from_iter(positions.iter().map(|at| writes[*at].place)))
+fn locations(writes: &[LocatedWrite], positions: &[usize]) -> Vec<ItemLocation> {
+    Vec::from_iter(BTreeSet::from_iter(positions.iter().map(|at| writes[*at].location)))
 }
 
-fn commands(partitions: &Partitions, name: &str) -> Vec<Command> {
+fn commands(partitions: &FakePartitions, name: &str) -> Vec<Command> {
     partitions.sent(name).into_iter().map(|sent| sent.command).collect()
 }
 
-/// The id of the first transaction, whose birth all commands have but the claim.
-fn transaction(partitions: &Partitions) -> TransactionId {
-    let Command::Prepare(prepare) = commands(partitions, "prepare").remove(0) else { panic!("it has that name") };
-    let is_born_with_it = |sent: &Sent| sent.birth == Some(prepare.transaction.birth) || sent.name == "claim";
-    assert!(partitions.sent("").iter().all(is_born_with_it), "{:?}", partitions.sent(""));
+/// Returns the id of the first transaction, and asserts that all commands carry its start timestamp, except the one
+/// that records the request token.
+fn transaction(partitions: &FakePartitions) -> TransactionId {
+    let Command::Prepare(prepare) = commands(partitions, "prepare").remove(0) else {
+        panic!("expected a Prepare command")
+    };
+    let has_transaction_start_ts =
+        |sent: &SentCommand| sent.start_ts == Some(prepare.transaction.start_ts) || sent.name == "claim";
+    assert!(partitions.sent("").iter().all(has_transaction_start_ts), "{:?}", partitions.sent(""));
     prepare.transaction
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_one_partition_the_token_is_claimed_before_the_one_command() {
-    for (request, story) in [(None, "write b > reply"), (request(), "claim > write b > reply")] {
-        let (partitions, writes) = (Partitions::new(), deletes("bbb"));
-        assert_eq!(partitions.write(&writes, request.clone()).await, (written(&writes), story.to_owned()));
-        let one = TransactOne { writes: of(&writes, &[0, 1, 2]), request: request.clone(), elsewhere: None };
+async fn single_partition_transaction_records_its_request_token_before_writing() {
+    for (request, trace) in [(None, "write b > reply"), (request(), "claim > write b > reply")] {
+        let (partitions, writes) = (FakePartitions::new(), deletes("bbb"));
+        assert_eq!(partitions.write(&writes, request.clone()).await, (written(&writes), trace.to_owned()));
+        let one = TransactOne { writes: of(&writes, &[0, 1, 2]), request: request.clone(), others: None };
         assert_eq!(commands(&partitions, "write"), [one.into()]);
         let Some(put) = request.map(|request| request.claim(None, NOW_MS)) else { continue };
-        let table = known_system_table(&*partitions, SystemTable::RequestTokens).expect("it was made");
+        let table = known_system_table(&*partitions, SystemTable::RequestTokens)
+            .expect("the claim should have created the request token table");
         let claim = partitions.sent("claim").remove(0);
-        assert_eq!((claim.place, claim.command), (Place { table, token: put.key.token() }, put.into()));
+        assert_eq!((claim.location, claim.command), (ItemLocation { table, token: put.key.token() }, put.into()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_home_decides_with_its_writes_when_all_others_have_prepared() {
-    // The highest timestamp is that of the first participant, or of the last.
+async fn deciding_partition_writes_and_commits_in_one_command_after_all_others_prepared() {
+    // The highest prepare timestamp comes from the first participant in one layout, and from the last in the other.
     for (layout, [of_b, of_c]) in [("abcabc", [[1, 4], [2, 5]]), ("acbacb", [[2, 5], [1, 4]])] {
-        let (partitions, writes) = (Partitions::new(), deletes(layout));
-        let story = "claim, prepare b, prepare c > decide a > finish b, finish c > reply > forget a";
-        assert_eq!(partitions.write(&writes, request()).await, (written(&writes), story.to_owned()));
-        let (transaction, home) = (transaction(&partitions), writes[0].place);
+        let (partitions, writes) = (FakePartitions::new(), deletes(layout));
+        let trace = "claim, prepare b, prepare c > decide a > finish b, finish c > reply > forget a";
+        assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
+        let (transaction, home) = (transaction(&partitions), writes[0].location);
         for (name, positions) in [("prepare b", of_b), ("prepare c", of_c)] {
             let prepare = Prepare { transaction, home, writes: of(&writes, &positions), request: request() };
             assert_eq!(commands(&partitions, name), [prepare.into()]);
         }
-        let elsewhere =
-            Elsewhere { transaction, prepared: prepared_in('b'), participants: places(&writes, &[1, 2, 4, 5]) };
-        let decide = TransactOne { writes: of(&writes, &[0, 3]), request: request(), elsewhere: Some(elsewhere) };
+        let elsewhere = PreparedParticipants {
+            transaction,
+            prepared: prepared_in('b'),
+            participants: locations(&writes, &[1, 2, 4, 5]),
+        };
+        let decide = TransactOne { writes: of(&writes, &[0, 3]), request: request(), others: Some(elsewhere) };
         assert_eq!(commands(&partitions, "decide"), [decide.into()]);
-        let is_its_own = |command: &Command| matches!(command, Command::Finish(Finish { transaction: id, .. }) if *id == transaction);
-        assert!(commands(&partitions, "finish").iter().all(is_its_own));
+        let is_same_transaction = |command: &Command| matches!(command, Command::Finish(Finish { transaction: id, .. }) if *id == transaction);
+        assert!(commands(&partitions, "finish").iter().all(is_same_transaction));
         assert_eq!(commands(&partitions, "forget"), [Forget { transactions: vec![transaction] }.into()]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_home_whose_writes_do_not_fit_an_entry_prepares_like_the_others() {
-    let (partitions, mut writes) = (Partitions::new().refuses("decide a", Refusal::TooLargeForOne), deletes("abcab"));
-    // One more item of an item collection, which has no place of its own.
-    let mut beside = writes[1].clone();
-    if let TransactionWrite::Delete(delete) = &mut beside.write {
+async fn deciding_partition_is_prepared_too_if_its_writes_do_not_fit_one_log_entry() {
+    let (partitions, mut writes) =
+        (FakePartitions::new().refuses("decide a", Refusal::TooLargeForOne), deletes("abcab"));
+    // Add an item with the same partition key as another, which must not add a participant location.
+    let mut sibling = writes[1].clone();
+    if let TransactionWrite::Delete(delete) = &mut sibling.write {
         delete.key = Key { range: Some(KeyPart::String("more".to_owned())), ..delete.key.clone() };
     }
-    writes.push(beside);
-    let story = "claim, prepare b, prepare c > decide a > prepare a > commit a > finish a, finish b, finish c > reply > forget a";
-    assert_eq!(partitions.write(&writes, request()).await, (written(&writes), story.to_owned()));
-    let participants = places(&writes, &[0, 1, 2, 3, 4]);
+    writes.push(sibling);
+    let trace = "claim, prepare b, prepare c > decide a > prepare a > commit a > finish a, finish b, finish c > reply > forget a";
+    assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace.to_owned()));
+    let participants = locations(&writes, &[0, 1, 2, 3, 4]);
     let verdict = Verdict::Commit { prepared: prepared_in('a'), participants, request: request() };
     assert_eq!(commands(&partitions, "commit"), [Decide { transaction: transaction(&partitions), verdict }.into()]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_too_large_for_one_command_takes_the_long_way_in_pieces() {
-    for (count, way) in
+async fn transaction_too_large_for_one_command_is_prepared_in_chunks() {
+    for (count, steps) in
         [(10, "prepare a > commit a"), (11, "prepare a > decide a"), (21, "prepare a, prepare a > decide a")]
     {
         let (partitions, mut writes) =
-            (Partitions::new().refuses("write a", Refusal::TooLargeForOne), deletes(&"a".repeat(count)));
+            (FakePartitions::new().refuses("write a", Refusal::TooLargeForOne), deletes(&"a".repeat(count)));
         for placed in &mut writes {
             let TransactionWrite::Delete(delete) = &mut placed.write else { continue };
             delete.options.old_item_on_failure = true;
         }
-        let story = format!("claim > write a > {way} > finish a > reply > forget a");
-        assert_eq!(partitions.write(&writes, request()).await, (written(&writes), story));
+        let trace = format!("claim > write a > {steps} > finish a > reply > forget a");
+        assert_eq!(partitions.write(&writes, request()).await, (written(&writes), trace));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_whose_expressions_do_not_fit_one_message_are_sent_in_pieces() {
+async fn writes_whose_expressions_do_not_fit_one_message_are_sent_in_chunks() {
     let names = std::collections::BTreeMap::new();
     let values = Item::from([(":v".to_owned(), Value::String("x".repeat(3 << 19)))]);
     let condition = Condition::parse("a <> :v", Kind::Condition, &Placeholders::new(&names, &values));
-    let condition = condition.expect("a condition");
-    for (count, story) in
+    let condition = condition.expect("the condition should parse");
+    for (count, trace) in
         [(2, "claim > write a > reply"), (5, "claim, prepare a, prepare a > decide a > finish a > reply > forget a")]
     {
         let mut writes = deletes(&"a".repeat(count));
@@ -120,77 +130,84 @@ async fn writes_whose_expressions_do_not_fit_one_message_are_sent_in_pieces() {
             let TransactionWrite::Delete(delete) = &mut placed.write else { continue };
             delete.options.condition = Some(condition.clone());
         }
-        assert_eq!(Partitions::new().write(&writes, request()).await, (written(&writes), story.to_owned()));
+        assert_eq!(FakePartitions::new().write(&writes, request()).await, (written(&writes), trace.to_owned()));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_answered_and_forgotten_only_when_all_have_finished() {
-    let (more, writes) = (Does::Answer(Ok(Reply::Finished(Finished { is_more: true }))), deletes("abc"));
-    let refuse = |refusal| Does::Answer(Err(refusal));
-    for (does, is_answered, end) in [
+async fn commit_is_acknowledged_and_cleaned_up_only_after_all_participants_finish() {
+    let (more, writes) = (Behavior::Answer(Ok(Reply::Finished(FinishResult { has_more: true }))), deletes("abc"));
+    let refuse = |refusal| Behavior::Answer(Err(refusal));
+    for (behavior, is_answered, end) in [
         (vec![more.clone(), more], true, "finish b > finish b > reply > forget a"),
         (vec![refuse(Refusal::Overloaded); 2], true, "finish b > finish b > reply > forget a"),
         (vec![refuse(Refusal::NoSuchTable)], true, "reply > forget a"),
         (vec![refuse(unavailable())], false, "reply"),
         (vec![refuse(Refusal::TooOld)], false, "reply"),
-        (vec![Does::Answer(Ok(Reply::Done))], false, "reply"),
-        (vec![Does::Hang], false, "reply"),
-        // The client has gone by then.
-        (vec![Does::Take(2 * PATIENCE)], false, "reply > forget a"),
+        (vec![Behavior::Answer(Ok(Reply::Done))], false, "reply"),
+        (vec![Behavior::Hang], false, "reply"),
+        // The participant finishes only after the client has timed out.
+        (vec![Behavior::Delay(2 * CLIENT_TIMEOUT)], false, "reply > forget a"),
     ] {
-        let partitions = does.into_iter().fold(Partitions::new(), |partitions, does| partitions.does("finish b", does));
+        let partitions = behavior
+            .into_iter()
+            .fold(FakePartitions::new(), |partitions, behavior| partitions.script("finish b", behavior));
         let outcome = if is_answered { written(&writes) } else { Err(Refusal::DeadlinePassed) };
-        let story = format!("prepare b, prepare c > decide a > finish b, finish c > {end}");
-        assert_eq!(partitions.write(&writes, None).await, (outcome, story));
+        let trace = format!("prepare b, prepare c > decide a > finish b, finish c > {end}");
+        assert_eq!(partitions.write(&writes, None).await, (outcome, trace));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overloaded_participant_is_asked_with_pauses_and_not_for_ever() {
+async fn overloaded_participant_is_retried_with_delays_until_a_timeout() {
     let partitions =
-        (0..2_000).fold(Partitions::new(), |partitions, _| partitions.refuses("finish b", Refusal::Overloaded));
+        (0..2_000).fold(FakePartitions::new(), |partitions, _| partitions.refuses("finish b", Refusal::Overloaded));
     assert_eq!(partitions.write(&deletes("ab"), None).await.0, Err(Refusal::DeadlinePassed));
     assert!((100..1_000).contains(&partitions.sent("finish").len()) && partitions.sent("forget").is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_goes_away_changes_nothing() {
-    let partitions = Partitions::new().does("prepare b", Does::Take(PATIENCE / 2));
+async fn transaction_completes_after_the_client_disconnects() {
+    let partitions = FakePartitions::new().script("prepare b", Behavior::Delay(CLIENT_TIMEOUT / 2));
     let coordinator = partitions.coordinator();
     let writing = coordinator.write(deletes("ab"), None, partitions.deadline());
-    assert!(tokio::time::timeout(PATIENCE / 4, writing).await.is_err());
-    assert_eq!(partitions.story().await, "prepare b > decide a > finish b > forget a");
+    assert!(tokio::time::timeout(CLIENT_TIMEOUT / 4, writing).await.is_err());
+    assert_eq!(partitions.take_trace().await, "prepare b > decide a > finish b > forget a");
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_partitions_are_not_known_nothing_begins_and_each_item_is_finished() {
+async fn without_routing_information_new_transactions_fail_but_committed_ones_still_finish() {
     let writes = deletes("abbc");
     assert_eq!(
-        Partitions::new().unrouted(None).write(&writes, request()).await,
+        FakePartitions::new().unrouted(None).write(&writes, request()).await,
         (Err(unavailable()), "reply".to_owned())
     );
-    let story = "prepare b, prepare c > decide a > finish b, finish b, finish c > reply";
-    let partitions = Partitions::new().unrouted(Some("decide a"));
-    assert_eq!(partitions.write(&writes, None).await, (written(&writes), story.to_owned()));
-    assert!(matches!(Partitions::new().write(&[], None).await.0, Err(Refusal::Invalid(_))));
+    let trace = "prepare b, prepare c > decide a > finish b, finish b, finish c > reply";
+    let partitions = FakePartitions::new().unrouted(Some("decide a"));
+    assert_eq!(partitions.write(&writes, None).await, (written(&writes), trace.to_owned()));
+    assert!(matches!(FakePartitions::new().write(&[], None).await.0, Err(Refusal::Invalid(_))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn commits_are_forgotten_together_each_at_its_home() {
-    let partitions = Partitions::new();
+async fn commit_records_are_dropped_in_one_batch_per_deciding_partition() {
+    let partitions = FakePartitions::new();
     let (coordinator, homes) = (partitions.coordinator(), deletes("ab"));
-    let ids = Vec::from_iter((0..=FORGET_AT_ONCE_MAX as u64).map(|ms| TransactionId { birth: at(ms), number: 1 }));
-    ids.iter().for_each(|id| coordinator.forget_soon(homes[0].place, *id));
-    tokio::time::sleep(PATIENCE / 1_000).await;
-    coordinator.forget_soon(homes[1].place, ids[3]);
-    assert_eq!(partitions.story().await, "forget a, forget a, forget b");
-    // The youngest birth, so that the partition refuses none as too old.
-    let forget = |ids: &[TransactionId]| (Forget { transactions: ids.to_vec() }.into(), ids.last().map(|id| id.birth));
+    let ids = Vec::from_iter((0..=FORGET_AT_ONCE_MAX as u64).map(|ms| TransactionId { start_ts: at(ms), number: 1 }));
+    ids.iter().for_each(|id| coordinator.forget_soon(homes[0].location, *id));
+    tokio::time::sleep(CLIENT_TIMEOUT / 1_000).await;
+    coordinator.forget_soon(homes[1].location, ids[3]);
+    assert_eq!(partitions.take_trace().await, "forget a, forget a, forget b");
+    // Each batch uses its latest start timestamp, so that the partition does not refuse it as too old.
+    let forget =
+        |ids: &[TransactionId]| (Forget { transactions: ids.to_vec() }.into(), ids.last().map(|id| id.start_ts));
     let (most, rest) = ids.split_at(FORGET_AT_ONCE_MAX);
-    let sent: Vec<(Command, _)> = partitions.sent("").into_iter().map(|sent| (sent.command, sent.birth)).collect();
+    let sent: Vec<(Command, _)> = partitions.sent("").into_iter().map(|sent| (sent.command, sent.start_ts)).collect();
     assert_eq!(sent, [forget(most), forget(rest), forget(&ids[3..4])]);
 
-    coordinator.forget_soon(homes[1].place, ids[4]);
-    assert_eq!(partitions.story().await, "forget b", "the next round has only what is new");
+    coordinator.forget_soon(homes[1].location, ids[4]);
+    assert_eq!(
+        partitions.take_trace().await,
+        "forget b",
+        "the next batch must contain only newly finished transactions"
+    );
 }

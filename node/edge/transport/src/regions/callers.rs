@@ -1,11 +1,11 @@
-//! Who may come with a certificate: nodes of this cluster, and nodes of linked regions.
+//! Verifies client certificates. Nodes of this cluster and nodes of linked regions are accepted.
 
 use super::Region;
 use crate::{
-    authorities::Authorities,
     error::TransportError,
     hello::Caller,
     security::{Credentials, provider},
+    trust_store::TrustStore,
 };
 use parking_lot::RwLock;
 use rustls::{
@@ -20,23 +20,24 @@ use stator_item::RegionId;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 use tokio_util::sync::CancellationToken;
 
-/// TLS asks it during each handshake, so a region that is linked while the server runs can call at once.
-pub(crate) struct Callers {
-    own: Authorities,
+/// The client certificate verifier. TLS consults it in every handshake, so a newly linked region can connect without a
+/// server restart.
+pub(crate) struct CallerVerifier {
+    own: TrustStore,
     regions: RwLock<BTreeMap<RegionId, Arc<Region>>>,
-    /// This node's. Locked after `regions`.
+    /// This node's credentials. Lock `regions` before this field.
     credentials: RwLock<Credentials>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Callers {
-    pub fn new(credentials: Credentials) -> Result<Callers, TransportError> {
-        let own = Authorities::new(&credentials.ca_pem, CancellationToken::new())?;
+impl CallerVerifier {
+    pub fn new(credentials: Credentials) -> Result<CallerVerifier, TransportError> {
+        let own = TrustStore::new(&credentials.ca_pem, CancellationToken::new())?;
         let (credentials, algorithms) = (RwLock::new(credentials), provider().signature_verification_algorithms);
-        Ok(Callers { own, regions: RwLock::default(), credentials, algorithms })
+        Ok(CallerVerifier { own, regions: RwLock::default(), credentials, algorithms })
     }
 
-    /// Believes the authorities of these credentials from now on, and shows their certificate to regions.
+    /// Trusts the CAs in `credentials` from now on, and presents the new certificate to linked regions.
     pub fn renew(&self, credentials: Credentials) -> Result<(), TransportError> {
         let regions = self.regions.write();
         self.own.replace(&credentials.ca_pem)?;
@@ -47,31 +48,31 @@ impl Callers {
         Ok(())
     }
 
-    /// Who holds the key of that certificate; `None`: nobody who is known here.
-    pub fn of(&self, certificate: &CertificateDer<'_>) -> Option<Caller> {
-        if let Some(forgotten) = self.own.believe(certificate) {
-            return Some(Caller::Proven(certificate.clone().into_owned(), forgotten));
+    /// Identifies the caller by its certificate. Returns `None` if no trusted CA signed the certificate.
+    pub fn identify(&self, certificate: &CertificateDer<'_>) -> Option<Caller> {
+        if let Some(revoked) = self.own.verify(certificate) {
+            return Some(Caller::ClusterNode(certificate.clone().into_owned(), revoked));
         }
         let regions = self.regions.read();
         regions
             .values()
-            .find_map(|region| Some(Caller::Region(region.clone(), region.authorities.believe(certificate)?)))
+            .find_map(|region| Some(Caller::Region(region.clone(), region.authorities.verify(certificate)?)))
     }
 
-    /// A region that is linked.
+    /// Returns the linked region with this id.
     pub fn region(&self, id: RegionId) -> Option<Arc<Region>> {
         self.regions.read().get(&id).cloned()
     }
 
-    /// Sets all regions. Those that stay keep their connections, unless their authorities change.
+    /// Replaces the set of linked regions. Regions that remain keep their connections, unless their CAs change.
     pub fn link(&self, addresses: Vec<RegionAddress>) {
         let mut regions = self.regions.write();
         let credentials = self.credentials.read();
         let mut former = std::mem::take(&mut *regions);
-        for RegionAddress { id, authority_pem, contacts } in addresses {
+        for RegionAddress { id, ca_pem, contacts } in addresses {
             let region = match former.get(&id) {
-                Some(known) => known.replace_authorities(&authority_pem, &credentials).map(|()| known.clone()),
-                None => Region::new(id, &authority_pem, &credentials).map(Arc::new),
+                Some(known) => known.replace_cas(&ca_pem, &credentials).map(|()| known.clone()),
+                None => Region::new(id, &ca_pem, &credentials).map(Arc::new),
             };
             match region {
                 Ok(region) => {
@@ -79,7 +80,7 @@ impl Callers {
                     region.set_contacts(contacts);
                     regions.insert(id, region);
                 }
-                Err(error) => tracing::error!(region = %id, "the region's authority is unreadable: {error}"),
+                Err(error) => tracing::error!(region = %id, "cannot parse the region's CA certificate: {error}"),
             }
         }
         for region in former.into_values() {
@@ -88,18 +89,18 @@ impl Callers {
     }
 }
 
-impl fmt::Debug for Callers {
+impl fmt::Debug for CallerVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Callers")
+        f.write_str("CallerVerifier")
     }
 }
 
-impl ClientCertVerifier for Callers {
+impl ClientCertVerifier for CallerVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
 
-    /// None: a caller shows the certificate that it has.
+    /// Returns no CA hints, because each client has only one certificate to present.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -110,7 +111,7 @@ impl ClientCertVerifier for Callers {
         _intermediates: &[CertificateDer<'_>],
         _now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let known = self.of(end_entity).map(|_| ClientCertVerified::assertion());
+        let known = self.identify(end_entity).map(|_| ClientCertVerified::assertion());
         known.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))
     }
 
@@ -120,7 +121,7 @@ impl ClientCertVerifier for Callers {
         _certificate: &CertificateDer<'_>,
         _signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.3 only".into()))
+        Err(Error::General("only TLS 1.3 is supported".into()))
     }
 
     fn verify_tls13_signature(

@@ -1,11 +1,11 @@
-//! Refuses the calls of a copy of a linked region that runs beside the original.
+//! Refuses calls from a copy of a linked region that runs at the same time as the original.
 //!
 //! A copy of a data directory has the original's certificates and node id, but each process has a random id. When a
 //! process calls for the first time, this node asks all of the region's linked addresses which process answers there,
 //! and caches the verdict. `docs/design/global-tables.md` gives the reasons for the rules.
 
 use super::Region;
-use crate::{lane::CONNECT_MAX, network::Local};
+use crate::{lane::CONNECT_TIMEOUT, network::LocalNode};
 use futures::{
     FutureExt,
     future::{Shared, join_all},
@@ -15,37 +15,43 @@ use stator_proto::region::{IdentifyRequest, NodeProcess, region_client::RegionCl
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::oneshot;
 
-/// Processes that are remembered for each region. The one that has been silent longest is forgotten first.
+/// Maximum number of cached processes per region. The process that called least recently is evicted first.
 const PROCESSES_MAX: usize = 1_024;
 /// How long a temporary rejection is cached.
-const RECHECK_AFTER: Duration = Duration::from_secs(2);
+const RECHECK_DELAY: Duration = Duration::from_secs(2);
 /// A process that has called within this time counts as running. Every node calls every region every five seconds.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
-const ADVICE: &str = "If this cluster is a copy, stop it and use `stator clone` instead. If it is to replace the \
-    other one, stop that and restart this one";
-const TEMPORARY: &str = "After a restart or move, this ends by itself within about 20 seconds";
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const ADVICE: &str = "If this cluster is a copy, stop it and use `stator clone` instead. If it should replace the other cluster, stop the other cluster and restart this one";
+const TEMPORARY: &str = "After a restart or move, this error clears within about 20 seconds";
 
-/// Why a caller is refused. The texts appear in the caller's log and status, after the name of this region.
+/// The reason why a call from another region is refused. The messages appear in the caller's log and status, after the
+/// name of this region.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Rejection {
-    /// Final, so that the copy does not take over while the original restarts.
-    #[error("it refuses this node as a copy, because another process runs as node {node} at {address}. {}", ADVICE)]
-    Duplicate { node: u64, address: String },
-    /// Temporary, because the other nodes may not have heard of a restart yet.
+    /// Another process runs as the same node. This rejection is permanent, so that the copy cannot take over while the
+    /// original restarts.
     #[error(
-        "it refuses this node, because the cluster at {address} does not know this process. {}. {}",
+        "the region refuses this node as a copy, because another process runs as node {node} at {address}. {}",
+        ADVICE
+    )]
+    Duplicate { node: u64, address: String },
+    /// The caller's cluster does not know the calling process. This rejection is temporary, because the other nodes may
+    /// not have learned of a restart yet.
+    #[error(
+        "the region refuses this node, because the cluster at {address} does not know this process. {}. {}",
         TEMPORARY,
         ADVICE
     )]
     NotAMember { address: String },
-    /// Temporary, because the other process may have just stopped.
+    /// Another process recently called as the same node. This rejection is temporary, because that process may have
+    /// just stopped.
     #[error(
-        "it refuses this node, because another process has just called it as node {node}. {}. {}",
+        "the region refuses this node, because another process has just called it as node {node}. {}. {}",
         TEMPORARY,
         ADVICE
     )]
     InUse { node: u64 },
-    #[error("its node is stopping")]
+    #[error("the region's node is shutting down")]
     Stopping,
 }
 
@@ -53,15 +59,15 @@ type Verdict = Result<(), Rejection>;
 /// A node id and a process id.
 type ProcessKey = (u64, u64);
 
-/// The answer from one linked address.
+/// The response to a probe of one of the region's addresses.
 struct Probe {
     address: String,
     process: ProcessKey,
-    /// The other processes of its cluster.
+    /// The processes of the other nodes in the responding node's cluster.
     peers: Vec<ProcessKey>,
 }
 
-/// Times are on the elapsed clock.
+/// The cached verdict on one calling process. Times are on the monotonic clock.
 #[derive(Default)]
 struct Entry {
     verdict: Option<Verdict>,
@@ -80,7 +86,7 @@ impl Entry {
     }
 
     fn cached(&self, now: Duration) -> Option<Verdict> {
-        let is_valid = self.is_accepted() || self.is_duplicate() || now < self.decided_at + RECHECK_AFTER;
+        let is_valid = self.is_accepted() || self.is_duplicate() || now < self.decided_at + RECHECK_DELAY;
         self.verdict.clone().filter(|_| is_valid)
     }
 }
@@ -106,11 +112,13 @@ impl Verdicts {
         self.0.get(&process).is_some_and(Entry::is_duplicate)
     }
 
-    /// `probes` were sent after the call arrived, and are in the order of the linked addresses.
-    fn judge(&self, caller: ProcessKey, mut probes: Vec<Probe>, now: Duration) -> Verdict {
+    /// Decides whether to accept the calling process. `probes` must have been sent after the call arrived, and be in
+    /// the order of the region's addresses.
+    fn evaluate(&self, caller: ProcessKey, mut probes: Vec<Probe>, now: Duration) -> Verdict {
         let node = caller.0;
         probes.retain(|probe| !self.is_duplicate(probe.process));
-        // If both clusters answer at linked addresses, the one that is already accepted stays.
+        // If both the original and the copy respond at the region's addresses, prefer the process that is already
+        // accepted.
         probes.sort_by_key(|probe| !self.0.get(&probe.process).is_some_and(Entry::is_accepted));
         if let Some(same_node) = probes.iter().find(|probe| probe.process.0 == node) {
             let address = same_node.address.clone();
@@ -121,15 +129,15 @@ impl Verdicts {
             return if is_member { Ok(()) } else { Err(Rejection::NotAMember { address: first.address.clone() }) };
         }
         let mut of_node = self.0.range((node, 0)..=(node, u64::MAX));
-        let is_in_use = of_node.any(|(_, entry)| entry.is_accepted() && now < entry.called_at + SILENCE_MAX);
+        let is_in_use = of_node.any(|(_, entry)| entry.is_accepted() && now < entry.called_at + IDLE_TIMEOUT);
         if is_in_use { Err(Rejection::InUse { node }) } else { Ok(()) }
     }
 
-    /// Judges the caller and caches the verdict. Also returns whether the verdict has changed.
+    /// Decides whether to accept the caller, and caches the verdict. Also returns whether the verdict has changed.
     fn decide(&mut self, caller: ProcessKey, probes: Vec<Probe>, now: Duration) -> (Verdict, bool) {
-        let verdict = self.judge(caller, probes, now);
+        let verdict = self.evaluate(caller, probes, now);
         if verdict.is_ok() {
-            // The node's previous process is checked again if it ever calls.
+            // Drop the verdict on the node's previous process, so that it is checked again if it ever calls.
             self.0.retain(|process, entry| process.0 != caller.0 || !entry.is_accepted());
         }
         let entry = self.record_call(caller, now);
@@ -139,19 +147,19 @@ impl Verdicts {
     }
 }
 
-/// This node's verdicts on the processes of one linked region.
+/// This node's cached decisions on which processes of one linked region may call it.
 #[derive(Default)]
 pub(super) struct Fence(Mutex<Verdicts>);
 
 impl Fence {
-    /// Whether the process is known to be a copy of a running node.
+    /// Returns whether the process is known to be a copy of a running node.
     pub fn is_duplicate(&self, process: &NodeProcess) -> bool {
         self.0.lock().is_duplicate(key(process))
     }
 }
 
-/// Decides whether a call of `sender` is served. The first call of a process waits for up to [`CONNECT_MAX`].
-pub(super) async fn admit(region: &Arc<Region>, local: &Arc<Local>, sender: &NodeProcess) -> Result<(), Rejection> {
+/// Decides whether a call of `sender` is served. The first call of a process waits for up to [`CONNECT_TIMEOUT`].
+pub(super) async fn admit(region: &Arc<Region>, local: &Arc<LocalNode>, sender: &NodeProcess) -> Result<(), Rejection> {
     let (caller, now) = (key(sender), local.environment.clock.elapsed());
     let running = {
         let mut verdicts = region.fence.0.lock();
@@ -160,7 +168,7 @@ pub(super) async fn admit(region: &Arc<Region>, local: &Arc<Local>, sender: &Nod
             return verdict;
         }
         let start = || {
-            // A task of its own, because the call may time out before the check ends.
+            // Run the check in its own task, because the call may time out before the check finishes.
             let (done, verdict) = oneshot::channel();
             local.environment.tasks.spawn("check region", Box::pin(check(region.clone(), local.clone(), caller, done)));
             verdict.shared()
@@ -170,10 +178,10 @@ pub(super) async fn admit(region: &Arc<Region>, local: &Arc<Local>, sender: &Nod
     running.await.unwrap_or(Err(Rejection::Stopping))
 }
 
-async fn check(region: Arc<Region>, local: Arc<Local>, caller: ProcessKey, done: oneshot::Sender<Verdict>) {
+async fn check(region: Arc<Region>, local: Arc<LocalNode>, caller: ProcessKey, done: oneshot::Sender<Verdict>) {
     let mut probing = Vec::new();
     for address in region.linked_addresses() {
-        probing.push(local.environment.timeout(CONNECT_MAX, probe(&region, address)));
+        probing.push(local.environment.timeout(CONNECT_TIMEOUT, probe(&region, address)));
     }
     let probes = join_all(probing).await.into_iter().flatten().flatten().collect();
     let (verdict, has_changed) = region.fence.0.lock().decide(caller, probes, local.environment.clock.elapsed());
@@ -184,7 +192,8 @@ async fn check(region: Arc<Region>, local: Arc<Local>, caller: ProcessKey, done:
     drop(done.send(verdict));
 }
 
-/// `None`: no node of the region answers at the address, or it runs an older release.
+/// Asks which process runs at `address`. Returns `None` if no node of the region responds there, or if the node runs an
+/// older release.
 async fn probe(region: &Region, address: String) -> Option<Probe> {
     let channel = region.dial(&address).await.ok()?;
     let reply = RegionClient::new(channel).identify(IdentifyRequest {}).await.ok()?.into_inner();
@@ -215,8 +224,8 @@ mod tests {
     }
 
     #[test]
-    fn copy_stays_refused_while_the_original_restarts() {
-        let (mut verdicts, later) = (with_original(), NOW + 10 * SILENCE_MAX);
+    fn copy_of_a_remote_node_stays_refused_while_the_original_restarts() {
+        let (mut verdicts, later) = (with_original(), NOW + 10 * IDLE_TIMEOUT);
         let duplicate = Err(Rejection::Duplicate { node: 1, address: "a:1".to_owned() });
         assert_eq!(verdicts.decide(COPY, vec![answer(ORIGINAL, &[])], NOW).0, duplicate);
         assert_eq!(verdicts.record_call(COPY, later).cached(later), Some(duplicate));
@@ -226,33 +235,37 @@ mod tests {
     }
 
     #[test]
-    fn accepted_process_wins_if_both_answer_at_linked_addresses() {
+    fn already_accepted_process_is_preferred_if_a_node_and_its_copy_both_respond_to_probes() {
         let both = || vec![answer(COPY, &[]), answer(ORIGINAL, &[])];
-        assert!(matches!(with_original().judge(COPY, both(), NOW), Err(Rejection::Duplicate { .. })));
-        assert_eq!(Verdicts::default().judge(COPY, both(), NOW), Ok(()), "otherwise the first address decides");
+        assert!(matches!(with_original().evaluate(COPY, both(), NOW), Err(Rejection::Duplicate { .. })));
+        assert_eq!(
+            Verdicts::default().evaluate(COPY, both(), NOW),
+            Ok(()),
+            "with no accepted process, the process at the first address should win"
+        );
     }
 
     #[test]
-    fn restart_is_accepted_at_once_and_a_move_once_the_old_process_is_silent() {
+    fn restarted_node_is_accepted_at_once_and_moved_node_after_idle_timeout() {
         let mut verdicts = with_original();
-        assert_eq!(verdicts.judge(RESTARTED, vec![answer(RESTARTED, &[])], NOW), Ok(()));
+        assert_eq!(verdicts.evaluate(RESTARTED, vec![answer(RESTARTED, &[])], NOW), Ok(()));
         assert_eq!(verdicts.decide(RESTARTED, Vec::new(), NOW).0, Err(Rejection::InUse { node: 1 }));
-        assert_eq!(verdicts.record_call(RESTARTED, NOW).cached(NOW + RECHECK_AFTER), None);
-        assert_eq!(verdicts.decide(RESTARTED, Vec::new(), NOW + SILENCE_MAX), (Ok(()), true));
+        assert_eq!(verdicts.record_call(RESTARTED, NOW).cached(NOW + RECHECK_DELAY), None);
+        assert_eq!(verdicts.decide(RESTARTED, Vec::new(), NOW + IDLE_TIMEOUT), (Ok(()), true));
     }
 
     #[test]
-    fn node_without_a_linked_address_is_accepted_only_if_an_answering_node_knows_its_process() {
-        let judge = |caller| Verdicts::default().judge(caller, vec![answer((2, 20), &[ORIGINAL])], NOW);
-        assert_eq!(judge(ORIGINAL), Ok(()));
-        assert!(matches!(judge(COPY), Err(Rejection::NotAMember { .. })));
+    fn node_at_unlisted_address_is_accepted_only_if_a_peer_knows_its_process() {
+        let evaluate = |caller| Verdicts::default().evaluate(caller, vec![answer((2, 20), &[ORIGINAL])], NOW);
+        assert_eq!(evaluate(ORIGINAL), Ok(()));
+        assert!(matches!(evaluate(COPY), Err(Rejection::NotAMember { .. })));
     }
 
     #[test]
-    fn full_cache_forgets_the_process_that_was_silent_longest() {
+    fn full_cache_of_remote_processes_evicts_the_one_that_called_least_recently() {
         let mut verdicts = with_original();
         for process in 0..PROCESSES_MAX as u64 {
-            verdicts.record_call((2, process), NOW + SILENCE_MAX);
+            verdicts.record_call((2, process), NOW + IDLE_TIMEOUT);
         }
         assert!(verdicts.0.len() == PROCESSES_MAX && !verdicts.0.contains_key(&ORIGINAL));
     }

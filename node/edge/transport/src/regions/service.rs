@@ -1,55 +1,58 @@
-//! Answers other clusters: linked ones, and those that come with a region secret.
+//! Serves other clusters: linked regions, and clusters that present a region secret to become linked.
 
 use super::{MESSAGE_BYTES_MAX, fencing};
 use crate::{
     hello::Caller,
-    join::{Admission, stranger_address},
-    network::Local,
+    join::{Admission, unauthenticated_address},
+    network::LocalNode,
 };
 use stator_environment::REGION_BODY_BYTES_MAX;
-use stator_proto::region::{IdentifyReply, IdentifyRequest, MeetReply, MeetRequest, Message, region_server};
+use stator_proto::region::{
+    IdentifyReply, IdentifyRequest, LinkRegionReply, LinkRegionRequest, Message, region_server,
+};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
-/// The descriptions of as many clusters as can be linked.
-const MEETING_BYTES_MAX: usize = 32 << 10;
+/// Maximum size in bytes of a link request. It fits the descriptions of the maximum number of linked clusters.
+const LINK_REQUEST_BYTES_MAX: usize = 32 << 10;
 
-/// The gRPC service.
-pub(crate) struct RegionAnswerer {
-    local: Arc<Local>,
+/// Implements the gRPC `Region` service.
+pub(crate) struct RegionRpcService {
+    local: Arc<LocalNode>,
     admission: Arc<dyn Admission>,
 }
 
-/// The service as it is added to the server: for linked regions, and for everybody else.
+/// Returns two instances of the `Region` service: one for linked regions, and one with a small message size limit for
+/// all other callers.
 pub(crate) fn services(
-    local: &Arc<Local>,
+    local: &Arc<LocalNode>,
     admission: &Arc<dyn Admission>,
-) -> [region_server::RegionServer<RegionAnswerer>; 2] {
-    [MESSAGE_BYTES_MAX, MEETING_BYTES_MAX].map(|bytes_max| {
-        let answerer = RegionAnswerer { local: local.clone(), admission: admission.clone() };
-        region_server::RegionServer::new(answerer).max_decoding_message_size(bytes_max)
+) -> [region_server::RegionServer<RegionRpcService>; 2] {
+    [MESSAGE_BYTES_MAX, LINK_REQUEST_BYTES_MAX].map(|bytes_max| {
+        let service = RegionRpcService { local: local.clone(), admission: admission.clone() };
+        region_server::RegionServer::new(service).max_decoding_message_size(bytes_max)
     })
 }
 
 #[tonic::async_trait]
-impl region_server::Region for RegionAnswerer {
-    async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetReply>, Status> {
-        let from = stranger_address(&request);
-        let met = self.admission.meet(request.into_inner(), from).await;
-        met.map(Response::new).map_err(|refusal| refusal.status("region"))
+impl region_server::Region for RegionRpcService {
+    async fn meet(&self, request: Request<LinkRegionRequest>) -> Result<Response<LinkRegionReply>, Status> {
+        let from = unauthenticated_address(&request);
+        let result = self.admission.admit_region(request.into_inner(), from).await;
+        result.map(Response::new).map_err(|refusal| refusal.status("region"))
     }
 
     async fn identify(&self, request: Request<IdentifyRequest>) -> Result<Response<IdentifyReply>, Status> {
         if !matches!(request.extensions().get::<Caller>(), Some(Caller::Region(..))) {
-            return Err(Status::permission_denied("only a node of a linked region is served"));
+            return Err(Status::permission_denied("the caller must be a node of a linked region"));
         }
         Ok(Response::new(IdentifyReply { process: Some(self.local.process()), peers: self.local.peer_processes() }))
     }
 
     async fn call(&self, request: Request<Message>) -> Result<Response<Message>, Status> {
-        let Some(Caller::Region(region, forgotten)) = request.extensions().get::<Caller>().cloned() else {
-            return Err(Status::permission_denied("only a node of a linked region is served"));
+        let Some(Caller::Region(region, revoked)) = request.extensions().get::<Caller>().cloned() else {
+            return Err(Status::permission_denied("the caller must be a node of a linked region"));
         };
         let handler = self.local.region_handler.read().clone();
         let handler = handler.ok_or_else(|| Status::unavailable("the node is still starting"))?;
@@ -60,24 +63,28 @@ impl region_server::Region for RegionAnswerer {
             self.local.metrics.refused_region_calls.inc();
             return Err(Status::permission_denied(rejection.to_string()));
         }
-        // Who waits too long for its turn is dropped here, with its deadline.
-        let permit = region.room.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
-        if forgotten.is_cancelled() {
-            return Err(Status::permission_denied(
-                "the region was unlinked, or this certificate of it is believed no more",
-            ));
+        // A request whose deadline passes while it waits for a permit is dropped here.
+        let permit = region
+            .handler_permits
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        if revoked.is_cancelled() {
+            return Err(Status::permission_denied("the region was unlinked, or its certificate is no longer trusted"));
         }
         let (sender, answer) = oneshot::channel();
-        // A task of its own: a deadline never cuts a handler in half.
+        // Run the handler in its own task, so that a timeout never cancels it midway.
         let work = async move {
             drop(sender.send(handler.handle(region.id, message.body).await));
             drop(permit);
         };
         self.local.environment.tasks.spawn("answer region", Box::pin(work));
-        let answer = answer.await.map_err(|_| Status::internal("the handler ended without an answer"))?;
+        let answer = answer.await.map_err(|_| Status::internal("the handler exited without a response"))?;
         let body = answer.map_err(Status::failed_precondition)?;
         if body.len() > REGION_BODY_BYTES_MAX {
-            let reason = format!("the answer has {} bytes, more than {REGION_BODY_BYTES_MAX}", body.len());
+            let reason =
+                format!("the response has {} bytes, which exceeds the limit of {REGION_BODY_BYTES_MAX}", body.len());
             return Err(Status::failed_precondition(reason));
         }
         Ok(Response::new(Message { body, sender: Some(self.local.process()) }))

@@ -1,13 +1,13 @@
-//! Two clusters, each a region: what a node of one may do at the other.
+//! Tests with two clusters (regions) that check which calls a node of one may make to the other.
 
 use super::*;
 use crate::{
     JoinSecret, TransportError,
-    dial::{Demand, dial},
-    hello::Introduction,
+    dial::{TlsTarget, dial},
+    hello::LocalHandshake,
     lane::Lane,
-    meet,
-    security::client_of,
+    link_region,
+    security::pinned_client_config,
 };
 use rustls_pki_types::ServerName;
 use stator_environment::{RegionAddress, RegionError, RegionHandler, Regions};
@@ -21,17 +21,17 @@ use tonic::{Code, transport::Channel};
 
 pub(super) const US: RegionId = RegionId(1);
 pub(super) const EU: RegionId = RegionId(2);
-/// Of the other cluster. It gives its nodes the names that they would have in this one.
-pub(super) static FOREIGN: LazyLock<Authority> = LazyLock::new(authority);
+/// The CA of the second cluster. Its node certificates have the same names as those of the first cluster.
+pub(super) static FOREIGN: LazyLock<CertificateAuthority> = LazyLock::new(authority);
 
-/// Answers with the region that asks, and the message.
+/// A handler that responds with the caller's region id and the request body.
 struct Greeter;
 
 impl RegionHandler for Greeter {
     fn handle(&self, from: RegionId, body: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let said = String::from_utf8_lossy(&body).into_owned();
+        let text = String::from_utf8_lossy(&body).into_owned();
         Box::pin(
-            async move { if said == "no" { Err("said no".to_owned()) } else { Ok(format!("{from}: {said}").into()) } },
+            async move { if text == "no" { Err("said no".to_owned()) } else { Ok(format!("{from}: {text}").into()) } },
         )
     }
 }
@@ -46,12 +46,12 @@ pub(super) fn foreign(node: u64) -> Spec {
     Spec { credentials: credentials(&FOREIGN, node), ..Spec::node(node) }
 }
 
-pub(super) fn address(id: RegionId, authority: &Authority, contacts: &[&str]) -> RegionAddress {
+pub(super) fn address(id: RegionId, authority: &CertificateAuthority, contacts: &[&str]) -> RegionAddress {
     let contacts = contacts.iter().map(|contact| (*contact).to_owned()).collect();
-    RegionAddress { id, authority_pem: authority.certificate_pem().to_owned(), contacts }
+    RegionAddress { id, ca_pem: authority.certificate_pem().to_owned(), contacts }
 }
 
-/// A node of either cluster, linked with each other.
+/// Starts one node in each of two clusters, and links the clusters.
 pub(super) async fn linked() -> (Node, Node) {
     let (us, eu) = (Spec::node(1).start().await, foreign(1).start().await);
     us.network.link(vec![address(EU, &FOREIGN, &[&eu.address])]);
@@ -63,97 +63,108 @@ pub(super) async fn linked() -> (Node, Node) {
 }
 
 pub(super) async fn ask(node: &Node, to: RegionId, body: &'static str) -> Result<Bytes, RegionError> {
-    Regions::call(&*node.network, to, Bytes::from_static(body.as_bytes()), AMPLE).await
+    Regions::call(&*node.network, to, Bytes::from_static(body.as_bytes()), LONG_TIMEOUT).await
 }
 
 async fn unreachable(node: &Node, to: RegionId) -> String {
     match ask(node, to, "are you there").await {
         Err(RegionError::Unreachable(region, reason)) if region == to => reason,
-        other => panic!("not unreachable: {other:?}"),
+        other => panic!("expected the region to be unreachable, got {other:?}"),
     }
 }
 
-/// A connection to that node which proves to be of node 2, as that authority says.
-async fn connection(to: &Node, authority: &Authority) -> Channel {
-    let config =
-        client_of(vec![AUTHORITY.fingerprint()], Some(&credentials(authority, 2))).expect("the settings are valid");
-    let name = ServerName::try_from("node.stator").expect("it is a name");
-    dial(Demand(config, name), &to.address).await.expect("it listens")
+/// Connects to node `to` with a certificate for node 2 that the given CA has signed.
+async fn connection(to: &Node, authority: &CertificateAuthority) -> Channel {
+    let config = pinned_client_config(vec![AUTHORITY.fingerprint()], Some(&credentials(authority, 2)))
+        .expect("the TLS configuration should be valid");
+    let name = ServerName::try_from("node.stator").expect("the DNS name should be valid");
+    dial(TlsTarget(config, name), &to.address).await.expect("the node should accept the connection")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn linked_regions_speak_both_ways_and_each_knows_who_asks() {
+async fn linked_regions_can_call_each_other_and_identify_the_caller() {
     let (us, eu) = linked().await;
     assert_eq!(ask(&us, EU, "hello").await, Ok(Bytes::from(format!("{US}: hello"))));
     assert_eq!(ask(&eu, US, "hello").await, Ok(Bytes::from(format!("{EU}: hello"))));
     assert_eq!(ask(&eu, US, "no").await, Err(RegionError::Refused(US, "said no".to_owned())));
-    assert_eq!(unreachable(&eu, EU).await, "it is not linked");
+    assert_eq!(unreachable(&eu, EU).await, "the region is not linked");
     let large = Bytes::from(vec![0; stator_environment::REGION_BODY_BYTES_MAX + 1]);
-    let refused = Regions::call(&*eu.network, US, large, AMPLE).await;
+    let refused = Regions::call(&*eu.network, US, large, LONG_TIMEOUT).await;
     assert!(matches!(refused, Err(RegionError::Refused(..))), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_linked_region_may_neither_join_nor_be_a_node() {
+async fn linked_region_cannot_join_or_open_a_node_link() {
     let (us, _eu) = linked().await;
     let channel = connection(&us, &FOREIGN).await;
-    // Without a sender, as an older release calls.
-    let asked =
+    // Omit the sender, as an older release does.
+    let result =
         RegionClient::new(channel.clone()).call(Message { body: Bytes::from_static(b"hello"), sender: None }).await;
-    assert!(asked.is_ok(), "it is a node of the region: {asked:?}");
+    assert!(result.is_ok(), "a node of the linked region should be served: {result:?}");
 
     let request = JoinRequest { token: "open sesame".to_owned(), ..JoinRequest::default() };
     let joined = JoinClient::new(channel.clone()).join(request).await;
     assert_eq!(joined.err().map(|status| status.code()), Some(Code::PermissionDenied));
     let identity = Spec::node(2).identity();
-    let hello = Introduction { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
+    let hello = LocalHandshake { identity: &identity, generation: 0 }.hello(NodeId(1), Lane::Forward);
     let first = Batch { hello: Some(hello), ..Batch::default() };
     let opened = LinkClient::new(channel).open(futures::stream::iter([first])).await;
     assert_eq!(opened.err().map(|status| status.code()), Some(Code::PermissionDenied));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn neither_a_stranger_nor_a_node_of_the_own_cluster_is_a_region() {
+async fn region_call_from_own_cluster_or_unknown_ca_is_refused() {
     let (us, _eu) = linked().await;
-    let asked = RegionClient::new(connection(&us, &AUTHORITY).await).call(Message::default()).await;
-    assert_eq!(asked.err().map(|status| status.code()), Some(Code::PermissionDenied));
-    let asked = RegionClient::new(connection(&us, &authority()).await).call(Message::default()).await;
-    assert!(asked.is_err(), "nobody knows its authority");
+    let result = RegionClient::new(connection(&us, &AUTHORITY).await).call(Message::default()).await;
+    assert_eq!(result.err().map(|status| status.code()), Some(Code::PermissionDenied));
+    let result = RegionClient::new(connection(&us, &authority()).await).call(Message::default()).await;
+    assert!(result.is_err(), "a certificate from an unknown CA should be refused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_that_was_unlinked_is_cut_off_at_once() {
+async fn unlinked_region_is_refused_immediately() {
     let (us, eu) = linked().await;
     let gate = Gate::closed();
     Regions::serve(&*us.network, gate.clone());
     let waiting = tokio::spawn({
         let network = eu.network.clone();
-        async move { Regions::call(&*network, US, Bytes::new(), AMPLE).await }
+        async move { Regions::call(&*network, US, Bytes::new(), LONG_TIMEOUT).await }
     });
-    eventually("the message", async || gate.begun() == 1).await;
+    eventually("the handler to start", async || gate.started() == 1).await;
     us.network.link(Vec::new());
     let reason = unreachable(&eu, US).await;
-    assert!(reason.starts_with("the region was unlinked"), "the connection stands for its last answers: {reason}");
-    let cut = waiting.await.expect("it does not panic");
-    assert!(matches!(cut, Err(RegionError::Unreachable(..))), "{cut:?}");
-    assert_eq!(unreachable(&us, EU).await, "it is not linked");
+    assert!(
+        reason.starts_with("the region was unlinked"),
+        "the connection should stay open for final responses: {reason}"
+    );
+    let interrupted = waiting.await.expect("the calling task should not panic");
+    assert!(matches!(interrupted, Err(RegionError::Unreachable(..))), "{interrupted:?}");
+    assert_eq!(unreachable(&us, EU).await, "the region is not linked");
     for _ in 0..3 {
         unreachable(&eu, US).await;
         tokio::time::sleep(Duration::from_millis(60)).await;
     }
-    assert_eq!(gate.begun(), 1);
-    eventually("the reason", async || unreachable(&eu, US).await.contains("it has removed the link")).await;
+    assert_eq!(gate.started(), 1);
+    eventually("the error to mention the removed link", async || {
+        unreachable(&eu, US).await.contains("it has removed the link")
+    })
+    .await;
 
     us.network.link(vec![address(EU, &FOREIGN, &[&eu.address])]);
     gate.open();
-    eventually("an answer", async || ask(&eu, US, "again").await.is_ok()).await;
+    eventually("a successful call", async || ask(&eu, US, "again").await.is_ok()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_is_found_by_any_of_its_contacts() {
+async fn region_is_reachable_through_any_of_its_addresses() {
     let (us, eu) = linked().await;
-    let gone = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound").to_string();
-    // An address that belongs to another cluster by now, and one at which nobody listens.
+    let gone = TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a local port should be free")
+        .local_addr()
+        .expect("the listener should have a local address")
+        .to_string();
+    // The first address now belongs to another cluster, and nothing listens at the second.
     eu.network.link(vec![address(US, &AUTHORITY, &[&eu.address, &gone])]);
     let reason = unreachable(&eu, US).await;
     assert!(reason.contains("belongs to another cluster") && reason.contains(&gone), "{reason}");
@@ -162,7 +173,7 @@ async fn a_region_is_found_by_any_of_its_contacts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_of_a_running_region_is_refused_and_its_answers_are_ignored() {
+async fn copy_of_running_region_is_refused_and_its_responses_are_ignored() {
     let (us, eu) = linked().await;
     let copy = foreign(1).start().await;
     copy.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
@@ -170,55 +181,61 @@ async fn a_copy_of_a_running_region_is_refused_and_its_answers_are_ignored() {
     let reason = unreachable(&copy, US).await;
     assert!(reason.contains(&eu.address) && reason.contains("stator clone"), "{reason}");
     assert_eq!(us.network.local.metrics.refused_region_calls.get(), 1);
-    ask(&eu, US, "hello").await.expect("the original is served");
+    ask(&eu, US, "hello").await.expect("the original region should be served");
 
     us.network.link(vec![address(EU, &FOREIGN, &[&copy.address])]);
     let reason = unreachable(&us, EU).await;
-    assert!(reason.starts_with("a copy of it answers"), "{reason}");
+    assert!(reason.starts_with("a copy of the region responds"), "{reason}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_that_has_moved_to_other_addresses_is_served() {
+async fn region_that_moved_to_new_addresses_is_served() {
     let (us, eu) = linked().await;
-    eu.network.stop(AMPLE).await;
+    eu.network.stop(LONG_TIMEOUT).await;
     let moved = foreign(1).start().await;
     moved.network.link(vec![address(US, &AUTHORITY, &[&us.address])]);
-    ask(&moved, US, "hello").await.expect("nobody answers at the old address");
+    ask(&moved, US, "hello")
+        .await
+        .expect("the moved region should be served, because nothing responds at its old address");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_region_secret_proves_each_cluster_to_the_other() {
+async fn region_secret_authenticates_both_clusters() {
     let us = Spec::node(1).start().await;
-    let come = async |token: &str, authority: &Authority, back: &str| {
+    let try_link = async |token: &str, authority: &CertificateAuthority, returned_ca: &str| {
         let secret = JoinSecret::new(token.to_owned(), authority.fingerprint());
-        let request = MeetRequest { account_id: back.to_owned(), ..MeetRequest::default() };
-        meet(&Environment::system(), &us.address, &secret, request, AMPLE).await
+        let request = LinkRegionRequest { account_id: returned_ca.to_owned(), ..LinkRegionRequest::default() };
+        link_region(&Environment::system(), &us.address, &secret, request, LONG_TIMEOUT).await
     };
     let own = AUTHORITY.certificate_pem();
-    assert!(come("open sesame", &AUTHORITY, own).await.is_ok());
-    for (token, authority, back, words) in [
+    assert!(try_link("open sesame", &AUTHORITY, own).await.is_ok());
+    for (token, authority, returned_ca, expected) in [
         ("guess", &*AUTHORITY, own, "the region secret is not (or no longer) valid"),
         ("open sesame", &*FOREIGN, own, "another cluster than the secret"),
-        ("open sesame", &*AUTHORITY, FOREIGN.certificate_pem(), "certificate of another authority"),
+        ("open sesame", &*AUTHORITY, FOREIGN.certificate_pem(), "CA certificate that does not match the secret"),
         ("open sesame", &*AUTHORITY, "other", "the accounts differ"),
     ] {
-        match come(token, authority, back).await {
-            Err(TransportError::Meet { reason, .. }) => assert!(reason.contains(words), "{reason}"),
-            other => panic!("{words}: {other:?}"),
+        match try_link(token, authority, returned_ca).await {
+            Err(TransportError::LinkFailed { reason, .. }) => assert!(reason.contains(expected), "{reason}"),
+            other => panic!("expected an error containing {expected}, got {other:?}"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_to_a_region_survives_a_stall_that_would_end_a_link_between_nodes() {
+async fn region_call_survives_a_stall_longer_than_the_node_keep_alive_timeout() {
     use crate::lane::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
     use tokio::{io::copy_bidirectional, net::TcpStream, sync::oneshot};
 
     let (us, eu) = linked().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
-    us.network.link(vec![address(EU, &FOREIGN, &[&listener.local_addr().expect("it is bound").to_string()])]);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a local port should be free");
+    us.network.link(vec![address(
+        EU,
+        &FOREIGN,
+        &[&listener.local_addr().expect("the listener should have a local address").to_string()],
+    )]);
     let (target, (stall, stalled)) = (eu.address.clone(), oneshot::channel::<()>());
-    // The proxy serves one connection only, so the second call fails if either side has closed that.
+    // The proxy serves only one connection, so later calls fail if either side has closed it.
     tokio::spawn(async move {
         let (mut inner, _) = listener.accept().await?;
         let mut outer = TcpStream::connect(&target).await?;
@@ -230,9 +247,9 @@ async fn a_call_to_a_region_survives_a_stall_that_would_end_a_link_between_nodes
         }
         copy.await
     });
-    ask(&us, EU, "before").await.expect("the proxy passes it on");
-    stall.send(()).expect("the proxy runs");
+    ask(&us, EU, "before").await.expect("the proxy should forward the call");
+    stall.send(()).expect("the proxy should be running");
     for message in ["during", "after"] {
-        ask(&us, EU, message).await.expect("the connection is kept");
+        ask(&us, EU, message).await.expect("the connection should survive the stall");
     }
 }

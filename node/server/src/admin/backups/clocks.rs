@@ -1,5 +1,5 @@
-//! The warnings of `stator status` about clocks that the archive does not trust. They come from the catalog, so every
-//! node gives the same ones.
+//! The `stator status` warnings about clocks that the backup archive does not trust. They are derived from the catalog,
+//! so every node reports the same warnings.
 
 use crate::show;
 use stator_catalog::{
@@ -7,7 +7,7 @@ use stator_catalog::{
     archive::{DAY_MS, needed_chains},
 };
 
-const PAGE: &str = "docs/backups.md#wrong-clocks";
+const DOCS_PAGE: &str = "docs/backups.md#wrong-clocks";
 
 pub(super) fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
     let skewed = catalog.archive_clocks.skews.iter().filter_map(|(table, skews)| {
@@ -16,13 +16,14 @@ pub(super) fn warnings(catalog: &Catalog, now_ms: u64) -> Vec<String> {
         let (from, until) = (show::date(skew.from_ms), show::date(skew.until_ms));
         Some(format!(
             "the timestamps of table {name} are ahead of the clock: it cannot be restored to a time between {from} and \
-             {until}. Check the clocks, and rely on backups until then. {PAGE}"
+             {until}. Check the clocks, and rely on backups until then. {DOCS_PAGE}"
         ))
     });
     skewed.chain(delayed_expiry(catalog, now_ms)).collect()
 }
 
-/// Shorter downtime is common, and a jump that keeps nothing from being deleted needs no attention.
+/// Returns a warning if a forward clock jump of a day or more is delaying the deletion of old backups. Shorter jumps
+/// are ignored, because they look like ordinary downtime.
 fn delayed_expiry(catalog: &Catalog, now_ms: u64) -> Option<String> {
     let (inventory, clock) = (&catalog.archive, catalog.archive_clocks.retention);
     let jump_ms = u64::try_from(clock.jump_ms).ok().filter(|jump_ms| *jump_ms >= DAY_MS)?;
@@ -33,7 +34,7 @@ fn delayed_expiry(catalog: &Catalog, now_ms: u64) -> Option<String> {
     is_delayed.then(|| {
         format!(
             "the clock jumped forward by {jump}, or the cluster was down for that long: backups that are too old by \
-             the new time will be deleted in {left}. If the clock is wrong, correct it before then. {PAGE}"
+             the new time will be deleted in {left}. If the clock is wrong, correct it before then. {DOCS_PAGE}"
         )
     })
 }

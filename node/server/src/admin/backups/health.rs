@@ -1,4 +1,4 @@
-//! What `stator status` says of the archive.
+//! The archive's section of `stator status`.
 
 use super::CANCELLED;
 use crate::{
@@ -10,51 +10,57 @@ use crate::{
 };
 use stator_backups::{Archive, Lease};
 use stator_catalog::{
-    Accelerated, Catalog, TableStatus,
+    AcceleratorView, Catalog, TableStatus,
     archive::{BackupState, ChainState, Inventory},
-    cluster::name_nodes,
+    cluster::format_nodes,
 };
 use stator_cluster::{Impairment, NoMajority};
-use stator_proto::admin::ArchivePlace;
+use stator_proto::admin::ArchiveLocation;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-/// Attempts follow each other sooner: a failure that is older has passed.
-const TROUBLE_FOR: Duration = Duration::from_secs(30);
-const CHECK_MAX: Duration = Duration::from_secs(3);
-/// For so long what cannot be mended is told; and so long a backup may take before it is late.
+/// How long an archive failure is reported. Retries are more frequent than this, so an older failure is resolved.
+const RECENT_FAILURE_WINDOW: Duration = Duration::from_secs(30);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// One hour: how long irreparable failures are reported, and the longest delay before a scheduled backup counts as
+/// late.
 const HOUR_MS: u64 = 3_600_000;
-const PAGE: &str = "docs/backups.md#when-something-fails";
+const DOCS_PAGE: &str = "docs/backups.md#when-something-fails";
 
-/// `None`: the cluster has no archive.
-pub fn place(archive: &Archive, catalog: &Catalog) -> Option<ArchivePlace> {
-    (!archive.is_default || Accelerated(catalog).storing_nodes().count() <= 1).then(|| ArchivePlace {
+/// Returns the archive's location and encryption key id, or `None` if the cluster has no archive.
+pub fn archive_location(archive: &Archive, catalog: &Catalog) -> Option<ArchiveLocation> {
+    (!archive.is_default || AcceleratorView(catalog).storage_nodes().count() <= 1).then(|| ArchiveLocation {
         location: archive.store.objects.location(),
         is_default: archive.is_default,
         key_id: archive.store.keys.key_id().unwrap_or_default().to_owned(),
     })
 }
 
-/// What the archive has lately failed with on this node; else empty.
+/// Returns this node's recent archive error, or an empty string if there is none.
 fn recent_failure(archive: &Archive) -> String {
-    archive.last_failure().filter(|(_, ago)| *ago < TROUBLE_FOR).map(|(error, _)| error.to_string()).unwrap_or_default()
+    archive
+        .last_failure()
+        .filter(|(_, ago)| *ago < RECENT_FAILURE_WINDOW)
+        .map(|(error, _)| error.to_string())
+        .unwrap_or_default()
 }
 
-/// Why the archive fails on this node; else empty. With `probe`, an archive that is in use or was chosen is tried now.
+/// Returns this node's archive error, or an empty string if there is none. With `probe`, the archive is tested now if
+/// it is in use or explicitly configured.
 pub async fn own_failure(admin: &Administration, catalog: &Catalog, probe: bool) -> String {
     let (archive, is_used) = (&admin.archive, catalog.archive.has_files() || !catalog.archive.schedules.is_empty());
     if !probe {
         return recent_failure(archive);
     }
-    if (!is_used && archive.is_default) || !Accelerated(catalog).stores(admin.node.id()) {
+    if (!is_used && archive.is_default) || !AcceleratorView(catalog).is_storage_node(admin.node.id()) {
         return String::new();
     }
     let tried = async { if is_used { archive.check().await } else { archive.probe().await } };
-    match admin.environment.timeout(CHECK_MAX, tried).await {
-        None => format!("it does not answer within {} s", CHECK_MAX.as_secs()),
-        Some(Err(error)) if error.is_of_archive() => error.to_string(),
+    match admin.environment.timeout(PROBE_TIMEOUT, tried).await {
+        None => format!("no response within {} s", PROBE_TIMEOUT.as_secs()),
+        Some(Err(error)) if error.is_archive_fault() => error.to_string(),
         Some(_) => archive.check_keys().map_or_else(
             |error| error.to_string(),
             |()| lost_backups(archive).unwrap_or_else(|| recent_failure(archive)),
@@ -67,43 +73,47 @@ fn lost_backups(archive: &Archive) -> Option<String> {
     let first = lost.first()?;
     let others = if lost.len() > 1 { format!(" and {} more", lost.len() - 1) } else { String::new() };
     Some(format!(
-        "it went back to an older state, and has lost the backup {first}{others}. Run `stator archive verify`, make \
-         new backups, and delete those that `stator archive list` does not show"
+        "it was rolled back to an older state and has lost backup {first}{others}. Run `stator archive verify`, create new backups, and delete the backups that `stator archive list` does not show"
     ))
 }
 
-/// Why a backup may make no progress, on whichever node; else empty.
-pub async fn backup_trouble(admin: &Administration) -> String {
+/// Returns the problems on any node that may stall a backup, or an empty string if there are none.
+pub async fn backup_blockers(admin: &Administration) -> String {
     let missing = NoMajority::seen_by(&admin.node).map(|missing| format!("there is {missing}"));
     let failures = cluster_health(admin, false).await.archive_failures();
     failures.into_iter().chain(missing).collect::<Vec<_>>().join("; ")
 }
 
-/// The same for a restore, which also needs room on the disks.
-pub async fn restore_trouble(admin: &Administration) -> String {
+/// Returns the problems that may stall a restore: full disks, and everything that stalls a backup.
+pub async fn restore_blockers(admin: &Administration) -> String {
     let is_full = |node: &_| admin.node.impairments.of(*node).contains(&Impairment::DiskFull);
     let full: BTreeSet<_> = admin.node.alive().into_iter().filter(is_full).collect();
-    let full = (!full.is_empty()).then(|| format!("the disk is nearly full on {}", name_nodes(&full)));
-    let other = Some(backup_trouble(admin).await).filter(|trouble| !trouble.is_empty());
+    let full = (!full.is_empty()).then(|| format!("the disk is nearly full on {}", format_nodes(&full)));
+    let other = Some(backup_blockers(admin).await).filter(|blockers| !blockers.is_empty());
     full.into_iter().chain(other).collect::<Vec<_>>().join("; ")
 }
 
-/// Each is what is wrong, a colon, and what to do.
-pub(in crate::admin) fn warnings(admin: &Administration, catalog: &Catalog, of_nodes: &ClusterHealth) -> Vec<String> {
+/// Returns the warnings about backups and restores, each in the form "problem: advice".
+pub(in crate::admin) fn warnings(
+    admin: &Administration,
+    catalog: &Catalog,
+    node_health: &ClusterHealth,
+) -> Vec<String> {
     let (inventory, mut warnings) = (&catalog.archive, Vec::new());
-    warnings.extend(of_nodes.archive_failures().iter().map(|failure| format!("{failure}. {PAGE}")));
+    warnings.extend(node_health.archive_failures().iter().map(|failure| format!("{failure}. {DOCS_PAGE}")));
     let now_ms = admin.environment.clock.wall_ms();
     let command = |words: String| show::command(&words, &admin.data);
-    warnings.extend(late(catalog, now_ms, &command));
-    warnings.extend(failed(inventory, now_ms, &command));
+    warnings.extend(late_backup_warnings(catalog, now_ms, &command));
+    warnings.extend(failure_warnings(inventory, now_ms, &command));
     let deleted =
-        catalog.tables().filter(|table| table.status == TableStatus::Deleting && inventory.is_writing(table.id));
-    // With an archive that works, that is the usual way of things.
+        catalog.tables().filter(|table| table.status == TableStatus::Deleting && inventory.has_active_chain(table.id));
+    // Waiting for a last backup is a normal part of deleting a table, so warn about it only if the archive has
+    // problems.
     if !warnings.is_empty() {
         warnings.extend(deleted.map(|table| {
-            let lists = command(format!("backup list {}", table.name));
+            let list_command = command(format!("backup list {}", table.name));
             format!(
-                "the deletion of table {} waits for its last backup: mend the archive, or delete the CREATING backups that {lists} shows",
+                "the deletion of table {} is waiting for its last backup: fix the archive, or delete the CREATING backups that {list_command} shows",
                 table.name
             )
         }));
@@ -112,45 +122,46 @@ pub(in crate::admin) fn warnings(admin: &Administration, catalog: &Catalog, of_n
     warnings
 }
 
-fn late(catalog: &Catalog, now_ms: u64, command: &dyn Fn(String) -> String) -> Vec<String> {
+fn late_backup_warnings(catalog: &Catalog, now_ms: u64, command: &dyn Fn(String) -> String) -> Vec<String> {
     let schedules = catalog.archive.schedules.iter();
-    let late = schedules.filter(|(table, one)| catalog.archive.late_ms(table, now_ms) > one.every_ms.min(HOUR_MS));
-    let told = late.map(|(table, _)| {
+    let late =
+        schedules.filter(|(table, one)| catalog.archive.overdue_ms(table, now_ms) > one.interval_ms.min(HOUR_MS));
+    let warnings = late.map(|(table, _)| {
         let advice = match catalog.table(table) {
-            Some(_) => PAGE.to_owned(),
+            Some(_) => DOCS_PAGE.to_owned(),
             None => {
                 let off = command(format!("backup schedule {table} --off"));
-                format!("the table is gone. {off} ends its schedule, and lets its last scheduled backup expire")
+                format!("the table no longer exists. Run {off} to remove its schedule and let its last scheduled backup expire")
             }
         };
         format!("the scheduled backup of table {table} is late: {advice}")
     });
-    told.collect()
+    warnings.collect()
 }
 
-fn failed(inventory: &Inventory, now_ms: u64, command: &dyn Fn(String) -> String) -> Vec<String> {
+fn failure_warnings(inventory: &Inventory, now_ms: u64, command: &dyn Fn(String) -> String) -> Vec<String> {
     let is_recent = |ms: u64| now_ms < ms.saturating_add(HOUR_MS);
-    // Of each table the latest that has ended: a whole backup makes up for those before it.
+    // Consider only the latest finished backup of each table, because a successful backup supersedes earlier failures.
     let ended =
         inventory.backups.values().filter(|one| matches!(one.state, BackupState::Available | BackupState::Failed(_)));
     let latest: BTreeMap<_, _> = ended.map(|backup| (&backup.table.name, backup)).collect();
     let backups = latest.into_iter().filter_map(|(table, backup)| {
         let BackupState::Failed(reason) = &backup.state else { return None };
-        let deletes = command(format!("backup delete {}", backup.id));
-        Some(format!("the last backup of table {table} has failed: {reason}. Make another, or {deletes}"))
+        let delete_command = command(format!("backup delete {}", backup.id));
+        Some(format!("the last backup of table {table} failed: {reason}. Create a new backup, or run {delete_command}"))
     });
     let chains = inventory.chains.values().filter_map(|chain| {
         let (ChainState::Ended { until_ms }, Some(reason)) = (chain.state, &chain.failure) else { return None };
         let (table, at) = (&chain.table_name, show::date(until_ms));
         (chain.is_continuous && is_recent(until_ms))
-            .then(|| format!("point-in-time recovery of table {table} began anew at {at}: {reason}. {PAGE}"))
+            .then(|| format!("point-in-time recovery of table {table} restarted at {at}: {reason}. {DOCS_PAGE}"))
     });
     let restores = inventory.restores.values().filter_map(|restore| {
         let (failure, table) = (
             restore.failure.as_ref().filter(|failure| *failure != CANCELLED && is_recent(restore.changed_ms))?,
             &restore.table_name,
         );
-        Some(format!("the restore into table {table} has failed: {failure}. {PAGE}"))
+        Some(format!("the restore into table {table} failed: {failure}. {DOCS_PAGE}"))
     });
     backups.chain(chains).chain(restores).collect()
 }

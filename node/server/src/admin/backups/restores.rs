@@ -1,8 +1,8 @@
-//! Restores and drills.
+//! Server side of restores and test restores.
 
-use super::{Backups, CANCELLED, backup_named, checked, failed, health};
-use crate::{admin::CHANGE_MAX, show};
-use stator_backups::{ClockSkews, Wanted};
+use super::{Backups, CANCELLED, archive_error_status, backup_named, health, validate_name};
+use crate::{admin::CATALOG_TIMEOUT, show};
+use stator_backups::{ClockSkews, RestoreTarget};
 use stator_catalog::{
     Catalog, Change, TableDescription, TableSpec, TableStatus,
     archive::{ArchiveChange, Backup, BackupState, ChainId, Restore, RestoreChange, RestoreSource, restored_spec},
@@ -10,117 +10,126 @@ use stator_catalog::{
 use stator_item::TableId;
 use stator_partition::archive::ShowArchive;
 use stator_proto::backups::{
-    self as calls, BeginDrillRequest, CompareDrillRequest, Comparison, Progress, RestoreTableRequest,
-    restore_table_request::Moment,
+    self as calls, CompareTestRestoreRequest, Comparison, Progress, RestoreTableRequest, StartTestRestoreRequest,
+    restore_table_request::RestorePoint,
 };
 use std::{sync::Arc, time::Duration};
 use tonic::Status;
 
-const DRILL_SUFFIX: &str = ".stator-drill";
-/// The policy of a drill's table. Clients have no use for it, and must not read there what the source denies them.
-const DRILL_POLICY: &str =
+const TEST_RESTORE_SUFFIX: &str = ".stator-drill";
+/// The deny-all policy of a test restore's table. Clients do not need that table, and must not use it to read data that
+/// the source table's policy denies them.
+const TEST_RESTORE_POLICY: &str =
     r#"{"Version":"2012-10-17","Statement":[{"Effect":"Deny","Principal":"*","Action":"dynamodb:*","Resource":"*"}]}"#;
-const COMPARE_FOR: Duration = Duration::from_secs(1);
+const COMPARE_TIME_PER_CALL: Duration = Duration::from_secs(1);
 
-/// What the cluster restores a table from.
+/// The source of a restore from the cluster's own archive.
 enum Source {
     Backup(Arc<Backup>),
-    /// Point-in-time recovery; without a time, now.
-    Window(Arc<TableDescription>, Option<u64>),
+    /// Point-in-time recovery to the given time (milliseconds since 1970), or to the present if `None`.
+    PointInTime(Arc<TableDescription>, Option<u64>),
 }
 
 impl Source {
     fn table(&self) -> &TableDescription {
         match self {
             Source::Backup(backup) => &backup.table,
-            Source::Window(table, _) => table,
+            Source::PointInTime(table, _) => table,
         }
     }
 }
 
 impl Backups {
     pub(super) async fn restore(&self, request: RestoreTableRequest) -> Result<calls::Restore, Status> {
-        let (table, target) = (checked(&request.table)?, checked(&request.target)?);
-        let wanted = match request.moment {
-            None => Wanted::Latest,
-            Some(Moment::Backup(id)) => Wanted::Backup(id),
-            Some(Moment::AtMs(at_ms)) => Wanted::At(at_ms),
+        let (table, target) = (validate_name(&request.table)?, validate_name(&request.target)?);
+        let restore_point = match request.restore_point {
+            None => RestoreTarget::Latest,
+            Some(RestorePoint::Backup(id)) => RestoreTarget::Backup(id),
+            Some(RestorePoint::AtMs(at_ms)) => RestoreTarget::At(at_ms),
         };
         let (catalog, chain) = (self.catalog().await, request.chain.map(ChainId));
-        if let Some(taken) = catalog.table(target) {
-            let wanted = match self.source(&catalog, table, &wanted) {
-                Ok(Source::Backup(backup)) if request.archive.is_none() => Wanted::Backup(backup.id.to_string()),
-                _ => wanted,
+        if let Some(existing) = catalog.table(target) {
+            let restore_point = match self.source(&catalog, table, &restore_point) {
+                Ok(Source::Backup(backup)) if request.archive.is_none() => RestoreTarget::Backup(backup.id.to_string()),
+                _ => restore_point,
             };
-            return match catalog.archive.restore(taken.id) {
-                Some(running) if does(running, table, (&wanted, chain), request.archive.as_deref()) => {
-                    Ok(shown(taken.id, running))
+            return match catalog.archive.restore(existing.id) {
+                Some(running)
+                    if matches_request(running, table, (&restore_point, chain), request.archive.as_deref()) =>
+                {
+                    Ok(restore_to_proto(existing.id, running))
                 }
                 Some(running) => Err(Status::already_exists(format!(
-                    "{target} is being restored from {}: to follow that restore, use --time {}. Otherwise name a new \
-                     table with --to, or add --cancel",
+                    "{target} is being restored from {}: to follow that restore, use --time {}. Otherwise choose a new table name with --to, or add --cancel",
                     running.source_table_name,
-                    show::moment(running.at_ms)
+                    show::timestamp(running.at_ms)
                 ))),
                 None => Err(Status::already_exists(format!(
-                    "there is a table {target}: name a new one with --to. To replace it: docs/backups.md#back-under-the-old-name"
+                    "table {target} already exists: choose a new name with --to. To replace the table, see docs/backups.md#back-under-the-old-name"
                 ))),
             };
         }
         let Some(location) = request.archive else {
-            let source = self.source(&catalog, table, &wanted)?;
-            if let (Source::Window(table, Some(at_ms)), false) = (&source, request.ignore_clock_skew) {
-                ClockSkews(&self.0.archive).check_time(table.id, *at_ms).await.map_err(failed)?;
+            let source = self.source(&catalog, table, &restore_point)?;
+            if let (Source::PointInTime(table, Some(at_ms)), false) = (&source, request.ignore_clock_skew) {
+                ClockSkews(&self.0.archive).check_time(table.id, *at_ms).await.map_err(archive_error_status)?;
             }
-            let is_of_earlier = |backup: &Backup| backup.is_kept() && backup.table.id < source.table().id;
-            let earlier = catalog.archive.latest_backup(table, is_of_earlier).filter(|_| wanted == Wanted::Latest);
+            let is_of_earlier_table = |backup: &Backup| backup.is_kept() && backup.table.id < source.table().id;
+            let earlier = catalog
+                .archive
+                .latest_backup(table, is_of_earlier_table)
+                .filter(|_| restore_point == RestoreTarget::Latest);
             let deleted_table_backup = earlier.map(|backup| backup.id.to_string());
             let spec = restored_spec(source.table(), target);
-            return Ok(calls::Restore { deleted_table_backup, ..self.begin(source, spec).await? });
+            return Ok(calls::Restore { deleted_table_backup, ..self.start_restore(source, spec).await? });
         };
-        let store = self.0.archive.store_at(Some(&location)).map_err(failed)?;
-        let (found, at_ms) = store.find(table, &wanted, chain).await.map_err(failed)?;
-        store.chain_key(found.manifest.key.as_ref(), &found.key).map_err(failed)?;
-        if matches!(wanted, Wanted::At(_)) && !request.ignore_clock_skew {
-            store.check_time(&found.manifest.folder(), at_ms).await.map_err(failed)?;
+        let store = self.0.archive.store_at(Some(&location)).map_err(archive_error_status)?;
+        let (found, at_ms) = store.find(table, &restore_point, chain).await.map_err(archive_error_status)?;
+        store.chain_key(found.manifest.key.as_ref(), &found.key).map_err(archive_error_status)?;
+        if matches!(restore_point, RestoreTarget::At(_)) && !request.ignore_clock_skew {
+            store.check_time(&found.manifest.folder(), at_ms).await.map_err(archive_error_status)?;
         }
         let new = (restored_spec(&found.manifest.table, target), found.manifest.parts.len());
         let source = RestoreSource::Manifest { location: Some(location), key: found.key };
-        let (made, restore) = self.0.archive.restore((source, table), at_ms, new).await.map_err(failed)?;
-        Ok(shown(made.id, &restore))
+        let (created, restore) =
+            self.0.archive.restore((source, table), at_ms, new).await.map_err(archive_error_status)?;
+        Ok(restore_to_proto(created.id, &restore))
     }
 
-    fn source(&self, catalog: &Catalog, table: &str, wanted: &Wanted) -> Result<Source, Status> {
+    fn source(&self, catalog: &Catalog, table: &str, restore_point: &RestoreTarget) -> Result<Source, Status> {
         let now_ms = self.0.environment.clock.wall_ms();
         let window =
             catalog.table(table).and_then(|one| Some((one.clone(), catalog.archive.earliest_ms(one.id, now_ms)?)));
         let is_starting = catalog.table(table).is_some_and(|one| catalog.archive.is_recovery_starting(one.id));
-        match (wanted, window) {
-            (Wanted::Backup(id), _) => match backup_named(catalog, id)? {
+        match (restore_point, window) {
+            (RestoreTarget::Backup(id), _) => match backup_named(catalog, id)? {
                 backup if backup.table.name == table => Ok(Source::Backup(backup.clone())),
-                backup => Err(Status::invalid_argument(format!("{id} is a backup of the table {}", backup.table.name))),
+                backup => Err(Status::invalid_argument(format!(
+                    "{id} is a backup of a different table, {}",
+                    backup.table.name
+                ))),
             },
-            (Wanted::At(at_ms), Some((source, from_ms))) if (from_ms..=now_ms).contains(at_ms) => {
-                Ok(Source::Window(source, Some(*at_ms)))
+            (RestoreTarget::At(at_ms), Some((source, from_ms))) if (from_ms..=now_ms).contains(at_ms) => {
+                Ok(Source::PointInTime(source, Some(*at_ms)))
             }
-            (Wanted::At(_), Some((_, from_ms))) => Err(Status::out_of_range(format!(
+            (RestoreTarget::At(_), Some((_, from_ms))) => Err(Status::out_of_range(format!(
                 "that time is out of range: {table} can be restored to any time from {} until now, which is {}",
-                show::moment(from_ms),
-                show::moment(now_ms)
+                show::timestamp(from_ms),
+                show::timestamp(now_ms)
             ))),
             // The latest backup may be weeks old, so it is no substitute for the latest state.
-            (Wanted::At(_) | Wanted::Latest, None) if is_starting => Err(Status::unavailable(format!(
-                "point-in-time recovery of {table} is starting, and has no time to restore yet: try again shortly, or \
-                 name a backup with --backup. `stator status` says if the archive is failing"
+            (RestoreTarget::At(_) | RestoreTarget::Latest, None) if is_starting => Err(Status::unavailable(format!(
+                "point-in-time recovery of {table} is still starting and has no restorable time yet: try again shortly, or choose a backup with --backup. `stator status` shows whether the archive is failing"
             ))),
-            (Wanted::At(_), None) => Err(Status::failed_precondition(format!(
+            (RestoreTarget::At(_), None) => Err(Status::failed_precondition(format!(
                 "there is no table {table} with point-in-time recovery: `stator backup list {table}` shows its backups. For \
                  an hour after a deletion, `stator archive restore` still finds earlier times in the files"
             ))),
-            (Wanted::Latest, Some((source, _))) => Ok(Source::Window(source, None)),
-            (Wanted::Latest, None) => {
+            (RestoreTarget::Latest, Some((source, _))) => Ok(Source::PointInTime(source, None)),
+            (RestoreTarget::Latest, None) => {
                 let none = format!("{table} has neither point-in-time recovery nor a backup");
-                // Who has just deleted a table does not mean the backup before its last one.
+                // Do not fall back to an older available backup: a user who has just deleted a table expects its final
+                // backup.
                 match catalog.archive.latest_backup(table, Backup::is_kept).ok_or_else(|| Status::not_found(none))? {
                     latest if catalog.table(table).is_some_and(|current| current.id != latest.table.id) => {
                         Err(Status::failed_precondition(format!(
@@ -132,31 +141,31 @@ impl Backups {
                     }
                     latest if latest.state == BackupState::Available => Ok(Source::Backup(latest.clone())),
                     _ => Err(Status::unavailable(format!(
-                        "the latest backup of {table} is being made: wait for it, or name another with --backup"
+                        "the latest backup of {table} is still being created: wait for it, or choose another with --backup"
                     ))),
                 }
             }
         }
     }
 
-    async fn begin(&self, source: Source, spec: TableSpec) -> Result<calls::Restore, Status> {
+    async fn start_restore(&self, source: Source, spec: TableSpec) -> Result<calls::Restore, Status> {
         let archive = &self.0.archive;
-        let begun = match source {
+        let started = match source {
             Source::Backup(backup) => archive.restore_backup(&backup, spec).await,
-            Source::Window(table, at_ms) => archive.restore_to(&table, at_ms, spec).await,
+            Source::PointInTime(table, at_ms) => archive.restore_to(&table, at_ms, spec).await,
         };
-        begun.map(|(made, restore)| shown(made.id, &restore)).map_err(failed)
+        started.map(|(created, restore)| restore_to_proto(created.id, &restore)).map_err(archive_error_status)
     }
 
-    pub(super) async fn restore_of(&self, table_id: u64) -> calls::Restore {
+    pub(super) async fn restore_status(&self, table_id: u64) -> calls::Restore {
         let (catalog, id) = (self.catalog().await, TableId(table_id));
         let ended = calls::Restore { table_id, ..Default::default() };
         match (catalog.archive.restores.get(&id), catalog.table_by_id(id).map(|table| table.status)) {
             (Some(restore), _) => {
-                calls::Restore { trouble: health::restore_trouble(&self.0).await, ..shown(id, restore) }
+                calls::Restore { last_error: health::restore_blockers(&self.0).await, ..restore_to_proto(id, restore) }
             }
             (None, None | Some(TableStatus::Deleting)) => {
-                calls::Restore { failure: "its table was deleted".to_owned(), ..ended }
+                calls::Restore { failure: "the target table was deleted".to_owned(), ..ended }
             }
             (None, Some(TableStatus::Creating)) => ended,
             (None, Some(_)) => {
@@ -169,85 +178,93 @@ impl Backups {
     }
 
     pub(super) async fn cancel(&self, target: &str) -> Result<(), Status> {
-        let none = || Status::not_found(format!("no table {target} is being restored"));
+        let none = || Status::not_found(format!("no restore into table {target} is in progress"));
         let table = self.catalog().await.table(target).map(|table| table.id).ok_or_else(none)?;
         self.0
             .change(ArchiveChange::Restore(RestoreChange::Fail { table, reason: CANCELLED.to_owned() }).into())
             .await?;
-        // It may have ended just before, with all items.
+        // The restore may have completed just before it was cancelled.
         self.0.node.catalog().archive.restores.contains_key(&table).then_some(()).ok_or_else(none)
     }
 
-    pub(super) async fn drill(&self, request: BeginDrillRequest) -> Result<calls::Restore, Status> {
-        let (catalog, table) = (self.catalog().await, checked(&request.table)?);
-        let source = self.source(&catalog, table, &request.backup.map_or(Wanted::Latest, Wanted::Backup))?;
+    pub(super) async fn start_test_restore(&self, request: StartTestRestoreRequest) -> Result<calls::Restore, Status> {
+        let (catalog, table) = (self.catalog().await, validate_name(&request.table)?);
+        let source =
+            self.source(&catalog, table, &request.backup.map_or(RestoreTarget::Latest, RestoreTarget::Backup))?;
         if let Source::Backup(backup) = &source
             && catalog.table_by_id(backup.table.id).is_none()
         {
             let text = format!(
-                "backup {} is of a table that was deleted: there is nothing to compare it with. Make a new one",
+                "backup {} belongs to a deleted table, so there is nothing to compare it with. Create a new backup",
                 backup.id
             );
             return Err(Status::failed_precondition(text));
         }
-        self.delete_drilled(table).await?;
-        let spec = restored_spec(source.table(), &drilled(table));
-        self.begin(source, TableSpec { resource_policy: Some(DRILL_POLICY.into()), ..spec }).await
+        self.delete_test_restore_table(table).await?;
+        let spec = restored_spec(source.table(), &test_restore_table_name(table));
+        self.start_restore(source, TableSpec { resource_policy: Some(TEST_RESTORE_POLICY.into()), ..spec }).await
     }
 
-    pub(super) async fn compare(&self, request: CompareDrillRequest) -> Result<Comparison, Status> {
-        let CompareDrillRequest { table, table_id, at_ms, after } = request;
+    pub(super) async fn compare(&self, request: CompareTestRestoreRequest) -> Result<Comparison, Status> {
+        let CompareTestRestoreRequest { table, table_id, at_ms, after } = request;
         let source = self.0.node.catalog().table(&table).map(|source| source.id);
-        let source = source.ok_or_else(|| Status::not_found(format!("there is no table {table}")))?;
+        let source = source.ok_or_else(|| Status::not_found(format!("table {table} does not exist")))?;
         let (clock, tables) = (&self.0.environment.clock, (source, TableId(table_id)));
-        let (until, mut after, mut counts) = (clock.elapsed() + COMPARE_FOR, Some(after), Default::default());
+        let (until, mut after, mut counts) = (clock.elapsed() + COMPARE_TIME_PER_CALL, Some(after), Default::default());
         while let Some(key) = after.take_if(|_| clock.elapsed() < until) {
-            after = self.0.archive.compare(tables, at_ms, key, &mut counts).await.map_err(failed)?;
+            after = self.0.archive.compare(tables, at_ms, key, &mut counts).await.map_err(archive_error_status)?;
         }
-        self.0.archive.excuse_late_arrivals(source, at_ms, &mut counts).await.map_err(failed)?;
+        self.0.archive.excuse_late_arrivals(source, at_ms, &mut counts).await.map_err(archive_error_status)?;
         let stator_backups::Comparison { equal, written_since, deleted_since, .. } = counts;
-        Ok(Comparison { equal, written_since, deleted_since, wrong: counts.wrong(), after })
+        Ok(Comparison { equal, written_since, deleted_since, mismatched: counts.wrong(), after })
     }
 
-    /// Returns when the table of a drill is gone.
-    pub(super) async fn delete_drilled(&self, table: &str) -> Result<(), Status> {
-        let (node, name) = (&self.0.node, drilled(checked(table)?));
+    /// Deletes the table that a test restore of `table` created, and waits until it is gone.
+    pub(super) async fn delete_test_restore_table(&self, table: &str) -> Result<(), Status> {
+        let (node, name) = (&self.0.node, test_restore_table_name(validate_name(table)?));
         match self.catalog().await.table(&name).map(|table| table.status) {
             None => return Ok(()),
             Some(TableStatus::Creating) => {
-                return Err(Status::failed_precondition(format!("{name} is being restored for another drill")));
+                return Err(Status::failed_precondition(format!("{name} is in use by another test restore")));
             }
             Some(TableStatus::Deleting) => {}
             Some(_) => self.0.change(Change::DeleteTable { name: name.clone() }).await?,
         }
-        let is_gone = node.catalog_becomes(|catalog| catalog.table(&name).is_none(), node.deadline(CHANGE_MAX)).await;
+        let is_gone =
+            node.wait_for_catalog(|catalog| catalog.table(&name).is_none(), node.deadline(CATALOG_TIMEOUT)).await;
         if is_gone { Ok(()) } else { Err(Status::unavailable(format!("{name} is still being deleted"))) }
     }
 }
 
-/// The name of the table that a drill restores. `table` is ASCII.
-fn drilled(table: &str) -> String {
-    format!("{}{DRILL_SUFFIX}", &table[..table.len().min(255 - DRILL_SUFFIX.len())])
+/// Returns the name of the temporary table for a test restore of `table`, which must be ASCII.
+fn test_restore_table_name(table: &str) -> String {
+    format!("{}{TEST_RESTORE_SUFFIX}", &table[..table.len().min(255 - TEST_RESTORE_SUFFIX.len())])
 }
 
-/// Whether a restore that is under way is one that this request could have begun.
-fn does(restore: &Restore, table: &str, (wanted, chain): (&Wanted, Option<ChainId>), archive: Option<&str>) -> bool {
+/// Returns whether the running `restore` has the table, restore point, backup chain and archive that a new request
+/// specifies.
+fn matches_request(
+    restore: &Restore,
+    table: &str,
+    (restore_point, chain): (&RestoreTarget, Option<ChainId>),
+    archive: Option<&str>,
+) -> bool {
     let (location, source) = match &restore.source {
         RestoreSource::Backup(id) => (None, id.to_string()),
         RestoreSource::Chain(..) => (None, String::new()),
         RestoreSource::Manifest { location, key } => (location.as_deref(), key.clone()),
     };
-    let has_moment = match wanted {
-        // The running restore may be of an older moment than the latest.
-        Wanted::Latest => false,
-        Wanted::Backup(id) => source.contains(id),
-        Wanted::At(at_ms) => restore.at_ms == *at_ms,
+    let has_restore_point = match restore_point {
+        // The running restore may target an earlier time than the current latest one.
+        RestoreTarget::Latest => false,
+        RestoreTarget::Backup(id) => source.contains(id),
+        RestoreTarget::At(at_ms) => restore.at_ms == *at_ms,
     };
     let has_chain = chain.is_none_or(|chain| source.contains(&format!("/{chain}/")));
-    restore.source_table_name == table && location == archive && has_moment && has_chain
+    restore.source_table_name == table && location == archive && has_restore_point && has_chain
 }
 
-fn shown(table: TableId, restore: &Restore) -> calls::Restore {
+fn restore_to_proto(table: TableId, restore: &Restore) -> calls::Restore {
     let progress = &restore.progress;
     calls::Restore {
         table_id: table.0,

@@ -1,6 +1,6 @@
 use super::*;
 
-/// The reports of nodes 1 to 3, all with an archive, after `change` has edited that of node 3.
+/// Builds healthy reports for nodes 1 to 3, each with an archive, and applies `change` to the report of node 3.
 fn health(change: impl FnOnce(&mut NodeHealth)) -> ClusterHealth {
     let healthy = NodeHealth { lacks_archive: Some(false), ..NodeHealth::default() };
     let mut third = healthy.clone();
@@ -14,12 +14,15 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
 }
 
 #[test]
-fn a_node_without_an_archive_is_named_only_if_another_node_has_one() {
+fn node_without_archive_is_reported_only_if_another_node_has_one() {
     let mut cluster = health(|report| report.lacks_archive = Some(true));
     assert!(cluster.archive_failures()[0].starts_with("the archive fails on node 3: started without --archive"));
     cluster.reports.values_mut().for_each(|report| report.lacks_archive = Some(true));
     assert!(cluster.archive_failures().is_empty());
-    assert!(health(|report| report.lacks_archive = None).archive_failures().is_empty(), "an accelerator needs none");
+    assert!(
+        health(|report| report.lacks_archive = None).archive_failures().is_empty(),
+        "an accelerator node needs no archive"
+    );
 }
 
 #[test]
@@ -30,13 +33,13 @@ fn nodes_with_the_same_archive_failure_share_one_warning() {
 }
 
 #[test]
-fn the_problems_of_one_node_are_warnings_of_the_cluster() {
+fn problems_reported_by_one_node_become_cluster_warnings() {
     let all = nodes(&[1, 2, 3]);
     assert!(health(|_| ()).warnings(&all).is_empty());
     let mut cluster = health(|report| {
         report.warnings.push("own".into());
         report.unreachable_regions.insert("eu-west-1".into(), "refused".into());
-        report.silent_nodes_ms.extend([(1, 1_500), (2, 60_000), (5, 60_000)]);
+        report.unresponsive_nodes_ms.extend([(1, 1_500), (2, 60_000), (5, 60_000)]);
     });
     cluster.missing = nodes(&[4, 5]);
     let warnings = cluster.warnings(&nodes(&[1, 2, 3, 4]));
@@ -46,25 +49,25 @@ fn the_problems_of_one_node_are_warnings_of_the_cluster() {
 }
 
 #[test]
-fn a_warning_that_several_nodes_report_is_shown_once() {
+fn warning_reported_by_several_nodes_is_shown_once() {
     let mut cluster = health(|report| report.warnings.push("own".into()));
     cluster.reports.values_mut().for_each(|report| report.warnings.push("replica".into()));
     assert_eq!(cluster.warnings(&nodes(&[1, 2, 3])), ["replica", "own"]);
 }
 
 #[test]
-fn a_lost_majority_counts_only_from_nodes_that_miss_the_same_nodes() {
+fn report_of_lost_raft_majority_is_used_only_if_both_nodes_miss_the_same_peers() {
     let mut cluster = health(|report| {
-        report.silent_nodes_ms.insert(4, 2_000);
+        report.unresponsive_nodes_ms.insert(4, 2_000);
         report.without_majority.push(7);
     });
     assert!(cluster.without_majority(NodeId(1)).is_empty());
-    cluster.reports.get_mut(&NodeId(1)).unwrap().silent_nodes_ms.insert(4, 2_100);
+    cluster.reports.get_mut(&NodeId(1)).unwrap().unresponsive_nodes_ms.insert(4, 2_100);
     assert_eq!(cluster.without_majority(NodeId(1)), [7].into());
 }
 
 #[test]
-fn no_kind_of_work_is_idle_while_a_live_node_has_not_reported() {
+fn background_work_is_not_considered_idle_until_all_live_nodes_have_reported() {
     let cluster = health(|_| ());
     assert_eq!(cluster.idle_kinds(&nodes(&[1, 2, 3])).len(), WorkKind::ALL.len());
     assert!(cluster.idle_kinds(&nodes(&[1, 2, 3, 4])).is_empty());

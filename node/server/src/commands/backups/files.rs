@@ -1,6 +1,6 @@
-//! `stator archive list` and `stator archive verify`, which read an archive's files and ask no node.
+//! `stator archive list` and `stator archive verify`, which read an archive's files directly, without a node.
 
-use super::key;
+use super::key_label;
 use crate::commands::meter::Meter;
 use crate::{
     admin::kind_name,
@@ -18,34 +18,36 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 fn open(files: &Files, keys: &[ArchiveKey]) -> Result<Store, ServerError> {
     let access = files.access(None);
-    let place = match access.archive.clone() {
-        Some(place) => place,
+    let location = match access.archive.clone() {
+        Some(location) => location,
         None => default_archive(&data_directory(files.data.clone())?),
     };
-    Ok(Store::new(archive_at(&place, &access)?, Arc::new(Keyring::new(keys)), Environment::system()))
+    Ok(Store::new(archive_at(&location, &access)?, Arc::new(Keyring::new(keys)), Environment::system()))
 }
 
 fn failed(error: impl Into<ArchiveError>) -> ServerError {
     ServerError::Administration(error.into().to_string())
 }
 
-/// Hands each of them to `found`, one at a time, as manifests are large. Returns what is wrong with manifests and the order of segments.
-async fn survey(store: &Store, files: &Files, mut found: impl FnMut(Restorable)) -> Result<Vec<String>, ServerError> {
+/// Calls `found` for each restorable backup or recovery period, one at a time because manifests are large. Returns the
+/// problems found in manifests and gaps between segments.
+async fn scan_manifests(
+    store: &Store,
+    files: &Files,
+    mut found: impl FnMut(Restorable),
+) -> Result<Vec<String>, ServerError> {
     let keys = store.manifests(files.table.as_deref()).await.map_err(failed)?;
     if keys.is_empty()
         && let Err(ObjectError::NotFound(_)) = store.objects.get(CLAIM, 0..1, None).await
     {
-        let place = store.objects.location();
+        let location = store.objects.location();
         return Err(ServerError::Administration(format!(
-            "nothing was ever archived in {place}: it has no {CLAIM}. If the nodes have an --archive, name that: `stator status` shows it"
+            "nothing has been archived in {location}: it has no {CLAIM}. If the nodes run with --archive, pass that location, which `stator status` shows"
         )));
     }
-    // Else a timer that verifies a mistyped name would be content for ever.
+    // Fail for an unknown table. Otherwise a scheduled check with a mistyped table name would always succeed.
     if let Some(table) = files.table.as_ref().filter(|_| keys.is_empty()) {
-        return Err(ServerError::Administration(format!(
-            "{} has nothing of a table {table}",
-            store.objects.location()
-        )));
+        return Err(ServerError::Administration(format!("{} has no data for table {table}", store.objects.location())));
     }
     let mut faults = Vec::new();
     for key in keys {
@@ -55,7 +57,7 @@ async fn survey(store: &Store, files: &Files, mut found: impl FnMut(Restorable))
                 faults.extend(restorable.gap.as_ref().map(ToString::to_string));
                 found(restorable);
             }
-            Err(error) if !error.is_lasting() => return Err(failed(error)),
+            Err(error) if !error.is_permanent() => return Err(failed(error)),
             Err(error) if is_listed(store, &key).await? => faults.push(error.to_string()),
             Err(_) => {}
         }
@@ -63,16 +65,17 @@ async fn survey(store: &Store, files: &Files, mut found: impl FnMut(Restorable))
     Ok(faults)
 }
 
-/// The archive's cluster may be deleting backups meanwhile, the manifest of each before its files.
+/// Returns whether the manifest still exists. The cluster may be deleting backups concurrently, and it deletes a
+/// manifest before its files.
 async fn is_listed(store: &Store, manifest: &str) -> Result<bool, ServerError> {
     Ok(!store.list(manifest).await.map_err(failed)?.is_empty())
 }
 
-fn end(faults: &[String]) -> Result<(), ServerError> {
+fn fail_on_faults(faults: &[String]) -> Result<(), ServerError> {
     if faults.is_empty() {
         return Ok(());
     }
-    Err(ServerError::Administration(format!("not all of the archive can be restored:\n  {}", faults.join("\n  "))))
+    Err(ServerError::Administration(format!("parts of the archive cannot be restored:\n  {}", faults.join("\n  "))))
 }
 
 pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
@@ -92,12 +95,13 @@ pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
             "table": table, "kind": kind, "id": id, "name": name, "from_ms": from_ms, "until_ms": until_ms,
             "bytes": bytes, "key_id": key_id, "chain": chain,
         }));
-        let until = if backup.is_some() { "-".to_owned() } else { show::moment(until_ms) };
+        let until = if backup.is_some() { "-".to_owned() } else { show::timestamp(until_ms) };
         let names = [table, kind, id.unwrap_or("-"), name.unwrap_or("-")].map(|name| name.escape_debug().to_string());
-        let figures = [show::moment(from_ms), until, Size(bytes).to_string(), key(key_id.unwrap_or_default()), chain];
-        rows.push(names.into_iter().chain(figures).collect());
+        let details =
+            [show::timestamp(from_ms), until, Size(bytes).to_string(), key_label(key_id.unwrap_or_default()), chain];
+        rows.push(names.into_iter().chain(details).collect());
     };
-    let faults = survey(&store, files, add).await?;
+    let faults = scan_manifests(&store, files, add).await?;
     histories.retain(|_, histories| histories.is_ambiguous());
     if is_json {
         for object in &mut objects {
@@ -112,52 +116,59 @@ pub async fn list(files: &Files, is_json: bool) -> Result<(), ServerError> {
             show::histories(&table.escape_debug().to_string(), &histories.chains()).lines().for_each(show::line);
         }
     }
-    end(&faults)
+    fail_on_faults(&faults)
 }
 
 pub async fn verify(files: &Files, key_file: Option<PathBuf>) -> Result<(), ServerError> {
     let store = open(files, &files.access(key_file).keys()?)?;
-    // Backups of one chain share files, which are read once.
+    // Backups in the same incremental backup chain share files, so count and read each file only once.
     let (mut manifests, mut sizes) = (Vec::new(), BTreeMap::new());
     let add = |found: Restorable| {
         sizes.extend(found.manifest.files().map(|(name, file)| (name, file.bytes)));
         manifests.push(found.key);
     };
-    let mut faults = survey(&store, files, add).await?;
+    let mut faults = scan_manifests(&store, files, add).await?;
     let progress = Progress { bytes_expected: sizes.into_values().fold(0, u64::saturating_add), ..Progress::default() };
-    let mut reading = Reading { store, progress, meter: Meter::default(), read: BTreeMap::new(), not_decrypted: 0 };
+    let mut verifier =
+        ArchiveVerifier { store, progress, meter: Meter::default(), read: BTreeMap::new(), not_decrypted: 0 };
     for key in &manifests {
-        match reading.verify(key).await {
-            Err(error) if !error.is_lasting() => return Err(failed(error)),
-            Err(error) if is_listed(&reading.store, key).await? => faults.push(format!("{key}: {error}")),
+        match verifier.verify(key).await {
+            Err(error) if !error.is_permanent() => return Err(failed(error)),
+            Err(error) if is_listed(&verifier.store, key).await? => faults.push(format!("{key}: {error}")),
             Ok(()) | Err(_) => {}
         }
     }
-    let Reading { progress, not_decrypted, meter, .. } = reading;
+    let ArchiveVerifier { progress, not_decrypted, meter, .. } = verifier;
     drop(meter);
-    end(&faults)?;
+    fail_on_faults(&faults)?;
     let complete = match manifests.len() as u64 {
-        1 => "1 backup or period of point-in-time recovery is complete".to_owned(),
-        count => format!("{} backups and periods of point-in-time recovery are complete", show::count(count)),
+        1 => "1 backup or point-in-time recovery period is complete".to_owned(),
+        count => format!("{} backups and point-in-time recovery periods are complete", show::count(count)),
     };
-    show::line(&format!("{complete}: read {} with {}", show::counted(progress.items, "files"), Size(progress.bytes)));
+    show::line(&format!(
+        "{complete}: read {} totalling {}",
+        show::counted(progress.items, "files"),
+        Size(progress.bytes)
+    ));
     if not_decrypted > 0 {
-        show::line(&format!("no key was tried on {not_decrypted} of them: give --archive-key-file to decrypt them"));
+        show::line(&format!(
+            "{not_decrypted} of them could not be decrypted without a key: pass --archive-key-file to check decryption too"
+        ));
     }
     Ok(())
 }
 
-struct Reading {
+struct ArchiveVerifier {
     store: Store,
     progress: Progress,
     meter: Meter,
-    /// What came of each file so far.
+    /// The verification result of each file read so far, by file name.
     read: BTreeMap<String, Result<(), ArchiveError>>,
     not_decrypted: usize,
 }
 
-impl Reading {
-    /// Reads all files of a manifest; the error is of the first one that is damaged.
+impl ArchiveVerifier {
+    /// Verifies all files of a manifest. Returns the error of the first corrupt file.
     async fn verify(&mut self, key: &str) -> Result<(), ArchiveError> {
         let Some(Restorable { manifest, .. }) = self.store.restorable(key).await? else { return Ok(()) };
         let chain_key = match self.store.chain_key(manifest.key.as_ref(), &manifest.folder().data()) {
@@ -169,7 +180,7 @@ impl Reading {
         for (name, file) in manifest.files() {
             if !self.read.contains_key(&name) {
                 let read = self.store.verify_file(&name, file, chain_key.as_ref()).await;
-                if read.as_ref().is_err_and(|error| !error.is_lasting()) {
+                if read.as_ref().is_err_and(|error| !error.is_permanent()) {
                     return read;
                 }
                 self.read.insert(name.clone(), read);

@@ -1,21 +1,22 @@
-//! `stator restore`, `stator archive restore` and `stator archive drill`.
+//! `stator restore`, `stator archive restore` and `stator archive test-restore`.
 
-use super::{Client, connect, lost};
+use super::{Client, connect, poll_failed};
 use crate::commands::meter::Meter;
 use crate::{
-    commands::connection::{change_failed, told},
+    commands::connection::{call_failed, change_failed},
     error::ServerError,
-    settings::{Target, archive::ArchivePlace, backups::RestoreSettings},
+    settings::{Target, archive::ArchiveLocation, backups::RestoreSettings},
     show,
 };
 use stator_proto::backups::{
-    BeginDrillRequest, CancelRestoreRequest, CompareDrillRequest, DescribeRestoreRequest, EndDrillRequest, Restore,
-    RestoreTableRequest, restore_table_request::Moment,
+    CancelRestoreRequest, CompareTestRestoreRequest, DescribeRestoreRequest, EndTestRestoreRequest, Restore,
+    RestoreTableRequest, StartTestRestoreRequest, restore_table_request::RestorePoint,
 };
 
-/// `place`: an archive whose files alone are read; else it is what the cluster knows of its own.
+/// Restores a table. With `location`, uses only the files of that archive. Otherwise uses the cluster's own backups and
+/// point-in-time recovery.
 pub async fn run(
-    place: Option<ArchivePlace>,
+    location: Option<ArchiveLocation>,
     table: String,
     chain: Option<u64>,
     settings: RestoreSettings,
@@ -25,17 +26,17 @@ pub async fn run(
     let target = to.unwrap_or_else(|| table.clone());
     if cancel {
         node.cancel_restore(CancelRestoreRequest { target: target.clone() }).await.map_err(change_failed)?;
-        show::line(&format!("the restore is cancelled, and {target} is deleted"));
+        show::line(&format!("cancelled the restore and deleted {target}"));
         return Ok(());
     }
-    let is_from_files = place.is_some();
+    let is_from_files = location.is_some();
     let request = RestoreTableRequest {
         table: table.clone(),
         target,
-        moment: backup.map(Moment::Backup).or(time.map(Moment::AtMs)),
-        archive: place.map(|place| match place {
-            ArchivePlace::Folder(folder) => show::path(&folder),
-            ArchivePlace::S3(place) => place.to_string(),
+        restore_point: backup.map(RestorePoint::Backup).or(time.map(RestorePoint::AtMs)),
+        archive: location.map(|location| match location {
+            ArchiveLocation::Folder(folder) => show::path(&folder),
+            ArchiveLocation::S3(location) => location.to_string(),
         }),
         ignore_clock_skew,
         chain,
@@ -43,8 +44,8 @@ pub async fn run(
     let restore = node.restore_table(request).await.map_err(change_failed)?.into_inner();
     announce(&table, &restore);
     if !no_wait {
-        let then = "`stator status` shows the table, and the same command with the --time above follows it again";
-        let items = follow(&mut node, &restore, then).await?;
+        let advice = "check the table with `stator status`, or rerun this command with --time set to the time above to watch it again";
+        let items = follow(&mut node, &restore, advice).await?;
         let with = items.map(|items| format!(" with {}", show::counted(items, "items"))).unwrap_or_default();
         show::line(&format!(
             "{} is restored{with}. It has no stream, time to live, tags, policy or point-in-time recovery yet",
@@ -66,58 +67,62 @@ pub async fn run(
 }
 
 fn announce(table: &str, restore: &Restore) {
-    show::line(&format!("restoring {table} as it was at {} into {}", show::moment(restore.at_ms), restore.target));
+    show::line(&format!("restoring {table} as it was at {} into {}", show::timestamp(restore.at_ms), restore.target));
 }
 
-/// Returns the number of items in the restored table, if it is known. `then`: what to do if the node is lost.
-async fn follow(node: &mut Client, restore: &Restore, then: &str) -> Result<Option<u64>, ServerError> {
+/// Shows progress until the restore finishes, and returns the number of restored items if known. `advice` is the advice
+/// to print if the connection to the node is lost.
+async fn follow(node: &mut Client, restore: &Restore, advice: &str) -> Result<Option<u64>, ServerError> {
     let mut meter = Meter::default();
     loop {
         let now = node.describe_restore(DescribeRestoreRequest { table_id: restore.table_id }).await;
-        let now = now.map_err(|status| lost(&status, then))?.into_inner();
+        let now = now.map_err(|status| poll_failed(&status, advice))?.into_inner();
         if !now.failure.is_empty() {
-            return Err(ServerError::Administration(format!("the restore has failed: {}", now.failure)));
+            return Err(ServerError::Administration(format!("the restore failed: {}", now.failure)));
         }
         if now.is_done {
             return Ok(now.progress.map(|progress| progress.items));
         }
-        meter.show_and_wait("items", now.progress, &now.trouble).await;
+        meter.show_and_wait("items", now.progress, &now.last_error).await;
     }
 }
 
-pub async fn drill(table: String, backup: Option<String>, target: &Target) -> Result<(), ServerError> {
+pub async fn test_restore(table: String, backup: Option<String>, target: &Target) -> Result<(), ServerError> {
     let mut node = connect(target).await?;
-    let restore =
-        node.begin_drill(BeginDrillRequest { table: table.clone(), backup }).await.map_err(change_failed)?.into_inner();
+    let restore = node
+        .begin_drill(StartTestRestoreRequest { table: table.clone(), backup })
+        .await
+        .map_err(change_failed)?
+        .into_inner();
     announce(&table, &restore);
-    follow(&mut node, &restore, "the next drill deletes its table").await?;
+    follow(&mut node, &restore, "the next test restore will delete the temporary table").await?;
     let compared = compare(&mut node, &table, &restore).await;
-    let ended = node.end_drill(EndDrillRequest { table }).await.map_err(told);
+    let ended = node.end_drill(EndTestRestoreRequest { table }).await.map_err(call_failed);
     let [equal, written, deleted, wrong] = compared?;
     let (equal, written, deleted) = (show::counted(equal, "items"), show::count(written), show::count(deleted));
-    show::line(&format!("{equal} equal; {written} written and {deleted} deleted since"));
+    show::line(&format!("{equal} equal; {written} written and {deleted} deleted since the restore point"));
     if wrong > 0 {
         return Err(ServerError::Administration(format!(
-            "the restored table lacks or differs in {} that nobody has written since. Make a new backup, keep this \
-             archive, and report it. For a global table, see docs/backups.md#know-that-it-works first",
+            "the restored table is missing or has different contents for {} not written since the restore point. Create a new backup, keep this archive, and report a bug. For a global table, see docs/backups.md#know-that-it-works first",
             show::counted(wrong, "items")
         )));
     }
     ended?;
-    show::line(&format!("the drill has passed, and {} is deleted", restore.target));
+    show::line(&format!("the test restore passed, and the temporary table {} was deleted", restore.target));
     Ok(())
 }
 
-/// Items that are equal, written since, deleted since, and wrong.
+/// Compares the restored table with the live one. Returns four item counts: equal, written since the restore point,
+/// deleted since then, and mismatched.
 async fn compare(node: &mut Client, table: &str, restore: &Restore) -> Result<[u64; 4], ServerError> {
     let (mut counts, mut after, mut meter) = ([0; 4], Some(Default::default()), Meter::default());
     while let Some(key) = after {
         let (table, table_id, at_ms) = (table.to_owned(), restore.table_id, restore.at_ms);
-        let more = node.compare_drill(CompareDrillRequest { table, table_id, at_ms, after: key }).await;
-        let more = more.map_err(told)?.into_inner();
-        let added = [more.equal, more.written_since, more.deleted_since, more.wrong];
+        let more = node.compare_drill(CompareTestRestoreRequest { table, table_id, at_ms, after: key }).await;
+        let more = more.map_err(call_failed)?.into_inner();
+        let added = [more.equal, more.written_since, more.deleted_since, more.mismatched];
         counts.iter_mut().zip(added).for_each(|(count, added)| *count += added);
-        meter.tell(&format!("{} compared", show::counted(counts.iter().sum(), "items")));
+        meter.set_status(&format!("{} compared", show::counted(counts.iter().sum(), "items")));
         after = more.after;
     }
     Ok(counts)

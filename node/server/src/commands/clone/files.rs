@@ -1,4 +1,4 @@
-//! Copies the replicated data of a node. Certificates, the audit log, and a local archive or buckets are left behind.
+//! Copies the replicated data of a node. Certificates, the audit log, and a local archive or buckets are not copied.
 
 use crate::error::ServerError;
 use rustix::{
@@ -15,9 +15,10 @@ use std::{
 const FORMAT_FILE: &str = "format";
 const LOCK_FILE: &str = "lock";
 
-/// Keeps nodes from starting on the source while the returned file is open. Works on a read-only file system.
+/// Locks the source directory, so that no node can start on it while the returned file is open. Works on a read-only
+/// file system.
 pub fn lock_source(source: &Path) -> Result<Option<File>, ServerError> {
-    let failed = ServerError::io(format!("lock {}", source.display()));
+    let failed = ServerError::io(format!("cannot lock {}", source.display()));
     let file = match File::open(source.join(LOCK_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(failed(error)),
@@ -39,9 +40,9 @@ pub fn copy_data(source: &Path, target: &DataDirectory) -> Result<(), ServerErro
     let copy = || {
         let format = fs::read(&format_file)?;
         if fs::read(source.join(FORMAT_FILE))? != format {
-            return Err(io::Error::other("it has another data format: use the release that wrote it"));
+            return Err(io::Error::other("the directory has a different data format: use the release that wrote it"));
         }
-        // No node starts on data without this file, so none starts on a partial copy.
+        // Remove the format file during the copy. A node refuses data without it, so none can start on a partial copy.
         fs::remove_file(&format_file)?;
         File::open(target.path())?.sync_all()?;
         for part in [target.log_path(), target.rows_path()] {
@@ -49,7 +50,7 @@ pub fn copy_data(source: &Path, target: &DataDirectory) -> Result<(), ServerErro
         }
         crate::identity::replace(&format_file, &format)
     };
-    copy().map_err(ServerError::io(format!("copy {}", source.display())))
+    copy().map_err(ServerError::io(format!("cannot copy {}", source.display())))
 }
 
 fn copy_directory(source: &Path, target: &Path) -> io::Result<()> {
@@ -60,7 +61,7 @@ fn copy_directory(source: &Path, target: &Path) -> io::Result<()> {
         if entry.path().is_dir() {
             copy_directory(&entry.path(), &copy)?;
         } else {
-            // Not `fs::copy`, which would also copy the permissions of a read-only source.
+            // Avoid `fs::copy`, which would also copy the permissions of a read-only source.
             let mut file = File::create(&copy)?;
             io::copy(&mut File::open(entry.path())?, &mut file)?;
             file.sync_all()?;
@@ -69,7 +70,8 @@ fn copy_directory(source: &Path, target: &Path) -> io::Result<()> {
     File::open(target)?.sync_all()
 }
 
-/// Empties the target after a failure, so that the command can be run again. The failure is reported, not this.
+/// Empties the target after a failure, so that the command can be run again. Cleanup errors are ignored in favour of
+/// the original failure.
 pub fn remove_data(target: &DataDirectory) {
     let _ = fs::remove_file(target.path().join(FORMAT_FILE));
     for part in [target.log_path(), target.rows_path(), target.path().join("tls")] {

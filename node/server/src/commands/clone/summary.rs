@@ -1,7 +1,7 @@
 //! Prints how a clone differs from its original.
 
 use crate::{identity::Membership, show};
-use stator_catalog::{Catalog, SystemTable, global_table::is_being_filled, loading::is_loading};
+use stator_catalog::{Catalog, SystemTable, global_table::is_backfilling, loading::is_loading};
 use std::path::Path;
 
 pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
@@ -12,7 +12,10 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
         + original.bulk_operations.in_progress().count();
     for (change, count) in [
         ("region links removed", original.regions().linked().len()),
-        ("backups left with the original", archive.backups.values().filter(|backup| backup.is_kept()).count()),
+        (
+            "backups that stay with the original cluster",
+            archive.backups.values().filter(|backup| backup.is_kept()).count(),
+        ),
         ("backup schedules removed", archive.schedules.len()),
         ("tables with point-in-time recovery turned off", archive.recovery_days.len()),
         ("event source mappings disabled", original.mappings().iter().filter(|mapping| mapping.enabled).count()),
@@ -28,12 +31,12 @@ pub fn print(original: &Catalog, clone: &Membership, data: &Path) {
     for table in original.tables() {
         if is_loading(original, table.id) {
             show::line(&format!("  - table {} deleted: it was being restored or imported", table.name));
-        } else if is_being_filled(original, table.id) {
+        } else if is_backfilling(original, table.id) {
             show::line(&format!("  - table {} is INCOMPLETE: it was being copied from another region", table.name));
         }
     }
     show::line(&format!(
-        "\nStart it with {}. The original's access keys are valid in it.",
+        "\nStart it with {}. The original cluster's access keys also work in the clone.",
         show::command("start", data)
     ));
 }

@@ -1,7 +1,8 @@
-//! DynamoDB's API, as any client calls it: so policies, capacity and the audit log apply.
+//! A minimal DynamoDB client for CLI commands. It uses the public API, so policies, capacity limits and the audit log
+//! apply.
 
 use super::{
-    ANSWER_MAX, connect, endpoint,
+    CALL_TIMEOUT, connect, endpoint,
     remote::{self, Remote, Sender},
 };
 use crate::{
@@ -18,15 +19,16 @@ use std::{
 };
 use tower::BoxError;
 
-/// How long a call is tried again that finds no node, or is throttled.
-const TRIES_MAX: Duration = Duration::from_secs(60);
-const RETRY_WAITS: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
+/// How long a call is retried while no node responds or the call is throttled.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY_RANGE: [Duration; 2] = [Duration::from_millis(25), Duration::from_secs(1)];
 
-/// One connection, which is made when it is needed. A clone has its own.
+/// A DynamoDB client with one lazily opened connection. Each clone opens its own connection.
 pub struct DynamoDb {
     remote: Arc<Remote>,
     sender: Option<Sender>,
-    /// Until a node has answered, silence more likely means a wrong address than a restart.
+    /// Whether a node has ever responded. Until then, connection errors are not retried, because a wrong address is
+    /// more likely than a restart.
     has_answered: bool,
 }
 
@@ -37,11 +39,11 @@ impl Clone for DynamoDb {
 }
 
 pub struct Refusal {
-    /// `ValidationException`; empty where no node has answered.
+    /// The exception name, such as `ValidationException`. Empty if no valid response arrived.
     pub name: String,
     pub message: String,
     /// Whether another attempt may succeed.
-    pub may_pass: bool,
+    pub is_retryable: bool,
 }
 
 impl From<Refusal> for ServerError {
@@ -50,74 +52,74 @@ impl From<Refusal> for ServerError {
     }
 }
 
-/// Waits between attempts, each time longer.
+/// Exponential backoff between retries.
 pub struct Backoff {
-    begun: Instant,
+    started: Instant,
     wait: Duration,
 }
 
 impl Backoff {
     pub fn new() -> Backoff {
-        Backoff { begun: Instant::now(), wait: RETRY_WAITS[0] }
+        Backoff { started: Instant::now(), wait: RETRY_DELAY_RANGE[0] }
     }
 
-    /// `false`: it is time to give up.
+    /// Sleeps before the next attempt. Returns `false` once the retry timeout has expired.
     pub async fn wait(&mut self) -> bool {
         tokio::time::sleep(self.wait).await;
-        self.wait = (self.wait * 2).min(RETRY_WAITS[1]);
-        self.begun.elapsed() < TRIES_MAX
+        self.wait = (self.wait * 2).min(RETRY_DELAY_RANGE[1]);
+        self.started.elapsed() < RETRY_TIMEOUT
     }
 }
 
 impl DynamoDb {
-    /// Without an endpoint the node of the data directory says where it is.
-    pub async fn reach(target: &AnyTarget) -> Result<DynamoDb, ServerError> {
+    /// Creates a client for the target's endpoint. Without an endpoint, asks the local node for its client address.
+    pub async fn for_target(target: &AnyTarget) -> Result<DynamoDb, ServerError> {
         let region = || variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
         let (url, region) = match target.endpoint() {
             Some(url) => (url, region().unwrap_or_else(|| remote::REGION.to_owned())),
-            None => endpoint(&mut connect(&target.here).await?).await?,
+            None => endpoint(&mut connect(&target.local).await?).await?,
         };
         Ok(DynamoDb { remote: Arc::new(Remote::new(&url, region)?), sender: None, has_answered: false })
     }
 
-    /// Of a node that is known to run, with a key of its cluster.
+    /// Creates a client with an explicit access key, for a node that is known to be running.
     pub fn with_key(url: &str, region: &str, key: KeyPair) -> Result<DynamoDb, ServerError> {
         let remote = Remote::new(url, region.to_owned())?.with_key(key);
         Ok(DynamoDb { remote: Arc::new(remote), sender: None, has_answered: true })
     }
 
-    /// For operations that may be done twice.
+    /// Calls `operation` with retries. The operation must be idempotent.
     pub async fn call(&mut self, operation: &str, body: impl Into<Bytes>) -> Result<Value, Refusal> {
         let (body, mut backoff) = (body.into(), Backoff::new());
         loop {
-            match self.attempt(operation, body.clone(), ANSWER_MAX).await {
-                Err(refusal) if refusal.may_pass && backoff.wait().await => {}
+            match self.attempt(operation, body.clone(), CALL_TIMEOUT).await {
+                Err(refusal) if refusal.is_retryable && backoff.wait().await => {}
                 outcome => return outcome,
             }
         }
     }
 
-    /// One request, which is not repeated.
+    /// Sends one request without retrying it.
     pub async fn attempt(&mut self, operation: &str, body: Bytes, within: Duration) -> Result<Value, Refusal> {
         let sent = tokio::time::timeout(within, self.send(&format!("DynamoDB_20120810.{operation}"), body)).await;
-        match sent.unwrap_or_else(|_| Err("no answer in time".into())) {
-            // An unreadable response is no success: it may have listed unprocessed items.
+        match sent.unwrap_or_else(|_| Err("the request timed out".into())) {
+            // Treat an unparsable response as a failure, because it may have listed unprocessed items.
             Ok((StatusCode::OK, body)) => serde_json::from_slice(&body).map_err(|error| Refusal {
                 name: String::new(),
-                message: format!("the response of {} is not JSON: {error}", self.remote.authority),
-                may_pass: false,
+                message: format!("the response from {} is not JSON: {error}", self.remote.authority),
+                is_retryable: false,
             }),
             Ok((status, body)) => {
                 let error: Value = serde_json::from_slice(&body).unwrap_or_default();
                 let name = error["__type"].as_str().and_then(|name| name.rsplit('#').next()).unwrap_or_default();
                 let is_busy = ["Throttling", "ProvisionedThroughput", "TransactionConflict"];
-                let may_pass = status.is_server_error() || is_busy.iter().any(|busy| name.starts_with(busy));
+                let is_retryable = status.is_server_error() || is_busy.iter().any(|busy| name.starts_with(busy));
                 let message = self.remote.refusal(status, &body).message().to_owned();
-                Err(Refusal { name: name.to_owned(), message, may_pass })
+                Err(Refusal { name: name.to_owned(), message, is_retryable })
             }
             Err(error) => {
-                let message = format!("ask {}: {error}", self.remote.authority);
-                Err(Refusal { name: String::new(), message, may_pass: self.has_answered })
+                let message = format!("request to {} failed: {error}", self.remote.authority);
+                Err(Refusal { name: String::new(), message, is_retryable: self.has_answered })
             }
         }
     }

@@ -1,6 +1,6 @@
-//! Calls of administration as signed requests to the clients' port.
+//! Sends admin calls to a node's client port as SigV4-signed requests.
 
-use super::{ANSWER_MAX, Channel, REPLY_BYTES_MAX, trust};
+use super::{CALL_TIMEOUT, Channel, REPLY_BYTES_MAX, trust};
 use crate::{access_key::KeyPair, error::ServerError, settings::status::variable};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header, uri::Authority};
@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 use tonic::{Status, body::Body};
 use tower::{BoxError, ServiceExt, service_fn};
 
-/// A signature has to name one, and nodes take any.
+/// The default signing region. SigV4 requires a region, and nodes accept any.
 pub(super) const REGION: &str = "us-east-1";
 
 pub(super) type Sender = SendRequest<Full<Bytes>>;
@@ -31,7 +31,7 @@ pub(super) struct Remote {
     pub authority: Authority,
     tls: Option<TlsConnector>,
     region: String,
-    /// Without one requests are sent unsigned, which `stator dev` takes.
+    /// The signing key. With `None`, requests are sent unsigned, which `stator dev` accepts.
     key: Option<KeyPair>,
     session_token: Option<String>,
 }
@@ -42,18 +42,19 @@ pub fn channel(url: &str) -> Result<Channel, ServerError> {
 }
 
 impl Remote {
-    /// With the credentials of AWS's variables.
+    /// Creates a client for `url` with the credentials from the AWS environment variables.
     pub(super) fn new(url: &str, region: String) -> Result<Remote, ServerError> {
-        let wrong = || ServerError::Usage(format!("{url} is no endpoint: give http://HOST:PORT or https://HOST:PORT"));
-        let url: Uri = url.parse().map_err(|_| wrong())?;
+        let invalid_url =
+            || ServerError::Usage(format!("{url} is not a valid endpoint: use http://HOST:PORT or https://HOST:PORT"));
+        let url: Uri = url.parse().map_err(|_| invalid_url())?;
         let tls = match url.scheme_str() {
             Some("https") => Some(trust::connector()?),
             Some("http") => None,
-            _ => return Err(wrong()),
+            _ => return Err(invalid_url()),
         };
         let key = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
         let key = key.map(|(id, secret)| KeyPair { id, secret: Secret(secret.into()) });
-        let authority = url.authority().ok_or_else(wrong)?.clone();
+        let authority = url.authority().ok_or_else(invalid_url)?.clone();
         Ok(Remote { authority, tls, region, key, session_token: variable("AWS_SESSION_TOKEN") })
     }
 
@@ -65,8 +66,8 @@ impl Remote {
         let name = call.uri().path().rsplit('/').next().unwrap_or_default();
         let target = format!("{ADMIN_TARGET_PREFIX}{name}");
         let body = call.into_body().collect().await?.to_bytes();
-        let sent = tokio::time::timeout(ANSWER_MAX, self.send(&target, body)).await;
-        let sent = sent.unwrap_or_else(|_| Err("no answer in time".into()));
+        let sent = tokio::time::timeout(CALL_TIMEOUT, self.send(&target, body)).await;
+        let sent = sent.unwrap_or_else(|_| Err("the request timed out".into()));
         let (status, body) = sent.map_err(|error| {
             Status::unknown(format!("cannot query {}: {error}. Try another node, with --endpoint", self.authority))
         })?;
@@ -77,7 +78,7 @@ impl Remote {
         Ok(Response::new(Body::new(Full::new(body).with_trailers(future::ready(Some(Ok(end)))))))
     }
 
-    /// Over a connection of its own: behind a balancer the next call finds a node that lives.
+    /// Sends one request on a new connection, so that a load balancer can route each call to a live node.
     async fn send(&self, target: &str, body: Bytes) -> Result<(StatusCode, Bytes), BoxError> {
         exchange(&mut self.connect().await?, self.signed(target, body)?).await
     }
@@ -91,7 +92,7 @@ impl Remote {
         let stream = tls.connect(ServerName::try_from(host.to_owned())?, stream).await;
         let advice = |error| {
             format!(
-                "{error}. For a certificate of your own, name its file in AWS_CA_BUNDLE; without TLS, write http://"
+                "{error}. To trust your own certificate, set AWS_CA_BUNDLE to its file; if the node has no TLS, use http://"
             )
         };
         handshake(stream.map_err(advice)?).await
@@ -115,7 +116,7 @@ impl Remote {
         let (error, at): (Value, _) = (serde_json::from_slice(body).unwrap_or_default(), &self.authority);
         if error["__type"].as_str().is_some_and(|name| name.ends_with("#MissingAuthenticationTokenException")) {
             return Status::unauthenticated(format!(
-                "{at} asks for an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                "{at} requires an access key: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
             ));
         }
         match error["message"].as_str().or(error["Message"].as_str()) {
@@ -123,13 +124,13 @@ impl Remote {
             Some(text) if status.is_client_error() => Status::failed_precondition(text),
             Some(text) => Status::unknown(text),
             None => Status::unknown(format!(
-                "{at} answers {status}: name the clients' port of a node itself with --endpoint"
+                "{at} responded with {status}: point --endpoint directly at a node's client port"
             )),
         }
     }
 }
 
-/// A node's metrics, in Prometheus's text format.
+/// Fetches a node's metrics in the Prometheus text format.
 pub async fn metrics(url: &str) -> Result<String, BoxError> {
     let remote = Remote::new(url, REGION.to_owned())?;
     let request = Request::get("/metrics").header(header::HOST, remote.authority.as_str()).body(Full::default())?;
@@ -139,7 +140,7 @@ pub async fn metrics(url: &str) -> Result<String, BoxError> {
 
 async fn handshake(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Result<Sender, BoxError> {
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // It ends with the sender, to whom it tells its errors.
+    // The connection task ends when the sender is dropped, and reports its errors through the sender.
     tokio::spawn(connection);
     Ok(sender)
 }

@@ -1,4 +1,5 @@
-//! Whom commands, and a node that calls S3, believe over HTTPS: as AWS's tools, the certificates in `AWS_CA_BUNDLE`, else those of the system.
+//! HTTPS trust roots for CLI commands and for a node's S3 calls. As in the AWS tools, they are the certificates in
+//! `AWS_CA_BUNDLE` if it is set, and the system's otherwise.
 
 use crate::{error::ServerError, settings::status::variable};
 use rustls::{
@@ -20,7 +21,9 @@ pub fn connector() -> Result<TlsConnector, ServerError> {
 }
 
 pub fn client_config() -> Result<ClientConfig, ServerError> {
-    let advice = |error| format!("read the certificates to trust: {error}. Name a file of them (PEM) in AWS_CA_BUNDLE");
+    let advice = |error| {
+        format!("cannot read the trusted certificates: {error}. Set AWS_CA_BUNDLE to a PEM file that contains them")
+    };
     config().map_err(|error| ServerError::Usage(advice(error)))
 }
 
@@ -31,35 +34,36 @@ fn config() -> Result<ClientConfig, BoxError> {
     };
     let (mut roots, provider) = (RootCertStore::empty(), stator_gateway::provider());
     roots.add_parsable_certificates(trusted.iter().cloned());
-    let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;
+    let webpki = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider.clone()).build()?;
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     Ok(builder
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { usual, trusted }))
+        .with_custom_certificate_verifier(Arc::new(Verifier { webpki, trusted }))
         .with_no_client_auth())
 }
 
-/// Also believes a server that shows one of the trusted certificates itself. `openssl req -x509` marks what it makes as an authority,
-/// which OpenSSL takes from a server and the usual verifier does not.
+/// A certificate verifier that also accepts a server whose own certificate is in the trusted set. `openssl req -x509`
+/// marks self-signed certificates as CAs, which OpenSSL accepts from a server but the WebPKI verifier rejects.
 #[derive(Debug)]
 struct Verifier {
-    usual: Arc<WebPkiServerVerifier>,
+    webpki: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
 }
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(shown, intermediates, name, ocsp, now) {
-            // Its time is looked at before, and has errors of its own.
-            Err(Error::InvalidCertificate(CertificateError::Other(_))) if self.trusted.contains(shown) => {
-                verify_server_name(&ParsedCertificate::try_from(shown)?, name).map(|()| ServerCertVerified::assertion())
+        match self.webpki.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            // WebPKI has already checked the validity period at this point, and reports expiry with a different error.
+            Err(Error::InvalidCertificate(CertificateError::Other(_))) if self.trusted.contains(certificate) => {
+                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
+                    .map(|()| ServerCertVerified::assertion())
             }
             verified => verified,
         }
@@ -68,22 +72,22 @@ impl ServerCertVerifier for Verifier {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, shown, signed)
+        self.webpki.verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, shown, signed)
+        self.webpki.verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.webpki.supported_verify_schemes()
     }
 }

@@ -1,10 +1,11 @@
-//! All that the demo knows: what the shop was answered, what the nodes say, and what has happened. Times count from the shop's opening.
+//! The demo's shared state: order results, node status and the event log. All times are relative to the opening of the
+//! shop.
 
 use super::{
     faults::Fault,
     shop::{self, CUSTOMERS},
 };
-use crate::commands::status::verdict::Verdict;
+use crate::commands::status::health::HealthStatus;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
@@ -12,19 +13,21 @@ use std::{
 
 const SECONDS_KEPT: u64 = 60;
 const EVENTS_KEPT: usize = 100;
-const WAYS_KEPT: usize = 4_096;
+const DELIVERIES_KEPT: usize = 4_096;
 
+/// The state that the demo's workload, watchers and screen share.
 pub struct Board {
     opened: Instant,
     pub is_open: bool,
     pub regions: Vec<Region>,
-    /// What was done to the line between the regions.
-    pub line: Option<Fault>,
-    /// In words.
+    /// The fault injected into the link between the regions, if any.
+    pub link_fault: Option<Fault>,
+    /// A description of the latest write conflict between the regions.
     pub last_conflict: String,
-    /// The oldest first. An output that tells each of them once takes them.
+    /// Event messages with their times, oldest first. The log and JSON outputs drain this queue to print each event
+    /// once.
     pub events: VecDeque<(Duration, String)>,
-    /// The file with the lines that a shell needs to call the cluster.
+    /// Path of a shell file that sets the environment variables for accessing the cluster.
     pub access: String,
 }
 
@@ -32,24 +35,24 @@ pub struct Board {
 pub struct Region {
     pub name: &'static str,
     pub nodes: Vec<Node>,
-    /// `None` until a node has answered.
-    pub verdict: Option<Verdict>,
-    /// Whether the cluster has formed.
-    pub was_well: bool,
-    /// Whether a node is gone, and others lead all partitions.
-    pub is_taken_over: bool,
+    /// The cluster's health, or `None` until a node has responded.
+    pub health_status: Option<HealthStatus>,
+    /// Whether the cluster has ever been healthy, which means that it has finished forming.
+    pub was_healthy: bool,
+    /// Whether a node is down and the other nodes now lead all partitions.
+    pub has_failed_over: bool,
     pub partitions: usize,
     pub customers: Vec<Customer>,
-    /// By the second in which the reply came.
-    seconds: BTreeMap<u64, Figures>,
-    pub total: Figures,
-    pub abroad: Abroad,
+    /// Order statistics, keyed by the second in which the response arrived.
+    seconds: BTreeMap<u64, OrderStats>,
+    pub total: OrderStats,
+    pub replication: ReplicationStatus,
 }
 
 #[derive(Default)]
 pub struct Node {
     pub fault: Option<Fault>,
-    /// As the node that was asked sees it.
+    /// Whether the node is alive, according to the latest cluster status.
     pub is_alive: bool,
     pub leads: u64,
 }
@@ -57,36 +60,37 @@ pub struct Node {
 #[derive(Default)]
 pub struct Customer {
     pub name: String,
-    /// Orders are numbered from 0. Those below this one were acknowledged, unless they have `failed`.
-    ended: u64,
+    /// The number of finished orders. Orders are numbered from 0, and every finished order that is not in `failed` was
+    /// acknowledged.
+    finished: u64,
     failed: BTreeSet<u64>,
-    waits_since: Option<Duration>,
+    waiting_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Figures {
+pub struct OrderStats {
     pub orders: u64,
     pub errors: u64,
     pub retries: u64,
-    /// From the first attempt to the last reply.
+    /// The highest order latency, from the first attempt to the final response.
     pub slowest: Duration,
 }
 
-/// How a region's writes fare in the other one.
+/// How far a region's writes have been replicated to the other region.
 #[derive(Default)]
-pub struct Abroad {
-    /// Orders of the first customer that were not read there yet, and when each was acknowledged.
-    pub under_way: BTreeMap<u64, Duration>,
-    /// When such orders were acknowledged, and when they were read there; the latest last.
-    pub ways: VecDeque<(Duration, Duration)>,
-    /// Changes that wait for the other region, as the nodes count them.
+pub struct ReplicationStatus {
+    /// The first customer's orders that are not yet visible in the other region: order number to acknowledgement time.
+    pub in_flight: BTreeMap<u64, Duration>,
+    /// For each replicated order, when it was acknowledged and when it was seen in the other region. Oldest first.
+    pub deliveries: VecDeque<(Duration, Duration)>,
+    /// The number of changes waiting to be sent to the other region, from the nodes' metrics.
     pub waiting: u64,
-    /// Writes that were lost to later ones of this region.
+    /// The number of writes that lost a conflict to a later write of this region.
     pub conflicts: u64,
 }
 
 impl Board {
-    /// Of regions with their names and numbers of nodes.
+    /// Creates the initial state from the name and node count of each region.
     pub fn new(regions: impl Iterator<Item = (&'static str, usize)>, access: String) -> Board {
         let regions = regions.map(|(name, nodes)| Region {
             name,
@@ -101,12 +105,12 @@ impl Board {
             opened,
             is_open: true,
             regions: regions.collect(),
-            line: None,
+            link_fault: None,
             last_conflict: String::new(),
             events,
             access,
         };
-        board.tell("the shop is open: each order is a transaction over two tables");
+        board.add_event("the shop is open: each order is a transaction over two tables");
         board
     }
 
@@ -114,74 +118,75 @@ impl Board {
         self.opened.elapsed()
     }
 
-    pub fn tell(&mut self, event: impl Into<String>) {
+    pub fn add_event(&mut self, event: impl Into<String>) {
         self.events.push_back((self.now(), event.into()));
         self.events.drain(..self.events.len().saturating_sub(EVENTS_KEPT));
     }
 
-    /// Shows an event unless it would repeat the last line, as when a verdict changes back and forth unremarked.
-    pub fn tell_unless_repeated(&mut self, event: String) {
+    /// Adds an event unless it equals the previous one, which can happen when the cluster's health flaps.
+    pub fn add_event_unless_repeated(&mut self, event: String) {
         if self.events.back().is_none_or(|(_, last)| *last != event) {
-            self.tell(event);
+            self.add_event(event);
         }
     }
 
     pub fn close(&mut self) {
         self.is_open = false;
-        self.tell("the shop closes: is every order there?");
+        self.add_event("the shop is closed: checking that no order was lost");
     }
 
-    /// Its number; `None` if the shop is closed.
+    /// Starts a customer's next order and returns its number, or `None` if the shop is closed.
     pub fn begin_order(&mut self, region: usize, customer: usize) -> Option<u64> {
         let now = self.is_open.then(|| self.now())?;
         let customer = &mut self.regions[region].customers[customer];
-        customer.waits_since = Some(now);
-        Some(customer.ended)
+        customer.waiting_since = Some(now);
+        Some(customer.finished)
     }
 
-    /// `failure`: what the last attempt was answered, if none has succeeded.
+    /// Records the result of a customer's order. `failure` is the last error message if no attempt succeeded.
     pub fn end_order(&mut self, region: usize, number: usize, retries: u64, failure: Option<String>) {
-        let (now, has_abroad) = (self.now(), self.regions.len() > 1);
-        let Region { customers, seconds, total, abroad, .. } = &mut self.regions[region];
+        let (now, has_other_region) = (self.now(), self.regions.len() > 1);
+        let Region { customers, seconds, total, replication, .. } = &mut self.regions[region];
         let customer = &mut customers[number];
-        let took = customer.waits_since.take().map_or(Duration::ZERO, |since| now - since);
+        let took = customer.waiting_since.take().map_or(Duration::ZERO, |since| now - since);
         let (orders, errors) = (u64::from(failure.is_none()), u64::from(failure.is_some()));
-        for figures in [seconds.entry(now.as_secs()).or_default(), total] {
-            figures.add(Figures { orders, errors, retries, slowest: took });
+        for stats in [seconds.entry(now.as_secs()).or_default(), total] {
+            stats.add(OrderStats { orders, errors, retries, slowest: took });
         }
         seconds.retain(|second, _| second + SECONDS_KEPT > now.as_secs());
         if failure.is_some() {
-            customer.failed.insert(customer.ended);
-        } else if number == 0 && has_abroad {
-            abroad.under_way.insert(customer.ended, now);
+            customer.failed.insert(customer.finished);
+        } else if number == 0 && has_other_region {
+            replication.in_flight.insert(customer.finished, now);
         }
-        customer.ended += 1;
-        // All customers fail together, and for one reason.
+        customer.finished += 1;
+        // Report only the first customer's failures, because all customers fail together and for the same reason.
         if let Some(reason) = failure.filter(|_| number == 0) {
-            self.tell(format!("orders fail: {reason}"));
+            self.add_event(format!("orders are failing: {reason}"));
         }
     }
 }
 
 impl Region {
-    /// Of one second. A reply that is still awaited counts as slow in each second of the wait.
-    pub fn second(&self, second: u64) -> Figures {
-        let mut figures = self.seconds.get(&second).copied().unwrap_or_default();
-        let waits = self.customers.iter().filter_map(|customer| customer.waits_since);
+    /// Returns the order statistics of one second. An order that is still pending counts as slow in every second of its
+    /// wait.
+    pub fn second(&self, second: u64) -> OrderStats {
+        let mut stats = self.seconds.get(&second).copied().unwrap_or_default();
+        let waits = self.customers.iter().filter_map(|customer| customer.waiting_since);
         let waited = waits.map(|since| Duration::from_secs(second + 1).saturating_sub(since)).max();
-        figures.slowest = figures.slowest.max(waited.unwrap_or_default());
-        figures
+        stats.slowest = stats.slowest.max(waited.unwrap_or_default());
+        stats
     }
 }
 
 impl Customer {
     pub fn was_acknowledged(&self, order: u64) -> bool {
-        order < self.ended && !self.failed.contains(&order)
+        order < self.finished && !self.failed.contains(&order)
     }
 }
 
-impl Figures {
-    pub fn add(&mut self, more: Figures) {
+impl OrderStats {
+    pub fn add(&mut self, more: OrderStats) {
         self.orders += more.orders;
         self.errors += more.errors;
         self.retries += more.retries;
@@ -189,17 +194,18 @@ impl Figures {
     }
 }
 
-impl Abroad {
-    /// The other region has shown that order.
+impl ReplicationStatus {
+    /// Records that `order` has become visible in the other region.
     pub fn arrived(&mut self, order: u64, now: Duration) {
-        self.ways.extend(self.under_way.remove(&order).map(|written| (written, now)));
-        self.ways.drain(..self.ways.len().saturating_sub(WAYS_KEPT));
+        self.deliveries.extend(self.in_flight.remove(&order).map(|written| (written, now)));
+        self.deliveries.drain(..self.deliveries.len().saturating_sub(DELIVERIES_KEPT));
     }
 
-    /// How long the latest order took to get there, or the oldest is waiting.
+    /// Returns the replication lag: the delay of the latest replicated order or the age of the oldest pending one,
+    /// whichever is greater.
     pub fn lag(&self, now: Duration) -> Duration {
-        let latest = self.ways.back().map(|(written, read)| *read - *written);
-        let oldest = self.under_way.values().next().map(|written| now - *written);
+        let latest = self.deliveries.back().map(|(written, read)| *read - *written);
+        let oldest = self.in_flight.values().next().map(|written| now - *written);
         latest.max(oldest).unwrap_or_default()
     }
 }
@@ -209,12 +215,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tell_unless_repeated_drops_only_a_repeat_of_the_last_event() {
+    fn add_event_unless_repeated_drops_only_consecutive_duplicates() {
         let mut board = Board::new(std::iter::empty(), String::new());
-        for event in ["well", "well", "gone", "well"] {
-            board.tell_unless_repeated(event.to_owned());
+        for event in ["healthy", "healthy", "gone", "healthy"] {
+            board.add_event_unless_repeated(event.to_owned());
         }
-        let told: Vec<_> = board.events.iter().skip(1).map(|(_, event)| event).collect();
-        assert_eq!(told, ["well", "gone", "well"]);
+        let events: Vec<_> = board.events.iter().skip(1).map(|(_, event)| event).collect();
+        assert_eq!(events, ["healthy", "gone", "healthy"]);
     }
 }

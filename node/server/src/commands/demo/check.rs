@@ -1,7 +1,7 @@
-//! The end of a demo: reads all tables of all regions, and holds them against what customers were told.
+//! The demo's final check: reads all tables in all regions and compares them with the orders that were acknowledged.
 
 use super::{
-    board::{Board, Figures, Region},
+    board::{Board, OrderStats, Region},
     client::Client,
     cluster::Cluster,
     shop::{self, ACCOUNTS, ORDERS, TABLES},
@@ -12,63 +12,67 @@ use sha2::{Digest, Sha256};
 use std::{cell::RefCell, collections::BTreeMap, fmt, time::Duration};
 use tokio::time::{Instant, sleep};
 
-/// Regions need a moment to send each other the last writes, and a transaction that was given up may still come to its end.
-const SETTLE_MAX: Duration = Duration::from_secs(60);
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// How long the final check is retried. Regions need time to replicate the last writes, and an abandoned transaction
+/// may still complete.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 #[derive(PartialEq, Eq, Debug)]
 pub struct Findings {
-    /// Of all regions together.
-    pub total: Figures,
-    /// In the first region.
+    /// Order statistics summed over all regions.
+    pub total: OrderStats,
+    /// The number of items in the first region.
     pub items: u64,
-    /// Orders that were acknowledged and are not there, in the region that lacks most.
+    /// The number of acknowledged orders that are missing, in the region that is missing the most.
     pub lost: u64,
-    /// Accounts that do not count their customer's orders.
+    /// The number of accounts whose order counter differs from the customer's stored orders.
     pub wrong_accounts: u64,
-    /// `None` with one region.
+    /// Whether all regions hold the same items, or `None` if there is only one region.
     pub are_regions_equal: Option<bool>,
 }
 
-/// What one region holds.
+/// A summary of the items stored in one region.
 #[derive(Default)]
 struct Contents {
     items: u64,
     acknowledged: u64,
-    /// By customer: his orders, and what his account counts.
+    /// For each customer, the number of stored orders and the order counter in their account.
     placed: BTreeMap<String, (u64, u64)>,
-    /// Of all items, in any order.
+    /// A digest of all items that does not depend on their order.
     digest: [u8; 32],
 }
 
-/// Nobody may write any more.
+/// Runs the final check. All writes must have stopped.
 pub async fn run(clusters: &[Cluster<'_>], board: &RefCell<Board>) -> Result<Findings, ServerError> {
-    let (begun, mut is_told) = (Instant::now(), false);
+    let (started, mut is_announced) = (Instant::now(), false);
     loop {
         let mut all = Vec::new();
         for cluster in clusters {
             all.push(read(cluster, board).await?);
         }
         let findings = Findings::of(&all, &board.borrow().regions);
-        if findings.is_good() || begun.elapsed() > SETTLE_MAX {
+        if findings.is_good() || started.elapsed() > CONVERGENCE_TIMEOUT {
             return Ok(findings);
         }
-        if !std::mem::replace(&mut is_told, true) {
-            board.borrow_mut().tell("not yet: reading again for up to a minute; Ctrl-C ends at once");
+        if !std::mem::replace(&mut is_announced, true) {
+            board.borrow_mut().add_event("not consistent yet: rechecking for up to a minute (Ctrl-C quits)");
         }
-        sleep(AGAIN_AFTER).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 async fn read(cluster: &Cluster<'_>, board: &RefCell<Board>) -> Result<Contents, ServerError> {
     let (mut client, mut contents) = (Client::new(cluster, 0)?, Contents::default());
     for table in TABLES {
-        let unread = |refusal: Refusal| {
-            ServerError::Administration(format!("orders cannot be checked: table {table}: {}", refusal.message))
+        let scan_failed = |refusal: Refusal| {
+            ServerError::Administration(format!(
+                "cannot check the orders: scan of table {table} failed: {}",
+                refusal.message
+            ))
         };
         let mut request = json!({"TableName": table, "ConsistentRead": true, "Limit": 1_000});
         loop {
-            let mut page = client.call("Scan", &request).await.map_err(unread)?;
+            let mut page = client.call("Scan", &request).await.map_err(scan_failed)?;
             for item in page["Items"].as_array().into_iter().flatten() {
                 contents.add(table, item, &board.borrow().regions);
             }
@@ -84,24 +88,25 @@ impl Contents {
         self.items += 1;
         self.digest.iter_mut().zip(Sha256::digest(item.to_string())).for_each(|(sum, byte)| *sum ^= byte);
         let name = item["customer"]["S"].as_str().unwrap_or_default();
-        // The user may have put items of his own.
+        // Skip items that the user may have added by hand.
         let Some(customer) = regions.iter().flat_map(|region| &region.customers).find(|one| one.name == name) else {
             return;
         };
         let (orders, counted) = self.placed.entry(name.to_owned()).or_default();
         if table == ORDERS {
             *orders += 1;
-            self.acknowledged +=
-                u64::from(shop::whole(item, "number").is_some_and(|number| customer.was_acknowledged(number)));
+            self.acknowledged += u64::from(
+                shop::integer_attribute(item, "number").is_some_and(|number| customer.was_acknowledged(number)),
+            );
         } else if table == ACCOUNTS {
-            *counted = shop::whole(item, "placed").unwrap_or_default();
+            *counted = shop::integer_attribute(item, "placed").unwrap_or_default();
         }
     }
 }
 
 impl Findings {
     fn of(all: &[Contents], regions: &[Region]) -> Findings {
-        let mut total = Figures::default();
+        let mut total = OrderStats::default();
         regions.iter().for_each(|region| total.add(region.total));
         let wrong =
             |contents: &Contents| contents.placed.values().filter(|(orders, counted)| orders != counted).count();
@@ -121,21 +126,26 @@ impl Findings {
 
 impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Figures { orders, errors, slowest, .. } = self.total;
+        let OrderStats { orders, errors, slowest, .. } = self.total;
         let (orders, errors, slowest) = (show::count(orders), show::count(errors), super::screen::time(slowest));
         writeln!(f, "{orders} orders were acknowledged, and {errors} failed. The slowest reply took {slowest}.")?;
         match (self.lost, self.wrong_accounts) {
-            (0, 0) => write!(f, "Every acknowledged order is there, and is booked once.")?,
-            (lost, wrong) => write!(f, "Acknowledged orders that are lost: {lost}. Accounts that are wrong: {wrong}.")?,
+            (0, 0) => write!(f, "Every acknowledged order is stored and was counted exactly once.")?,
+            (lost, wrong) => {
+                write!(f, "Lost acknowledged orders: {lost}. Accounts with a wrong order count: {wrong}.")?
+            }
         }
         match self.are_regions_equal {
-            Some(true) => write!(f, " Both regions are equal.")?,
+            Some(true) => write!(f, " Both regions hold the same data.")?,
             Some(false) => write!(f, " The regions differ.")?,
             None => {}
         }
         match self.is_good() {
-            true => write!(f, "\nNodes and data are gone. For your own application: `stator dev`."),
-            false => write!(f, "\nUnless you changed the shop's tables, that is a bug of Stator: please report it."),
+            true => write!(
+                f,
+                "\nThe demo's nodes and data have been removed. To try your own application, run `stator dev`."
+            ),
+            false => write!(f, "\nUnless you changed the shop's tables, this is a bug in Stator: please report it."),
         }
     }
 }
@@ -144,7 +154,8 @@ impl fmt::Display for Findings {
 mod tests {
     use super::*;
 
-    /// The first customer has ordered three times, and was told of a failure the second time.
+    /// Runs the final check on the given stored orders and account counter of each region. One customer has placed
+    /// orders 0 to 2, and order 1 returned an error.
     fn findings(regions: &[(&[u64], u64)]) -> Findings {
         let mut board = Board::new([("here", 3)].into_iter(), String::new());
         for failure in [None, Some("no majority".to_owned()), None] {
@@ -162,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn an_order_that_failed_may_be_there_or_not() {
+    fn check_passes_whether_or_not_a_failed_order_is_stored() {
         assert!(findings(&[(&[0, 2], 2)]).is_good() && findings(&[(&[0, 1, 2], 3), (&[2, 1, 0], 3)]).is_good());
     }
 
     #[test]
-    fn lost_orders_double_bookings_and_different_regions_are_found() {
+    fn check_detects_lost_orders_double_counting_and_diverged_regions() {
         assert_eq!(findings(&[(&[0, 1], 2)]).lost, 1);
         assert_eq!(findings(&[(&[0, 2], 3)]).wrong_accounts, 1);
         let different = findings(&[(&[0, 2], 2), (&[0, 1, 2], 3)]);

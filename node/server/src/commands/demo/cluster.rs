@@ -1,8 +1,8 @@
-//! The nodes of one region, as child processes.
+//! Runs the nodes of one demo region as child processes.
 
 use crate::{
     access_key::KeyPair,
-    commands::connection::{Channel, connect, told},
+    commands::connection::{Channel, call_failed, connect},
     error::ServerError,
     settings::Target,
 };
@@ -21,34 +21,35 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 /// How long a node may take to start on a machine that is very busy.
-pub const START_MAX: Duration = Duration::from_secs(60);
-pub const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Room among the places of [`Links`] for the nodes of one region.
-const PLACES_OF_REGION: usize = 10;
+pub const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of node slots in [`Links`] that are reserved for each region.
+const SLOTS_PER_REGION: usize = 10;
 
-/// What all clusters of a demo share.
-pub struct Setting<'a> {
+/// The resources that all clusters of a demo share.
+pub struct SharedResources<'a> {
     pub folder: &'a Path,
     pub key: KeyPair,
     pub links: Links,
-    /// A random number. It gives the demo loopback addresses of its own, where nobody takes the port of a node that is dead for a while.
-    pub lot: u64,
+    /// A random number that selects this demo's loopback addresses and ports, so that no other process takes the port
+    /// of a killed node.
+    pub address_seed: u64,
 }
 
 pub struct Cluster<'a> {
-    pub setting: &'a Setting<'a>,
-    /// Its place among the regions.
+    pub shared: &'a SharedResources<'a>,
+    /// The index of this cluster's region.
     pub number: usize,
     pub region: &'static str,
-    /// They join one after the other, so the first has id 1, the second id 2.
+    /// The nodes in the order in which they joined, so `nodes[i]` has node id `i + 1`.
     pub nodes: Vec<Node>,
 }
 
 pub struct Node {
-    /// In [`Links`].
-    pub place: usize,
+    /// The node's slot in [`Links`].
+    pub slot: usize,
     pub url: String,
-    /// Other nodes know no other way to it.
+    /// The fault-injecting proxy through which all other nodes reach this node.
     pub proxy: Proxy,
     data: PathBuf,
     command: RefCell<Command>,
@@ -57,22 +58,22 @@ pub struct Node {
 }
 
 impl<'a> Cluster<'a> {
-    /// Returns when all nodes have joined.
+    /// Starts `count` nodes and returns once all of them have joined.
     pub async fn start(
-        setting: &'a Setting<'a>,
+        shared: &'a SharedResources<'a>,
         (number, region): (usize, &'static str),
         count: usize,
     ) -> Result<Cluster<'a>, ServerError> {
-        let mut cluster = Cluster { setting, number, region, nodes: Vec::new() };
+        let mut cluster = Cluster { shared, number, region, nodes: Vec::new() };
         for _ in 0..count {
             let node = cluster.next_node().await?;
             node.start()?;
-            let begun = Instant::now();
+            let started = Instant::now();
             while node.status().await.is_err() {
-                if node.has_ended() || begun.elapsed() > START_MAX {
+                if node.has_exited() || started.elapsed() > START_TIMEOUT {
                     return Err(node.failure());
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             cluster.nodes.push(node);
         }
@@ -80,39 +81,42 @@ impl<'a> Cluster<'a> {
     }
 
     async fn next_node(&self) -> Result<Node, ServerError> {
-        let Setting { folder, key, links, lot } = self.setting;
-        let place = PLACES_OF_REGION * self.number + self.nodes.len();
-        let [second, third, ..] = lot.to_le_bytes();
-        // Below the ports that the kernel gives to connections.
-        let (host, port) = (format!("127.{}.{third}.{}", second.max(1), place + 1), 10_000 + (lot >> 16) % 20_000);
+        let SharedResources { folder, key, links, address_seed } = self.shared;
+        let slot = SLOTS_PER_REGION * self.number + self.nodes.len();
+        let [second, third, ..] = address_seed.to_le_bytes();
+        // Stay below the kernel's ephemeral port range.
+        let (host, port) =
+            (format!("127.{}.{third}.{}", second.max(1), slot + 1), 10_000 + (address_seed >> 16) % 20_000);
         let (clients, peers) = (format!("{host}:{port}"), format!("{host}:{}", port + 1));
-        let proxy = links.listen(Callers::Nodes, place, peers.clone()).await;
-        let proxy = proxy.map_err(ServerError::io("listen on loopback"))?;
+        let proxy = links.listen(Callers::Nodes, slot, peers.clone()).await;
+        let proxy = proxy.map_err(ServerError::io("cannot listen on loopback"))?;
         let data = folder.join(format!("{}-{}", self.region, self.nodes.len() + 1));
-        let log = File::create(data.with_extension("log")).map_err(ServerError::io("create the log of a node"))?;
+        let log = File::create(data.with_extension("log"))
+            .map_err(ServerError::io("cannot create the log file of a node"))?;
 
-        let mut command = Command::new(env::current_exe().map_err(ServerError::io("find this program"))?);
+        let mut command = Command::new(env::current_exe().map_err(ServerError::io("cannot find this program"))?);
         command.arg("start").arg("--data").arg(&data);
         command.args(["--region", self.region, "--listen", &clients, "--peer-listen", &peers]);
         command.args(["--peer-advertise", &proxy.address.to_string(), "--parent", &process::id().to_string()]);
         command.args(["--memory", "128MiB", "--threads", "1", "--disk-reserve", "64MiB"]);
         command.args(self.nodes.first().map(|first| format!("--join={}", first.proxy.address)));
-        // The user's own settings are not meant for these nodes, and all that they write lies in the demo's folder.
+        // Clear the environment so that the user's settings do not apply, and keep temporary files in the demo's
+        // folder.
         command.env_clear().env("TMPDIR", folder);
         command.env("STATOR_ROOT_ACCESS_KEY", &key.id).env("STATOR_ROOT_SECRET_KEY", &*key.secret.0);
-        // In a group of its own it gets none of the terminal's signals.
+        // Use a separate process group, so that the node receives no signals from the terminal.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let (url, links) = (format!("http://{clients}"), links.clone());
-        Ok(Node { place, url, proxy, data, command: RefCell::new(command), process: RefCell::new(None), links })
+        Ok(Node { slot, url, proxy, data, command: RefCell::new(command), process: RefCell::new(None), links })
     }
 }
 
 impl Node {
-    /// Starts it, or lets it go on if it is paused.
+    /// Starts the node's process, or resumes it if it is paused.
     pub fn start(&self) -> Result<(), ServerError> {
-        if self.has_ended() {
-            let child = self.command.borrow_mut().spawn().map_err(ServerError::io("start a node"))?;
-            self.links.set_process(self.place, Some(child.id()));
+        if self.has_exited() {
+            let child = self.command.borrow_mut().spawn().map_err(ServerError::io("cannot start a node"))?;
+            self.links.set_process(self.slot, Some(child.id()));
             self.process.replace(Some(child));
         }
         self.signal(Signal::CONT);
@@ -123,24 +127,24 @@ impl Node {
         self.signal(Signal::STOP);
     }
 
-    /// As `kill -9`.
+    /// Kills the node's process with SIGKILL.
     pub fn kill(&self) {
-        self.links.set_process(self.place, None);
+        self.links.set_process(self.slot, None);
         if let Some(mut child) = self.process.take() {
-            // Both fail only if it has ended already.
+            // These calls fail only if the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
     fn signal(&self, signal: Signal) {
-        // Once a child has been waited for, its number may be another process's.
-        if let (false, Some(child)) = (self.has_ended(), &*self.process.borrow()) {
+        // Signal only a running child, because the pid of a reaped child may have been reused.
+        if let (false, Some(child)) = (self.has_exited(), &*self.process.borrow()) {
             let _ = kill_process(Pid::from_child(child), signal);
         }
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub fn has_exited(&self) -> bool {
         self.process.borrow_mut().as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)))
     }
 
@@ -150,16 +154,17 @@ impl Node {
 
     pub async fn status(&self) -> Result<StatusReply, ServerError> {
         let status = self.admin().await?.status(StatusRequest { without_partitions: false }).await;
-        Ok(status.map_err(told)?.into_inner())
+        Ok(status.map_err(call_failed)?.into_inner())
     }
 
-    /// With the end of its log, which goes with the demo's folder.
+    /// Returns the error for a node that failed to start. It includes the end of the node's log, because the log is
+    /// deleted with the demo's folder.
     fn failure(&self) -> ServerError {
         let log = fs::read_to_string(self.data.with_extension("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let end = lines[lines.len().saturating_sub(5)..].join("\n");
         ServerError::Administration(format!(
-            "a node of the demo does not start. Its data would be {}; TMPDIR chooses another place. Its log ends with:\n{end}",
+            "a demo node failed to start. Its data directory was {}; set TMPDIR to use another location. Its log ends with:\n{end}",
             self.data.display()
         ))
     }

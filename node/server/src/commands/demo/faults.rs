@@ -1,18 +1,18 @@
-//! What the keys do to nodes and to the network.
+//! The node and network faults that the demo's keys inject.
 
 use super::{board::Board, cluster::Cluster};
 use crate::{error::ServerError, show};
-use stator_links::{Place, Rule};
+use stator_links::{Endpoint, Rule};
 use std::{cell::RefCell, time::Duration};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     Killed,
     Paused,
-    /// From all other nodes; clients still reach it.
-    CutOff,
-    LineSlow,
-    LineCut,
+    /// The node is partitioned from all other nodes, but clients can still reach it.
+    Isolated,
+    LinkSlow,
+    LinkCut,
 }
 
 impl Fault {
@@ -20,9 +20,9 @@ impl Fault {
         match key {
             b'k' => Some(Fault::Killed),
             b'p' => Some(Fault::Paused),
-            b'c' => Some(Fault::CutOff),
-            b's' => Some(Fault::LineSlow),
-            b'l' => Some(Fault::LineCut),
+            b'c' => Some(Fault::Isolated),
+            b's' => Some(Fault::LinkSlow),
+            b'l' => Some(Fault::LinkCut),
             _ => None,
         }
     }
@@ -31,9 +31,9 @@ impl Fault {
         match self {
             Fault::Killed => "killed",
             Fault::Paused => "paused",
-            Fault::CutOff => "cut off",
-            Fault::LineSlow => "slow",
-            Fault::LineCut => "cut",
+            Fault::Isolated => "isolated",
+            Fault::LinkSlow => "slow",
+            Fault::LinkCut => "cut",
         }
     }
 }
@@ -41,7 +41,7 @@ impl Fault {
 pub struct Faults<'a> {
     clusters: &'a [Cluster<'a>],
     board: &'a RefCell<Board>,
-    /// Of a slow line, each way.
+    /// The one-way latency of a slow link between the regions.
     delay: Duration,
 }
 
@@ -50,24 +50,24 @@ impl<'a> Faults<'a> {
         Faults { clusters, board, delay }
     }
 
-    pub fn cause(&self, fault: Fault) {
+    pub fn inject(&self, fault: Fault) {
         let board = &mut *self.board.borrow_mut();
         let event = match fault {
-            Fault::LineSlow | Fault::LineCut => self.break_line(board, fault),
+            Fault::LinkSlow | Fault::LinkCut => self.break_link(board, fault),
             _ => self.break_node(board, fault),
         };
-        board.tell(event);
+        board.add_event(event);
         self.set_rules(board);
     }
 
-    /// Hits the node that leads most, as that hurts most.
+    /// Injects `fault` into the node that leads the most partitions, among the nodes that have no fault yet.
     fn break_node(&self, board: &mut Board, fault: Fault) -> String {
-        let whole = board.regions[0].nodes.iter_mut().enumerate().filter(|(_, node)| node.fault.is_none());
-        let Some((index, shown)) = whole.max_by_key(|(_, node)| node.leads) else {
-            return "no node is left: r brings all back".to_owned();
+        let unaffected = board.regions[0].nodes.iter_mut().enumerate().filter(|(_, node)| node.fault.is_none());
+        let Some((index, state)) = unaffected.max_by_key(|(_, node)| node.leads) else {
+            return "no healthy node is left: press r to heal all faults".to_owned();
         };
-        shown.fault = Some(fault);
-        let (node, id, led) = (&self.clusters[0].nodes[index], index + 1, shown.leads);
+        state.fault = Some(fault);
+        let (node, id, led) = (&self.clusters[0].nodes[index], index + 1, state.leads);
         let done = match fault {
             Fault::Killed => {
                 node.kill();
@@ -77,34 +77,34 @@ impl<'a> Faults<'a> {
                 node.pause();
                 format!("you paused node {id} (SIGSTOP)")
             }
-            _ => format!("you cut node {id} off from the others"),
+            _ => format!("you isolated node {id} from the others"),
         };
         if led > 0 { format!("{done}, the leader of {}", crate::show::counted(led, "partitions")) } else { done }
     }
 
-    fn break_line(&self, board: &mut Board, fault: Fault) -> String {
+    fn break_link(&self, board: &mut Board, fault: Fault) -> String {
         if self.clusters.len() < 2 {
-            return "that key is for `stator demo --regions 2`".to_owned();
+            return "this key requires `stator demo --regions 2`".to_owned();
         }
-        board.line = Some(fault);
+        board.link_fault = Some(fault);
         match fault {
-            Fault::LineCut => "you cut the line between the regions: both go on selling".to_owned(),
-            _ => format!("you slowed the line by {} each way", show::duration(self.delay.as_millis() as u64)),
+            Fault::LinkCut => "you cut the link between the regions: both keep taking orders".to_owned(),
+            _ => format!("you slowed the link by {} each way", show::duration(self.delay.as_millis() as u64)),
         }
     }
 
-    pub fn bring_back(&self) -> Result<(), ServerError> {
+    pub fn heal_all(&self) -> Result<(), ServerError> {
         let board = &mut *self.board.borrow_mut();
-        let mut was_broken = board.line.take().is_some();
+        let mut was_broken = board.link_fault.take().is_some();
         for (cluster, region) in self.clusters.iter().zip(&mut board.regions) {
-            for (node, shown) in cluster.nodes.iter().zip(&mut region.nodes) {
-                was_broken |= shown.fault.take().is_some();
+            for (node, state) in cluster.nodes.iter().zip(&mut region.nodes) {
+                was_broken |= state.fault.take().is_some();
                 node.start()?;
             }
         }
         self.set_rules(board);
         if was_broken {
-            board.tell("you brought all back");
+            board.add_event("you healed all faults");
         }
         Ok(())
     }
@@ -113,16 +113,16 @@ impl<'a> Faults<'a> {
         let regions = self.clusters.iter().zip(&board.regions);
         let nodes = regions.flat_map(|(cluster, region)| {
             let nodes = cluster.nodes.iter().zip(&region.nodes);
-            nodes.map(|(node, shown)| (Place::Node(node.place), cluster.number, shown.fault == Some(Fault::CutOff)))
+            nodes.map(|(node, state)| (Endpoint::Node(node.slot), cluster.number, state.fault == Some(Fault::Isolated)))
         });
-        let nodes: Vec<(Place, usize, bool)> = nodes.collect();
+        let nodes: Vec<(Endpoint, usize, bool)> = nodes.collect();
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to)));
         let rules = pairs.map(|(&(from, from_region, from_is_cut), &(to, to_region, to_is_cut))| {
-            let line = board.line.filter(|_| from_region != to_region);
-            let cut = from_is_cut || to_is_cut || line == Some(Fault::LineCut);
-            let delay = if line == Some(Fault::LineSlow) { self.delay } else { Duration::ZERO };
-            ((from, to), Rule { cut, delay, ..Rule::default() })
+            let line = board.link_fault.filter(|_| from_region != to_region);
+            let blocked = from_is_cut || to_is_cut || line == Some(Fault::LinkCut);
+            let delay = if line == Some(Fault::LinkSlow) { self.delay } else { Duration::ZERO };
+            ((from, to), Rule { blocked, delay, ..Rule::default() })
         });
-        self.clusters[0].setting.links.set_rules(rules.collect());
+        self.clusters[0].shared.links.set_rules(rules.collect());
     }
 }

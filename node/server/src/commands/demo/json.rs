@@ -1,27 +1,31 @@
-//! The demo for programs: docs/guides/demo.md has the members. Times are seconds since the shop opened.
+//! The output of `stator demo --json`, whose fields are listed in docs/guides/demo.md. Times are seconds since the
+//! demo's shop workload started.
 
 use super::{board::Board, check::Findings, faults::Fault};
 use serde_json::{Value, json};
 
-/// Takes the events and the ways that are new.
-pub fn moment(board: &mut Board) -> String {
+/// Returns the demo's current state as one JSON line, and drains the new events and replication timings.
+pub fn snapshot(board: &mut Board) -> String {
     let at = board.now().as_secs_f64();
     let events: Value = board.events.drain(..).map(|(_, event)| event).collect();
     let regions = board.regions.iter_mut().map(|region| {
         let nodes = region.nodes.iter().map(|node| json!({"fault": node.fault.map(Fault::name), "leads": node.leads}));
-        let ways =
-            region.abroad.ways.drain(..).map(|(written, read)| json!([written.as_secs_f64(), read.as_secs_f64()]));
+        let deliveries = region
+            .replication
+            .deliveries
+            .drain(..)
+            .map(|(written, read)| json!([written.as_secs_f64(), read.as_secs_f64()]));
         json!({
             "name": region.name,
-            "verdict": region.verdict.as_ref().map(|verdict| verdict.health.name()),
+            "health": region.health_status.as_ref().map(|health_status| health_status.health.name()),
             "nodes": nodes.collect::<Value>(),
             "orders": region.total.orders,
             "errors": region.total.errors,
             "retries": region.total.retries,
             "slowest": region.total.slowest.as_secs_f64(),
-            "ways": ways.collect::<Value>(),
-            "waiting": region.abroad.waiting,
-            "conflicts": region.abroad.conflicts,
+            "deliveries": deliveries.collect::<Value>(),
+            "waiting": region.replication.waiting,
+            "conflicts": region.replication.conflicts,
         })
     });
     let regions: Value = regions.collect();

@@ -1,14 +1,15 @@
-//! A second region: the same tables there, prices that both change, and how far each is behind the other.
+//! The demo's second region: replicates the tables to it, writes conflicting prices in both regions, and measures
+//! replication lag.
 
 use super::{
     board::Board,
     client::Client,
     cluster::Cluster,
     shop::{self, ORDERS, PRICES, PRODUCTS, TABLES},
-    watch::{ANSWER_MAX, witness},
+    watch::{STATUS_TIMEOUT, node_to_query},
 };
 use crate::{
-    commands::connection::{metrics, told},
+    commands::connection::{call_failed, metrics},
     error::ServerError,
 };
 use futures::future::{join_all, try_join_all};
@@ -18,28 +19,36 @@ use stator_proto::admin::{AddRegionRequest, Conflict, ListConflictsRequest, Regi
 use std::{cell::RefCell, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// On average, in each region.
-const PRICE_EVERY: Duration = Duration::from_millis(200);
-/// While an order is under way; it is how exact the lag is.
-const READ_EVERY: Duration = Duration::from_millis(10);
-const COUNT_EVERY: Duration = Duration::from_millis(500);
-const WAITING: &str = r#"stator_consumers_changes_waiting{consumer="regions"} "#;
+/// Average interval between price changes in each region.
+const PRICE_INTERVAL: Duration = Duration::from_millis(200);
+/// Polling interval while an order is being replicated. It limits the precision of the measured lag.
+const LAG_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const COUNT_INTERVAL: Duration = Duration::from_millis(500);
+const PENDING_METRIC: &str = r#"stator_consumers_changes_pending{consumer="regions"} "#;
 
-/// As `stator regions secret` and `add` do; then all tables get a replica there.
+/// Links the two clusters as `stator regions secret` and `stator regions add` do, then replicates all tables to the
+/// second one.
 pub async fn link(home: &Cluster<'_>, away: &Cluster<'_>) -> Result<(), ServerError> {
     let (here, there) = (&home.nodes[0], &away.nodes[0]);
     let secret =
         there.admin().await?.region_secret(RegionSecretRequest { lifetime_ms: 600_000, with_keys: false }).await;
-    let (address, secret) = (there.proxy.address.to_string(), secret.map_err(told)?.into_inner().secret);
-    here.admin().await?.add_region(AddRegionRequest { address, secret, with_keys: false }).await.map_err(told)?;
+    let (address, secret) = (there.proxy.address.to_string(), secret.map_err(call_failed)?.into_inner().secret);
+    here.admin()
+        .await?
+        .add_region(AddRegionRequest { address, secret, with_keys: false })
+        .await
+        .map_err(call_failed)?;
     let replicated = TABLES.map(|table| async move {
         let request = json!({"TableName": table, "ReplicaUpdates": [{"Create": {"RegionName": away.region}}]});
-        shop::change_table(home, "UpdateTable", &request, |told| told["Replicas"][0]["ReplicaStatus"] == "ACTIVE").await
+        shop::change_table(home, "UpdateTable", &request, |description| {
+            description["Replicas"][0]["ReplicaStatus"] == "ACTIVE"
+        })
+        .await
     });
     try_join_all(replicated).await.map(drop)
 }
 
-/// Changes prices while the shop is open.
+/// Keeps updating the prices table while the demo's shop workload runs.
 pub async fn change_prices(cluster: &Cluster<'_>, board: &RefCell<Board>) -> Result<(), ServerError> {
     let (mut client, random) = (Client::new(cluster, 0)?, Environment::system().random);
     while board.borrow().is_open && board.borrow().regions.len() > 1 {
@@ -47,14 +56,14 @@ pub async fn change_prices(cluster: &Cluster<'_>, board: &RefCell<Board>) -> Res
         let product = PRODUCTS[usize::from(product) % PRODUCTS.len()];
         let item =
             json!({"product": {"S": product}, "price": {"N": price.to_string()}, "set_in": {"S": cluster.region}});
-        // The orders show it when a region takes no writes.
+        // Ignore errors, because the order statistics already show when a region rejects writes.
         let _ = client.call("PutItem", &json!({"TableName": PRICES, "Item": item})).await;
-        sleep(PRICE_EVERY * u32::from(wait) / 128).await;
+        sleep(PRICE_INTERVAL * u32::from(wait) / 128).await;
     }
     Ok(())
 }
 
-/// For ever, if there are two regions.
+/// Tracks replication lag, backlog and conflicts forever. Returns at once if there is only one region.
 pub async fn watch(clusters: &[Cluster<'_>], board: &RefCell<Board>) {
     let [home, away] = clusters else { return };
     let both = [(home, away), (away, home)].map(|(here, there)| async move {
@@ -63,12 +72,14 @@ pub async fn watch(clusters: &[Cluster<'_>], board: &RefCell<Board>) {
     join_all(both).await;
 }
 
-/// Asks the other region for the first customer's orders, until each is there.
+/// Measures replication lag by polling the other region until each of the first customer's orders appears there.
 async fn follow_orders(here: &Cluster<'_>, there: &Cluster<'_>, board: &RefCell<Board>) -> Result<(), ServerError> {
     let mut client = Client::new(there, 0)?;
     loop {
-        sleep(READ_EVERY).await;
-        let Some(first) = board.borrow().regions[here.number].abroad.under_way.keys().next().copied() else { continue };
+        sleep(LAG_POLL_INTERVAL).await;
+        let Some(first) = board.borrow().regions[here.number].replication.in_flight.keys().next().copied() else {
+            continue;
+        };
         let values = json!({":customer": {"S": shop::customer(here.region, 0)}, ":first": {"N": first.to_string()}});
         let request = json!({
             "TableName": ORDERS,
@@ -78,43 +89,45 @@ async fn follow_orders(here: &Cluster<'_>, there: &Cluster<'_>, board: &RefCell<
         });
         let found = client.call("Query", &request).await.unwrap_or_default();
         let board = &mut *board.borrow_mut();
-        let (now, abroad) = (board.now(), &mut board.regions[here.number].abroad);
-        let numbers = found["Items"].as_array().into_iter().flatten().filter_map(|item| shop::whole(item, "number"));
-        numbers.for_each(|number| abroad.arrived(number, now));
+        let (now, replication) = (board.now(), &mut board.regions[here.number].replication);
+        let numbers =
+            found["Items"].as_array().into_iter().flatten().filter_map(|item| shop::integer_attribute(item, "number"));
+        numbers.for_each(|number| replication.arrived(number, now));
     }
 }
 
 async fn count_waiting(cluster: &Cluster<'_>, board: &RefCell<Board>) {
     loop {
-        let asked = cluster.nodes.iter().map(|node| async {
-            let text = timeout(ANSWER_MAX, metrics(&node.url)).await.ok()?.ok()?;
-            text.lines().find_map(|line| line.strip_prefix(WAITING)?.parse::<u64>().ok())
+        let fetch = cluster.nodes.iter().map(|node| async {
+            let text = timeout(STATUS_TIMEOUT, metrics(&node.url)).await.ok()?.ok()?;
+            text.lines().find_map(|line| line.strip_prefix(PENDING_METRIC)?.parse::<u64>().ok())
         });
-        let waiting = join_all(asked).await.into_iter().flatten().sum();
-        board.borrow_mut().regions[cluster.number].abroad.waiting = waiting;
-        sleep(COUNT_EVERY).await;
+        let waiting = join_all(fetch).await.into_iter().flatten().sum();
+        board.borrow_mut().regions[cluster.number].replication.waiting = waiting;
+        sleep(COUNT_INTERVAL).await;
     }
 }
 
 async fn count_conflicts(cluster: &Cluster<'_>, board: &RefCell<Board>) {
     let mut request = ListConflictsRequest { table: PRICES.to_owned(), ..ListConflictsRequest::default() };
     loop {
-        let asked = async { witness(cluster, board)?.admin().await.ok()?.list_conflicts(request.clone()).await.ok() };
-        if let Ok(Some(reply)) = timeout(ANSWER_MAX, asked).await {
+        let fetch =
+            async { node_to_query(cluster, board)?.admin().await.ok()?.list_conflicts(request.clone()).await.ok() };
+        if let Ok(Some(reply)) = timeout(STATUS_TIMEOUT, fetch).await {
             let (reply, board) = (reply.into_inner(), &mut *board.borrow_mut());
-            board.regions[cluster.number].abroad.conflicts += reply.conflicts.len() as u64;
+            board.regions[cluster.number].replication.conflicts += reply.conflicts.len() as u64;
             if let Some(conflict) = reply.conflicts.last() {
-                board.last_conflict = in_words(conflict);
+                board.last_conflict = describe_conflict(conflict);
             }
             request.position = reply.position;
         }
-        sleep(COUNT_EVERY).await;
+        sleep(COUNT_INTERVAL).await;
     }
 }
 
-fn in_words(conflict: &Conflict) -> String {
+fn describe_conflict(conflict: &Conflict) -> String {
     let key: Value = serde_json::from_str(&conflict.key).unwrap_or_default();
     let product = key["product"]["S"].as_str().unwrap_or_default();
-    let region = conflict.standing.as_ref().map_or("", |version| &version.region);
-    format!("both priced the {product}; {region} was later, and wins")
+    let region = conflict.winner.as_ref().map_or("", |version| &version.region);
+    format!("both repriced the {product}; the later write ({region}) wins")
 }

@@ -1,9 +1,9 @@
-//! Which files are meant, and their records.
+//! Finds the files to import and reads their records.
 
 use super::{CompressionName, FormatName, ImportArgs, export::Export, table::Table};
 use crate::{error::ServerError, show};
 use stator_import::{
-    Compression, Csv, Entry, Format, Next, Reader, Unreadable, guess_compression, guess_format,
+    Compression, CsvOptions, Entry, FileReadError, Format, ReadStep, Reader, guess_compression, guess_format,
     manifest::METADATA_FILES,
 };
 use std::{
@@ -14,27 +14,28 @@ use std::{
 };
 
 const CHUNK_BYTES: u64 = 1 << 20;
-/// A format is guessed by at most so many stored bytes: zstd gives no text before its window is full.
-const BEGINNING_BYTES_MAX: usize = 128 << 20;
+/// Maximum number of raw file bytes read to detect the format. It is large because zstd produces no output until its
+/// window is full.
+const FORMAT_DETECTION_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Debug)]
 pub struct File {
     pub path: PathBuf,
     pub bytes: u64,
     pub modified: Option<SystemTime>,
-    /// The number of its items, if an export's manifest lists the file.
+    /// The file's item count according to the export manifest, if a manifest lists the file.
     pub listed_items: Option<u64>,
 }
 
-/// In the order in which they were named; those of a folder by their names, without hidden ones. The files of an export
-/// are verified against its manifests.
-pub fn find(named: &[PathBuf]) -> Result<Vec<File>, ServerError> {
-    if let Some(url) = named.iter().find(|path| path.starts_with("s3:/")) {
-        let advice = "this command reads local files: download them, or have the cluster read them with `aws dynamodb import-table`";
+/// Returns the files to import, in argument order. Directories are expanded in name order, skipping hidden files. Files
+/// that belong to an export are verified against its manifests.
+pub fn find(paths: &[PathBuf]) -> Result<Vec<File>, ServerError> {
+    if let Some(url) = paths.iter().find(|path| path.starts_with("s3:/")) {
+        let advice = "this command reads local files: download them, or let the cluster import them with `aws dynamodb import-table`";
         return Err(ServerError::Usage(format!("{}: {advice}", url.display())));
     }
     let mut files = Vec::new();
-    for path in named {
+    for path in paths {
         let (mut found, export) = walk(path)?;
         if let Some(export) = export {
             export.verify(&mut found)?;
@@ -42,17 +43,17 @@ pub fn find(named: &[PathBuf]) -> Result<Vec<File>, ServerError> {
         files.append(&mut found);
     }
     if files.is_empty() {
-        return Err(ServerError::Usage("there are no files in those folders".to_owned()));
+        return Err(ServerError::Usage("the given directories contain no files to import".to_owned()));
     }
     Ok(files)
 }
 
-/// The files at or below a path, and the export that is among them.
-fn walk(named: &Path) -> Result<(Vec<File>, Option<Export>), ServerError> {
-    let (mut files, mut export) = (Vec::new(), Export::of_data_folder(named)?);
-    let mut waiting = vec![named.to_owned()];
-    while let Some(path) = waiting.pop() {
-        let failed = || ServerError::io(format!("read {}", path.display()));
+/// Returns the files at or below a path, and the export found among them, if any.
+fn walk(root: &Path) -> Result<(Vec<File>, Option<Export>), ServerError> {
+    let (mut files, mut export) = (Vec::new(), Export::of_data_folder(root)?);
+    let mut pending = vec![root.to_owned()];
+    while let Some(path) = pending.pop() {
+        let failed = || ServerError::io(format!("cannot read {}", path.display()));
         let metadata = fs::metadata(&path).map_err(failed())?;
         if metadata.is_file() {
             files.push(File { bytes: metadata.len(), modified: metadata.modified().ok(), listed_items: None, path });
@@ -62,20 +63,22 @@ fn walk(named: &Path) -> Result<(Vec<File>, Option<Export>), ServerError> {
             inside.sort();
             if let Some(other) = Export::in_folder(&path)?.and_then(|found| export.replace(found)) {
                 let (other, path) = (other.folder.display(), path.display());
-                let text = format!("{other} and {path} are two exports, which would be mixed: name the folder of one");
+                let text = format!(
+                    "{other} and {path} are two exports, which must not be mixed: specify the directory of only one"
+                );
                 return Err(ServerError::Usage(text));
             }
-            waiting.extend(inside.into_iter().rev().filter(|path| is_meant(path)));
+            pending.extend(inside.into_iter().rev().filter(|path| should_import(path)));
         } else {
-            return Err(ServerError::Usage(format!("{} is neither a file nor a folder", path.display())));
+            return Err(ServerError::Usage(format!("{} is neither a file nor a directory", path.display())));
         }
     }
     Ok((files, export))
 }
 
-fn is_meant(path: &Path) -> bool {
+fn should_import(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // A link to a folder could lead in a circle.
+    // Skip symbolic links to directories, because they could form a cycle.
     let is_linked_folder = path.is_symlink() && path.is_dir();
     !name.starts_with('.') && !METADATA_FILES.contains(&&*name) && !is_linked_folder
 }
@@ -85,12 +88,12 @@ pub struct OpenFile<'f> {
     file: fs::File,
     listed_items: Option<u64>,
     pub reader: Reader,
-    /// Why it has ended early.
-    pub unreadable: Option<Unreadable>,
+    /// The error that stopped reading before the end of the file, if any.
+    pub unreadable: Option<FileReadError>,
 }
 
 impl<'f> OpenFile<'f> {
-    /// Behind its first `skipped` records.
+    /// Opens the file and skips its first `skipped` records.
     pub fn new(
         file: &'f File,
         arguments: &ImportArgs,
@@ -98,7 +101,7 @@ impl<'f> OpenFile<'f> {
         skipped: u64,
     ) -> Result<OpenFile<'f>, ServerError> {
         let (path, listed_items) = (&file.path, file.listed_items);
-        let mut file = fs::File::open(path).map_err(ServerError::io(format!("read {}", path.display())))?;
+        let mut file = fs::File::open(path).map_err(ServerError::io(format!("cannot read {}", path.display())))?;
         let mut beginning = chunk(&mut file, path)?;
         let compression = match arguments.compression {
             None => guess_compression(&beginning),
@@ -112,7 +115,7 @@ impl<'f> OpenFile<'f> {
                 break format;
             }
             let more = chunk(&mut file, path)?;
-            is_whole = more.is_empty() || beginning.len() >= BEGINNING_BYTES_MAX;
+            is_whole = more.is_empty() || beginning.len() >= FORMAT_DETECTION_BYTES_MAX;
             beginning.extend(more);
         };
         let mut reader = Reader::new(format(guessed, arguments, table), compression).skipping(skipped);
@@ -120,10 +123,11 @@ impl<'f> OpenFile<'f> {
         Ok(OpenFile { path, file, listed_items, reader, unreadable: None })
     }
 
-    /// Why the file is damaged, once it has ended after so many records.
+    /// Returns the reason if the file is damaged. Call it at the end of the file, with the total number of `records`
+    /// read.
     pub fn damage(&self, records: u64) -> Option<String> {
         match (&self.unreadable, self.listed_items) {
-            (Some(Unreadable::Damaged(reason)), _) => Some(reason.clone()),
+            (Some(FileReadError::Damaged(reason)), _) => Some(reason.clone()),
             (None, Some(listed)) if listed != records => Some(format!(
                 "The file has {}, but the export's manifest lists {listed}",
                 show::counted(records, "records")
@@ -135,11 +139,11 @@ impl<'f> OpenFile<'f> {
     pub fn next(&mut self) -> Result<Option<Entry>, ServerError> {
         loop {
             match self.reader.read() {
-                Next::Entry(entry) => return Ok(Some(entry)),
-                Next::More => {}
-                Next::NeedsChunk => self.reader.push(&chunk(&mut self.file, self.path)?),
-                Next::Ended => return Ok(None),
-                Next::Unreadable(unreadable) => {
+                ReadStep::Entry(entry) => return Ok(Some(entry)),
+                ReadStep::More => {}
+                ReadStep::NeedsChunk => self.reader.push(&chunk(&mut self.file, self.path)?),
+                ReadStep::Ended => return Ok(None),
+                ReadStep::Unreadable(unreadable) => {
                     self.unreadable = Some(unreadable);
                     return Ok(None);
                 }
@@ -150,14 +154,16 @@ impl<'f> OpenFile<'f> {
 
 pub fn chunk(file: &mut fs::File, path: &Path) -> Result<Vec<u8>, ServerError> {
     let mut chunk = Vec::new();
-    file.take(CHUNK_BYTES).read_to_end(&mut chunk).map_err(ServerError::io(format!("read {}", path.display())))?;
+    file.take(CHUNK_BYTES)
+        .read_to_end(&mut chunk)
+        .map_err(ServerError::io(format!("cannot read {}", path.display())))?;
     Ok(chunk)
 }
 
 fn format(guessed: Format, arguments: &ImportArgs, table: &Table) -> Format {
     let csv = |guessed: u8| {
         let delimiter = arguments.delimiter.unwrap_or(guessed);
-        Format::Csv(Csv {
+        Format::Csv(CsvOptions {
             delimiter,
             has_quoting: !arguments.no_quoting,
             header: arguments.header.clone(),

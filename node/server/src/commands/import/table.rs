@@ -1,4 +1,4 @@
-//! The table that is imported into.
+//! Finds or creates the target table of an import.
 
 use crate::{
     commands::connection::dynamodb::{Backoff, DynamoDb},
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use stator_item::KeyType;
 use std::{collections::BTreeMap, convert::Infallible, str::FromStr};
 
-/// `NAME[:TYPE]`
+/// A key attribute given with `--key`, in the form `NAME[:TYPE]`.
 #[derive(Clone, Debug)]
 pub struct KeyColumn {
     name: String,
@@ -26,10 +26,10 @@ impl FromStr for KeyColumn {
 
 pub struct Table {
     pub name: String,
-    /// Another table of the same name has another.
+    /// The `TableId`, which changes if the table is deleted and created again under the same name.
     pub id: String,
     pub keys: Vec<String>,
-    /// Of its keys and those of its indexes.
+    /// Types of the key attributes of the table and its indexes, by attribute name.
     pub types: BTreeMap<String, KeyType>,
 }
 
@@ -39,26 +39,29 @@ impl Table {
         loop {
             match client.call("DescribeTable", json!({ "TableName": name }).to_string()).await {
                 Ok(reply) if matches!(reply["Table"]["TableStatus"].as_str(), Some("ACTIVE" | "UPDATING")) => {
-                    return Table::read(name, &reply["Table"]).with_key(key);
+                    return Table::read(name, &reply["Table"]).check_key(key);
                 }
                 Ok(_) => {}
                 Err(refusal) if refusal.name != "ResourceNotFoundException" => return Err(refusal.into()),
                 Err(_) => create(client, name, key).await?,
             }
             if !backoff.wait().await {
-                return Err(ServerError::Administration(format!("the table {name} does not become ACTIVE")));
+                return Err(ServerError::Administration(format!(
+                    "timed out waiting for table {name} to become ACTIVE"
+                )));
             }
         }
     }
 
-    /// Fails if the name now belongs to another table. Writes address a table by name, so they do not notice that.
+    /// Fails if the table was deleted and recreated during the import. Writes address a table by name, so they would
+    /// not fail.
     pub async fn check_not_replaced(&self, client: &mut DynamoDb) -> Result<(), ServerError> {
         let reply = client.call("DescribeTable", json!({ "TableName": self.name }).to_string()).await?;
         if Table::read(&self.name, &reply["Table"]).id == self.id {
             return Ok(());
         }
         Err(ServerError::Administration(format!(
-            "the table {} was deleted and created again during the import, and lacks items: run the command again",
+            "the table {} was deleted and created again during the import, so items are missing: run the command again",
             self.name
         )))
     }
@@ -75,17 +78,18 @@ impl Table {
         }
     }
 
-    /// Who names another key than the table has means another table.
-    fn with_key(self, key: &[KeyColumn]) -> Result<Table, ServerError> {
+    /// Fails if `--key` does not match the table's key schema, because the user then probably meant a different table.
+    fn check_key(self, key: &[KeyColumn]) -> Result<Table, ServerError> {
         let has_type =
             |column: &KeyColumn| column.key_type.is_none_or(|named| self.types.get(&column.name) == Some(&named));
         if key.is_empty() || key.iter().map(|column| &column.name).eq(&self.keys) && key.iter().all(has_type) {
             return Ok(self);
         }
-        let shown = |name: &String| format!("{name}:{}", self.types.get(name).map_or("", |key_type| key_type.name()));
-        let keys: Vec<String> = self.keys.iter().map(shown).collect();
+        let format_key =
+            |name: &String| format!("{name}:{}", self.types.get(name).map_or("", |key_type| key_type.name()));
+        let keys: Vec<String> = self.keys.iter().map(format_key).collect();
         Err(ServerError::Usage(format!(
-            "the table {} exists, and its key is {}: name another one, or delete it",
+            "table {} already exists with a different key ({}): choose another table name, or delete the table",
             self.name,
             keys.join(",")
         )))
@@ -95,7 +99,7 @@ impl Table {
 async fn create(client: &mut DynamoDb, name: &str, key: &[KeyColumn]) -> Result<(), ServerError> {
     if !(1..=2).contains(&key.len()) {
         return Err(ServerError::Usage(format!(
-            "there is no table {name}: to make it, name its key with --key id, or its two keys with --key device,time:N"
+            "table {name} does not exist: to create it, specify a partition key (--key id) or a partition and sort key (--key device,time:N)"
         )));
     }
     let element = |(column, kind): (&KeyColumn, &str)| json!({ "AttributeName": column.name, "KeyType": kind });

@@ -1,4 +1,5 @@
-//! Puts records over several connections at once. Those of one key share a connection, so the last of them stays.
+//! Writes records over several connections in parallel. Records with the same key use the same connection, so the last
+//! one wins.
 
 use super::table::Table;
 use crate::{
@@ -11,16 +12,16 @@ use stator_import::Entry;
 use stator_item::json::{write_item_json, write_value_json};
 
 const CONNECTIONS: usize = 16;
-/// BatchWriteItem's limit.
+/// Maximum number of items in one BatchWriteItem request.
 const BATCH_ITEMS_MAX: usize = 25;
-/// What is gathered before it is sent; an interrupted import sends at most this again.
-const GATHERED_RECORDS_MAX: usize = 8_000;
-const GATHERED_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of records buffered before a flush. A resumed import resends at most one such buffer.
+const BUFFERED_RECORDS_MAX: usize = 8_000;
+const BUFFERED_BYTES_MAX: usize = 4 << 20;
 
-/// The index of a record in its file, and what is wrong with it.
+/// Rejected records, each as its index in the file and an error message.
 type Errors = Vec<(u64, String)>;
 
-/// Key and item in DynamoDB JSON.
+/// A record to write, with its key and item encoded as DynamoDB JSON.
 struct Put {
     index: u64,
     key: Vec<u8>,
@@ -29,7 +30,7 @@ struct Put {
 
 pub struct Writer<'t> {
     pub table: &'t Table,
-    /// Each with its batches.
+    /// The connections, each with its pending batches.
     connections: Vec<(DynamoDb, Vec<Vec<Put>>)>,
     errors: Errors,
     records: usize,
@@ -43,7 +44,7 @@ impl<'t> Writer<'t> {
     }
 
     pub fn is_full(&self) -> bool {
-        self.records >= GATHERED_RECORDS_MAX || self.bytes >= GATHERED_BYTES_MAX
+        self.records >= BUFFERED_RECORDS_MAX || self.bytes >= BUFFERED_BYTES_MAX
     }
 
     pub fn add(&mut self, Entry { index, record }: Entry) {
@@ -65,7 +66,7 @@ impl<'t> Writer<'t> {
         }
     }
 
-    /// Returns when each record that was added is in the table, or among the errors.
+    /// Writes all buffered records and returns the errors of those that were rejected.
     pub async fn flush(&mut self) -> Result<Errors, ServerError> {
         let table = &Value::from(self.table.name.as_str()).to_string();
         let sent = self.connections.iter_mut().map(|(client, batches)| async move {
@@ -83,7 +84,7 @@ impl<'t> Writer<'t> {
     }
 }
 
-/// `table` is JSON.
+/// Writes one batch, retrying unprocessed items. `table` is the table name as a quoted JSON string.
 async fn put_batch(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<Errors, Refusal> {
     let requests: Vec<Vec<u8>> =
         batch.iter().map(|put| [br#"{"PutRequest":{"Item":"#, &*put.item, b"}}"].concat()).collect();
@@ -91,7 +92,7 @@ async fn put_batch(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<
     let (mut backoff, mut left) = (Backoff::new(), batch.len());
     loop {
         let reply = match client.call("BatchWriteItem", body).await {
-            Err(refusal) if is_of_item(&refusal) => return put_each(client, table, batch).await,
+            Err(refusal) if is_item_error(&refusal) => return put_each(client, table, batch).await,
             reply => reply?,
         };
         let unprocessed = &reply["UnprocessedItems"];
@@ -102,14 +103,14 @@ async fn put_batch(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<
             _ => {}
         }
         if !backoff.wait().await {
-            // PutItem says why.
+            // Retries are exhausted. Fall back to PutItem, which reports an error for each item.
             return put_each(client, table, batch).await;
         }
         body = json!({ "RequestItems": unprocessed }).to_string().into_bytes();
     }
 }
 
-/// A batch is refused as a whole, and does not say for which item.
+/// Writes the items one at a time, because a rejected batch does not identify the item that caused the error.
 async fn put_each(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<Errors, Refusal> {
     let mut errors = Vec::new();
     for put in batch {
@@ -118,13 +119,13 @@ async fn put_each(client: &mut DynamoDb, table: &str, batch: &[Put]) -> Result<E
             .await
         {
             Ok(_) => {}
-            Err(refusal) if is_of_item(&refusal) => errors.push((put.index, refusal.message)),
+            Err(refusal) if is_item_error(&refusal) => errors.push((put.index, refusal.message)),
             Err(refusal) => return Err(refusal),
         }
     }
     Ok(errors)
 }
 
-fn is_of_item(refusal: &Refusal) -> bool {
+fn is_item_error(refusal: &Refusal) -> bool {
     ["Validation", "ItemCollectionSize", "RequestEntityTooLarge"].iter().any(|name| refusal.name.starts_with(name))
 }

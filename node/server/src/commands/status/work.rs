@@ -4,7 +4,8 @@ use crate::show;
 use serde_json::{Value, json};
 use stator_proto::admin::BackgroundWork;
 
-/// Younger work is left out of the text, because a busy cluster always has some.
+/// Minimum age of background work shown in the text output. Newer work is omitted, because a busy cluster always has
+/// some.
 const SHOWN_AGE_MS_MIN: u64 = 60_000;
 
 fn state(work: &BackgroundWork) -> String {

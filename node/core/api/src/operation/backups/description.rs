@@ -1,4 +1,4 @@
-//! A backup as the API shows it.
+//! Renders backups in API responses.
 
 use crate::arn::Owner;
 use crate::operation::table_json::{self, key_elements, key_schema, projection, seconds};
@@ -8,14 +8,17 @@ use stator_catalog::{
     archive::{Backup, BackupKind, BackupState, Restore, RestoreSource},
 };
 
+/// Renders a backup as JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupView<'a> {
+    /// The backup's catalog record.
     pub backup: &'a Backup,
+    /// Region and account to use in ARNs.
     pub owner: &'a Owner,
 }
 
 impl BackupView<'_> {
-    /// The reply to CreateBackup, which says CREATING however far the work has come.
+    /// Writes the CreateBackup response. It always reports the status CREATING, regardless of the backup's progress.
     pub fn render_created(&self, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut details = Object::begin(body.member("BackupDetails"));
@@ -24,7 +27,7 @@ impl BackupView<'_> {
         body.end();
     }
 
-    /// The reply to DescribeBackup and DeleteBackup, with the status of that state.
+    /// Writes the DescribeBackup or DeleteBackup response, with `state` as the backup's status.
     pub fn render(&self, state: &BackupState, out: &mut Vec<u8>) {
         let mut body = Object::begin(out);
         let mut description = Object::begin(body.member("BackupDescription"));
@@ -42,19 +45,19 @@ impl BackupView<'_> {
         body.end();
     }
 
-    /// One of `BackupSummaries`.
+    /// Writes one element of the `BackupSummaries` list.
     pub(super) fn summary(&self, out: &mut Vec<u8>) {
-        let mut shown = Object::begin(out);
-        self.details(&self.backup.state, &mut shown);
-        self.table_names(&mut shown);
-        shown.end();
+        let mut object = Object::begin(out);
+        self.details(&self.backup.state, &mut object);
+        self.table_names(&mut object);
+        object.end();
     }
 
     pub(super) fn arn(&self) -> String {
         self.owner.backup_arn(&self.backup.table.name, self.backup.id)
     }
 
-    /// `BackupType`.
+    /// Returns the value of the `BackupType` member.
     pub(super) fn type_name(&self) -> &'static str {
         match self.backup.kind {
             BackupKind::User | BackupKind::Scheduled => "USER",
@@ -62,60 +65,60 @@ impl BackupView<'_> {
         }
     }
 
-    fn details(&self, state: &BackupState, shown: &mut Object<'_>) {
+    fn details(&self, state: &BackupState, object: &mut Object<'_>) {
         let backup = self.backup;
         let status = match state {
             BackupState::Creating => "CREATING",
             BackupState::Available => "AVAILABLE",
             BackupState::Failed(_) | BackupState::Deleted => "DELETED",
         };
-        render::string(&self.arn(), shown.member("BackupArn"));
-        seconds(backup.id.created_ms, shown.member("BackupCreationDateTime"));
+        render::string(&self.arn(), object.member("BackupArn"));
+        seconds(backup.id.created_ms, object.member("BackupCreationDateTime"));
         if let Some(expires_ms) = backup.expires_ms {
-            seconds(expires_ms, shown.member("BackupExpiryDateTime"));
+            seconds(expires_ms, object.member("BackupExpiryDateTime"));
         }
-        render::string(&backup.name, shown.member("BackupName"));
-        render::integer(backup.moment.unwrap_or_default().bytes, shown.member("BackupSizeBytes"));
-        render::string(status, shown.member("BackupStatus"));
-        render::string(self.type_name(), shown.member("BackupType"));
+        render::string(&backup.name, object.member("BackupName"));
+        render::integer(backup.point_in_time.unwrap_or_default().bytes, object.member("BackupSizeBytes"));
+        render::string(status, object.member("BackupStatus"));
+        render::string(self.type_name(), object.member("BackupType"));
     }
 
-    fn table_names(&self, shown: &mut Object<'_>) {
+    fn table_names(&self, object: &mut Object<'_>) {
         let table = &self.backup.table;
-        render::string(&self.owner.table_arn(&table.name), shown.member("TableArn"));
-        render::string(&self.owner.table_uuid(&table.name, table.id, table.created_ms), shown.member("TableId"));
-        render::string(&table.name, shown.member("TableName"));
+        render::string(&self.owner.table_arn(&table.name), object.member("TableArn"));
+        render::string(&self.owner.table_uuid(&table.name, table.id, table.created_ms), object.member("TableId"));
+        render::string(&table.name, object.member("TableName"));
     }
 
     fn source(&self, out: &mut Vec<u8>) {
-        let (table, moment) = (&self.backup.table, self.backup.moment.unwrap_or_default());
-        let mut shown = Object::begin(out);
-        render::string(table_json::billing_name(&table.billing), shown.member("BillingMode"));
-        render::integer(moment.items, shown.member("ItemCount"));
-        key_schema(&table.key.hash, table.key.range.as_ref(), shown.member("KeySchema"));
-        throughput(&table.billing, &mut shown);
-        self.table_names(&mut shown);
-        seconds(table.created_ms, shown.member("TableCreationDateTime"));
-        render::integer(moment.bytes, shown.member("TableSizeBytes"));
-        shown.end();
+        let (table, contents) = (&self.backup.table, self.backup.point_in_time.unwrap_or_default());
+        let mut object = Object::begin(out);
+        render::string(table_json::billing_name(&table.billing), object.member("BillingMode"));
+        render::integer(contents.items, object.member("ItemCount"));
+        key_schema(&table.key.hash, table.key.range.as_ref(), object.member("KeySchema"));
+        throughput(&table.billing, &mut object);
+        self.table_names(&mut object);
+        seconds(table.created_ms, object.member("TableCreationDateTime"));
+        render::integer(contents.bytes, object.member("TableSizeBytes"));
+        object.end();
     }
 }
 
-/// `ProvisionedThroughput`, with zeros on demand, and `OnDemandThroughput` where there are caps.
-fn throughput(billing: &Billing, shown: &mut Object<'_>) {
-    table_json::caps(billing, shown);
+/// Writes `ProvisionedThroughput` (zeros in on-demand mode), and `OnDemandThroughput` if maximums are set.
+fn throughput(billing: &Billing, object: &mut Object<'_>) {
+    table_json::write_on_demand_throughput(billing, object);
     let units = if let Billing::Provisioned { throughput, .. } = billing { *throughput } else { Throughput::default() };
-    let mut provisioned = Object::begin(shown.member("ProvisionedThroughput"));
+    let mut provisioned = Object::begin(object.member("ProvisionedThroughput"));
     render::integer(units.read_units, provisioned.member("ReadCapacityUnits"));
     render::integer(units.write_units, provisioned.member("WriteCapacityUnits"));
     provisioned.end();
 }
 
-/// A list of objects, unless it is empty.
-fn objects<T>(name: &str, all: impl Iterator<Item = T>, shown: &mut Object<'_>, write: impl Fn(T, &mut Object<'_>)) {
+/// Writes a list of objects as the member `name`. Omits the member if the list is empty.
+fn objects<T>(name: &str, all: impl Iterator<Item = T>, object: &mut Object<'_>, write: impl Fn(T, &mut Object<'_>)) {
     let mut all = all.peekable();
     if all.peek().is_some() {
-        let mut list = List::begin(shown.member(name));
+        let mut list = List::begin(object.member(name));
         for one in all {
             let mut element = Object::begin(list.element());
             write(one, &mut element);
@@ -125,42 +128,44 @@ fn objects<T>(name: &str, all: impl Iterator<Item = T>, shown: &mut Object<'_>, 
     }
 }
 
-fn indexes(table: &TableDescription, shown: &mut Object<'_>) {
-    let global = table.global_indexes.iter().filter(|index| index.is_fed() && index.vector.is_none());
-    objects("GlobalSecondaryIndexes", global, shown, |index: &GlobalIndex, shown| {
-        render::string(&index.name, shown.member("IndexName"));
-        key_elements(&index.hash, &index.range, shown.member("KeySchema"));
-        projection(&index.projection, shown.member("Projection"));
-        throughput(&index.billing, shown);
+fn indexes(table: &TableDescription, object: &mut Object<'_>) {
+    let global = table.global_indexes.iter().filter(|index| index.is_maintained() && index.vector.is_none());
+    objects("GlobalSecondaryIndexes", global, object, |index: &GlobalIndex, object| {
+        render::string(&index.name, object.member("IndexName"));
+        key_elements(&index.hash, &index.range, object.member("KeySchema"));
+        projection(&index.projection, object.member("Projection"));
+        throughput(&index.billing, object);
     });
-    objects("LocalSecondaryIndexes", table.local_indexes.iter(), shown, |index, shown| {
-        render::string(&index.name, shown.member("IndexName"));
-        key_schema(&table.key.hash, Some(&index.range), shown.member("KeySchema"));
-        projection(&index.projection, shown.member("Projection"));
+    objects("LocalSecondaryIndexes", table.local_indexes.iter(), object, |index, object| {
+        render::string(&index.name, object.member("IndexName"));
+        key_schema(&table.key.hash, Some(&index.range), object.member("KeySchema"));
+        projection(&index.projection, object.member("Projection"));
     });
-    let vector = table.vector_indexes().filter(|(index, _)| index.is_fed());
-    objects("VectorIndexes", vector, shown, |(index, schema), shown| table_json::vector_schema(index, schema, shown));
+    let vector = table.vector_indexes().filter(|(index, _)| index.is_maintained());
+    objects("VectorIndexes", vector, object, |(index, schema), object| {
+        table_json::vector_schema(index, schema, object)
+    });
 }
 
-fn stream_and_time_to_live(table: &TableDescription, shown: &mut Object<'_>) {
-    table_json::stream_specification("StreamDescription", table, shown);
+fn stream_and_time_to_live(table: &TableDescription, object: &mut Object<'_>) {
+    table_json::stream_specification("StreamDescription", table, object);
     if let Some(time_to_live) = table.time_to_live.as_ref().filter(|time_to_live| time_to_live.is_enabled()) {
-        let mut description = Object::begin(shown.member("TimeToLiveDescription"));
+        let mut description = Object::begin(object.member("TimeToLiveDescription"));
         render::string(&time_to_live.attribute, description.member("AttributeName"));
         render::string(time_to_live.status.name(), description.member("TimeToLiveStatus"));
         description.end();
     }
 }
 
-/// `RestoreSummary` of a table that is being restored.
+/// Writes the `RestoreSummary` of a table that is being restored.
 pub(in crate::operation) fn restore_summary(restore: &Restore, owner: &Owner, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
+    let mut object = Object::begin(out);
     let backup = if let RestoreSource::Backup(id) = restore.source { Some(id) } else { None };
-    seconds(backup.map_or(restore.at_ms, |id| id.created_ms), shown.member("RestoreDateTime"));
-    render::flag(true, shown.member("RestoreInProgress"));
+    seconds(backup.map_or(restore.at_ms, |id| id.created_ms), object.member("RestoreDateTime"));
+    render::flag(true, object.member("RestoreInProgress"));
     if let Some(id) = backup {
-        render::string(&owner.backup_arn(&restore.source_table_name, id), shown.member("SourceBackupArn"));
+        render::string(&owner.backup_arn(&restore.source_table_name, id), object.member("SourceBackupArn"));
     }
-    render::string(&owner.table_arn(&restore.source_table_name), shown.member("SourceTableArn"));
-    shown.end();
+    render::string(&owner.table_arn(&restore.source_table_name), object.member("SourceTableArn"));
+    object.end();
 }

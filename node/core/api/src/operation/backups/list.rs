@@ -1,10 +1,10 @@
-//! ListBackups.
+//! The ListBackups operation.
 
 use super::{ARN, BackupReference, BackupView};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
 use crate::operation::TableReference;
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{Catalog, JobId, archive::BackupState};
 use std::ops::Range;
@@ -19,23 +19,25 @@ static INPUT: Structure = Structure {
         Member::optional("TimeRangeLowerBound", &Shape::Timestamp),
         Member::optional("TimeRangeUpperBound", &Shape::Timestamp),
         Member::optional("ExclusiveStartBackupArn", &ARN),
-        Member::optional("BackupType", &Shape::String(Names::Enum(&["USER", "SYSTEM", "AWS_BACKUP", "ALL"]))),
+        Member::optional("BackupType", &Shape::String(StringRule::Enum(&["USER", "SYSTEM", "AWS_BACKUP", "ALL"]))),
     ],
 };
 
-/// A checked ListBackups.
+/// A validated ListBackups request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListBackups {
+    /// If set, only this table's backups are listed (`TableName`).
     pub table: Option<TableReference>,
     limit: usize,
-    /// Of creation, in milliseconds since 1970.
+    /// Range of creation times to list, in milliseconds since the Unix epoch.
     times: Range<u64>,
-    /// It need not exist any more.
+    /// The listing starts after this backup, which may no longer exist.
     after: Option<JobId>,
     type_name: String,
 }
 
 impl ListBackups {
+    /// Parses and validates a ListBackups request body.
     pub fn parse(body: &[u8]) -> Result<ListBackups, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -53,7 +55,7 @@ impl ListBackups {
         })
     }
 
-    /// In the order of their creation.
+    /// Writes the response, with one page of matching backups in order of creation.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, out: &mut Vec<u8>) {
         let is_listed = |view: &BackupView<'_>| {
             let backup = view.backup;

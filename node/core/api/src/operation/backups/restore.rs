@@ -1,9 +1,10 @@
-//! RestoreTableFromBackup and RestoreTableToPointInTime. Both are answered with a [`TableView`](crate::operation::TableView).
+//! RestoreTableFromBackup and RestoreTableToPointInTime. Both respond with a
+//! [`TableView`](crate::operation::TableView).
 
 use super::{BACKUP_ARN, BackupReference};
 use crate::date_time;
 use crate::error_table::{ApiError, BackupError};
-use crate::operation::continuous_backups::meant_moment;
+use crate::operation::continuous_backups::snap_to_window_start;
 use crate::operation::table_keys::{self, Definitions};
 use crate::operation::table_members::{self, invalid};
 use crate::operation::{TableReference, create_table, global_indexes, vector_indexes};
@@ -47,13 +48,16 @@ static TO_POINT_IN_TIME: Structure = Structure {
     ],
 };
 
-/// A checked RestoreTableFromBackup.
+/// A validated RestoreTableFromBackup request.
 pub struct RestoreFromBackup<'a> {
+    /// The backup to restore (`BackupArn`).
     pub backup: BackupReference,
+    /// The new table's name and overridden settings.
     pub overrides: Overrides<'a>,
 }
 
 impl<'a> RestoreFromBackup<'a> {
+    /// Parses a RestoreTableFromBackup request body. [`Overrides::spec`] validates the overrides later.
     pub fn parse(body: &'a [u8]) -> Result<RestoreFromBackup<'a>, ApiError> {
         let request = reader::read(body, &FROM_BACKUP)?;
         let backup = BackupReference::new(request.members().text("BackupArn").unwrap_or_default())?;
@@ -61,15 +65,18 @@ impl<'a> RestoreFromBackup<'a> {
     }
 }
 
-/// A checked RestoreTableToPointInTime.
+/// A validated RestoreTableToPointInTime request.
 pub struct RestoreToPointInTime<'a> {
+    /// The table to restore (`SourceTableArn` or `SourceTableName`).
     pub source: TableReference,
-    /// `None`: the latest time.
+    /// `RestoreDateTime` in milliseconds since the Unix epoch. `None` means the latest restorable time.
     at_ms: Option<u64>,
+    /// The new table's name and overridden settings.
     pub overrides: Overrides<'a>,
 }
 
 impl<'a> RestoreToPointInTime<'a> {
+    /// Parses a RestoreTableToPointInTime request body. [`Overrides::spec`] validates the overrides later.
     pub fn parse(body: &'a [u8]) -> Result<RestoreToPointInTime<'a>, ApiError> {
         let request = reader::read(body, &TO_POINT_IN_TIME)?;
         let members = request.members();
@@ -86,10 +93,11 @@ impl<'a> RestoreToPointInTime<'a> {
         }
     }
 
-    /// The moment to restore, in milliseconds since 1970; `None`: now. One outside of the window is refused.
-    pub fn moment(&self, earliest_ms: u64, now_ms: u64) -> Result<Option<u64>, ApiError> {
+    /// Returns the time to restore to, in milliseconds since the Unix epoch, or `None` for now. Rejects a time outside
+    /// the recovery window.
+    pub fn restore_time_ms(&self, earliest_ms: u64, now_ms: u64) -> Result<Option<u64>, ApiError> {
         let Some(at_ms) = self.at_ms else { return Ok(None) };
-        let at_ms = meant_moment(at_ms, earliest_ms);
+        let at_ms = snap_to_window_start(at_ms, earliest_ms);
         if (earliest_ms..=now_ms.max(earliest_ms)).contains(&at_ms) {
             return Ok(Some(at_ms));
         }
@@ -105,11 +113,13 @@ fn refuse<T>(text: &str) -> Result<T, ApiError> {
     Err(ApiError::validation(text))
 }
 
-/// The name of the new table, and in what it differs from its source. They are read when that is known.
+/// The name of the restored table and the settings in which it differs from the source table. The settings are
+/// validated once the source table is known.
 pub struct Overrides<'a>(Request<'a>);
 
 impl Overrides<'_> {
-    /// The new table. A list of indexes that is left out restores all of them, an empty one none.
+    /// Builds the specification of the restored table. An omitted index list restores all indexes of that kind, and an
+    /// empty list restores none.
     pub fn spec(&self, source: &TableDescription) -> Result<TableSpec, ApiError> {
         let members = self.0.members();
         let mut spec = restored_spec(source, members.text(TARGET.name).unwrap_or_default());
@@ -129,10 +139,11 @@ impl Overrides<'_> {
         let read_global = |index: Members<'_>| global_indexes::spec(index, &definitions);
         let read_vector = |index: Members<'_>| vector_indexes::spec(index, &definitions);
         spec.global_indexes =
-            chosen(members, GLOBAL, global, |index, all| global_index(read_global(index).ok()?, all))?;
+            select_indexes(members, GLOBAL, global, |index, all| global_index(read_global(index).ok()?, all))?;
         spec.global_indexes
-            .extend(chosen(members, VECTOR, vector, |index, all| global_index(read_vector(index).ok()?, all))?);
-        spec.local_indexes = chosen(members, LOCAL, spec.local_indexes, |index, all| local_index(index, source, all))?;
+            .extend(select_indexes(members, VECTOR, vector, |index, all| global_index(read_vector(index).ok()?, all))?);
+        spec.local_indexes =
+            select_indexes(members, LOCAL, spec.local_indexes, |index, all| local_index(index, source, all))?;
         let mut names = BTreeSet::new();
         if let Some(twice) = spec.local_indexes.iter().find(|index| !names.insert(&index.name)) {
             return invalid(format!("Duplicate index name: {}", twice.name));
@@ -162,15 +173,16 @@ fn billing(members: Members<'_>, recorded: BillingSpec) -> Result<BillingSpec, A
     Ok(BillingSpec::OnDemand { throughput: recorded_caps.with(read, write) })
 }
 
-/// The indexes that a list chooses of those that the source has. `matching` gives what one of its elements stands for.
-fn chosen<T>(
+/// Returns the source table's indexes that an override list selects. `matching` finds the index that a list element
+/// refers to.
+fn select_indexes<T>(
     members: Members<'_>,
     list: Member,
     recorded: Vec<T>,
     matching: impl Fn(Members<'_>, &[T]) -> Option<T>,
 ) -> Result<Vec<T>, ApiError> {
     let Some(given) = members.list(list.name) else { return Ok(recorded) };
-    // One index under several names must not take the table beyond its limits.
+    // Listing one index under several names must not let the table exceed its index limits.
     if given.len() > recorded.len()
         && given.iter().filter_map(Members::of).all(|index| matching(index, &recorded).is_some())
     {
@@ -193,26 +205,30 @@ fn chosen<T>(
     given.iter().filter_map(Members::of).map(one).collect()
 }
 
-/// An index may be renamed, and get another capacity.
-fn global_index(asked: GlobalIndexSpec, recorded: &[GlobalIndexSpec]) -> Option<GlobalIndexSpec> {
+/// Finds the source table's global index that matches a requested one. Only the name and the capacity may differ.
+fn global_index(requested: GlobalIndexSpec, recorded: &[GlobalIndexSpec]) -> Option<GlobalIndexSpec> {
     let is_same = |index: &&GlobalIndexSpec| {
-        (&index.hash, &index.range, &index.vector) == (&asked.hash, &asked.range, &asked.vector)
-            && is_same_projection(&index.projection, &asked.projection)
+        (&index.hash, &index.range, &index.vector) == (&requested.hash, &requested.range, &requested.vector)
+            && is_same_projection(&index.projection, &requested.projection)
     };
     let former = recorded.iter().find(is_same)?.capacity;
-    let capacity = if asked.capacity == CapacityUpdate::default() { former } else { asked.capacity };
-    Some(GlobalIndexSpec { capacity, ..asked })
+    let capacity = if requested.capacity == CapacityUpdate::default() { former } else { requested.capacity };
+    Some(GlobalIndexSpec { capacity, ..requested })
 }
 
-fn local_index(asked: Members<'_>, source: &TableDescription, recorded: &[LocalIndexSpec]) -> Option<LocalIndexSpec> {
-    let (key, projection) = (global_indexes::Names::read(asked).ok()?, table_keys::projection(asked).ok()?);
+fn local_index(
+    requested: Members<'_>,
+    source: &TableDescription,
+    recorded: &[LocalIndexSpec],
+) -> Option<LocalIndexSpec> {
+    let (key, projection) = (global_indexes::Names::read(requested).ok()?, table_keys::projection(requested).ok()?);
     let is_same = |index: &&LocalIndexSpec| {
         key.hash == [&source.key.hash.name]
             && key.range == [&index.range.name]
             && is_same_projection(&index.projection, &projection)
     };
     let range = recorded.iter().find(is_same)?.range.clone();
-    Some(LocalIndexSpec { name: asked.text("IndexName")?.to_owned(), range, projection })
+    Some(LocalIndexSpec { name: requested.text("IndexName")?.to_owned(), range, projection })
 }
 
 fn is_same_projection(one: &IndexProjection, other: &IndexProjection) -> bool {

@@ -1,4 +1,4 @@
-//! BatchGetItem and BatchWriteItem.
+//! BatchGetItem and BatchWriteItem for DAX clients.
 
 use super::reply::Reply;
 use super::{References, settings};
@@ -9,51 +9,51 @@ use crate::operation::{BatchGetItem, BatchWriteItem, ReadConsistency, TableRefer
 use stator_dax::Options;
 use stator_partition::Refusal;
 
-/// What the partitions answered, in the order of the batch's commands.
+/// The partitions' results, in the order of the batch's commands.
 type Outcomes = Vec<Result<stator_partition::Reply, Refusal>>;
 
 fn refuse_empty(is_empty: bool) -> Result<(), ApiError> {
     if is_empty {
-        Err(ApiError::validation("A batch must have something to do for each of its tables"))
+        Err(ApiError::validation("A batch must have at least one table, and at least one request for each table"))
     } else {
         Ok(())
     }
 }
 
-/// Everything that can be refused without the partitions.
+/// Builds a BatchGetItem from a DAX request, and runs all validation that does not need the partitions.
 pub fn batch_get(
-    asked: &[stator_dax::TableKeys],
+    requested: &[stator_dax::TableKeys],
     options: &Options,
     references: &References,
 ) -> Result<BatchGetItem, ApiError> {
-    refuse_empty(asked.is_empty() || asked.iter().any(|asked| asked.keys.is_empty()))?;
+    refuse_empty(requested.is_empty() || requested.iter().any(|requested| requested.keys.is_empty()))?;
     let mut tables = Vec::new();
-    for stator_dax::TableKeys { table, consistent_read, projection, keys } in asked {
+    for stator_dax::TableKeys { table, consistent_read, projection, keys } in requested {
         references.check_projection(table, projection.as_ref())?;
         let keys = keys.iter().map(|key| references.key(table, key)).collect::<Result<_, _>>()?;
         let consistency = if *consistent_read { ReadConsistency::Strong } else { ReadConsistency::Eventual };
-        tables.push(TableKeys::of_dax(TableReference::new(table)?, keys, consistency));
+        tables.push(TableKeys::from_dax(TableReference::new(table)?, keys, consistency));
     }
-    BatchGetItem::of_dax(tables, settings::read(None, options)?.members())
+    BatchGetItem::from_dax(tables, settings::read(None, options)?.members())
 }
 
-/// Answers the outcomes of all commands.
+/// Encodes the DAX reply to a BatchGetItem from the outcomes of its commands.
 pub fn reply_to_batch_get(
     input: &BatchGetItem,
-    asked: &[stator_dax::TableKeys],
+    requested: &[stator_dax::TableKeys],
     tables: &Tables,
     outcomes: &Outcomes,
     reply: &mut Reply<'_>,
 ) -> Result<(), ApiError> {
-    let sorted = input.sort(outcomes.clone())?;
+    let grouped = input.group_outcomes(outcomes.clone())?;
     let described = |keys: &TableKeys| tables.get(&keys.table.name).ok_or_else(ApiError::no_such_table);
     reply.array(2);
     reply.map(input.tables.len());
-    for ((keys, answers), asked) in input.tables.iter().zip(&sorted.answers).zip(asked) {
+    for ((keys, answers), requested) in input.tables.iter().zip(&grouped.answers).zip(requested) {
         let schema = &described(keys)?.key;
         let items: Vec<_> = answers.iter().flatten().filter_map(|got| got.item.as_ref()).collect();
         reply.text(&keys.table.given);
-        match &asked.projection {
+        match &requested.projection {
             Some(projection) => {
                 reply.array(items.len());
                 items.into_iter().try_for_each(|item| reply.projected(item, projection))?;
@@ -65,29 +65,29 @@ pub fn reply_to_batch_get(
         }
     }
     let is_unprocessed = |answers: &&Vec<Option<_>>| answers.iter().any(Option::is_none);
-    reply.map(sorted.answers.iter().filter(is_unprocessed).count());
-    for (keys, answers) in input.tables.iter().zip(&sorted.answers).filter(|(_, answers)| is_unprocessed(answers)) {
+    reply.map(grouped.answers.iter().filter(is_unprocessed).count());
+    for (keys, answers) in input.tables.iter().zip(&grouped.answers).filter(|(_, answers)| is_unprocessed(answers)) {
         let schema = &described(keys)?.key;
         let left: Vec<_> = keys.keys.iter().zip(answers).filter(|(_, answer)| answer.is_none()).collect();
         reply.text(&keys.table.given);
         reply.array(left.len());
         left.into_iter().try_for_each(|(key, _)| reply.key(key, schema))?;
     }
-    reply.consumed_by_batch(input.consumed(&sorted), tables);
+    reply.consumed_by_batch(input.consumed(&grouped), tables);
     Ok(())
 }
 
-/// Everything that can be refused without the partitions.
+/// Builds a BatchWriteItem from a DAX request, and runs all validation that does not need the partitions.
 pub fn batch_write(
-    asked: &[stator_dax::TableWrites],
+    requested: &[stator_dax::TableWrites],
     options: &Options,
     references: &References,
 ) -> Result<BatchWriteItem, ApiError> {
-    refuse_empty(asked.is_empty() || asked.iter().any(|asked| asked.writes.is_empty()))?;
+    refuse_empty(requested.is_empty() || requested.iter().any(|requested| requested.writes.is_empty()))?;
     let mut tables = Vec::new();
-    // Checked first, because every item gets a copy of the names in its attribute list.
-    batch_write_item::check_count(asked.iter().map(|table| table.writes.len()).sum())?;
-    for stator_dax::TableWrites { table, writes } in asked {
+    // Check the count first to limit memory use, because every item gets a copy of the names in its attribute list.
+    batch_write_item::check_count(requested.iter().map(|table| table.writes.len()).sum())?;
+    for stator_dax::TableWrites { table, writes } in requested {
         let mut requests = Vec::new();
         for (key, values) in writes {
             requests.push(match values {
@@ -104,14 +104,14 @@ pub fn batch_write(
     BatchWriteItem::checked(tables, settings::read(None, options)?.members())
 }
 
-/// Answers the outcomes of all commands.
+/// Encodes the DAX reply to a BatchWriteItem from the outcomes of its commands.
 pub fn reply_to_batch_write(
     input: &BatchWriteItem,
     tables: &Tables,
     outcomes: &Outcomes,
     reply: &mut Reply<'_>,
 ) -> Result<(), ApiError> {
-    let answers = input.sort(outcomes.clone())?;
+    let answers = input.group_outcomes(outcomes.clone())?;
     let is_unprocessed = |answers: &&Vec<Option<_>>| answers.iter().any(Option::is_none);
     reply.map(answers.iter().filter(is_unprocessed).count());
     for (writes, answers) in input.tables.iter().zip(&answers).filter(|(_, answers)| is_unprocessed(answers)) {

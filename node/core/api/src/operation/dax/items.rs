@@ -1,4 +1,4 @@
-//! GetItem, PutItem, UpdateItem and DeleteItem.
+//! GetItem, PutItem, UpdateItem and DeleteItem for DAX clients.
 
 use super::reply::{Reply, field};
 use super::{References, settings};
@@ -9,12 +9,12 @@ use stator_catalog::TableDescription;
 use stator_dax::ItemRequest;
 use stator_item::Item;
 
-/// An operation on one item that clients of the accelerator may ask for.
+/// A single-item operation that DAX clients can call.
 pub trait DaxItem: OneItem {
-    /// Everything that can be refused without its partition.
+    /// Builds the operation from a DAX request, and runs all validation that does not need the partition.
     fn checked(request: &ItemRequest, references: &References) -> Result<Self, ApiError>;
 
-    /// Answers the partition's reply.
+    /// Encodes the partition's result as a DAX reply.
     fn reply(
         &self,
         request: &ItemRequest,
@@ -28,7 +28,7 @@ impl DaxItem for GetItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<GetItem, ApiError> {
         let ItemRequest { table, key, options, .. } = request;
         references.check_projection(table, options.projection.as_ref())?;
-        GetItem::of_dax(settings::read(Some(table), options)?.members(), references.key(table, key)?)
+        GetItem::from_dax(settings::read(Some(table), options)?.members(), references.key(table, key)?)
     }
 
     fn reply(
@@ -38,7 +38,7 @@ impl DaxItem for GetItem {
         answer: &stator_partition::Reply,
         reply: &mut Reply<'_>,
     ) -> Result<(), ApiError> {
-        let stator_partition::Reply::Got(got) = answer else { return Err(unexpected_reply()) };
+        let stator_partition::Reply::Get(got) = answer else { return Err(unexpected_reply()) };
         let mut fields = reply.begin_fields();
         if let Some(item) = &got.item {
             reply.field(&mut fields, field::ITEM);
@@ -55,11 +55,11 @@ impl DaxItem for GetItem {
     }
 }
 
-/// A write of one item. All of them are answered alike.
+/// A single-item write. All such writes share one DAX reply format.
 trait DaxWrite: OneItem {
     fn checked(request: &ItemRequest, references: &References) -> Result<Self, ApiError>;
 
-    /// What was asked of the reply; and the item, or just its key, which names the collection that was written.
+    /// Returns the write's response options, and the item or key that identifies the written item collection.
     fn written(&self) -> (&WriteMembers, &Item);
 }
 
@@ -69,7 +69,7 @@ impl DaxWrite for PutItem {
         let values = values.as_ref().ok_or_else(ApiError::internal)?;
         let item = references.item(table, key, values)?;
         let settings = settings::read(Some(table), options)?;
-        PutItem::of_dax(settings.members(), item, options.condition.clone()).map_err(ApiError::of_write)
+        PutItem::from_dax(settings.members(), item, options.condition.clone()).map_err(ApiError::with_write_wording)
     }
 
     fn written(&self) -> (&WriteMembers, &Item) {
@@ -82,7 +82,7 @@ impl DaxWrite for UpdateItem {
         let ItemRequest { table, key, options, .. } = request;
         let plans = (options.update.clone(), options.condition.clone());
         let settings = settings::read(Some(table), options)?;
-        UpdateItem::of_dax(settings.members(), references.key(table, key)?, plans).map_err(ApiError::of_write)
+        UpdateItem::of_dax(settings.members(), references.key(table, key)?, plans).map_err(ApiError::with_write_wording)
     }
 
     fn written(&self) -> (&WriteMembers, &Item) {
@@ -95,7 +95,7 @@ impl DaxWrite for DeleteItem {
         let ItemRequest { table, key, options, .. } = request;
         let key = references.key(table, key)?;
         let settings = settings::read(Some(table), options)?;
-        DeleteItem::of_dax(settings.members(), key, options.condition.clone()).map_err(ApiError::of_write)
+        DeleteItem::from_dax(settings.members(), key, options.condition.clone()).map_err(ApiError::with_write_wording)
     }
 
     fn written(&self) -> (&WriteMembers, &Item) {

@@ -1,4 +1,4 @@
-//! Query and Scan.
+//! Query and Scan for DAX clients.
 
 use super::reply::{Reply, field};
 use super::{References, settings};
@@ -11,9 +11,9 @@ use stator_catalog::TableDescription;
 use stator_dax::{PageRequest, read_attributes, write_attributes};
 use stator_item::Item;
 
-/// An operation on many items that clients of the accelerator may ask for.
+/// A paginated read (Query or Scan) that DAX clients can call.
 pub trait DaxPages: ManyItems {
-    /// Everything that can be refused without the partitions.
+    /// Builds the operation from a DAX request, and runs all validation that does not need the partitions.
     fn checked(request: &PageRequest, references: &References) -> Result<Self, ApiError>;
 }
 
@@ -21,7 +21,7 @@ impl DaxPages for Query {
     fn checked(request: &PageRequest, references: &References) -> Result<Query, ApiError> {
         let settings = settings::read(Some(&request.table), &request.options)?;
         let page = page(settings.members(), ScanOrQuery::Query, request, references)?;
-        Query::of_dax(settings.members(), page, request.key_condition.clone())
+        Query::from_dax(settings.members(), page, request.key_condition.clone())
     }
 }
 
@@ -29,7 +29,7 @@ impl DaxPages for Scan {
     fn checked(request: &PageRequest, references: &References) -> Result<Scan, ApiError> {
         let settings = settings::read(Some(&request.table), &request.options)?;
         let page = page(settings.members(), ScanOrQuery::Scan, request, references)?;
-        Scan::of_dax(settings.members(), page)
+        Scan::from_dax(settings.members(), page)
     }
 }
 
@@ -43,11 +43,12 @@ fn page(
     let keys = (start_key(members, request, references)?, options.projection.clone());
     let filter = (options.filter.clone(), FilterSource::Expression);
     let mut page = PageMembers::with(members, operation, keys, filter)?;
-    page.shows_whole = true;
+    page.returns_whole_items = true;
     Ok(page)
 }
 
-/// A key; of an index the names and values of all attributes that tell a place in it.
+/// Decodes the exclusive start key. For a table, DAX sends an encoded primary key. For an index, DAX sends the names
+/// and values of the table's and the index's key attributes.
 fn start_key(members: Members<'_>, request: &PageRequest, references: &References) -> Result<Option<Item>, ApiError> {
     let Some(bytes) = &request.options.start_key else { return Ok(None) };
     let key = match members.has("IndexName") {
@@ -58,7 +59,7 @@ fn start_key(members: Members<'_>, request: &PageRequest, references: &Reference
 }
 
 impl Paging {
-    /// Answers what was found to a client of the accelerator.
+    /// Encodes the collected page as a DAX reply.
     pub fn reply_to_dax(
         &self,
         request: &PageRequest,
@@ -67,7 +68,7 @@ impl Paging {
     ) -> Result<(), ApiError> {
         let (count, scanned_count) = self.counts();
         let mut fields = reply.begin_fields();
-        if self.shows_items() {
+        if self.returns_items() {
             reply.field(&mut fields, field::ITEMS);
             reply.array(self.items().len());
             for item in self.items() {
@@ -81,17 +82,17 @@ impl Paging {
             }
         }
         reply.field(&mut fields, field::COUNT);
-        reply.whole(count);
-        if let Some(place) = self.last_place(table) {
+        reply.unsigned(count);
+        if let Some(last_key) = self.last_key_attributes(table) {
             reply.field(&mut fields, field::LAST_EVALUATED_KEY);
-            if self.is_of_index() {
-                reply.bytes(&write_attributes(&place));
+            if self.reads_index() {
+                reply.bytes(&write_attributes(&last_key));
             } else {
-                reply.key(&place.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(), &table.key)?;
+                reply.key(&last_key.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(), &table.key)?;
             }
         }
         reply.field(&mut fields, field::SCANNED_COUNT);
-        reply.whole(scanned_count);
+        reply.unsigned(scanned_count);
         if self.capacity() != CapacityDetail::None {
             reply.field(&mut fields, field::CONSUMED_CAPACITY);
             reply.consumed(&request.table, &self.consumed(), table, self.capacity());

@@ -1,7 +1,7 @@
-//! Replies, written as they are sent. Items have no names in them: the id of an attribute list stands for those.
+//! Encodes DAX replies. Items carry the id of an attribute list instead of attribute names.
 
-use crate::capacity::{CapacityDetail, Consumed, ConsumedByTable, Side, Units};
-use crate::collection_metrics::{CollectionsOf, size_range};
+use crate::capacity::{CapacityDetail, ConsumedByTable, ConsumedCapacity, TransactionMode, Units};
+use crate::collection_metrics::{TableCollections, size_range};
 use crate::error_table::ApiError;
 use crate::operation::Tables;
 use stator_catalog::{KeySchema, TableDescription};
@@ -11,7 +11,7 @@ use stator_item::row::decode_item_shallow;
 use stator_item::{Item, Key, KeyPart, Value};
 use std::collections::BTreeSet;
 
-/// Fields of a reply that is a map.
+/// Field numbers of the DAX replies that are encoded as a map.
 pub(super) mod field {
     pub const ITEM: u64 = 0;
     pub const CONSUMED_CAPACITY: u64 = 1;
@@ -23,7 +23,7 @@ pub(super) mod field {
     pub const SCANNED_COUNT: u64 = 10;
 }
 
-/// Fields of what a transaction consumed.
+/// Field numbers of the map that reports a transaction's consumed capacity.
 mod consumed {
     pub const UNITS: u64 = 1;
     pub const READ_UNITS: u64 = 2;
@@ -34,79 +34,86 @@ mod consumed {
     pub const LOCAL_INDEXES: u64 = 7;
 }
 
-/// Knows the ids of attribute lists.
+/// Looks up the ids of DAX attribute lists.
 pub trait ListIds {
-    /// The id of a list; `None`: it has none yet, or it is not known here.
+    /// Returns the id of an attribute list, or `None` if it has no id yet or this node does not know it.
     fn id(&self, names: &[&str]) -> Option<u64>;
 }
 
-/// A reply that is being written.
+/// Encoder for a DAX reply.
 pub struct Reply<'l> {
     out: Vec<u8>,
     ids: &'l dyn ListIds,
     unknown: BTreeSet<Vec<String>>,
 }
 
-/// A map that is being written: the place of its head, which counts its fields.
+/// A map that is being encoded. Holds the offset of its header byte, which contains the field count.
 pub(super) struct Fields(usize);
 
 impl<'l> Reply<'l> {
-    /// A reply that says that the request was carried out.
+    /// Starts a success reply.
     pub fn new(ids: &'l dyn ListIds) -> Reply<'l> {
         let mut reply = Reply::refusal(ids);
         reply.array(0);
         reply
     }
 
-    /// A reply of which nothing is written yet.
+    /// Starts an empty reply, to which the caller writes an error.
     pub(crate) fn refusal(ids: &'l dyn ListIds) -> Reply<'l> {
         Reply { out: Vec::with_capacity(256), ids, unknown: BTreeSet::new() }
     }
 
-    /// The reply's bytes, or the attribute lists that need an id before it can be written.
+    /// Returns the encoded reply. Fails with the attribute lists that need an id before the reply can be encoded.
     pub fn finish(self) -> Result<Vec<u8>, BTreeSet<Vec<String>>> {
         if self.unknown.is_empty() { Ok(self.out) } else { Err(self.unknown) }
     }
 
+    /// Writes the header of an array with `length` elements.
     pub fn array(&mut self, length: usize) {
         write_head(Head::Array(Some(length as u64)), &mut self.out);
     }
 
+    /// Writes the header of a map with `length` entries.
     pub fn map(&mut self, length: usize) {
         write_head(Head::Map(Some(length as u64)), &mut self.out);
     }
 
-    pub fn whole(&mut self, number: u64) {
+    /// Writes an unsigned integer.
+    pub fn unsigned(&mut self, number: u64) {
         write_head(Head::Unsigned(number), &mut self.out);
     }
 
+    /// Writes a text string.
     pub fn text(&mut self, text: &str) {
         write_text(text, &mut self.out);
     }
 
+    /// Writes a byte string.
     pub fn bytes(&mut self, bytes: &[u8]) {
         write_bytes(bytes, &mut self.out);
     }
 
+    /// Writes a null value.
     pub fn null(&mut self) {
         write_head(Head::Null, &mut self.out);
     }
 
-    /// Begins a map from at most 23 numbers.
+    /// Starts a map with numeric keys. It can have at most 23 fields, so that the count fits in the header byte.
     pub(super) fn begin_fields(&mut self) -> Fields {
         self.map(0);
         Fields(self.out.len() - 1)
     }
 
-    /// Begins a field, whose value is to be written next.
+    /// Writes a field's number and increments the map's field count. The caller writes the value next.
     pub(super) fn field(&mut self, fields: &mut Fields, number: u64) {
         if let Some(head) = self.out.get_mut(fields.0) {
             *head += 1;
         }
-        self.whole(number);
+        self.unsigned(number);
     }
 
-    /// The id of a list; of an unknown one another number, as the reply will not be sent.
+    /// Returns the id of an attribute list. Records an unknown list and returns 0 for it, because such a reply is never
+    /// sent.
     fn list_id(&mut self, names: &[&str]) -> u64 {
         self.ids.id(names).unwrap_or_else(|| {
             self.unknown.insert(names.iter().map(|name| (*name).to_owned()).collect());
@@ -114,13 +121,13 @@ impl<'l> Reply<'l> {
         })
     }
 
-    /// An item without its key, which clients add from the request.
+    /// Writes an item without its key attributes, which the client takes from its request.
     pub(crate) fn item(&mut self, encoded: &[u8], schema: &KeySchema) -> Result<(), ApiError> {
         self.values(&read(encoded)?, schema);
         Ok(())
     }
 
-    /// An item as its key, then its values.
+    /// Writes an item's key, followed by its non-key values.
     pub(super) fn keyed_item(&mut self, encoded: &[u8], schema: &KeySchema) -> Result<(), ApiError> {
         let item = read(encoded)?;
         self.key(&item, schema)?;
@@ -139,7 +146,7 @@ impl<'l> Reply<'l> {
         self.bytes(&written);
     }
 
-    /// The key of an item, or of a key.
+    /// Writes the encoded primary key of `item`, which can be a whole item or only its key attributes.
     pub(super) fn key(&mut self, item: &Item, schema: &KeySchema) -> Result<(), ApiError> {
         let part = |name: &str| item.get(name).and_then(KeyPart::from_value).ok_or_else(ApiError::internal);
         let range = schema.range.as_ref().map(|range| part(&range.name)).transpose()?;
@@ -149,7 +156,7 @@ impl<'l> Reply<'l> {
         Ok(())
     }
 
-    /// What an update touched, by the places in an attribute list.
+    /// Writes the attributes that an update modified, keyed by their position in an attribute list.
     pub(super) fn updated(&mut self, encoded: &[u8]) -> Result<(), ApiError> {
         let item = read(encoded)?;
         let names: Vec<&str> = item.keys().map(String::as_str).collect();
@@ -160,20 +167,20 @@ impl<'l> Reply<'l> {
         Ok(())
     }
 
-    /// What an item has at the paths of a projection, by their places in the expression.
+    /// Writes the item's values at the projection's paths, keyed by each path's position in the expression.
     pub(super) fn projected(&mut self, encoded: &[u8], projection: &Projection) -> Result<(), ApiError> {
         let item = read(encoded)?;
         let paths = projection.paths().iter().enumerate();
-        let found: Vec<_> = paths.filter_map(|(place, path)| Some((place, path.find(&item)?))).collect();
-        write_numbered(found.iter().map(|(place, value)| (*place, &**value)), found.len(), &mut self.out);
+        let found: Vec<_> = paths.filter_map(|(position, path)| Some((position, path.find(&item)?))).collect();
+        write_numbered(found.iter().map(|(position, value)| (*position, &**value)), found.len(), &mut self.out);
         Ok(())
     }
 
-    /// What an operation consumed of one table.
+    /// Writes the capacity that an operation consumed on one table.
     pub(super) fn consumed(
         &mut self,
         given: &str,
-        consumed: &Consumed,
+        consumed: &ConsumedCapacity,
         table: &TableDescription,
         detail: CapacityDetail,
     ) {
@@ -200,7 +207,7 @@ impl<'l> Reply<'l> {
         self.bytes(&written);
     }
 
-    /// What a batch consumed, one for each table.
+    /// Writes the capacity that a batch consumed, with one entry per table.
     pub(super) fn consumed_by_batch(
         &mut self,
         consumed: Option<(CapacityDetail, ConsumedByTable<'_>)>,
@@ -216,13 +223,13 @@ impl<'l> Reply<'l> {
         }
     }
 
-    /// What a transaction consumed, one for each table.
+    /// Writes the capacity that a transaction consumed, with one entry per table.
     pub(super) fn consumed_by_transaction(
         &mut self,
-        consumed: Option<(CapacityDetail, Side, ConsumedByTable<'_>)>,
+        consumed: Option<(CapacityDetail, TransactionMode, ConsumedByTable<'_>)>,
         tables: &Tables,
     ) {
-        let Some((detail, side, consumed)) = consumed else { return self.array(0) };
+        let Some((detail, mode, consumed)) = consumed else { return self.array(0) };
         let known: Vec<_> = consumed
             .iter()
             .filter_map(|(reference, consumed)| Some((reference, consumed, tables.get(&reference.name)?)))
@@ -230,7 +237,7 @@ impl<'l> Reply<'l> {
         self.array(known.len());
         for (reference, consumed, table) in known {
             let mut fields = self.begin_fields();
-            self.units(&mut fields, side, consumed.total());
+            self.units(&mut fields, mode, consumed.total());
             self.field(&mut fields, consumed::TABLE_NAME);
             self.text(&reference.given);
             if detail != CapacityDetail::Indexes {
@@ -238,7 +245,7 @@ impl<'l> Reply<'l> {
             }
             self.field(&mut fields, consumed::TABLE);
             let mut of_table = self.begin_fields();
-            self.units(&mut of_table, side, consumed.table);
+            self.units(&mut of_table, mode, consumed.table);
             let (global, local) = indexes(consumed, table);
             for (number, indexes) in [(consumed::GLOBAL_INDEXES, global), (consumed::LOCAL_INDEXES, local)] {
                 if !indexes.is_empty() {
@@ -248,20 +255,22 @@ impl<'l> Reply<'l> {
                 for (name, units) in indexes {
                     self.text(name);
                     let mut of_index = self.begin_fields();
-                    self.units(&mut of_index, side, units);
+                    self.units(&mut of_index, mode, units);
                 }
             }
         }
     }
 
-    fn units(&mut self, fields: &mut Fields, side: Side, units: Units) {
-        for number in [consumed::UNITS, if side == Side::Read { consumed::READ_UNITS } else { consumed::WRITE_UNITS }] {
+    fn units(&mut self, fields: &mut Fields, mode: TransactionMode, units: Units) {
+        for number in
+            [consumed::UNITS, if mode == TransactionMode::Read { consumed::READ_UNITS } else { consumed::WRITE_UNITS }]
+        {
             self.field(fields, number);
-            write_units(side.units(units), &mut self.out);
+            write_units(mode.units(units), &mut self.out);
         }
     }
 
-    /// An item collection and about how large it is. An item, or just its key, names it.
+    /// Writes the partition key and size estimate of the item collection that `item` (an item or a key) belongs to.
     pub(super) fn collection(&mut self, item: &Item, schema: &KeySchema, collection_bytes: u64) {
         let mut written = Vec::new();
         write_value(item.get(&schema.hash.name).unwrap_or(&Value::Null), &mut written);
@@ -271,8 +280,8 @@ impl<'l> Reply<'l> {
         self.bytes(&written);
     }
 
-    /// The item collections that several writes met, by their tables.
-    pub(super) fn collections(&mut self, by_table: &[CollectionsOf<'_>]) {
+    /// Writes the metrics of the item collections that several writes affected, grouped by table.
+    pub(super) fn collections(&mut self, by_table: &[TableCollections<'_>]) {
         self.map(by_table.len());
         for (reference, table, collections) in by_table {
             self.text(&reference.given);
@@ -290,8 +299,8 @@ fn read(encoded: &[u8]) -> Result<Item, ApiError> {
 
 fn write_numbered<'v>(values: impl IntoIterator<Item = (usize, &'v Value)>, length: usize, out: &mut Vec<u8>) {
     write_head(Head::Map(Some(length as u64)), out);
-    for (place, value) in values {
-        write_head(Head::Unsigned(place as u64), out);
+    for (position, value) in values {
+        write_head(Head::Unsigned(position as u64), out);
         write_value(value, out);
     }
 }
@@ -300,10 +309,10 @@ fn write_units(units: Units, out: &mut Vec<u8>) {
     write_float(units.halves() as f64 / 2.0, out);
 }
 
-type OfIndexes<'t> = Vec<(&'t str, Units)>;
+type UnitsByIndex<'t> = Vec<(&'t str, Units)>;
 
-/// What was consumed of global and of local indexes.
-fn indexes<'t>(consumed: &Consumed, table: &'t TableDescription) -> (OfIndexes<'t>, OfIndexes<'t>) {
+/// Returns the units consumed on each global index and on each local index, by index name.
+fn indexes<'t>(consumed: &ConsumedCapacity, table: &'t TableDescription) -> (UnitsByIndex<'t>, UnitsByIndex<'t>) {
     let global = consumed.global_indexes.iter();
     let local = consumed.indexes.iter();
     (

@@ -1,4 +1,5 @@
-//! Options of a request as the members that JSON has for them, so that the same checks read them.
+//! Converts the options of a DAX request to the equivalent JSON request fields, so that both protocols share one
+//! validation.
 
 use crate::error_table::ApiError;
 use crate::operation::model;
@@ -8,7 +9,7 @@ use crate::reader::{self, Member, Request, Shape, Structure};
 use stator_dax::{Options, Setting};
 use stator_item::json::Json;
 
-/// Of all operations; what one does not have, it does not look for.
+/// The request fields of all DAX operations together. Each operation reads only its own fields.
 const MEMBERS: &[Member] = &[
     Member::optional("TableName", &Shape::TABLE_NAME),
     model::INDEX_NAME,
@@ -26,11 +27,11 @@ const MEMBERS: &[Member] = &[
 ];
 static SETTINGS: Structure = Structure { name: "Settings", members: MEMBERS };
 
-/// The members of a request on one table, or on those of a batch.
+/// Converts and validates a DAX request's options. `table` is `None` for batches and transactions.
 pub(super) fn read<'o>(table: Option<&'o str>, options: &'o Options) -> Result<Request<'o>, ApiError> {
     let text = |text: &'o str| Json::String(text.into());
     let mut members: Vec<(&str, Json<'_>)> = table.map(|table| ("TableName", text(table))).into_iter().collect();
-    // Only whether there is one matters: its plan is read already.
+    // Validation only needs to know that a projection is present, because the expression is already parsed.
     members.extend(options.projection.iter().map(|_| ("ProjectionExpression", text(""))));
     members.extend(options.settings.iter().map(|(name, setting)| {
         let json = match setting {

@@ -1,13 +1,13 @@
-//! Requests and replies as AWS's clients send and expect them.
+//! Tests requests and replies in the encoding that AWS's DAX clients use.
 
 use super::*;
-use crate::error_table::Refused;
+use crate::error_table::DaxErrorContext;
 use crate::operation::{GetItem, ManyItems, OneItem, PutItem, Query, Scan, UpdateItem};
 use bytes::Bytes;
 use stator_dax::{ItemRequest, MessageFramer, attribute_list_id};
 use stator_item::row::item_encoding;
 use stator_item::{Number, Value};
-use stator_partition::items::{Got, PageReply, Position, Written};
+use stator_partition::items::{GetReply, PageReply, Position, WriteReply};
 use stator_partition::transactions::CancellationReason;
 use stator_partition::{Command, Reply as Answer};
 
@@ -23,7 +23,7 @@ impl ListIds for Ids {
     }
 }
 
-/// Of table music, whose keys are an artist (S) and a track (N).
+/// Returns references to the table `music`, keyed by `artist` (S) and `track` (N), and to one attribute list.
 fn references() -> References {
     let table = crate::fuzz::table();
     References {
@@ -58,82 +58,88 @@ fn track(number: i64, title: &str) -> Item {
     ])
 }
 
-fn answer<T: DaxItem>(asked: &ItemRequest, answer: &Answer) -> Vec<u8> {
-    let operation = T::checked(asked, &references()).expect("a checked operation");
-    operation.command(&table()).expect("a command");
+fn answer<T: DaxItem>(request: &ItemRequest, answer: &Answer) -> Vec<u8> {
+    let operation = T::checked(request, &references()).expect("the request should be valid");
+    operation.command(&table()).expect("the request should produce a command");
     let mut reply = Reply::new(&Ids);
-    operation.reply(asked, &table(), answer, &mut reply).expect("a reply");
-    reply.finish().expect("known lists")
+    operation.reply(request, &table(), answer, &mut reply).expect("the reply should encode");
+    reply.finish().expect("all attribute lists should have an id")
 }
 
-/// Of the track ("a", 1).
+/// A GetItem request for the key ("a", 1), in hex.
 const GET: &str = "01 1a0fb0cc6a 456d75736963 466161c11c0000 f6";
-/// Of ("a", 10) with the title "y".
+/// A PutItem request for the key ("a", 10) with the title "y", in hex.
 const PUT: &str = "01 3a7d8e7e56 456d75736963 466161c21c0010 43036179 f6";
 
 #[test]
-fn an_item_is_got_without_its_key() {
-    let got =
-        |item: Option<Item>| Answer::Got(Got { item: item.map(|item| item_encoding(&item).into()), read_bytes: 10 });
-    let Ok(Request::GetItem(asked)) = read(GET) else { panic!("another method") };
-    assert_eq!(answer::<GetItem>(&asked, &got(None)), bytes("80 a0"));
-    assert_eq!(answer::<GetItem>(&asked, &got(Some(track(1, "y")))), bytes("80 a1 00 43036179"));
-    // Of `title, m.l[1]` only the first is there.
+fn get_item_reply_omits_the_key_attributes() {
+    let got = |item: Option<Item>| {
+        Answer::Get(GetReply { item: item.map(|item| item_encoding(&item).into()), read_bytes: 10 })
+    };
+    let Ok(Request::GetItem(request)) = read(GET) else { panic!("expected a GetItem request") };
+    assert_eq!(answer::<GetItem>(&request, &got(None)), bytes("80 a0"));
+    assert_eq!(answer::<GetItem>(&request, &got(Some(track(1, "y")))), bytes("80 a1 00 43036179"));
+    // The projection is `title, m.l[1]`, and only `title` exists in the item.
     let projected = GET.replace("f6", "bf 00 55 8201 82 8212657469746c65 8412616d616cd90cfc01 ff");
-    let Ok(Request::GetItem(asked)) = read(&projected) else { panic!("another method") };
-    assert_eq!(answer::<GetItem>(&asked, &got(Some(track(1, "y")))), bytes("80 a1 00 a1 00 6179"));
-    assert_eq!(answer::<GetItem>(&asked, &got(Some(Item::new()))), bytes("80 a1 00 a0"));
-    // `track[1]` is in a number.
+    let Ok(Request::GetItem(request)) = read(&projected) else { panic!("expected a GetItem request") };
+    assert_eq!(answer::<GetItem>(&request, &got(Some(track(1, "y")))), bytes("80 a1 00 a1 00 6179"));
+    assert_eq!(answer::<GetItem>(&request, &got(Some(Item::new()))), bytes("80 a1 00 a0"));
+    // The projection `track[1]` indexes into a numeric key attribute, which is invalid.
     let into_key = GET.replace("f6", "bf 00 4f 8201 81 831265747261636bd90cfc01 ff");
-    let Ok(Request::GetItem(asked)) = read(&into_key) else { panic!("another method") };
-    assert!(matches!(GetItem::checked(&asked, &references()), Err(ApiError::Validation(_))));
+    let Ok(Request::GetItem(request)) = read(&into_key) else { panic!("expected a GetItem request") };
+    assert!(matches!(GetItem::checked(&request, &references()), Err(ApiError::Validation(_))));
 }
 
 #[test]
-fn a_put_item_has_the_names_of_its_attribute_list() {
-    let Ok(Request::PutItem(asked)) = read(PUT) else { panic!("another method") };
-    assert_eq!(answer::<PutItem>(&asked, &Answer::Written(Written::default())), bytes("80 a0"));
-    let put = PutItem::checked(&asked, &references()).expect("a put").command(&table()).expect("a command");
-    let Command::Put(put) = put.command else { panic!("another command") };
+fn dax_put_item_resolves_attribute_names_from_the_referenced_attribute_list() {
+    let Ok(Request::PutItem(request)) = read(PUT) else { panic!("expected a PutItem request") };
+    assert_eq!(answer::<PutItem>(&request, &Answer::Written(WriteReply::default())), bytes("80 a0"));
+    let put = PutItem::checked(&request, &references())
+        .expect("the PutItem should be valid")
+        .command(&table())
+        .expect("the PutItem should produce a command");
+    let Command::Put(put) = put.command else { panic!("expected a Put command") };
     assert_eq!(*put.item, *item_encoding(&track(10, "y")));
     for unfitting in ["4103", "45 03 6179 6179", "43 05 6179"] {
-        let Ok(Request::PutItem(asked)) = read(&PUT.replace("43036179", unfitting)) else { panic!("another method") };
-        assert!(PutItem::checked(&asked, &references()).is_err(), "{unfitting}");
+        let Ok(Request::PutItem(request)) = read(&PUT.replace("43036179", unfitting)) else {
+            panic!("expected a PutItem request")
+        };
+        assert!(PutItem::checked(&request, &references()).is_err(), "{unfitting}");
     }
     let all_new = PUT.replace("f6", "bf 07 04 ff");
-    let Ok(Request::PutItem(asked)) = read(&all_new) else { panic!("another method") };
+    let Ok(Request::PutItem(request)) = read(&all_new) else { panic!("expected a PutItem request") };
     assert_eq!(
-        PutItem::checked(&asked, &references()),
+        PutItem::checked(&request, &references()),
         Err(ApiError::validation("1 validation error detected: ReturnValues can only be ALL_OLD or NONE"))
     );
 }
 
 #[test]
-fn an_update_shows_what_it_touched_by_its_place_in_a_list() {
+fn dax_update_reply_identifies_updated_attributes_by_index_instead_of_name() {
     let update = "01 1a54f89c0f 456d75736963 466161c11c0000 bf 07 05 ff";
-    let Ok(Request::UpdateItem(asked)) = read(update) else { panic!("another method") };
+    let Ok(Request::UpdateItem(request)) = read(update) else { panic!("expected an UpdateItem request") };
     let touched = Item::from([("title".to_owned(), Value::String("y".to_owned()))]);
-    let written = Written { attributes: Some(item_encoding(&touched).into()), ..Written::default() };
-    assert_eq!(answer::<UpdateItem>(&asked, &Answer::Written(written)), bytes("80 a1 02 45 03 a1 00 6179"));
+    let written = WriteReply { attributes: Some(item_encoding(&touched).into()), ..WriteReply::default() };
+    assert_eq!(answer::<UpdateItem>(&request, &Answer::Written(written)), bytes("80 a1 02 45 03 a1 00 6179"));
 }
 
 #[test]
-fn a_reply_with_an_unknown_attribute_list_says_which() {
+fn encoding_a_dax_reply_fails_if_its_attribute_name_list_has_no_id_yet() {
     let item = Item::from([("label".to_owned(), Value::Null)]);
     let mut reply = Reply::new(&Ids);
-    reply.item(&item_encoding(&item), &table().key).expect("an item");
+    reply.item(&item_encoding(&item), &table().key).expect("the item should encode");
     assert_eq!(reply.finish(), Err([vec!["label".to_owned()]].into()));
 }
 
-/// Of the tracks of "a".
+/// A Query request for all tracks of the artist "a", in hex.
 const QUERY: &str = "01 3a3781c2ae 456d75736963 53 8301 83 00 8212 66617274697374 821100 81 6161 f6";
 
 #[test]
-fn a_page_has_keys_before_items_and_goes_on_behind_its_last() {
-    let Ok(Request::Query(asked)) = read(QUERY) else { panic!("another method") };
-    let query = Query::checked(&asked, &references()).expect("a query");
-    let mut paging = query.paging(&table()).expect("its pages");
-    let key = read_key(&bytes("6161c21c0010"), key_types(&table().key)).expect("a key");
+fn dax_query_reply_has_items_with_their_keys_and_the_last_evaluated_key() {
+    let Ok(Request::Query(request)) = read(QUERY) else { panic!("expected a Query request") };
+    let query = Query::checked(&request, &references()).expect("the Query should be valid");
+    let mut paging = query.paging(&table()).expect("the Query should be valid for the table");
+    let key = read_key(&bytes("6161c21c0010"), key_types(&table().key)).expect("the key should decode");
     let found = PageReply {
         items: vec![item_encoding(&track(10, "y")).into()],
         count: 1,
@@ -143,58 +149,62 @@ fn a_page_has_keys_before_items_and_goes_on_behind_its_last() {
     };
     paging.absorb(stator_catalog::TokenRange::ALL, found);
     let mut reply = Reply::new(&Ids);
-    paging.reply_to_dax(&asked, &table(), &mut reply).expect("a reply");
+    paging.reply_to_dax(&request, &table(), &mut reply).expect("the reply should encode");
     let expected = "80 a4 07 81 82 466161c21c0010 43036179 08 01 09 466161c21c0010 0a 02";
     assert_eq!(reply.finish(), Ok(bytes(expected)));
 }
 
 #[test]
-fn pages_are_held_against_the_limits_of_all_requests() {
+fn dax_scan_and_query_are_validated_like_json_requests() {
     let scan = |options: &str| {
         let scan = format!("01 3a6fc8309b 456d75736963 bf {options} ff");
-        let Ok(Request::Scan(asked)) = read(&scan) else { panic!("another method") };
-        Scan::checked(&asked, &references()).and_then(|scan| scan.paging(&table()).map(drop))
+        let Ok(Request::Scan(request)) = read(&scan) else { panic!("expected a Scan request") };
+        Scan::checked(&request, &references()).and_then(|scan| scan.paging(&table()).map(drop))
     };
     assert_eq!(scan("0d 01 0f 03 10 00 11 02"), Ok(()));
-    // Limit 0; an unknown Select; a segment without their number; one that is none of them; no such index; a key of another table.
+    // Invalid options, in order: Limit 0, unknown Select, Segment without TotalSegments, Segment out of range, unknown
+    // index, start key that does not match the schema.
     for refused in ["0d 00", "0f 07", "10 00", "10 02 11 02", "0b 43616263", "09 4100"] {
         assert!(matches!(scan(refused), Err(ApiError::Validation(_))), "{refused}");
     }
-    let Ok(Request::Query(asked)) = read(&QUERY.replace("53 8301 83 00 8212 66617274697374 821100 81 6161", "f6"))
+    let Ok(Request::Query(request)) = read(&QUERY.replace("53 8301 83 00 8212 66617274697374 821100 81 6161", "f6"))
     else {
-        panic!("another method")
+        panic!("expected a Query request")
     };
-    assert!(matches!(Query::checked(&asked, &references()), Err(ApiError::Validation(_))));
+    assert!(matches!(Query::checked(&request, &references()), Err(ApiError::Validation(_))));
 }
 
 #[test]
-fn a_refusal_has_codes_by_which_clients_know_whether_to_send_the_request_again() {
-    let refused = Refused { is_write: true, is_python: true, request_id: "r", schemas: &[] };
-    let codes = |refused: &Refused<'_>, error: ApiError| {
-        let (_, reply) = refused.reply(error, &Ids);
-        let bytes = reply.finish().expect("no lists");
+fn error_reply_has_the_codes_that_control_client_retries() {
+    let context = DaxErrorContext { is_write: true, is_python: true, request_id: "r", schemas: &[] };
+    let codes = |context: &DaxErrorContext<'_>, error: ApiError| {
+        let (_, reply) = context.reply(error, &Ids);
+        let bytes = reply.finish().expect("the error reply should use no attribute lists");
         stator_dax::read_value(&bytes).map(|(value, _)| value).expect("codes")
     };
     let list = |codes: &[i64]| Value::List(codes.iter().map(|code| Value::Number(Number::from_i64(*code))).collect());
     let failed = || ApiError::ConditionFailed { item: None };
-    assert_eq!(codes(&refused, failed()), list(&[3, 37, 38, 39, 43]));
-    assert_eq!(codes(&Refused { is_python: false, ..refused }, failed()), list(&[4, 37, 38, 39, 43]));
-    assert_eq!(codes(&refused, ApiError::internal()), list(&[3, 37, 38, 39, 47]));
-    assert_eq!(codes(&Refused { is_write: false, ..refused }, ApiError::internal()), list(&[4, 37, 38, 39, 47]));
-    assert_eq!(codes(&refused, ApiError::unavailable()), list(&[1, 37, 38, 54]));
-    assert_eq!(codes(&refused, ApiError::no_such_table()), list(&[4, 37, 38, 39, 41]));
+    assert_eq!(codes(&context, failed()), list(&[3, 37, 38, 39, 43]));
+    assert_eq!(codes(&DaxErrorContext { is_python: false, ..context }, failed()), list(&[4, 37, 38, 39, 43]));
+    assert_eq!(codes(&context, ApiError::internal()), list(&[3, 37, 38, 39, 47]));
+    assert_eq!(
+        codes(&DaxErrorContext { is_write: false, ..context }, ApiError::internal()),
+        list(&[4, 37, 38, 39, 47])
+    );
+    assert_eq!(codes(&context, ApiError::unavailable()), list(&[1, 37, 38, 54]));
+    assert_eq!(codes(&context, ApiError::no_such_table()), list(&[4, 37, 38, 39, 41]));
 }
 
 #[test]
-fn a_cancelled_transaction_tells_a_reason_for_each_item() {
+fn cancelled_transaction_reply_has_a_reason_for_each_item() {
     let table = table();
     let schemas = [&table.key, &table.key];
-    let refused = Refused { is_write: true, is_python: false, request_id: "r", schemas: &schemas };
+    let context = DaxErrorContext { is_write: true, is_python: false, request_id: "r", schemas: &schemas };
     let old_item = Some(item_encoding(&track(1, "y")).into());
     let reasons = vec![None, Some(CancellationReason::ConditionFailed { old_item })];
-    let ((name, _), reply) = refused.reply(ApiError::TransactionCanceled(reasons), &Ids);
+    let ((name, _), reply) = context.reply(ApiError::TransactionCanceled(reasons), &Ids);
     assert_eq!(name, "TransactionCanceledException");
-    let bytes = reply.finish().expect("known lists");
+    let bytes = reply.finish().expect("all attribute lists should have an id");
     let expected = [
         &b"\x19\x01\x90\x86\x64None\xf6\xf6\x76ConditionalCheckFailed\x78\x1eThe conditional request failed"[..],
         b"\x43\x03ay",

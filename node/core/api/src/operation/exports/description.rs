@@ -1,4 +1,4 @@
-//! `ExportDescription`.
+//! Renders the `ExportDescription` object.
 
 use crate::arn::Owner;
 use crate::operation::table_json::seconds;
@@ -6,7 +6,8 @@ use crate::render::{self, Object};
 use stator_catalog::export::{Export, ExportFilter, ExportState};
 use stator_item::json::write_item_json;
 
-/// `arn:aws:dynamodb:us-east-1:000000000000:table/name/export/01792884000001-0a1b2c3d`
+/// Returns an export's ARN, such as
+/// `arn:aws:dynamodb:us-east-1:000000000000:table/name/export/01792884000001-0a1b2c3d`.
 pub fn export_arn(export: &Export, owner: &Owner) -> String {
     format!("{}/export/{}", owner.table_arn(&export.request.table), export.id)
 }
@@ -19,14 +20,14 @@ pub(super) fn status(export: &Export) -> &'static str {
     }
 }
 
-/// The reply to ExportTableToPointInTime and to DescribeExport.
+/// Writes the response body of ExportTableToPointInTime and DescribeExport.
 pub fn render_export(export: &Export, owner: &Owner, out: &mut Vec<u8>) {
     let request = &export.request;
     let mut body = Object::begin(out);
-    let mut shown = Object::begin(body.member("ExportDescription"));
+    let mut object = Object::begin(body.member("ExportDescription"));
     let texts = [
         ("ClientToken", Some(request.token.as_str())),
-        // Not in the model, but in DynamoDB's replies.
+        // DynamoDB returns this field although its API model does not list it.
         ("DestinationType", Some("S3")),
         ("ExportArn", Some(&export_arn(export, owner))),
         ("ExportFormat", Some(request.format.name())),
@@ -40,35 +41,35 @@ pub fn render_export(export: &Export, owner: &Owner, out: &mut Vec<u8>) {
         ("TableArn", Some(&owner.table_arn(&request.table))),
         ("TableId", Some(&owner.table_uuid(&request.table, export.table, export.table_created_ms))),
     ];
-    write_texts(&texts, &mut shown);
-    seconds(export.id.created_ms, shown.member("StartTime"));
+    write_texts(&texts, &mut object);
+    seconds(export.id.created_ms, object.member("StartTime"));
     if let Some(incremental) = request.incremental {
-        let mut period = Object::begin(shown.member("IncrementalExportSpecification"));
+        let mut period = Object::begin(object.member("IncrementalExportSpecification"));
         seconds(incremental.from_ms, period.member("ExportFromTime"));
         seconds(export.time_ms, period.member("ExportToTime"));
         render::string(incremental.view.name(), period.member("ExportViewType"));
         period.end();
     } else {
-        seconds(export.time_ms, shown.member("ExportTime"));
+        seconds(export.time_ms, object.member("ExportTime"));
     }
     if let Some(filter) = &request.filter {
-        write_filter(filter, shown.member("FilterSpecification"));
+        write_filter(filter, object.member("FilterSpecification"));
     }
     match &export.state {
         ExportState::Data(_) | ExportState::Manifests { .. } => {}
         ExportState::Completed { ended_ms } => {
-            seconds(*ended_ms, shown.member("EndTime"));
-            render::string(&export.summary_key(), shown.member("ExportManifest"));
-            render::integer(export.items, shown.member("ItemCount"));
-            render::integer(export.read_bytes, shown.member("BilledSizeBytes"));
+            seconds(*ended_ms, object.member("EndTime"));
+            render::string(&export.summary_key(), object.member("ExportManifest"));
+            render::integer(export.items, object.member("ItemCount"));
+            render::integer(export.read_bytes, object.member("BilledSizeBytes"));
         }
         ExportState::Failed { ended_ms, code, message } => {
-            seconds(*ended_ms, shown.member("EndTime"));
-            render::string(code, shown.member("FailureCode"));
-            render::string(message, shown.member("FailureMessage"));
+            seconds(*ended_ms, object.member("EndTime"));
+            render::string(code, object.member("FailureCode"));
+            render::string(message, object.member("FailureMessage"));
         }
     }
-    shown.end();
+    object.end();
     body.end();
 }
 
@@ -81,20 +82,20 @@ fn write_texts(texts: &[(&str, Option<&str>)], object: &mut Object<'_>) {
 }
 
 fn write_filter(filter: &ExportFilter, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
+    let mut object = Object::begin(out);
     let expressions = [
         ("FilterExpression", filter.condition.as_deref()),
         ("KeyConditionExpression", filter.key_condition.as_deref()),
         ("ProjectionExpression", filter.projection.as_deref()),
     ];
-    write_texts(&expressions, &mut shown);
+    write_texts(&expressions, &mut object);
     if !filter.names.is_empty() {
-        let mut names = Object::begin(shown.member("ExpressionAttributeNames"));
+        let mut names = Object::begin(object.member("ExpressionAttributeNames"));
         filter.names.iter().for_each(|(placeholder, name)| render::string(name, names.member(placeholder)));
         names.end();
     }
     if !filter.values.is_empty() {
-        write_item_json(&filter.values, shown.member("ExpressionAttributeValues"));
+        write_item_json(&filter.values, object.member("ExpressionAttributeValues"));
     }
-    shown.end();
+    object.end();
 }

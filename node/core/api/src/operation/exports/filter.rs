@@ -1,8 +1,8 @@
-//! `FilterSpecification`: the expressions of a Query if it has a key condition, else those of a Scan.
+//! Validates an export's `FilterSpecification`: like a Query if it has a key condition, otherwise like a Scan.
 
 use super::invalid;
 use crate::error_table::ApiError;
-use crate::operation::expressions::{self, Grammar, Substitutes};
+use crate::operation::expressions::{self, ExpressionAttributes, Grammar};
 use crate::operation::{attributes, model, query};
 use crate::reader::{Member, Members, Shape, Structure};
 use stator_catalog::{KeySchema, export::ExportFilter};
@@ -22,7 +22,7 @@ pub(super) static SPECIFICATION: Structure = Structure {
 const GRAMMAR: Grammar = Grammar {
     expressions: &["ProjectionExpression", "FilterExpression", "KeyConditionExpression"],
     legacy: &[],
-    valueless: Some(": FilterExpression and KeyConditionExpression are null"),
+    unused_values_suffix: Some(": FilterExpression and KeyConditionExpression are null"),
 };
 
 #[derive(Clone, PartialEq, Debug)]
@@ -37,15 +37,15 @@ impl CheckedFilter {
         if !SPECIFICATION.members.iter().any(|member| members.has(member.name)) {
             return Err(invalid("Invalid FilterSpecification: The specification can not be empty"));
         }
-        let substitutes = Substitutes::read(members, &GRAMMAR)?;
-        let placeholders = substitutes.placeholders();
+        let expression_attributes = ExpressionAttributes::read(members, &GRAMMAR)?;
+        let placeholders = expression_attributes.placeholders();
         let text = |name| members.text(name).map(str::to_owned);
         let (key_text, projection) = (text("KeyConditionExpression"), text("ProjectionExpression"));
         let key_condition = key_text.as_ref().map(|text| KeyCondition::parse(text, &placeholders)).transpose()?;
         let condition = expressions::condition(members, Kind::Filter, &placeholders)?;
         projection.as_ref().map(|text| stator_expression::Projection::parse(text, &placeholders)).transpose()?;
         placeholders.unused()?;
-        let Substitutes { names, values } = substitutes;
+        let ExpressionAttributes { names, values } = expression_attributes;
         let given =
             ExportFilter { key_condition: key_text, condition: text("FilterExpression"), projection, names, values };
         Ok(CheckedFilter { given, key_condition, condition })

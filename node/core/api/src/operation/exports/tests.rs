@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Wire, fuzz::parse_any};
+use crate::{ErrorResponse, fuzz::parse_any};
 use serde_json::{Value as Json, json};
 use stator_catalog::export::ExportState;
 
@@ -12,13 +12,13 @@ fn body(members: Json) -> Vec<u8> {
 }
 
 fn refusal(operation: &str, members: Json) -> String {
-    let wire = Wire::from(parse_any(&format!("DynamoDB_20120810.{operation}"), &body(members)).unwrap_err());
+    let wire = ErrorResponse::from(parse_any(&format!("DynamoDB_20120810.{operation}"), &body(members)).unwrap_err());
     assert_eq!(wire.short_name(), "ValidationException");
     wire.message.unwrap()
 }
 
 #[test]
-fn what_cannot_be_exported_is_refused_at_once() {
+fn invalid_export_requests_fail_validation() {
     let period = json!({"ExportFromTime": 1});
     let incremental =
         |period: &Json| json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
@@ -62,7 +62,7 @@ fn what_cannot_be_exported_is_refused_at_once() {
 }
 
 #[test]
-fn an_incremental_export_after_a_gap_keeps_its_start() {
+fn incremental_export_keeps_its_start_time_once_the_earliest_restorable_time_has_advanced() {
     let period = json!({"ExportFromTime": 7.0, "ExportToTime": 1_000});
     let members = json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
     let mut input = ExportTable::parse(&body(members)).unwrap();
@@ -71,23 +71,23 @@ fn an_incremental_export_after_a_gap_keeps_its_start() {
 }
 
 #[test]
-fn the_second_in_which_the_window_begins_is_inside() {
+fn export_time_under_a_second_too_early_is_rounded_up_to_the_earliest_restorable_time() {
     let times = |members: Json| {
         let mut input = ExportTable::parse(&body(members)).unwrap();
         input.fit_into_window(7_500, false);
         (input.request.incremental.map(|incremental| incremental.from_ms), input.request.time_ms)
     };
     assert_eq!(times(json!({})), (None, None));
-    for (asked_s, taken_ms) in [(6.875, 6_875), (7.0, 7_500), (7.75, 7_750), (8.0, 8_000)] {
-        assert_eq!(times(json!({"ExportTime": asked_s})), (None, Some(taken_ms)));
-        let period = json!({"ExportFromTime": asked_s, "ExportToTime": 1_000});
+    for (requested_s, effective_ms) in [(6.875, 6_875), (7.0, 7_500), (7.75, 7_750), (8.0, 8_000)] {
+        assert_eq!(times(json!({"ExportTime": requested_s})), (None, Some(effective_ms)));
+        let period = json!({"ExportFromTime": requested_s, "ExportToTime": 1_000});
         let incremental = json!({"ExportType": "INCREMENTAL_EXPORT", "IncrementalExportSpecification": period});
-        assert_eq!(times(incremental), (Some(taken_ms), Some(1_000_000)));
+        assert_eq!(times(incremental), (Some(effective_ms), Some(1_000_000)));
     }
 }
 
 #[test]
-fn a_description_tells_what_was_asked_for_and_no_more() {
+fn export_description_omits_options_that_were_not_requested() {
     let filter = json!({"FilterExpression": "#a = :a", "ExpressionAttributeNames": {"#a": "a"}, "ExpressionAttributeValues": {":a": {"N": "1"}}});
     let Change::Export(change) =
         ExportTable::parse(&body(json!({"FilterSpecification": filter}))).unwrap().change(10, 0)

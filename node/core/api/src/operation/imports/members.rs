@@ -1,32 +1,32 @@
-//! What the requests and replies of imports and bulk operations have in common.
+//! Request and response fields shared by imports and bulk operations.
 
 use crate::error_table::ApiError;
 use crate::operation::bucket_members::{REQUEST_BYTES_MAX, TOKEN};
 use crate::operation::{table_json::seconds, table_members::invalid};
-use crate::reader::{Member, Members, Names, Shape};
+use crate::reader::{Member, Members, Shape, StringRule};
 use crate::render::{self, List, Object};
 use stator_catalog::JobId;
 use stator_catalog::import::{Failure, InputCompression, InputFormat, Job, Request, Source};
 use std::sync::Arc;
 
-/// Optional by the model, as SDKs add it.
+/// Stator requires `ClientToken`. AWS's API model marks it optional only because SDKs generate it automatically.
 pub(super) const CLIENT_TOKEN: Member = Member::required("ClientToken", &TOKEN);
-pub(super) const KEY_PREFIX: Member = Member::optional("S3KeyPrefix", &Shape::String(Names::Length(0, 1_024)));
+pub(super) const KEY_PREFIX: Member = Member::optional("S3KeyPrefix", &Shape::String(StringRule::Length(0, 1_024)));
 pub(super) const COMPRESSION: Member =
-    Member::optional("InputCompressionType", &Shape::String(Names::Enum(&["GZIP", "ZSTD", "NONE"])));
-pub(super) const JOB_ARN: Shape = Shape::String(Names::Length(37, 1_024));
+    Member::optional("InputCompressionType", &Shape::String(StringRule::Enum(&["GZIP", "ZSTD", "NONE"])));
+pub(super) const JOB_ARN: Shape = Shape::String(StringRule::Length(37, 1_024));
 pub(super) const PAGE_SIZE: Shape = Shape::Integer { min: Some(1), max: Some(25) };
 
 pub(super) const fn next_token(min: usize) -> Shape {
     let matches = |text: &str| {
         text.len().is_multiple_of(16) && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
     };
-    Shape::String(Names::Pattern { shown: "([0-9a-f]{16})+", matches, min, max: 1_024 })
+    Shape::String(StringRule::Pattern { regex: "([0-9a-f]{16})+", matches, min, max: 1_024 })
 }
 
-/// `place` has the bucket, `options` the compression.
-pub(super) fn source(place: Members<'_>, format: InputFormat, options: Members<'_>) -> Source {
-    let text = |name| place.text(name).map(str::to_owned);
+/// Builds the S3 input source. The bucket and prefix are read from `location`, and the compression type from `options`.
+pub(super) fn source(location: Members<'_>, format: InputFormat, options: Members<'_>) -> Source {
+    let text = |name| location.text(name).map(str::to_owned);
     let compression = match options.text("InputCompressionType") {
         Some("GZIP") => InputCompression::Gzip,
         Some("ZSTD") => InputCompression::Zstd,
@@ -66,30 +66,30 @@ pub(super) fn compression_name(compression: InputCompression) -> &'static str {
     }
 }
 
-pub(super) fn write_place(bucket: &str, owner: Option<&str>, prefix: Option<&str>, shown: &mut Object<'_>) {
+pub(super) fn write_s3_location(bucket: &str, owner: Option<&str>, prefix: Option<&str>, object: &mut Object<'_>) {
     for (name, text) in [("S3Bucket", Some(bucket)), ("S3BucketOwner", owner), ("S3KeyPrefix", prefix)] {
         if let Some(text) = text {
-            render::string(text, shown.member(name));
+            render::string(text, object.member(name));
         }
     }
 }
 
-pub(super) fn write_times<S>(job: &Job<S>, shown: &mut Object<'_>) {
-    seconds(job.id.created_ms, shown.member("StartTime"));
+pub(super) fn write_times<S>(job: &Job<S>, object: &mut Object<'_>) {
+    seconds(job.id.created_ms, object.member("StartTime"));
     if let Some(ended_ms) = job.ended_ms() {
-        seconds(ended_ms, shown.member("EndTime"));
+        seconds(ended_ms, object.member("EndTime"));
     }
 }
 
-pub(super) fn write_failure(failure: &Failure, shown: &mut Object<'_>) {
-    render::string(&failure.code, shown.member("FailureCode"));
-    render::string(&failure.message, shown.member("FailureMessage"));
+pub(super) fn write_failure(failure: &Failure, object: &mut Object<'_>) {
+    render::string(&failure.code, object.member("FailureCode"));
+    render::string(&failure.message, object.member("FailureMessage"));
 }
 
-/// Of a list of jobs, the newest first.
+/// Pagination parameters for a list of imports or bulk operations, sorted newest first.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Page {
-    /// The last one of the page before. It need not exist any more.
+    /// Id of the last job on the previous page. That job may no longer exist.
     before: Option<JobId>,
     size: usize,
 }
@@ -108,7 +108,7 @@ impl Page {
         Ok(Page { before: before.transpose()?, size: size as usize })
     }
 
-    /// The whole reply, with the list under `name`.
+    /// Writes the whole response body, with one page of `jobs` under the member `name`.
     pub(super) fn render<'j, S: 'j>(
         &self,
         name: &str,
@@ -121,14 +121,14 @@ impl Page {
         let mut list = List::begin(body.member(name));
         let mut last = None;
         for job in jobs.by_ref().take(self.size) {
-            let mut shown = Object::begin(list.element());
-            summary(job, &mut shown);
-            shown.end();
+            let mut object = Object::begin(list.element());
+            summary(job, &mut object);
+            object.end();
             last = Some(job.id);
         }
         list.end();
         if let Some(last) = jobs.next().and(last) {
-            // SDKs refuse a token of ListImports that is shorter than 112 digits.
+            // Pad the token, because SDKs reject a ListImports token shorter than 112 digits.
             render::string(&format!("{:016x}{:096x}", last.created_ms, last.number), body.member("NextToken"));
         }
         body.end();

@@ -16,20 +16,20 @@ fn puts() -> Value {
     })
 }
 
-/// With one member set, whose path has slashes.
+/// Returns the request body with the member at the slash-separated `path` set to `value`.
 fn with(mut request: Value, path: &str, value: Value) -> Vec<u8> {
     *path.split('/').fold(&mut request, |json, name| &mut json[name]) = value;
     request.to_string().into_bytes()
 }
 
 #[track_caller]
-fn is_refused<T: std::fmt::Debug>(parsed: Result<T, ApiError>, part: &str) {
+fn assert_validation_error<T: std::fmt::Debug>(parsed: Result<T, ApiError>, part: &str) {
     assert!(matches!(&parsed, Err(ApiError::Validation(text)) if text.contains(part)), "{parsed:?}");
 }
 
 #[test]
-fn what_only_create_table_takes_is_dropped_unread() {
-    let plain = ImportTable::parse(import().to_string().as_bytes()).expect("a good request");
+fn import_table_ignores_request_fields_that_only_create_table_accepts() {
+    let plain = ImportTable::parse(import().to_string().as_bytes()).expect("the base request should be valid");
     for name in ["LocalSecondaryIndexes", "StreamSpecification", "Tags", "ResourcePolicy"] {
         let parsed =
             ImportTable::parse(&with(import(), &format!("TableCreationParameters/{name}"), json!(7))).expect(name);
@@ -38,7 +38,7 @@ fn what_only_create_table_takes_is_dropped_unread() {
 }
 
 #[test]
-fn imports_are_refused() {
+fn invalid_import_requests_fail_validation() {
     for (path, value, part) in [
         ("ClientToken", Value::Null, "clientToken"),
         ("ClientToken", json!("t".repeat(70_000)), "64 KB"),
@@ -47,17 +47,17 @@ fn imports_are_refused() {
         ("InputFormatOptions/Csv/HeaderList", json!(["a", "a"]), "twice"),
         ("TableCreationParameters/BillingMode", Value::Null, "must both be specified when BillingMode is PROVISIONED"),
     ] {
-        is_refused(ImportTable::parse(&with(import(), path, value)), part);
+        assert_validation_error(ImportTable::parse(&with(import(), path, value)), part);
     }
-    is_refused(
+    assert_validation_error(
         DescribeImport::parse(br#"{"ImportArn":"arn:aws:dynamodb:us-east-1:1:table/music"}"#),
         "Invalid Import ARN",
     );
-    is_refused(ListImports::parse(&with(json!({}), "NextToken", json!("f".repeat(112)))), "NextToken");
+    assert_validation_error(ListImports::parse(&with(json!({}), "NextToken", json!("f".repeat(112)))), "NextToken");
 }
 
 #[test]
-fn bulk_puts_are_refused() {
+fn invalid_bulk_operation_requests_fail_validation() {
     for (path, value, part) in [
         ("ClientToken", Value::Null, "clientToken"),
         ("InputS3Configuration/InputFormat", json!("CSV"), "inputFormat"),
@@ -67,7 +67,10 @@ fn bulk_puts_are_refused() {
         ("OutputS3Configuration/S3SseKmsKeyId", json!("key"), "KMS"),
         ("MaxWriteRequestUnits", json!(1_023), "1024"),
     ] {
-        is_refused(StartBulkPutItems::parse(&with(puts(), path, value)), part);
+        assert_validation_error(StartBulkPutItems::parse(&with(puts(), path, value)), part);
     }
-    is_refused(BulkReference::parse(br#"{"BulkOperationArn":"arn:aws:dynamodb:us-east-1:1:table/music"}"#), "ARN");
+    assert_validation_error(
+        BulkReference::parse(br#"{"BulkOperationArn":"arn:aws:dynamodb:us-east-1:1:table/music"}"#),
+        "ARN",
+    );
 }

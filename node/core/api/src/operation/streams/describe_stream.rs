@@ -1,10 +1,10 @@
-//! DescribeStream.
+//! The DescribeStream operation.
 
-use super::{SHARD_ID, STREAM, StreamReference, label_text, last_shard_up_to, named_shard, view_name};
+use super::{SHARD_ID, STREAM, StreamReference, label_text, last_shard_up_to, read_shard_id, view_name};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
 use crate::operation::table_json::{key_schema, seconds};
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use stator_catalog::{StreamDescription, StreamStatus, TableDescription};
 use stator_changelog::{Shard, ShardId};
@@ -15,7 +15,7 @@ const LIMIT_MAX: u64 = 100;
 static SHARD_FILTER: Structure = Structure {
     name: "ShardFilter",
     members: &[
-        Member::optional("Type", &Shape::String(Names::Enum(&["CHILD_SHARDS"]))),
+        Member::optional("Type", &Shape::String(StringRule::Enum(&["CHILD_SHARDS"]))),
         Member::optional("ShardId", &SHARD_ID),
     ],
 };
@@ -30,24 +30,26 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked DescribeStream.
+/// A validated DescribeStream request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DescribeStream {
+    /// The stream to describe (`StreamArn`).
     pub stream: StreamReference,
     limit: u64,
     after: Option<ShardId>,
-    /// Only the children of this shard.
+    /// If set, only the children of this shard are listed (`ShardFilter`).
     pub children_of: Option<ShardId>,
 }
 
 impl DescribeStream {
+    /// Parses and validates a DescribeStream request body.
     pub fn parse(body: &[u8]) -> Result<DescribeStream, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
         let stream = StreamReference::read(members)?;
         let children_of = match members.structure("ShardFilter") {
             None => None,
-            Some(filter) if filter.has("Type") && filter.has("ShardId") => Some(named_shard(filter)?),
+            Some(filter) if filter.has("Type") && filter.has("ShardId") => Some(read_shard_id(filter)?),
             Some(_) => return Err(ApiError::validation("ShardFilter needs Type and ShardId")),
         };
         Ok(DescribeStream {
@@ -58,13 +60,14 @@ impl DescribeStream {
         })
     }
 
-    /// What each partition is asked: as many shards as the reply may hold, and one more.
+    /// Returns the command to send to each partition. It requests one shard more than the limit, to detect a further
+    /// page.
     pub fn command(&self, stream: &StreamDescription) -> Command {
         let after = self.after.max(self.children_of);
         Command::ShowShards(ShowShards { stream: stream.label, after, shards_max: self.limit + 1 })
     }
 
-    /// `shards`: what the partitions have answered.
+    /// Writes the response body. `shards` holds the shards that all partitions returned, in any order.
     pub fn render(
         &self,
         (table, stream): (&TableDescription, &StreamDescription),
@@ -75,46 +78,46 @@ impl DescribeStream {
         if let Some(parent) = self.children_of {
             shards.retain(|shard| shard.parent == Some(parent));
         }
-        // A child's id comes after its parent's, so parents come first.
+        // A child shard's id is greater than its parent's, so sorting by id lists parents first.
         shards.sort_unstable_by_key(|shard| shard.id);
         let more = shards.len() as u64 > self.limit;
         shards.truncate(self.limit as usize);
         let mut body = Object::begin(out);
-        let mut shown = Object::begin(body.member("StreamDescription"));
+        let mut object = Object::begin(body.member("StreamDescription"));
         let label = label_text(stream.label);
-        render::string(&owner.stream_arn(&table.name, &label), shown.member("StreamArn"));
-        render::string(&label, shown.member("StreamLabel"));
-        render::string(status_name(stream.status), shown.member("StreamStatus"));
-        render::string(view_name(stream.view), shown.member("StreamViewType"));
-        seconds(stream.label.0, shown.member("CreationRequestDateTime"));
-        render::string(&table.name, shown.member("TableName"));
-        key_schema(&table.key.hash, table.key.range.as_ref(), shown.member("KeySchema"));
-        let mut list = List::begin(shown.member("Shards"));
+        render::string(&owner.stream_arn(&table.name, &label), object.member("StreamArn"));
+        render::string(&label, object.member("StreamLabel"));
+        render::string(status_name(stream.status), object.member("StreamStatus"));
+        render::string(view_name(stream.view), object.member("StreamViewType"));
+        seconds(stream.label.0, object.member("CreationRequestDateTime"));
+        render::string(&table.name, object.member("TableName"));
+        key_schema(&table.key.hash, table.key.range.as_ref(), object.member("KeySchema"));
+        let mut list = List::begin(object.member("Shards"));
         for shard in &shards {
             render_shard(shard, list.element());
         }
         list.end();
         if let Some(last) = shards.last().filter(|_| more) {
-            render::string(&last.id.to_string(), shown.member("LastEvaluatedShardId"));
+            render::string(&last.id.to_string(), object.member("LastEvaluatedShardId"));
         }
-        shown.end();
+        object.end();
         body.end();
     }
 }
 
 fn render_shard(shard: &Shard, out: &mut Vec<u8>) {
-    let mut shown = Object::begin(out);
-    render::string(&shard.id.to_string(), shown.member("ShardId"));
-    let mut range = Object::begin(shown.member("SequenceNumberRange"));
+    let mut object = Object::begin(out);
+    render::string(&shard.id.to_string(), object.member("ShardId"));
+    let mut range = Object::begin(object.member("SequenceNumberRange"));
     render::string(&shard.starting.to_string(), range.member("StartingSequenceNumber"));
-    if let Some(ending) = shard.shown_ending() {
+    if let Some(ending) = shard.ending_sequence_number() {
         render::string(&ending.to_string(), range.member("EndingSequenceNumber"));
     }
     range.end();
     if let Some(parent) = shard.parent {
-        render::string(&parent.to_string(), shown.member("ParentShardId"));
+        render::string(&parent.to_string(), object.member("ParentShardId"));
     }
-    shown.end();
+    object.end();
 }
 
 fn status_name(status: StreamStatus) -> &'static str {

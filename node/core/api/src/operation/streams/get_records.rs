@@ -1,9 +1,9 @@
-//! GetRecords.
+//! The GetRecords operation.
 
 use super::{IteratorKey, ShardIterator, view_name};
 use crate::arn::Owner;
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Names, Shape, Structure};
+use crate::reader::{self, Member, Shape, StringRule, Structure};
 use crate::render::{self, List, Object};
 use sha2::{Digest, Sha256};
 use stator_catalog::{StreamDescription, StreamLabel, StreamView};
@@ -14,20 +14,20 @@ use stator_partition::{
     streams::{RECORDS_MAX, ReadShard, ShardRecords, StreamRecord},
 };
 
-/// A header of our own: so many milliseconds GetRecords may wait for a first record.
+/// Stator-specific request header for long polling: how long GetRecords may wait for the first record, in milliseconds.
 pub const WAIT_HEADER: &str = "x-stator-wait-ms";
-/// The longest wait that it may ask for.
+/// Maximum long-polling time that a GetRecords request may specify, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 20_000;
 
 static INPUT: Structure = Structure {
     name: "GetRecordsInput",
     members: &[
-        Member::required("ShardIterator", &Shape::String(Names::Length(1, 2048))),
+        Member::required("ShardIterator", &Shape::String(StringRule::Length(1, 2048))),
         Member::optional("Limit", &Shape::Integer { min: Some(1), max: Some(RECORDS_MAX as i64) }),
     ],
 };
 
-/// A GetRecords; its iterator is not opened yet.
+/// A parsed GetRecords request. Its shard iterator has not been verified yet.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GetRecords {
     iterator: String,
@@ -35,6 +35,7 @@ pub struct GetRecords {
 }
 
 impl GetRecords {
+    /// Parses a GetRecords request body.
     pub fn parse(body: &[u8]) -> Result<GetRecords, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -44,24 +45,26 @@ impl GetRecords {
         })
     }
 
-    /// The wait that a header asks for.
+    /// Parses the value of the `WAIT_HEADER` header as milliseconds. Fails unless it is a number from 0 to
+    /// `WAIT_MS_MAX`.
     pub fn read_wait(header: &str) -> Result<u64, ApiError> {
         let wait_ms = header.trim().parse().ok().filter(|wait_ms| *wait_ms <= WAIT_MS_MAX);
         wait_ms.ok_or_else(|| ApiError::validation(format!("{WAIT_HEADER} must be a number from 0 to {WAIT_MS_MAX}")))
     }
 
-    /// The place from which it reads.
+    /// Verifies and decodes the request's shard iterator. Fails if the iterator is invalid or has expired.
     pub fn open(&self, key: &IteratorKey, now_ms: u64) -> Result<ShardIterator, ApiError> {
         ShardIterator::open(&self.iterator, key, now_ms)
     }
 
-    /// What the shard's partition is asked.
+    /// Returns the command that reads records from the shard's partition.
     pub fn command(&self, iterator: &ShardIterator, wait_ms: u64) -> Command {
         let ShardIterator { stream, shard, from, .. } = *iterator;
         Command::ReadShard(Box::new(ReadShard { stream, shard, from, records_max: self.limit, wait_ms }))
     }
 
-    /// Why a partition refuses: a shard that an iterator of ours names was there.
+    /// Converts a partition's refusal to an API error. A valid iterator proves that its shard once existed, so a
+    /// missing shard is reported as trimmed.
     pub fn refusal(refusal: Refusal) -> ApiError {
         match refusal {
             Refusal::NoSuchShard => ApiError::TrimmedDataAccess,
@@ -69,6 +72,7 @@ impl GetRecords {
         }
     }
 
+    /// Writes the response body: the records, and `NextShardIterator` unless the shard has ended.
     pub fn render(
         iterator: &ShardIterator,
         stream: &StreamDescription,
@@ -78,8 +82,8 @@ impl GetRecords {
     ) -> Result<(), ApiError> {
         let mut body = Object::begin(out);
         let mut list = List::begin(body.member("Records"));
-        for record in read.records.iter().filter(|record| record.is_shown()) {
-            let of = RecordSource {
+        for record in read.records.iter().filter(|record| record.is_visible()) {
+            let source = RecordSource {
                 owner,
                 table: iterator.table,
                 stream: iterator.stream,
@@ -87,11 +91,11 @@ impl GetRecords {
                 view: stream.view,
                 arn: None,
             };
-            write_record(record, &of, list.element())?;
+            write_record(record, &source, list.element())?;
         }
         list.end();
         if let Some(from) = read.next {
-            let next = ShardIterator { from, given_ms: now_ms, ..*iterator };
+            let next = ShardIterator { from, issued_ms: now_ms, ..*iterator };
             render::string(&next.seal(key), body.member("NextShardIterator"));
         }
         body.end();
@@ -99,34 +103,39 @@ impl GetRecords {
     }
 }
 
-/// Where a record comes from.
+/// The stream and shard that a record was read from.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordSource<'a> {
+    /// Region and account of the stream.
     pub owner: &'a Owner,
+    /// Id of the table that the stream belongs to.
     pub table: TableId,
+    /// Label that identifies the stream within its table.
     pub stream: StreamLabel,
+    /// Shard that holds the record.
     pub shard: ShardId,
+    /// The stream's `StreamViewType`.
     pub view: StreamView,
-    /// `eventSourceARN`, which functions are told.
+    /// The `eventSourceARN` member. Set only for records that are passed to Lambda functions.
     pub arn: Option<&'a str>,
 }
 
-/// A record as JSON: GetRecords shows it so, and functions are called with it.
-pub fn write_record(record: &StreamRecord, of: &RecordSource<'_>, out: &mut Vec<u8>) -> Result<(), ApiError> {
-    let owner = of.owner;
-    let mut shown = Object::begin(out);
-    render::string(&event_id(record, of), shown.member("eventID"));
+/// Writes a stream record as JSON, for a GetRecords response or a Lambda event.
+pub fn write_record(record: &StreamRecord, source: &RecordSource<'_>, out: &mut Vec<u8>) -> Result<(), ApiError> {
+    let owner = source.owner;
+    let mut object = Object::begin(out);
+    render::string(&event_id(record, source), object.member("eventID"));
     let name = match record.kind {
         ChangeKind::Insert => "INSERT",
         ChangeKind::Modify | ChangeKind::Touch => "MODIFY",
         ChangeKind::Remove => "REMOVE",
     };
-    render::string(name, shown.member("eventName"));
-    render::string("1.1", shown.member("eventVersion"));
-    render::string("aws:dynamodb", shown.member("eventSource"));
-    render::string(&owner.region, shown.member("awsRegion"));
-    let mut change = Object::begin(shown.member("dynamodb"));
-    // Whole seconds, as AWS shows them.
+    render::string(name, object.member("eventName"));
+    render::string("1.1", object.member("eventVersion"));
+    render::string("aws:dynamodb", object.member("eventSource"));
+    render::string(&owner.region, object.member("awsRegion"));
+    let mut change = Object::begin(object.member("dynamodb"));
+    // AWS truncates this timestamp to whole seconds.
     render::integer(record.created_ms / 1_000, change.member("ApproximateCreationDateTime"));
     render::item(&record.keys, change.member("Keys"))?;
     for (name, image) in [("NewImage", &record.new_image), ("OldImage", &record.old_image)] {
@@ -136,27 +145,27 @@ pub fn write_record(record: &StreamRecord, of: &RecordSource<'_>, out: &mut Vec<
     }
     render::string(&record.sequence.to_string(), change.member("SequenceNumber"));
     render::integer(record.size_bytes, change.member("SizeBytes"));
-    render::string(view_name(of.view), change.member("StreamViewType"));
+    render::string(view_name(source.view), change.member("StreamViewType"));
     change.end();
     if record.by == ChangedBy::TimeToLive {
-        // The two differ in the case of their letters.
-        let (principal, kind) = if of.arn.is_some() { ("principalId", "type") } else { ("PrincipalId", "Type") };
-        let mut identity = Object::begin(shown.member("userIdentity"));
+        // Lambda events spell these field names in camelCase, GetRecords responses in PascalCase.
+        let (principal, kind) = if source.arn.is_some() { ("principalId", "type") } else { ("PrincipalId", "Type") };
+        let mut identity = Object::begin(object.member("userIdentity"));
         render::string("dynamodb.amazonaws.com", identity.member(principal));
         render::string("Service", identity.member(kind));
         identity.end();
     }
-    if let Some(arn) = of.arn {
-        render::string(arn, shown.member("eventSourceARN"));
+    if let Some(arn) = source.arn {
+        render::string(arn, object.member("eventSourceARN"));
     }
-    shown.end();
+    object.end();
     Ok(())
 }
 
-/// The same whenever and wherever the record is read, and no other record's.
-fn event_id(record: &StreamRecord, of: &RecordSource<'_>) -> String {
+/// Returns the `eventID`, which is unique to the record and the same on every read and every node.
+fn event_id(record: &StreamRecord, source: &RecordSource<'_>) -> String {
     let mut hash = Sha256::new();
-    for number in [of.table.0, of.stream.0, u64::from(of.shard.tail), record.sequence.0] {
+    for number in [source.table.0, source.stream.0, u64::from(source.shard.tail), record.sequence.0] {
         hash.update(number.to_be_bytes());
     }
     hash.finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect()

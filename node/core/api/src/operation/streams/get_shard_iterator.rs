@@ -1,15 +1,15 @@
-//! GetShardIterator.
+//! The GetShardIterator operation.
 
-use super::{IteratorKey, SHARD_ID, STREAM, ShardIterator, StreamReference, named_shard};
+use super::{IteratorKey, SHARD_ID, STREAM, ShardIterator, StreamReference, read_shard_id};
 use crate::error_table::ApiError;
-use crate::reader::{self, Member, Members, Names, Shape, Structure};
+use crate::reader::{self, Member, Members, Shape, StringRule, Structure};
 use crate::render::{self, Object};
 use stator_catalog::StreamDescription;
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_item::TableId;
 use stator_partition::{
     Command,
-    streams::{FindRecord, RecordPlace},
+    streams::{FindRecord, ShardPosition},
 };
 
 static INPUT: Structure = Structure {
@@ -19,7 +19,7 @@ static INPUT: Structure = Structure {
         Member::required("ShardId", &SHARD_ID),
         Member::required(
             "ShardIteratorType",
-            &Shape::String(Names::Enum(&[
+            &Shape::String(StringRule::Enum(&[
                 "TRIM_HORIZON",
                 "LATEST",
                 "AT_SEQUENCE_NUMBER",
@@ -27,38 +27,42 @@ static INPUT: Structure = Structure {
                 "AT_TIMESTAMP",
             ])),
         ),
-        Member::optional("SequenceNumber", &Shape::String(Names::Length(21, 40))),
+        Member::optional("SequenceNumber", &Shape::String(StringRule::Length(21, 40))),
         Member::optional("Timestamp", &Shape::Timestamp),
     ],
 };
 
-/// A checked GetShardIterator.
+/// A validated GetShardIterator request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct GetShardIterator {
+    /// The stream to read (`StreamArn`).
     pub stream: StreamReference,
+    /// The shard to read (`ShardId`).
     pub shard: ShardId,
-    place: RecordPlace,
+    position: ShardPosition,
 }
 
 impl GetShardIterator {
+    /// Parses and validates a GetShardIterator request body.
     pub fn parse(body: &[u8]) -> Result<GetShardIterator, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
-        // What is wrong with the request is told before what is not there.
-        let (stream, place) = (StreamReference::read(members)?, place(members)?);
-        Ok(GetShardIterator { stream, shard: named_shard(members)?, place })
+        // Parse the shard id last, so that validation errors take precedence over "shard not found".
+        let (stream, position) = (StreamReference::read(members)?, read_position(members)?);
+        Ok(GetShardIterator { stream, shard: read_shard_id(members)?, position })
     }
 
-    /// What the shard's partition is asked. A time to come is refused.
+    /// Returns the command that finds the start position in the shard's partition. Rejects a timestamp in the future.
     pub fn command(&self, stream: &StreamDescription, now_ms: u64) -> Result<Command, ApiError> {
-        if let RecordPlace::Since { created_ms } = self.place
+        if let ShardPosition::Since { created_ms } = self.position
             && created_ms > now_ms
         {
             return Err(ApiError::validation("Invalid Timestamp: it must not be in the future"));
         }
-        Ok(Command::FindRecord(FindRecord { stream: stream.label, shard: self.shard, place: self.place }))
+        Ok(Command::FindRecord(FindRecord { stream: stream.label, shard: self.shard, position: self.position }))
     }
 
+    /// Writes the response body, with a signed iterator that starts at sequence number `from`.
     pub fn render(
         &self,
         (table, stream): (TableId, &StreamDescription),
@@ -66,14 +70,14 @@ impl GetShardIterator {
         (key, now_ms): (&IteratorKey, u64),
         out: &mut Vec<u8>,
     ) {
-        let iterator = ShardIterator { table, stream: stream.label, shard: self.shard, from, given_ms: now_ms };
+        let iterator = ShardIterator { table, stream: stream.label, shard: self.shard, from, issued_ms: now_ms };
         let mut body = Object::begin(out);
         render::string(&iterator.seal(key), body.member("ShardIterator"));
         body.end();
     }
 }
 
-fn place(members: Members<'_>) -> Result<RecordPlace, ApiError> {
+fn read_position(members: Members<'_>) -> Result<ShardPosition, ApiError> {
     let kind = members.text("ShardIteratorType").unwrap_or_default();
     let refused =
         |name: &str| Err(ApiError::validation(format!("{name} must not be given for ShardIteratorType {kind}")));
@@ -90,12 +94,12 @@ fn place(members: Members<'_>) -> Result<RecordPlace, ApiError> {
         text.parse().map_err(|_| ApiError::validation(format!("Invalid SequenceNumber: {text}")))
     };
     Ok(match kind {
-        "LATEST" => RecordPlace::End,
-        "AT_SEQUENCE_NUMBER" => RecordPlace::At(sequence()?),
-        "AFTER_SEQUENCE_NUMBER" => RecordPlace::After(sequence()?),
+        "LATEST" => ShardPosition::End,
+        "AT_SEQUENCE_NUMBER" => ShardPosition::At(sequence()?),
+        "AFTER_SEQUENCE_NUMBER" => ShardPosition::After(sequence()?),
         "AT_TIMESTAMP" => {
-            RecordPlace::Since { created_ms: members.milliseconds("Timestamp").ok_or_else(|| missing("Timestamp"))? }
+            ShardPosition::Since { created_ms: members.milliseconds("Timestamp").ok_or_else(|| missing("Timestamp"))? }
         }
-        _ => RecordPlace::First,
+        _ => ShardPosition::First,
     })
 }

@@ -1,83 +1,89 @@
-//! Shard iterators: a place in a shard, when it was given out, and a code by which the cluster knows that it was.
+//! Shard iterators. Each holds a position in a shard, its issue time, and a MAC that proves this cluster issued it.
 //!
-//! version | table (8) | stream (8) | shard: milliseconds (8), tail (4) | place (8) | given out (8) | code (16), in base64.
-//! Guarantees: what another key has made, or somebody has changed, is refused; any node reads what any other has given out.
+//! Format (sizes in bytes), encoded in base64:
+//! `version | table (8) | stream (8) | shard ms (8), tail (4) | position (8) | issue time (8) | MAC (16)`
+//!
+//! An iterator that was modified or signed with another key is rejected. Every node accepts the iterators of every
+//! other node.
 
 use crate::error_table::ApiError;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use stator_catalog::{Authorities, Catalog, ClusterKeys, StreamLabel};
+use stator_catalog::{Catalog, ClusterKeys, StreamLabel, TrustedAuthorities};
 use stator_changelog::{SequenceNumber, ShardId};
 use stator_item::TableId;
 
-/// How long an iterator may be used (AWS: 15 minutes).
+/// Lifetime of a shard iterator in milliseconds: 15 minutes, as in AWS.
 pub const ITERATOR_AGE_MS_MAX: u64 = 15 * 60 * 1_000;
 
 const VERSION: u8 = 1;
-const PLACE_BYTES: usize = 1 + 8 + 8 + 8 + 4 + 8 + 8;
-const CODE_BYTES: usize = 16;
+const PAYLOAD_BYTES: usize = 1 + 8 + 8 + 8 + 4 + 8 + 8;
+const MAC_BYTES: usize = 16;
 
-/// Makes and knows the codes of a cluster's iterators.
+/// The cluster's keys for signing and verifying shard iterators.
 #[derive(Clone, Debug)]
 pub struct IteratorKey(ClusterKeys);
 
 impl IteratorKey {
-    /// `None`: the cluster is not made yet.
+    /// Derives the iterator keys from the catalog. Returns `None` if the cluster has not been bootstrapped yet.
     pub fn of(catalog: &Catalog, now_ms: u64) -> Option<IteratorKey> {
-        Authorities::of(catalog).keys("shard iterators", now_ms).map(IteratorKey)
+        TrustedAuthorities::of(catalog).keys("shard iterators", now_ms).map(IteratorKey)
     }
 
-    fn has_made(&self, code: &[u8], place: &[u8]) -> bool {
-        self.0.all().any(|key| mac(key, place).verify_truncated_left(code).is_ok())
+    fn verify(&self, code: &[u8], payload: &[u8]) -> bool {
+        self.0.all().any(|key| mac(key, payload).verify_truncated_left(code).is_ok())
     }
 }
 
-fn mac(key: &[u8; 32], place: &[u8]) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
-    mac.update(place);
+fn mac(key: &[u8; 32], payload: &[u8]) -> Hmac<Sha256> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts a key of any length");
+    mac.update(payload);
     mac
 }
 
-/// A place in a shard of a stream.
+/// A decoded shard iterator: a read position in one shard of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShardIterator {
+    /// Id of the table that the stream belongs to.
     pub table: TableId,
+    /// Label that identifies the stream within its table.
     pub stream: StreamLabel,
+    /// Shard that the iterator reads.
     pub shard: ShardId,
-    /// The next record.
+    /// Sequence number of the next record to read.
     pub from: SequenceNumber,
-    /// When it was given out, in milliseconds since 1970.
-    pub given_ms: u64,
+    /// Time at which the iterator was issued, in milliseconds since the Unix epoch.
+    pub issued_ms: u64,
 }
 
 impl ShardIterator {
-    /// Text for a client.
+    /// Signs the iterator and encodes it as the opaque string that clients receive.
     pub fn seal(&self, key: &IteratorKey) -> String {
-        let mut bytes = Vec::with_capacity(PLACE_BYTES + CODE_BYTES);
+        let mut bytes = Vec::with_capacity(PAYLOAD_BYTES + MAC_BYTES);
         bytes.push(VERSION);
         for number in [self.table.0, self.stream.0, self.shard.created_ms] {
             bytes.extend_from_slice(&number.to_be_bytes());
         }
         bytes.extend_from_slice(&self.shard.tail.to_be_bytes());
         bytes.extend_from_slice(&self.from.0.to_be_bytes());
-        bytes.extend_from_slice(&self.given_ms.to_be_bytes());
-        let code = mac(&key.0.own, &bytes).finalize().into_bytes();
-        bytes.extend(code.iter().take(CODE_BYTES));
+        bytes.extend_from_slice(&self.issued_ms.to_be_bytes());
+        let code = mac(&key.0.current, &bytes).finalize().into_bytes();
+        bytes.extend(code.iter().take(MAC_BYTES));
         STANDARD.encode(bytes)
     }
 
-    /// What a client shows. Refused if this cluster has not given it out, or too long ago.
+    /// Verifies and decodes an iterator sent by a client. Fails if this cluster did not issue it or if it has expired.
     pub fn open(text: &str, key: &IteratorKey, now_ms: u64) -> Result<ShardIterator, ApiError> {
         let invalid = || ApiError::validation("Invalid ShardIterator");
         let bytes = STANDARD.decode(text).map_err(|_| invalid())?;
-        let (place, code) = bytes.split_first_chunk::<PLACE_BYTES>().ok_or_else(invalid)?;
-        if code.len() != CODE_BYTES || !key.has_made(code, place) {
+        let (payload, code) = bytes.split_first_chunk::<PAYLOAD_BYTES>().ok_or_else(invalid)?;
+        if code.len() != MAC_BYTES || !key.verify(code, payload) {
             return Err(invalid());
         }
-        let iterator = ShardIterator::read(place).ok_or_else(invalid)?;
-        // Another node's clock may be ahead of this one's.
-        if now_ms.saturating_sub(iterator.given_ms) > ITERATOR_AGE_MS_MAX {
+        let iterator = ShardIterator::read(payload).ok_or_else(invalid)?;
+        // The subtraction saturates because the issuing node's clock may be ahead of this node's.
+        if now_ms.saturating_sub(iterator.issued_ms) > ITERATOR_AGE_MS_MAX {
             return Err(ApiError::ExpiredIterator(
                 "Iterator expired. The iterator was created more than 15 minutes ago.".to_owned(),
             ));
@@ -85,16 +91,16 @@ impl ShardIterator {
         Ok(iterator)
     }
 
-    fn read(place: &[u8; PLACE_BYTES]) -> Option<ShardIterator> {
-        let number = |from: usize| Some(u64::from_be_bytes(place.get(from..from + 8)?.try_into().ok()?));
-        let tail = u32::from_be_bytes(place.get(25..29)?.try_into().ok()?);
-        (place.first() == Some(&VERSION)).then_some(())?;
+    fn read(payload: &[u8; PAYLOAD_BYTES]) -> Option<ShardIterator> {
+        let number = |from: usize| Some(u64::from_be_bytes(payload.get(from..from + 8)?.try_into().ok()?));
+        let tail = u32::from_be_bytes(payload.get(25..29)?.try_into().ok()?);
+        (payload.first() == Some(&VERSION)).then_some(())?;
         Some(ShardIterator {
             table: TableId(number(1)?),
             stream: StreamLabel(number(9)?),
             shard: ShardId { created_ms: number(17)?, tail },
             from: SequenceNumber(number(29)?),
-            given_ms: number(37)?,
+            issued_ms: number(37)?,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! ListStreams.
+//! The ListStreams operation.
 
 use super::{STREAM_ARN, StreamReference, label_text};
 use crate::arn::Owner;
@@ -18,7 +18,7 @@ static INPUT: Structure = Structure {
     ],
 };
 
-/// A checked ListStreams.
+/// A validated ListStreams request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ListStreams {
     table: Option<String>,
@@ -27,6 +27,7 @@ pub struct ListStreams {
 }
 
 impl ListStreams {
+    /// Parses and validates a ListStreams request body.
     pub fn parse(body: &[u8]) -> Result<ListStreams, ApiError> {
         let request = reader::read(body, &INPUT)?;
         let members = request.members();
@@ -45,14 +46,14 @@ impl ListStreams {
         })
     }
 
-    /// Streams by the names of their tables, then by their labels; those of deleted tables among them.
+    /// Writes one page of streams, sorted by table name and then by label. Includes streams of deleted tables.
     pub fn render(&self, catalog: &Catalog, owner: &Owner, now_ms: u64, out: &mut Vec<u8>) {
-        let is_asked_for = |name: &str| self.table.as_ref().is_none_or(|table| table == name);
+        let is_requested = |name: &str| self.table.as_ref().is_none_or(|table| table == name);
         let after = self.after.as_ref().map(|(table, label)| (table.as_str(), *label));
         let mut streams: Vec<(&str, StreamLabel)> = catalog
             .streams(now_ms)
             .map(|(table, stream)| (table.name.as_str(), stream.label))
-            .filter(|place| is_asked_for(place.0) && after.is_none_or(|after| *place > after))
+            .filter(|entry| is_requested(entry.0) && after.is_none_or(|after| *entry > after))
             .collect();
         streams.sort_unstable();
         let more = streams.len() > self.limit;
@@ -61,11 +62,11 @@ impl ListStreams {
         let mut list = List::begin(body.member("Streams"));
         for (table, label) in &streams {
             let label = label_text(*label);
-            let mut shown = Object::begin(list.element());
-            render::string(&owner.stream_arn(table, &label), shown.member("StreamArn"));
-            render::string(table, shown.member("TableName"));
-            render::string(&label, shown.member("StreamLabel"));
-            shown.end();
+            let mut object = Object::begin(list.element());
+            render::string(&owner.stream_arn(table, &label), object.member("StreamArn"));
+            render::string(table, object.member("TableName"));
+            render::string(&label, object.member("StreamLabel"));
+            object.end();
         }
         list.end();
         if let Some((table, label)) = streams.last().filter(|_| more) {

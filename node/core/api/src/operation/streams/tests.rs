@@ -1,17 +1,17 @@
-//! Requests of the Streams API in, refusals or commands out; replies in, bodies out.
+//! Tests request parsing and response rendering of the Streams API.
 
 use super::*;
-use crate::Wire;
+use crate::ErrorResponse;
 use crate::fuzz::table;
 use bytes::Bytes;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 use stator_catalog::{Catalog, Change, ClusterIdentity, NodeInfo, Secret, Stamp, StreamStatus};
-use stator_changelog::{ChangeKind, ChangedBy, Closed, SequenceNumber, Shard};
+use stator_changelog::{ChangeKind, ChangedBy, SequenceNumber, Shard, ShardClose};
 use stator_item::{Item, TableId, Value, row::item_encoding};
 use stator_partition::{
     Command, Refusal,
-    streams::{FindRecord, RecordPlace, ShardRecords, ShowShards, StreamRecord},
+    streams::{FindRecord, ShardPosition, ShardRecords, ShowShards, StreamRecord},
 };
 
 const ARN: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/music/stream/2015-05-11T21:21:33.291";
@@ -37,18 +37,24 @@ fn key(authority: &'static [u8]) -> IteratorKey {
         account_id: "000000000000".into(),
         authority: Secret(Bytes::from_static(authority)),
     };
-    let (mut catalog, made) = (Catalog::default(), Change::InitCluster { identity, node: NodeInfo::default() });
-    catalog.step(made, &Stamp { now_ms: NOW_MS }).expect("the first start");
-    IteratorKey::of(&catalog, NOW_MS).expect("the cluster is made")
+    let (mut catalog, init_cluster) = (Catalog::default(), Change::InitCluster { identity, node: NodeInfo::default() });
+    catalog.step(init_cluster, &Stamp { now_ms: NOW_MS }).expect("cluster initialization should succeed");
+    IteratorKey::of(&catalog, NOW_MS).expect("the cluster should be initialized")
 }
 
 fn iterator() -> ShardIterator {
-    ShardIterator { table: TableId(1), stream: stream().label, shard: SHARD, from: SequenceNumber(5), given_ms: NOW_MS }
+    ShardIterator {
+        table: TableId(1),
+        stream: stream().label,
+        shard: SHARD,
+        from: SequenceNumber(5),
+        issued_ms: NOW_MS,
+    }
 }
 
-fn shown<T>(result: Result<T, ApiError>) -> Result<T, String> {
+fn with_error_text<T>(result: Result<T, ApiError>) -> Result<T, String> {
     result.map_err(|error| {
-        let wire = Wire::from(error);
+        let wire = ErrorResponse::from(error);
         format!("{}: {}", wire.short_name(), wire.message.unwrap_or_default())
     })
 }
@@ -56,11 +62,11 @@ fn shown<T>(result: Result<T, ApiError>) -> Result<T, String> {
 fn body(render: impl FnOnce(&mut Vec<u8>)) -> Json {
     let mut out = Vec::new();
     render(&mut out);
-    serde_json::from_slice(&out).expect("a body is JSON")
+    serde_json::from_slice(&out).expect("the response should be valid JSON")
 }
 
 #[test]
-fn labels_are_times() {
+fn stream_label_is_formatted_and_parsed_as_a_timestamp() {
     for (ms, text) in [(0, "1970-01-01T00:00:00.000"), (1_431_379_293_291, "2015-05-11T21:21:33.291")] {
         assert_eq!(label_text(StreamLabel(ms)), text);
         assert_eq!(read_label(text), Some(StreamLabel(ms)));
@@ -75,57 +81,65 @@ fn labels_are_times() {
 
 proptest! {
     #[test]
-    fn any_label_is_read_back(ms in 0..253_402_300_800_000u64) {
+    fn stream_label_round_trips_through_its_string_form(ms in 0..253_402_300_800_000u64) {
         prop_assert_eq!(read_label(&label_text(StreamLabel(ms))), Some(StreamLabel(ms)));
     }
 
     #[test]
-    fn iterators_that_somebody_made_are_refused(at in 0..61usize, bit in 0..8u8, text in ".{0,100}") {
+    fn forged_shard_iterator_is_rejected(at in 0..61usize, bit in 0..8u8, text in ".{0,100}") {
         use base64::{Engine as _, engine::general_purpose::STANDARD};
         let (own, sealed) = (key(b"ca"), iterator().seal(&key(b"ca")));
         prop_assert_eq!(ShardIterator::open(&sealed, &own, NOW_MS), Ok(iterator()));
-        let mut bytes = STANDARD.decode(&sealed).expect("it is base64");
+        let mut bytes = STANDARD.decode(&sealed).expect("the iterator should be base64");
         bytes[at] ^= 1 << bit;
         let forged = STANDARD.encode(bytes);
         for other in [&forged, &text] {
-            let refused = shown(ShardIterator::open(other, &own, NOW_MS));
+            let refused = with_error_text(ShardIterator::open(other, &own, NOW_MS));
             prop_assert_eq!(refused, Err("ValidationException: Invalid ShardIterator".to_owned()));
         }
     }
 }
 
 #[test]
-fn iterators_expire_and_are_one_cluster_s() {
+fn shard_iterator_is_rejected_after_expiry_or_by_another_cluster() {
     let sealed = iterator().seal(&key(b"ca"));
     assert!(sealed.len() <= 2_048);
     assert!(ShardIterator::open(&sealed, &key(b"other"), NOW_MS).is_err());
     let own = key(b"ca");
     assert_eq!(ShardIterator::open(&sealed, &own, NOW_MS + ITERATOR_AGE_MS_MAX), Ok(iterator()));
-    assert_eq!(ShardIterator::open(&sealed, &own, NOW_MS - 5_000), Ok(iterator()), "another node's clock is ahead");
-    let late = shown(ShardIterator::open(&sealed, &own, NOW_MS + ITERATOR_AGE_MS_MAX + 1));
-    assert!(late.expect_err("it is too old").starts_with("ExpiredIteratorException: "));
+    assert_eq!(
+        ShardIterator::open(&sealed, &own, NOW_MS - 5_000),
+        Ok(iterator()),
+        "an iterator from a node whose clock is ahead must be accepted"
+    );
+    let late = with_error_text(ShardIterator::open(&sealed, &own, NOW_MS + ITERATOR_AGE_MS_MAX + 1));
+    assert!(late.expect_err("the iterator should have expired").starts_with("ExpiredIteratorException: "));
 }
 
 #[test]
-fn places_are_named() {
+fn get_shard_iterator_maps_each_iterator_type_to_a_start_position_in_the_shard() {
     let parse = |kind: &str, rest: Json| {
         let mut body = json!({"StreamArn": ARN, "ShardId": SHARD.to_string(), "ShardIteratorType": kind});
         body.as_object_mut().expect("an object").extend(rest.as_object().expect("an object").clone());
-        let input = shown(GetShardIterator::parse(body.to_string().as_bytes()))?;
-        shown(input.command(&stream(), NOW_MS))
+        let input = with_error_text(GetShardIterator::parse(body.to_string().as_bytes()))?;
+        with_error_text(input.command(&stream(), NOW_MS))
     };
     let sequence = SequenceNumber(12);
     let given = json!({"SequenceNumber": sequence.to_string()});
-    for (kind, rest, place) in [
-        ("TRIM_HORIZON", json!({}), RecordPlace::First),
-        ("LATEST", json!({}), RecordPlace::End),
-        ("AT_SEQUENCE_NUMBER", given.clone(), RecordPlace::At(sequence)),
-        ("AFTER_SEQUENCE_NUMBER", given.clone(), RecordPlace::After(sequence)),
-        ("AT_TIMESTAMP", json!({"Timestamp": 1_500_000_000.25}), RecordPlace::Since { created_ms: 1_500_000_000_250 }),
-        ("AT_TIMESTAMP", json!({"Timestamp": 1_600_000_000}), RecordPlace::Since { created_ms: NOW_MS }),
-        ("AT_TIMESTAMP", json!({"Timestamp": -5}), RecordPlace::Since { created_ms: 0 }),
+    for (kind, rest, position) in [
+        ("TRIM_HORIZON", json!({}), ShardPosition::First),
+        ("LATEST", json!({}), ShardPosition::End),
+        ("AT_SEQUENCE_NUMBER", given.clone(), ShardPosition::At(sequence)),
+        ("AFTER_SEQUENCE_NUMBER", given.clone(), ShardPosition::After(sequence)),
+        (
+            "AT_TIMESTAMP",
+            json!({"Timestamp": 1_500_000_000.25}),
+            ShardPosition::Since { created_ms: 1_500_000_000_250 },
+        ),
+        ("AT_TIMESTAMP", json!({"Timestamp": 1_600_000_000}), ShardPosition::Since { created_ms: NOW_MS }),
+        ("AT_TIMESTAMP", json!({"Timestamp": -5}), ShardPosition::Since { created_ms: 0 }),
     ] {
-        let expected = Command::FindRecord(FindRecord { stream: stream().label, shard: SHARD, place });
+        let expected = Command::FindRecord(FindRecord { stream: stream().label, shard: SHARD, position });
         assert_eq!(parse(kind, rest), Ok(expected), "{kind}");
     }
     for (kind, rest, expected) in [
@@ -149,16 +163,17 @@ fn places_are_named() {
 }
 
 #[test]
-fn what_is_no_stream_or_shard_is_refused() {
+fn describe_stream_rejects_invalid_arn_limit_or_shard_filter() {
     let parse = |arn: &str, shard: &str| {
         let body = json!({"StreamArn": arn, "ExclusiveStartShardId": shard}).to_string();
-        shown(DescribeStream::parse(body.as_bytes()).map(|_| ()))
+        with_error_text(DescribeStream::parse(body.as_bytes()).map(|_| ()))
     };
     assert_eq!(parse(ARN, &SHARD.to_string()), Ok(()));
     let other = "arn:aws:dynamodb:us-east-1:000000000000:table/music/stream/yesterday";
     assert_eq!(parse(other, &SHARD.to_string()), Err("ValidationException: Invalid StreamArn".to_owned()));
     let too_many = json!({"StreamArn": ARN, "Limit": 101}).to_string();
-    let refused = shown(DescribeStream::parse(too_many.as_bytes()).map(|_| ())).expect_err("too many");
+    let refused = with_error_text(DescribeStream::parse(too_many.as_bytes()).map(|_| ()))
+        .expect_err("the request should exceed the limit");
     assert!(refused.ends_with(
         "Value '101' at 'limit' failed to satisfy constraint: Member must have value less than or equal to 100"
     ));
@@ -166,23 +181,24 @@ fn what_is_no_stream_or_shard_is_refused() {
     assert!(DescribeStream::parse(half.as_bytes()).is_err());
 }
 
-/// Readers keep ids that they did not get here: those name no shard, and yet have a place among the others.
+/// Clients may send shard ids that Stator did not issue. Such an id matches no shard, but is still a valid pagination
+/// position.
 #[test]
-fn shard_ids_of_another_form_are_unknown_ones() {
+fn malformed_shard_id_is_treated_as_an_unknown_shard() {
     let others =
         ["a".repeat(30), "shardId-00000001541626099285-F35F62EF".into(), "shardId-1541626099285-00000007".into()];
     for shard in &others {
-        let not_there = Err("ResourceNotFoundException: Requested resource not found: Shard does not exist".to_owned());
+        let not_found = Err("ResourceNotFoundException: Requested resource not found: Shard does not exist".to_owned());
         let iterate = |arn: &str, kind: &str| {
             let body = json!({"StreamArn": arn, "ShardId": shard, "ShardIteratorType": kind}).to_string();
-            shown(GetShardIterator::parse(body.as_bytes()).map(|_| ()))
+            with_error_text(GetShardIterator::parse(body.as_bytes()).map(|_| ()))
         };
-        assert_eq!(iterate(ARN, "LATEST"), not_there);
+        assert_eq!(iterate(ARN, "LATEST"), not_found);
         for wrong in [iterate(ARN, "AT_TIMESTAMP"), iterate(&ARN.replace(":table/", ":what/"), "LATEST")] {
-            assert!(wrong.expect_err("it is refused").starts_with("ValidationException: "));
+            assert!(wrong.expect_err("the request should be rejected").starts_with("ValidationException: "));
         }
         let filter = json!({"StreamArn": ARN, "ShardFilter": {"Type": "CHILD_SHARDS", "ShardId": shard}}).to_string();
-        assert_eq!(shown(DescribeStream::parse(filter.as_bytes()).map(|_| ())), not_there);
+        assert_eq!(with_error_text(DescribeStream::parse(filter.as_bytes()).map(|_| ())), not_found);
     }
     let last = ShardId { created_ms: u64::MAX, tail: u32::MAX };
     for (text, after) in [
@@ -201,7 +217,7 @@ fn shard_ids_of_another_form_are_unknown_ones() {
 
 proptest! {
     #[test]
-    fn shards_behind_a_text_are_those_whose_ids_are(
+    fn shard_pagination_start_follows_the_string_order_of_shard_ids(
         (created_ms, tail) in any::<(u64, u32)>(),
         text in "shardId-[0-9]{20}-[0-9a-zA-Z]{8}",
     ) {
@@ -212,34 +228,34 @@ proptest! {
 }
 
 #[test]
-fn shards_are_shown_in_the_order_of_their_making_page_by_page() {
+fn describe_stream_pages_through_shards_in_creation_order() {
     let child = ShardId { created_ms: SHARD.created_ms + 1, tail: 7 };
-    let closed = Some(Closed { ending: SequenceNumber(4), at_ms: NOW_MS });
+    let closed = Some(ShardClose { ending: SequenceNumber(4), at_ms: NOW_MS });
     let parent = Shard { id: SHARD, parent: None, starting: SequenceNumber(1), closed };
     let child = Shard { id: child, parent: Some(SHARD), starting: SequenceNumber(5), closed: None };
     let describe = |rest: Json, shards: Vec<Shard>| {
         let mut request = json!({"StreamArn": ARN});
         request.as_object_mut().expect("an object").extend(rest.as_object().expect("an object").clone());
-        let input = DescribeStream::parse(request.to_string().as_bytes()).expect("it is sound");
+        let input = DescribeStream::parse(request.to_string().as_bytes()).expect("the request should be valid");
         let command = input.command(&stream());
         (command, body(|out| input.render((&table(), &stream()), &owner(), shards, out)))
     };
     let both = vec![child.clone(), parent.clone()];
-    let (command, shown) = describe(json!({}), both.clone());
+    let (command, response) = describe(json!({}), both.clone());
     assert_eq!(command, Command::ShowShards(ShowShards { stream: stream().label, after: None, shards_max: 101 }));
-    let shown_parent = json!({
+    let parent_json = json!({
         "ShardId": "shardId-00000001541626099285-00000007",
         "SequenceNumberRange": {
             "StartingSequenceNumber": "100000000000000000001", "EndingSequenceNumber": "100000000000000000004",
         },
     });
-    let shown_child = json!({
+    let child_json = json!({
         "ShardId": "shardId-00000001541626099286-00000007",
         "ParentShardId": "shardId-00000001541626099285-00000007",
         "SequenceNumberRange": {"StartingSequenceNumber": "100000000000000000005"},
     });
     assert_eq!(
-        shown,
+        response,
         json!({"StreamDescription": {
             "StreamArn": ARN,
             "StreamLabel": "2015-05-11T21:21:33.291",
@@ -250,11 +266,11 @@ fn shards_are_shown_in_the_order_of_their_making_page_by_page() {
             "KeySchema": [
                 {"AttributeName": "artist", "KeyType": "HASH"}, {"AttributeName": "track", "KeyType": "RANGE"},
             ],
-            "Shards": [shown_parent, shown_child],
+            "Shards": [parent_json, child_json],
         }})
     );
     let (_, first) = describe(json!({"Limit": 1}), both.clone());
-    assert_eq!(first["StreamDescription"]["Shards"], json!([shown_parent]));
+    assert_eq!(first["StreamDescription"]["Shards"], json!([parent_json]));
     assert_eq!(first["StreamDescription"]["LastEvaluatedShardId"], json!(SHARD.to_string()));
     let filter = json!({"ShardFilter": {"Type": "CHILD_SHARDS", "ShardId": SHARD.to_string()}});
     let (command, children) = describe(filter, both);
@@ -262,12 +278,12 @@ fn shards_are_shown_in_the_order_of_their_making_page_by_page() {
         command,
         Command::ShowShards(ShowShards { stream: stream().label, after: Some(SHARD), shards_max: 101 })
     );
-    assert_eq!(children["StreamDescription"]["Shards"], json!([shown_child]));
+    assert_eq!(children["StreamDescription"]["Shards"], json!([child_json]));
     assert_eq!(children["StreamDescription"].get("LastEvaluatedShardId"), None);
 }
 
 #[test]
-fn records_look_as_at_aws() {
+fn get_records_response_matches_the_aws_format() {
     let item = |title: &str| -> Bytes {
         let text = |text: &str| Value::String(text.to_owned());
         item_encoding(&Item::from([("artist".into(), text("a")), ("title".into(), text(title))])).into()
@@ -287,18 +303,19 @@ fn records_look_as_at_aws() {
         let read = ShardRecords { records: vec![record], next };
         body(|out| {
             let (own, key) = (owner(), key(b"ca"));
-            GetRecords::render(&iterator(), &stream(), &read, (&own, &key, NOW_MS), out).expect("it is rendered");
+            GetRecords::render(&iterator(), &stream(), &read, (&own, &key, NOW_MS), out)
+                .expect("the response should render");
         })
     };
     let render = |next| render_of(record.clone(), next);
     let expired = render_of(StreamRecord { by: ChangedBy::TimeToLive, ..record.clone() }, None);
     let identity = json!({"PrincipalId": "dynamodb.amazonaws.com", "Type": "Service"});
     assert_eq!(expired["Records"][0]["userIdentity"], identity);
-    let shown = render(Some(SequenceNumber(6)));
-    let record = &shown["Records"][0];
+    let response = render(Some(SequenceNumber(6)));
+    let record = &response["Records"][0];
     assert_eq!(record["eventID"].as_str().map(str::len), Some(32));
     let mut rest = record.clone();
-    rest.as_object_mut().expect("an object").remove("eventID");
+    rest.as_object_mut().expect("the value should be a JSON object").remove("eventID");
     assert_eq!(
         rest,
         json!({
@@ -317,14 +334,14 @@ fn records_look_as_at_aws() {
             },
         })
     );
-    let next = shown["NextShardIterator"].as_str().expect("the shard goes on");
-    let next = ShardIterator::open(next, &key(b"ca"), NOW_MS).expect("it is ours");
+    let next = response["NextShardIterator"].as_str().expect("the response should have a NextShardIterator");
+    let next = ShardIterator::open(next, &key(b"ca"), NOW_MS).expect("the iterator should be valid");
     assert_eq!(next, ShardIterator { from: SequenceNumber(6), ..iterator() });
     assert_eq!(render(None).get("NextShardIterator"), None);
 }
 
 #[test]
-fn waits_are_bounded() {
+fn get_records_rejects_a_long_poll_wait_time_outside_the_allowed_range() {
     assert_eq!(GetRecords::read_wait("20000"), Ok(20_000));
     for refused in ["20001", "-1", "soon", ""] {
         assert!(GetRecords::read_wait(refused).is_err(), "{refused}");
@@ -332,7 +349,7 @@ fn waits_are_bounded() {
 }
 
 #[test]
-fn what_is_gone_was_trimmed() {
+fn get_records_reports_a_missing_shard_as_trimmed() {
     assert_eq!(GetRecords::refusal(Refusal::NoSuchShard), ApiError::TrimmedDataAccess);
     assert!(matches!(ApiError::from(Refusal::NoSuchShard), ApiError::ResourceNotFound(_)));
     assert!(matches!(ApiError::from(Refusal::StreamFull), ApiError::Throttled(text) if text.contains("quota")));

@@ -1,4 +1,4 @@
-//! What a restore makes of its source, and what is refused before any table is looked at.
+//! Tests the table spec that a restore derives from its source, and the validation of backup requests.
 
 use super::*;
 use crate::operation::backups::{ListBackups, RestoreToPointInTime};
@@ -8,7 +8,7 @@ fn restore(changes: Json) -> String {
     with(json!({"SourceTableName": "music", "TargetTableName": "again", "UseLatestRestorableTime": true}), changes)
 }
 
-/// Of an on-demand table.
+/// Returns the table spec for restoring an on-demand table, with `changes` applied to the request.
 fn spec(changes: Json) -> Result<TableSpec, String> {
     let body = restore(changes);
     RestoreToPointInTime::parse(body.as_bytes())
@@ -17,7 +17,7 @@ fn spec(changes: Json) -> Result<TableSpec, String> {
 }
 
 #[test]
-fn a_restore_has_one_source_one_time_and_throughput_that_fits_its_mode() {
+fn restore_validates_source_time_and_overrides() {
     let units = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 2});
     let provisioned = json!({"BillingModeOverride": "PROVISIONED", "ProvisionedThroughputOverride": units});
     let throughput = Throughput { read_units: 1, write_units: 2 };
@@ -42,16 +42,22 @@ fn a_restore_has_one_source_one_time_and_throughput_that_fits_its_mode() {
 }
 
 #[test]
-fn the_second_that_is_shown_as_the_earliest_can_be_restored() {
-    let moment = |seconds: f64| {
+fn restore_accepts_the_earliest_restorable_time_rounded_down_to_seconds() {
+    let restore_time = |seconds: f64| {
         let body = restore(json!({"UseLatestRestorableTime": null, "RestoreDateTime": seconds}));
-        RestoreToPointInTime::parse(body.as_bytes()).and_then(|input| input.moment(10_400, 20_000)).ok().flatten()
+        RestoreToPointInTime::parse(body.as_bytes())
+            .and_then(|input| input.restore_time_ms(10_400, 20_000))
+            .ok()
+            .flatten()
     };
-    assert_eq!([9.999, 10.0, 10.5, 20.0, 20.001].map(moment), [None, Some(10_400), Some(10_500), Some(20_000), None]);
+    assert_eq!(
+        [9.999, 10.0, 10.5, 20.0, 20.001].map(restore_time),
+        [None, Some(10_400), Some(10_500), Some(20_000), None]
+    );
 }
 
 #[test]
-fn periods_and_ranges_of_time_are_checked() {
+fn invalid_recovery_period_or_backup_time_range_is_rejected() {
     let update = |specification: Json| {
         let body = json!({"TableName": "music", "PointInTimeRecoverySpecification": specification}).to_string();
         ContinuousBackups::parse_update(body.as_bytes()).ok().and_then(|input| input.days)

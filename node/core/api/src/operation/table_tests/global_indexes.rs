@@ -1,4 +1,4 @@
-//! Global secondary indexes: key schemas of several attributes, updates, and what is shown.
+//! Tests of global secondary indexes: multi-attribute key schemas, updates and descriptions.
 
 use super::*;
 use stator_catalog::{GlobalIndexSpec, IndexUpdate};
@@ -12,7 +12,8 @@ fn global(name: &str, schema: Json) -> Json {
     json!({"IndexName": name, "KeySchema": schema, "Projection": {"ProjectionType": "KEYS_ONLY"}})
 }
 
-/// Changes that give `plain` such indexes, with these attributes defined.
+/// Returns request fields to merge into the `plain` CreateTable request: the global `indexes`, and definitions for the
+/// attributes `names`.
 fn indexes(names: &[&str], indexes: Json) -> Json {
     json!({"AttributeDefinitions": definitions(names), "GlobalSecondaryIndexes": indexes})
 }
@@ -22,7 +23,7 @@ fn names(spec: &GlobalIndexSpec) -> [Vec<String>; 2] {
 }
 
 #[test]
-fn keys_have_up_to_four_attributes_of_a_kind() {
+fn global_index_key_allows_up_to_four_hash_and_four_range_attributes() {
     let schema = keys(&[("b", "HASH"), ("c", "HASH"), ("d", "RANGE"), ("a", "RANGE")]);
     let spec = created(indexes(&["a", "b", "c", "d"], json!([global("idx", schema)])));
     assert_eq!(names(&spec.global_indexes[0]), [["b", "c"], ["d", "a"]]);
@@ -52,7 +53,7 @@ fn keys_have_up_to_four_attributes_of_a_kind() {
 }
 
 #[test]
-fn indexes_must_fit_their_table() {
+fn create_table_rejects_invalid_global_indexes() {
     let one = || global("idx", keys(&[("b", "HASH")]));
     create_refused(indexes(&["a"], json!([])), "OOMPVWI: List of GlobalSecondaryIndexes is empty");
     create_refused(
@@ -84,7 +85,7 @@ fn updated(updates: Json) -> Result<Vec<IndexUpdate>, String> {
 }
 
 #[test]
-fn updates_say_one_thing_of_each_index() {
+fn update_table_allows_exactly_one_action_per_global_index() {
     let create = json!({"Create": global("idx", keys(&[("b", "HASH")]))});
     assert!(matches!(updated(json!([create])).as_deref(), Ok([IndexUpdate::Create(_)])));
     let delete = json!({"Delete": {"IndexName": "idx"}});
@@ -113,16 +114,16 @@ fn updates_say_one_thing_of_each_index() {
         assert!(error.contains(expected), "{updates}: {error}");
     }
     let undefined = json!({"TableName": "music", "GlobalSecondaryIndexUpdates": [create]}).to_string();
-    let error = UpdateTable::parse(undefined.as_bytes()).expect_err("keys without a definition");
+    let error = UpdateTable::parse(undefined.as_bytes()).expect_err("undefined keys should be rejected");
     assert_eq!(text(error), "ValidationException: No Attribute Schema Defined");
 }
 
 #[test]
-fn an_index_is_shown_with_its_size() {
+fn describe_table_reports_global_index_with_its_size() {
     let schema = keys(&[("b", "HASH"), ("a", "RANGE")]);
     let body = with(plain(), indexes(&["a", "b"], json!([global("idx", schema.clone())])));
     let catalog = catalog(&[body]);
-    let table = catalog.table("music").expect("it was made");
+    let table = catalog.table("music").expect("the table should exist");
     let owner = Owner { region: "us-east-1".into(), account_id: "000000000000".into() };
     let count = IndexCount { index: IndexNumber::ITEMS, items: 3, bytes: 99 };
     let global_counts: BTreeMap<TableId, IndexCount> = [(table.global_indexes[0].id, count)].into();
@@ -139,7 +140,7 @@ fn an_index_is_shown_with_its_size() {
         now_ms: 2_000,
     }
     .render(Reply::Table, &mut out);
-    let body: Json = serde_json::from_slice(&out).expect("a body is JSON");
+    let body: Json = serde_json::from_slice(&out).expect("the response should be valid JSON");
     assert_eq!(
         body["Table"]["GlobalSecondaryIndexes"],
         json!([{

@@ -1,4 +1,4 @@
-//! Global tables: what is refused without the catalog, what is shown of replicas, and what is left of the version of 2017.
+//! Tests of global tables: request validation, replica descriptions and the legacy 2017.11.29 operations.
 
 use super::*;
 use stator_catalog::{
@@ -16,7 +16,7 @@ fn updated(changes: Json) -> Result<TableUpdate, String> {
 }
 
 #[test]
-fn one_replica_is_made_or_deleted_by_a_request() {
+fn update_table_parses_replica_create_and_delete() {
     let region = json!({"RegionName": "eu-west-1"});
     let create = ReplicaAction::Create(ReplicaSettings::default());
     for (name, action) in [("Create", create), ("Delete", ReplicaAction::Delete)] {
@@ -28,7 +28,7 @@ fn one_replica_is_made_or_deleted_by_a_request() {
 }
 
 #[test]
-fn a_replica_may_have_settings_of_its_own() {
+fn update_table_parses_per_replica_overrides() {
     let own = json!({
         "RegionName": "eu-west-1",
         "ProvisionedThroughputOverride": {"ReadCapacityUnits": 5},
@@ -44,7 +44,7 @@ fn a_replica_may_have_settings_of_its_own() {
 }
 
 #[test]
-fn what_replicas_cannot_be_is_refused() {
+fn invalid_replica_updates_are_rejected() {
     let region = json!({"RegionName": "eu-west-1"});
     let (one, two) =
         (json!([{"Create": region}]), json!([{"Create": region}, {"Create": {"RegionName": "eu-west-2"}}]));
@@ -102,7 +102,7 @@ fn what_replicas_cannot_be_is_refused() {
 }
 
 #[test]
-fn other_regions_replicas_are_shown() {
+fn describe_table_lists_replicas_in_other_regions() {
     let replica = |region: &str, status| TableReplica::new(region.to_owned(), status);
     let replicas = [
         replica("us-east-1", ReplicaStatus::Active),
@@ -117,13 +117,13 @@ fn other_regions_replicas_are_shown() {
         lost: Default::default(),
     };
     let table = TableDescription { settings_replication: Some(false), ..crate::fuzz::table() };
-    let shown = shown_global(&table, None, &[], Some(&global));
-    assert_eq!(shown["GlobalTableVersion"], "2019.11.21");
-    assert_eq!(shown["GlobalTableSettingsReplicationMode"], "ENABLED_WITH_OVERRIDES");
-    let warm = shown["WarmThroughput"].clone();
+    let description = rendered_global_table(&table, None, &[], Some(&global));
+    assert_eq!(description["GlobalTableVersion"], "2019.11.21");
+    assert_eq!(description["GlobalTableSettingsReplicationMode"], "ENABLED_WITH_OVERRIDES");
+    let warm = description["WarmThroughput"].clone();
     let mode = "ENABLED_WITH_OVERRIDES";
     assert_eq!(
-        shown["Replicas"],
+        description["Replicas"],
         json!([
             {
                 "RegionName": "eu-west-1",
@@ -143,7 +143,7 @@ fn other_regions_replicas_are_shown() {
 }
 
 #[test]
-fn the_version_of_2017_is_over() {
+fn legacy_2017_global_table_operations_are_unsupported_or_find_nothing() {
     let answered = |operation, body: Json| {
         let mut out = Vec::new();
         let answer = legacy_global_tables::answer(operation, body.to_string().as_bytes(), &mut out);
@@ -170,11 +170,11 @@ fn the_version_of_2017_is_over() {
 }
 
 #[test]
-fn the_mode_of_a_source_is_recorded_and_shown() {
+fn settings_replication_mode_is_parsed_and_described() {
     let mode = |mode: &str| json!({"GlobalTableSettingsReplicationMode": mode});
     assert_eq!(created(mode("ENABLED")).settings_replication, Some(true));
     assert_eq!(updated(mode("DISABLED")).map(|update| update.settings_replication), Ok(Some(false)));
     assert!(updated(mode("ENABLED_WITH_OVERRIDES")).is_err());
     let table = TableDescription { settings_replication: Some(false), ..crate::fuzz::table() };
-    assert_eq!(shown(&table, None, &[])["GlobalTableSettingsReplicationMode"], "DISABLED");
+    assert_eq!(rendered_table(&table, None, &[])["GlobalTableSettingsReplicationMode"], "DISABLED");
 }

@@ -1,29 +1,29 @@
-//! Contributor Insights: their state, and how it is shown.
+//! Tests of the Contributor Insights operations.
 
 use super::*;
 
 fn describe(catalog: &Catalog, body: Json) -> Result<Json, ApiError> {
     let input = DescribeContributorInsights::parse(body.to_string().as_bytes())?;
-    let table = catalog.table(&input.table.name).expect("there");
+    let table = catalog.table(&input.table.name).expect("the table should exist");
     let mut out = Vec::new();
     input.render(table, catalog, &mut out)?;
-    Ok(serde_json::from_slice(&out).expect("a body is JSON"))
+    Ok(serde_json::from_slice(&out).expect("the response should be valid JSON"))
 }
 
 fn describe_insights(catalog: &Catalog, table: &str) -> Json {
-    describe(catalog, json!({"TableName": table})).expect("it is shown")
+    describe(catalog, json!({"TableName": table})).expect("the response should render")
 }
 
 fn update_insights(catalog: &mut Catalog, body: Json) -> Json {
-    let input = UpdateContributorInsights::parse(body.to_string().as_bytes()).expect("good");
-    catalog.step(input.change(), &Stamp { now_ms: 2_500 }).expect("the change is made");
+    let input = UpdateContributorInsights::parse(body.to_string().as_bytes()).expect("the request should be valid");
+    catalog.step(input.change(), &Stamp { now_ms: 2_500 }).expect("the catalog should accept the change");
     let mut out = Vec::new();
     input.render(&mut out);
-    serde_json::from_slice(&out).expect("a body is JSON")
+    serde_json::from_slice(&out).expect("the response should be valid JSON")
 }
 
 #[test]
-fn insights_are_enabled_described_and_disabled() {
+fn contributor_insights_can_be_enabled_described_and_disabled() {
     let sorted = indexed(&["a", "b", "c"], json!([index("idx", &["a", "c"], json!({"ProjectionType": "ALL"}))]));
     let mut catalog = catalog(&[with(plain(), sorted), with(plain(), json!({"TableName": "other"}))]);
     let disabled = json!({"TableName": "music", "ContributorInsightsStatus": "DISABLED"});
@@ -49,8 +49,8 @@ fn insights_are_enabled_described_and_disabled() {
         "TableName": "other", "ContributorInsightsAction": "ENABLE", "ContributorInsightsMode": "THROTTLED_KEYS",
     });
     update_insights(&mut catalog, throttled);
-    let shown = describe_insights(&catalog, "other");
-    assert_eq!(shown["ContributorInsightsRuleList"], json!(["DynamoDBContributorInsights-PKT-other-2500"]));
+    let description = describe_insights(&catalog, "other");
+    assert_eq!(description["ContributorInsightsRuleList"], json!(["DynamoDBContributorInsights-PKT-other-2500"]));
     update_insights(&mut catalog, json!({"TableName": "music", "ContributorInsightsAction": "DISABLE"}));
     let mut disabled = disabled;
     disabled["LastUpdateDateTime"] = json!(2.5);
@@ -58,7 +58,7 @@ fn insights_are_enabled_described_and_disabled() {
 }
 
 #[test]
-fn insights_are_listed_in_pages() {
+fn list_contributor_insights_paginates() {
     let bodies: Vec<String> = ["t-1", "t-2", "t-3"].map(|name| with(plain(), json!({"TableName": name}))).into();
     let mut catalog = catalog(&bodies);
     for name in ["t-1", "t-3"] {
@@ -74,7 +74,7 @@ fn insights_are_listed_in_pages() {
         let mut out = Vec::new();
         let input = ListContributorInsights::parse(body.to_string().as_bytes())?;
         input.render(&catalog, &mut out)?;
-        Ok::<Json, ApiError>(serde_json::from_slice(&out).expect("a body is JSON"))
+        Ok::<Json, ApiError>(serde_json::from_slice(&out).expect("the response should be valid JSON"))
     };
     for (body, names, token) in [
         (json!({}), vec!["t-1", "t-3"], None),
@@ -95,7 +95,7 @@ fn insights_are_listed_in_pages() {
 }
 
 #[test]
-fn indexes_have_insights_of_their_own() {
+fn contributor_insights_are_configured_per_global_index() {
     let all = json!({"ProjectionType": "ALL"});
     let indexes = json!([index("by-b", &["b"], all.clone()), index("by-a", &["a", "b"], all)]);
     let indexed = json!({"AttributeDefinitions": definitions(&["a", "b"]), "GlobalSecondaryIndexes": indexes});
@@ -122,30 +122,33 @@ fn indexes_have_insights_of_their_own() {
 
     let of_index = |table: &str, index: &str| describe(&catalog, json!({"TableName": table, "IndexName": index}));
     let rules = ["PKC", "PKT", "SKC", "SKT"].map(|kind| format!("DynamoDBContributorInsights-{kind}-music-by-a-2500"));
-    let shown = of_index("music", "by-a").expect("it is shown");
-    assert_eq!((&shown["IndexName"], &shown["ContributorInsightsRuleList"]), (&json!("by-a"), &json!(rules)));
-    let shown = of_index("music", "by-b").expect("it is shown");
-    assert_eq!(shown["ContributorInsightsRuleList"], json!(["DynamoDBContributorInsights-PKT-music-by-b-2500"]));
-    let shown = of_index(&long, "by-b").expect("it is shown");
-    assert_eq!(shown["ContributorInsightsRuleList"][0].as_str().map(str::len), Some(128));
+    let description = of_index("music", "by-a").expect("the response should render");
     assert_eq!(
-        text(of_index("music", "by-c").expect_err("not there")),
+        (&description["IndexName"], &description["ContributorInsightsRuleList"]),
+        (&json!("by-a"), &json!(rules))
+    );
+    let description = of_index("music", "by-b").expect("the response should render");
+    assert_eq!(description["ContributorInsightsRuleList"], json!(["DynamoDBContributorInsights-PKT-music-by-b-2500"]));
+    let description = of_index(&long, "by-b").expect("the response should render");
+    assert_eq!(description["ContributorInsightsRuleList"][0].as_str().map(str::len), Some(128));
+    assert_eq!(
+        text(of_index("music", "by-c").expect_err("the index should not exist")),
         "ResourceNotFoundException: Requested resource not found"
     );
 
     let page = |token: Option<&str>| {
         let mut out = Vec::new();
         let body = json!({"TableName": "music", "MaxResults": 1, "NextToken": token}).to_string();
-        let input = ListContributorInsights::parse(body.as_bytes()).expect("good");
-        input.render(&catalog, &mut out).expect("it is shown");
-        let page: Json = serde_json::from_slice(&out).expect("a body is JSON");
+        let input = ListContributorInsights::parse(body.as_bytes()).expect("the request should be valid");
+        input.render(&catalog, &mut out).expect("the response should render");
+        let page: Json = serde_json::from_slice(&out).expect("the response should be valid JSON");
         let summary = &page["ContributorInsightsSummaries"][0];
         (summary["IndexName"].as_str().map(str::to_owned), page["NextToken"].as_str().map(str::to_owned))
     };
-    let mut told = vec![page(None)];
-    while let Some(token) = told.last().and_then(|(_, token)| token.clone()) {
-        told.push(page(Some(&token)));
+    let mut listed = vec![page(None)];
+    while let Some(token) = listed.last().and_then(|(_, token)| token.clone()) {
+        listed.push(page(Some(&token)));
     }
-    let told: Vec<Option<String>> = told.into_iter().map(|(index, _)| index).collect();
-    assert_eq!(told, [None, Some("by-a".to_owned()), Some("by-b".to_owned())]);
+    let listed: Vec<Option<String>> = listed.into_iter().map(|(index, _)| index).collect();
+    assert_eq!(listed, [None, Some("by-a".to_owned()), Some("by-b".to_owned())]);
 }

@@ -1,11 +1,11 @@
-//! Resource-based policies: what the catalog is told, and what is answered.
+//! Tests of resource-based policies: the catalog changes and the responses.
 
 use super::*;
 
 const TABLE: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/music";
 const POLICY: &str = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "*", "Resource": "*"}}"#;
 
-/// The revision that a change comes to.
+/// Applies a change to the catalog and returns the resulting policy revision.
 fn change(catalog: &mut Catalog, change: Change) -> Result<Option<u64>, ApiError> {
     match catalog.step(change, &Stamp { now_ms: 2_500 })? {
         Outcome::ResourcePolicy { revision } => Ok(Some(revision)),
@@ -24,20 +24,20 @@ fn delete(catalog: &mut Catalog, more: Json) -> Result<Option<u64>, ApiError> {
 }
 
 fn get(catalog: &Catalog) -> Result<Json, ApiError> {
-    let table = catalog.table("music").expect("there");
+    let table = catalog.table("music").expect("the table should exist");
     let mut out = Vec::new();
     GetResourcePolicy::render(catalog.resource_policies().get(table.id, None), &mut out)?;
-    Ok(serde_json::from_slice(&out).expect("a body is JSON"))
+    Ok(serde_json::from_slice(&out).expect("the response should be valid JSON"))
 }
 
 #[test]
-fn policies_are_put_shown_and_deleted() {
+fn resource_policy_put_get_and_delete_check_the_expected_revision() {
     let mut catalog = catalog(&[with(plain(), json!({}))]);
     assert_eq!(get(&catalog), Err(ApiError::PolicyNotFound));
     assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "2500"})), Err(ApiError::PolicyNotFound));
     assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": "NO_POLICY"})), Ok(Some(2_500)));
     assert_eq!(get(&catalog), Ok(json!({"Policy": POLICY, "RevisionId": "2500"})));
-    // Revisions are texts.
+    // Revision ids are compared as strings, so "02500" does not match "2500".
     for other in ["NO_POLICY", "02500", "+2500", "another"] {
         assert_eq!(put(&mut catalog, json!({"ExpectedRevisionId": other})), Err(ApiError::PolicyNotFound), "{other}");
         assert_eq!(
@@ -58,7 +58,7 @@ fn policies_are_put_shown_and_deleted() {
 }
 
 #[test]
-fn resources_are_tables_and_streams() {
+fn resource_policy_accepts_only_table_and_stream_arns() {
     let resource = |arn: &str| {
         let body = json!({"ResourceArn": arn}).to_string();
         GetResourcePolicy::parse(body.as_bytes()).map(|input| input.resource)
@@ -72,11 +72,14 @@ fn resources_are_tables_and_streams() {
 }
 
 #[test]
-fn a_table_is_made_with_a_policy_that_is_checked() {
+fn create_table_validates_its_resource_policy() {
     let create = |policy: &str| CreateTable::parse(with(plain(), json!({"ResourcePolicy": policy})).as_bytes());
-    let made = create(POLICY).expect("good");
-    assert_eq!((made.spec.resource_policy.as_deref(), made.policy.is_some()), (Some(POLICY), true));
-    assert_eq!(text(create("{").expect_err("no JSON")), "ValidationException: The policy is not valid JSON");
-    let long = text(create(&" ".repeat(20_481)).expect_err("too long"));
+    let request = create(POLICY).expect("the request should be valid");
+    assert_eq!((request.spec.resource_policy.as_deref(), request.policy.is_some()), (Some(POLICY), true));
+    assert_eq!(
+        text(create("{").expect_err("invalid JSON should be rejected")),
+        "ValidationException: The policy is not valid JSON"
+    );
+    let long = text(create(&" ".repeat(20_481)).expect_err("an oversized policy should be rejected"));
     assert!(long.starts_with("ValidationException: The policy has 20481 bytes"), "{long}");
 }

@@ -1,4 +1,4 @@
-//! Tags of tables.
+//! Tests of the table tagging operations.
 
 use super::*;
 
@@ -13,22 +13,25 @@ fn body(arn: &str, tags: Json) -> String {
 }
 
 #[test]
-fn tags_are_named_by_arn() {
+fn tags_are_added_removed_and_listed_by_table_arn() {
     let mut catalog = catalog(&[with(plain(), json!({"Tags": [tag("first")]}))]);
-    let add = ChangeTags::parse_tag(body(TABLE, json!([tag("second")])).as_bytes()).expect("good tags").change();
+    let add = ChangeTags::parse_tag(body(TABLE, json!([tag("second")])).as_bytes())
+        .expect("the request should be valid")
+        .change();
     let remove = json!({"ResourceArn": TABLE, "TagKeys": ["first"]}).to_string();
-    let remove = ChangeTags::parse_untag(remove.as_bytes()).expect("good keys").change();
+    let remove = ChangeTags::parse_untag(remove.as_bytes()).expect("the request should be valid").change();
     for change in [add, remove] {
-        catalog.step(change, &Stamp { now_ms: 0 }).expect("the tags change");
+        catalog.step(change, &Stamp { now_ms: 0 }).expect("the catalog should accept the change");
     }
-    let list = ListTags::parse(json!({"ResourceArn": TABLE}).to_string().as_bytes()).expect("good");
+    let list =
+        ListTags::parse(json!({"ResourceArn": TABLE}).to_string().as_bytes()).expect("the request should be valid");
     let mut out = Vec::new();
-    list.render(catalog.table(&list.table.name).expect("there"), &mut out);
+    list.render(catalog.table(&list.table.name).expect("the table should exist"), &mut out);
     assert_eq!(String::from_utf8_lossy(&out), r#"{"Tags":[{"Key":"second","Value":"v"}]}"#);
 }
 
 #[test]
-fn tags_have_some_characters_only() {
+fn tags_with_invalid_characters_or_aws_prefix_are_rejected() {
     for (key, value, expected) in [
         ("team", "blue", None),
         ("a b+c-d=e.f_g:h/i", "\u{df} \u{6771}\u{4eac} 7\u{bd}", None),
@@ -41,8 +44,8 @@ fn tags_have_some_characters_only() {
         ("aws:x", "b", Some("Tag Key cannot be prefixed with aws:, Key: aws:x")),
     ] {
         let tags = json!([tag("first"), {"Key": key, "Value": value}]);
-        let told = ChangeTags::parse_tag(body(TABLE, tags.clone()).as_bytes()).err().map(text);
-        assert_eq!(told, expected.map(|expected| format!("ValidationException: {expected}")), "{key}: {value}");
+        let message = ChangeTags::parse_tag(body(TABLE, tags.clone()).as_bytes()).err().map(text);
+        assert_eq!(message, expected.map(|expected| format!("ValidationException: {expected}")), "{key}: {value}");
         match expected {
             Some(expected) => create_refused(json!({"Tags": tags}), expected),
             None => drop(created(json!({"Tags": tags}))),
@@ -51,7 +54,7 @@ fn tags_have_some_characters_only() {
 }
 
 #[test]
-fn what_is_wrong_with_tags_is_named() {
+fn tag_resource_rejects_missing_duplicate_or_too_many_tags() {
     let many = |count: usize| -> Json { (0..count).map(|number| tag(&number.to_string())).collect() };
     let too_many = "Number of Tags exceed the current limit for the provided ResourceArn";
     for (tags, expected) in [
@@ -65,13 +68,14 @@ fn what_is_wrong_with_tags_is_named() {
         assert_eq!(text(error), format!("ValidationException: {expected}"));
     }
     let mut catalog = catalog(&[with(plain(), json!({"Tags": many(50)}))]);
-    let one_more = ChangeTags::parse_tag(body(TABLE, json!([tag("x")])).as_bytes()).expect("good").change();
-    let refusal = catalog.step(one_more, &Stamp { now_ms: 0 }).expect_err("51 tags");
+    let one_more =
+        ChangeTags::parse_tag(body(TABLE, json!([tag("x")])).as_bytes()).expect("the request should be valid").change();
+    let refusal = catalog.step(one_more, &Stamp { now_ms: 0 }).expect_err("the 51st tag should be rejected");
     assert_eq!(text(refusal.into()), format!("ValidationException: {too_many}"));
 }
 
 #[test]
-fn resources_are_named_by_arns_of_tables() {
+fn tag_operations_reject_resources_that_are_not_table_arns() {
     let only = "Invalid resource arn provided, only table or stream is accepted. Provided resource arn";
     for (arn, expected) in [
         ("abcd", "ARNs must start with 'arn:'"),
@@ -92,14 +96,14 @@ fn resources_are_named_by_arns_of_tables() {
             GetResourcePolicy::parse(list.as_bytes()).map(drop),
         ];
         for error in errors {
-            let told = text(error.expect_err(arn));
+            let message = text(error.expect_err(arn));
             assert_eq!(
-                told,
+                message,
                 format!("ValidationException: One or more parameter values were invalid: {expected}: {arn}")
             );
         }
     }
     let stream = json!({"ResourceArn": format!("{TABLE}/stream/2015-05-11T21:21:33.291")}).to_string();
-    let told = text(ListTags::parse(stream.as_bytes()).expect_err("tags of a stream"));
-    assert!(told.starts_with("ValidationException: Tags of streams are not supported yet"), "{told}");
+    let message = text(ListTags::parse(stream.as_bytes()).expect_err("a stream ARN should be rejected"));
+    assert!(message.starts_with("ValidationException: Tags of streams are not supported yet"), "{message}");
 }

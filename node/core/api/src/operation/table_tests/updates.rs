@@ -1,4 +1,4 @@
-//! UpdateTable: what it asks for, and which changes do not go together.
+//! Tests of UpdateTable: request parsing, and the changes that cannot be combined.
 
 use super::*;
 use stator_catalog::{BillingMode, OnDemandLimit, StreamUpdate, TableUpdate};
@@ -7,12 +7,12 @@ fn parse(changes: Json) -> Result<UpdateTable, ApiError> {
     UpdateTable::parse(with(json!({"TableName": "music"}), changes).as_bytes())
 }
 
-/// The members of all of these.
-fn together(members: &[&Json]) -> Json {
-    members.iter().flat_map(|members| members.as_object().expect("members").clone()).collect()
+/// Merges the fields of several JSON objects into one object.
+fn merged(members: &[&Json]) -> Json {
+    members.iter().flat_map(|members| members.as_object().expect("the value should be a JSON object").clone()).collect()
 }
 
-/// What an update of the table `music` is told, by the catalog at last.
+/// Parses an UpdateTable request for `music` and applies it to a copy of the catalog. Returns the message of any error.
 fn updated(catalog: &Catalog, changes: &Json) -> Result<(), String> {
     let invalid = "ValidationException: One or more parameter values were invalid: ";
     let step = |change| Ok(catalog.clone().step(change, &Stamp { now_ms: 1_750 })?);
@@ -20,18 +20,20 @@ fn updated(catalog: &Catalog, changes: &Json) -> Result<(), String> {
     done.map(drop).map_err(|error| text(error).replace(invalid, ""))
 }
 
-/// The table `music` as such a CreateTable makes it.
-fn made(changes: Json) -> Catalog {
+/// Returns a catalog with the active table `music`, created with `changes` applied to the CreateTable request.
+fn catalog_with_table(changes: Json) -> Catalog {
     let mut catalog = catalog(&[with(plain(), changes)]);
-    let id = catalog.table("music").expect("made").id;
-    catalog.step(Change::TableReady { id, version: 1 }, &Stamp { now_ms: 1_600 }).expect("it is ready");
+    let id = catalog.table("music").expect("the table should exist").id;
+    catalog
+        .step(Change::TableReady { id, version: 1 }, &Stamp { now_ms: 1_600 })
+        .expect("the catalog should accept the change");
     catalog
 }
 
 #[test]
-fn updates_name_what_changes() {
+fn update_table_parses_changes_and_rejects_an_empty_update() {
     for nothing in [json!({}), json!({"AttributeDefinitions": []})] {
-        let error = text(parse(nothing).expect_err("nothing to update"));
+        let error = text(parse(nothing).expect_err("an empty update should be rejected"));
         assert!(error.starts_with("ValidationException: At least one of ProvisionedThroughput"), "{error}");
     }
     let update = parse(json!({
@@ -46,11 +48,11 @@ fn updates_name_what_changes() {
         stream: Some(StreamUpdate::Disable),
         ..TableUpdate::default()
     };
-    assert_eq!(update.expect("a good update").update, expected);
+    assert_eq!(update.expect("the request should be valid").update, expected);
 }
 
 #[test]
-fn some_changes_want_a_request_of_their_own() {
+fn update_table_rejects_other_changes_alongside_one_that_must_be_made_alone() {
     let throughput = json!({"ReadCapacityUnits": 5, "WriteCapacityUnits": 6});
     let alone = [
         (json!({"TableClass": "STANDARD_INFREQUENT_ACCESS"}), "TableClass modification"),
@@ -64,15 +66,15 @@ fn some_changes_want_a_request_of_their_own() {
         json!({"OnDemandThroughput": {"MaxReadRequestUnits": 7}}),
         json!({"GlobalSecondaryIndexUpdates": [{"Delete": {"IndexName": "idx"}}]}),
     ];
-    let catalog = made(json!({}));
-    for (place, (change, what)) in alone.iter().enumerate() {
+    let catalog = catalog_with_table(json!({}));
+    for (position, (change, what)) in alone.iter().enumerate() {
         assert_eq!(updated(&catalog, change), Ok(()), "{change}");
-        // A definition is no change.
-        let defined = together(&[change, &json!({"AttributeDefinitions": definitions(&["a"])})]);
+        // `AttributeDefinitions` does not count as a second change.
+        let defined = merged(&[change, &json!({"AttributeDefinitions": definitions(&["a"])})]);
         assert_eq!(updated(&catalog, &defined), Ok(()), "{defined}");
-        let later = alone.iter().skip(place + 1).map(|(other, _)| other);
+        let later = alone.iter().skip(position + 1).map(|(other, _)| other);
         for other in later.chain(&others) {
-            let both = together(&[change, other]);
+            let both = merged(&[change, other]);
             let expected = format!("{what} must be the only operation in the request");
             assert_eq!(updated(&catalog, &both), Err(expected), "{both}");
         }
@@ -80,12 +82,12 @@ fn some_changes_want_a_request_of_their_own() {
 }
 
 #[test]
-fn indexes_the_stream_and_capacity_change_one_at_a_time() {
+fn update_table_rejects_combined_index_stream_and_capacity_changes() {
     let units = |read: u64| json!({"ReadCapacityUnits": read, "WriteCapacityUnits": 6});
     let global = |name: &str| index(name, &["b"], json!({"ProjectionType": "ALL"}));
     let mut by_b = global("by-b");
     by_b["ProvisionedThroughput"] = units(5);
-    let catalog = made(json!({
+    let catalog = catalog_with_table(json!({
         "AttributeDefinitions": definitions(&["a", "b"]),
         "BillingMode": "PROVISIONED",
         "ProvisionedThroughput": units(5),
@@ -104,33 +106,33 @@ fn indexes_the_stream_and_capacity_change_one_at_a_time() {
     let stream = json!({"StreamSpecification": {"StreamEnabled": true, "StreamViewType": "KEYS_ONLY"}});
     let more = json!({"ProvisionedThroughput": units(7)});
     let on_demand = json!({"BillingMode": "PAY_PER_REQUEST"});
-    // What a declarative client sends every time.
+    // Infrastructure-as-code tools resend the unchanged billing settings with every update.
     let same = json!({"BillingMode": "PROVISIONED", "ProvisionedThroughput": units(5)});
     let index_and_stream = Err("You cannot create or delete index while changing stream status".to_owned());
     let index_and_capacity = Err("You cannot create or delete index while updating table IOPS".to_owned());
     let stream_and_capacity = Err("You cannot modify stream status while updating table IOPS".to_owned());
     for (changes, expected) in [
-        (together(&[&create, &stream]), &index_and_stream),
-        (together(&[&delete, &stream]), &index_and_stream),
-        (together(&[&create, &more]), &index_and_capacity),
-        (together(&[&delete, &more]), &index_and_capacity),
-        (together(&[&delete, &on_demand]), &index_and_capacity),
-        (together(&[&stream, &more]), &stream_and_capacity),
-        (together(&[&stream, &on_demand]), &stream_and_capacity),
-        (together(&[&update, &more]), &Ok(())),
-        (together(&[&update, &stream]), &Ok(())),
-        (together(&[&create, &same]), &Ok(())),
-        (together(&[&delete, &same]), &Ok(())),
-        (together(&[&stream, &same]), &Ok(())),
+        (merged(&[&create, &stream]), &index_and_stream),
+        (merged(&[&delete, &stream]), &index_and_stream),
+        (merged(&[&create, &more]), &index_and_capacity),
+        (merged(&[&delete, &more]), &index_and_capacity),
+        (merged(&[&delete, &on_demand]), &index_and_capacity),
+        (merged(&[&stream, &more]), &stream_and_capacity),
+        (merged(&[&stream, &on_demand]), &stream_and_capacity),
+        (merged(&[&update, &more]), &Ok(())),
+        (merged(&[&update, &stream]), &Ok(())),
+        (merged(&[&create, &same]), &Ok(())),
+        (merged(&[&delete, &same]), &Ok(())),
+        (merged(&[&stream, &same]), &Ok(())),
     ] {
         assert_eq!(&updated(&catalog, &changes), expected, "{changes}");
     }
 }
 
 #[test]
-fn a_provisioned_table_needs_units_and_so_do_its_indexes() {
+fn switch_to_provisioned_requires_throughput_for_table_and_indexes() {
     let global = |name: &str| index(name, &["b"], json!({"ProjectionType": "ALL"}));
-    let catalog = made(json!({
+    let catalog = catalog_with_table(json!({
         "AttributeDefinitions": definitions(&["a", "b"]),
         "GlobalSecondaryIndexes": [global("one"), global("two"), global("three")],
     }));
@@ -155,23 +157,23 @@ fn a_provisioned_table_needs_units_and_so_do_its_indexes() {
 }
 
 #[test]
-fn encryption_that_was_asked_for_can_be_taken_back() {
+fn sse_can_be_disabled_only_if_it_was_enabled() {
     let (on, off) = (json!({"SSESpecification": {"Enabled": true}}), json!({"SSESpecification": {"Enabled": false}}));
     let default = Err("Table is already encrypted by default".to_owned());
     for (created, expected) in [(json!({}), &default), (off.clone(), &default), (on.clone(), &Ok(()))] {
-        let catalog = made(created);
+        let catalog = catalog_with_table(created);
         assert_eq!(updated(&catalog, &on), Ok(()));
         assert_eq!(&updated(&catalog, &off), expected);
     }
 }
 
 #[test]
-fn a_stream_that_is_off_has_no_view() {
+fn update_table_rejects_a_stream_view_type_when_disabling_the_stream() {
     let off = json!({"StreamSpecification": {"StreamEnabled": false, "StreamViewType": "KEYS_ONLY"}});
     create_refused(
         off.clone(),
         "OOMPVWI: Table is being created with a stream disabled, UpdateViewType should not be specified",
     );
     let expected = "If stream is being disabled, then UpdateViewType must not be specified";
-    assert_eq!(updated(&made(json!({})), &off), Err(expected.to_owned()));
+    assert_eq!(updated(&catalog_with_table(json!({})), &off), Err(expected.to_owned()));
 }

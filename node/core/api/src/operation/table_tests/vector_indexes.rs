@@ -1,4 +1,4 @@
-//! Vector indexes: what is asked for, what is refused, what is shown.
+//! Tests of vector indexes: request parsing, validation and descriptions.
 
 use super::*;
 use stator_catalog::{DistanceFunction, IndexUpdate, KeyAttribute};
@@ -11,7 +11,7 @@ fn index(name: &str, rest: Json) -> Json {
         "Dimensions": 3,
         "DistanceFunction": "EUCLIDEAN",
     });
-    for (name, value) in rest.as_object().expect("members") {
+    for (name, value) in rest.as_object().expect("the value should be a JSON object") {
         index[name] = value.clone();
     }
     index
@@ -27,11 +27,11 @@ fn indexes(names: &[&str], indexes: Json) -> Json {
 }
 
 #[test]
-fn a_vector_index_is_made_with_its_table() {
+fn create_table_parses_vector_indexes() {
     let searched = schema(&[("b", "INLINE_FILTER"), ("c", "HASH"), ("d", "INLINE_FILTER")]);
     let spec = created(indexes(&["a", "b", "c", "d"], json!([index("near", searched), index("all", json!({}))])));
-    let [near, all] = &spec.global_indexes[..] else { panic!("there are two: {spec:?}") };
-    let vector = near.vector.as_ref().expect("it is a vector index");
+    let [near, all] = &spec.global_indexes[..] else { panic!("expected two indexes: {spec:?}") };
+    let vector = near.vector.as_ref().expect("the index should be a vector index");
     let names = |attributes: &[KeyAttribute]| attributes.iter().map(|one| one.name.clone()).collect::<Vec<_>>();
     assert_eq!((names(&near.hash), names(&vector.filters)), (vec!["c".into()], vec!["b".into(), "d".into()]));
     assert_eq!(
@@ -42,7 +42,7 @@ fn a_vector_index_is_made_with_its_table() {
 }
 
 #[test]
-fn what_no_vector_index_can_be_is_refused() {
+fn create_table_rejects_invalid_vector_indexes() {
     let filters: Vec<String> = (0..19).map(|number| format!("f{number}")).collect();
     let names: Vec<&str> = std::iter::once("a").chain(filters.iter().map(String::as_str)).collect();
     let many: Vec<(&str, &str)> = names[1..].iter().map(|name| (*name, "INLINE_FILTER")).collect();
@@ -76,13 +76,13 @@ fn what_no_vector_index_can_be_is_refused() {
 }
 
 #[test]
-fn a_vector_index_is_added_or_dropped() {
+fn update_table_parses_vector_index_create_and_delete() {
     let changes = |updates: Json| {
         let body = json!({"TableName": "music", "VectorIndexUpdates": updates}).to_string();
         UpdateTable::parse(body.as_bytes()).map(|input| input.update.indexes)
     };
-    let made = changes(json!([{"Create": index("near", json!({}))}])).expect("it is taken");
-    assert!(matches!(&made[..], [IndexUpdate::Create(spec)] if spec.vector.is_some()));
+    let added = changes(json!([{"Create": index("near", json!({}))}])).expect("the request should be valid");
+    assert!(matches!(&added[..], [IndexUpdate::Create(spec)] if spec.vector.is_some()));
     let dropped = changes(json!([{"Delete": {"IndexName": "near"}}]));
     assert_eq!(dropped, Ok(vec![IndexUpdate::DeleteVector { name: "near".into() }]));
     assert!(changes(json!([])).is_err());
@@ -90,10 +90,10 @@ fn a_vector_index_is_added_or_dropped() {
 }
 
 #[test]
-fn a_vector_index_is_shown() {
-    let table = crate::fuzz::searched_table();
-    let shown = shown(&table, None, &[]);
-    assert_eq!(shown.get("GlobalSecondaryIndexes"), None);
+fn describe_table_lists_vector_indexes() {
+    let table = crate::fuzz::vector_table();
+    let description = rendered_table(&table, None, &[]);
+    assert_eq!(description.get("GlobalSecondaryIndexes"), None);
     let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/music/index/near_label";
     let expected = json!({
         "IndexName": "near_label",
@@ -111,8 +111,8 @@ fn a_vector_index_is_shown() {
         "ItemCount": 0,
         "IndexArn": arn,
     });
-    assert_eq!(shown["VectorIndexes"][1], expected);
-    assert_eq!(shown["VectorIndexes"][0].get("SearchSchema"), None);
-    let defined = shown["AttributeDefinitions"].as_array().expect("a list");
+    assert_eq!(description["VectorIndexes"][1], expected);
+    assert_eq!(description["VectorIndexes"][0].get("SearchSchema"), None);
+    let defined = description["AttributeDefinitions"].as_array().expect("the member should be a JSON array");
     assert!(defined.contains(&json!({"AttributeName": "brand", "AttributeType": "S"})), "{defined:?}");
 }

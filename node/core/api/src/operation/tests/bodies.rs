@@ -1,15 +1,15 @@
-//! Replies of partitions as response bodies.
+//! Tests that partition replies are rendered as the correct response bodies.
 
 use crate::fuzz::table;
 use crate::operation::{
     BatchGetItem, BatchWriteItem, DeleteItem, GetItem, ManyItems, OneItem, PutItem, Query, Scan, Tables, UpdateItem,
 };
-use crate::{ApiError, Wire};
+use crate::{ApiError, ErrorResponse};
 use bytes::Bytes;
 use stator_catalog::{TableDescription, TableStatus, TokenRange};
 use stator_item::row::item_encoding;
 use stator_item::{IndexNumber, Item, Key, KeyPart, Number, Token, Value};
-use stator_partition::items::{Got, PageReply, Written};
+use stator_partition::items::{GetReply, PageReply, WriteReply};
 use stator_partition::{
     Command, Refusal, Reply,
     items::{PageRange, Position},
@@ -26,7 +26,7 @@ fn encoded(number: u64) -> Bytes {
     item_encoding(&item).into()
 }
 
-fn shown(number: u64) -> String {
+fn item_json(number: u64) -> String {
     format!(r#"{{"artist":{{"S":"a"}},"track":{{"N":"{number}"}}}}"#)
 }
 
@@ -35,15 +35,15 @@ fn body_of<T: OneItem>(body: &str, outcome: Result<Reply, Refusal>) -> Result<St
     input.command(&table())?;
     let mut out = Vec::new();
     input.render(&table(), outcome, &mut out)?;
-    Ok(String::from_utf8(out).expect("a body is UTF-8"))
+    Ok(String::from_utf8(out).expect("the response should be UTF-8"))
 }
 
 #[test]
-fn a_read_item_is_shown_with_its_cost() {
-    let got = |item, read_bytes| Ok(Reply::Got(Got { item, read_bytes }));
+fn get_item_response_has_item_and_consumed_capacity() {
+    let got = |item, read_bytes| Ok(Reply::Get(GetReply { item, read_bytes }));
     for (rest, outcome, expected) in [
         ("", got(None, 0), "{}".to_owned()),
-        ("", got(Some(encoded(1)), 20), format!(r#"{{"Item":{}}}"#, shown(1))),
+        ("", got(Some(encoded(1)), 20), format!(r#"{{"Item":{}}}"#, item_json(1))),
         (
             r#","ReturnConsumedCapacity":"TOTAL""#,
             got(None, 0),
@@ -61,32 +61,32 @@ fn a_read_item_is_shown_with_its_cost() {
 }
 
 #[test]
-fn a_write_shows_attributes_costs_and_its_collection() {
-    let written = Written {
+fn write_response_has_attributes_capacity_and_collection_metrics() {
+    let written = WriteReply {
         attributes: Some(encoded(1)),
         old_bytes: 1025,
         new_bytes: 10,
         index_bytes: vec![(IndexNumber(1), 0, 12), (IndexNumber(3), 2000, 0)],
         collection_bytes: Some(3 << 30),
-        ..Written::default()
+        ..WriteReply::default()
     };
     let all = r#","ReturnValues":"ALL_OLD","ReturnConsumedCapacity":"INDEXES","ReturnItemCollectionMetrics":"SIZE""#;
     let expected = format!(
         r#"{{"Attributes":{},"ConsumedCapacity":{{"CapacityUnits":5.0,"LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}},"by_year":{{"CapacityUnits":2.0}}}},"Table":{{"CapacityUnits":2.0}},"TableName":"music"}},"ItemCollectionMetrics":{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"SizeEstimateRangeGB":[3.0,4.0]}}}}"#,
-        shown(1)
+        item_json(1)
     );
     let keyed = format!(r#"{{"TableName":"music",{KEY}{all}}}"#);
     let reply = || Ok(Reply::Written(written.clone()));
     assert_eq!(body_of::<UpdateItem>(&keyed, reply()), Ok(expected.clone()));
     assert_eq!(body_of::<DeleteItem>(&keyed, reply()), Ok(expected.clone()));
     assert_eq!(body_of::<PutItem>(&keyed.replace("Key", "Item"), reply()), Ok(expected));
-    let nothing = || Ok(Reply::Written(Written::default()));
+    let nothing = || Ok(Reply::Written(WriteReply::default()));
     let bare = format!(r#"{{"TableName":"music",{KEY}}}"#);
     assert_eq!(body_of::<DeleteItem>(&bare, nothing()), Ok("{}".into()));
 }
 
 #[test]
-fn refusals_become_dynamodbs_errors() {
+fn partition_refusals_map_to_dynamodb_errors() {
     let body = format!(r#"{{"TableName":"music",{KEY}}}"#);
     let prefix = "com.amazonaws.dynamodb.v20120810";
     for (refusal, status, expected) in [
@@ -95,7 +95,7 @@ fn refusals_become_dynamodbs_errors() {
             400,
             format!(
                 r#"{{"__type":"{prefix}#ConditionalCheckFailedException","Item":{},"message":"The conditional request failed"}}"#,
-                shown(1)
+                item_json(1)
             ),
         ),
         (
@@ -128,15 +128,15 @@ fn refusals_become_dynamodbs_errors() {
             format!(r#"{{"__type":"{prefix}#InternalServerError","message":"Internal server error"}}"#),
         ),
     ] {
-        let error = body_of::<DeleteItem>(&body, Err(refusal)).expect_err("a refusal");
-        let wire = Wire::from(error);
+        let error = body_of::<DeleteItem>(&body, Err(refusal)).expect_err("a refusal should become an error");
+        let wire = ErrorResponse::from(error);
         let mut out = Vec::new();
         wire.write_json(None, &mut out);
         assert_eq!((wire.status, String::from_utf8_lossy(&out).into_owned()), (status, expected));
     }
     let statuses = [(Refusal::Overloaded, 400), (Refusal::TooOld, 500), (Refusal::StaleEpoch { current: 1 }, 503)];
     for (refusal, status) in statuses {
-        assert_eq!(Wire::from(ApiError::from(refusal)).status, status);
+        assert_eq!(ErrorResponse::from(ApiError::from(refusal)).status, status);
     }
 }
 
@@ -146,18 +146,18 @@ fn position(number: u64, index_range: Option<KeyPart>) -> Position {
 }
 
 #[test]
-fn a_query_shows_one_page() {
+fn query_response_has_one_page_and_last_evaluated_key() {
     let body = r#"{"TableName":"music","IndexName":"by_title","KeyConditionExpression":"artist = :a","Limit":2,
         "Select":"ALL_ATTRIBUTES","ReturnConsumedCapacity":"INDEXES","ExpressionAttributeValues":{":a":{"S":"a"}}}"#;
-    let query = Query::parse(body.as_bytes()).expect("a query");
-    let mut paging = query.paging(&table()).expect("a page");
+    let query = Query::parse(body.as_bytes()).expect("the request should be valid");
+    let mut paging = query.paging(&table()).expect("the request should match the table");
     assert_eq!(paging.next_token(), Some(Token::of(&KeyPart::String("a".into()))));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("not a page") };
+    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
     assert!(page.fetch_items && page.items_max == Some(2) && page.bytes_max == 1 << 20 && page.index == IndexNumber(1));
     paging.absorb(
         TokenRange::ALL,
         PageReply {
-            items: vec![format!(",{}", shown(1)).into(), format!(",{}", shown(2)).into()],
+            items: vec![format!(",{}", item_json(1)).into(), format!(",{}", item_json(2)).into()],
             count: 2,
             scanned_count: 2,
             read_bytes: 5000,
@@ -168,29 +168,32 @@ fn a_query_shows_one_page() {
     assert_eq!(paging.next_token(), None);
     let expected = format!(
         r#"{{"ConsumedCapacity":{{"CapacityUnits":2.5,"LocalSecondaryIndexes":{{"by_title":{{"CapacityUnits":1.0}}}},"Table":{{"CapacityUnits":1.5}},"TableName":"music"}},"Count":2,"Items":[{},{}],"LastEvaluatedKey":{{"artist":{{"S":"a"}},"track":{{"N":"2"}},"title":{{"S":"t"}}}},"ScannedCount":2}}"#,
-        shown(1),
-        shown(2)
+        item_json(1),
+        item_json(2)
     );
     assert_eq!(String::from_utf8_lossy(&super::body(&paging, &table())), expected);
 }
 
-/// The pages of a scan over four partitions that answer three items each, and its body.
-fn scanned(body: &str) -> (Vec<(PageRange, Option<u64>)>, String) {
-    let mut paging = Scan::parse(body.as_bytes()).and_then(|scan| scan.paging(&table())).expect("a page");
+/// Runs a scan over four partitions that each scan three items. Returns each page's range and limit, and the response
+/// body.
+fn run_scan(body: &str) -> (Vec<(PageRange, Option<u64>)>, String) {
+    let mut paging = Scan::parse(body.as_bytes())
+        .and_then(|scan| scan.paging(&table()))
+        .expect("the request should match the table");
     let mut pages = Vec::new();
     while let Some(token) = paging.next_token() {
         let partition = (0..4).map(|number| TokenRange::slice(number, 4)).find(|partition| partition.contains(token));
-        let partition = partition.expect("partitions cover all tokens");
-        let Command::Page(page) = paging.page(partition) else { panic!("not a page") };
+        let partition = partition.expect("the partitions should cover all tokens");
+        let Command::Page(page) = paging.page(partition) else { panic!("expected a page command") };
         pages.push((page.range, page.items_max));
         let reply = PageReply { count: 1, scanned_count: 3, read_bytes: 10, ..PageReply::default() };
         paging.absorb(partition, reply);
     }
-    (pages, String::from_utf8(super::body(&paging, &table())).expect("a body is UTF-8"))
+    (pages, String::from_utf8(super::body(&paging, &table())).expect("the response should be UTF-8"))
 }
 
 #[test]
-fn a_scan_goes_from_partition_to_partition() {
+fn scan_visits_partitions_in_token_order() {
     let tokens = |number, count| PageRange::Tokens(TokenRange::slice(number, count));
     for (rest, expected) in [
         (
@@ -206,18 +209,18 @@ fn a_scan_goes_from_partition_to_partition() {
         (r#","Segment":1,"TotalSegments":2"#, vec![(tokens(2, 4), None), (tokens(3, 4), None)]),
         (r#","Segment":5,"TotalSegments":8"#, vec![(tokens(5, 8), None)]),
     ] {
-        let (pages, shown) = scanned(&format!(r#"{{"TableName":"music","Select":"COUNT"{rest}}}"#));
+        let (pages, response) = run_scan(&format!(r#"{{"TableName":"music","Select":"COUNT"{rest}}}"#));
         let (count, scanned_count) = (expected.len(), expected.len() * 3);
         assert_eq!(pages, expected, "{rest}");
-        assert_eq!(shown, format!(r#"{{"Count":{count},"ScannedCount":{scanned_count}}}"#), "{rest}");
+        assert_eq!(response, format!(r#"{{"Count":{count},"ScannedCount":{scanned_count}}}"#), "{rest}");
     }
 }
 
 #[test]
-fn a_table_serves_while_it_is_active() {
+fn reads_are_accepted_only_while_table_is_active_or_updating() {
     let body = format!(r#"{{"TableName":"music",{KEY}}}"#);
     let (get, scan) = (GetItem::parse(body.as_bytes()), Scan::parse(br#"{"TableName":"music"}"#));
-    let (get, scan) = (get.expect("a read"), scan.expect("a scan"));
+    let (get, scan) = (get.expect("the request should be valid"), scan.expect("the request should be valid"));
     for (status, serves) in [
         (TableStatus::Creating, false),
         (TableStatus::Active, true),
@@ -230,12 +233,14 @@ fn a_table_serves_while_it_is_active() {
 }
 
 #[test]
-fn a_scan_goes_on_behind_its_start_key() {
+fn scan_resumes_after_exclusive_start_key() {
     let start = position(1, None);
-    let body = format!(r#"{{"TableName":"music","ExclusiveStartKey":{}}}"#, shown(1));
-    let paging = Scan::parse(body.as_bytes()).and_then(|scan| scan.paging(&table())).expect("a page");
+    let body = format!(r#"{{"TableName":"music","ExclusiveStartKey":{}}}"#, item_json(1));
+    let paging = Scan::parse(body.as_bytes())
+        .and_then(|scan| scan.paging(&table()))
+        .expect("the request should match the table");
     assert_eq!(paging.next_token(), Some(start.key.token()));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("not a page") };
+    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
     assert_eq!(page.after, Some(start.clone()));
     assert_eq!(page.range, PageRange::Tokens(TokenRange { first: start.key.token(), last: Token::MAX }));
 }
@@ -245,60 +250,64 @@ fn tables() -> Tables {
 }
 
 #[test]
-fn a_batch_of_reads_leaves_what_it_could_not_do() {
+fn batch_get_returns_keys_as_unprocessed_if_throttled_or_over_the_response_size_limit() {
     let body = format!(
         r##"{{"ReturnConsumedCapacity":"TOTAL","RequestItems":{{"music":{{"Keys":[{},{},{}],"ConsistentRead":true,"ProjectionExpression":"#n","ExpressionAttributeNames":{{"#n":"track"}}}}}}}}"##,
-        shown(1),
-        shown(2),
-        shown(3)
+        item_json(1),
+        item_json(2),
+        item_json(3)
     );
-    let batch = BatchGetItem::parse(body.as_bytes()).expect("a batch");
+    let batch = BatchGetItem::parse(body.as_bytes()).expect("the request should be valid");
     assert_eq!(batch.commands(&tables()).map(|commands| commands.len()), Ok(3));
-    let got = |number, read_bytes| Ok(Reply::Got(Got { item: Some(encoded(number)), read_bytes }));
-    let left = |numbers: &[u64]| {
-        let keys = numbers.iter().map(|number| shown(*number)).collect::<Vec<_>>().join(",");
+    let got = |number, read_bytes| Ok(Reply::Get(GetReply { item: Some(encoded(number)), read_bytes }));
+    let unprocessed = |numbers: &[u64]| {
+        let keys = numbers.iter().map(|number| item_json(*number)).collect::<Vec<_>>().join(",");
         format!(
             r##""UnprocessedKeys":{{"music":{{"Keys":[{keys}],"ConsistentRead":true,"ProjectionExpression":"#n","ExpressionAttributeNames":{{"#n":"track"}}}}}}"##
         )
     };
     let mut out = Vec::new();
-    batch.render(&tables(), vec![got(1, 9), Err(Refusal::Overloaded), got(3, 9)], &mut out).expect("a body");
+    batch
+        .render(&tables(), vec![got(1, 9), Err(Refusal::Overloaded), got(3, 9)], &mut out)
+        .expect("the response should render");
     let expected = format!(
         r#"{{"ConsumedCapacity":[{{"CapacityUnits":2.0,"TableName":"music"}}],"Responses":{{"music":[{},{}]}},{}}}"#,
-        shown(1),
-        shown(3),
-        left(&[2])
+        item_json(1),
+        item_json(3),
+        unprocessed(&[2])
     );
     assert_eq!(String::from_utf8_lossy(&out), expected);
 
-    // 16 MB are full: what follows is left, however small.
+    // Once an item exceeds the 16 MB response limit, all later keys are unprocessed, even if their items are small.
     let mut out = Vec::new();
-    batch.render(&tables(), vec![got(1, 10 << 20), got(2, 7 << 20), got(3, 9)], &mut out).expect("a body");
-    assert!(String::from_utf8_lossy(&out).contains(&left(&[2, 3])), "{}", String::from_utf8_lossy(&out));
+    batch
+        .render(&tables(), vec![got(1, 10 << 20), got(2, 7 << 20), got(3, 9)], &mut out)
+        .expect("the response should render");
+    assert!(String::from_utf8_lossy(&out).contains(&unprocessed(&[2, 3])), "{}", String::from_utf8_lossy(&out));
 
     let all_refused = vec![Err(Refusal::Overloaded), Err(Refusal::Overloaded), Err(Refusal::Overloaded)];
-    let error = batch.render(&tables(), all_refused, &mut Vec::new()).expect_err("nothing was done");
+    let error = batch.render(&tables(), all_refused, &mut Vec::new()).expect_err("a fully throttled batch should fail");
     assert!(matches!(error, ApiError::Throttled(_)), "{error:?}");
 }
 
 #[test]
-fn a_batch_of_writes_leaves_what_it_could_not_do() {
+fn batch_write_returns_throttled_writes_as_unprocessed() {
     let body = format!(
         r#"{{"ReturnConsumedCapacity":"TOTAL","ReturnItemCollectionMetrics":"SIZE","RequestItems":{{"music":[{{"PutRequest":{{"Item":{}}}}},{{"DeleteRequest":{{"Key":{}}}}},{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
-        shown(1),
-        shown(2),
-        shown(3)
+        item_json(1),
+        item_json(2),
+        item_json(3)
     );
-    let batch = BatchWriteItem::parse(body.as_bytes()).expect("a batch");
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("the request should be valid");
     assert_eq!(batch.commands(&tables()).map(|commands| commands.len()), Ok(3));
-    let written = Written { new_bytes: 1025, collection_bytes: Some(7), ..Written::default() };
+    let written = WriteReply { new_bytes: 1025, collection_bytes: Some(7), ..WriteReply::default() };
     let outcomes = vec![Ok(Reply::Written(written)), Err(Refusal::Overloaded), Err(Refusal::Overloaded)];
     let mut out = Vec::new();
-    batch.render(&tables(), outcomes, &mut out).expect("a body");
+    batch.render(&tables(), outcomes, &mut out).expect("the response should render");
     let expected = format!(
         r#"{{"ConsumedCapacity":[{{"CapacityUnits":2.0,"TableName":"music"}}],"ItemCollectionMetrics":{{"music":[{{"ItemCollectionKey":{{"artist":{{"S":"a"}}}},"SizeEstimateRangeGB":[0.0,1.0]}}]}},"UnprocessedItems":{{"music":[{{"DeleteRequest":{{"Key":{}}}}},{{"PutRequest":{{"Item":{}}}}}]}}}}"#,
-        shown(2),
-        shown(3)
+        item_json(2),
+        item_json(3)
     );
     assert_eq!(String::from_utf8_lossy(&out), expected);
 }

@@ -1,7 +1,7 @@
-//! Query and Scan of global indexes: what is asked of which partitions, what is refused, where a page goes on.
+//! Tests Query and Scan on global indexes: routing to partitions, validation and pagination.
 
 use crate::operation::{ManyItems, Query, Scan};
-use crate::{ApiError, Wire};
+use crate::{ApiError, ErrorResponse};
 use serde_json::{Value as Json, json};
 use stator_catalog::{
     Billing, GlobalIndex, IndexProjection, IndexStatus, KeyAttribute, TableDescription, Throughput, TokenRange,
@@ -13,8 +13,8 @@ use stator_partition::{
     items::{PageRange, Position},
 };
 
-/// `music` with `by_label` (S; `label`, keys only), `by_place` (hash `city` S and `era` N, range `grade` N and `track`, with
-/// `note`), and `coming`, which is being filled.
+/// Returns the table `music` with four global indexes: `by_label` (hash `label`, keys only), `by_place` (hash `city`
+/// and `era`, range `grade` and `track`, projects `note`), `coming` (backfilling) and `going` (being deleted).
 fn table() -> TableDescription {
     let attribute = |name: &str, key_type| KeyAttribute { name: name.into(), key_type };
     let index = |id, name: &str, hash, range, projection, status| GlobalIndex {
@@ -45,24 +45,28 @@ fn table() -> TableDescription {
 
 fn body(index: &str, rest: Json) -> Vec<u8> {
     let mut body = json!({"TableName": "music", "IndexName": index});
-    for (name, value) in rest.as_object().expect("members") {
+    for (name, value) in rest.as_object().expect("the value should be a JSON object") {
         body[name] = value.clone();
     }
     body.to_string().into_bytes()
 }
 
 fn text(error: ApiError) -> String {
-    Wire::from(error).message.unwrap_or_default()
+    ErrorResponse::from(error).message.unwrap_or_default()
 }
 
 fn query(index: &str, condition: &str, rest: Json) -> Result<crate::operation::Paging, String> {
     let values = json!({
         ":s": {"S": "x"}, ":n": {"N": "1"}, ":m": {"N": "2"},
     });
-    let used = values.as_object().expect("values").iter().filter(|(name, _)| condition.contains(name.as_str()));
+    let used = values
+        .as_object()
+        .expect("the value should be a JSON object")
+        .iter()
+        .filter(|(name, _)| condition.contains(name.as_str()));
     let used: serde_json::Map<String, Json> = used.map(|(name, value)| (name.clone(), value.clone())).collect();
     let mut members = json!({"KeyConditionExpression": condition, "ExpressionAttributeValues": used});
-    for (name, value) in rest.as_object().expect("members") {
+    for (name, value) in rest.as_object().expect("the value should be a JSON object") {
         members[name] = value.clone();
     }
     Query::parse(&body(index, members)).and_then(|query| query.paging(&table())).map_err(text)
@@ -73,19 +77,19 @@ fn number(number: i64) -> KeyPart {
 }
 
 #[test]
-fn a_query_goes_to_the_partition_of_all_hash_attributes() {
+fn global_index_query_is_routed_by_all_hash_attributes() {
     let hash = vec![KeyPart::String("x".into()), number(1)];
     let paging = query("by_place", "city = :s AND era = :n AND grade = :m AND track > :n", json!({})).unwrap();
     assert_eq!(paging.table_id(&table()), TableId(11));
     assert_eq!(paging.next_token(), Some(Token::of_all(&hash)));
-    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("a page") };
-    let PageRange::Compound { hash: asked, equal, range } = page.range else { panic!("{:?}", page.range) };
-    assert_eq!((asked, equal), (hash, vec![number(2)]));
+    let Command::Page(page) = paging.page(TokenRange::ALL) else { panic!("expected a page command") };
+    let PageRange::Compound { hash: requested, equal, range } = page.range else { panic!("{:?}", page.range) };
+    assert_eq!((requested, equal), (hash, vec![number(2)]));
     assert!(matches!(range, Some(stator_expression::RangeCondition::Greater(_))));
 }
 
 #[test]
-fn what_an_index_does_not_answer_is_refused() {
+fn unsupported_global_index_queries_are_rejected() {
     let by_label = |rest| query("by_label", "label = :s", rest).map(|_| ());
     assert_eq!(by_label(json!({})), Ok(()));
     assert_eq!(by_label(json!({"ProjectionExpression": "artist, track, label"})), Ok(()));
@@ -147,7 +151,7 @@ fn position(city: &str) -> Position {
 }
 
 #[test]
-fn a_page_goes_on_behind_its_last_key() {
+fn global_index_page_resumes_after_last_evaluated_key() {
     let mut paging = query("by_place", "city = :s AND era = :n", json!({"Limit": 1})).unwrap();
     paging
         .absorb(TokenRange::ALL, PageReply { stopped: Some(position("x")), scanned_count: 1, ..PageReply::default() });
@@ -158,9 +162,9 @@ fn a_page_goes_on_behind_its_last_key() {
     assert_eq!(reply["LastEvaluatedKey"], key);
     let start = |key: &Json| json!({"ExclusiveStartKey": key});
     let further = query("by_place", "city = :s AND era = :n", start(&key)).unwrap();
-    let Command::Page(page) = further.page(TokenRange::ALL) else { panic!("a page") };
+    let Command::Page(page) = further.page(TokenRange::ALL) else { panic!("expected a page command") };
     assert_eq!(page.after, Some(position("x")));
-    // A scan goes on in the partition of the index's key.
+    // A scan resumes in the partition that holds the index key, not the table key.
     let scan = Scan::parse(&body("by_place", start(&key))).and_then(|scan| scan.paging(&table())).unwrap();
     assert_eq!(scan.next_token(), Some(Token::of_all(&position("x").index_key[..2])));
 

@@ -1,10 +1,10 @@
-//! Legacy parameters of each operation: what they become, and what is refused.
+//! Tests the translation and validation of legacy (pre-expression) parameters such as `Expected`.
 
-use super::{invalid, invalid_itself, taken};
+use super::{accepted, assert_invalid, assert_invalid_request};
 use stator_partition::Command;
 use stator_partition::items::{PageRange, WriteOptions};
 
-/// A key of the table, and members behind it.
+/// Returns a request body with a valid table name and key, followed by the members in `rest`.
 fn keyed(rest: &str) -> String {
     format!(r#"{{"TableName":"music","Key":{{"artist":{{"S":"a"}},"track":{{"N":"1"}}}},{rest}}}"#)
 }
@@ -14,63 +14,63 @@ fn options(commands: Vec<Command>) -> WriteOptions {
         Some(Command::Put(put)) => put.options,
         Some(Command::Update(update)) => update.options,
         Some(Command::Delete(delete)) => delete.options,
-        other => panic!("no write: {other:?}"),
+        other => panic!("expected a write command, got {other:?}"),
     }
 }
 
 #[test]
-fn they_become_what_expressions_become() {
+fn legacy_parameters_produce_the_same_commands_as_expressions() {
     let expected = r#""Expected":{"a":{"Value":{"S":"x"}},"b":{"Exists":false}}"#;
     let written =
         r#""ConditionExpression":"a = :a AND attribute_not_exists(b)","ExpressionAttributeValues":{":a":{"S":"x"}}"#;
     for operation in ["UpdateItem", "DeleteItem"] {
-        let condition = options(taken(operation, &keyed(written))).condition;
+        let condition = options(accepted(operation, &keyed(written))).condition;
         assert!(condition.is_some());
-        assert_eq!(options(taken(operation, &keyed(expected))).condition, condition, "{operation}");
-        let none = options(taken(operation, &keyed(r#""Expected":{}"#))).condition;
+        assert_eq!(options(accepted(operation, &keyed(expected))).condition, condition, "{operation}");
+        let none = options(accepted(operation, &keyed(r#""Expected":{}"#))).condition;
         assert_eq!(none, None);
     }
     let or = expected.to_owned() + r#","ConditionalOperator":"OR""#;
-    assert_ne!(options(taken("DeleteItem", &keyed(&or))), options(taken("DeleteItem", &keyed(expected))));
+    assert_ne!(options(accepted("DeleteItem", &keyed(&or))), options(accepted("DeleteItem", &keyed(expected))));
 
     let legacy = r#""AttributeUpdates":{"a":{"Value":{"N":"1"}},"b":{"Action":"DELETE"},"c":{"Action":"ADD","Value":{"N":"1"}}}"#;
     let written = r#""UpdateExpression":"SET a = :a REMOVE b ADD c :a","ExpressionAttributeValues":{":a":{"N":"1"}}"#;
-    assert_eq!(taken("UpdateItem", &keyed(legacy)), taken("UpdateItem", &keyed(written)));
+    assert_eq!(accepted("UpdateItem", &keyed(legacy)), accepted("UpdateItem", &keyed(written)));
     assert_eq!(
-        taken("UpdateItem", &keyed(r#""AttributeUpdates":{}"#)),
-        taken("UpdateItem", &keyed(r#""ReturnValues":"NONE""#))
+        accepted("UpdateItem", &keyed(r#""AttributeUpdates":{}"#)),
+        accepted("UpdateItem", &keyed(r#""ReturnValues":"NONE""#))
     );
     assert_eq!(
-        taken("GetItem", &keyed(r#""AttributesToGet":["a","b"]"#)),
-        taken("GetItem", &keyed(r#""ProjectionExpression":"a, b""#))
+        accepted("GetItem", &keyed(r#""AttributesToGet":["a","b"]"#)),
+        accepted("GetItem", &keyed(r#""ProjectionExpression":"a, b""#))
     );
 }
 
 #[test]
-fn queries_and_scans_have_them() {
+fn query_and_scan_accept_legacy_parameters() {
     let key = r#""KeyConditions":{"artist":{"ComparisonOperator":"EQ","AttributeValueList":[{"S":"x"}]},"track":{"ComparisonOperator":"GT","AttributeValueList":[{"N":"1"}]}}"#;
     let filter =
         r#"{"a":{"ComparisonOperator":"NULL"},"b":{"ComparisonOperator":"CONTAINS","AttributeValueList":[{"S":"y"}]}}"#;
     let commands =
-        taken("Query", &format!(r#"{{"TableName":"music",{key},"QueryFilter":{filter},"AttributesToGet":["a"]}}"#));
-    let [Command::Page(page)] = commands.as_slice() else { panic!("no page: {commands:?}") };
+        accepted("Query", &format!(r#"{{"TableName":"music",{key},"QueryFilter":{filter},"AttributesToGet":["a"]}}"#));
+    let [Command::Page(page)] = commands.as_slice() else { panic!("expected a page command, got {commands:?}") };
     assert!(matches!(page.range, PageRange::Hash { range: Some(_), .. }));
     assert!(page.filter.is_some() && page.projection.is_some());
     let commands =
-        taken("Scan", &format!(r#"{{"TableName":"music","ScanFilter":{filter},"ConditionalOperator":"OR"}}"#));
-    let [Command::Page(page)] = commands.as_slice() else { panic!("no page: {commands:?}") };
+        accepted("Scan", &format!(r#"{{"TableName":"music","ScanFilter":{filter},"ConditionalOperator":"OR"}}"#));
+    let [Command::Page(page)] = commands.as_slice() else { panic!("expected a page command, got {commands:?}") };
     assert!(page.filter.is_some());
     let by_key = r#"{"track":{"ComparisonOperator":"NOT_NULL"}}"#;
-    invalid(
+    assert_invalid(
         "Query",
         &format!(r#"{{"TableName":"music",{key},"QueryFilter":{by_key}}}"#),
         "QueryFilter can only contain non-primary key attributes: Primary key attribute: track",
     );
-    taken("Scan", &format!(r#"{{"TableName":"music","ScanFilter":{by_key}}}"#));
+    accepted("Scan", &format!(r#"{{"TableName":"music","ScanFilter":{by_key}}}"#));
 }
 
 #[test]
-fn the_two_kinds_do_not_mix() {
+fn mixing_legacy_and_expression_parameters_is_rejected() {
     const BOTH: &str = "Can not use both expression and non-expression parameters in the same request: \
                         Non-expression parameters: ";
     for (operation, rest, names) in [
@@ -100,13 +100,13 @@ fn the_two_kinds_do_not_mix() {
             "{ConditionalOperator} Expression parameters: {FilterExpression}",
         ),
     ] {
-        invalid_itself(operation, &keyed(rest), &format!("{BOTH}{names}"));
+        assert_invalid_request(operation, &keyed(rest), &format!("{BOTH}{names}"));
     }
 }
 
-/// They clash with the one expression that replaced them, and with no other.
+/// `KeyConditions` conflicts only with `KeyConditionExpression`, which replaced it.
 #[test]
-fn key_conditions_stand_beside_expressions() {
+fn key_conditions_can_be_combined_with_filter_and_projection_expressions() {
     let conditions = r#""KeyConditions":{"artist":{"ComparisonOperator":"EQ","AttributeValueList":[{"S":"a"}]}}"#;
     let query = |rest: &str| format!(r#"{{"TableName":"music",{conditions},{rest}}}"#);
     let written = r#""KeyConditionExpression":"artist = :a""#;
@@ -122,9 +122,9 @@ fn key_conditions_stand_beside_expressions() {
         let with_expression = format!(
             r#"{{"TableName":"music",{written},{rest},"ExpressionAttributeValues":{{":a":{{"S":"a"}},{values}}}}}"#
         );
-        assert_eq!(taken("Query", &with_conditions), taken("Query", &with_expression), "{rest}");
+        assert_eq!(accepted("Query", &with_conditions), accepted("Query", &with_expression), "{rest}");
     }
-    taken("Query", &query(r#""ProjectionExpression":"plays","Select":"SPECIFIC_ATTRIBUTES""#));
+    accepted("Query", &query(r#""ProjectionExpression":"plays","Select":"SPECIFIC_ATTRIBUTES""#));
     const BOTH: &str = "Can not use both expression and non-expression parameters in the same request: \
                         Non-expression parameters: ";
     for (rest, names) in [
@@ -138,10 +138,10 @@ fn key_conditions_stand_beside_expressions() {
             "{ConditionalOperator} Expression parameters: {FilterExpression}",
         ),
     ] {
-        invalid("Query", &query(rest), &format!("{BOTH}{names}"));
+        assert_invalid("Query", &query(rest), &format!("{BOTH}{names}"));
     }
     let filter = r#""FilterExpression":"artist = :a","ExpressionAttributeValues":{":a":{"S":"a"}}"#;
-    invalid(
+    assert_invalid(
         "Query",
         &query(filter),
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: artist",
@@ -149,7 +149,7 @@ fn key_conditions_stand_beside_expressions() {
 }
 
 #[test]
-fn the_model_has_constraints_on_them() {
+fn legacy_parameters_that_violate_constraints_are_rejected() {
     let constraint = "1 validation error detected: Value";
     for (operation, rest, text) in [
         (
@@ -168,6 +168,6 @@ fn the_model_has_constraints_on_them() {
             "'[]' at 'attributesToGet' failed to satisfy constraint: Member must have length greater than or equal to 1",
         ),
     ] {
-        invalid(operation, &keyed(rest), &format!("{constraint} {text}"));
+        assert_invalid(operation, &keyed(rest), &format!("{constraint} {text}"));
     }
 }

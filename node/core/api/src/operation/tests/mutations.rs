@@ -1,4 +1,4 @@
-//! Valid requests, broken at random: whatever comes, there is an answer.
+//! Mutates valid requests at random, and checks that parsing always returns a result instead of panicking.
 
 use crate::fuzz::parse_any;
 use proptest::prelude::*;
@@ -91,7 +91,7 @@ fn valid_requests() -> Vec<(&'static str, Json)> {
     ]
 }
 
-/// Puts something else in a place of the tree, counted in order.
+/// Replaces one node of the JSON tree with `new`. `left` is the node's index in pre-order, and counts down.
 fn replace(json: &mut Json, left: &mut usize, new: &Json) {
     if *left == 0 {
         *json = new.clone();
@@ -139,9 +139,9 @@ fn replacement() -> impl Strategy<Value = Json> {
 }
 
 #[test]
-fn the_requests_that_are_broken_are_valid() {
+fn fuzzing_seed_requests_are_valid_before_mutation() {
     for (operation, body) in valid_requests() {
-        super::taken(operation, &body.to_string());
+        super::accepted(operation, &body.to_string());
     }
 }
 
@@ -149,16 +149,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn other_values_anywhere_are_answered(which: Index, at: Index, new in replacement()) {
+    fn parsing_does_not_panic_when_any_json_value_is_replaced(which: Index, at: Index, new in replacement()) {
         let mut requests = valid_requests();
         let (operation, body) = which.get_mut(&mut requests);
         replace(body, &mut at.index(count(body)), &new);
-        // Only that there is an answer counts here.
+        // The result does not matter. The test only checks that parsing does not panic.
         let _ = parse_any(&format!("DynamoDB_20120810.{operation}"), body.to_string().as_bytes());
     }
 
     #[test]
-    fn broken_bytes_are_answered(which: Index, at: Index, byte: u8, cut: bool) {
+    fn parsing_does_not_panic_on_corrupt_or_truncated_bodies(which: Index, at: Index, byte: u8, cut: bool) {
         let requests = valid_requests();
         let (operation, body) = which.get(&requests);
         let mut bytes = body.to_string().into_bytes();

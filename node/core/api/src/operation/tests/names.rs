@@ -1,22 +1,27 @@
-//! Names of attributes, wherever a request has them: what none can be called, and that keys have nothing inside.
+//! Tests attribute names in every part of a request: the length limits, and the ban on nested paths into key
+//! attributes.
 
-use super::{invalid, run, shown, taken};
+use super::{accepted, assert_invalid, format_error, run};
 use serde_json::{Value as Json, json};
 
-/// The members of a request on one item of the table.
+/// Returns a single-item request body with a valid table name and key, plus the members in `rest`.
 fn keyed(rest: Json) -> String {
     let mut body = json!({"TableName": "music", "Key": {"artist": {"S": "a"}, "track": {"N": "1"}}});
-    body.as_object_mut().expect("an object").extend(rest.as_object().expect("members").clone());
+    body.as_object_mut()
+        .expect("the value should be a JSON object")
+        .extend(rest.as_object().expect("the value should be a JSON object").clone());
     body.to_string()
 }
 
 fn item(rest: Json) -> Json {
     let mut item = json!({"artist": {"S": "a"}, "track": {"N": "1"}});
-    item.as_object_mut().expect("an object").extend(rest.as_object().expect("attributes").clone());
+    item.as_object_mut()
+        .expect("the value should be a JSON object")
+        .extend(rest.as_object().expect("the value should be a JSON object").clone());
     item
 }
 
-/// Requests that have the name of an attribute at every place where one can be.
+/// Returns requests that use `name` in each position where an attribute name can appear.
 fn requests(name: &str) -> Vec<(&'static str, String)> {
     let map = json!({"M": {name: {"S": "x"}}});
     let put = |item: &Json| json!({"TableName": "music", "Item": item});
@@ -50,21 +55,21 @@ fn requests(name: &str) -> Vec<(&'static str, String)> {
 }
 
 #[test]
-fn attributes_have_names_of_a_length() {
+fn empty_or_too_long_attribute_names_are_rejected() {
     for (operation, body) in requests("n").into_iter().chain(requests(&"n".repeat(65_535))) {
-        taken(operation, &body);
+        accepted(operation, &body);
     }
     let too_long = "1 validation error detected: Attribute name is too large, must be less than 65536 bytes";
     for (name, text) in [(String::new(), "Empty attribute name"), ("n".repeat(65_536), too_long)] {
         for (operation, body) in requests(&name) {
-            let error = shown(run(operation, &body).expect_err(operation));
+            let error = format_error(run(operation, &body).expect_err(operation));
             assert!(error.starts_with("ValidationException: ") && error.ends_with(text), "{operation}: {error:.300}");
         }
     }
 }
 
 #[test]
-fn statements_have_them_too() {
+fn partiql_statement_with_empty_attribute_name_is_rejected() {
     for statement in [
         "INSERT INTO music VALUE {'artist': 'a', 'track': 1, '': 1}",
         "INSERT INTO music VALUE {'artist': 'a', 'track': 1, 'm': [{'': 1}]}",
@@ -72,12 +77,12 @@ fn statements_have_them_too() {
         "UPDATE music SET m[''] = 1 WHERE artist = 'a' AND track = 1",
         "SELECT m.\"\" FROM music",
     ] {
-        invalid("ExecuteStatement", &json!({"Statement": statement}).to_string(), "Empty attribute name");
+        assert_invalid("ExecuteStatement", &json!({"Statement": statement}).to_string(), "Empty attribute name");
     }
 }
 
 #[test]
-fn nothing_is_inside_of_a_key() {
+fn nested_path_into_a_key_attribute_is_rejected() {
     let one = json!({":v": {"N": "1"}});
     let update =
         |text: &str| ("UpdateItem", keyed(json!({"UpdateExpression": text, "ExpressionAttributeValues": one})));
@@ -96,9 +101,9 @@ fn nothing_is_inside_of_a_key() {
         (("BatchGetItem", batch.to_string()), "Key: track"),
     ] {
         let text = "Key attributes must be scalars; list random access '[]' and map lookup '.' are not allowed: ";
-        invalid(operation, &body, &format!("{text}{kind}"));
+        assert_invalid(operation, &body, &format!("{text}{kind}"));
     }
     for (operation, body) in [get("title, a.title, artist"), scan("FilterExpression", "attribute_exists(a.artist)")] {
-        taken(operation, &body);
+        accepted(operation, &body);
     }
 }

@@ -1,9 +1,10 @@
-//! Which of two mistakes is told: types, then constraints, then parameters that are not there, then what they mean.
+//! Tests which error is reported when a request has several. The order is: types, model constraints, parameter
+//! combinations, semantic checks.
 
-use super::refused;
+use super::assert_rejected;
 
 #[test]
-fn the_earlier_kind_of_mistake_wins() {
+fn request_with_two_errors_reports_the_one_from_the_earlier_validation_stage() {
     let key = r#""Key":{"artist":{"S":"a"},"track":{"N":"1"}}"#;
     for (operation, body, expected) in [
         ("GetItem", r#"{"TableName":"","Key":7}"#.to_owned(), "SerializationException: Unexpected field type"),
@@ -42,6 +43,6 @@ fn the_earlier_kind_of_mistake_wins() {
             "ResourceNotFoundException: Requested resource not found",
         ),
     ] {
-        refused(operation, &body, expected);
+        assert_rejected(operation, &body, expected);
     }
 }

@@ -1,12 +1,12 @@
-//! What Query, Scan and the batches refuse, in DynamoDB's words.
+//! Tests that Query, Scan and the batch operations reject invalid requests with DynamoDB's error messages.
 
-use super::{invalid, refused, taken};
+use super::{accepted, assert_invalid, assert_rejected};
 use crate::{
     ApiError,
-    fuzz::searched_table,
+    fuzz::vector_table,
     operation::{BatchWriteItem, Tables},
 };
-use stator_partition::{Refusal, Reply, items::Written};
+use stator_partition::{Refusal, Reply, items::WriteReply};
 use std::sync::Arc;
 
 fn query(rest: &str) -> String {
@@ -22,8 +22,8 @@ fn query_on(condition: &str, values: &str) -> String {
 }
 
 #[test]
-fn queries_ask_for_one_collection() {
-    invalid(
+fn query_rejects_invalid_key_conditions_index_or_filter() {
+    assert_invalid(
         "Query",
         r#"{"TableName":"music"}"#,
         "Either the KeyConditions or KeyConditionExpression parameter must be specified in the request.",
@@ -41,19 +41,23 @@ fn queries_ask_for_one_collection() {
              string value. Key: artist",
         ),
     ] {
-        invalid("Query", &query_on(condition, values), text);
+        assert_invalid("Query", &query_on(condition, values), text);
     }
-    invalid("Query", &query(r#","IndexName":"by_none""#), "The table does not have the specified index: by_none");
-    invalid(
+    assert_invalid(
+        "Query",
+        &query(r#","IndexName":"by_none""#),
+        "The table does not have the specified index: by_none",
+    );
+    assert_invalid(
         "Query",
         &query(r#","FilterExpression":"attribute_exists(track)""#),
         "Filter Expression can only contain non-primary key attributes: Primary key attribute: track",
     );
-    taken("Query", &query(r#","IndexName":"by_title","FilterExpression":"attribute_exists(track)""#));
+    accepted("Query", &query(r#","IndexName":"by_title","FilterExpression":"attribute_exists(track)""#));
 }
 
 #[test]
-fn select_goes_with_a_projection_or_an_index() {
+fn select_parameter_is_rejected_if_it_conflicts_with_projection_or_needs_an_index_name() {
     for (rest, text) in [
         (
             r#""Select":"ALL_ATTRIBUTES","ProjectionExpression":"a""#,
@@ -72,15 +76,15 @@ fn select_goes_with_a_projection_or_an_index() {
             "Must specify the AttributesToGet or ProjectionExpression when choosing to get SPECIFIC_ATTRIBUTES",
         ),
     ] {
-        invalid("Query", &query(&format!(",{rest}")), text);
-        invalid("Scan", &format!(r#"{{"TableName":"music",{rest}}}"#), text);
+        assert_invalid("Query", &query(&format!(",{rest}")), text);
+        assert_invalid("Scan", &format!(r#"{{"TableName":"music",{rest}}}"#), text);
     }
     let text = "ALL_PROJECTED_ATTRIBUTES can be used only when Querying using an IndexName";
-    invalid("Query", &query(r#","Select":"ALL_PROJECTED_ATTRIBUTES""#), text);
+    assert_invalid("Query", &query(r#","Select":"ALL_PROJECTED_ATTRIBUTES""#), text);
 }
 
 #[test]
-fn a_start_key_lies_within_the_request() {
+fn malformed_or_out_of_range_exclusive_start_key_is_rejected() {
     let start = |key: &str| format!(r#","ExclusiveStartKey":{key}"#);
     let invalid_key = "The provided starting key is invalid";
     let mismatch = "The provided starting key is invalid: The provided key element does not match the schema";
@@ -97,14 +101,14 @@ fn a_start_key_lies_within_the_request() {
         ),
         (start(r#"{"artist":{"S":"x"},"track":{"N":"1"}}"#) + r#","IndexName":"by_title""#, invalid_key),
     ] {
-        invalid("Query", &query(&rest), text);
+        assert_invalid("Query", &query(&rest), text);
     }
-    taken("Query", &query(&start(r#"{"artist":{"S":"x"},"track":{"N":"1"}}"#)));
-    taken(
+    accepted("Query", &query(&start(r#"{"artist":{"S":"x"},"track":{"N":"1"}}"#)));
+    accepted(
         "Query",
         &query(&(start(r#"{"artist":{"S":"x"},"track":{"N":"1"},"title":{"S":"t"}}"#) + r#","IndexName":"by_title""#)),
     );
-    invalid(
+    assert_invalid(
         "Query",
         &query(&(start(r#"{"artist":{"S":"x"},"track":{"N":"1"},"title":{"S":""}}"#) + r#","IndexName":"by_title""#)),
         "The provided starting key is invalid: One or more parameter values are not valid. The AttributeValue for a key \
@@ -113,12 +117,12 @@ fn a_start_key_lies_within_the_request() {
     let body = query_on("artist = :a AND track > :n", r#"":a":{"S":"x"},":n":{"N":"5"}"#);
     let body =
         body.replace("{\"TableName\"", r#"{"ExclusiveStartKey":{"artist":{"S":"x"},"track":{"N":"5"}},"TableName""#);
-    invalid("Query", &body, "The provided starting key does not match the range key predicate");
-    invalid("Scan", r#"{"TableName":"music","ExclusiveStartKey":{"artist":{"S":"x"}}}"#, mismatch);
+    assert_invalid("Query", &body, "The provided starting key does not match the range key predicate");
+    assert_invalid("Scan", r#"{"TableName":"music","ExclusiveStartKey":{"artist":{"S":"x"}}}"#, mismatch);
 }
 
 #[test]
-fn segments_come_in_pairs() {
+fn parallel_scan_rejects_inconsistent_segment_parameters() {
     for (rest, text) in [
         (
             r#""Segment":0"#,
@@ -134,7 +138,7 @@ fn segments_come_in_pairs() {
              TotalSegments: 4",
         ),
     ] {
-        invalid("Scan", &format!(r#"{{"TableName":"music",{rest}}}"#), text);
+        assert_invalid("Scan", &format!(r#"{{"TableName":"music",{rest}}}"#), text);
     }
     let wrong = (0..2)
         .map(|segment| {
@@ -143,9 +147,9 @@ fn segments_come_in_pairs() {
             ))
         })
         .filter_map(Result::err)
-        .map(super::shown)
+        .map(super::format_error)
         .collect::<Vec<_>>();
-    assert_eq!(wrong.len(), 1, "a key lies in one segment");
+    assert_eq!(wrong.len(), 1, "the start key must be valid for exactly one of the two segments");
     assert!(wrong[0].starts_with(
         "ValidationException: The provided starting key is invalid: Invalid ExclusiveStartKey. Please use ExclusiveStartKey \
          with correct Segment. TotalSegments: 2 Segment: "
@@ -153,44 +157,50 @@ fn segments_come_in_pairs() {
 }
 
 #[test]
-fn a_batch_that_may_have_written_is_not_told_that_nothing_was_done() {
+fn batch_write_with_a_timed_out_write_returns_an_internal_error() {
     let delete = |song| format!(r#"{{"DeleteRequest":{{"Key":{{"song":{{"S":"{song}"}}}}}}}}"#);
     let body = format!(r#"{{"RequestItems":{{"music":[{},{}]}}}}"#, delete("a"), delete("b"));
-    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is sound");
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("the request should be valid");
     for order in [[Refusal::Overloaded, Refusal::DeadlinePassed], [Refusal::DeadlinePassed, Refusal::Overloaded]] {
-        assert!(matches!(batch.sort(order.map(Err).into()), Err(ApiError::Internal(_))));
+        assert!(matches!(batch.group_outcomes(order.map(Err).into()), Err(ApiError::Internal(_))));
     }
 }
 
 #[test]
-fn batch_write_is_unprocessed_or_refused_only_if_it_had_no_effect() {
+fn batch_write_reports_a_write_as_unprocessed_or_rejected_only_if_it_was_not_applied() {
     let delete = |song| format!(r#"{{"DeleteRequest":{{"Key":{{"song":{{"S":"{song}"}}}}}}}}"#);
     let body = format!(r#"{{"RequestItems":{{"music":[{},{}]}}}}"#, delete("a"), delete("b"));
-    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is valid");
-    let written = || Ok(Reply::Written(Written::default()));
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("the request should be valid");
+    let written = || Ok(Reply::Written(WriteReply::default()));
     for refusal in [Refusal::CollectionFull, Refusal::NoSuchTable, Refusal::Invalid("why".to_owned())] {
         let refused = || Err(refusal.clone());
-        assert_eq!(batch.sort(vec![refused(), written()]), Ok(vec![vec![None, Some(Written::default())]]));
-        assert_eq!(batch.sort(vec![Err(Refusal::Overloaded), refused()]), Err(ApiError::from(refusal.clone())));
-        assert!(matches!(batch.sort(vec![refused(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
+        assert_eq!(batch.group_outcomes(vec![refused(), written()]), Ok(vec![vec![None, Some(WriteReply::default())]]));
+        assert_eq!(
+            batch.group_outcomes(vec![Err(Refusal::Overloaded), refused()]),
+            Err(ApiError::from(refusal.clone()))
+        );
+        assert!(matches!(
+            batch.group_outcomes(vec![refused(), Err(Refusal::DeadlinePassed)]),
+            Err(ApiError::Internal(_))
+        ));
     }
-    assert!(matches!(batch.sort(vec![written(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
+    assert!(matches!(batch.group_outcomes(vec![written(), Err(Refusal::DeadlinePassed)]), Err(ApiError::Internal(_))));
     let no_leader = || Err(Refusal::NotLeader { leader: None });
-    assert_eq!(batch.sort(vec![no_leader(), written()]), Ok(vec![vec![None, Some(Written::default())]]));
-    assert!(matches!(batch.sort(vec![no_leader(), no_leader()]), Err(ApiError::Unavailable(_))));
+    assert_eq!(batch.group_outcomes(vec![no_leader(), written()]), Ok(vec![vec![None, Some(WriteReply::default())]]));
+    assert!(matches!(batch.group_outcomes(vec![no_leader(), no_leader()]), Err(ApiError::Unavailable(_))));
 }
 
 #[test]
-fn batch_write_with_a_vector_of_the_wrong_size_sends_nothing() {
+fn batch_write_with_a_vector_of_the_wrong_size_is_rejected_before_any_write() {
     let item = r#"{"artist":{"S":"a"},"track":{"N":"1"},"sound":{"L":[{"N":"1"}]}}"#;
     let body = format!(r#"{{"RequestItems":{{"music":[{{"PutRequest":{{"Item":{item}}}}}]}}}}"#);
-    let batch = BatchWriteItem::parse(body.as_bytes()).expect("it is valid without its table");
-    let tables: Tables = [("music".to_owned(), Arc::new(searched_table()))].into_iter().collect();
+    let batch = BatchWriteItem::parse(body.as_bytes()).expect("the request should parse");
+    let tables: Tables = [("music".to_owned(), Arc::new(vector_table()))].into_iter().collect();
     assert!(matches!(batch.commands(&tables), Err(ApiError::Validation(text)) if text.contains("Invalid size")));
 }
 
 #[test]
-fn batches_have_limits_and_no_duplicates() {
+fn batch_with_too_many_duplicate_or_invalid_items_is_rejected() {
     let key = |number: usize| format!(r#"{{"artist":{{"S":"a"}},"track":{{"N":"{number}"}}}}"#);
     let keys = |numbers: std::ops::Range<usize>| numbers.map(key).collect::<Vec<_>>().join(",");
     let deletes = |numbers: std::ops::Range<usize>| {
@@ -198,10 +208,10 @@ fn batches_have_limits_and_no_duplicates() {
     };
     let other = "arn:aws:dynamodb:us-east-1:000000000000:table/music";
     assert_eq!(
-        taken("BatchGetItem", &format!(r#"{{"RequestItems":{{"music":{{"Keys":[{}]}}}}}}"#, keys(0..100))).len(),
+        accepted("BatchGetItem", &format!(r#"{{"RequestItems":{{"music":{{"Keys":[{}]}}}}}}"#, keys(0..100))).len(),
         100
     );
-    invalid(
+    assert_invalid(
         "BatchGetItem",
         &format!(
             r#"{{"RequestItems":{{"music":{{"Keys":[{}]}},"{other}":{{"Keys":[{}]}}}}}}"#,
@@ -210,35 +220,38 @@ fn batches_have_limits_and_no_duplicates() {
         ),
         "Too many items requested for the BatchGetItem call",
     );
-    invalid(
+    assert_invalid(
         "BatchGetItem",
         &format!(r#"{{"RequestItems":{{"music":{{"Keys":[{0},{0}]}}}}}}"#, key(1)),
         "Provided list of item keys contains duplicates",
     );
-    assert_eq!(taken("BatchWriteItem", &format!(r#"{{"RequestItems":{{"music":[{}]}}}}"#, deletes(0..25))).len(), 25);
-    invalid(
+    assert_eq!(
+        accepted("BatchWriteItem", &format!(r#"{{"RequestItems":{{"music":[{}]}}}}"#, deletes(0..25))).len(),
+        25
+    );
+    assert_invalid(
         "BatchWriteItem",
         &format!(r#"{{"RequestItems":{{"music":[{}],"{other}":[{}]}}}}"#, deletes(0..20), deletes(20..26)),
         "Too many items requested for the BatchWriteItem call",
     );
-    invalid(
+    assert_invalid(
         "BatchWriteItem",
         &format!(r#"{{"RequestItems":{{"music":[{{"PutRequest":{{"Item":{}}}}},{}]}}}}"#, key(1), deletes(1..2)),
         "Provided list of item keys contains duplicates",
     );
     for item in [r#"{"artist":{"S":"a"}}"#, r#"{"artist":{"S":"a"},"track":{"S":"1"}}"#] {
-        invalid(
+        assert_invalid(
             "BatchWriteItem",
             &format!(r#"{{"RequestItems":{{"music":[{{"PutRequest":{{"Item":{item}}}}}]}}}}"#),
             "The provided key element does not match the schema",
         );
     }
-    invalid(
+    assert_invalid(
         "BatchWriteItem",
         r#"{"RequestItems":{"music":[{}]}}"#,
         "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes",
     );
-    refused(
+    assert_rejected(
         "BatchGetItem",
         &format!(r#"{{"RequestItems":{{"nothing":{{"Keys":[{}]}}}}}}"#, key(1)),
         "ResourceNotFoundException: Requested resource not found",

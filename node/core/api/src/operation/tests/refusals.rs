@@ -1,8 +1,8 @@
-//! What each operation refuses by itself, in DynamoDB's words.
+//! Tests that request validation rejects invalid requests with DynamoDB's error messages.
 
-use super::{invalid, invalid_itself, refused, taken};
+use super::{accepted, assert_invalid, assert_invalid_request, assert_rejected};
 
-/// A key of the table, and members behind it.
+/// Returns a request body with a valid table name and key, followed by the members in `rest`.
 fn keyed(rest: &str) -> String {
     format!(r#"{{"TableName":"music","Key":{{"artist":{{"S":"a"}},"track":{{"N":"1"}}}}{rest}}}"#)
 }
@@ -12,7 +12,7 @@ fn put(item: &str) -> String {
 }
 
 #[test]
-fn types_of_every_kind_are_checked() {
+fn malformed_json_and_request_fields_of_the_wrong_type_are_rejected() {
     for (operation, body, text) in [
         ("PutItem", "", None),
         ("PutItem", "{", None),
@@ -83,13 +83,13 @@ fn types_of_every_kind_are_checked() {
             Some(text) => format!("SerializationException: {text}"),
             None => "com.amazon.coral.service#SerializationException".into(),
         };
-        refused(operation, body, &expected);
+        assert_rejected(operation, body, &expected);
     }
     let deep = format!(r#"{{"TableName":"music","Item":{}"#, r#"{"a":{"L":["#.repeat(100_000));
-    refused("PutItem", &deep, "com.amazon.coral.service#SerializationException");
+    assert_rejected("PutItem", &deep, "com.amazon.coral.service#SerializationException");
     for levels in [32, 33, 100, 100_000] {
         let (open, closed) = (r#"{"L":["#.repeat(levels) + r#"{"N":"1"}"#, "]}".repeat(levels));
-        invalid(
+        assert_invalid(
             "PutItem",
             &put(&format!(r#"{{"a":{open}{closed}}}"#)),
             "Nesting Levels have exceeded supported limits: Attributes in the item have nested levels beyond supported limit",
@@ -98,7 +98,7 @@ fn types_of_every_kind_are_checked() {
 }
 
 #[test]
-fn constraints_are_told_together() {
+fn all_constraint_violations_are_reported_in_one_error() {
     let constraint = "failed to satisfy constraint: ";
     for (operation, body, texts) in [
         (
@@ -205,9 +205,9 @@ fn constraints_are_told_together() {
     ] {
         let errors = if texts.len() == 1 { "error" } else { "errors" };
         let text = format!("{} validation {errors} detected: {}", texts.len(), texts.join("; "));
-        invalid(operation, body, &text.replace("C ", constraint));
+        assert_invalid(operation, body, &text.replace("C ", constraint));
     }
-    // Whatever its characters, a name of the wrong length is told for that alone.
+    // A table name of invalid length reports only the length violation, even if it also has invalid characters.
     for (name, length) in [
         ("ab".to_owned(), "greater than or equal to 3"),
         ("a;".into(), "greater than or equal to 3"),
@@ -226,18 +226,18 @@ fn constraints_are_told_together() {
             ("Query", r#""Limit":1"#),
             ("Scan", r#""Limit":1"#),
         ] {
-            invalid(operation, &format!(r#"{{"TableName":"{name}",{rest}}}"#), &text);
+            assert_invalid(operation, &format!(r#"{{"TableName":"{name}",{rest}}}"#), &text);
         }
     }
 }
 
 #[test]
-fn unknown_members_are_ignored_and_repeated_ones_count_as_they_came_last() {
-    taken("GetItem", &keyed(r#","Unknown":{"deep":[1,2]},"AnotherOne":null"#));
-    taken("GetItem", &keyed(r#","ConsistentRead":null"#));
-    taken("GetItem", r#"{"TableName":"nothing","Key":{"artist":{"S":"a"},"track":{"N":"1"}},"TableName":"music"}"#);
-    taken("GetItem", &keyed("").replace("\"music\"", "\"arn:aws:dynamodb:us-east-1:000000000000:table/music\""));
-    refused(
+fn unknown_request_fields_are_ignored_and_the_last_duplicate_field_wins() {
+    accepted("GetItem", &keyed(r#","Unknown":{"deep":[1,2]},"AnotherOne":null"#));
+    accepted("GetItem", &keyed(r#","ConsistentRead":null"#));
+    accepted("GetItem", r#"{"TableName":"nothing","Key":{"artist":{"S":"a"},"track":{"N":"1"}},"TableName":"music"}"#);
+    accepted("GetItem", &keyed("").replace("\"music\"", "\"arn:aws:dynamodb:us-east-1:000000000000:table/music\""));
+    assert_rejected(
         "GetItem",
         &keyed("").replace("music", "nothing"),
         "ResourceNotFoundException: Requested resource not found",
@@ -245,7 +245,7 @@ fn unknown_members_are_ignored_and_repeated_ones_count_as_they_came_last() {
 }
 
 #[test]
-fn items_need_legal_values_and_keys() {
+fn put_item_rejects_invalid_values_and_keys() {
     let (detected, wrong) = ("1 validation error detected: ", "One or more parameter values were invalid: ");
     for (item, text) in [
         (r#"{"a":{}}"#, format!("{detected}Supplied AttributeValue is empty, must contain exactly one of the supported datatypes")),
@@ -293,26 +293,26 @@ fn items_need_legal_values_and_keys() {
                 .into(),
         ),
     ] {
-        invalid("PutItem", &put(item), &text);
+        assert_invalid("PutItem", &put(item), &text);
     }
     let (hash, title) = ("h".repeat(2049), "t".repeat(1025));
-    invalid(
+    assert_invalid(
         "PutItem",
         &put(&format!(r#"{{"artist":{{"S":"{hash}"}},"track":{{"N":"1"}}}}"#)),
         &format!("{wrong}Size of hashkey has exceeded the maximum size limit of2048 bytes"),
     );
-    invalid(
+    assert_invalid(
         "PutItem",
         &put(&format!(r#"{{"artist":{{"S":"a"}},"track":{{"N":"1"}},"title":{{"S":"{title}"}}}}"#)),
         &format!("{wrong}Aggregated size of all range keys has exceeded the size limit of 1024 bytes"),
     );
     let large = "x".repeat(400 * 1024);
     let large = put(&format!(r#"{{"artist":{{"S":"a"}},"track":{{"N":"1"}},"x":{{"S":"{large}"}}}}"#));
-    invalid_itself("PutItem", &large, "Item size has exceeded the maximum allowed size");
+    assert_invalid_request("PutItem", &large, "Item size has exceeded the maximum allowed size");
 }
 
 #[test]
-fn keys_have_the_schema_of_their_table() {
+fn key_that_does_not_match_the_table_schema_is_rejected() {
     for key in [
         "{}",
         r#"{"artist":{"S":"a"}}"#,
@@ -322,10 +322,10 @@ fn keys_have_the_schema_of_their_table() {
     ] {
         for operation in ["GetItem", "DeleteItem", "UpdateItem"] {
             let body = format!(r#"{{"TableName":"music","Key":{key}}}"#);
-            invalid(operation, &body, "The provided key element does not match the schema");
+            assert_invalid(operation, &body, "The provided key element does not match the schema");
         }
     }
-    invalid(
+    assert_invalid(
         "GetItem",
         r#"{"TableName":"music","Key":{"artist":{"S":""},"track":{"N":"1"}}}"#,
         "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty string \
@@ -334,18 +334,18 @@ fn keys_have_the_schema_of_their_table() {
 }
 
 #[test]
-fn what_writes_return_depends_on_the_write() {
+fn only_update_item_accepts_new_or_updated_return_values() {
     for returns in ["UPDATED_OLD", "ALL_NEW", "UPDATED_NEW"] {
         let text = "ReturnValues can only be ALL_OLD or NONE";
-        invalid_itself("DeleteItem", &keyed(&format!(r#","ReturnValues":"{returns}""#)), text);
+        assert_invalid_request("DeleteItem", &keyed(&format!(r#","ReturnValues":"{returns}""#)), text);
         let item = r#"{"artist":{"S":"a"},"track":{"N":"1"}}"#;
-        invalid_itself("PutItem", &put(&format!(r#"{item},"ReturnValues":"{returns}""#)), text);
-        taken("UpdateItem", &keyed(&format!(r#","ReturnValues":"{returns}""#)));
+        assert_invalid_request("PutItem", &put(&format!(r#"{item},"ReturnValues":"{returns}""#)), text);
+        accepted("UpdateItem", &keyed(&format!(r#","ReturnValues":"{returns}""#)));
     }
 }
 
 #[test]
-fn placeholders_come_with_expressions_and_are_used() {
+fn unused_or_invalid_expression_placeholders_are_rejected() {
     for (operation, rest, text) in [
         (
             "GetItem",
@@ -379,9 +379,9 @@ fn placeholders_come_with_expressions_and_are_used() {
         ),
         ("DeleteItem", r#","ConditionExpression":"""#, "Invalid ConditionExpression: The expression can not be empty;"),
     ] {
-        invalid_itself(operation, &keyed(rest), text);
+        assert_invalid_request(operation, &keyed(rest), text);
     }
-    invalid(
+    assert_invalid(
         "UpdateItem",
         &keyed(r#","UpdateExpression":"SET artist = :a","ExpressionAttributeValues":{":a":{"S":"a"}}"#),
         "One or more parameter values were invalid: Cannot update attribute artist. This attribute is part of the key",

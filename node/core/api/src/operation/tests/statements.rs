@@ -1,25 +1,25 @@
-//! PartiQL statements: commands, replies, tokens, batches.
+//! Tests PartiQL statements: the commands they produce, responses, pagination tokens and batches.
 
-use super::{invalid, refused, shown, taken};
+use super::{accepted, assert_invalid, assert_rejected, format_error};
 use crate::fuzz::table;
 use crate::operation::{BatchExecuteStatement, ExecuteStatement, Execution, FoundTables};
 use bytes::Bytes;
 use stator_catalog::TokenRange;
 use stator_item::row::item_encoding;
 use stator_item::{Item, Key, KeyPart, Number, Value};
-use stator_partition::items::{Page, PageRange, PageReply, Returns, Written};
+use stator_partition::items::{Page, PageRange, PageReply, Returns, WriteReply};
 use stator_partition::{Command, Refusal, Reply, items::Position};
 use std::sync::Arc;
 
 fn body(statement: &str, rest: &str) -> String {
-    let statement = serde_json::to_string(statement).expect("text is JSON");
+    let statement = serde_json::to_string(statement).expect("a string should serialize");
     format!(r#"{{"Statement":{statement}{rest}}}"#)
 }
 
 fn page(statement: &str) -> Page {
-    match taken("ExecuteStatement", &body(statement, "")).pop() {
+    match accepted("ExecuteStatement", &body(statement, "")).pop() {
         Some(Command::Page(page)) => page,
-        other => panic!("no page: {other:?}"),
+        other => panic!("expected a page command, got {other:?}"),
     }
 }
 
@@ -35,7 +35,7 @@ fn encoded(item: &Item) -> Bytes {
 }
 
 #[test]
-fn selects_become_pages() {
+fn partiql_select_is_executed_as_a_query_or_scan() {
     let one = page(
         "SELECT title, label.name FROM music WHERE artist = 'x' AND track > 1 AND title = 't' ORDER BY track DESC",
     );
@@ -49,37 +49,37 @@ fn selects_become_pages() {
 }
 
 #[test]
-fn writes_become_commands() {
-    let commands = |statement: &str| taken("ExecuteStatement", &body(statement, ""));
+fn partiql_write_statements_are_executed_as_conditional_writes() {
+    let commands = |statement: &str| accepted("ExecuteStatement", &body(statement, ""));
     match commands("INSERT INTO music VALUE {'artist': 'x', 'track': 1, 'title': 't'}").pop() {
         Some(Command::Put(put)) => {
             assert!(put.options.condition.is_some_and(|condition| condition.evaluate(&Item::new())))
         }
-        other => panic!("no put: {other:?}"),
+        other => panic!("expected a put command, got {other:?}"),
     }
     match commands("UPDATE music SET plays = 1 WHERE artist = 'x' AND track = 1 RETURNING MODIFIED OLD *").pop() {
         Some(Command::Update(update)) => {
             assert_eq!(update.options.returns, Returns::UpdatedOld);
-            let condition = update.options.condition.expect("an item must be there");
+            let condition = update.options.condition.expect("UPDATE should require the item to exist");
             assert!(condition.evaluate(&song(1)) && !condition.evaluate(&Item::new()));
         }
-        other => panic!("no update: {other:?}"),
+        other => panic!("expected an update command, got {other:?}"),
     }
     match commands("DELETE FROM music WHERE artist = 'x' AND track = 1 AND title = 'u'").pop() {
         Some(Command::Delete(delete)) => {
-            let condition = delete.options.condition.expect("a condition");
+            let condition = delete.options.condition.expect("DELETE should have a condition");
             assert!(condition.evaluate(&Item::new()) && !condition.evaluate(&song(1)));
         }
-        other => panic!("no delete: {other:?}"),
+        other => panic!("expected a delete command, got {other:?}"),
     }
     match commands("DELETE FROM music WHERE artist = 'x' AND track = 1").pop() {
         Some(Command::Delete(delete)) => assert_eq!(delete.options.condition, None),
-        other => panic!("no delete: {other:?}"),
+        other => panic!("expected a delete command, got {other:?}"),
     }
 }
 
 #[test]
-fn statements_are_refused() {
+fn invalid_statements_are_rejected() {
     const KEY: &str = "Where clause does not contain a mandatory equality on all key attributes";
     for (statement, text) in [
         ("SELECT", "Statement wasn't well formed, can't be processed: Unexpected end of statement"),
@@ -96,39 +96,45 @@ fn statements_are_refused() {
         ),
         ("SELECT * FROM music.by_none WHERE artist = 'x'", "The table does not have the specified index: by_none"),
     ] {
-        invalid("ExecuteStatement", &body(statement, ""), text);
+        assert_invalid("ExecuteStatement", &body(statement, ""), text);
     }
-    invalid(
+    assert_invalid(
         "ExecuteStatement",
         &body("SELECT * FROM music", r#","NextToken":"x""#),
         "NextToken does not match request",
     );
     let missing = body("SELECT * FROM nowhere", "");
-    refused("ExecuteStatement", &missing, "ResourceNotFoundException: Requested resource not found");
+    assert_rejected("ExecuteStatement", &missing, "ResourceNotFoundException: Requested resource not found");
     let long = body(&"x".repeat(8193), "");
-    let told = crate::fuzz::parse_any("DynamoDB_20120810.ExecuteStatement", long.as_bytes()).map_err(shown);
-    assert!(told.expect_err("it is too long").ends_with("Member must have length less than or equal to 8192"));
+    let result = crate::fuzz::parse_any("DynamoDB_20120810.ExecuteStatement", long.as_bytes()).map_err(format_error);
+    assert!(
+        result
+            .expect_err("a long statement should be rejected")
+            .ends_with("Member must have length less than or equal to 8192")
+    );
 }
 
-/// Reads a statement from an index of partitions that answers as given, and shows the body.
+/// Executes a SELECT, feeding it `replies` as the partitions' pages, and returns the response body.
 fn read(body: &str, replies: &[PageReply]) -> String {
-    let input = ExecuteStatement::parse(body.as_bytes()).map_err(shown).expect("a valid request");
-    let Execution::Read(mut pages) = input.execution(&table()).map_err(shown).expect("a valid statement") else {
-        panic!("no read: {body}");
+    let input = ExecuteStatement::parse(body.as_bytes()).map_err(format_error).expect("the request should be valid");
+    let Execution::Read(mut pages) =
+        input.execution(&table()).map_err(format_error).expect("the statement should be valid")
+    else {
+        panic!("expected a read: {body}");
     };
     let mut replies = replies.iter();
     while pages.paging_mut().next_token().is_some() {
-        let reply = replies.next().expect("as many replies as pages are asked for").clone();
+        let reply = replies.next().expect("each requested page should have a prepared reply").clone();
         pages.paging_mut().absorb(TokenRange::ALL, reply);
     }
-    assert_eq!(replies.next(), None, "as many pages as there are replies");
+    assert_eq!(replies.next(), None, "the statement must consume every prepared reply");
     let mut out = Vec::new();
-    input.render_read(&table(), &pages, &mut out).map_err(shown).expect("a body");
-    String::from_utf8(out).expect("JSON is UTF-8")
+    input.render_read(&table(), &pages, &mut out).map_err(format_error).expect("the response should render");
+    String::from_utf8(out).expect("the response should be UTF-8")
 }
 
 #[test]
-fn pages_are_shaped_and_go_on() {
+fn select_projects_items_and_resumes_from_next_token() {
     let found = |tracks: &[u64]| PageReply {
         items: tracks.iter().map(|track| encoded(&song(*track))).collect(),
         count: tracks.len() as u64,
@@ -147,32 +153,42 @@ fn pages_are_shaped_and_go_on() {
         all,
         r#"{"ConsumedCapacity":{"CapacityUnits":0.5,"TableName":"music"},"Items":[{"name":{"S":"label 1"},"track":{"N":"1"}},{"name":{"S":"label 3"},"track":{"N":"3"}}]}"#
     );
-    // The second query stops; the next request goes on inside of it, then with the third.
+    // The second of three queries reaches the limit. The next request resumes that query and then runs the third.
     let first = read(&body(statement, r#","Limit":2"#), &[found(&[1]), stopped(&[2], "x")]);
-    let token = first.split(r#""NextToken":""#).nth(1).and_then(|rest| rest.split('"').next()).expect("a token");
+    let token = first
+        .split(r#""NextToken":""#)
+        .nth(1)
+        .and_then(|rest| rest.split('"').next())
+        .expect("the response should have a NextToken");
     assert!(first.contains(r#""LastEvaluatedKey":{"artist":{"S":"x"},"track":{"N":"2"}},"NextToken":"#), "{first}");
     let rest = read(&body(statement, &format!(r#","NextToken":"{token}""#)), &[found(&[3]), found(&[])]);
     assert!(rest.contains("label 3") && !rest.contains("NextToken"), "{rest}");
     let other = body(&statement.replace("'y'", "'z'"), &format!(r#","NextToken":"{token}""#));
-    invalid("ExecuteStatement", &other, "NextToken does not match request");
+    assert_invalid("ExecuteStatement", &other, "NextToken does not match request");
 }
 
 #[test]
-fn a_next_token_is_refused_for_a_recreated_table_from_format_6_on() {
-    let parse = |more: &str| ExecuteStatement::parse(body("SELECT * FROM music", more).as_bytes()).expect("valid");
+fn next_token_is_rejected_after_the_table_is_recreated_since_cluster_format_6() {
+    let parse = |more: &str| {
+        ExecuteStatement::parse(body("SELECT * FROM music", more).as_bytes()).expect("the request should be valid")
+    };
     let mut recreated = table();
     recreated.id.0 += 100;
     for (format, is_refused) in [(5, false), (6, true)] {
         let input = parse(r#","Limit":1"#);
-        let Ok(Execution::Read(mut pages)) = input.execution(&table()) else { panic!("it is a read") };
+        let Ok(Execution::Read(mut pages)) = input.execution(&table()) else { panic!("expected a read") };
         pages.set_cluster_format(format);
         let key = Key { hash: KeyPart::String("x".into()), range: Some(KeyPart::Number(Number::from_u64(1))) };
         let stopped = Some(Position { key, index_range: None, index_key: Vec::new() });
         pages.paging_mut().absorb(TokenRange::ALL, PageReply { stopped, scanned_count: 1, ..PageReply::default() });
         let mut out = Vec::new();
-        input.render_read(&table(), &pages, &mut out).expect("a body");
-        let out = String::from_utf8(out).expect("JSON is UTF-8");
-        let token = out.split(r#""NextToken":""#).nth(1).and_then(|rest| rest.split('"').next()).expect("a token");
+        input.render_read(&table(), &pages, &mut out).expect("the response should render");
+        let out = String::from_utf8(out).expect("the response should be UTF-8");
+        let token = out
+            .split(r#""NextToken":""#)
+            .nth(1)
+            .and_then(|rest| rest.split('"').next())
+            .expect("the response should have a NextToken");
         let next = parse(&format!(r#","NextToken":"{token}""#));
         assert!(next.execution(&table()).is_ok());
         assert_eq!(matches!(next.execution(&recreated), Err(crate::ApiError::ResourceNotFound(_))), is_refused);
@@ -180,26 +196,26 @@ fn a_next_token_is_refused_for_a_recreated_table_from_format_6_on() {
 }
 
 #[test]
-fn written_items_are_shown_and_existing_ones_told() {
+fn write_statement_returns_items_or_reports_a_failed_condition() {
     let render = |statement: &str, outcome: Result<Reply, Refusal>| {
-        let input = ExecuteStatement::parse(body(statement, "").as_bytes()).expect("a valid request");
+        let input = ExecuteStatement::parse(body(statement, "").as_bytes()).expect("the request should be valid");
         let mut out = Vec::new();
-        input.render_written(&table(), outcome, &mut out).map_err(shown)?;
-        Ok::<_, String>(String::from_utf8(out).expect("JSON is UTF-8"))
+        input.render_written(&table(), outcome, &mut out).map_err(format_error)?;
+        Ok::<_, String>(String::from_utf8(out).expect("the response should be UTF-8"))
     };
     let insert = "INSERT INTO music VALUE {'artist': 'x', 'track': 1}";
-    assert_eq!(render(insert, Ok(Reply::Written(Written::default()))), Ok(r#"{"Items":[]}"#.into()));
+    assert_eq!(render(insert, Ok(Reply::Written(WriteReply::default()))), Ok(r#"{"Items":[]}"#.into()));
     let failed = || Err(Refusal::ConditionFailed { old_item: None });
     assert_eq!(render(insert, failed()), Err("DuplicateItemException: Duplicate primary key exists in table".into()));
     let delete = "DELETE FROM music WHERE artist = 'x' AND track = 1 RETURNING ALL OLD *";
     assert_eq!(render(delete, failed()), Err("ConditionalCheckFailedException: The conditional request failed".into()));
     let key = Item::from([("artist".to_owned(), Value::String("x".into()))]);
-    let written = Written { attributes: Some(encoded(&key)), ..Written::default() };
+    let written = WriteReply { attributes: Some(encoded(&key)), ..WriteReply::default() };
     assert_eq!(render(delete, Ok(Reply::Written(written))), Ok(r#"{"Items":[{"artist":{"S":"x"}}]}"#.into()));
 }
 
 #[test]
-fn each_statement_of_a_batch_has_an_outcome() {
+fn batch_execute_statement_returns_one_result_per_statement() {
     let tables = FoundTables::from([("music".to_owned(), Ok(Arc::new(table())))]);
     let one = |statement: &str| body(statement, "");
     let batch = |statements: &[&str]| {
@@ -213,15 +229,16 @@ fn each_statement_of_a_batch_has_an_outcome() {
         "SELECT title FROM nowhere WHERE artist = 'x' AND track = 1",
         "SELECT title FROM music WHERE artist = 'x' AND track = 2",
     ]);
-    let input = BatchExecuteStatement::parse(reads.as_bytes()).map_err(shown).expect("a valid request");
+    let input =
+        BatchExecuteStatement::parse(reads.as_bytes()).map_err(format_error).expect("the request should be valid");
     let (planned, commands) = input.commands(&tables);
     assert_eq!(commands.len(), 2);
     let title = Item::from([("title".to_owned(), Value::String("t".into()))]);
     let found = PageReply { items: vec![encoded(&title)], read_bytes: 50, ..PageReply::default() };
     let mut out = Vec::new();
     let outcomes = vec![Ok(Reply::Page(found)), Err(Refusal::Overloaded)];
-    input.render(&tables, &planned, outcomes, &mut out).map_err(shown).expect("a body");
-    let shown_body = String::from_utf8(out).expect("JSON is UTF-8");
+    input.render(&tables, &planned, outcomes, &mut out).map_err(format_error).expect("the response should render");
+    let response = String::from_utf8(out).expect("the response should be UTF-8");
     for expected in [
         r#""Responses":[{"Item":{"title":{"S":"t"}},"TableName":"music"},{"Error":{"Code":"ValidationError","#,
         r#"{"Error":{"Code":"ValidationError","Message":"Statement wasn't well formed, can't be processed: Unexpected end of statement"}}"#,
@@ -229,13 +246,13 @@ fn each_statement_of_a_batch_has_an_outcome() {
         r#"{"Error":{"Code":"ThrottlingError","#,
         r#"{"ConsumedCapacity":[{"CapacityUnits":0.5,"TableName":"music"}],"Responses""#,
     ] {
-        assert!(shown_body.contains(expected), "{expected}\n{shown_body}");
+        assert!(response.contains(expected), "{expected}\n{response}");
     }
     let mixed = batch(&[
         "SELECT * FROM music WHERE artist = 'x' AND track = 1",
         "DELETE FROM music WHERE artist = 'x' AND track = 1",
     ]);
-    invalid(
+    assert_invalid(
         "BatchExecuteStatement",
         &mixed,
         "BatchExecuteStatement cannot have both read and write statements in one batch",

@@ -1,6 +1,6 @@
-//! What transactions refuse, in DynamoDB's words, and what they ask of partitions.
+//! Tests the validation of transactions, with DynamoDB's error messages, and the partition commands they produce.
 
-use super::{invalid, taken};
+use super::{accepted, assert_invalid};
 use crate::ApiError;
 use crate::fuzz::table;
 use crate::operation::{ExecuteTransaction, Tables, TransactGetItems, TransactWriteItems, Transaction};
@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use stator_item::KeyType;
 use stator_item::row::item_encoding;
 use stator_partition::Command;
-use stator_partition::items::Got;
+use stator_partition::items::GetReply;
 use stator_partition::transactions::{CancellationReason, TransactionWrite};
 use std::sync::Arc;
 
@@ -27,28 +27,28 @@ fn writes(items: &[Json]) -> String {
 }
 
 #[test]
-fn the_shape_is_checked_first() {
+fn transaction_that_violates_api_model_constraints_is_rejected() {
     let hundred_and_one: Vec<Json> = (0..101).map(put).collect();
     let body = writes(&hundred_and_one);
-    let shown = super::run("TransactWriteItems", &body).expect_err("too many").to_string();
+    let message = super::run("TransactWriteItems", &body).expect_err("the request should exceed the limit").to_string();
     assert!(
-        shown.ends_with(
+        message.ends_with(
             "at 'transactItems' failed to satisfy constraint: Member must have length less than or equal to 100"
         ),
-        "{shown}"
+        "{message}"
     );
-    invalid(
+    assert_invalid(
         "TransactWriteItems",
         r#"{"TransactItems":[]}"#,
         "1 validation error detected: Value '[]' at 'transactItems' failed to satisfy constraint: \
          Member must have length greater than or equal to 1",
     );
-    invalid(
+    assert_invalid(
         "TransactWriteItems",
         r#"{}"#,
         "1 validation error detected: Value null at 'transactItems' failed to satisfy constraint: Member must not be null",
     );
-    invalid(
+    assert_invalid(
         "TransactWriteItems",
         r#"{"TransactItems":[{"ConditionCheck":{"TableName":"music"}}]}"#,
         "2 validation errors detected: Value null at 'transactItems.1.member.conditionCheck.key' failed to satisfy \
@@ -56,14 +56,14 @@ fn the_shape_is_checked_first() {
          failed to satisfy constraint: Member must not be null",
     );
     let token = |token: &str| json!({"TransactItems": [put(1)], "ClientRequestToken": token}).to_string();
-    invalid(
+    assert_invalid(
         "TransactWriteItems",
         &token(""),
         "1 validation error detected: Value '' at 'clientRequestToken' failed to satisfy constraint: \
          Member must have length greater than or equal to 1",
     );
-    taken("TransactWriteItems", &token(&"x".repeat(36)));
-    invalid(
+    accepted("TransactWriteItems", &token(&"x".repeat(36)));
+    assert_invalid(
         "TransactGetItems",
         r#"{"TransactItems":[{}]}"#,
         "1 validation error detected: Value null at 'transactItems.1.member.get' failed to satisfy constraint: \
@@ -72,24 +72,24 @@ fn the_shape_is_checked_first() {
 }
 
 #[test]
-fn each_item_is_one_request_for_another_item() {
-    invalid(
+fn transaction_entry_needs_exactly_one_action_and_a_distinct_item() {
+    assert_invalid(
         "TransactWriteItems",
         r#"{"TransactItems":[{}]}"#,
         "Invalid Request: TransactWriteRequest should contain Delete or Put or Update request",
     );
     let both = json!({"Put": put(1)["Put"], "Delete": {"TableName": "music", "Key": key(2)}});
     let text = "TransactItems can only contain one of Check, Put, Update or Delete";
-    invalid("TransactWriteItems", &writes(&[both]), text);
+    assert_invalid("TransactWriteItems", &writes(&[both]), text);
     let delete = json!({"Delete": {"TableName": "music", "Key": key(1)}});
-    invalid("TransactWriteItems", &writes(&[put(1), put(2), delete]), REPEATED);
+    assert_invalid("TransactWriteItems", &writes(&[put(1), put(2), delete]), REPEATED);
     let get = json!({"Get": {"TableName": "music", "Key": key(1)}});
-    invalid("TransactGetItems", &writes(&[get.clone(), get]), REPEATED);
+    assert_invalid("TransactGetItems", &writes(&[get.clone(), get]), REPEATED);
 }
 
-/// What is wrong without the table is refused as in single requests.
+/// Errors that can be detected without the table are rejected as in single-item requests.
 #[test]
-fn expressions_are_refused_as_in_single_requests() {
+fn invalid_expressions_in_transactions_are_rejected_as_in_single_requests() {
     for (item, text) in [
         (
             json!({"Update": {"TableName": "music", "Key": key(1), "UpdateExpression": ""}}),
@@ -105,13 +105,13 @@ fn expressions_are_refused_as_in_single_requests() {
             "Value provided in ExpressionAttributeNames unused in expressions: keys: {#b}",
         ),
     ] {
-        invalid("TransactWriteItems", &writes(&[put(9), item]), text);
+        assert_invalid("TransactWriteItems", &writes(&[put(9), item]), text);
     }
 }
 
-/// What does not fit its table cancels the transaction, and the item is told.
+/// An item that does not match its table's schema cancels the transaction, with a cancellation reason for that item.
 #[test]
-fn items_that_do_not_fit_their_table_are_reasons() {
+fn item_that_does_not_match_the_table_schema_cancels_the_transaction() {
     let in_music = |action: &str, mut members: Json| {
         members["TableName"] = json!("music");
         json!({action: members})
@@ -140,24 +140,25 @@ fn items_that_do_not_fit_their_table_are_reasons() {
         ),
         ("TransactGetItems", in_music("Get", json!({"Key": {"artist": {"S": "a"}}})), mismatch),
     ] {
-        let fitting = if operation == "TransactGetItems" { in_music("Get", json!({"Key": key(9)})) } else { put(9) };
-        let refused = super::run(operation, &writes(&[fitting.clone(), item.clone()]));
+        let valid = if operation == "TransactGetItems" { in_music("Get", json!({"Key": key(9)})) } else { put(9) };
+        let refused = super::run(operation, &writes(&[valid.clone(), item.clone()]));
         let reasons = vec![None, Some(CancellationReason::Invalid(text.to_owned()))];
         assert_eq!(refused, Err(ApiError::TransactionCanceled(reasons)), "{item}");
-        // Nobody looks further than the first.
+        // Only the first invalid item gets a cancellation reason.
         let action = if operation == "TransactGetItems" { "Get" } else { "Delete" };
         let other = in_music(action, json!({"Key": {"artist": {"N": "1"}}}));
         let reasons = vec![Some(CancellationReason::Invalid(text.to_owned())), None, None];
-        let refused = super::run(operation, &writes(&[item.clone(), other, fitting.clone()]));
+        let refused = super::run(operation, &writes(&[item.clone(), other, valid.clone()]));
         assert_eq!(refused, Err(ApiError::TransactionCanceled(reasons)), "{item}");
-        // That an item is there twice is a mistake of the request itself.
-        invalid(operation, &writes(&[item, fitting.clone(), fitting]), REPEATED);
+        // A duplicate item rejects the whole request, and takes precedence over cancellation.
+        assert_invalid(operation, &writes(&[item, valid.clone(), valid]), REPEATED);
     }
 }
 
-/// Unlike a key of another type, one that no item of any table can have.
+/// An empty or oversized key is invalid for any table, so it rejects the request. A key of the wrong type only cancels
+/// the transaction.
 #[test]
-fn empty_and_too_long_keys_refuse_the_request() {
+fn transaction_with_an_empty_or_oversized_key_is_rejected() {
     let empty = |kind: &str, name: &str| {
         format!(
             "One or more parameter values are not valid. The AttributeValue for a key attribute cannot contain an empty {kind} \
@@ -186,11 +187,11 @@ fn empty_and_too_long_keys_refuse_the_request() {
     ] {
         let mut table = table();
         table.key.hash.key_type = key_type;
-        table.key.range.as_mut().expect("it has a sort key").key_type = key_type;
+        table.key.range.as_mut().expect("the table should have a sort key").key_type = key_type;
         let tables = Tables::from([(table.name.clone(), Arc::new(table))]);
         let key = json!({"artist": artist, "track": track});
-        // Whatever else would cancel it, before or after.
-        let unfit = json!({"Delete": {"TableName": "music", "Key": {"artist": {"N": "1"}}}});
+        // An empty or oversized key rejects the request even if an earlier or later item would cancel the transaction.
+        let mismatched = json!({"Delete": {"TableName": "music", "Key": {"artist": {"N": "1"}}}});
         let refusal = Err(ApiError::Validation(text));
         for item in [
             json!({"Put": {"TableName": "music", "Item": key}}),
@@ -198,19 +199,19 @@ fn empty_and_too_long_keys_refuse_the_request() {
             json!({"Update": {"TableName": "music", "Key": key, "UpdateExpression": "REMOVE a"}}),
             json!({"ConditionCheck": {"TableName": "music", "Key": key, "ConditionExpression": "attribute_exists(a)"}}),
         ] {
-            let body = writes(&[unfit.clone(), item, unfit.clone()]);
-            let input = TransactWriteItems::parse(body.as_bytes()).expect("nothing is wrong without the table");
+            let body = writes(&[mismatched.clone(), item, mismatched.clone()]);
+            let input = TransactWriteItems::parse(body.as_bytes()).expect("the request should parse");
             assert_eq!(input.writes(&tables).map(drop), refusal, "{body}");
         }
         let body = writes(&[json!({"Get": {"TableName": "music", "Key": key}})]);
-        let input = TransactGetItems::parse(body.as_bytes()).expect("nothing is wrong without the table");
+        let input = TransactGetItems::parse(body.as_bytes()).expect("the request should parse");
         assert_eq!(input.gets(&tables).map(drop), refusal, "{body}");
     }
 }
 
-/// 4 MB are those of the request, whatever lies under the keys that it names.
+/// The 4 MB limit applies to the items and keys in the request, not to the stored items that the keys refer to.
 #[test]
-fn only_what_is_put_has_a_size() {
+fn transaction_size_limit_counts_put_items_but_not_update_values() {
     let filler = "x".repeat(390_000);
     let many = |count: u32, write: &dyn Fn(u32) -> Json| writes(&(1..=count).map(write).collect::<Vec<_>>());
     let large = |track: u32| {
@@ -219,54 +220,58 @@ fn only_what_is_put_has_a_size() {
         json!({"Put": {"TableName": "music", "Item": item}})
     };
     let too_large = "The transaction's aggregate item size cannot exceed 4 MB";
-    taken("TransactWriteItems", &many(10, &large));
-    invalid("TransactWriteItems", &many(11, &large), too_large);
+    accepted("TransactWriteItems", &many(10, &large));
+    assert_invalid("TransactWriteItems", &many(11, &large), too_large);
     let update = |track: u32| {
         json!({"Update": {"TableName": "music", "Key": key(track), "UpdateExpression": "SET x = :x",
             "ExpressionAttributeValues": {":x": {"S": filler}}}})
     };
-    taken("TransactWriteItems", &many(12, &update));
-    taken("TransactWriteItems", &many(100, &|track| json!({"Delete": {"TableName": "music", "Key": key(track)}})));
+    accepted("TransactWriteItems", &many(12, &update));
+    accepted("TransactWriteItems", &many(100, &|track| json!({"Delete": {"TableName": "music", "Key": key(track)}})));
     let insert = |track: u32| {
         json!({"Statement": format!("INSERT INTO music VALUE {{'artist': 'a', 'track': {track}, 'x': ?}}"),
             "Parameters": [{"S": filler}]})
     };
     let inserts = |count: u32| json!({"TransactStatements": (1..=count).map(insert).collect::<Vec<_>>()}).to_string();
-    taken("ExecuteTransaction", &inserts(10));
-    invalid("ExecuteTransaction", &inserts(11), too_large);
+    accepted("ExecuteTransaction", &inserts(10));
+    assert_invalid("ExecuteTransaction", &inserts(11), too_large);
 }
 
 #[test]
-fn an_item_of_which_nothing_is_shown_looks_like_none() {
+fn transactional_read_renders_an_empty_projection_like_a_missing_item() {
     let tables = Tables::from([("music".to_owned(), Arc::new(table()))]);
     let text = |text: &str| stator_item::Value::String(text.into());
-    let got =
-        |item: Option<stator_item::Item>| Got { item: item.map(|item| item_encoding(&item).into()), read_bytes: 9 };
+    let got = |item: Option<stator_item::Item>| GetReply {
+        item: item.map(|item| item_encoding(&item).into()),
+        read_bytes: 9,
+    };
     let get = json!({"Get": {"TableName": "music", "Key": key(1), "ProjectionExpression": "title"}});
-    let input = TransactGetItems::parse(writes(&[get]).as_bytes()).expect("a valid request");
+    let input = TransactGetItems::parse(writes(&[get]).as_bytes()).expect("the request should be valid");
     let mut out = Vec::new();
     let titled = stator_item::Item::from([("title".to_owned(), text("t"))]);
     let items = [got(None), got(Some(stator_item::Item::new())), got(Some(titled.clone()))];
-    input.render(&tables, &items, &mut out).expect("a body");
+    input.render(&tables, &items, &mut out).expect("the response should render");
     let expected = r#"{"Responses":[{},{},{"Item":{"title":{"S":"t"}}}]}"#;
     assert_eq!(String::from_utf8_lossy(&out), expected);
 
     let select = |track: u32| format!("SELECT title FROM music WHERE artist = 'a' AND track = {track}");
     let body = statements(&[&select(1), &select(2), &select(3)]);
-    let input = ExecuteTransaction::parse(body.as_bytes()).expect("a valid request");
-    let Ok(Transaction::Reads(reads)) = input.transaction(&tables) else { panic!("these are reads") };
+    let input = ExecuteTransaction::parse(body.as_bytes()).expect("the request should be valid");
+    let Ok(Transaction::Reads(reads)) = input.transaction(&tables) else { panic!("expected a read transaction") };
     let untitled = stator_item::Item::from([("artist".to_owned(), text("a"))]);
     let mut out = Vec::new();
-    input.render_read(&tables, &reads, &[got(None), got(Some(untitled)), got(Some(titled))], &mut out).expect("a body");
+    input
+        .render_read(&tables, &reads, &[got(None), got(Some(untitled)), got(Some(titled))], &mut out)
+        .expect("the response should render");
     assert_eq!(String::from_utf8_lossy(&out), expected);
 }
 
 #[test]
-fn the_order_of_attributes_makes_no_other_payload() {
-    let request = |body: &str| match taken("TransactWriteItems", body).remove(0) {
+fn retried_transaction_counts_as_the_same_request_regardless_of_attribute_order() {
+    let request = |body: &str| match accepted("TransactWriteItems", body).remove(0) {
         Command::TransactOne(one) => {
             assert!(matches!(one.writes[..], [TransactionWrite::Put(_)]));
-            one.request.expect("it has a token").payload
+            one.request.expect("the transaction should have a request token").payload
         }
         other => panic!("{other:?}"),
     };
@@ -287,14 +292,16 @@ fn statements(texts: &[&str]) -> String {
 }
 
 #[test]
-fn statements_become_writes_and_checks() {
+fn execute_transaction_translates_statements_to_writes_and_checks() {
     let body = statements(&[
         "INSERT INTO music VALUE {'artist': 'a', 'track': 1}",
         "UPDATE music SET title = 't' WHERE artist = 'a' AND track = 2 AND title = 'u'",
         "DELETE FROM music WHERE artist = 'a' AND track = 3",
         "EXISTS(SELECT * FROM music WHERE artist = 'a' AND track = 4 AND title = 't')",
     ]);
-    let Command::TransactOne(one) = taken("ExecuteTransaction", &body).remove(0) else { panic!("these are writes") };
+    let Command::TransactOne(one) = accepted("ExecuteTransaction", &body).remove(0) else {
+        panic!("expected a write transaction")
+    };
     assert!(matches!(
         &one.writes[..],
         [
@@ -304,22 +311,22 @@ fn statements_become_writes_and_checks() {
             TransactionWrite::Check(_)
         ]
     ));
-    let TransactionWrite::Check(check) = &one.writes[3] else { panic!("it is a check") };
-    let condition = check.options.condition.as_ref().expect("the rest is a condition");
+    let TransactionWrite::Check(check) = &one.writes[3] else { panic!("expected a condition check") };
+    let condition = check.options.condition.as_ref().expect("EXISTS should have a condition");
     let item = |title: &str| {
         let text = |text: &str| stator_item::Value::String(text.into());
         stator_item::Item::from([("artist".to_owned(), text("a")), ("title".to_owned(), text(title))])
     };
     assert!(condition.evaluate(&item("t")) && !condition.evaluate(&item("u")));
-    assert!(!condition.evaluate(&stator_item::Item::new()), "the item must be there");
+    assert!(!condition.evaluate(&stator_item::Item::new()), "EXISTS must fail for a missing item");
 }
 
 #[test]
-fn statements_read_one_item_each() {
+fn execute_transaction_accepts_single_item_reads_and_rejects_invalid_statements() {
     let read = |track: u32| format!("SELECT title FROM music WHERE artist = 'a' AND track = {track}");
     let (one, other) = (read(1), read(2));
-    let Command::TransactGet(get) = taken("ExecuteTransaction", &statements(&[&one, &other])).remove(0) else {
-        panic!("these are reads")
+    let Command::TransactGet(get) = accepted("ExecuteTransaction", &statements(&[&one, &other])).remove(0) else {
+        panic!("expected a read transaction")
     };
     assert_eq!(get.gets.len(), 2);
     let delete = "DELETE FROM music WHERE artist = 'a' AND track = 3";
@@ -339,6 +346,6 @@ fn statements_read_one_item_each() {
             "Select statements within ExecuteTransaction must specify the primary key in the where clause.",
         ),
     ] {
-        invalid("ExecuteTransaction", &statements(&texts), text);
+        assert_invalid("ExecuteTransaction", &statements(&texts), text);
     }
 }

@@ -1,4 +1,4 @@
-//! Whole scans, page after page and request after request, against a model of partitions.
+//! Runs complete scans, over many pages and requests, against a model of a partitioned table.
 
 use crate::fuzz::table;
 use crate::operation::{ManyItems, Scan};
@@ -14,7 +14,7 @@ use stator_partition::{
     items::{PageRange, Position},
 };
 
-/// Items of a table in the order of a scan, each counting for so many bytes.
+/// A model table: its keys in scan order. Every item has a size of `item_bytes` bytes.
 struct Model {
     keys: Vec<Key>,
     item_bytes: u64,
@@ -41,15 +41,15 @@ impl Model {
         json.into()
     }
 
-    /// What a partition answers.
+    /// Returns the reply that a partition would give to a page command.
     fn answer(&self, command: Command) -> PageReply {
-        let Command::Page(page) = command else { panic!("not a page") };
-        let PageRange::Tokens(tokens) = page.range else { panic!("not a scan") };
-        let place = |key: &Key| (key.token(), key.clone());
-        let after = page.after.map(|position| place(&position.key));
+        let Command::Page(page) = command else { panic!("expected a page command") };
+        let PageRange::Tokens(tokens) = page.range else { panic!("expected a token range") };
+        let scan_order = |key: &Key| (key.token(), key.clone());
+        let after = page.after.map(|position| scan_order(&position.key));
         let mut reply = PageReply::default();
         for key in self.keys.iter().filter(|key| tokens.contains(key.token())) {
-            if after.as_ref().is_some_and(|after| place(key) <= *after) {
+            if after.as_ref().is_some_and(|after| scan_order(key) <= *after) {
                 continue;
             }
             reply.items.push(Model::json(key));
@@ -64,29 +64,33 @@ impl Model {
         reply
     }
 
-    /// One request over so many partitions: its body.
+    /// Runs one Scan request over `partitions_count` partitions and returns the response body.
     fn request(&self, rest: &str, start: Option<&Json>, partitions_count: u64) -> Json {
         let start = start.map(|key| format!(r#","ExclusiveStartKey":{key}"#)).unwrap_or_default();
         let body = format!(r#"{{"TableName":"music"{rest}{start}}}"#);
-        let mut paging = Scan::parse(body.as_bytes()).and_then(|scan| scan.paging(&table())).expect("a scan");
+        let mut paging =
+            Scan::parse(body.as_bytes()).and_then(|scan| scan.paging(&table())).expect("the request should be valid");
         while let Some(token) = paging.next_token() {
             let partition = partition_of(token, partitions_count);
             let reply = self.answer(paging.page(partition));
             paging.absorb(partition, reply);
         }
-        serde_json::from_slice(&super::body(&paging, &table())).expect("a body is JSON")
+        serde_json::from_slice(&super::body(&paging, &table())).expect("the response should be valid JSON")
     }
 }
 
 fn partition_of(token: Token, count: u64) -> TokenRange {
-    (0..count).map(|number| TokenRange::slice(number, count)).find(|range| range.contains(token)).expect("all tokens")
+    (0..count)
+        .map(|number| TokenRange::slice(number, count))
+        .find(|range| range.contains(token))
+        .expect("the partitions should cover all tokens")
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn every_item_is_scanned_once(
+    fn paginated_parallel_scan_returns_every_item_exactly_once(
         items_count in 0usize..60,
         item_bytes in prop_oneof![Just(1u64), Just(100_000)],
         limit in proptest::option::of(1u64..20),
@@ -101,7 +105,7 @@ proptest! {
             let mut start = None;
             loop {
                 let body = model.request(&rest, start.as_ref(), partitions_count);
-                let items = body["Items"].as_array().expect("a list");
+                let items = body["Items"].as_array().expect("the member should be a JSON array");
                 prop_assert!(items.len() as u64 * item_bytes <= (1 << 20) + item_bytes);
                 found.extend(items.iter().cloned());
                 match body.get("LastEvaluatedKey") {
@@ -111,7 +115,7 @@ proptest! {
             }
         }
         let expected: Vec<Json> =
-            model.keys.iter().map(|key| serde_json::from_slice(&Model::json(key)[1..]).expect("JSON")).collect();
+            model.keys.iter().map(|key| serde_json::from_slice(&Model::json(key)[1..]).expect("the item should be valid JSON")).collect();
         prop_assert_eq!(found, expected);
     }
 }

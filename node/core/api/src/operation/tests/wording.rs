@@ -1,13 +1,13 @@
-//! One mistake in the words of each operation that can have it.
+//! Tests how the message for the same error differs between operations.
 
-use super::invalid;
+use super::assert_invalid;
 use serde_json::{Value as Json, json};
 
 const DETECTED: &str = "1 validation error detected: ";
 const NOT_A_NUMBER: &str = "The parameter cannot be converted to a numeric value";
 const COLLECTION: &str = "One or more parameter values were invalid: Input collection";
 
-/// A wrong value, in the words of operations that speak as before, and in the new ones.
+/// Returns invalid attribute values, each with its error message in DynamoDB's older wording and in its newer wording.
 fn wrong_values() -> Vec<(Json, String, String)> {
     let both = |value: Json, text: &str| (value, text.to_owned(), text.to_owned());
     vec![
@@ -43,7 +43,7 @@ fn with(more: Json) -> Json {
 }
 
 #[test]
-fn values_are_told_where_they_stand() {
+fn error_message_for_invalid_attribute_value_depends_on_operation_and_request_field() {
     let key = json!({"artist": {"S": "a"}, "track": {"N": "1"}});
     for (value, older, newer) in wrong_values() {
         let attribute = json!({"artist": {"S": "a"}, "track": {"N": "1"}, "x": value});
@@ -53,7 +53,7 @@ fn values_are_told_where_they_stand() {
         let mut conditional = with(json!({"Key": key}));
         conditional.as_object_mut().expect("an object").extend(condition.as_object().expect("an object").clone());
         let detected = format!("{DETECTED}{newer}");
-        let placed = format!("ExpressionAttributeValues contains invalid value: {older} for key :v");
+        let with_placeholder = format!("ExpressionAttributeValues contains invalid value: {older} for key :v");
         let filter = json!({"FilterExpression": "x = :v", "ExpressionAttributeValues": {":v": value}});
         for (operation, body, text) in [
             ("PutItem", with(json!({"Item": attribute})), &detected),
@@ -67,20 +67,20 @@ fn values_are_told_where_they_stand() {
             ("BatchGetItem", json!({"RequestItems": {"music": {"Keys": [attribute]}}}), &newer),
             ("Query", with(filter.clone()), &newer),
             ("Query", with(json!({"KeyConditions": conditions})), &newer),
-            ("Scan", with(filter), &placed),
+            ("Scan", with(filter), &with_placeholder),
             ("Scan", with(json!({"ScanFilter": legacy})), &older),
             ("BatchWriteItem", json!({"RequestItems": {"music": [{"PutRequest": {"Item": attribute}}]}}), &older),
             ("TransactGetItems", json!({"TransactItems": [{"Get": with(json!({"Key": attribute}))}]}), &older),
             ("TransactWriteItems", json!({"TransactItems": [{"Put": with(json!({"Item": attribute}))}]}), &older),
-            ("TransactWriteItems", json!({"TransactItems": [{"Delete": conditional}]}), &placed),
+            ("TransactWriteItems", json!({"TransactItems": [{"Delete": conditional}]}), &with_placeholder),
         ] {
-            invalid(operation, &body.to_string(), text);
+            assert_invalid(operation, &body.to_string(), text);
         }
     }
 }
 
 #[test]
-fn expressions_are_told_as_their_operation_does() {
+fn error_message_for_invalid_expression_depends_on_operation() {
     let key = json!({"artist": {"S": "a"}, "track": {"N": "1"}});
     let names = "ExpressionAttributeNames can only be specified when using expressions";
     let values = "ExpressionAttributeValues can only be specified when using expressions";
@@ -108,7 +108,7 @@ fn expressions_are_told_as_their_operation_does() {
             ),
         ] {
             members[item] = key.clone();
-            invalid(operation, &with(members).to_string(), &format!("{DETECTED}{text}"));
+            assert_invalid(operation, &with(members).to_string(), &format!("{DETECTED}{text}"));
         }
     }
     for (operation, members, text) in [
@@ -117,14 +117,14 @@ fn expressions_are_told_as_their_operation_does() {
         ("Scan", json!({"ExpressionAttributeValues": given}), format!("{values}: FilterExpression is null")),
         ("GetItem", json!({"Key": key, "ExpressionAttributeNames": {"#n": "a"}}), names.to_owned()),
     ] {
-        invalid(operation, &with(members).to_string(), &text);
+        assert_invalid(operation, &with(members).to_string(), &text);
     }
 }
 
-/// Of an UpdateItem alone: whatever else is wrong, and not where it stands.
+/// UpdateItem reports an invalid `ReturnValues` without the member's path, and omits all other violations.
 #[test]
-fn return_values_of_an_update_are_told_alone() {
-    invalid(
+fn update_item_with_invalid_return_values_omits_other_validation_errors() {
+    assert_invalid(
         "UpdateItem",
         r#"{"TableName":"x","ReturnValues":"NEW","ReturnConsumedCapacity":"ALL"}"#,
         "1 validation error detected: Failed to satisfy constraint: Member must satisfy enum value set: [ALL_OLD, UPDATED_OLD, \

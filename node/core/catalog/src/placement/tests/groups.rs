@@ -1,7 +1,8 @@
-//! What is decided for one group, in each state of its members and their nodes.
+//! Tests of the placement decisions for one Raft group, for each state of its members and their nodes.
 //!
-//! Nodes are written as a letter each: `+` answers, `-` does not, `l` is leaving, `g` is given up, `G` is given up and answers. Members are
-//! written as `1v 2l 3v!`: node, voter or learner, and whether the replica is lost.
+//! Each node is written as one character: `+` is alive, `-` is unresponsive, `l` is leaving, `g` is presumed lost, and
+//! `G` is presumed lost but responsive. Members are written like `1v 2l 3v!`: the node id, `v` for voter or `l` for
+//! learner, and `!` if the replica is lost.
 
 use super::*;
 use crate::decommission::{groups_count, is_leaving};
@@ -15,12 +16,13 @@ fn members(catalog: &mut Catalog, text: &str) -> Vec<Member> {
         let replica = catalog.last_ids.replica;
         catalog.lost_replicas.extend(word.ends_with('!').then_some(replica));
         let role = if word.contains('v') { Role::Voter } else { Role::Learner };
-        Member { replica, node: NodeId(word[..1].parse().expect("a node")), role }
+        Member { replica, node: NodeId(word[..1].parse().expect("a member starts with a node id")), role }
     };
     text.split(' ').map(member).collect()
 }
 
-/// A cluster with those nodes, and those members of the catalog's own group and of a table's.
+/// Builds a cluster from the given node states, the members of the catalog's Raft group, and the members of one table
+/// partition.
 fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView) {
     let mut catalog = cluster(1);
     done(&mut catalog, create(spec("t")));
@@ -36,10 +38,10 @@ fn given(nodes: &str, of_catalog: &str, of_group: &str) -> (Catalog, ClusterView
         (1..).zip(nodes.chars()).filter(|(_, letter)| letters.contains(*letter)).map(|(id, _)| NodeId(id)).collect()
     };
     catalog.leaving = those("l");
-    (catalog, ClusterView { alive: those("+lG"), given_up: those("gG"), ..ClusterView::default() })
+    (catalog, ClusterView { alive: those("+lG"), presumed_lost: those("gG"), ..ClusterView::default() })
 }
 
-/// Plans to keep the first so many members of the group, and to add voters.
+/// Plans a membership change that keeps the Raft group's first `kept` members and adds voters on the nodes in `add`.
 fn plan(catalog: &mut Catalog, kept: usize, add: &[u64]) -> Vec<Member> {
     let keep = catalog.partitions[&GROUP].members[..kept].to_vec();
     let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
@@ -47,7 +49,7 @@ fn plan(catalog: &mut Catalog, kept: usize, add: &[u64]) -> Vec<Member> {
     catalog.plans[&GROUP].members.clone()
 }
 
-/// The members that are proposed for a partition, new ones with a `+`.
+/// Formats the membership that placement proposes for a partition, marking new members with `+`.
 fn proposed(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Option<String> {
     let proposal = moves(catalog, view, 9).into_iter().find_map(|planned| match planned {
         Move::Members(proposal) if proposal.partition == partition => Some(proposal),
@@ -62,14 +64,15 @@ fn proposed(catalog: &Catalog, view: &ClusterView, partition: PartitionId) -> Op
 }
 
 #[test]
-fn a_group_gets_the_members_that_its_nodes_allow() {
+fn placement_proposes_the_expected_raft_members_for_each_combination_of_node_states() {
     for (nodes, of_catalog, of_group, expected) in [
         ("+++", "1v", "1v", Some("1v 2v+ 3v+")),
         ("++-", "1v", "1v", Some("1v 2l+")),
         ("++-", "1v 2v 3v", "1v 2l", None),
         ("+++", "1v", "1v 2l", Some("1v 2v 3v+")),
         ("++", "1v", "1v 2l!", Some("1v 2l+")),
-        // A voter goes only if the group is then as large as it can be, and has a living majority.
+        // A voter is removed only if the Raft group then still has as many members as the cluster's size allows, and a
+        // live majority.
         ("++g+", "1v", "1v 2v 3v", Some("1v 2v 4v+")),
         ("++gG+", "1v", "1v 2v 3v", Some("1v 2v 5v+")),
         ("++g-", "1v", "1v 2v 3v", None),
@@ -80,12 +83,12 @@ fn a_group_gets_the_members_that_its_nodes_allow() {
         ("+-l+", "1v", "1v 2v 3v", Some("1v 2v 4v+")),
         ("+l+", "1v", "1v 2v", Some("1v 3v+")),
         ("-++++", "2v", "1v 2v 3v 4v", Some("2v 3v 4v")),
-        // A voter that can lead the change stays for it.
+        // If all voters are on nodes being decommissioned, one of them stays so that it can lead the membership change.
         ("lll+++", "1v", "1v 2v 3v", Some("1v 4v+ 5v+ 6v+")),
         ("gll+++", "2v", "1v 2v 3v", Some("2v 4v+ 5v+ 6v+")),
         ("lll+++", "1v", "1v! 2v 3v", Some("2v 4v+ 5v+ 6v+")),
         ("l+", "1v", "1v 2l", Some("1v 2v")),
-        // Two nodes both vote only in a cluster that had more.
+        // In a two-node cluster, both nodes vote only if the cluster used to be larger.
         ("++", "1v 2l", "1v 2l", None),
         ("++", "1v 2l", "1v 2v", None),
         ("++", "1v 2v", "1v 2l", Some("1v 2v")),
@@ -96,18 +99,22 @@ fn a_group_gets_the_members_that_its_nodes_allow() {
         assert_eq!(proposed(&catalog, &view, GROUP).as_deref(), expected, "{nodes}, {of_catalog}, {of_group}");
     }
     let (catalog, view) = given("++++g-", "1v 2v 3v 4v 5v", "1v");
-    assert_eq!(proposed(&catalog, &view, PartitionId::CATALOG).as_deref(), Some("1v 2v 3v 4v"), "three are enough");
+    assert_eq!(
+        proposed(&catalog, &view, PartitionId::CATALOG).as_deref(),
+        Some("1v 2v 3v 4v"),
+        "the catalog may drop a voter without a replacement if at least three remain"
+    );
 }
 
 #[test]
-fn nothing_is_moved_of_what_is_being_deleted() {
+fn partitions_of_tables_and_indexes_being_deleted_are_not_moved() {
     let (mut catalog, view) = (cluster(1), view(1..=2));
     let (name, hash) = ("i".to_owned(), vec![spec("t").key.hash]);
     let (range, vector, projection, capacity) = (Vec::new(), None, IndexProjection::All, CapacityUpdate::default());
     let index = GlobalIndexSpec { name: name.clone(), hash, range, vector, projection, capacity };
     let Outcome::Table(table) = done(&mut catalog, create(TableSpec { global_indexes: vec![index], ..spec("t") }))
     else {
-        panic!("a table")
+        panic!("CreateTable should return the table")
     };
     done(&mut catalog, Change::TableReady { id: table.id, version: 1 });
     done(&mut catalog, Change::AddNode { node: node(2, 1), token: None });
@@ -123,7 +130,7 @@ fn nothing_is_moved_of_what_is_being_deleted() {
 }
 
 #[test]
-fn a_node_leaves_only_if_its_groups_have_a_majority_with_and_without_it() {
+fn decommission_requires_a_majority_both_with_and_without_the_node() {
     for (nodes, of_group, node, may) in [
         ("+-+", "1v 2v 3l", 3, true),
         ("+-", "1v 2v", 2, false),
@@ -140,7 +147,7 @@ fn a_node_leaves_only_if_its_groups_have_a_majority_with_and_without_it() {
 }
 
 #[test]
-fn a_node_that_a_plan_names_is_needed_until_the_plan_ends() {
+fn decommissioned_node_is_not_removed_while_a_pending_membership_change_includes_it() {
     let (mut catalog, _) = given("+++", "1v", "1v");
     let former = catalog.partitions[&GROUP].members.clone();
     plan(&mut catalog, 1, &[2, 3]);
@@ -156,8 +163,8 @@ fn a_node_that_a_plan_names_is_needed_until_the_plan_ends() {
 }
 
 #[test]
-fn a_node_that_dies_while_it_leaves_is_removed_at_once() {
-    let mut catalog = three();
+fn repeated_decommission_removes_a_leaving_node_immediately_if_it_died() {
+    let mut catalog = three_node_cluster();
     assert_eq!(refused(&mut catalog, decommission(9, 1..=3)), CatalogRefusal::NoSuchNode(NodeId(9)));
     for (alive, outcome, leaves) in [
         (3, Outcome::Done, true),
@@ -171,12 +178,12 @@ fn a_node_that_dies_while_it_leaves_is_removed_at_once() {
 }
 
 #[test]
-fn a_plan_names_only_members_that_are_and_nodes_that_have_joined() {
+fn membership_change_naming_an_unknown_replica_or_node_is_rejected() {
     let (mut catalog, _) = given("++++", "1v", "1v 2l");
     let alone = CatalogRefusal::OnlyVoter { node: FIRST_NODE, partition: GROUP };
     assert_eq!(refused(&mut given("++", "1v 2v", "1v 2l").0, Change::RemoveNode { id: FIRST_NODE }), alone);
     done(&mut catalog, Change::RemoveNode { id: NodeId(4) });
-    let [voter, learner] = catalog.partitions[&GROUP].members[..] else { panic!("two members") };
+    let [voter, learner] = catalog.partitions[&GROUP].members[..] else { panic!("expected two members") };
     let propose = |epoch, keep: &[Member], add: &[u64]| {
         let add = add.iter().map(|node| (NodeId(*node), Role::Voter)).collect();
         Change::PlanMembers(MembershipProposal { partition: GROUP, epoch, keep: keep.to_vec(), add })
@@ -189,12 +196,12 @@ fn a_plan_names_only_members_that_are_and_nodes_that_have_joined() {
 }
 
 #[test]
-fn a_node_finds_its_replica_among_members_and_plan_unless_it_is_lost() {
+fn replica_lookup_by_node_finds_current_and_planned_raft_members_but_not_lost_ones() {
     let (mut catalog, view) = given("+++++", "1v", "1v 2v 3v!");
     let former = catalog.partitions[&GROUP].members.clone();
     assert_eq!(catalog.member_on(GROUP, NodeId(3)), None);
     let planned = plan(&mut catalog, 1, &[3, 4]);
-    assert_eq!(proposed(&catalog, &view, GROUP), None, "a group has one plan at a time");
+    assert_eq!(proposed(&catalog, &view, GROUP), None, "a group must have at most one membership plan at a time");
     let found = [1, 2, 3, 4, 5].map(|node| catalog.member_on(GROUP, NodeId(node)));
     assert_eq!(found, [Some(former[0]), Some(former[1]), Some(planned[1]), Some(planned[2]), None]);
     for replica in [former[2].replica, ReplicaId(99)] {
@@ -203,7 +210,7 @@ fn a_node_finds_its_replica_among_members_and_plan_unless_it_is_lost() {
 }
 
 #[test]
-fn a_plan_is_reversed_by_what_its_new_and_its_staying_members_can_do() {
+fn membership_change_is_reversed_depending_on_which_new_and_kept_members_are_alive() {
     for (nodes, of_group, kept, add, age_s, is_reversed) in [
         ("++-+", "1v 2v 3v", 3, &[4][..], 30, false),
         ("+++-+", "1v 2v 3v", 1, &[4, 5], 30, true),
@@ -213,17 +220,24 @@ fn a_plan_is_reversed_by_what_its_new_and_its_staying_members_can_do() {
         let (mut catalog, mut view) = given(nodes, "1v", of_group);
         plan(&mut catalog, kept, add);
         let reverse = Move::Reverse { partition: GROUP };
-        assert!(!moves(&catalog, &view, 2).contains(&reverse), "its age is not known");
+        assert!(
+            !moves(&catalog, &view, 2).contains(&reverse),
+            "a plan must not be reversed while its stall time is unknown"
+        );
         view.stalled_for.insert(GROUP, Duration::from_secs(age_s));
         let moves = moves(&catalog, &view, 2);
         assert_eq!(moves.contains(&reverse), is_reversed, "{nodes}, {of_group}");
-        assert_eq!(moves.len(), 1 + usize::from(is_reversed), "a reversal leaves room for the catalog's own group");
+        assert_eq!(
+            moves.len(),
+            1 + usize::from(is_reversed),
+            "a reversal must not use up the move that the catalog's group needs"
+        );
     }
 }
 
 #[test]
-fn leadership_goes_only_to_a_sound_voter_of_a_group_that_stays_as_it_is() {
-    // The catalog's own group has the first node as its only voter, so it stays there.
+fn leadership_is_transferred_only_to_a_healthy_voter_and_not_during_a_membership_change() {
+    // The first node is the only voter of the catalog's group, so that group's leadership cannot move.
     let to = |(catalog, view): &(Catalog, ClusterView), moves_max| {
         let leaders = [(PartitionId::CATALOG, FIRST_NODE), (GROUP, FIRST_NODE)].into();
         moves(catalog, &ClusterView { leaders, ..view.clone() }, moves_max).into_iter().find_map(|step| match step {
@@ -236,7 +250,7 @@ fn leadership_goes_only_to_a_sound_voter_of_a_group_that_stays_as_it_is() {
         ("+++", "1v 2l 3v", 1, Some(3)),
         ("+++", "1v 2v! 3v", 1, Some(3)),
         ("+l++", "1v 2v 3v", 1, Some(3)),
-        // Now there is room to change its members.
+        // With a limit of two moves, the group gets a membership change instead of a leadership transfer.
         ("+++", "1v 2v! 3v", 2, None),
     ] {
         assert_eq!(to(&given(nodes, "1v", of_group), moves_max), expected, "{nodes}, {of_group}");
@@ -249,17 +263,21 @@ fn leadership_goes_only_to_a_sound_voter_of_a_group_that_stays_as_it_is() {
 }
 
 #[test]
-fn a_new_partition_is_placed_by_what_nodes_will_hold() {
+fn placing_a_new_partition_counts_replicas_that_pending_membership_changes_will_add() {
     let placed = |mut catalog: Catalog, avoid: &[u64]| {
         let (table, avoid) = (Box::new(spec("u")), avoid.iter().copied().map(NodeId).collect());
         done(&mut catalog, Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid });
-        shown(&catalog, 2)
+        format_members(&catalog, 2)
     };
     let (mut catalog, _) = given("+++++", "1v", "1v 4v 5v");
     plan(&mut catalog, 1, &[2]);
     assert_eq!(placed(catalog.clone(), &[]), "3v 4v 5v");
-    assert_eq!(placed(catalog, &[1, 2, 3]), "3v 4v 5v", "too few others answer");
-    // Of two nodes, the one that the catalog needs anyway has the voter.
+    assert_eq!(
+        placed(catalog, &[1, 2, 3]),
+        "3v 4v 5v",
+        "an avoided node must be used if too few other nodes are responsive"
+    );
+    // In a two-node cluster, the voter goes to the node that has the catalog's voter, which must be up anyway.
     for (format, expected) in [(3, "1l 2v"), (4, "2v")] {
         assert_eq!(placed(Catalog { format, ..given("++", "1l 2v", "2v").0 }, &[]), expected);
     }

@@ -1,7 +1,8 @@
-//! A table follows the settings that were changed in another of its regions.
+//! Applies settings that were changed in another region to the local replica of a global table.
 //!
-//! It takes steps, as an index is made or deleted after the other. A setting is taken once: what is changed here later, by a scalable target
-//! say, stays until another region changes the same setting again.
+//! This can take several steps, because indexes are created or deleted one at a time. Each version of a setting is
+//! adopted only once, so a later local change (for example by auto scaling) lasts until another region changes that
+//! setting again.
 
 use crate::{
     Billing, BillingSpec, CapacityKind, CapacityUpdate, Catalog, CatalogRefusal, GlobalIndex, GlobalIndexSpec,
@@ -23,41 +24,44 @@ use crate::{
 };
 use stator_item::{NodeId, TableId};
 
-/// From this format on the settings of indexes wait for those of billing. All replicas of the catalog have to take the same steps.
+/// First cluster format version in which index settings from other regions are postponed while their billing mode
+/// cannot be applied. The rule depends on the format version because all catalog replicas must apply a change
+/// identically.
 const INDEXES_WAIT_FORMAT: u32 = 4;
-/// From this format on, a changed override affects only its own setting. Before, it applied all settings again.
+/// First cluster format version in which changing a per-region override reapplies only the overridden setting. Earlier
+/// versions reapply all settings.
 const SEPARATE_OVERRIDES_FORMAT: u32 = 6;
 
-/// A table after its next step.
+/// The result of one step of applying table settings that were changed in other regions.
 pub(crate) struct Step {
     table: TableDescription,
-    /// The settings that it has taken, in which version.
-    taken: SettingVersions,
-    /// The overrides of this region that it has applied.
+    /// The version of each replicated setting that has been applied to this region's table.
+    adopted: SettingVersions,
+    /// This region's overrides that have been applied to the table.
     overrides: ReplicaSettings,
-    /// An index whose partitions are still to be made.
+    /// The id and warm throughput of a new index whose partitions must be created.
     new_index: Option<(TableId, Throughput)>,
-    /// Scalable targets that are to be made, changed or removed.
+    /// Scalable targets to create or update (`Some`), or to remove (`None`).
     targets: Vec<(ScalableDimension, Option<SharedTarget>)>,
 }
 
-/// Has the table take its next step, if there is one.
+/// Applies the next pending settings change from other regions to the table, if there is one.
 pub(super) fn follow(
     catalog: &mut Catalog,
     id: TableId,
     (partitions, avoid): (Option<u64>, &[NodeId]),
     at: &Stamp,
 ) -> Outcome {
-    let Ok(Some(step)) = next(catalog, id, at) else { return Outcome::Unchanged };
+    let Ok(Some(step)) = next_step(catalog, id, at) else { return Outcome::Unchanged };
     let Some(before) = catalog.tables.get(&id).cloned() else { return Outcome::Unchanged };
-    catalog.settings_taken.insert(id, step.taken);
+    catalog.adopted_settings.insert(id, step.adopted);
     if step.overrides == ReplicaSettings::default() {
         catalog.applied_overrides.remove(&id);
     } else {
         catalog.applied_overrides.insert(id, step.overrides);
     }
     for (dimension, target) in step.targets {
-        scaling::take(catalog, dimension, target, at);
+        scaling::adopt_shared_target(catalog, dimension, target, at);
     }
     if step.table == *before {
         return Outcome::Done;
@@ -68,7 +72,7 @@ pub(super) fn follow(
         catalog.place_partitions(index, warm, partitions, &mut placer);
     }
     let mut table = step.table;
-    // Time to live is changed while a table is ACTIVE.
+    // A change of only the time to live leaves the table ACTIVE.
     if (TableDescription { time_to_live: before.time_to_live.clone(), ..table.clone() }) != *before {
         table.status = TableStatus::Updating;
     }
@@ -76,8 +80,9 @@ pub(super) fn follow(
     Outcome::Table(catalog.put_table(table))
 }
 
-/// `None`: the table has all settings, or something has to end first. An error: what another region has set does not fit this table.
-pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<Step>, CatalogRefusal> {
+/// Computes the next step of applying table settings that were changed in other regions. Returns `None` if the table is
+/// up to date or must wait for an operation in progress, and an error if a setting cannot be applied to this table.
+pub(crate) fn next_step(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<Step>, CatalogRefusal> {
     let (Some(table), Some(global)) = (catalog.tables.get(&id), catalog.global_tables.get(&id)) else {
         return Ok(None);
     };
@@ -90,21 +95,21 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
     if pending.is_empty() {
         return Ok(None);
     }
-    let before = catalog.settings_taken.get(&id).cloned().unwrap_or_default();
+    let before = catalog.adopted_settings.get(&id).cloned().unwrap_or_default();
     let mut step = Step {
         table: TableDescription::clone(table),
-        taken: before.clone(),
+        adopted: before.clone(),
         overrides: applied.clone(),
         new_index: None,
         targets: Vec::new(),
     };
     let (mut refusal, mut billing_waits) = (None, false);
     for (name, version, value) in pending {
-        match step.take(catalog, name, &value, at) {
-            // An index is taken again with the billing mode that its capacity is meant for.
+        match step.adopt(catalog, name, &value, at) {
+            // Leave the index setting pending, so that it is reapplied once the table has the matching billing mode.
             Ok(true) if billing_waits && matches!(value, SettingValue::Index(Some(_))) => {}
             Ok(true) => {
-                step.taken.insert(name.clone(), version);
+                step.adopted.insert(name.clone(), version);
                 if let Some((_, overrides)) = own.filter(|_| catalog.format >= SEPARATE_OVERRIDES_FORMAT) {
                     step.overrides.copy_from(overrides, name);
                 }
@@ -116,7 +121,7 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
             }
         }
     }
-    let has_changed = step.table != **table || step.taken != before || step.overrides != applied;
+    let has_changed = step.table != **table || step.adopted != before || step.overrides != applied;
     match refusal {
         _ if has_changed => catalog.check_busy_tables().map(|()| Some(step)),
         Some(refusal) => Err(refusal),
@@ -124,8 +129,8 @@ pub(crate) fn next(catalog: &Catalog, id: TableId, at: &Stamp) -> Result<Option<
     }
 }
 
-/// The settings that the table has yet to take, each with the version to record and its value in this region. `own`
-/// has this region's overrides, and `applied` those that the table has applied.
+/// Returns the replicated settings that are not yet applied to the table, each with the version to record and its value
+/// in this region. `own` holds this region's overrides, and `applied` holds the overrides that are already applied.
 fn pending_settings<'s>(
     catalog: &Catalog,
     table: &TableDescription,
@@ -136,33 +141,33 @@ fn pending_settings<'s>(
     let is_separate = catalog.format >= SEPARATE_OVERRIDES_FORMAT;
     let mut pending = Vec::new();
     for (name, setting) in settings.0.iter().filter(|(name, _)| !matches!(name, SettingName::Replica(_))) {
-        let taken = catalog.settings_taken.get(&table.id).and_then(|taken| taken.get(name)).copied();
+        let adopted = catalog.adopted_settings.get(&table.id).and_then(|adopted| adopted.get(name)).copied();
         let version = match own {
             Some((own_version, _)) if !is_separate => own_version.max(setting.version),
             _ => setting.version,
         };
         let value = || match own {
-            Some((_, overrides)) => setting.value.clone().with(name, overrides),
+            Some((_, overrides)) => setting.value.clone().with_overrides(name, overrides),
             None => setting.value.clone(),
         };
-        let Some(taken) = taken.filter(|taken| *taken >= version) else {
+        let Some(adopted) = adopted.filter(|adopted| *adopted >= version) else {
             pending.push((name, version, value()));
             continue;
         };
         let Some((own_version, overrides)) = own.filter(|_| is_separate) else { continue };
-        // Earlier formats recorded an applied override only by its version.
-        let was_applied_earlier = taken == own_version && own_version != setting.version;
+        // Earlier cluster formats recorded only the version of an applied per-region override, and not its value.
+        let was_applied_earlier = adopted == own_version && own_version != setting.version;
         if overrides.differs(applied, name) && !was_applied_earlier {
             // Keep the write capacity, which auto scaling may have changed.
-            pending.push((name, taken, value().reads_only(name, table)));
+            pending.push((name, adopted, value().reads_only(name, table)));
         }
     }
     pending
 }
 
 impl Step {
-    /// `false`: this setting needs another step.
-    fn take(
+    /// Applies one setting to the table. Returns `false` if the setting needs another step.
+    fn adopt(
         &mut self,
         catalog: &Catalog,
         name: &SettingName,
@@ -171,26 +176,27 @@ impl Step {
     ) -> Result<bool, CatalogRefusal> {
         let table = &mut self.table;
         match (name, value) {
-            (_, SettingValue::Billing { billing, warm }) => take_billing(table, *billing, *warm, at).map(|()| true),
+            (_, SettingValue::Billing { billing, warm }) => adopt_billing(table, *billing, *warm, at).map(|()| true),
             (_, SettingValue::Class(class)) => {
                 if table.class != *class {
                     (table.class, table.class_changed_ms) = (*class, Some(at.now_ms));
                 }
                 Ok(true)
             }
-            (_, SettingValue::TimeToLive(wanted)) => Ok(take_time_to_live(table, wanted.as_deref(), at)),
+            (_, SettingValue::TimeToLive(desired)) => Ok(adopt_time_to_live(table, desired.as_deref(), at)),
             (SettingName::Index(name), SettingValue::Index(None)) => Ok(delete_index(table, name)),
             (SettingName::WriteScaling(index), SettingValue::WriteScaling(target)) => {
-                Ok(self.take_target(index.as_deref(), target.as_ref()))
+                Ok(self.adopt_target(index.as_deref(), target.as_ref()))
             }
             (_, SettingValue::Index(None) | SettingValue::Replica(_) | SettingValue::WriteScaling(_)) => Ok(true),
-            (_, SettingValue::Index(Some(spec))) => self.take_index(catalog, spec),
+            (_, SettingValue::Index(Some(spec))) => self.adopt_index(catalog, spec),
         }
     }
 
-    /// `false`: its index is not made here yet.
-    fn take_target(&mut self, index: Option<&str>, target: Option<&SharedTarget>) -> bool {
-        let found = index.and_then(|name| self.table.global_index(name)).filter(|index| index.is_fed());
+    /// Queues a change to the auto scaling target for write capacity. Returns `false` if the target's index does not
+    /// exist in this region yet.
+    fn adopt_target(&mut self, index: Option<&str>, target: Option<&SharedTarget>) -> bool {
+        let found = index.and_then(|name| self.table.global_index(name)).filter(|index| index.is_maintained());
         if index.is_some() && found.is_none() {
             return target.is_none();
         }
@@ -199,9 +205,9 @@ impl Step {
         true
     }
 
-    fn take_index(&mut self, catalog: &Catalog, spec: &GlobalIndexSpec) -> Result<bool, CatalogRefusal> {
-        let (mut table, spec) = (self.table.clone(), fitting(spec, &self.table));
-        let Some(known) = table.global_indexes.iter().position(|index| index.name == spec.name) else {
+    fn adopt_index(&mut self, catalog: &Catalog, spec: &GlobalIndexSpec) -> Result<bool, CatalogRefusal> {
+        let (mut table, spec) = (self.table.clone(), adapt_to_billing_mode(spec, &self.table));
+        let Some(position) = table.global_indexes.iter().position(|index| index.name == spec.name) else {
             if !table.global_indexes.iter().all(GlobalIndex::is_queryable) {
                 return Ok(false);
             }
@@ -212,11 +218,11 @@ impl Step {
             return Ok(true);
         };
         let (billing, warm) = global_indexes::initial_billing(&table, &spec, catalog.quotas())?;
-        let index = &mut table.global_indexes[known];
+        let index = &mut table.global_indexes[position];
         let is_same = (&index.hash, &index.range, &index.vector) == (&spec.hash, &spec.range, &spec.vector)
             && index.projection == spec.projection;
-        if !is_same || !index.is_fed() {
-            // It is made again once the old one is gone.
+        if !is_same || !index.is_maintained() {
+            // Delete the old index first. A later step recreates it with the new definition.
             delete_index(&mut self.table, &spec.name);
             return Ok(false);
         }
@@ -234,7 +240,7 @@ impl Step {
     }
 }
 
-fn take_billing(
+fn adopt_billing(
     table: &mut TableDescription,
     billing: BillingSpec,
     warm: Throughput,
@@ -258,7 +264,8 @@ fn take_billing(
         }
         BillingSpec::Provisioned { throughput } => {
             table.billing = provisioned(throughput);
-            // An index's own units come with its own setting.
+            // Give the indexes the table's throughput for now. Each index gets its real throughput when its own
+            // replicated setting is applied.
             for index in table.global_indexes.iter_mut().filter(|_| was_on_demand) {
                 global_indexes::set_billing_mode(index, Some(throughput));
             }
@@ -267,30 +274,31 @@ fn take_billing(
     Ok(())
 }
 
-/// `false`: partitions have not taken over the last change yet, or items expired by another attribute until now.
-fn take_time_to_live(table: &mut TableDescription, wanted: Option<&str>, at: &Stamp) -> bool {
+/// Moves the time to live setting towards `desired`. Returns `false` if another step is needed: partitions are still
+/// applying the previous change, or expiry by a different attribute had to be disabled first.
+fn adopt_time_to_live(table: &mut TableDescription, desired: Option<&str>, at: &Stamp) -> bool {
     let before = table.time_to_live.as_ref();
     let current = table.expiry_attribute().map(str::to_owned);
-    if current.as_deref() == wanted {
+    if current.as_deref() == desired {
         return true;
     }
     if before.is_some_and(TimeToLive::is_changing) {
         return false;
     }
-    let (attribute, enabled) = match (current, wanted) {
-        (None, Some(wanted)) => (wanted.to_owned(), true),
+    let (attribute, enabled) = match (current, desired) {
+        (None, Some(desired)) => (desired.to_owned(), true),
         (current, _) => (current.unwrap_or_default(), false),
     };
     table.time_to_live = Some(time_to_live::changed(before, attribute, enabled, at));
-    enabled || wanted.is_none()
+    enabled || desired.is_none()
 }
 
-/// `false`: another index is made or deleted now.
+/// Starts deleting an index. Returns `false` if that must wait because another index is being created or deleted.
 fn delete_index(table: &mut TableDescription, name: &str) -> bool {
-    let others_rest = table.global_indexes.iter().all(|index| index.name == name || index.is_queryable());
-    match table.global_indexes.iter_mut().find(|index| index.name == name && index.is_fed()) {
+    let others_are_idle = table.global_indexes.iter().all(|index| index.name == name || index.is_queryable());
+    match table.global_indexes.iter_mut().find(|index| index.name == name && index.is_maintained()) {
         None => true,
-        Some(index) if others_rest => {
+        Some(index) if others_are_idle => {
             index.status = IndexStatus::Deleting;
             true
         }
@@ -298,18 +306,19 @@ fn delete_index(table: &mut TableDescription, name: &str) -> bool {
     }
 }
 
-/// An index as another region has it, with capacity of this table's mode: two regions may have changed mode and index at once.
-fn fitting(spec: &GlobalIndexSpec, table: &TableDescription) -> GlobalIndexSpec {
-    let asked = &spec.capacity;
-    let (least, capacity) = match &table.billing {
-        Billing::OnDemand { .. } => (ON_DEMAND_WARM, CapacityUpdate { throughput: None, ..*asked }),
+/// Adapts the capacity of another region's index to this table's billing mode. The two can differ if one region changed
+/// the billing mode while another changed the index.
+fn adapt_to_billing_mode(spec: &GlobalIndexSpec, table: &TableDescription) -> GlobalIndexSpec {
+    let requested = &spec.capacity;
+    let (minimum, capacity) = match &table.billing {
+        Billing::OnDemand { .. } => (ON_DEMAND_WARM, CapacityUpdate { throughput: None, ..*requested }),
         Billing::Provisioned { throughput, .. } => {
-            let throughput = asked.throughput.unwrap_or(*throughput);
-            let no_limits = CapacityUpdate { on_demand_read: None, on_demand_write: None, ..*asked };
+            let throughput = requested.throughput.unwrap_or(*throughput);
+            let no_limits = CapacityUpdate { on_demand_read: None, on_demand_write: None, ..*requested };
             (throughput, CapacityUpdate { throughput: Some(throughput), ..no_limits })
         }
     };
-    let warm = max_throughput(asked.warm_throughput(), least);
+    let warm = max_throughput(requested.warm_throughput(), minimum);
     let warm =
         CapacityUpdate { warm_read_units: Some(warm.read_units), warm_write_units: Some(warm.write_units), ..capacity };
     GlobalIndexSpec { capacity: warm, ..spec.clone() }

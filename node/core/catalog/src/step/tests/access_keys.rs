@@ -1,4 +1,4 @@
-//! What access keys remember, which are copied from another region, and how many there may be.
+//! Tests creating access keys, copying them from another region, and the limit on their number.
 
 use super::{regions::linkable, *};
 
@@ -12,7 +12,7 @@ fn copy(keys: &[AccessKey]) -> Change {
 }
 
 #[test]
-fn a_key_stays_as_it_is_when_it_is_made_or_copied_again() {
+fn creating_or_copying_an_existing_access_key_leaves_it_unchanged() {
     let mut catalog = linkable();
     done(&mut catalog, new_key("a", "s"));
     let set = |disabled| Change::SetAccessKeyDisabled { id: "a".into(), disabled };
@@ -29,7 +29,7 @@ fn a_key_stays_as_it_is_when_it_is_made_or_copied_again() {
 }
 
 #[test]
-fn only_new_keys_count_against_the_bound() {
+fn only_new_access_keys_count_against_the_limit() {
     let mut catalog = linkable();
     let keys: Vec<_> = (0..=ACCESS_KEYS_MAX).map(|number| key(&number.to_string(), "s")).collect();
     done(&mut catalog, copy(&keys[2..]));

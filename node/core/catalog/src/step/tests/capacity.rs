@@ -1,4 +1,4 @@
-//! How often throughput may fall, how often a table may become on-demand, and how much there may be.
+//! Tests the limits on throughput decreases, on switches to on-demand mode, and on maximum throughput.
 
 use super::*;
 
@@ -6,18 +6,18 @@ const HOUR_MS: u64 = DAY_MS / 24;
 /// A UTC midnight: Friday, October 9, 2026.
 const MIDNIGHT_MS: u64 = 20_735 * DAY_MS;
 
-/// A provisioned table `t` of that many read and ten write units.
+/// Returns a catalog with a provisioned table `t` that has `read_units` read units and 10 write units.
 fn provisioned_table(read_units: u64) -> Catalog {
     let mut catalog = cluster(1);
     let billing = BillingSpec::Provisioned { throughput: units(read_units, 10) };
-    let id = make(&mut catalog, TableSpec { billing, ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { billing, ..spec("t") });
     ready(&mut catalog, id);
     catalog
 }
 
 fn change_at(catalog: &mut Catalog, change: TableUpdate, now_ms: u64) -> Result<(), String> {
     let outcome = step(catalog, now_ms, update("t", change));
-    let id = catalog.table("t").expect("there").id;
+    let id = catalog.table("t").expect("the table exists").id;
     ready(catalog, id);
     outcome.map(|_| ()).map_err(|refusal| match refusal {
         CatalogRefusal::LimitExceeded(text) => text,
@@ -30,44 +30,44 @@ fn read_units(read: u64) -> TableUpdate {
 }
 
 fn decreases(catalog: &Catalog) -> (u64, Option<u64>) {
-    match catalog.table("t").expect("there").billing {
+    match catalog.table("t").expect("the table exists").billing {
         Billing::Provisioned { decreases_today, last_decrease_ms, .. } => (decreases_today, last_decrease_ms),
-        Billing::OnDemand { .. } => panic!("it is provisioned"),
+        Billing::OnDemand { .. } => panic!("the table should be provisioned"),
     }
 }
 
 #[test]
-fn throughput_falls_four_times_a_day_and_then_once_an_hour() {
+fn throughput_can_be_decreased_four_times_a_day_and_then_once_an_hour() {
     let mut catalog = provisioned_table(20);
-    let began_ms = MIDNIGHT_MS + 1_294_000;
+    let start_ms = MIDNIGHT_MS + 1_294_000;
     for number in 1..=4 {
-        assert_eq!(change_at(&mut catalog, read_units(20 - number), began_ms), Ok(()));
+        assert_eq!(change_at(&mut catalog, read_units(20 - number), start_ms), Ok(()));
     }
     let text = "Subscriber limit exceeded: Provisioned throughput decreases are limited within a given UTC day. After the \
                 first 4 decreases, each subsequent decrease in the same UTC day can be performed at most once every 3600 \
                 seconds. Number of decreases today: 4. Last decrease at Friday, October 9, 2026 at 12:21:34 AM Coordinated \
                 Universal Time. Next decrease can be made at Friday, October 9, 2026 at 1:21:34 AM Coordinated Universal \
                 Time";
-    assert_eq!(change_at(&mut catalog, read_units(15), began_ms), Err(text.to_owned()));
-    assert!(change_at(&mut catalog, read_units(15), began_ms + HOUR_MS - 1).is_err());
+    assert_eq!(change_at(&mut catalog, read_units(15), start_ms), Err(text.to_owned()));
+    assert!(change_at(&mut catalog, read_units(15), start_ms + HOUR_MS - 1).is_err());
     let both = TableUpdate { throughput: Some(units(30, 9)), ..TableUpdate::default() };
-    assert!(change_at(&mut catalog, both, began_ms).is_err(), "one way rises, the other one falls");
-    assert_eq!(decreases(&catalog), (4, Some(began_ms)), "what is refused does not count");
-    assert_eq!(change_at(&mut catalog, read_units(18), began_ms), Ok(()), "rising is free");
+    assert!(change_at(&mut catalog, both, start_ms).is_err(), "lowering writes is a decrease even if reads are raised");
+    assert_eq!(decreases(&catalog), (4, Some(start_ms)), "rejected decreases are not counted");
+    assert_eq!(change_at(&mut catalog, read_units(18), start_ms), Ok(()), "increases are not limited");
 
-    assert_eq!(change_at(&mut catalog, read_units(14), began_ms + HOUR_MS), Ok(()));
-    assert!(change_at(&mut catalog, read_units(13), began_ms + HOUR_MS + 1).is_err());
-    assert_eq!(decreases(&catalog), (5, Some(began_ms + HOUR_MS)));
+    assert_eq!(change_at(&mut catalog, read_units(14), start_ms + HOUR_MS), Ok(()));
+    assert!(change_at(&mut catalog, read_units(13), start_ms + HOUR_MS + 1).is_err());
+    assert_eq!(decreases(&catalog), (5, Some(start_ms + HOUR_MS)));
 }
 
 #[test]
-fn midnight_brings_four_decreases_back() {
+fn throughput_decrease_count_resets_at_utc_midnight() {
     let mut catalog = provisioned_table(20);
     let late_ms = MIDNIGHT_MS + DAY_MS - 1_000;
     for number in 1..=4 {
         assert_eq!(change_at(&mut catalog, read_units(20 - number), late_ms), Ok(()));
     }
-    let text = change_at(&mut catalog, read_units(10), late_ms).expect_err("too often");
+    let text = change_at(&mut catalog, read_units(10), late_ms).expect_err("the fifth decrease should be rejected");
     assert!(text.ends_with(
         "Next decrease can be made at Saturday, October 10, 2026 at 12:00:00 AM Coordinated Universal Time"
     ));
@@ -78,7 +78,7 @@ fn midnight_brings_four_decreases_back() {
 }
 
 #[test]
-fn a_table_becomes_on_demand_four_times_in_a_rolling_day() {
+fn switch_to_on_demand_is_limited_to_four_times_in_24_hours() {
     let mut catalog = provisioned_table(20);
     let on_demand = || TableUpdate { billing_mode: Some(BillingMode::OnDemand), ..TableUpdate::default() };
     let provisioned = || TableUpdate {
@@ -88,26 +88,36 @@ fn a_table_becomes_on_demand_four_times_in_a_rolling_day() {
     };
     for hour in 0..4 {
         assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + hour * HOUR_MS), Ok(()));
-        assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + hour * HOUR_MS), Ok(()), "it is so already");
+        assert_eq!(
+            change_at(&mut catalog, on_demand(), MIDNIGHT_MS + hour * HOUR_MS),
+            Ok(()),
+            "the table is already on-demand, so this is not a switch"
+        );
         assert_eq!(change_at(&mut catalog, provisioned(), MIDNIGHT_MS + hour * HOUR_MS), Ok(()));
     }
     let text = "Subscriber limit exceeded: Update to PayPerRequest mode are limited to 4 times in 1 day(s). Last update at \
                 Fri Oct 09 03:00:00 UTC 2026. Next update can be made at Sat Oct 10 00:00:00 UTC 2026";
     assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS - 1), Err(text.to_owned()));
     assert_eq!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS), Ok(()));
-    assert_eq!(change_at(&mut catalog, provisioned(), MIDNIGHT_MS + DAY_MS), Ok(()), "the other way at any time");
+    assert_eq!(
+        change_at(&mut catalog, provisioned(), MIDNIGHT_MS + DAY_MS),
+        Ok(()),
+        "switching to provisioned mode is not limited"
+    );
     assert!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS).is_err());
-    let other =
-        make(&mut catalog, TableSpec { billing: BillingSpec::Provisioned { throughput: units(1, 1) }, ..spec("u") });
+    let other = create_table(
+        &mut catalog,
+        TableSpec { billing: BillingSpec::Provisioned { throughput: units(1, 1) }, ..spec("u") },
+    );
     ready(&mut catalog, other);
     step(&mut catalog, MIDNIGHT_MS + DAY_MS, update("u", on_demand())).expect("each table has its own count");
     assert!(change_at(&mut catalog, on_demand(), MIDNIGHT_MS + DAY_MS + HOUR_MS).is_ok());
 }
 
 #[test]
-fn quotas_are_told_in_dynamodbs_words() {
+fn quota_errors_match_dynamodb_messages() {
     let mut catalog = provisioned_table(20);
-    let most = Some(OnDemandLimit::Units(40_001));
+    let over_quota = Some(OnDemandLimit::Units(40_001));
     for (change, text) in [
         (
             read_units(40_001),
@@ -120,7 +130,11 @@ fn quotas_are_told_in_dynamodbs_words() {
              TableMaxWriteCapacityUnits of the account in region us-east-1",
         ),
         (
-            TableUpdate { billing_mode: Some(BillingMode::OnDemand), on_demand_read: most, ..TableUpdate::default() },
+            TableUpdate {
+                billing_mode: Some(BillingMode::OnDemand),
+                on_demand_read: over_quota,
+                ..TableUpdate::default()
+            },
             "Subscriber limit exceeded: Requested MaxReadRequestUnits for OnDemandThroughput for table exceeds \
              TableMaxReadCapacityUnits of the account in region us-east-1",
         ),
@@ -130,14 +144,14 @@ fn quotas_are_told_in_dynamodbs_words() {
 }
 
 #[test]
-fn limits_of_a_table_on_demand_are_within_the_quota() {
-    let (most, beyond) = (Some(TABLE_UNITS_MAX), Some(TABLE_UNITS_MAX + 1));
-    for (read_units_max, write_units_max, is_taken) in
-        [(most, most, true), (beyond, None, false), (None, beyond, false)]
+fn on_demand_limits_above_the_table_quota_are_rejected() {
+    let (at_quota, over_quota) = (Some(TABLE_UNITS_MAX), Some(TABLE_UNITS_MAX + 1));
+    for (read_units_max, write_units_max, is_accepted) in
+        [(at_quota, at_quota, true), (over_quota, None, false), (None, over_quota, false)]
     {
         let billing =
             BillingSpec::OnDemand { throughput: Some(OnDemandThroughput { read_units_max, write_units_max }) };
         let outcome = cluster(1).step(create(TableSpec { billing, ..spec("t") }), &Stamp { now_ms: 1_000 });
-        assert_eq!(outcome.is_ok(), is_taken, "{billing:?}");
+        assert_eq!(outcome.is_ok(), is_accepted, "{billing:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What a change tells its sender, and how much the catalog remembers of it.
+//! Tests the properties of catalog changes, the deduplication of retries, and how the catalog is stored.
 
 use super::*;
 use crate::{
@@ -21,10 +21,10 @@ fn restore() -> Change {
         progress: RestoreProgress::default(),
         failure: None,
     });
-    ArchiveChange::Restore(RestoreChange::Begin { table: Box::new(spec("t").into()), restore }).into()
+    ArchiveChange::Restore(RestoreChange::Start { table: Box::new(spec("t").into()), restore }).into()
 }
 
-/// Changes of each kind: whether they are to be made only once, and the first format that has them.
+/// Returns sample changes, each with whether it must be deduplicated and the first cluster format that supports it.
 fn kinds() -> Vec<(Change, bool, u32)> {
     let (table, partition, job) = (|| "t".to_owned(), PartitionId::CATALOG, JobId { created_ms: 1, number: 1 });
     let proposal = MembershipProposal { partition, epoch: 1, keep: Vec::new(), add: Vec::new() };
@@ -60,7 +60,7 @@ fn kinds() -> Vec<(Change, bool, u32)> {
 }
 
 #[test]
-fn a_change_says_whether_it_may_be_repeated_and_which_nodes_read_it() {
+fn each_change_type_reports_whether_retries_need_deduplication_and_its_minimum_cluster_format() {
     for (mut change, only_once, format) in kinds() {
         let is_once = matches!(change.clone().once(ChangeId(1)), Change::Once { .. });
         assert_eq!((is_once, change.format()), (only_once, format), "{change:?}");
@@ -69,12 +69,12 @@ fn a_change_says_whether_it_may_be_repeated_and_which_nodes_read_it() {
 }
 
 #[test]
-fn the_latest_outcomes_are_remembered_but_none_that_changed_nothing() {
+fn retry_is_deduplicated_only_if_the_first_attempt_was_recent_and_changed_the_catalog() {
     let mut catalog = cluster(1);
     let delete = |number| Change::DeleteAccessKey { id: "k".into() }.once(ChangeId(number));
     refused(&mut catalog, delete(0));
-    let nothing = Box::new(Change::RemoveJoinToken { token: JoinTokenHash([0; 32]) });
-    done(&mut catalog, Change::Once { id: ChangeId(0), change: nothing });
+    let no_op = Box::new(Change::RemoveJoinToken { token: JoinTokenHash([0; 32]) });
+    done(&mut catalog, Change::Once { id: ChangeId(0), change: no_op });
     done(&mut catalog, new_key("k", "s"));
     assert_eq!(done(&mut catalog, delete(0)), Outcome::Done);
     fill_up(&mut catalog, (1..=256).flat_map(|number| [new_key("k", "s"), delete(number)]));
@@ -83,17 +83,18 @@ fn the_latest_outcomes_are_remembered_but_none_that_changed_nothing() {
 }
 
 #[test]
-fn a_feature_that_is_not_used_has_no_section_and_an_unknown_one_is_not_skipped() {
+fn catalog_encoding_omits_unused_sections_and_decoding_rejects_unknown_sections() {
     let bytes = cluster(1).encode();
-    let mut sections: Vec<(u8, Vec<u8>)> = postcard::from_bytes(&bytes[1..]).expect("a list follows the version");
-    assert_eq!(sections.len(), 3, "the cluster, its node and its own group");
+    let mut sections: Vec<(u8, Vec<u8>)> =
+        postcard::from_bytes(&bytes[1..]).expect("a list of sections follows the version byte");
+    assert_eq!(sections.len(), 3, "expected sections for the cluster, its node and the catalog partition");
     sections.push((200, Vec::new()));
-    let newer = [&bytes[..1], &postcard::to_allocvec(&sections).expect("it is plain")].concat();
+    let newer = [&bytes[..1], &postcard::to_allocvec(&sections).expect("the sections can be encoded")].concat();
     assert!(matches!(Catalog::decode(&newer), Err(FormatError::UnknownVersion { version: 200, .. })));
 }
 
 #[test]
-fn an_access_key_is_kept_as_it_was_given() {
+fn created_access_key_is_stored_with_all_its_fields() {
     for is_root in [false, true] {
         let (mut catalog, id, secret, description) = (cluster(1), "k".to_owned(), Secret("s".into()), "d".to_owned());
         let key = AccessKey { id, secret, created_ms: 1_000, disabled: false, description, is_root };
@@ -104,13 +105,13 @@ fn an_access_key_is_kept_as_it_was_given() {
 }
 
 #[test]
-fn clearing_attribute_lists_deletes_their_table_and_a_retry_spares_the_next_one() {
+fn clearing_dax_attribute_lists_deletes_the_system_table_and_a_retry_spares_the_new_table() {
     let mut catalog = cluster(1);
     catalog.format = 5;
     let table = SystemTable::AttributeLists;
     let id = |catalog: &Catalog| catalog.system_table(table).map(|table| table.id);
     done(&mut catalog, Change::CreateSystemTable { table, avoid: Vec::new() });
-    let first = id(&catalog).expect("it was created");
+    let first = id(&catalog).expect("the system table was created");
     let clear = Change::Accelerator(AcceleratorChange::ClearAttributeLists(first));
     done(&mut catalog, clear.clone());
     done(&mut catalog, Change::TableDeleted { id: first });

@@ -1,4 +1,4 @@
-//! A clone gets a new identity, and stops everything that acts on the outside.
+//! Tests that a cloned cluster gets a new identity and stops all activity that affects external systems.
 
 use super::{
     samples::{active, make_global, step_at},
@@ -18,7 +18,7 @@ fn reset_identity() -> Change {
 }
 
 #[test]
-fn reset_identity_replaces_id_and_authority_and_revokes_join_tokens() {
+fn resetting_cluster_identity_replaces_cluster_id_and_ca_and_revokes_join_tokens() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::AddJoinToken { token: JoinTokenHash([1; 32]), expires_ms: DAY_MS, nodes_max: None });
     assert_eq!(done(&mut catalog, reset_identity()), Outcome::Done);
@@ -29,21 +29,24 @@ fn reset_identity_replaces_id_and_authority_and_revokes_join_tokens() {
 }
 
 #[test]
-fn reset_identity_with_other_nodes_is_refused() {
+fn resetting_cluster_identity_is_refused_if_the_cluster_has_several_nodes() {
     assert!(matches!(refused(&mut cluster(2), reset_identity()), CatalogRefusal::Invalid(_)));
 }
 
 #[test]
-fn reset_identity_forgets_backups_and_fails_running_jobs() {
+fn resetting_cluster_identity_drops_backup_records_and_fails_running_jobs() {
     let mut catalog = cluster(1);
     let (table, name) = (active(&mut catalog, spec("t")), || "t".to_owned());
     done(&mut catalog, ArchiveChange::Recovery { table: name(), days: Some(1) }.into());
     let chain = catalog.archive.last_chain;
-    done(&mut catalog, ArchiveChange::Chain(table, chain, ChainChange::Begun { from_ms: 0, key: None }).into());
-    done(&mut catalog, ArchiveChange::Schedule { table: name(), every_and_keep_ms: Some((DAY_MS, DAY_MS)) }.into());
+    done(&mut catalog, ArchiveChange::Chain(table, chain, ChainChange::Started { from_ms: 0, key: None }).into());
+    done(
+        &mut catalog,
+        ArchiveChange::Schedule { table: name(), interval_and_retention_ms: Some((DAY_MS, DAY_MS)) }.into(),
+    );
     done(&mut catalog, ArchiveChange::CreateBackup { table: name(), name: "b".into(), number: 1 }.into());
     let request = ExportRequest { table: name(), ..ExportRequest::default() };
-    done(&mut catalog, Change::Export(Box::new(ExportChange::Start { request, number: 1, cut_ms: 1_000 })));
+    done(&mut catalog, Change::Export(Box::new(ExportChange::Start { request, number: 1, barrier_ms: 1_000 })));
     done(
         &mut catalog,
         BulkChange::Start { request: Request { table: name(), ..Request::default() }, number: 1 }.into(),
@@ -53,12 +56,12 @@ fn reset_identity_forgets_backups_and_fails_running_jobs() {
     done(&mut catalog, reset_identity());
     assert_eq!(*catalog.archive, archive::Inventory { last_chain: chain, ..Default::default() });
     assert_eq!((catalog.exports.in_progress().count(), catalog.bulk_operations.in_progress().count()), (0, 0));
-    assert!(catalog.imports.in_progress().all(|job| job.stage == import::Stage::Concluding && job.failure.is_some()));
+    assert!(catalog.imports.in_progress().all(|job| job.stage == import::Stage::Finalizing && job.failure.is_some()));
     assert_eq!(catalog.table("imported").unwrap().status, TableStatus::Deleting);
 }
 
 #[test]
-fn reset_identity_makes_global_tables_local_with_a_higher_version() {
+fn resetting_cluster_identity_makes_global_tables_single_region_and_raises_their_version() {
     let mut catalog = cluster(1);
     let table = active(&mut catalog, spec("t"));
     make_global(&mut catalog, table, ReplicaStatus::Active);
@@ -70,10 +73,10 @@ fn reset_identity_makes_global_tables_local_with_a_higher_version() {
 }
 
 #[test]
-fn reset_identity_disables_mappings_and_deletes_queued_invocations() {
+fn resetting_cluster_identity_disables_event_source_mappings_and_deletes_queued_invocations() {
     let mut catalog = cluster(1);
     let table = active(&mut catalog, TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
-    let stream = described(&catalog).streams[0].label;
+    let stream = description_of_t(&catalog).streams[0].label;
     let change = |change| Change::Mapping(Box::new(change));
     for number in [1, 2] {
         let (id, starting, tags) = (MappingId(number), StartingPosition::Latest, BTreeMap::new());

@@ -1,13 +1,16 @@
-//! What belongs to a table, an index or a stream goes with it, as the invariants check; and nothing else does.
+//! Tests that deleting a table, index or stream removes its dependent state (checked by the invariants) and nothing
+//! else.
 
 use super::{global_indexes::index, *};
 
-/// Makes a table with the indexes `a` and `b` and a stream, and gives them all that they can have.
-fn furnish(catalog: &mut Catalog, name: &str) -> TableId {
+/// Creates a table with a stream and the indexes `a` and `b`, and attaches every kind of catalog record that must be
+/// deleted with them, such as policies and scalable targets.
+fn create_table_with_dependents(catalog: &mut Catalog, name: &str) -> TableId {
     let (table, throughput) = (|| name.to_owned(), units(5, 5));
     let index = |name| edited(index(name, name, KeyType::String), |index| index.capacity.throughput = Some(throughput));
     let (billing, global_indexes) = (BillingSpec::Provisioned { throughput }, vec![index("a"), index("b")]);
-    let id = make(catalog, TableSpec { billing, global_indexes, stream: Some(StreamView::KeysOnly), ..spec(name) });
+    let id =
+        create_table(catalog, TableSpec { billing, global_indexes, stream: Some(StreamView::KeysOnly), ..spec(name) });
     ready(catalog, id);
     for index in [None, Some("a".to_owned()), Some("b".to_owned())] {
         let mode = Some(InsightsMode::ThrottledKeys);
@@ -16,14 +19,14 @@ fn furnish(catalog: &mut Catalog, name: &str) -> TableId {
         let (min, max, role_arn, suspended, tags) = (Some(1), Some(9), None, None, BTreeMap::new());
         done(catalog, Change::Scaling(ScalingChange::Register { resource, min, max, role_arn, suspended, tags }));
     }
-    let acceleration = Acceleration { promise: Promise::Strong, is_for_http: true };
+    let acceleration = Acceleration { consistency: ConsistencyLevel::Strong, is_for_http: true };
     done(catalog, Change::Accelerator(AcceleratorChange::Accelerate { table: table(), acceleration }));
     put_policy(catalog, name, None);
-    furnish_stream(catalog, name);
+    add_stream_dependents(catalog, name);
     done(catalog, update(name, with(|update: &mut TableUpdate| update.billing_mode = Some(BillingMode::OnDemand))));
     ready(catalog, id);
     for owner in [id.0, id.0 + 1, id.0 + 2].map(TableId) {
-        let first = catalog.routing().partitions(owner).next().expect("it has one").clone();
+        let first = catalog.routing().partitions(owner).next().expect("the table or index has a partition").clone();
         let (partition, keep) = (first.id, first.members[1..].to_vec());
         done(catalog, Change::ReplicaLost { replica: first.members[0].replica });
         done(catalog, Change::PlanMembers(MembershipProposal { partition, epoch: 1, keep, add: Vec::new() }));
@@ -36,9 +39,10 @@ fn put_policy(catalog: &mut Catalog, table: &str, stream: Option<StreamLabel>) {
     done(catalog, Change::ResourcePolicy(Box::new(put)));
 }
 
-/// The table's stream gets a policy and a mapping.
-fn furnish_stream(catalog: &mut Catalog, name: &str) {
-    let (table, stream) = catalog.table(name).and_then(|table| Some((table.id, table.stream()?.label))).expect("there");
+/// Attaches a resource policy and an event source mapping to the table's stream.
+fn add_stream_dependents(catalog: &mut Catalog, name: &str) {
+    let (table, stream) =
+        catalog.table(name).and_then(|table| Some((table.id, table.stream()?.label))).expect("the table has a stream");
     put_policy(catalog, name, Some(stream));
     let (id, settings) = (MappingId(catalog.revision().into()), MappingSettings::new("f".into()));
     let (starting, tags) = (StartingPosition::Latest, BTreeMap::new());
@@ -46,27 +50,29 @@ fn furnish_stream(catalog: &mut Catalog, name: &str) {
     done(catalog, Change::Mapping(Box::new(create)));
 }
 
-/// The table `t` between two others.
-fn furnished() -> (Catalog, TableId) {
+/// Creates the tables `s`, `t` and `u`, each with all kinds of catalog records that depend on a table. Returns the
+/// catalog and the id of `t`.
+fn three_tables_with_dependents() -> (Catalog, TableId) {
     let mut catalog = cluster(3);
-    let [_, id, _] = ["s", "t", "u"].map(|name| furnish(&mut catalog, name));
+    let [_, id, _] = ["s", "t", "u"].map(|name| create_table_with_dependents(&mut catalog, name));
     (catalog, id)
 }
 
-/// How many there are of what each table and index has one of.
-fn of_each_index(catalog: &Catalog) -> [usize; 4] {
+/// Counts Contributor Insights settings, scalable targets, pending membership changes and lost replicas. Each table and
+/// index starts with one of each.
+fn dependent_counts(catalog: &Catalog) -> [usize; 4] {
     [catalog.insights.len(), catalog.scalable_targets.len(), catalog.plans.len(), catalog.lost_replicas.len()]
 }
 
-/// Policies, and mappings that are not being deleted.
-fn of_streams(catalog: &Catalog) -> (usize, usize) {
+/// Counts resource policies, and event source mappings that are not being deleted.
+fn policy_and_mapping_counts(catalog: &Catalog) -> (usize, usize) {
     let running = catalog.mappings.0.values().filter(|mapping| mapping.state != MappingState::Deleting);
     (catalog.resource_policies.0.len(), running.count())
 }
 
 fn delete(catalog: &mut Catalog, id: TableId, now_ms: u64) {
-    step(catalog, now_ms, Change::DeleteTable { name: "t".into() }).expect("it is idle");
-    step(catalog, now_ms, Change::TableDeleted { id }).expect("news are never refused");
+    step(catalog, now_ms, Change::DeleteTable { name: "t".into() }).expect("the table is idle");
+    step(catalog, now_ms, Change::TableDeleted { id }).expect("a deletion report is never rejected");
 }
 
 fn forget(catalog: &mut Catalog, table: TableId, now_ms: u64) {
@@ -75,65 +81,69 @@ fn forget(catalog: &mut Catalog, table: TableId, now_ms: u64) {
 }
 
 #[test]
-fn an_index_takes_only_its_own_with_it() {
-    let (mut catalog, table) = furnished();
-    let [a, b] = [0, 1].map(|place| described(&catalog).global_indexes[place].id);
+fn deleting_an_index_removes_only_the_catalog_records_that_refer_to_that_index() {
+    let (mut catalog, table) = three_tables_with_dependents();
+    let [a, b] = [0, 1].map(|position| description_of_t(&catalog).global_indexes[position].id);
     done(&mut catalog, global_indexes::drop("a"));
     let resource = ScalingResource { table: "t".into(), index: Some("a".into()), capacity_kind: CapacityKind::Read };
     assert_eq!(catalog.dimension(&resource), None);
     ready(&mut catalog, table);
     assert_eq!(done(&mut catalog, Change::IndexDeleted { table, index: b }), Outcome::Unchanged);
-    assert_eq!(done(&mut catalog, Change::IndexBackfilled { table, index: a }), Outcome::Unchanged, "it came late");
+    assert_eq!(
+        done(&mut catalog, Change::IndexBackfilled { table, index: a }),
+        Outcome::Unchanged,
+        "a late backfill report is ignored"
+    );
     done(&mut catalog, Change::IndexDeleted { table, index: a });
-    assert_eq!((of_each_index(&catalog), of_streams(&catalog)), ([8; 4], (6, 3)));
+    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([8; 4], (6, 3)));
 }
 
 #[test]
-fn a_table_takes_only_its_own_with_it_and_its_stream_the_rest() {
-    let (mut catalog, id) = furnished();
+fn deleting_a_table_removes_its_catalog_records_but_keeps_those_of_its_stream_until_expiry() {
+    let (mut catalog, id) = three_tables_with_dependents();
     delete(&mut catalog, id, 2_000);
-    assert_eq!((of_each_index(&catalog), of_streams(&catalog)), ([6, 6, 7, 7], (5, 3)));
+    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([6, 6, 7, 7], (5, 3)));
     assert_eq!((catalog.accelerations.len(), catalog.on_demand_switches.len()), (2, 2));
     forget(&mut catalog, id, 2_000 + STREAM_RETENTION_MS);
-    assert_eq!((of_each_index(&catalog), of_streams(&catalog)), ([6; 4], (4, 2)));
+    assert_eq!((dependent_counts(&catalog), policy_and_mapping_counts(&catalog)), ([6; 4], (4, 2)));
     assert_eq!(catalog.mappings.0.len(), 2);
 }
 
 #[test]
-fn streams_end_one_after_the_other_whether_their_table_is_there_or_not() {
+fn streams_expire_individually_whether_or_not_their_table_was_deleted() {
     for is_deleted in [false, true] {
-        let (mut catalog, id) = furnished();
+        let (mut catalog, id) = three_tables_with_dependents();
         for stream in [StreamUpdate::Disable, StreamUpdate::Enable(StreamView::NewImage)] {
             done(&mut catalog, update_with(|update| update.stream = Some(stream)));
             ready(&mut catalog, id);
         }
-        furnish_stream(&mut catalog, "t");
+        add_stream_dependents(&mut catalog, "t");
         if is_deleted {
             delete(&mut catalog, id, 2_000);
         }
-        // The other tables' streams have the label of the first one.
+        // The streams of the other tables have the same label as the first stream of `t`.
         let read = |catalog: &Catalog, now_ms| {
             [1_000, 1_001].map(StreamLabel).map(|label| {
                 assert_eq!(catalog.stream("t", label, now_ms), catalog.stream_of(id, label, now_ms));
                 catalog.stream_of(id, label, now_ms).is_some()
             })
         };
-        let over_ms = 1_000 + STREAM_RETENTION_MS;
-        assert_eq!([read(&catalog, over_ms - 1), read(&catalog, over_ms)], [[true, true], [false, true]]);
-        forget(&mut catalog, id, over_ms);
-        assert_eq!(read(&catalog, over_ms - 1), [false, true]);
-        assert_eq!(of_streams(&catalog), (6 - usize::from(is_deleted), 3));
+        let expiry_ms = 1_000 + STREAM_RETENTION_MS;
+        assert_eq!([read(&catalog, expiry_ms - 1), read(&catalog, expiry_ms)], [[true, true], [false, true]]);
+        forget(&mut catalog, id, expiry_ms);
+        assert_eq!(read(&catalog, expiry_ms - 1), [false, true]);
+        assert_eq!(policy_and_mapping_counts(&catalog), (6 - usize::from(is_deleted), 3));
     }
 }
 
 #[test]
-fn late_news_brings_no_table_back_that_is_being_deleted() {
+fn deleting_table_stays_deleting_when_its_partitions_report_ready_late() {
     let (mut catalog, id) = cluster_with(spec("t"));
     let expire =
         Change::ChangeTimeToLive { table: "t".into(), attribute: "a".into(), enabled: true, at_any_time: true };
     done(&mut catalog, expire);
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
-    let version = described(&catalog).version;
+    let version = description_of_t(&catalog).version;
     for late in [Change::TableReady { id, version }, Change::TimeToLiveReady { table: id, changed_ms: 1_000 }] {
         assert_eq!(done(&mut catalog, late), Outcome::Unchanged);
     }
@@ -142,13 +152,13 @@ fn late_news_brings_no_table_back_that_is_being_deleted() {
 }
 
 #[test]
-fn a_table_that_is_loaded_waits_until_it_is_finished_or_abandoned() {
+fn table_being_restored_or_imported_stays_creating_until_loading_is_finished_or_abandoned() {
     let mut catalog = cluster(4);
     let new = loading::NewTable { spec: spec("t"), partitions: Some(2), tables_max: Some(1), avoid: vec![NodeId(2)] };
     let at = Stamp { now_ms: 1_000 };
-    let id = loading::begin(&mut catalog, new.clone(), &at).expect("there is room").id;
-    assert!(loading::begin(&mut catalog, loading::NewTable { spec: spec("u"), ..new }, &at).is_err());
-    assert_eq!(placed(&catalog, id), vec![BTreeSet::from([1, 3, 4]); 2]);
+    let id = loading::start(&mut catalog, new.clone(), &at).expect("the table limit is not reached").id;
+    assert!(loading::start(&mut catalog, loading::NewTable { spec: spec("u"), ..new }, &at).is_err());
+    assert_eq!(partition_nodes(&catalog, id), vec![BTreeSet::from([1, 3, 4]); 2]);
     for (finishes, status) in [(true, TableStatus::Active), (false, TableStatus::Deleting)] {
         let mut catalog = catalog.clone();
         assert!(loading::is_loading(&catalog, id));
@@ -158,6 +168,6 @@ fn a_table_that_is_loaded_waits_until_it_is_finished_or_abandoned() {
         }
         loading::abandon(&mut catalog, id);
         ready(&mut catalog, id);
-        assert_eq!((described(&catalog).status, loading::is_loading(&catalog, id)), (status, false));
+        assert_eq!((description_of_t(&catalog).status, loading::is_loading(&catalog, id)), (status, false));
     }
 }

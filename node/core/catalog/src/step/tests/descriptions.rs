@@ -1,4 +1,4 @@
-//! A table is described as it was asked for, and an update changes what it names and nothing else.
+//! Tests that a new table's description matches the request, and that an update changes only the specified fields.
 
 use super::*;
 use crate::OnDemandLimit::{Units, Unlimited};
@@ -13,8 +13,8 @@ fn local(name: &str) -> LocalIndexSpec {
     LocalIndexSpec { name: name.into(), range: attribute(name, KeyType::Binary), projection: IndexProjection::All }
 }
 
-/// A table `t` with nothing as it is by default.
-pub(super) fn rich() -> TableSpec {
+/// Returns the spec of a table `t` in which every setting has a non-default value.
+pub(super) fn non_default_spec() -> TableSpec {
     let mut global = global_indexes::index("g", "g", KeyType::String);
     global.range.push(attribute("gr", KeyType::Number));
     global.capacity = with(|capacity: &mut CapacityUpdate| {
@@ -39,9 +39,9 @@ pub(super) fn rich() -> TableSpec {
 }
 
 #[test]
-fn a_new_table_has_all_that_was_asked_for() {
-    let (catalog, id) = cluster_with(rich());
-    let TableSpec { name, key, local_indexes, class, tags, global_indexes, .. } = rich();
+fn new_table_description_has_all_requested_settings() {
+    let (catalog, id) = cluster_with(non_default_spec());
+    let TableSpec { name, key, local_indexes, class, tags, global_indexes, .. } = non_default_spec();
     let local_indexes = local_indexes.into_iter().zip([1, 2].map(IndexNumber));
     let local = |(LocalIndexSpec { name, range, projection }, number)| LocalIndex { number, name, range, projection };
     let capacities = [(2, limits(Some(3), Some(4)), units(12_001, 6_000)), (3, None, ON_DEMAND_WARM)];
@@ -72,14 +72,18 @@ fn a_new_table_has_all_that_was_asked_for() {
         time_to_live: None,
         settings_replication: Some(true),
     };
-    assert_eq!(described(&catalog), expected);
+    assert_eq!(description_of_t(&catalog), expected);
     assert_eq!(catalog.resource_policies().get(id, None).map(|policy| &*policy.document), Some("policy"));
-    assert_eq!([1, 2, 3].map(|id| placed(&catalog, TableId(id)).len()), [5, 6, 4], "each by its own throughput");
+    assert_eq!(
+        [1, 2, 3].map(|id| partition_nodes(&catalog, TableId(id)).len()),
+        [5, 6, 4],
+        "the table and each index are partitioned by their own warm throughput"
+    );
 }
 
 #[test]
-fn the_parts_of_a_table_are_found() {
-    let mut table = described(&cluster_with(rich()).0);
+fn table_description_accessors_report_attributes_indexes_and_keys() {
+    let mut table = description_of_t(&cluster_with(non_default_spec()).0);
     let defined: Vec<&str> = table.defined_attributes().map(|attribute| attribute.name.as_str()).collect();
     assert_eq!(defined, ["id", "r", "l", "m", "g", "gr", "brand"]);
     let second = Some(&table.local_indexes[1]);
@@ -107,50 +111,58 @@ fn the_parts_of_a_table_are_found() {
     }
 }
 
-/// What an update asks for, and what that changes of the table at 5,000 ms.
+/// A function that fills in an update request, and a function that makes the expected change to the table (at time
+/// 5,000 ms).
 type Effect = (fn(&mut TableUpdate), fn(&mut TableDescription));
 
 fn check_effects(table: TableSpec, effects: &[Effect]) {
     let (catalog, _) = cluster_with(table);
-    for (ask, effect) in effects {
-        let expected = TableDescription { status: TableStatus::Updating, version: 2, ..described(&catalog) };
-        let outcome = step(&mut catalog.clone(), 5_000, update_with(ask));
+    for (request, effect) in effects {
+        let expected = TableDescription { status: TableStatus::Updating, version: 2, ..description_of_t(&catalog) };
+        let outcome = step(&mut catalog.clone(), 5_000, update_with(request));
         assert_eq!(outcome, Ok(Outcome::Table(edited(expected, effect).into())));
     }
 }
 
 #[test]
-fn an_update_of_a_table_on_demand_changes_only_what_it_names() {
+fn update_of_on_demand_table_changes_only_the_specified_fields() {
     fn limit(table: &mut TableDescription, throughput: Option<OnDemandThroughput>) {
         table.billing = Billing::OnDemand { throughput };
     }
     let effects: &[Effect] = &[
-        (|ask| ask.billing_mode = Some(BillingMode::OnDemand), |_| ()),
-        (|ask| ask.on_demand_read = Some(Units(9)), |table| limit(table, limits(Some(9), Some(8)))),
-        (|ask| ask.on_demand_write = Some(Unlimited), |table| limit(table, limits(Some(7), None))),
-        (|ask| (ask.on_demand_read, ask.on_demand_write) = (Some(Unlimited), Some(Unlimited)), |t| limit(t, None)),
-        (|ask| ask.warm_read_units = Some(13_000), |_| ()),
-        (|ask| ask.warm_read_units = Some(40_000), |table| table.warm_throughput.read_units = 40_000),
-        (|ask| ask.class = Some(TableClass::StandardInfrequentAccess), |_| ()),
+        (|request| request.billing_mode = Some(BillingMode::OnDemand), |_| ()),
+        (|request| request.on_demand_read = Some(Units(9)), |table| limit(table, limits(Some(9), Some(8)))),
+        (|request| request.on_demand_write = Some(Unlimited), |table| limit(table, limits(Some(7), None))),
         (
-            |ask| ask.class = Some(TableClass::Standard),
+            |request| (request.on_demand_read, request.on_demand_write) = (Some(Unlimited), Some(Unlimited)),
+            |t| limit(t, None),
+        ),
+        (|request| request.warm_read_units = Some(13_000), |_| ()),
+        (|request| request.warm_read_units = Some(40_000), |table| table.warm_throughput.read_units = 40_000),
+        (|request| request.class = Some(TableClass::StandardInfrequentAccess), |_| ()),
+        (
+            |request| request.class = Some(TableClass::Standard),
             |table| (table.class, table.class_changed_ms) = (TableClass::Standard, Some(5_000)),
         ),
-        (|ask| ask.deletion_protection = Some(false), |table| table.deletion_protection = false),
-        (|ask| ask.sse = Some(false), |table| table.sse = false),
-        (|ask| ask.sse = Some(true), |_| ()),
-        (|ask| ask.settings_replication = Some(false), |table| table.settings_replication = Some(false)),
-        (|ask| ask.stream = Some(StreamUpdate::Disable), |table| table.streams[0].status = StreamStatus::Disabling),
+        (|request| request.deletion_protection = Some(false), |table| table.deletion_protection = false),
+        (|request| request.sse = Some(false), |table| table.sse = false),
+        (|request| request.sse = Some(true), |_| ()),
+        (|request| request.settings_replication = Some(false), |table| table.settings_replication = Some(false)),
+        (
+            |request| request.stream = Some(StreamUpdate::Disable),
+            |table| table.streams[0].status = StreamStatus::Disabling,
+        ),
     ];
-    check_effects(rich(), effects);
+    check_effects(non_default_spec(), effects);
     let provision: Effect = (
-        |ask| (ask.billing_mode, ask.throughput) = (Some(BillingMode::Provisioned), Some(units(5, 5_000))),
+        |request| (request.billing_mode, request.throughput) = (Some(BillingMode::Provisioned), Some(units(5, 5_000))),
         |table| (table.billing, table.warm_throughput) = (provisioned(units(5, 5_000)), units(12_000, 5_000)),
     );
     check_effects(spec("t"), &[provision]);
 }
 
-/// A table `t` of 20,000 read and 10 write units, whose indexes `a` and `b` have 5 and 6 each.
+/// Returns the spec of a table `t` with 20,000 read and 10 write units. Its indexes `a` and `b` each have 5 read and 6
+/// write units.
 pub(super) fn provisioned_with_indexes() -> TableSpec {
     let index = |name| global_indexes::index(name, name, KeyType::String);
     let indexes = ["a", "b"].map(|name| edited(index(name), |index| index.capacity.throughput = Some(units(5, 6))));
@@ -158,29 +170,29 @@ pub(super) fn provisioned_with_indexes() -> TableSpec {
     TableSpec { billing, global_indexes: indexes.into(), ..spec("t") }
 }
 
-pub(super) fn of_index(name: &str, set: impl FnOnce(&mut CapacityUpdate)) -> IndexUpdate {
+pub(super) fn index_update(name: &str, set: impl FnOnce(&mut CapacityUpdate)) -> IndexUpdate {
     IndexUpdate::Update { name: name.into(), capacity: with(set) }
 }
 
 #[test]
-fn an_update_of_a_provisioned_table_changes_only_what_it_names() {
+fn update_of_provisioned_table_changes_only_the_specified_fields() {
     fn raised(throughput: Throughput) -> Billing {
         Billing::Provisioned { throughput, last_increase_ms: Some(5_000), last_decrease_ms: None, decreases_today: 0 }
     }
-    fn updating(table: &mut TableDescription, place: usize) -> &mut GlobalIndex {
-        table.global_indexes[place].status = IndexStatus::Updating;
-        &mut table.global_indexes[place]
+    fn updating(table: &mut TableDescription, position: usize) -> &mut GlobalIndex {
+        table.global_indexes[position].status = IndexStatus::Updating;
+        &mut table.global_indexes[position]
     }
     let effects: &[Effect] = &[
-        (|ask| ask.sse = Some(true), |table| table.sse = true),
+        (|request| request.sse = Some(true), |table| table.sse = true),
         (
-            |ask| ask.throughput = Some(units(20_000, 11)),
+            |request| request.throughput = Some(units(20_000, 11)),
             |table| (table.billing, table.warm_throughput) = (raised(units(20_000, 11)), units(20_000, 11)),
         ),
         (
-            |ask| {
-                ask.indexes.push(of_index("a", |capacity| capacity.warm_write_units = Some(9)));
-                ask.indexes.push(of_index("b", |capacity| capacity.throughput = Some(units(7, 6))));
+            |request| {
+                request.indexes.push(index_update("a", |capacity| capacity.warm_write_units = Some(9)));
+                request.indexes.push(index_update("b", |capacity| capacity.throughput = Some(units(7, 6))));
             },
             |table| {
                 updating(table, 0).warm_throughput = units(5, 9);
@@ -188,7 +200,7 @@ fn an_update_of_a_provisioned_table_changes_only_what_it_names() {
             },
         ),
         (
-            |ask| ask.billing_mode = Some(BillingMode::OnDemand),
+            |request| request.billing_mode = Some(BillingMode::OnDemand),
             |table| {
                 (table.billing, table.warm_throughput) = (Billing::OnDemand { throughput: None }, units(20_000, 4_000));
                 table.on_demand_since_ms = Some(5_000);
@@ -198,26 +210,27 @@ fn an_update_of_a_provisioned_table_changes_only_what_it_names() {
             },
         ),
         (
-            // Declarative clients send the capacity that the table has with everything.
-            |ask| {
-                (ask.billing_mode, ask.throughput) = (Some(BillingMode::Provisioned), Some(units(20_000, 10)));
-                ask.indexes.push(IndexUpdate::Delete { name: "b".into() });
+            // Infrastructure-as-code tools send the table's current capacity with every update.
+            |request| {
+                (request.billing_mode, request.throughput) = (Some(BillingMode::Provisioned), Some(units(20_000, 10)));
+                request.indexes.push(IndexUpdate::Delete { name: "b".into() });
             },
             |table| table.global_indexes[1].status = IndexStatus::Deleting,
         ),
     ];
     check_effects(provisioned_with_indexes(), effects);
-    assert_eq!(described(&cluster_with(provisioned_with_indexes()).0).on_demand_since_ms, None);
+    assert_eq!(description_of_t(&cluster_with(provisioned_with_indexes()).0).on_demand_since_ms, None);
 }
 
 #[test]
-fn updates_that_do_not_fit_are_refused() {
-    let (mode, too_much) = (|mode| with(|ask: &mut TableUpdate| ask.billing_mode = Some(mode)), TABLE_UNITS_MAX + 1);
+fn invalid_table_updates_and_new_tables_that_exceed_a_quota_are_rejected() {
+    let (mode, too_much) =
+        (|mode| with(|request: &mut TableUpdate| request.billing_mode = Some(mode)), TABLE_UNITS_MAX + 1);
     let throughput = |read| TableUpdate { throughput: Some(units(read, 10)), ..TableUpdate::default() };
     let index = |change| TableUpdate { indexes: vec![change], ..TableUpdate::default() };
     let (drop_a, stream) =
         (|| vec![IndexUpdate::Delete { name: "a".into() }], StreamUpdate::Enable(StreamView::KeysOnly));
-    let of_provisioned = vec![
+    let provisioned_cases = vec![
         (mode(BillingMode::Provisioned), "ProvisionedThroughput must be specified"),
         (TableUpdate { throughput: Some(units(20_000, 10)), ..mode(BillingMode::Provisioned) }, "will not change"),
         (TableUpdate { indexes: drop_a(), ..throughput(9) }, "index while updating table IOPS"),
@@ -227,30 +240,32 @@ fn updates_that_do_not_fit_are_refused() {
         (TableUpdate { warm_write_units: Some(9), ..TableUpdate::default() }, "WriteUnitsPerSecond"),
         (TableUpdate { warm_read_units: Some(too_much), ..TableUpdate::default() }, "ReadUnitsPerSecond"),
         (TableUpdate { on_demand_write: Some(Units(too_much)), ..mode(BillingMode::OnDemand) }, "MaxWriteRequestUnits"),
-        // This one is refused last, when the switch must not have been counted yet.
-        (TableUpdate { indexes: vec![of_index("z", |_| ())], ..mode(BillingMode::OnDemand) }, "z does not exist"),
-        (index(of_index("b", |ask| ask.throughput = Some(units(1, too_much)))), "per index maximum"),
-        (index(of_index("b", |ask| ask.on_demand_read = Some(Units(1)))), "MaxReadRequestUnits"),
-        (index(of_index("b", |ask| ask.warm_read_units = Some(4))), "for index is lower"),
+        // This update fails only the last validation step. Its switch to on-demand mode must not count against the
+        // limit on such switches.
+        (TableUpdate { indexes: vec![index_update("z", |_| ())], ..mode(BillingMode::OnDemand) }, "z does not exist"),
+        (index(index_update("b", |request| request.throughput = Some(units(1, too_much)))), "per index maximum"),
+        (index(index_update("b", |request| request.on_demand_read = Some(Units(1)))), "MaxReadRequestUnits"),
+        (index(index_update("b", |request| request.warm_read_units = Some(4))), "for index is lower"),
         (index(IndexUpdate::DeleteVector { name: "b".into() }), "b does not exist"),
     ];
-    let of_on_demand = vec![(mode(BillingMode::Provisioned), "must be specified"), (throughput(9), "Neither")];
-    for (table, cases) in [(provisioned_with_indexes(), of_provisioned), (spec("t"), of_on_demand)] {
+    let on_demand_cases = vec![(mode(BillingMode::Provisioned), "must be specified"), (throughput(9), "Neither")];
+    for (table, cases) in [(provisioned_with_indexes(), provisioned_cases), (spec("t"), on_demand_cases)] {
         let (mut catalog, _) = cluster_with(table);
-        for (ask, expected) in cases {
-            let text = refused(&mut catalog, update("t", ask)).to_string();
+        for (request, expected) in cases {
+            let text = refused(&mut catalog, update("t", request)).to_string();
             assert!(text.contains(expected), "{text}");
         }
     }
     let hot = TableSpec { warm_throughput: units(1, too_much), ..spec("t") };
-    let wordy = TableSpec { resource_policy: Some("p".repeat(RESOURCE_POLICIES_BYTES_MAX + 1).into()), ..spec("t") };
-    for table in [hot, wordy] {
+    let oversized_policy =
+        TableSpec { resource_policy: Some("p".repeat(RESOURCE_POLICIES_BYTES_MAX + 1).into()), ..spec("t") };
+    for table in [hot, oversized_policy] {
         assert!(matches!(refused(&mut cluster(1), create(table)), CatalogRefusal::LimitExceeded(_)));
     }
 }
 
 #[test]
-fn system_tables_are_made_once_and_hidden_from_clients() {
+fn system_tables_are_created_once_and_hidden_from_clients() {
     let mut catalog = cluster(4);
     let create = |table| Change::CreateSystemTable { table, avoid: vec![NodeId(2)] };
     assert!(matches!(refused(&mut catalog, create(SystemTable::AttributeLists)), CatalogRefusal::Invalid(_)));
@@ -262,12 +277,12 @@ fn system_tables_are_made_once_and_hidden_from_clients() {
         (SystemTable::AttributeLists, 2, false, false),
     ] {
         catalog.format = format;
-        let Outcome::Table(made) = done(&mut catalog, create(table)) else { panic!("{table:?} is not made") };
-        assert_eq!((catalog.system_table(table), catalog.table(table.name())), (Some(&made), None));
+        let Outcome::Table(created) = done(&mut catalog, create(table)) else { panic!("{table:?} was not created") };
+        assert_eq!((catalog.system_table(table), catalog.table(table.name())), (Some(&created), None));
         let range = has_range.then(|| attribute(SystemTable::RANGE, KeyType::String));
-        assert_eq!(made.key, KeySchema { hash: attribute(SystemTable::HASH, KeyType::String), range });
-        assert_eq!(made.expiry_attribute(), expires.then_some(SystemTable::EXPIRES));
-        assert_eq!(placed(&catalog, made.id), vec![BTreeSet::from([1, 3, 4]); 4]);
+        assert_eq!(created.key, KeySchema { hash: attribute(SystemTable::HASH, KeyType::String), range });
+        assert_eq!(created.expiry_attribute(), expires.then_some(SystemTable::EXPIRES));
+        assert_eq!(partition_nodes(&catalog, created.id), vec![BTreeSet::from([1, 3, 4]); 4]);
         assert_eq!(done(&mut catalog, create(table)), Outcome::Unchanged);
     }
     assert_eq!(catalog.table_names(None).count(), 0);

@@ -1,4 +1,4 @@
-//! Functions, their versions and aliases, and tables of the cluster's own.
+//! Tests Lambda functions, their versions and aliases, and system tables.
 
 mod limits;
 mod members;
@@ -36,8 +36,8 @@ fn create_with(name: &str, code: UploadedCode, publish: bool) -> Change {
 }
 
 fn publish(revision: u128) -> Change {
-    let what = FunctionChangeKind::PublishVersion { sha256: None, description: None, code_bytes_max: None };
-    change("f", revision, what)
+    let kind = FunctionChangeKind::PublishVersion { sha256: None, description: None, code_bytes_max: None };
+    change("f", revision, kind)
 }
 
 fn update_code(number: u8, revision: u128) -> Change {
@@ -50,7 +50,7 @@ fn alias(name: &str, version: Option<u64>, additional: Option<(u64, f64)>) -> Ch
     change("f", 9, FunctionChangeKind::CreateAlias { alias, version, description, additional })
 }
 
-fn why(catalog: &mut Catalog, change: Change) -> FunctionRefusal {
+fn function_refusal(catalog: &mut Catalog, change: Change) -> FunctionRefusal {
     match refused(catalog, change) {
         CatalogRefusal::Function(refusal) => refusal,
         other => panic!("{other:?}"),
@@ -58,14 +58,17 @@ fn why(catalog: &mut Catalog, change: Change) -> FunctionRefusal {
 }
 
 fn function(catalog: &Catalog) -> &Function {
-    catalog.functions().get("f").expect("the function is there")
+    catalog.functions().get("f").expect("the function exists")
 }
 
 #[test]
-fn a_function_is_made_once_and_versions_are_snapshots() {
+fn function_name_is_unique_and_published_versions_are_immutable() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 10), true));
-    assert!(matches!(why(&mut catalog, create_with("f", code(1, 10), true)), FunctionRefusal::FunctionExists(_)));
+    assert!(matches!(
+        function_refusal(&mut catalog, create_with("f", code(1, 10), true)),
+        FunctionRefusal::FunctionExists(_)
+    ));
     assert_eq!(function(&catalog).last_version, 1);
     assert_eq!(done(&mut catalog, publish(2)), Outcome::Unchanged, "nothing has changed since version 1");
     done(&mut catalog, update_code(2, 3));
@@ -77,18 +80,18 @@ fn a_function_is_made_once_and_versions_are_snapshots() {
     let timeout = FunctionUpdate { timeout_s: Some(9), ..FunctionUpdate::default() };
     done(&mut catalog, change("f", 5, FunctionChangeKind::UpdateConfiguration(Box::new(timeout))));
     assert_eq!(function(&catalog).latest.configuration.timeout_s, 9);
-    assert_eq!(function(&catalog).versions[&2].configuration.timeout_s, 3, "a version never changes");
+    assert_eq!(function(&catalog).versions[&2].configuration.timeout_s, 3, "a published version never changes");
     done(&mut catalog, publish(6));
     done(&mut catalog, change("f", 7, FunctionChangeKind::Delete { version: Some(3) }));
     done(&mut catalog, publish(8));
-    assert_eq!(function(&catalog).last_version, 4, "a number is never used again");
+    assert_eq!(function(&catalog).last_version, 4, "version numbers are never reused");
     done(&mut catalog, change("f", 9, FunctionChangeKind::Delete { version: None }));
     assert!(catalog.functions().get("f").is_none());
-    assert!(matches!(why(&mut catalog, publish(10)), FunctionRefusal::NoSuchFunction { .. }));
+    assert!(matches!(function_refusal(&mut catalog, publish(10)), FunctionRefusal::NoSuchFunction { .. }));
 }
 
 #[test]
-fn revisions_are_compared() {
+fn function_update_with_wrong_expected_revision_is_rejected() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 10), false));
     let with = |expected_revision| {
@@ -97,33 +100,42 @@ fn revisions_are_compared() {
             FunctionChange { function: "f".into(), kind, revision: 2, expected_revision: Some(expected_revision) };
         Change::Function(Box::new(change))
     };
-    assert_eq!(why(&mut catalog, with(7)), FunctionRefusal::OtherRevision);
+    assert_eq!(function_refusal(&mut catalog, with(7)), FunctionRefusal::RevisionMismatch);
     assert!(matches!(done(&mut catalog, with(1)), Outcome::Function(_)));
 }
 
 #[test]
-fn aliases_name_versions_that_are_there() {
+fn alias_must_point_to_an_existing_version_which_then_cannot_be_deleted() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 10), true));
-    assert!(matches!(why(&mut catalog, alias("a", Some(2), None)), FunctionRefusal::NoSuchFunction { .. }));
-    assert!(matches!(why(&mut catalog, alias("a", None, Some((1, 0.5)))), FunctionRefusal::Invalid(_)));
-    assert!(matches!(why(&mut catalog, alias("a", Some(1), Some((1, 0.5)))), FunctionRefusal::Invalid(_)));
+    assert!(matches!(
+        function_refusal(&mut catalog, alias("a", Some(2), None)),
+        FunctionRefusal::NoSuchFunction { .. }
+    ));
+    assert!(matches!(function_refusal(&mut catalog, alias("a", None, Some((1, 0.5)))), FunctionRefusal::Invalid(_)));
+    assert!(matches!(function_refusal(&mut catalog, alias("a", Some(1), Some((1, 0.5)))), FunctionRefusal::Invalid(_)));
     done(&mut catalog, alias("a", Some(1), None));
-    assert!(matches!(why(&mut catalog, alias("a", Some(1), None)), FunctionRefusal::AliasExists { .. }));
+    assert!(matches!(function_refusal(&mut catalog, alias("a", Some(1), None)), FunctionRefusal::AliasExists { .. }));
     let delete = |version| change("f", 3, FunctionChangeKind::Delete { version: Some(version) });
-    assert!(matches!(why(&mut catalog, delete(1)), FunctionRefusal::Conflict(_)), "the alias names it");
-    let what = FunctionChangeKind::DeleteAlias { alias: "a".into() };
-    done(&mut catalog, change("f", 4, what));
+    assert!(
+        matches!(function_refusal(&mut catalog, delete(1)), FunctionRefusal::Conflict(_)),
+        "an alias points to this version"
+    );
+    let kind = FunctionChangeKind::DeleteAlias { alias: "a".into() };
+    done(&mut catalog, change("f", 4, kind));
     done(&mut catalog, delete(1));
     assert!(matches!(function(&catalog).resolve_qualifier(LATEST), Some(ResolvedQualifier::Latest(_))));
     assert_eq!(function(&catalog).resolve_qualifier("1"), None);
 }
 
 #[test]
-fn limits_hold() {
+fn function_storage_concurrency_tag_and_policy_limits_are_enforced() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 60), false));
-    assert!(matches!(why(&mut catalog, create_with("g", code(2, 41), false)), FunctionRefusal::CodeStorageFull { .. }));
+    assert!(matches!(
+        function_refusal(&mut catalog, create_with("g", code(2, 41), false)),
+        FunctionRefusal::CodeStorageFull { .. }
+    ));
     done(&mut catalog, create_with("g", code(2, 40), false));
     let old = UploadedCode { uploaded_ms: 0, ..code(3, 0) };
     let late = Stamp { now_ms: UPLOAD_AGE_MS_MAX + 1 };
@@ -132,86 +144,93 @@ fn limits_hold() {
 
     let reserve = |name, reserved| change(name, 2, FunctionChangeKind::ReserveConcurrency(Some(reserved)));
     done(&mut catalog, reserve("f", 800));
-    assert!(matches!(why(&mut catalog, reserve("g", 101)), FunctionRefusal::Invalid(_)));
+    assert!(matches!(function_refusal(&mut catalog, reserve("g", 101)), FunctionRefusal::Invalid(_)));
     done(&mut catalog, reserve("g", 100));
     done(&mut catalog, reserve("f", 1));
     let tags = (0..=FUNCTION_TAGS_MAX).map(|number| (number.to_string(), String::new())).collect();
-    let what = FunctionChangeKind::ChangeTags { set: tags, remove: Vec::new() };
-    assert!(matches!(why(&mut catalog, change("f", 3, what)), FunctionRefusal::Invalid(_)));
+    let kind = FunctionChangeKind::ChangeTags { set: tags, remove: Vec::new() };
+    assert!(matches!(function_refusal(&mut catalog, change("f", 3, kind)), FunctionRefusal::Invalid(_)));
     let statement = |id: &str, bytes| FunctionChangeKind::AddPermission {
         qualifier: String::new(),
         statement_id: id.to_owned(),
         statement: "x".repeat(bytes),
     };
     done(&mut catalog, change("f", 4, statement("a", POLICY_BYTES_MAX)));
-    assert!(matches!(why(&mut catalog, change("f", 5, statement("b", 1))), FunctionRefusal::PolicyFull { .. }));
-    assert!(matches!(why(&mut catalog, change("f", 5, statement("a", 1))), FunctionRefusal::Conflict(_)));
+    assert!(matches!(
+        function_refusal(&mut catalog, change("f", 5, statement("b", 1))),
+        FunctionRefusal::PolicyFull { .. }
+    ));
+    assert!(matches!(function_refusal(&mut catalog, change("f", 5, statement("a", 1))), FunctionRefusal::Conflict(_)));
 }
 
 #[test]
-fn system_tables_have_no_names_that_clients_know() {
+fn system_table_cannot_be_found_or_deleted_by_name() {
     let mut catalog = cluster(1);
-    let make = || Change::CreateSystemTable { table: SystemTable::FunctionCode, avoid: Vec::new() };
-    assert!(matches!(done(&mut catalog, make()), Outcome::Table(_)));
-    assert_eq!(done(&mut catalog, make()), Outcome::Unchanged);
-    let table = catalog.system_table(SystemTable::FunctionCode).expect("it is there").clone();
+    let create_change = || Change::CreateSystemTable { table: SystemTable::FunctionCode, avoid: Vec::new() };
+    assert!(matches!(done(&mut catalog, create_change()), Outcome::Table(_)));
+    assert_eq!(done(&mut catalog, create_change()), Outcome::Unchanged);
+    let table = catalog.system_table(SystemTable::FunctionCode).expect("the system table exists").clone();
     assert_eq!(catalog.table(SystemTable::FunctionCode.name()), None);
     assert_eq!(catalog.table_names(None).count(), 0);
     assert!(catalog.routing().partition(table.id, Token(0)).is_some());
     let name = table.name.clone();
     assert!(matches!(refused(&mut catalog, Change::DeleteTable { name }), CatalogRefusal::NoSuchTable(_)));
     done(&mut catalog, create_with("f", code(1, 10), true));
-    let again = Catalog::decode(&catalog.encode()).expect("what was encoded");
-    assert_eq!(again, catalog, "names are made anew");
+    let again = Catalog::decode(&catalog.encode()).expect("the encoded catalog can be decoded");
+    assert_eq!(again, catalog, "decoding rebuilds the name lookup maps");
 }
 
 #[test]
-fn request_tokens_expire_from_the_first_description_on() {
+fn system_table_for_client_request_tokens_is_created_with_ttl_enabled() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::CreateSystemTable { table: SystemTable::RequestTokens, avoid: Vec::new() });
-    let table = catalog.system_table(SystemTable::RequestTokens).expect("it is there").clone();
+    let table = catalog.system_table(SystemTable::RequestTokens).expect("the system table exists").clone();
     assert_eq!((table.version, table.expiry_attribute()), (1, Some(SystemTable::EXPIRES)));
     assert_eq!(table.key.range, None);
 }
 
 #[test]
-fn what_functions_print_expires_from_the_first_item_on() {
+fn function_logs_table_has_ttl_but_function_events_table_does_not() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionLogs, avoid: Vec::new() });
     done(&mut catalog, Change::CreateSystemTable { table: SystemTable::FunctionEvents, avoid: Vec::new() });
-    let attribute = |table| catalog.system_table(table).expect("it is there").expiry_attribute();
+    let attribute = |table| catalog.system_table(table).expect("the system table exists").expiry_attribute();
     assert_eq!(attribute(SystemTable::FunctionLogs), Some(SystemTable::EXPIRES));
     assert_eq!(attribute(SystemTable::FunctionEvents), None);
 }
 
 #[test]
-fn an_alias_keeps_what_an_update_does_not_name() {
+fn alias_update_leaves_unspecified_fields_unchanged() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 10), true));
     done(&mut catalog, update_code(2, 3));
     done(&mut catalog, publish(4));
     let updated = |update| change("f", 10, FunctionChangeKind::UpdateAlias { alias: "a".into(), update });
-    assert!(matches!(why(&mut catalog, updated(AliasUpdate::default())), FunctionRefusal::NoSuchAlias { .. }));
+    assert!(matches!(
+        function_refusal(&mut catalog, updated(AliasUpdate::default())),
+        FunctionRefusal::NoSuchAlias { .. }
+    ));
     done(&mut catalog, alias("a", Some(1), Some((2, 0.5))));
     done(&mut catalog, updated(AliasUpdate { description: Some("d".into()), ..AliasUpdate::default() }));
     let expected = Alias { version: Some(1), description: "d".into(), additional: Some((2, 0.5)), revision: 10 };
     assert_eq!(function(&catalog).aliases["a"], expected);
     let twice = AliasUpdate { version: Some(Some(2)), ..AliasUpdate::default() };
-    assert!(matches!(why(&mut catalog, updated(twice.clone())), FunctionRefusal::Invalid(_)));
+    assert!(matches!(function_refusal(&mut catalog, updated(twice.clone())), FunctionRefusal::Invalid(_)));
     done(&mut catalog, updated(AliasUpdate { additional: Some(None), ..twice }));
     assert_eq!(function(&catalog).aliases["a"], Alias { version: Some(2), additional: None, ..expected });
 }
 
 #[test]
-fn an_upload_may_take_half_an_hour() {
+fn uploaded_function_code_can_be_used_only_within_30_minutes_of_the_upload() {
     let code = UploadedCode { uploaded_ms: 0, ..code(1, 10) };
-    let is_taken = |now_ms| cluster(1).step(create_with("f", code, false), &Stamp { now_ms }).is_ok();
-    assert_eq!([1_800_000, 1_800_001].map(is_taken), [true, false]);
+    let is_accepted = |now_ms| cluster(1).step(create_with("f", code, false), &Stamp { now_ms }).is_ok();
+    assert_eq!([1_800_000, 1_800_001].map(is_accepted), [true, false]);
 }
 
-/// The catalog is bounded by what functions say of their size: so that must be about what they take.
+/// The limit on the catalog's size uses each function's estimated size, so the estimate must be close to the encoded
+/// size.
 #[test]
-fn functions_take_about_what_they_say() {
+fn estimated_function_size_is_close_to_its_encoded_size() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("f", code(1, 10), false));
     let names = || (0..500).map(|number| number.to_string());
@@ -241,18 +260,21 @@ fn functions_take_about_what_they_say() {
             function.event_invoke_configs.extend(names().map(|name| (name, config.clone())));
         },
     ];
-    for (place, grow) in grown.into_iter().enumerate() {
+    for (case, grow) in grown.into_iter().enumerate() {
         let mut function = function(&catalog).clone();
         grow(&mut function);
-        let said = crate::step::functions::configuration_bytes(&function);
-        let taken = postcard::to_stdvec(&function).expect("functions can be encoded").len();
-        assert!((taken..2 * taken).contains(&said), "number {place} says {said} bytes and takes {taken}");
+        let estimated = crate::step::functions::configuration_bytes(&function);
+        let encoded = postcard::to_stdvec(&function).expect("functions can be encoded").len();
+        assert!(
+            (encoded..2 * encoded).contains(&estimated),
+            "case {case}: estimated {estimated} bytes, but encoded to {encoded}"
+        );
     }
 }
 
 #[test]
-fn a_system_table_waits_until_all_nodes_know_it() {
-    let make = Change::CreateSystemTable { table: SystemTable::AttributeLists, avoid: Vec::new() };
-    assert!(matches!(refused(&mut cluster(1), make.clone()), CatalogRefusal::Invalid(_)));
-    done(&mut regions::linkable(), make);
+fn system_table_creation_is_rejected_until_all_nodes_support_it() {
+    let create_change = Change::CreateSystemTable { table: SystemTable::AttributeLists, avoid: Vec::new() };
+    assert!(matches!(refused(&mut cluster(1), create_change.clone()), CatalogRefusal::Invalid(_)));
+    done(&mut regions::linkable(), create_change);
 }

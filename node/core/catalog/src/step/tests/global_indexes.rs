@@ -1,4 +1,4 @@
-//! The lives of global indexes: made with a table, added, filled, changed, dropped.
+//! Tests the lifecycle of global secondary indexes: creation with or after the table, backfill, update and deletion.
 
 use super::*;
 use crate::IndexStatus::{Active, Backfilling, Creating, Deleting, Updating};
@@ -27,33 +27,34 @@ pub(super) fn drop(name: &str) -> Change {
 }
 
 fn statuses(catalog: &Catalog) -> Vec<(String, IndexStatus)> {
-    let table = catalog.table("t").expect("the table is there");
+    let table = catalog.table("t").expect("the table exists");
     table.global_indexes.iter().map(|index| (index.name.clone(), index.status)).collect()
 }
 
 fn id(catalog: &Catalog, name: &str) -> TableId {
-    catalog.table("t").and_then(|table| table.global_index(name)).expect("the index is there").id
+    catalog.table("t").and_then(|table| table.global_index(name)).expect("the index exists").id
 }
 
-/// A table whose index `a` was made with it.
+/// Returns a catalog with an ACTIVE table that was created with the index `a`, and the table's id.
 pub(super) fn indexed() -> (Catalog, TableId) {
     let mut catalog = cluster(3);
-    let table = make(&mut catalog, TableSpec { global_indexes: vec![index("a", "a", KeyType::String)], ..spec("t") });
+    let table =
+        create_table(&mut catalog, TableSpec { global_indexes: vec![index("a", "a", KeyType::String)], ..spec("t") });
     assert_eq!(statuses(&catalog), [("a".into(), Creating)]);
     ready(&mut catalog, table);
     (catalog, table)
 }
 
 #[test]
-fn what_is_made_with_its_table_serves_with_it() {
+fn index_created_with_its_table_becomes_active_and_is_deleted_with_it() {
     let (mut catalog, table) = indexed();
     assert_eq!(statuses(&catalog), [("a".into(), Active)]);
     let index = id(&catalog, "a");
     assert!(index > table);
-    assert!(catalog.routing().partitions(index).count() > 0, "it has partitions of its own");
+    assert!(catalog.routing().partitions(index).count() > 0, "the index has its own partitions");
     assert_eq!(catalog.owning_table(index).map(|of| of.id), Some(table));
-    let other = make(&mut catalog, spec("other"));
-    assert!(other > index, "ids are never used again");
+    let other = create_table(&mut catalog, spec("other"));
+    assert!(other > index, "ids are never reused");
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
     done(&mut catalog, Change::TableDeleted { id: table });
     assert_eq!(catalog.routing().partitions(index).count(), 0);
@@ -61,16 +62,16 @@ fn what_is_made_with_its_table_serves_with_it() {
 }
 
 #[test]
-fn an_index_is_added_filled_and_dropped() {
+fn index_can_be_added_backfilled_and_deleted() {
     let (mut catalog, table) = indexed();
     done(&mut catalog, add("b"));
     let added = id(&catalog, "b");
     assert_eq!(statuses(&catalog)[1], ("b".into(), Creating));
     done(&mut catalog, Change::IndexBackfilled { table, index: added });
-    assert_eq!(statuses(&catalog)[1].1, Creating, "not all partitions know it");
+    assert_eq!(statuses(&catalog)[1].1, Creating, "not all partitions have the index's description yet");
     ready(&mut catalog, table);
     assert_eq!(statuses(&catalog), [("a".into(), Active), ("b".into(), Backfilling)]);
-    // Others wait, but for its end.
+    // During a backfill, other indexes cannot be created or deleted, and the table cannot be deleted.
     assert!(matches!(refused(&mut catalog, add("c")), CatalogRefusal::LimitExceeded(_)));
     assert!(matches!(refused(&mut catalog, drop("a")), CatalogRefusal::LimitExceeded(_)));
     assert!(matches!(
@@ -83,7 +84,7 @@ fn an_index_is_added_filled_and_dropped() {
 
     done(&mut catalog, drop("b"));
     done(&mut catalog, Change::IndexDeleted { table, index: added });
-    assert_eq!(statuses(&catalog)[1].1, Deleting, "the table's partitions may still feed it");
+    assert_eq!(statuses(&catalog)[1].1, Deleting, "the table's partitions may still write to the index");
     ready(&mut catalog, table);
     assert_eq!(statuses(&catalog)[1].1, Deleting);
     assert!(matches!(refused(&mut catalog, drop("b")), CatalogRefusal::LimitExceeded(_)));
@@ -93,13 +94,13 @@ fn an_index_is_added_filled_and_dropped() {
     assert_eq!(refused(&mut catalog, drop("b")), CatalogRefusal::NoSuchIndex("b".into()));
 
     done(&mut catalog, add("b"));
-    assert!(id(&catalog, "b") > added, "another one");
-    let copy = Catalog::decode(&catalog.encode()).expect("it was encoded");
-    assert_eq!(copy, catalog, "what is derived is made anew");
+    assert!(id(&catalog, "b") > added, "a recreated index gets a new id");
+    let copy = Catalog::decode(&catalog.encode()).expect("the encoded catalog can be decoded");
+    assert_eq!(copy, catalog, "decoding rebuilds the derived state");
 }
 
 #[test]
-fn an_index_may_be_dropped_while_it_is_filled() {
+fn index_can_be_deleted_during_backfill() {
     let (mut catalog, table) = indexed();
     done(&mut catalog, add("b"));
     ready(&mut catalog, table);
@@ -109,7 +110,7 @@ fn an_index_may_be_dropped_while_it_is_filled() {
 }
 
 #[test]
-fn what_does_not_fit_the_table_is_refused() {
+fn index_that_conflicts_with_the_table_or_exceeds_limits_is_rejected() {
     let (mut catalog, table) = indexed();
     let invalid = |catalog: &mut Catalog, change| match refused(catalog, change) {
         CatalogRefusal::Invalid(text) => text,
@@ -140,16 +141,17 @@ fn what_does_not_fit_the_table_is_refused() {
 }
 
 #[test]
-fn throughput_of_an_index_must_fit_the_mode() {
-    let asked = |throughput| CapacityUpdate { throughput, ..CapacityUpdate::default() };
-    let new = |throughput| GlobalIndexSpec { capacity: asked(throughput), ..index("b", "b", KeyType::String) };
-    let of = |throughput| change(IndexUpdate::Update { name: "a".into(), capacity: asked(throughput) });
+fn index_throughput_must_match_the_table_billing_mode() {
+    let capacity_with = |throughput| CapacityUpdate { throughput, ..CapacityUpdate::default() };
+    let new = |throughput| GlobalIndexSpec { capacity: capacity_with(throughput), ..index("b", "b", KeyType::String) };
+    let update_index =
+        |throughput| change(IndexUpdate::Update { name: "a".into(), capacity: capacity_with(throughput) });
     let text = |refusal: CatalogRefusal| refusal.to_string().replace("One or more parameter values were invalid: ", "");
     let (mut catalog, table) = indexed();
     let only = "The only Updates for index: a when TableThroughputMode is PAY_PER_REQUEST can be to OnDemandThroughput, \
                 WarmThroughput";
-    assert_eq!(text(refused(&mut catalog, of(None))), only);
-    assert_eq!(text(refused(&mut catalog, of(Some(units(1, 1))))), only);
+    assert_eq!(text(refused(&mut catalog, update_index(None))), only);
+    assert_eq!(text(refused(&mut catalog, update_index(Some(units(1, 1))))), only);
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
     done(&mut catalog, Change::TableDeleted { id: table });
 
@@ -162,16 +164,16 @@ fn throughput_of_an_index_must_fit_the_mode() {
     let mut first = new(Some(units(1, 1)));
     first.name = "a".into();
     done(&mut catalog, provisioned(first));
-    let table = catalog.table("t").expect("it was made").id;
+    let table = catalog.table("t").expect("the table was created").id;
     ready(&mut catalog, table);
-    for (change, index) in [(of(None), "a"), (change(IndexUpdate::Create(new(None))), "b")] {
+    for (change, index) in [(update_index(None), "a"), (change(IndexUpdate::Create(new(None))), "b")] {
         let expected = format!("Both ReadCapacityUnits and WriteCapacityUnits must be specified for index: {index}");
         assert_eq!(text(refused(&mut catalog, change)), expected);
     }
 }
 
 #[test]
-fn indexes_are_billed_as_their_table() {
+fn indexes_follow_the_billing_mode_of_their_table() {
     let (mut catalog, table) = indexed();
     let provisioned = TableUpdate {
         billing_mode: Some(BillingMode::Provisioned),
@@ -180,12 +182,12 @@ fn indexes_are_billed_as_their_table() {
     };
     assert!(matches!(refused(&mut catalog, update("t", provisioned.clone())), CatalogRefusal::Invalid(_)));
     let throughput = CapacityUpdate { throughput: Some(units(7, 8)), ..CapacityUpdate::default() };
-    let of_index = IndexUpdate::Update { name: "a".into(), capacity: throughput };
-    done(&mut catalog, update("t", TableUpdate { indexes: vec![of_index], ..provisioned }));
+    let index_change = IndexUpdate::Update { name: "a".into(), capacity: throughput };
+    done(&mut catalog, update("t", TableUpdate { indexes: vec![index_change], ..provisioned }));
     assert_eq!(statuses(&catalog), [("a".into(), Updating)]);
     ready(&mut catalog, table);
     assert_eq!(statuses(&catalog), [("a".into(), Active)]);
-    let billing = |catalog: &Catalog| catalog.table("t").expect("it is there").global_indexes[0].billing.clone();
+    let billing = |catalog: &Catalog| catalog.table("t").expect("the table exists").global_indexes[0].billing.clone();
     assert!(matches!(billing(&catalog), Billing::Provisioned { throughput, .. } if throughput == units(7, 8)));
     let on_demand = TableUpdate { billing_mode: Some(BillingMode::OnDemand), ..TableUpdate::default() };
     done(&mut catalog, update("t", on_demand));
@@ -193,30 +195,30 @@ fn indexes_are_billed_as_their_table() {
 }
 
 #[test]
-fn one_update_changes_indexes_or_the_stream_or_capacity() {
-    for asked in 1..8_u8 {
-        let [indexes, stream, capacity] = [1, 2, 4].map(|bit| asked & bit > 0);
+fn update_table_may_change_only_one_of_indexes_stream_and_capacity() {
+    for mask in 1..8_u8 {
+        let [indexes, stream, capacity] = [1, 2, 4].map(|bit| mask & bit > 0);
         let (mut catalog, _) = indexed();
         let (name, throughput) = ("a".to_owned(), Some(units(5, 5)));
-        let of_index = match indexes {
+        let index_change = match indexes {
             true => Some(IndexUpdate::Delete { name }),
             false => capacity
                 .then(|| IndexUpdate::Update { name, capacity: CapacityUpdate { throughput, ..Default::default() } }),
         };
         let all = TableUpdate {
-            indexes: of_index.into_iter().collect(),
+            indexes: index_change.into_iter().collect(),
             stream: stream.then_some(StreamUpdate::Enable(StreamView::KeysOnly)),
             billing_mode: capacity.then_some(BillingMode::Provisioned),
             throughput: throughput.filter(|_| capacity),
             ..TableUpdate::default()
         };
         let outcome = catalog.step(update("t", all), &Stamp { now_ms: 1_000 });
-        assert_eq!(outcome.is_ok(), asked.count_ones() == 1, "{asked:03b}: {outcome:?}");
+        assert_eq!(outcome.is_ok(), mask.count_ones() == 1, "{mask:03b}: {outcome:?}");
     }
 }
 
 #[test]
-fn an_index_is_placed_as_its_request_says() {
+fn new_index_gets_the_configured_partition_count_and_avoids_unresponsive_nodes() {
     let (mut catalog, avoid) = (cluster(4), vec![NodeId(2)]);
     let table = Box::new(TableSpec { global_indexes: vec![index("a", "a", KeyType::String)], ..spec("t") });
     done(&mut catalog, Change::CreateTable { table, partitions: Some(2), tables_max: None, avoid: avoid.clone() });
@@ -227,20 +229,20 @@ fn an_index_is_placed_as_its_request_says() {
         let (mut catalog, update, avoid) = (catalog.clone(), update.clone(), avoid.clone());
         done(&mut catalog, Change::UpdateTable { name: "t".into(), update, partitions, avoid });
         let expected = [2, count].map(|count| vec![BTreeSet::from([1, 3, 4]); count]);
-        assert_eq!(["a", "b"].map(|name| placed(&catalog, id(&catalog, name))), expected);
+        assert_eq!(["a", "b"].map(|name| partition_nodes(&catalog, id(&catalog, name))), expected);
     }
 }
 
 #[test]
-fn a_new_index_must_agree_with_all_keys_and_names_of_its_table() {
-    let (mut catalog, _) = cluster_with(descriptions::rich());
+fn new_index_needs_a_unique_name_and_consistent_attribute_types() {
+    let (mut catalog, _) = cluster_with(descriptions::non_default_spec());
     for name in ["l", "g", "v"] {
         assert!(refused(&mut catalog, add(name)).to_string().contains("Duplicate index name"), "{name}");
     }
-    for known in described(&catalog).defined_attributes() {
+    for known in description_of_t(&catalog).defined_attributes() {
         for key_type in [KeyType::String, KeyType::Number] {
             let (own, mut vector) = (attribute(&known.name, key_type), vector_indexes::index("n", "other", 3));
-            vector.vector.as_mut().expect("it is one").filters = vec![own.clone()];
+            vector.vector.as_mut().expect("the spec is for a vector index").filters = vec![own.clone()];
             let ranged = GlobalIndexSpec { range: vec![own], ..index("n", "n", KeyType::String) };
             for new in [index("n", &known.name, key_type), ranged, vector] {
                 let outcome = step(&mut catalog.clone(), 1_000, change(IndexUpdate::Create(new)));
@@ -253,39 +255,41 @@ fn a_new_index_must_agree_with_all_keys_and_names_of_its_table() {
 }
 
 #[test]
-fn limits_count_secondary_indexes_together_and_vector_indexes_apart() {
+fn index_limits_count_local_and_global_indexes_but_not_vector_indexes() {
     let include = |count| IndexProjection::Include((0..count).map(|number| format!("n{number}")).collect());
-    for (of_local, is_taken) in [(20, true), (21, false)] {
-        let mut table = descriptions::rich();
-        table.local_indexes[1].projection = include(of_local);
+    for (local_count, is_accepted) in [(20, true), (21, false)] {
+        let mut table = descriptions::non_default_spec();
+        table.local_indexes[1].projection = include(local_count);
         table.global_indexes.extend((1..GLOBAL_INDEXES_MAX).map(|n| index(&format!("i{n}"), "g", KeyType::String)));
         table.global_indexes.push(vector_indexes::index("w", "other", 4));
         table.global_indexes.iter_mut().for_each(|index| index.projection = include(4));
-        assert_eq!(step(&mut cluster(1), 1_000, create(table)).is_ok(), is_taken);
+        assert_eq!(step(&mut cluster(1), 1_000, create(table)).is_ok(), is_accepted);
     }
 }
 
 #[test]
-fn each_index_gets_its_own_units_when_its_table_becomes_provisioned() {
+fn switch_to_provisioned_mode_requires_throughput_for_each_index() {
     let indexes = ["a", "b"].map(|name| index(name, name, KeyType::String));
     let (mut catalog, _) = cluster_with(TableSpec { global_indexes: indexes.into(), ..spec("t") });
     let provision = |indexes: &[(&str, u64)]| {
-        let of = |&(name, read)| descriptions::of_index(name, |ask| ask.throughput = Some(units(read, 1)));
+        let of = |&(name, read)| descriptions::index_update(name, |request| request.throughput = Some(units(read, 1)));
         let (billing_mode, throughput) = (Some(BillingMode::Provisioned), Some(units(5, 5)));
         let indexes = indexes.iter().map(of).collect();
         update("t", TableUpdate { billing_mode, throughput, indexes, ..TableUpdate::default() })
     };
     assert!(refused(&mut catalog, provision(&[("a", 7)])).to_string().ends_with("specified for index: b"));
     done(&mut catalog, provision(&[("b", 13_000), ("a", 7)]));
-    for (index, (read, warm)) in described(&catalog).global_indexes.into_iter().zip([(7, 12_000), (13_000, 13_000)]) {
+    for (index, (read, warm)) in
+        description_of_t(&catalog).global_indexes.into_iter().zip([(7, 12_000), (13_000, 13_000)])
+    {
         let billing = crate::step::table_update::provisioned(units(read, 1));
         assert_eq!((index.billing, index.warm_throughput), (billing, units(warm, 4_000)));
     }
 }
 
 #[test]
-fn an_index_that_is_filled_stays_so_whatever_else_changes() {
-    let warm = |name| change(descriptions::of_index(name, |ask| ask.warm_read_units = Some(13_000)));
+fn backfilling_index_keeps_its_status_through_capacity_updates() {
+    let warm = |name| change(descriptions::index_update(name, |request| request.warm_read_units = Some(13_000)));
     let (mut catalog, table) = indexed();
     for change in [add("b"), warm("b"), warm("a")] {
         done(&mut catalog, change);

@@ -1,4 +1,4 @@
-//! Contributor Insights beside the description of a table.
+//! Tests the Contributor Insights settings of tables and indexes.
 
 use super::*;
 
@@ -7,9 +7,9 @@ fn change(index: Option<&str>, mode: Option<InsightsMode>) -> Change {
 }
 
 #[test]
-fn insights_come_and_go_with_their_table() {
+fn contributor_insights_can_be_toggled_for_a_table_and_are_removed_with_the_table() {
     let mut catalog = cluster(1);
-    let id = make(&mut catalog, spec("t"));
+    let id = create_table(&mut catalog, spec("t"));
     assert_eq!(done(&mut catalog, change(None, None)), Outcome::Unchanged);
     assert_eq!(catalog.insights(id), None);
     done(&mut catalog, change(None, Some(InsightsMode::ThrottledKeys)));
@@ -17,7 +17,7 @@ fn insights_come_and_go_with_their_table() {
     done(&mut catalog, change(None, None));
     assert_eq!(catalog.insights(id), Some(&ContributorInsights { mode: None, changed_ms: 1_000 }));
     done(&mut catalog, change(None, Some(InsightsMode::AccessedAndThrottledKeys)));
-    let mut copy = Catalog::decode(&catalog.encode()).expect("it is a catalog");
+    let mut copy = Catalog::decode(&catalog.encode()).expect("the encoded catalog can be decoded");
     assert_eq!(copy, catalog);
     done(&mut copy, Change::TableReady { id, version: 1 });
     done(&mut copy, Change::DeleteTable { name: "t".into() });
@@ -27,9 +27,9 @@ fn insights_come_and_go_with_their_table() {
 }
 
 #[test]
-fn insights_of_an_index_are_its_own_and_end_with_it() {
+fn contributor_insights_of_an_index_are_independent_of_the_table_and_removed_with_the_index() {
     let (mut catalog, table) = global_indexes::indexed();
-    let index = catalog.table("t").expect("there").global_indexes[0].id;
+    let index = catalog.table("t").expect("the table exists").global_indexes[0].id;
     let enable = change(Some("a"), Some(InsightsMode::ThrottledKeys));
     assert_eq!(refused(&mut catalog, change(Some("z"), None)), CatalogRefusal::NoSuchIndex("z".into()));
     done(&mut catalog, enable.clone());

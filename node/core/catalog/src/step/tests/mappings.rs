@@ -1,4 +1,4 @@
-//! Event source mappings: their states, what is refused, and their end with the stream.
+//! Tests event source mappings: state transitions, rejected changes, and deletion together with their stream.
 
 use super::*;
 
@@ -21,11 +21,11 @@ fn create_mapping(table: &TableDescription, id: MappingId, function: &str, enabl
     })
 }
 
-fn streamed() -> (Catalog, TableDescription) {
+fn table_with_stream() -> (Catalog, TableDescription) {
     let mut catalog = cluster(1);
-    let id = make(&mut catalog, TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
     ready(&mut catalog, id);
-    let table = TableDescription::clone(catalog.table_by_id(id).expect("made"));
+    let table = TableDescription::clone(catalog.table_by_id(id).expect("the table was created"));
     (catalog, table)
 }
 
@@ -34,7 +34,7 @@ fn state(catalog: &Catalog) -> Option<MappingState> {
 }
 
 fn mapping_ready(catalog: &mut Catalog) {
-    let version = catalog.mappings().get(ID).expect("it is there").version;
+    let version = catalog.mappings().get(ID).expect("the mapping exists").version;
     done(catalog, mapping_change(MappingChange::Ready { id: ID, version }));
 }
 
@@ -44,13 +44,13 @@ fn enable(enabled: bool) -> Change {
 }
 
 #[test]
-fn a_mapping_goes_through_its_states() {
-    let (mut catalog, table) = streamed();
+fn event_source_mapping_passes_through_a_transitional_state_for_each_change() {
+    let (mut catalog, table) = table_with_stream();
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     assert_eq!(state(&catalog), Some(MappingState::Creating));
     let stale = mapping_change(MappingChange::Ready { id: ID, version: 0 });
-    assert_eq!(done(&mut catalog, stale), Outcome::Unchanged, "that was another state");
-    for (change, between, then) in [
+    assert_eq!(done(&mut catalog, stale), Outcome::Unchanged, "a report for an earlier version is ignored");
+    for (change, between, settled) in [
         (None, MappingState::Creating, MappingState::Enabled),
         (Some(enable(false)), MappingState::Disabling, MappingState::Disabled),
         (Some(enable(true)), MappingState::Enabling, MappingState::Enabled),
@@ -63,7 +63,7 @@ fn a_mapping_goes_through_its_states() {
         let delete = mapping_change(MappingChange::Delete { id: ID });
         assert_eq!(refused(&mut catalog, delete), CatalogRefusal::MappingBusy(ID));
         mapping_ready(&mut catalog);
-        assert_eq!(state(&catalog), Some(then));
+        assert_eq!(state(&catalog), Some(settled));
     }
     done(&mut catalog, mapping_change(MappingChange::Delete { id: ID }));
     assert_eq!(state(&catalog), Some(MappingState::Deleting));
@@ -73,8 +73,8 @@ fn a_mapping_goes_through_its_states() {
 }
 
 #[test]
-fn a_stream_and_a_function_have_one_mapping() {
-    let (mut catalog, table) = streamed();
+fn second_mapping_for_the_same_stream_and_function_is_rejected() {
+    let (mut catalog, table) = table_with_stream();
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, false));
     let second = create_mapping(&table, MappingId(8), FUNCTION, true);
     assert_eq!(refused(&mut catalog, second), CatalogRefusal::MappingExists(ID));
@@ -82,43 +82,43 @@ fn a_stream_and_a_function_have_one_mapping() {
     mapping_ready(&mut catalog);
     assert_eq!(state(&catalog), Some(MappingState::Disabled));
     let settings = MappingSettings::new("another".to_owned());
-    let twin = mapping_change(MappingChange::Update { id: ID, settings, enabled: None });
-    assert_eq!(refused(&mut catalog, twin), CatalogRefusal::MappingExists(MappingId(8)));
+    let duplicate = mapping_change(MappingChange::Update { id: ID, settings, enabled: None });
+    assert_eq!(refused(&mut catalog, duplicate), CatalogRefusal::MappingExists(MappingId(8)));
 }
 
 #[test]
-fn only_an_enabled_stream_is_mapped() {
-    let (mut catalog, mut table) = streamed();
+fn mapping_for_an_unknown_stream_is_rejected() {
+    let (mut catalog, mut table) = table_with_stream();
     table.streams[0].label = StreamLabel(5);
     let other = create_mapping(&table, ID, FUNCTION, true);
     assert_eq!(refused(&mut catalog, other), CatalogRefusal::NoSuchStream);
 }
 
 #[test]
-fn a_mapping_goes_with_its_stream() {
-    let (mut catalog, table) = streamed();
+fn mapping_is_deleted_when_its_stream_expires() {
+    let (mut catalog, table) = table_with_stream();
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     mapping_ready(&mut catalog);
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
     done(&mut catalog, Change::TableDeleted { id: table.id });
-    assert_eq!(state(&catalog), Some(MappingState::Enabled), "the stream is read for a day");
+    assert_eq!(state(&catalog), Some(MappingState::Enabled), "the stream stays readable for 24 hours");
     let now_ms = 1_000 + STREAM_RETENTION_MS;
     done(&mut catalog, Change::ForgetStreams { table: table.id, now_ms });
     assert_eq!(state(&catalog), None);
 
-    let (mut catalog, table) = streamed();
+    let (mut catalog, table) = table_with_stream();
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     mapping_ready(&mut catalog);
     let disable = TableUpdate { stream: Some(StreamUpdate::Disable), ..TableUpdate::default() };
     done(&mut catalog, update("t", disable));
     ready(&mut catalog, table.id);
     done(&mut catalog, Change::ForgetStreams { table: table.id, now_ms });
-    assert_eq!(state(&catalog), Some(MappingState::Deleting), "the table's partitions are still to hear of it");
+    assert_eq!(state(&catalog), Some(MappingState::Deleting), "the table's partitions must still be notified");
 }
 
 #[test]
-fn a_mapping_outlives_other_streams() {
-    let (mut catalog, table) = streamed();
+fn event_source_mapping_is_kept_when_an_older_stream_of_its_table_expires() {
+    let (mut catalog, table) = table_with_stream();
     let switch = |catalog: &mut Catalog, stream, now_ms| {
         let change = update("t", TableUpdate { stream: Some(stream), ..TableUpdate::default() });
         catalog.step(change, &Stamp { now_ms }).expect("the table is active");
@@ -127,7 +127,7 @@ fn a_mapping_outlives_other_streams() {
     switch(&mut catalog, StreamUpdate::Disable, 1_000);
     switch(&mut catalog, StreamUpdate::Enable(StreamView::KeysOnly), 2_000);
     assert_eq!(refused(&mut catalog, create_mapping(&table, ID, FUNCTION, true)), CatalogRefusal::NoSuchStream);
-    let mut table = TableDescription::clone(catalog.table("t").expect("it is there"));
+    let mut table = TableDescription::clone(catalog.table("t").expect("the table exists"));
     table.streams.retain(|stream| stream.status == StreamStatus::Enabled);
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     mapping_ready(&mut catalog);
@@ -137,15 +137,15 @@ fn a_mapping_outlives_other_streams() {
 }
 
 #[test]
-fn results_read_as_the_api_spells_them() {
+fn last_processing_result_values_match_the_lambda_api() {
     use ProcessingResult::*;
     assert_eq!([NoRecords, Ok].map(ProcessingResult::text), ["No records processed", "OK"]);
     assert!([Problem, Denied].iter().all(|result| result.text().starts_with("PROBLEM: ")));
 }
 
 #[test]
-fn a_mapping_has_what_was_asked_for_and_a_new_version_with_each_change_but_that_of_its_result() {
-    let (mut catalog, table) = streamed();
+fn event_source_mapping_version_increases_with_each_change_except_a_new_processing_result() {
+    let (mut catalog, table) = table_with_stream();
     let (stream, starting, tags) =
         (table.streams[0].label, StartingPosition::TrimHorizon, samples::numbered_tags(0..1, "a"));
     let settings = MappingSettings::new(FUNCTION.to_owned());
@@ -185,32 +185,32 @@ fn a_mapping_has_what_was_asked_for_and_a_new_version_with_each_change_but_that_
         let result = mapping_change(MappingChange::Result { id: ID, result: expected.result });
         assert_eq!([0; 2].map(|_| done(&mut catalog, result.clone())), [Outcome::Done, Outcome::Unchanged]);
         let is_settled = matches!(state, MappingState::Enabled | MappingState::Disabled);
-        for unfit in [version - 1, version + 1].into_iter().chain(is_settled.then_some(version)) {
-            assert_eq!(done(&mut catalog, mapping_change(ready(unfit))), Outcome::Unchanged);
+        for ignored_version in [version - 1, version + 1].into_iter().chain(is_settled.then_some(version)) {
+            assert_eq!(done(&mut catalog, mapping_change(ready(ignored_version))), Outcome::Unchanged);
         }
         if !is_settled {
             assert_eq!(refused(&mut catalog, enable(true)), CatalogRefusal::MappingBusy(ID));
         }
-        assert_eq!(**catalog.mappings().get(ID).expect("it is there"), expected);
+        assert_eq!(**catalog.mappings().get(ID).expect("the mapping exists"), expected);
     }
 }
 
 #[test]
-fn a_mapping_runs_and_has_begun_in_some_states() {
+fn event_source_mapping_state_determines_whether_it_delivers_records_and_has_a_start_position() {
     use MappingState::*;
-    let (mut catalog, table) = streamed();
-    let Outcome::Mapping(made) = done(&mut catalog, create_mapping(&table, ID, FUNCTION, true)) else {
-        panic!("a mapping")
+    let (mut catalog, table) = table_with_stream();
+    let Outcome::Mapping(created) = done(&mut catalog, create_mapping(&table, ID, FUNCTION, true)) else {
+        panic!("expected a mapping")
     };
     for state in [Creating, Enabling, Enabled, Updating, Disabling, Disabled, Deleting] {
-        let mapping = Mapping { state, ..Mapping::clone(&made) };
+        let mapping = Mapping { state, ..Mapping::clone(&created) };
         assert_eq!(mapping.runs(), [Enabling, Enabled, Updating].contains(&state), "{state:?}");
-        assert_eq!(mapping.has_begun(), ![Creating, Deleting].contains(&state), "{state:?}");
+        assert_eq!(mapping.has_started(), ![Creating, Deleting].contains(&state), "{state:?}");
         assert_eq!(state.name(), format!("{state:?}"));
     }
 }
 
-/// Gives the catalog so many mappings that are like [`ID`], but of that table and stream.
+/// Adds `count` copies of the mapping [`ID`] for the given table and stream.
 fn add_copies(catalog: &mut Catalog, count: usize, table: TableId, stream: StreamLabel) {
     let sample = Mapping { table, stream, ..Mapping::clone(&catalog.mappings.0[&ID]) };
     for _ in 0..count {
@@ -220,8 +220,8 @@ fn add_copies(catalog: &mut Catalog, count: usize, table: TableId, stream: Strea
 }
 
 #[test]
-fn mappings_of_other_streams_count_only_against_the_bound_of_the_cluster() {
-    let (mut catalog, table) = streamed();
+fn mappings_of_other_streams_count_against_the_cluster_limit_but_not_the_per_stream_limit() {
+    let (mut catalog, table) = table_with_stream();
     let label = table.streams[0].label;
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     assert_eq!(refused(&mut catalog, create_mapping(&table, ID, "another", true)), CatalogRefusal::MappingExists(ID));
@@ -244,21 +244,21 @@ fn mappings_of_other_streams_count_only_against_the_bound_of_the_cluster() {
 }
 
 #[test]
-fn all_mappings_of_a_forgotten_stream_are_deleted_once_and_no_others() {
-    let (mut catalog, table) = streamed();
+fn removing_a_stream_deletes_only_its_mappings_and_is_idempotent() {
+    let (mut catalog, table) = table_with_stream();
     done(&mut catalog, create_mapping(&table, ID, FUNCTION, true));
     add_copies(&mut catalog, 2, table.id, StreamLabel(5));
     add_copies(&mut catalog, 1, TableId(99), StreamLabel(5));
     for now_ms in [2_000, 3_000] {
         catalog.mappings.delete_without_stream(&table, now_ms);
-        let (stays, goes) = ((MappingState::Creating, 1, 1_000), (MappingState::Deleting, 2, 2_000));
+        let (kept, deleted) = ((MappingState::Creating, 1, 1_000), (MappingState::Deleting, 2, 2_000));
         let all = catalog.mappings().iter().map(|mapping| (mapping.state, mapping.version, mapping.modified_ms));
-        assert_eq!(all.collect::<Vec<_>>(), [stays, goes, goes, stays]);
+        assert_eq!(all.collect::<Vec<_>>(), [kept, deleted, deleted, kept]);
     }
 }
 
 #[test]
-fn the_defaults_are_those_of_lambda() {
+fn default_mapping_settings_match_aws_lambda() {
     let plain = MappingSettings::new(String::new());
     assert_eq!(
         [plain.batch_size, plain.batching_window_s, plain.parallelization, plain.tumbling_window_s],

@@ -1,4 +1,4 @@
-//! Nodes are taken out, or lost with the majorities of their groups.
+//! Tests decommissioning nodes, and recovery after Raft groups have lost their majority.
 
 use super::*;
 use crate::recovery::{Loss, Survivor, recoveries};
@@ -12,9 +12,13 @@ fn partitions_of(catalog: &Catalog, table: TableId) -> Vec<Arc<PartitionDescript
     catalog.partitions().filter(|partition| partition.table == table).cloned().collect()
 }
 
-/// The group goes on from its replica on the first node.
+/// Returns a recovery entry that restarts the partition's Raft group from its replica on node 1.
 fn survives(partition: &PartitionDescription, written_ms: u64) -> (PartitionId, Option<Survivor>) {
-    let member = *partition.members.iter().find(|member| member.node == NodeId(1)).expect("it has one there");
+    let member = *partition
+        .members
+        .iter()
+        .find(|member| member.node == NodeId(1))
+        .expect("the partition has a replica on node 1");
     (partition.id, Some(Survivor { member, written_ms }))
 }
 
@@ -23,10 +27,10 @@ fn recover(groups: impl IntoIterator<Item = (PartitionId, Option<Survivor>)>, kn
 }
 
 #[test]
-fn groups_begin_anew_from_their_survivors_and_losses_are_recorded() {
+fn recovery_restarts_raft_groups_from_surviving_replicas_and_records_possible_data_loss() {
     let (mut catalog, table) = global_indexes::indexed();
-    let described = catalog.table("t").expect("it is there").clone();
-    let (own, of_index) = (partitions_of(&catalog, table), partitions_of(&catalog, described.global_indexes[0].id));
+    let description = catalog.table("t").expect("the table exists").clone();
+    let (own, of_index) = (partitions_of(&catalog, table), partitions_of(&catalog, description.global_indexes[0].id));
     let groups = [survives(&own[0], 7), survives(&own[1], 5), (own[2].id, None), (of_index[0].id, None)];
     done(&mut catalog, recover(groups.into_iter().chain([survives(&of_index[1], 1)]), 0));
 
@@ -36,21 +40,21 @@ fn groups_begin_anew_from_their_survivors_and_losses_are_recorded() {
     assert_eq!(catalog.joined_nodes().map(|node| node.id).collect::<BTreeSet<_>>(), nodes([1]));
     let routed = |former: &PartitionDescription| catalog.routing().partition(table, former.tokens.first).unwrap();
     let (restarted, emptied) = (routed(&own[0]), routed(&own[2]));
-    let survivor = groups[0].1.expect("it has one").member;
+    let survivor = groups[0].1.expect("the group has a surviving replica").member;
     assert_eq!((restarted.id, restarted.epoch, &restarted.members[..]), (own[0].id, own[0].epoch + 1, &[survivor][..]));
     assert!(emptied.id > own[2].id && emptied.tokens == own[2].tokens && catalog.partition(own[2].id).is_none());
-    let told_again = catalog.table("t").expect("it is there");
-    assert_eq!((told_again.status, told_again.version), (TableStatus::Updating, described.version + 1));
+    let recovered = catalog.table("t").expect("the table exists");
+    assert_eq!((recovered.status, recovered.version), (TableStatus::Updating, description.version + 1));
 }
 
 #[test]
-fn a_catalog_that_was_behind_skips_revisions_and_ids() {
+fn recovery_from_a_stale_catalog_replica_does_not_reuse_revisions_or_ids() {
     for (behind, skips) in [(0, false), (1, true), (50, true)] {
         let mut catalog = cluster(3);
         let known_revision = catalog.revision() + behind;
         done(&mut catalog, recover([], known_revision));
         assert!(catalog.revision() > known_revision);
-        let table = make(&mut catalog, spec("t"));
+        let table = create_table(&mut catalog, spec("t"));
         let partition = &partitions_of(&catalog, table)[0];
         let ids = [table.0, partition.id.0, partition.members[0].replica.0];
         assert_eq!(ids.map(|id| (1_000_000..2_000_000).contains(&id)), [skips; 3], "{ids:?}");
@@ -58,18 +62,18 @@ fn a_catalog_that_was_behind_skips_revisions_and_ids() {
 }
 
 #[test]
-fn a_recovery_needs_a_node_and_a_replica_of_the_catalog() {
+fn recovery_requires_a_surviving_node_and_a_catalog_replica() {
     let (mut catalog, bad) = (cluster(3), CatalogRefusal::BadPlan(PartitionId::CATALOG));
-    let of_all = Recover { lost: nodes([1, 2, 3]), groups: BTreeMap::new(), known_revision: 0 };
-    assert_eq!(refused(&mut catalog, Change::Recover(Box::new(of_all))), bad);
+    let all_lost = Recover { lost: nodes([1, 2, 3]), groups: BTreeMap::new(), known_revision: 0 };
+    assert_eq!(refused(&mut catalog, Change::Recover(Box::new(all_lost))), bad);
     assert_eq!(refused(&mut catalog, recover([(PartitionId::CATALOG, None)], 0)), bad);
 }
 
 #[test]
-fn a_node_is_taken_out_only_if_each_of_its_groups_keeps_a_living_majority() {
-    // The catalog's only voter is on the first node; the table's are on all three.
+fn decommission_requires_a_live_majority_in_every_raft_group_on_the_node() {
+    // The catalog's only voter is on node 1. The table has voters on all three nodes.
     let (catalog, _) = global_indexes::indexed();
-    for (node, alive, may) in [
+    for (node, alive, is_allowed) in [
         (3, nodes([1, 2, 3]), true),
         (3, nodes([1, 2]), true),
         (3, nodes([1, 3]), false),
@@ -78,32 +82,32 @@ fn a_node_is_taken_out_only_if_each_of_its_groups_keeps_a_living_majority() {
         (1, nodes([2, 3]), false),
     ] {
         let checked = Decommission { node: NodeId(node), alive: alive.clone() }.check(&catalog);
-        assert_eq!(checked.is_ok(), may, "node {node} while {alive:?} live: {checked:?}");
+        assert_eq!(checked.is_ok(), is_allowed, "decommissioning node {node} with {alive:?} alive: {checked:?}");
     }
 }
 
 #[test]
-fn of_two_nodes_one_that_answers_gets_the_voter_once_nodes_can_leave() {
+fn two_node_cluster_puts_a_new_partitions_voter_on_the_reachable_node_since_cluster_format_3() {
     for (format, voter) in [(2, 1), (3, 2), (4, 2)] {
         let mut catalog = cluster(2);
         catalog.format = format;
         let (table, avoid) = (Box::new(spec("t")), vec![NodeId(1)]);
         done(&mut catalog, Change::CreateTable { table, partitions: Some(1), tables_max: None, avoid });
-        let partitions = partitions_of(&catalog, catalog.table("t").expect("it was made").id);
+        let partitions = partitions_of(&catalog, catalog.table("t").expect("the table was created").id);
         let voters = partitions[0].members.iter().filter(|member| member.role == Role::Voter);
         assert_eq!(voters.map(|member| member.node).collect::<Vec<_>>(), [NodeId(voter)], "in format {format}");
     }
 }
 
 #[test]
-fn a_survivor_votes_alone_in_an_epoch_that_no_plan_had() {
+fn recovery_makes_the_surviving_replica_the_only_voter_in_an_unused_epoch() {
     let (mut catalog, partition) = (cluster(3), PartitionId::CATALOG);
-    let first = catalog.partition(partition).expect("the cluster is made").members[0];
+    let first = catalog.partition(partition).expect("the cluster is initialised").members[0];
     let plan = |epoch, keep, add| Change::PlanMembers(MembershipProposal { partition, epoch, keep, add });
     let Outcome::Planned(MembershipPlan { members, .. }) =
         done(&mut catalog, plan(1, vec![first], vec![(NodeId(2), Role::Learner)]))
     else {
-        panic!("a plan")
+        panic!("expected a membership plan")
     };
     done(&mut catalog, Change::MembersChanged { partition, epoch: 2, members: members.clone() });
     done(&mut catalog, plan(2, members.clone(), vec![(NodeId(3), Role::Learner)]));
@@ -113,17 +117,17 @@ fn a_survivor_votes_alone_in_an_epoch_that_no_plan_had() {
 
     let groups = [(partition, Some(Survivor { member: members[1], written_ms: 0 })), (PartitionId(99), None)].into();
     done(&mut catalog, Change::Recover(Box::new(Recover { lost: nodes([1]), groups, known_revision: 0 })));
-    let group = catalog.partition(partition).expect("it stays");
+    let group = catalog.partition(partition).expect("the partition still exists");
     let alone = [Member { role: Role::Voter, ..members[1] }];
     assert_eq!((group.epoch, &group.members[..], catalog.plan(partition)), (4, &alone[..], None));
-    assert!(!decommission::is_leaving(&catalog, NodeId(2)), "every survivor is needed");
+    assert!(!decommission::is_leaving(&catalog, NodeId(2)), "recovery cancels the decommissioning of a surviving node");
     assert!(recoveries(&catalog)[0].of_catalog && recoveries(&catalog)[0].losses.is_empty());
 }
 
 #[test]
-fn each_table_has_its_own_loss() {
-    let (mut catalog, table) = cluster_with(descriptions::rich());
-    let (new, spared) = (make(&mut catalog, spec("new")), make(&mut catalog, spec("spared")));
+fn recovery_records_data_loss_per_table() {
+    let (mut catalog, table) = cluster_with(descriptions::non_default_spec());
+    let (new, spared) = (create_table(&mut catalog, spec("new")), create_table(&mut catalog, spec("spared")));
     ready(&mut catalog, spared);
     let (replicas, settings, lost) = Default::default();
     catalog.global_tables.insert(new, Arc::new(GlobalTable { group: 1, replicas, settings, lost }));
@@ -139,36 +143,36 @@ fn each_table_has_its_own_loss() {
     assert_eq!(recoveries(&catalog)[0].losses, [("new".into(), of_new), ("t".into(), of_table)].into());
     let statuses: Vec<_> = catalog.tables().map(|table| table.status).collect();
     assert_eq!(statuses, [TableStatus::Updating, TableStatus::Creating, TableStatus::Active]);
-    assert_eq!(placed(&catalog, new)[0], [1].into(), "an empty partition gets no lost node");
+    assert_eq!(partition_nodes(&catalog, new)[0], [1].into(), "the replacement partition is not placed on a lost node");
     assert!(catalog.is_lost(of_spared[0].members[0].replica));
 }
 
 #[test]
-fn the_latest_recoveries_are_remembered() {
+fn recovery_history_keeps_only_the_latest_entries() {
     let mut catalog = cluster(3);
     (0..17).for_each(|now_ms| drop(step(&mut catalog, now_ms, recover([], 0))));
     assert!(recoveries(&catalog).iter().map(|recovery| recovery.at_ms).eq(1..17));
 }
 
 #[test]
-fn a_node_that_stores_nothing_keeps_no_cluster_alive() {
+fn cache_only_node_does_not_count_as_a_remaining_node() {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::Accelerator(AcceleratorChange::AddNode { node: node(2, 1), token: None }));
     let recover = Recover { lost: nodes([1]), groups: BTreeMap::new(), known_revision: 0 };
     refused(&mut catalog, Change::Recover(Box::new(recover)));
     let leave = Change::Decommission(Decommission { node: FIRST_NODE, alive: nodes([1, 2]) });
     assert_eq!(refused(&mut catalog, leave), CatalogRefusal::LastNode(FIRST_NODE));
-    let table = make(&mut catalog, spec("t"));
-    assert_eq!(placed(&catalog, table), [[1].into()]);
+    let table = create_table(&mut catalog, spec("t"));
+    assert_eq!(partition_nodes(&catalog, table), [[1].into()]);
 }
 
 #[test]
-fn a_recovery_ends_what_may_have_lost_writes() {
+fn recovery_ends_backup_chains_and_fails_running_imports() {
     let (mut catalog, table) = cluster_with(spec("t"));
     done(&mut catalog, archive::ArchiveChange::Recovery { table: "t".into(), days: Some(1) }.into());
     let chain = catalog.archive.last_chain;
-    let Outcome::Job(job) = done(&mut catalog, changes::import("u")) else { panic!("an import") };
+    let Outcome::Job(job) = done(&mut catalog, changes::import("u")) else { panic!("expected an import job") };
     done(&mut catalog, recover([], 0));
-    assert!(catalog.archive.chain(table, chain).is_none_or(|chain| !chain.is_written()));
+    assert!(catalog.archive.chain(table, chain).is_none_or(|chain| !chain.is_active()));
     assert!(catalog.imports.get(job, 1_000).is_some_and(|import| import.failure.is_some()));
 }

@@ -1,11 +1,11 @@
-//! Links with other clusters.
+//! Tests linking and unlinking other clusters as regions.
 
 use super::*;
 use crate::global_table::settings::SharedSettings;
 use stator_item::RegionId;
 use std::sync::Arc;
 
-/// A cluster of one node that knows regions; its own is us-east-1.
+/// Returns the catalog of a single-node cluster in us-east-1 whose format supports regions.
 pub(super) fn linkable() -> Catalog {
     let mut catalog = cluster(1);
     done(&mut catalog, Change::UpdateNode { id: NodeId(1), node: NodeInfo { format: 2, ..node(1, 2) } });
@@ -18,20 +18,20 @@ pub(super) fn region(number: u32, name: &str) -> LinkedRegion {
         id: RegionId::of_cluster(cluster_id),
         cluster_id,
         name: name.into(),
-        authority_pem: format!("authority {number}"),
-        authority_version: 0,
+        ca_pem: format!("authority {number}"),
+        ca_version: 0,
         contacts: vec![format!("{name}:8100")],
         linked_ms: 500,
     }
 }
 
-fn link_by(by: Introduction, regions: &[LinkedRegion]) -> Change {
+fn link_by(by: LinkOrigin, regions: &[LinkedRegion]) -> Change {
     let account_id = "000000000000".into();
     Change::Region(Box::new(RegionChange::Link { regions: regions.to_vec(), account_id, by }))
 }
 
 pub(super) fn link(regions: &[LinkedRegion]) -> Change {
-    link_by(Introduction::Operator, regions)
+    link_by(LinkOrigin::Operator, regions)
 }
 
 pub(super) fn unlink(region: &LinkedRegion) -> Change {
@@ -50,7 +50,7 @@ fn names(catalog: &Catalog) -> Vec<&str> {
 }
 
 #[test]
-fn a_cluster_is_linked_with_all_that_another_one_is_linked_with() {
+fn link_adds_all_listed_regions_except_the_local_one() {
     let mut catalog = linkable();
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
     let own = LinkedRegion { cluster_id: 7, ..region(0, "us-east-1") };
@@ -66,14 +66,14 @@ fn a_cluster_is_linked_with_all_that_another_one_is_linked_with() {
 }
 
 #[test]
-fn clusters_that_cannot_be_told_apart_are_not_linked() {
+fn link_rejects_conflicting_or_malformed_region_identities() {
     let mut catalog = linkable();
     let own = LinkedRegion { cluster_id: 7, ..region(0, "eu-west-1") };
     assert_eq!(refusal(&mut catalog, link(&[own])), RegionRefusal::SameCluster);
     let same_name = RegionRefusal::SameName("us-east-1".into());
     assert_eq!(refusal(&mut catalog, link(&[region(1, "us-east-1")])), same_name);
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
-    // Not even the first of them, or half of a mesh would stand.
+    // If one region is invalid, none is linked. Otherwise the regions would be only partly connected.
     let third = region(3, "ap-south-1");
     let refused_name = refusal(&mut catalog, link(&[eu.clone(), ap, third]));
     assert_eq!(refused_name, RegionRefusal::SameName("ap-south-1".into()));
@@ -81,44 +81,44 @@ fn clusters_that_cannot_be_told_apart_are_not_linked() {
     done(&mut catalog, link(std::slice::from_ref(&eu)));
     let same_id = LinkedRegion { cluster_id: eu.cluster_id + 1, ..region(1, "eu-west-2") };
     assert_eq!(refusal(&mut catalog, link(&[same_id])), RegionRefusal::SameId("eu-west-2".into(), eu.id));
-    let other = LinkedRegion { authority_pem: "other".into(), ..eu.clone() };
-    assert_eq!(refusal(&mut catalog, link(&[other])), RegionRefusal::OtherAuthority("eu-west-1".into()));
+    let other = LinkedRegion { ca_pem: "other".into(), ..eu.clone() };
+    assert_eq!(refusal(&mut catalog, link(&[other])), RegionRefusal::CaMismatch("eu-west-1".into()));
     let unnamed = region(4, "EU");
     assert_eq!(refusal(&mut catalog, link(&[unnamed])), RegionRefusal::Malformed("EU".into()));
-    let change = RegionChange::Link { regions: vec![eu], account_id: "1".into(), by: Introduction::Operator };
-    let other_account = RegionRefusal::OtherAccount { own: "000000000000".into(), other: "1".into() };
+    let change = RegionChange::Link { regions: vec![eu], account_id: "1".into(), by: LinkOrigin::Operator };
+    let other_account = RegionRefusal::AccountMismatch { own: "000000000000".into(), other: "1".into() };
     assert_eq!(refusal(&mut catalog, Change::Region(Box::new(change))), other_account);
 }
 
 #[test]
-fn a_region_replaces_its_authority_by_its_own_word_alone() {
+fn region_ca_is_replaced_only_by_an_update_from_that_region() {
     let mut catalog = linkable();
     let (first, second) = ("1\n-----END CERTIFICATE-----\n", "2\n-----END CERTIFICATE-----\n");
-    let eu = LinkedRegion { authority_pem: first.into(), ..region(1, "eu-west-1") };
+    let eu = LinkedRegion { ca_pem: first.into(), ..region(1, "eu-west-1") };
     done(&mut catalog, link(std::slice::from_ref(&eu)));
-    let tell = |authority_pem: &str, version| {
-        let change = RegionChange::ReplaceAuthority { id: eu.id, authority_pem: authority_pem.into(), version };
+    let replace_ca = |authority_pem: &str, version| {
+        let change = RegionChange::ReplaceCa { id: eu.id, ca_pem: authority_pem.into(), version };
         Change::Region(Box::new(change))
     };
     let both = format!("{first}{second}");
-    assert_eq!(done(&mut catalog, tell(&both, 1)), Outcome::Done);
-    assert_eq!(done(&mut catalog, tell(&both, 1)), Outcome::Unchanged);
-    // Others may know more or less of it than this cluster.
-    for others_word in [first, second] {
-        let told = LinkedRegion { authority_pem: others_word.into(), authority_version: 9, ..eu.clone() };
-        assert_eq!(done(&mut catalog, link(&[told])), Outcome::Unchanged);
+    assert_eq!(done(&mut catalog, replace_ca(&both, 1)), Outcome::Done);
+    assert_eq!(done(&mut catalog, replace_ca(&both, 1)), Outcome::Unchanged);
+    // Other regions may know an older or a newer CA of this region than the local cluster does.
+    for reported_pem in [first, second] {
+        let reported = LinkedRegion { ca_pem: reported_pem.into(), ca_version: 9, ..eu.clone() };
+        assert_eq!(done(&mut catalog, link(&[reported])), Outcome::Unchanged);
     }
-    assert_eq!(done(&mut catalog, tell(second, 3)), Outcome::Done);
-    assert_eq!(done(&mut catalog, tell(&both, 2)), Outcome::Unchanged, "a late message");
-    assert_eq!(catalog.regions().with_id(eu.id).map(|known| &*known.authority_pem), Some(second));
-    assert_eq!(refusal(&mut catalog, link(std::slice::from_ref(&eu))), RegionRefusal::OtherAuthority(eu.name.clone()));
-    assert_eq!(refusal(&mut catalog, tell(&both.repeat(99), 4)), RegionRefusal::Malformed(eu.name.clone()));
+    assert_eq!(done(&mut catalog, replace_ca(second, 3)), Outcome::Done);
+    assert_eq!(done(&mut catalog, replace_ca(&both, 2)), Outcome::Unchanged, "a stale update is ignored");
+    assert_eq!(catalog.regions().with_id(eu.id).map(|known| &*known.ca_pem), Some(second));
+    assert_eq!(refusal(&mut catalog, link(std::slice::from_ref(&eu))), RegionRefusal::CaMismatch(eu.name.clone()));
+    assert_eq!(refusal(&mut catalog, replace_ca(&both.repeat(99), 4)), RegionRefusal::Malformed(eu.name.clone()));
     done(&mut catalog, unlink(&eu));
-    assert_eq!(done(&mut catalog, tell(first, 5)), Outcome::Unchanged, "it is linked no more");
+    assert_eq!(done(&mut catalog, replace_ca(first, 5)), Outcome::Unchanged, "the region is no longer linked");
 }
 
 #[test]
-fn regions_have_a_bound() {
+fn number_of_linked_regions_is_limited() {
     let mut catalog = linkable();
     let all: Vec<LinkedRegion> = (1..=33).map(|number| region(number, &format!("region-{number}"))).collect();
     assert_eq!(refusal(&mut catalog, link(&all)), RegionRefusal::RegionsMax { max: REGIONS_MAX });
@@ -126,60 +126,64 @@ fn regions_have_a_bound() {
 }
 
 #[test]
-fn nothing_is_linked_while_some_nodes_are_old() {
+fn link_is_rejected_while_nodes_run_an_older_release() {
     let mut catalog = cluster(1);
     assert_eq!(refusal(&mut catalog, link(&[region(1, "eu-west-1")])), RegionRefusal::OldNodes);
     assert!(RegionChange::check_format(&catalog).is_err() && RegionChange::check_format(&linkable()).is_ok());
 }
 
 #[test]
-fn a_region_token_is_good_for_one_cluster_and_for_no_node() {
+fn region_token_links_only_one_cluster_and_cannot_be_used_to_join_a_node() {
     let mut catalog = linkable();
     let token = RegionTokenHash([1; 32]);
     let add = Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys: false }));
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
-    let come = |region: &LinkedRegion| link_by(Introduction::Token(token), std::slice::from_ref(region));
-    assert_eq!(refusal(&mut catalog, come(&eu)), RegionRefusal::BadToken);
+    let link_with_token = |region: &LinkedRegion| link_by(LinkOrigin::Token(token), std::slice::from_ref(region));
+    assert_eq!(refusal(&mut catalog, link_with_token(&eu)), RegionRefusal::BadToken);
     done(&mut catalog, add.clone());
     let join = Change::AddNode { node: NodeInfo { format: 2, ..node(2, 1) }, token: Some(JoinTokenHash(token.0)) };
     assert_eq!(refused(&mut catalog, join), CatalogRefusal::BadJoinToken);
-    assert_eq!(catalog.step(come(&eu), &Stamp { now_ms: 2_000 }), Err(RegionRefusal::BadToken.into()), "expired");
+    assert_eq!(
+        catalog.step(link_with_token(&eu), &Stamp { now_ms: 2_000 }),
+        Err(RegionRefusal::BadToken.into()),
+        "expired"
+    );
 
-    assert_eq!(done(&mut catalog, come(&eu)), Outcome::Done);
-    assert_eq!(done(&mut catalog, come(&eu)), Outcome::Unchanged, "its reply was lost");
-    assert_eq!(done(&mut catalog, add), Outcome::Unchanged, "the same token again is no new one");
-    assert_eq!(refusal(&mut catalog, come(&ap)), RegionRefusal::BadToken);
+    assert_eq!(done(&mut catalog, link_with_token(&eu)), Outcome::Done);
+    assert_eq!(done(&mut catalog, link_with_token(&eu)), Outcome::Unchanged, "a retry after a lost reply is a no-op");
+    assert_eq!(done(&mut catalog, add), Outcome::Unchanged, "adding the token again does not make it reusable");
+    assert_eq!(refusal(&mut catalog, link_with_token(&ap)), RegionRefusal::BadToken);
     assert!(token.admits(&catalog, eu.cluster_id, 1_999) && !token.admits(&catalog, ap.cluster_id, 1_999));
 
     done(&mut catalog, Change::AddJoinToken { token: JoinTokenHash([2; 32]), expires_ms: 2_000, nodes_max: None });
-    let with_join_token = link_by(Introduction::Token(RegionTokenHash([2; 32])), &[ap]);
+    let with_join_token = link_by(LinkOrigin::Token(RegionTokenHash([2; 32])), &[ap]);
     assert_eq!(refusal(&mut catalog, with_join_token), RegionRefusal::BadToken);
 }
 
 #[test]
-fn only_a_region_that_came_with_a_token_for_it_copies_access_keys() {
+fn region_may_copy_access_keys_only_if_its_token_allows_it() {
     let (eu, ap) = (region(1, "eu-west-1"), region(2, "ap-south-1"));
     let token = RegionTokenHash([1; 32]);
     let linked = |with_keys| {
         let mut catalog = linkable();
         done(&mut catalog, Change::Region(Box::new(RegionChange::AddToken { token, expires_ms: 2_000, with_keys })));
-        done(&mut catalog, link_by(Introduction::Token(token), std::slice::from_ref(&eu)));
+        done(&mut catalog, link_by(LinkOrigin::Token(token), std::slice::from_ref(&eu)));
         done(&mut catalog, link(std::slice::from_ref(&ap)));
         catalog
     };
-    let may = |region: &LinkedRegion, catalog: &Catalog| region.may_copy_keys(catalog, 1_999);
+    let may_copy = |region: &LinkedRegion, catalog: &Catalog| region.may_copy_keys(catalog, 1_999);
     let (mut with, without) = (linked(true), linked(false));
     assert!(token.copies_keys(&with) && !token.copies_keys(&without));
-    assert!(may(&eu, &with) && !may(&ap, &with) && !may(&eu, &without));
+    assert!(may_copy(&eu, &with) && !may_copy(&ap, &with) && !may_copy(&eu, &without));
     assert!(!eu.may_copy_keys(&with, 2_000), "expired");
     done(&mut with, unlink(&eu));
     done(&mut with, link(std::slice::from_ref(&eu)));
-    assert!(!may(&eu, &with), "linked anew without keys");
-    assert!(!token.admits(&with, eu.cluster_id, 1_999), "the token went with the link");
+    assert!(!may_copy(&eu, &with), "the region was linked again without permission to copy keys");
+    assert!(!token.admits(&with, eu.cluster_id, 1_999), "unlinking revoked the token");
 }
 
 #[test]
-fn copied_access_keys_change_none_that_is_known() {
+fn copying_access_keys_does_not_overwrite_existing_keys() {
     let mut catalog = linkable();
     let key = |id: &str, secret: &str, disabled| AccessKey {
         id: id.into(),
@@ -198,14 +202,14 @@ fn copied_access_keys_change_none_that_is_known() {
     done(&mut catalog, create("same"));
     done(&mut catalog, create("other"));
     let keys = vec![key("same", "here", true), key("other", "there", false), key("new", "there", true)];
-    assert_eq!(catalog.access_keys().contradicted(&keys), ["other"]);
+    assert_eq!(catalog.access_keys().conflicting_ids(&keys), ["other"]);
     let copy = |keys: &[AccessKey]| Change::Region(Box::new(RegionChange::CopyAccessKeys(keys.to_vec())));
     assert_eq!(done(&mut catalog, copy(&keys)), Outcome::Done);
     assert_eq!(done(&mut catalog, copy(&keys)), Outcome::Unchanged);
     assert_eq!(catalog.access_keys().get("new"), Some(&keys[2]));
     for id in ["same", "other"] {
-        let stays = |key: &AccessKey| key.secret.0.as_ref() == "here" && !key.disabled && key.is_root;
-        assert!(catalog.access_keys().get(id).is_some_and(stays), "{id}");
+        let is_unchanged = |key: &AccessKey| key.secret.0.as_ref() == "here" && !key.disabled && key.is_root;
+        assert!(catalog.access_keys().get(id).is_some_and(is_unchanged), "{id}");
     }
     let many: Vec<AccessKey> = (3..=ACCESS_KEYS_MAX).map(|number| key(&number.to_string(), "there", false)).collect();
     assert!(matches!(refusal(&mut catalog, copy(&many)), RegionRefusal::AccessKeysMax { .. }));
@@ -213,27 +217,29 @@ fn copied_access_keys_change_none_that_is_known() {
 }
 
 #[test]
-fn a_region_that_was_unlinked_is_linked_again_only_on_purpose() {
+fn unlinked_region_is_linked_again_only_by_an_operator_or_a_report_of_a_more_recent_link() {
     let mut catalog = linkable();
     let eu = region(1, "eu-west-1");
-    let told = |linked_ms| link_by(Introduction::Region, &[LinkedRegion { linked_ms, ..region(1, "eu-west-1") }]);
+    let reported_link =
+        |linked_ms| link_by(LinkOrigin::Region, &[LinkedRegion { linked_ms, ..region(1, "eu-west-1") }]);
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Unchanged);
-    assert_eq!(done(&mut catalog, told(500)), Outcome::Done);
+    assert_eq!(done(&mut catalog, reported_link(500)), Outcome::Done);
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Done);
-    // By a region that has not heard of it, and by one that was linked with it anew.
-    assert_eq!(done(&mut catalog, told(500)), Outcome::Unchanged);
-    assert_eq!(done(&mut catalog, told(1_001)), Outcome::Done);
+    // The first reported link was created before the unlinking and is ignored. The second was created afterwards, so it
+    // links the region again.
+    assert_eq!(done(&mut catalog, reported_link(500)), Outcome::Unchanged);
+    assert_eq!(done(&mut catalog, reported_link(1_001)), Outcome::Done);
     assert_eq!(done(&mut catalog, unlink(&eu)), Outcome::Done);
     assert_eq!(done(&mut catalog, link(&[eu])), Outcome::Done);
     assert_eq!(Catalog::decode(&catalog.encode()), Ok(catalog));
 }
 
 #[test]
-fn a_region_with_replicas_of_tables_stays() {
+fn region_with_table_replicas_cannot_be_unlinked() {
     let mut catalog = linkable();
     let eu = region(1, "eu-west-1");
     done(&mut catalog, link(std::slice::from_ref(&eu)));
-    let table = make(&mut catalog, spec("t"));
+    let table = create_table(&mut catalog, spec("t"));
     let mut share = |status: ReplicaStatus| {
         let replica = TableReplica::new(eu.name.clone(), status);
         let (replicas, settings) = (BTreeMap::from([(eu.id, replica)]), SharedSettings::default());
@@ -241,14 +247,15 @@ fn a_region_with_replicas_of_tables_stays() {
         catalog.global_tables.insert(table, Arc::new(global));
         catalog.clone()
     };
-    let has = RegionRefusal::HasReplicas { region: "eu-west-1".into(), tables: vec!["t".into()] };
-    assert_eq!(refusal(&mut share(ReplicaStatus::Active), unlink(&eu)), has);
-    // A region that is gone for good never says that it has deleted its table.
-    assert_eq!(done(&mut share(ReplicaStatus::Deleting { here: false }), unlink(&eu)), Outcome::Done);
+    let has_replicas = RegionRefusal::HasReplicas { region: "eu-west-1".into(), tables: vec!["t".into()] };
+    assert_eq!(refusal(&mut share(ReplicaStatus::Active), unlink(&eu)), has_replicas);
+    // A table replica that is being deleted does not block unlinking, because a permanently lost region never confirms
+    // the deletion.
+    assert_eq!(done(&mut share(ReplicaStatus::Deleting { is_local_request: false }), unlink(&eu)), Outcome::Done);
 }
 
 #[test]
-fn region_tokens_are_bounded_and_make_room_when_they_expire() {
+fn region_token_limit_counts_only_unexpired_tokens() {
     let mut catalog = linkable();
     let add = |number| {
         let token = RegionTokenHash([number; 32]);
@@ -261,7 +268,7 @@ fn region_tokens_are_bounded_and_make_room_when_they_expire() {
 }
 
 #[test]
-fn a_region_was_linked_only_when_it_is_not_any_more() {
+fn region_counts_as_formerly_linked_only_between_unlinking_and_relinking() {
     let (mut catalog, eu) = (linkable(), region(1, "eu-west-1"));
     let linked = || link(std::slice::from_ref(&eu));
     for (change, was_linked) in [(linked(), false), (unlink(&eu), true), (linked(), false)] {
@@ -271,76 +278,79 @@ fn a_region_was_linked_only_when_it_is_not_any_more() {
 }
 
 #[test]
-fn each_part_of_a_region_is_checked_at_its_limit() {
+fn region_fields_are_accepted_at_their_limits_and_rejected_beyond() {
     let edits: [fn(&mut LinkedRegion, usize); 6] = [
         |region, over| region.name = "a".repeat(40 + over),
         |region, over| region.name = "a".repeat(1 - over),
         |region, over| region.name = ["a-1", "a_1"][over].into(),
         |region, over| region.id.0 += over as u32,
-        |region, over| region.authority_pem = "a".repeat(4_096 + over),
+        |region, over| region.ca_pem = "a".repeat(4_096 + over),
         |region, over| region.contacts.push("a".repeat(260 + over)),
     ];
     for edit in edits {
-        let [fits, does_not] = [0, 1].map(|over| link(&[edited(region(1, "eu"), |region| edit(region, over))]));
-        done(&mut linkable(), fits);
-        assert!(matches!(refusal(&mut linkable(), does_not), RegionRefusal::Malformed(_)));
+        let [valid, invalid] = [0, 1].map(|over| link(&[edited(region(1, "eu"), |region| edit(region, over))]));
+        done(&mut linkable(), valid);
+        assert!(matches!(refusal(&mut linkable(), invalid), RegionRefusal::Malformed(_)));
     }
-    assert!(matches!(refusal(&mut linkable(), link(&[region(0, "eu")])), RegionRefusal::SameId(..)), "the own id");
+    assert!(
+        matches!(refusal(&mut linkable(), link(&[region(0, "eu")])), RegionRefusal::SameId(..)),
+        "the id equals the local region's id"
+    );
 }
 
 #[test]
-fn a_known_region_only_gains_contacts_and_forgets_the_oldest() {
+fn linking_an_already_linked_region_only_adds_contact_addresses_and_evicts_the_oldest() {
     let mut catalog = linkable();
     let eu = |contacts: std::ops::Range<u8>, linked_ms| LinkedRegion {
         contacts: contacts.map(|number| number.to_string()).collect(),
         linked_ms,
         ..region(1, "eu")
     };
-    done(&mut catalog, link_by(Introduction::Region, &[eu(3..12, 500)]));
+    done(&mut catalog, link_by(LinkOrigin::Region, &[eu(3..12, 500)]));
     assert_eq!(catalog.regions().named("eu"), Some(&eu(3..11, 500)));
-    assert!(!eu(4..6, 900).is_news(&catalog) && eu(2..6, 0).is_news(&catalog));
-    done(&mut catalog, link_by(Introduction::Region, &[eu(1..5, 900)]));
+    assert!(!eu(4..6, 900).has_new_info(&catalog) && eu(2..6, 0).has_new_info(&catalog));
+    done(&mut catalog, link_by(LinkOrigin::Region, &[eu(1..5, 900)]));
     assert_eq!(catalog.regions().named("eu"), Some(&eu(1..9, 500)));
     done(&mut catalog, unlink(&eu(0..0, 0)));
-    // Old news of one region keeps no other one out.
-    done(&mut catalog, link_by(Introduction::Region, &[eu(1..5, 1_000), region(2, "ap")]));
+    // A stale report about one region does not prevent linking the other.
+    done(&mut catalog, link_by(LinkOrigin::Region, &[eu(1..5, 1_000), region(2, "ap")]));
     assert!(names(&catalog) == ["ap"] && catalog.regions().was_linked("eu"));
     done(&mut catalog, link(&[region(3, "eu")]));
-    assert!(!catalog.regions().was_linked("eu"), "another cluster has its name");
+    assert!(!catalog.regions().was_linked("eu"), "another cluster has taken the name");
 }
 
 #[test]
-fn a_token_belongs_to_the_cluster_that_came_with_it() {
+fn region_token_is_bound_to_the_cluster_that_presented_it() {
     let (mut catalog, eu, ap) = (linkable(), region(1, "eu"), region(2, "ap"));
     let tokens = [1, 2, 3].map(|byte| RegionTokenHash([byte; 32]));
     for token in tokens {
         let add = RegionChange::AddToken { token, expires_ms: 2_000, with_keys: true };
         done(&mut catalog, Change::Region(Box::new(add)));
     }
-    done(&mut catalog, link_by(Introduction::Token(tokens[0]), &[eu.clone(), ap.clone()]));
+    done(&mut catalog, link_by(LinkOrigin::Token(tokens[0]), &[eu.clone(), ap.clone()]));
     assert_eq!([&eu, &ap].map(|region| region.may_copy_keys(&catalog, 1_000)), [true, false]);
     assert!(catalog.regions().linked().all(|region| region.linked_ms == 1_000));
-    let again = link_by(Introduction::Token(tokens[1]), std::slice::from_ref(&ap));
-    assert_eq!(done(&mut catalog, again), Outcome::Done, "it is linked already, but the token is used");
+    let again = link_by(LinkOrigin::Token(tokens[1]), std::slice::from_ref(&ap));
+    assert_eq!(done(&mut catalog, again), Outcome::Done, "the region is already linked, but the token is now used");
     done(&mut catalog, unlink(&eu));
     assert_eq!(tokens.map(|token| token.copies_keys(&catalog)), [false, true, true]);
 }
 
 #[test]
-fn authorities_have_nothing_in_common_by_their_line_ends() {
-    let eu = |text| LinkedRegion { authority_pem: format!("{text}\n-----END CERTIFICATE-----\n"), ..region(1, "eu") };
+fn trailing_newline_in_pem_does_not_count_as_a_shared_certificate() {
+    let eu = |text| LinkedRegion { ca_pem: format!("{text}\n-----END CERTIFICATE-----\n"), ..region(1, "eu") };
     let mut catalog = linkable();
     done(&mut catalog, link(&[eu("one")]));
-    assert_eq!(refusal(&mut catalog, link(&[eu("other")])), RegionRefusal::OtherAuthority("eu".into()));
+    assert_eq!(refusal(&mut catalog, link(&[eu("other")])), RegionRefusal::CaMismatch("eu".into()));
 }
 
 #[test]
-fn the_region_that_was_unlinked_first_is_forgotten_first() {
+fn full_list_of_unlinked_regions_evicts_its_oldest_entry() {
     let mut catalog = linkable();
     for number in 1..=1_001 {
         let region = region(number, &format!("r{number}"));
         fill_up(&mut catalog, [link(std::slice::from_ref(&region))]);
-        catalog.step(unlink(&region), &Stamp { now_ms: u64::from(number != 7) }).expect("it has no replicas");
+        catalog.step(unlink(&region), &Stamp { now_ms: u64::from(number != 7) }).expect("the region has no replicas");
     }
     assert_eq!(
         ["r1", "r7", "r1000", "r1001"].map(|name| catalog.regions().was_linked(name)),

@@ -1,4 +1,4 @@
-//! Resource-based policies beside the descriptions of tables.
+//! Tests the resource-based policies of tables and streams.
 
 use super::*;
 use std::sync::Arc;
@@ -20,19 +20,19 @@ fn revision(outcome: &Outcome) -> u64 {
 }
 
 #[test]
-fn a_change_is_made_only_to_the_policy_that_is_expected() {
+fn policy_change_requires_the_expected_revision() {
     let mut catalog = cluster(1);
     assert_eq!(refused(&mut catalog, put("a", None)), CatalogRefusal::NoSuchTable("t".into()));
-    let id = make(&mut catalog, spec("t"));
+    let id = create_table(&mut catalog, spec("t"));
     let other = Some(ExpectedPolicy::Revision(7));
     assert_eq!(refused(&mut catalog, put("a", other)), CatalogRefusal::NoSuchResourcePolicy);
     let first = revision(&done(&mut catalog, put("a", Some(ExpectedPolicy::Nothing))));
     assert_eq!(refused(&mut catalog, put("b", Some(ExpectedPolicy::Nothing))), CatalogRefusal::NoSuchResourcePolicy);
-    assert_eq!(revision(&done(&mut catalog, put("a", None))), first, "the same document has the same revision");
-    // Of two writers that saw the first one, one wins.
+    assert_eq!(revision(&done(&mut catalog, put("a", None))), first, "putting the same document keeps the revision");
+    // If two writers expect the same revision, only the first succeeds.
     let expected = Some(ExpectedPolicy::Revision(first));
     let second = revision(&done(&mut catalog, put("b", expected)));
-    assert!(second > first, "in the same millisecond, too");
+    assert!(second > first, "revisions increase even within one millisecond");
     assert_eq!(refused(&mut catalog, put("c", expected)), CatalogRefusal::NoSuchResourcePolicy);
     assert_eq!(refused(&mut catalog, change(None, None, expected)), CatalogRefusal::NoSuchResourcePolicy);
     assert_eq!(
@@ -44,29 +44,29 @@ fn a_change_is_made_only_to_the_policy_that_is_expected() {
     assert_eq!(revision(&done(&mut catalog, change(None, None, None))), second);
     assert_eq!(done(&mut catalog, change(None, None, None)), Outcome::Unchanged);
     assert!(catalog.resource_policies().is_empty());
-    assert!(revision(&done(&mut catalog, put("b", None))) > second, "no revision comes twice");
+    assert!(revision(&done(&mut catalog, put("b", None))) > second, "revisions are never reused");
 }
 
 #[test]
-fn a_table_may_be_made_with_its_policy_which_goes_with_it() {
+fn resource_policy_can_be_set_by_create_table_and_is_removed_when_the_table_is_deleted() {
     let mut catalog = cluster(1);
-    let id = make(&mut catalog, TableSpec { resource_policy: Some("a".into()), ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { resource_policy: Some("a".into()), ..spec("t") });
     assert_eq!(catalog.resource_policies().get(id, None).map(|policy| &*policy.document), Some("a"));
     ready(&mut catalog, id);
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
     assert!(matches!(refused(&mut catalog, put("b", None)), CatalogRefusal::TableBusy { .. }));
-    assert!(catalog.resource_policies().get(id, None).is_some(), "it holds as long as the table is there");
+    assert!(catalog.resource_policies().get(id, None).is_some(), "the policy applies until the table is removed");
     done(&mut catalog, Change::TableDeleted { id });
     assert!(catalog.resource_policies().is_empty());
 }
 
 #[test]
-fn a_streams_policy_is_its_own_and_outlives_the_table() {
+fn stream_policy_is_separate_and_outlives_the_table() {
     let mut catalog = cluster(1);
     let stream = Some(StreamView::KeysOnly);
-    let id = make(&mut catalog, TableSpec { stream, resource_policy: Some("a".into()), ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { stream, resource_policy: Some("a".into()), ..spec("t") });
     ready(&mut catalog, id);
-    let label = catalog.table("t").expect("there").streams[0].label;
+    let label = catalog.table("t").expect("the table exists").streams[0].label;
     assert_eq!(refused(&mut catalog, change(Some(StreamLabel(7)), Some("b"), None)), CatalogRefusal::NoSuchStream);
     done(&mut catalog, change(Some(label), Some("b"), None));
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
@@ -79,11 +79,11 @@ fn a_streams_policy_is_its_own_and_outlives_the_table() {
 }
 
 #[test]
-fn a_stream_that_is_forgotten_beside_its_table_takes_its_policy_along() {
+fn expired_stream_loses_its_policy_but_the_table_keeps_its_own() {
     let mut catalog = cluster(1);
-    let id = make(&mut catalog, TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { stream: Some(StreamView::KeysOnly), ..spec("t") });
     ready(&mut catalog, id);
-    let label = catalog.table("t").expect("there").streams[0].label;
+    let label = catalog.table("t").expect("the table exists").streams[0].label;
     done(&mut catalog, put("a", None));
     done(&mut catalog, change(Some(label), Some("b"), None));
     done(&mut catalog, update("t", TableUpdate { stream: Some(StreamUpdate::Disable), ..TableUpdate::default() }));
@@ -94,11 +94,11 @@ fn a_stream_that_is_forgotten_beside_its_table_takes_its_policy_along() {
 }
 
 #[test]
-fn all_policies_together_have_a_bound() {
+fn total_size_of_all_policies_is_limited() {
     let mut catalog = cluster(1);
-    let most = "a".repeat(RESOURCE_POLICIES_BYTES_MAX);
-    make(&mut catalog, TableSpec { resource_policy: Some(most.as_str().into()), ..spec("u") });
-    make(&mut catalog, spec("t"));
+    let largest = "a".repeat(RESOURCE_POLICIES_BYTES_MAX);
+    create_table(&mut catalog, TableSpec { resource_policy: Some(largest.as_str().into()), ..spec("u") });
+    create_table(&mut catalog, spec("t"));
     assert!(matches!(refused(&mut catalog, put("a", None)), CatalogRefusal::LimitExceeded(_)));
     let another = create(TableSpec { resource_policy: Some("a".into()), ..spec("v") });
     assert!(matches!(refused(&mut catalog, another), CatalogRefusal::LimitExceeded(_)));
@@ -107,11 +107,11 @@ fn all_policies_together_have_a_bound() {
 }
 
 #[test]
-fn a_policy_may_grow_by_what_is_left() {
+fn replacing_a_policy_counts_only_the_added_bytes_against_the_total_size_limit() {
     let mut catalog = cluster(1);
     let nearly_all = "a".repeat(RESOURCE_POLICIES_BYTES_MAX - 3);
-    make(&mut catalog, TableSpec { resource_policy: Some(nearly_all.as_str().into()), ..spec("u") });
-    make(&mut catalog, spec("t"));
+    create_table(&mut catalog, TableSpec { resource_policy: Some(nearly_all.as_str().into()), ..spec("u") });
+    create_table(&mut catalog, spec("t"));
     for document in ["aa", "bbb", "ccc"] {
         done(&mut catalog, put(document, None));
     }
@@ -119,25 +119,25 @@ fn a_policy_may_grow_by_what_is_left() {
 }
 
 #[test]
-fn a_policy_goes_alone_and_revisions_are_times_that_never_go_back() {
+fn policies_are_deleted_independently_and_revisions_are_monotonic_timestamps() {
     let mut catalog = cluster(1);
     let streamed = |name| TableSpec { stream: Some(StreamView::KeysOnly), ..spec(name) };
     let id = samples::active(&mut catalog, streamed("t"));
     let label = Some(catalog.tables[&id].streams[0].label);
     let mut put_at = |stream, now_ms| {
         let change = change(stream, Some("a"), Some(ExpectedPolicy::Nothing));
-        revision(&samples::step_at(&mut catalog, change, now_ms).expect("it has none"))
+        revision(&samples::step_at(&mut catalog, change, now_ms).expect("no policy exists yet"))
     };
     assert_eq!((put_at(None, 5_000), put_at(label, 2_000)), (5_000, 5_001));
-    for (gone, stays) in [(label, None), (None, label)] {
+    for (deleted, kept) in [(label, None), (None, label)] {
         let mut catalog = catalog.clone();
-        done(&mut catalog, change(gone, None, None));
-        assert!(catalog.resource_policies.0.keys().eq([&(id, stays)]));
+        done(&mut catalog, change(deleted, None, None));
+        assert!(catalog.resource_policies.0.keys().eq([&(id, kept)]));
     }
     let mut other = TableDescription { id: TableId(99), ..TableDescription::clone(&catalog.tables[&id]) };
     other.streams.clear();
     catalog.resource_policies.remove_without_stream(&other);
-    assert_eq!(catalog.resource_policies.0.len(), 2, "what another table forgets is not theirs");
+    assert_eq!(catalog.resource_policies.0.len(), 2, "removing another table's streams does not affect these policies");
 
     done(&mut catalog, update("t", TableUpdate { stream: Some(StreamUpdate::Disable), ..TableUpdate::default() }));
     done(&mut catalog, put("while it is updated", None));

@@ -1,4 +1,4 @@
-//! Scalable targets, their policies and what is done for them.
+//! Tests auto scaling targets, policies and activities.
 
 mod members;
 
@@ -25,10 +25,10 @@ fn policy(target_percent: f64) -> Change {
 }
 
 fn scale(catalog: &mut Catalog, from: u64, to: u64, now_ms: u64) -> Outcome {
-    let dimension = catalog.dimension(&resource(None, CapacityKind::Write)).expect("it is there");
+    let dimension = catalog.dimension(&resource(None, CapacityKind::Write)).expect("the table exists");
     let cause = ScalingCause::Low { policy: "p".into() };
     let change = Change::Scaling(ScalingChange::Scale { dimension, from, to, cause });
-    let outcome = catalog.step(change, &Stamp { now_ms }).expect("it is never refused");
+    let outcome = catalog.step(change, &Stamp { now_ms }).expect("a scaling change is never rejected");
     let id = dimension.table;
     ready(catalog, id);
     outcome
@@ -37,21 +37,21 @@ fn scale(catalog: &mut Catalog, from: u64, to: u64, now_ms: u64) -> Outcome {
 fn table() -> Catalog {
     let mut catalog = cluster(1);
     let billing = BillingSpec::Provisioned { throughput: units(10, 10) };
-    let id = make(&mut catalog, TableSpec { billing, ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { billing, ..spec("t") });
     ready(&mut catalog, id);
     catalog
 }
 
 fn target(catalog: &Catalog) -> &ScalableTarget {
-    catalog.scalable_target(&resource(None, CapacityKind::Write)).expect("it is registered")
+    catalog.scalable_target(&resource(None, CapacityKind::Write)).expect("the target is registered")
 }
 
 #[test]
-fn a_target_is_registered_changed_and_deregistered() {
+fn scalable_target_can_be_registered_changed_and_deregistered() {
     let mut catalog = table();
-    let nothing = ScalingResource { table: "u".into(), ..resource(None, CapacityKind::Read) };
-    let of_nothing = Change::Scaling(ScalingChange::Deregister { resource: nothing.clone() });
-    assert_eq!(refused(&mut catalog, of_nothing), CatalogRefusal::NoSuchTarget(nothing));
+    let unknown = ScalingResource { table: "u".into(), ..resource(None, CapacityKind::Read) };
+    let deregister_unknown = Change::Scaling(ScalingChange::Deregister { resource: unknown.clone() });
+    assert_eq!(refused(&mut catalog, deregister_unknown), CatalogRefusal::NoSuchTarget(unknown));
     assert!(matches!(refused(&mut catalog, policy(70.0)), CatalogRefusal::NoSuchTarget(_)));
     assert!(matches!(refused(&mut catalog, register(Some(5), None)), CatalogRefusal::Invalid(_)));
     assert!(matches!(refused(&mut catalog, register(Some(5), Some(4))), CatalogRefusal::Invalid(_)));
@@ -60,7 +60,7 @@ fn a_target_is_registered_changed_and_deregistered() {
     assert_eq!((target(&catalog).min, target(&catalog).max, target(&catalog).number), (5, 30, 1));
     done(&mut catalog, policy(70.0));
     done(&mut catalog, policy(50.0));
-    let kept = target(&catalog).policies.get("p").expect("one policy");
+    let kept = target(&catalog).policies.get("p").expect("the policy exists");
     assert_eq!((kept.tracking.target_percent, kept.number), (50.0, 2));
 
     let delete = |name: &str| {
@@ -83,50 +83,51 @@ fn a_target_is_registered_changed_and_deregistered() {
 }
 
 #[test]
-fn capacity_is_changed_as_updatetable_would() {
+fn auto_scaling_has_the_same_limits_as_update_table_and_records_each_attempt() {
     let mut catalog = table();
     done(&mut catalog, register(Some(1), Some(40)));
-    assert_eq!(scale(&mut catalog, 9, 20, 1_000), Outcome::Unchanged, "it was seen with other units");
+    assert_eq!(scale(&mut catalog, 9, 20, 1_000), Outcome::Unchanged, "the change is based on an outdated capacity");
     for to in [9, 8, 7, 6] {
         assert_eq!(scale(&mut catalog, to + 1, to, 1_000), Outcome::Done);
     }
     assert_eq!(scale(&mut catalog, 6, 5, 2_000), Outcome::Done);
-    let table = catalog.table("t").expect("there");
+    let table = catalog.table("t").expect("the table exists");
     assert!(matches!(table.billing, Billing::Provisioned { throughput, .. } if throughput == units(10, 6)));
     let target = target(&catalog);
     assert_eq!((target.activities.len(), target.last_in_ms, target.last_failed_ms), (5, Some(1_000), Some(2_000)));
-    let failure = target.activities.back().and_then(|activity| activity.failure.as_deref()).expect("it failed");
+    let failure =
+        target.activities.back().and_then(|activity| activity.failure.as_deref()).expect("the last activity failed");
     assert!(failure.contains("decreases are limited"), "{failure}");
     for number in 0..60 {
         scale(&mut catalog, 6 + number, 7 + number, 3_000);
     }
-    let target = catalog.scalable_target(&resource(None, CapacityKind::Write)).expect("there");
+    let target = catalog.scalable_target(&resource(None, CapacityKind::Write)).expect("the target is registered");
     assert_eq!(target.activities.len(), SCALING_ACTIVITIES_MAX);
     assert!(Catalog::decode(&catalog.encode()).is_ok_and(|decoded| decoded == catalog));
 }
 
 #[test]
-fn a_target_goes_with_its_table() {
+fn scalable_target_is_removed_with_its_table() {
     let mut catalog = table();
     done(&mut catalog, register(Some(1), Some(40)));
-    let id = catalog.table("t").expect("there").id;
+    let id = catalog.table("t").expect("the table exists").id;
     done(&mut catalog, Change::DeleteTable { name: "t".into() });
     done(&mut catalog, Change::TableDeleted { id });
     assert_eq!(catalog.scalable_targets().count(), 0);
 }
 
 #[test]
-fn names_ids_and_units_of_a_capacity_lead_to_each_other() {
+fn scalable_dimension_converts_between_names_and_ids_and_returns_its_provisioned_capacity() {
     let mut catalog = cluster(1);
     let billing = BillingSpec::Provisioned { throughput: units(10, 20) };
-    let id = make(&mut catalog, TableSpec { billing, ..spec("t") });
+    let id = create_table(&mut catalog, TableSpec { billing, ..spec("t") });
     ready(&mut catalog, id);
     for (kind, units) in [(CapacityKind::Read, 10), (CapacityKind::Write, 20)] {
-        let dimension = catalog.dimension(&resource(None, kind)).expect("it is there");
+        let dimension = catalog.dimension(&resource(None, kind)).expect("the table exists");
         assert_eq!(catalog.scaling_resource(&dimension), Some(resource(None, kind)));
         assert_eq!(catalog.provisioned(&dimension), Some(units));
     }
     let ((catalog, _), of_index) = (global_indexes::indexed(), resource(Some("a"), CapacityKind::Read));
-    let dimension = catalog.dimension(&of_index).expect("it is there");
+    let dimension = catalog.dimension(&of_index).expect("the index exists");
     assert_eq!((catalog.scaling_resource(&dimension), catalog.provisioned(&dimension)), (Some(of_index), None));
 }

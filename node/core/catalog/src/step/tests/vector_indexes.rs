@@ -1,4 +1,4 @@
-//! What only vector indexes must keep to.
+//! Tests the validation rules that are specific to vector indexes.
 
 use super::*;
 use crate::{BillingMode, DistanceFunction, VECTOR_INDEXES_MAX, VectorSchema};
@@ -20,10 +20,10 @@ fn change(index: IndexUpdate) -> Change {
     update("t", TableUpdate { indexes: vec![index], ..TableUpdate::default() })
 }
 
-/// A table with the vector index `v`.
-fn searched() -> Catalog {
+/// Returns a catalog with a table that has the vector index `v`.
+fn with_vector_index() -> Catalog {
     let mut catalog = cluster(1);
-    let table = make(&mut catalog, TableSpec { global_indexes: vec![index("v", "vector", 3)], ..spec("t") });
+    let table = create_table(&mut catalog, TableSpec { global_indexes: vec![index("v", "vector", 3)], ..spec("t") });
     ready(&mut catalog, table);
     catalog
 }
@@ -33,18 +33,18 @@ fn refusal(catalog: &mut Catalog, change: Change) -> String {
 }
 
 #[test]
-fn a_vector_index_is_no_global_secondary_index() {
-    let mut catalog = searched();
-    let table = catalog.table("t").expect("the table is there");
+fn vector_index_cannot_be_looked_up_or_deleted_as_a_global_secondary_index() {
+    let mut catalog = with_vector_index();
+    let table = catalog.table("t").expect("the table exists");
     assert!(table.vector_index("v").is_some() && table.global_index("v").is_none());
-    let gone = CatalogRefusal::NoSuchIndex("v".into());
-    assert_eq!(refused(&mut catalog, change(IndexUpdate::Delete { name: "v".into() })), gone);
+    let not_found = CatalogRefusal::NoSuchIndex("v".into());
+    assert_eq!(refused(&mut catalog, change(IndexUpdate::Delete { name: "v".into() })), not_found);
     done(&mut catalog, change(IndexUpdate::DeleteVector { name: "v".into() }));
 }
 
 #[test]
-fn vectors_under_one_attribute_are_equally_long() {
-    let mut catalog = searched();
+fn vector_indexes_on_the_same_attribute_must_have_equal_dimensions() {
+    let mut catalog = with_vector_index();
     let text = refusal(&mut catalog, change(IndexUpdate::Create(index("w", "vector", 4))));
     assert!(text.contains("has 3 dimensions in index v, not 4"), "{text}");
     let text = refusal(&mut catalog, change(IndexUpdate::Create(index("w", "brand", 3))));
@@ -53,20 +53,20 @@ fn vectors_under_one_attribute_are_equally_long() {
 }
 
 #[test]
-fn a_table_has_only_so_many() {
+fn number_of_vector_indexes_per_table_is_limited() {
     let mut catalog = cluster(1);
     let indexes = |count: usize| (0..count).map(|number| index(&format!("v{number}"), "vector", 3)).collect();
     let too_many = TableSpec { global_indexes: indexes(VECTOR_INDEXES_MAX + 1), ..spec("t") };
     let text = refusal(&mut catalog, create(too_many));
     assert!(text.contains("VectorIndex count exceeds the per-table limit of 5"), "{text}");
-    make(&mut catalog, TableSpec { global_indexes: indexes(VECTOR_INDEXES_MAX), ..spec("t") });
+    create_table(&mut catalog, TableSpec { global_indexes: indexes(VECTOR_INDEXES_MAX), ..spec("t") });
 }
 
 #[test]
-fn they_need_an_on_demand_table() {
+fn vector_index_requires_an_on_demand_table() {
     let provisioned = BillingSpec::Provisioned { throughput: units(1, 1) };
     let indexed = TableSpec { billing: provisioned, global_indexes: vec![index("v", "vector", 3)], ..spec("p") };
-    let mut catalog = searched();
+    let mut catalog = with_vector_index();
     assert!(refusal(&mut catalog, create(indexed)).contains("PAY_PER_REQUEST"));
     let (billing_mode, throughput) = (Some(BillingMode::Provisioned), Some(units(1, 1)));
     let switch = update("t", TableUpdate { billing_mode, throughput, ..TableUpdate::default() });
@@ -74,7 +74,7 @@ fn they_need_an_on_demand_table() {
 }
 
 #[test]
-fn a_vector_is_neither_a_key_nor_its_own_filter() {
+fn vector_attribute_cannot_be_a_key_or_filter_attribute() {
     let (mut catalog, _) = cluster_with(spec("t"));
     for attribute in ["id", "brand"] {
         let text = refusal(&mut catalog, change(IndexUpdate::Create(index("v", attribute, 3))));
@@ -83,8 +83,8 @@ fn a_vector_is_neither_a_key_nor_its_own_filter() {
 }
 
 #[test]
-fn they_are_made_and_dropped_one_at_a_time_but_for_one_that_is_filled() {
-    let (mut catalog, drop) = (searched(), |name: &str| IndexUpdate::DeleteVector { name: name.into() });
+fn during_a_vector_index_backfill_only_that_index_can_be_deleted() {
+    let (mut catalog, drop) = (with_vector_index(), |name: &str| IndexUpdate::DeleteVector { name: name.into() });
     let stream = Some(StreamUpdate::Enable(StreamView::KeysOnly));
     refused(&mut catalog, update_with(|update| (update.indexes, update.stream) = (vec![drop("v")], stream)));
     done(&mut catalog, change(IndexUpdate::Create(index("w", "other", 4))));

@@ -1,4 +1,4 @@
-//! Event source mappings: what is asked for, shown and refused.
+//! Tests the requests, responses and errors of the event source mapping operations.
 
 use super::*;
 use stator_catalog::{BillingSpec, MappingChange, StreamView, TableSpec};
@@ -7,17 +7,17 @@ const CREATE_MAPPING: &str = "POST /2015-03-31/event-source-mappings/";
 const SOURCE: &str = "arn:aws:dynamodb:us-east-1:000000000000:table/orders/stream/1970-01-01T00:00:01.000";
 const FUNCTION_ARN: &str = "arn:aws:lambda:us-east-1:000000000000:function:f";
 
-/// A cluster with the function `f` and the table `orders`, which has a stream.
-fn mapped() -> Catalog {
+/// Returns a catalog with the function `f` and the table `orders`, which has a stream.
+fn catalog_with_stream() -> Catalog {
     let mut catalog = cluster();
-    let input = create(&body("")).expect("a good request");
+    let input = create(&body("")).expect("the request should be valid");
     step(&mut catalog, input.change(code(1), None, 1));
     let table = TableSpec {
         stream: Some(StreamView::NewAndOldImages),
         ..TableSpec::plain("orders", "id", BillingSpec::OnDemand { throughput: None })
     };
     let change = Change::CreateTable { table: Box::new(table), partitions: None, tables_max: None, avoid: Vec::new() };
-    catalog.step(change, &Stamp { now_ms: 1_000 }).expect("made");
+    catalog.step(change, &Stamp { now_ms: 1_000 }).expect("the table should be created");
     catalog
 }
 
@@ -26,15 +26,15 @@ fn source(more: &str) -> String {
 }
 
 fn parse_create(body: &str) -> Result<CreateEventSourceMapping, LambdaError> {
-    with(CREATE_MAPPING, body, |request| CreateEventSourceMapping::parse(request, &owner()))
+    parse_request(CREATE_MAPPING, body, |request| CreateEventSourceMapping::parse(request, &owner()))
 }
 
 fn change(catalog: &Catalog, body: &str) -> Result<MappingChange, LambdaError> {
     parse_create(body)?.change(catalog, &owner(), 0x1234, 1_000)
 }
 
-fn make(catalog: &mut Catalog, body: &str) -> Value {
-    let change = change(catalog, body).expect("a good request");
+fn create_mapping(catalog: &mut Catalog, body: &str) -> Value {
+    let change = change(catalog, body).expect("the request should be valid");
     match catalog.step(Change::Mapping(Box::new(change)), &Stamp { now_ms: 2_000 }) {
         Ok(Outcome::Mapping(mapping)) => mapping_json(&mapping, &owner()),
         other => panic!("{other:?}"),
@@ -42,8 +42,8 @@ fn make(catalog: &mut Catalog, body: &str) -> Value {
 }
 
 #[test]
-fn a_mapping_is_shown_with_every_default() {
-    let mut catalog = mapped();
+fn new_mapping_is_described_with_all_default_settings() {
+    let mut catalog = catalog_with_stream();
     let uuid = "00000000-0000-4000-8000-000000001234";
     let expected = json!({
         "UUID": uuid,
@@ -65,15 +65,17 @@ fn a_mapping_is_shown_with_every_default() {
         "State": "Creating",
         "StateTransitionReason": "User action",
     });
-    assert_eq!(make(&mut catalog, &source("")), expected);
+    assert_eq!(create_mapping(&mut catalog, &source("")), expected);
 
     let get = format!("GET /2015-03-31/event-source-mappings/{uuid}");
-    let reference = with(&get, "", MappingReference::parse).expect("a good request");
+    let reference = parse_request(&get, "", MappingReference::parse).expect("the request should be valid");
     assert_eq!(reference.json(&catalog, &owner()), Ok(expected));
     let list = |query: &str| {
         let head = format!("GET /2015-03-31/event-source-mappings?{query}");
-        let shown = with(&head, "", ListEventSourceMappings::parse).expect("a good request").json(&catalog, &owner());
-        shown["EventSourceMappings"].as_array().map(Vec::len)
+        let actual = parse_request(&head, "", ListEventSourceMappings::parse)
+            .expect("the request should be valid")
+            .json(&catalog, &owner());
+        actual["EventSourceMappings"].as_array().map(Vec::len)
     };
     for (query, count) in [
         ("", 1),
@@ -87,14 +89,14 @@ fn a_mapping_is_shown_with_every_default() {
 }
 
 #[test]
-fn settings_are_taken_and_changed() {
-    let mut catalog = mapped();
+fn mapping_settings_are_stored_on_create_and_merged_on_update() {
+    let mut catalog = catalog_with_stream();
     let more = r#","BatchSize":7,"MaximumBatchingWindowInSeconds":3,"ParallelizationFactor":2,"Enabled":false,
         "MaximumRecordAgeInSeconds":60,"MaximumRetryAttempts":0,"BisectBatchOnFunctionError":true,
         "FunctionResponseTypes":["ReportBatchItemFailures"],"MetricsConfig":{"Metrics":["EventCount"]},
         "FilterCriteria":{"Filters":[{"Pattern":"{\"eventName\":[\"INSERT\"]}"}]},
         "DestinationConfig":{"OnFailure":{"Destination":"arn:aws:dynamodb:us-east-1:000000000000:table/lost"}}"#;
-    let shown = make(&mut catalog, &source(more));
+    let actual = create_mapping(&mut catalog, &source(more));
     for (member, value) in [
         ("BatchSize", json!(7)),
         ("MaximumBatchingWindowInSeconds", json!(3)),
@@ -110,27 +112,27 @@ fn settings_are_taken_and_changed() {
             json!({"OnFailure": {"Destination": "arn:aws:dynamodb:us-east-1:000000000000:table/lost"}}),
         ),
     ] {
-        assert_eq!(shown[member], value, "{member}");
+        assert_eq!(actual[member], value, "{member}");
     }
-    let uuid = shown["UUID"].as_str().expect("an id");
+    let uuid = actual["UUID"].as_str().expect("the response should contain the UUID");
     let put = format!("PUT /2015-03-31/event-source-mappings/{uuid}");
     let body = r#"{"MaximumRetryAttempts":-1,"DestinationConfig":{"OnFailure":{}},"FilterCriteria":{},"Enabled":true}"#;
-    let update =
-        with(&put, body, |request| UpdateEventSourceMapping::parse(request, &owner())).expect("a good request");
+    let update = parse_request(&put, body, |request| UpdateEventSourceMapping::parse(request, &owner()))
+        .expect("the request should be valid");
     let Ok(MappingChange::Update { settings, enabled, .. }) = update.change(&catalog, &owner()) else {
-        panic!("it is there")
+        panic!("updating an existing mapping should succeed")
     };
     assert_eq!((settings.retries_max, settings.on_failure, settings.filters.len()), (None, None, 0));
     assert_eq!(
         (settings.batch_size, settings.age_max_s, enabled),
         (7, Some(60), Some(true)),
-        "what is not named stays"
+        "settings omitted from the update should be unchanged"
     );
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_lambdas_words() {
-    let mut catalog = mapped();
+fn invalid_mapping_requests_are_rejected_with_lambda_error_messages() {
+    let mut catalog = catalog_with_stream();
     let invalid = "InvalidParameterValueException";
     for (body, type_name, message) in [
         (
@@ -167,8 +169,8 @@ fn what_cannot_be_is_refused_in_lambdas_words() {
              greater than or equal to 1",
         ),
     ] {
-        let (status, named, told) = told(change(&catalog, &body));
-        assert_eq!((status, named.as_str(), told.as_str()), (400, type_name, message), "{body}");
+        let (status, actual_type, actual_message) = error_parts(change(&catalog, &body));
+        assert_eq!((status, actual_type.as_str(), actual_message.as_str()), (400, type_name, message), "{body}");
     }
     for body in [
         source(r#","MaximumRecordAgeInSeconds":59"#),
@@ -176,23 +178,28 @@ fn what_cannot_be_is_refused_in_lambdas_words() {
         source(r#","KMSKeyArn":"arn:aws:kms:us-east-1:000000000000:key/k""#),
         source(r#","DestinationConfig":{"OnFailure":{"Destination":"arn:aws:sqs:us-east-1:000000000000:q"}}"#),
     ] {
-        assert_eq!(told(change(&catalog, &body)).0, 400, "{body}");
+        assert_eq!(error_parts(change(&catalog, &body)).0, 400, "{body}");
     }
-    make(&mut catalog, &source(""));
-    let again = parse_create(&source("")).expect("a good request");
-    let change = again.change(&catalog, &owner(), 9, 1_000).expect("a good request");
-    let refusal = catalog.step(Change::Mapping(Box::new(change)), &Stamp { now_ms: 3_000 }).expect_err("there is one");
-    let wire = Wire::of(again.refusal(refusal), &owner());
-    assert_eq!((wire.status, wire.type_name.as_str()), (409, "ResourceConflictException"));
+    create_mapping(&mut catalog, &source(""));
+    let again = parse_create(&source("")).expect("the request should be valid");
+    let change = again.change(&catalog, &owner(), 9, 1_000).expect("the request should be valid");
+    let refusal = catalog
+        .step(Change::Mapping(Box::new(change)), &Stamp { now_ms: 3_000 })
+        .expect_err("a duplicate mapping should be rejected");
+    let response = LambdaErrorResponse::from_error(again.refusal(refusal), &owner());
+    assert_eq!((response.status, response.type_name.as_str()), (409, "ResourceConflictException"));
     assert_eq!(
-        wire.message,
+        response.message,
         format!(
             "The event source arn (\" {SOURCE} \") and function (\" f \") provided mapping already exists. Please update or \
              delete the existing mapping with UUID 00000000-0000-4000-8000-000000001234"
         )
     );
     let gone = "GET /2015-03-31/event-source-mappings/00000000-0000-4000-8000-000000000000";
-    let reference = with(gone, "", MappingReference::parse).expect("a good request");
-    assert_eq!(told(reference.json(&catalog, &owner())).0, 404);
-    assert_eq!(told(with("GET /2015-03-31/event-source-mappings/x", "", MappingReference::parse)).0, 404);
+    let reference = parse_request(gone, "", MappingReference::parse).expect("the request should be valid");
+    assert_eq!(error_parts(reference.json(&catalog, &owner())).0, 404);
+    assert_eq!(
+        error_parts(parse_request("GET /2015-03-31/event-source-mappings/x", "", MappingReference::parse)).0,
+        404
+    );
 }

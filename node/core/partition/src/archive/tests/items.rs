@@ -1,4 +1,4 @@
-//! Items and changes as the archive reads them, and as it fills them in again.
+//! Tests of reading items and changes for the archive, and of loading items back into a table.
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus};
 use stator_changelog::ChangedBy;
 use stator_item::RegionId;
 
-/// Without table and index.
+/// Strips the table id and the index number from a row key.
 fn from_token(row_key: &Bytes) -> Bytes {
     row_key.slice(10..)
 }
@@ -24,12 +24,12 @@ fn change(key: &str, at_ms: u64, old: Option<&str>, new: Option<&str>) -> ItemCh
 }
 
 #[test]
-fn a_copy_has_each_item_of_its_partition_once_whatever_the_pages() {
-    let leader = among_neighbours(&table(true, true), |leader| {
+fn backup_snapshot_has_each_item_of_the_partition_once_for_any_page_size() {
+    let leader = middle_of_three(&table(true, true), |leader| {
         (2_000..2_020).for_each(|ms| write_at(leader, ms, &format!("put a={ms} r=1 n=1")));
     });
     let row_keys = own_rows(&leader.replica, IndexNumber::ITEMS);
-    let read = |after: &[u8], bytes_max| ask(&leader, ReadCopy { after: after.to_vec().into(), bytes_max });
+    let read = |after: &[u8], bytes_max| ask(&leader, ReadBaseSnapshot { after: after.to_vec().into(), bytes_max });
     let whole = read(&[], u64::MAX);
     let keys: Vec<Bytes> = whole.rows.iter().map(|row| row.key.clone()).collect();
     assert_eq!(keys, row_keys.iter().map(from_token).collect::<Vec<_>>());
@@ -46,15 +46,15 @@ fn a_copy_has_each_item_of_its_partition_once_whatever_the_pages() {
         let page = read(&keys[0], bytes_max);
         assert_eq!((&page.rows[..], page.is_last), (&whole.rows[1..end], false));
     }
-    for behind_all in [&keys[keys.len() - 1][..], &[0xff; 9]] {
-        assert_eq!(read(behind_all, 1), CopyPage { rows: Vec::new(), written_ms: Vec::new(), ..whole.clone() });
+    for past_end in [&keys[keys.len() - 1][..], &[0xff; 9]] {
+        assert_eq!(read(past_end, 1), BaseSnapshotPage { rows: Vec::new(), written_ms: Vec::new(), ..whole.clone() });
     }
 }
 
 #[test]
-fn changes_come_in_order_with_both_images_from_the_first_that_is_kept() {
+fn read_changes_returns_retained_changes_in_order_with_both_images() {
     let mut leader = Leader::of(table(false, false));
-    tell_all(&mut leader, [keep(1, &[1])]);
+    send_writes(&mut leader, [keep(1, &[1])]);
     for (ms, line) in [(2_000, "put a=1 n=1"), (3_000, "put a=1 n=22222"), (4_000, "delete a=1")] {
         write_at(&mut leader, ms, line);
     }
@@ -70,102 +70,109 @@ fn changes_come_in_order_with_both_images_from_the_first_that_is_kept() {
     };
     assert_eq!(ask(&leader, read(0, u64::MAX)), of(0, 3));
     let from = LogProgress::default();
-    tell(&mut leader, MoveChain::Log { chain: ChainId(1), from, to: LogProgress { up_to: SequenceNumber(1), ..from } });
+    send_write(
+        &mut leader,
+        MoveChain::Log { chain: ChainId(1), from, to: LogProgress { up_to: SequenceNumber(1), ..from } },
+    );
     assert_eq!([1, 2, 3].map(|after| ask(&leader, read(after, 1))), [of(1, 2), of(2, 3), of(3, 3)]);
     let sized = ItemChange { key: "k".into(), at_ms: 0, old: Some("ab".into()), new: Some("cdef".into()) };
     assert_eq!(sized.bytes(), 7);
 }
 
 #[test]
-fn a_write_of_another_region_happens_when_it_arrives() {
+fn write_from_another_region_is_archived_at_its_arrival_time() {
     let (own, other) = (RegionId(1 << 31 | 1), RegionId(1 << 31 | 2));
     let mut leader = Leader::of(table(false, false));
-    tell(&mut leader, Replicate { version: 1, region: own, to: [other].into(), lost: BTreeSet::new() });
-    tell_all(&mut leader, [keep(1, &[1])]);
+    send_write(&mut leader, Replicate { version: 1, region: own, to: [other].into(), lost: BTreeSet::new() });
+    send_writes(&mut leader, [keep(1, &[1])]);
     leader.now_ms = 5_000;
     let written = |line, wall_ms| {
         let (put, version) = (put(line), Timestamp { wall_ms, counter: 0, node: other.0 });
         ItemVersion { key: put.key, version, item: Some(put.item), by: ChangedBy::Client }
     };
-    tell(&mut leader, Merge { items: vec![written("put a=1", 2_000), written("put a=2", 90_000)] });
+    send_write(&mut leader, Merge { items: vec![written("put a=1", 2_000), written("put a=2", 90_000)] });
     write_at(&mut leader, 6_000, "put a=2 n=1");
     leader.now_ms = 7_000;
     leader.evaluate(&command("put a=3"));
-    // It shares its entry with the one before, and changes no item.
+    // This delete shares a Raft entry with the previous put, and changes no item.
     write_at(&mut leader, 8_000, "delete a=4");
-    assert_eq!(times(&leader), [5_000, 5_000, 6_000, 7_000]);
+    assert_eq!(change_times(&leader), [5_000, 5_000, 6_000, 7_000]);
     assert_eq!(ask(&leader, ShowArchive).stored_ms, Some(4_999));
-    let mut written_ms = ask(&leader, ReadCopy { after: Bytes::new(), bytes_max: u64::MAX }).written_ms;
+    let mut written_ms = ask(&leader, ReadBaseSnapshot { after: Bytes::new(), bytes_max: u64::MAX }).written_ms;
     written_ms.sort_unstable();
-    assert_eq!(written_ms, [7_000, 90_000, 2_000 | CopyPage::FOREIGN]);
+    assert_eq!(written_ms, [7_000, 90_000, 2_000 | BaseSnapshotPage::FOREIGN]);
     let touched = ask(&leader, ReadChanges { after: SequenceNumber(4), bytes_max: 1 });
     assert_eq!(touched, Changes { changes: Vec::new(), up_to: SequenceNumber(5) });
 }
 
-/// The leader of a global table that has a chain, and time to live in the attribute `t`.
+/// Returns the leader of a global table that has a backup chain, and TTL on the attribute `t`.
 fn global_leader() -> Leader {
     let time_to_live = Some(TimeToLive { attribute: "t".into(), status: TimeToLiveStatus::Enabled, changed_ms: 0 });
     let mut leader = Leader::of(TableDescription { time_to_live, ..table(false, false) });
     let (region, other) = (RegionId(1 << 31 | 1), RegionId(1 << 31 | 2));
-    tell(&mut leader, Replicate { version: 1, region, to: [other].into(), lost: BTreeSet::new() });
-    tell_all(&mut leader, [keep(1, &[1])]);
+    send_write(&mut leader, Replicate { version: 1, region, to: [other].into(), lost: BTreeSet::new() });
+    send_writes(&mut leader, [keep(1, &[1])]);
     leader
 }
 
 #[test]
-fn an_expiry_in_a_global_table_happens_when_it_is_applied() {
+fn ttl_delete_in_global_table_is_archived_at_its_apply_time() {
     let mut leader = global_leader();
     write_at(&mut leader, 2_000, "put a=1 t=8");
     leader.now_ms = 9_000;
     let due = own_rows(&leader.replica, EXPIRIES);
-    tell(&mut leader, Expire { due, window: Window::at(9_000) });
-    assert_eq!(times(&leader), [2_000, 9_000]);
+    send_write(&mut leader, Expire { due, window: Window::at(9_000) });
+    assert_eq!(change_times(&leader), [2_000, 9_000]);
 }
 
 #[test]
-fn a_write_happens_after_a_cut_though_other_regions_clocks_are_behind() {
+fn write_after_a_backup_barrier_is_dated_after_it_even_if_other_regions_clocks_lag() {
     let mut leader = global_leader();
     (leader.now_ms, leader.ahead_ms) = (60_000, Some(50_000));
-    tell(&mut leader, Cut { at_ms: 60_000 });
+    send_write(&mut leader, ArchiveBarrier { at_ms: 60_000 });
     write_at(&mut leader, 61_000, "put a=1");
-    assert_eq!(times(&leader), [61_000]);
+    assert_eq!(change_times(&leader), [61_000]);
 }
 
 #[test]
-fn a_merge_of_this_regions_own_version_happens_when_it_is_applied() {
+fn local_write_that_another_region_sends_back_is_archived_at_its_apply_time() {
     let mut leader = global_leader();
     leader.now_ms = 9_000;
     let (written, version) = (put("put a=1"), Timestamp { wall_ms: 2_000, counter: 0, node: 1 << 31 | 1 });
     let item = ItemVersion { key: written.key, version, item: Some(written.item), by: ChangedBy::Client };
-    tell_all(&mut leader, [Merge { items: vec![item] }]);
-    assert_eq!(times(&leader), [9_000]);
+    send_writes(&mut leader, [Merge { items: vec![item] }]);
+    assert_eq!(change_times(&leader), [9_000]);
 }
 
 #[test]
-fn a_fill_leaves_what_puts_of_its_items_would() {
+fn bulk_load_produces_the_same_state_as_individual_puts() {
     let items = ["a=1 r=1 n=1", "a=2 r=1 s=p", "a=1 r=2 n=2", "a=1 r=1 n=3", "a=1 r=1 n=3", "a=2 r=1 i=4"];
     let [filled, written] = [true, false].map(|is_fill| {
         let mut leader = Leader::of(table(true, true));
         write_all(&mut leader, [format!("put {}", items[0])]);
         leader.now_ms = 2_000;
         match is_fill {
-            true => tell(&mut leader, fill_of(items)),
+            true => send_write(&mut leader, fill_of(items)),
             false => write_all(&mut leader, items.map(|item| format!("put {item}"))),
         }
-        assert_eq!(checked(&leader.replica).findings, [""; 0]);
+        assert_eq!(run_check(&leader.replica).findings, [""; 0]);
         let changes = ask(&leader, ReadChanges { after: SequenceNumber(0), bytes_max: u64::MAX });
-        (ask(&leader, ReadCopy { after: Bytes::new(), bytes_max: u64::MAX }), changes, leader.replica.state.counts())
+        (
+            ask(&leader, ReadBaseSnapshot { after: Bytes::new(), bytes_max: u64::MAX }),
+            changes,
+            leader.replica.state.counts(),
+        )
     });
     assert_eq!(filled, written);
 }
 
 #[test]
-fn a_fill_is_bounded_and_of_its_own_items() {
+fn bulk_load_enforces_size_limits_stream_quota_and_token_range() {
     let mut leader = Leader::of(table(false, true));
     let many = |count| fill_of((0..count).map(|a| format!("a={a}")));
     let large = |bytes| format!("a=1 s={}", "x".repeat(bytes));
-    let beside = fill_of([large(100_000)]).items[0].1.len() - 100_000;
-    let two = |more| fill_of([large(FILL_BYTES_MAX / 2 - beside), large(FILL_BYTES_MAX / 2 - beside + more)]);
+    let overhead = fill_of([large(100_000)]).items[0].1.len() - 100_000;
+    let two = |more| fill_of([large(FILL_BYTES_MAX / 2 - overhead), large(FILL_BYTES_MAX / 2 - overhead + more)]);
     for fill in [many(FILL_ITEMS_MAX), two(0), fill_of([large(FILL_BYTES_MAX)])] {
         assert_eq!(refusal(&mut leader, fill), None);
     }
@@ -182,7 +189,7 @@ fn a_fill_is_bounded_and_of_its_own_items() {
 }
 
 #[test]
-fn fill_that_replaces_large_items_is_refused_before_it_outgrows_an_entry() {
+fn bulk_load_that_replaces_large_items_is_refused_before_it_outgrows_a_raft_entry() {
     let mut leader = Leader::of(table(false, true));
     let large = "x".repeat(400_000);
     for a in 0..22 {
@@ -194,7 +201,7 @@ fn fill_that_replaces_large_items_is_refused_before_it_outgrows_an_entry() {
 }
 
 #[test]
-fn a_collection_is_filled_in_though_it_has_outgrown_its_limit() {
+fn bulk_load_ignores_the_item_collection_size_limit() {
     let mut leader = Leader::of(table(true, false));
     let collection = collection_row_key(&table(true, false), &put("put a=1 r=1").key);
     rows(&mut leader.replica).insert(collection, encode_collection_size(COLLECTION_BYTES_MAX).to_vec().into());

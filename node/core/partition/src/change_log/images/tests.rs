@@ -43,7 +43,7 @@ fn stored_images(table: TableDescription, in_flight: Option<Command>) -> [String
 }
 
 #[test]
-fn a_record_stores_only_the_images_of_the_stream_view_type() {
+fn change_record_stores_only_the_images_of_the_stream_view_type() {
     for (view, expected) in [
         (StreamView::KeysOnly, ["a=1", "a=1"]),
         (StreamView::NewImage, ["a=1", NEW]),
@@ -55,7 +55,7 @@ fn a_record_stores_only_the_images_of_the_stream_view_type() {
 }
 
 #[test]
-fn a_consumer_that_is_added_but_not_yet_applied_gets_the_attributes_it_reads() {
+fn change_record_has_the_attributes_for_a_new_consumer_even_before_its_creation_is_applied() {
     let describe = |table| Command::Describe(Box::new(TableDescription { version: 2, ..table }));
     for (added, expected) in [
         (keep_chain(), [OLD, NEW]),
@@ -70,7 +70,7 @@ fn a_consumer_that_is_added_but_not_yet_applied_gets_the_attributes_it_reads() {
     assert_eq!(stored_images(table(false, false), Some(stream)), [OLD, "a=1"]);
 }
 
-/// A delete or a put of one item, with any subset of the attributes `g`, `i` and `n`.
+/// Generates a delete or a put of one item, with any subset of the attributes `g`, `i` and `n`.
 fn any_write() -> impl Strategy<Value = String> {
     let put = (0..3_usize, 0..3_usize, 0..3_usize).prop_map(|(g, i, n)| {
         format!("put a=1{}{}{}", ["", " g=x", " g=y"][g], ["", " i=1", " i=2"][i], ["", " n=1", " n=2"][n])
@@ -80,7 +80,7 @@ fn any_write() -> impl Strategy<Value = String> {
 
 proptest! {
     #[test]
-    fn an_index_gets_the_same_changes_from_reduced_and_from_whole_images(
+    fn dropping_unused_attributes_from_change_records_does_not_affect_index_updates(
         writes in proptest::collection::vec(any_write(), 1..12),
         projection in prop_oneof![Just(IndexProjection::KeysOnly), Just(include_i()), Just(IndexProjection::All)],
     ) {

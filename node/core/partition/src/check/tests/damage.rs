@@ -1,14 +1,14 @@
-//! Every row and every counter, damaged one at a time.
+//! Tests that damage each row and each counter in turn, and expect the integrity check to report it.
 
 use super::*;
 use crate::{
     Close,
-    asking::*,
-    expiry::{IndexExpiries, Unindexed},
+    expiry::{ExpiryBackfillPage, IndexExpiries},
     global_indexes::Backfill,
     keys::change_key,
     rows::{EXPIRIES, TOMBSTONES},
     streams::KeepStreams,
+    test_helpers::*,
     testing::{PARTITION, item},
 };
 use stator_catalog::{TableDescription, TimeToLive, TimeToLiveStatus};
@@ -20,42 +20,43 @@ fn expiring(version: u64) -> TableDescription {
     TableDescription { version, time_to_live: Some(time_to_live), ..table(true, true) }
 }
 
-/// Four items in two collections, each in every index and in the order of expiry.
-fn story(leader: &mut Leader) {
+/// Writes four items in two item collections. Each item appears in every local index and has the TTL attribute.
+fn write_four_items(leader: &mut Leader) {
     write_all(leader, (0..4).map(|number| format!("put a={} r={number} n=5 s=p i=1", number / 2)));
 }
 
-fn rich() -> Replica {
+fn populated_replica() -> Replica {
     let mut leader = Leader::of(expiring(1));
-    story(&mut leader);
+    write_four_items(&mut leader);
     leader.replica
 }
 
-/// Damages each row under the index number in a partition of its own: the findings are these, in their order.
+/// Damages each row under the index number in turn, on a fresh copy of the partition, and asserts the expected findings
+/// in order.
 fn assert_found(index: IndexNumber, damage: impl Fn(&mut Replica, Vec<u8>), expected: &[&str]) {
-    let sound = rich();
-    for row_key in own_rows(&sound, index) {
-        let mut replica = sound.clone();
+    let intact = populated_replica();
+    for row_key in own_rows(&intact, index) {
+        let mut replica = intact.clone();
         damage(&mut replica, row_key.to_vec());
-        assert_says(&replica, expected);
+        assert_findings(&replica, expected);
     }
 }
 
-fn assert_says(replica: &Replica, expected: &[&str]) {
+fn assert_findings(replica: &Replica, expected: &[&str]) {
     let found = findings(replica);
     let is_each = found.iter().zip(expected).all(|(finding, expected)| finding.contains(expected));
-    assert!(is_each && found.len() == expected.len(), "{found:?} for {expected:?}");
+    assert!(is_each && found.len() == expected.len(), "found {found:?}, expected {expected:?}");
 }
 
 #[test]
-fn each_row_that_belongs_to_an_item_is_held_against_it() {
+fn check_reports_damaged_rows_of_local_indexes_collection_sizes_and_the_ttl_index() {
     let gone = |replica: &mut Replica, row_key: Vec<u8>| drop(rows(replica).remove(&row_key));
     let garbled = |replica: &mut Replica, row_key| drop(rows(replica).insert(row_key, "?".into()));
     let one_more = |replica: &mut Replica, row_key| garbled(replica, [row_key, vec![1]].concat());
     for index in [1, 2, 3].map(IndexNumber) {
-        assert_found(index, gone, &["is not its own", "has 3 entries, and its counter says 4"]);
+        assert_found(index, gone, &["is missing or wrong", "has 3 entries, and its counter says 4"]);
         assert_found(index, one_more, &["has 5 entries, and its counter says 4"]);
-        // The last byte of its size, and of its attributes.
+        // Flip a bit in the last byte of the entry's size field, and then in the last byte of its attributes.
         for is_size in [true, false] {
             let flipped = |replica: &mut Replica, row_key: Vec<u8>| {
                 let mut stored = rows(replica)[&row_key].to_vec();
@@ -63,89 +64,100 @@ fn each_row_that_belongs_to_an_item_is_held_against_it() {
                 stored[end - 1] ^= 1;
                 rows(replica).insert(row_key, stored.into());
             };
-            assert_found(index, flipped, &["is not its own"]);
+            assert_found(index, flipped, &["is missing or wrong"]);
         }
     }
-    assert_found(COLLECTION_SIZES, gone, &["its size is not", "2 item collections have items, 1 have a size"]);
-    assert_found(COLLECTION_SIZES, garbled, &["its size is not"]);
-    assert_found(EXPIRIES, gone, &["it has no place in the order of expiry"]);
-    assert_found(EXPIRIES, garbled, &["it has no place in the order of expiry", "which has 4 places"]);
-    assert_found(EXPIRIES, one_more, &["4 items have a place in the order of expiry, which has 5 places"]);
+    assert_found(COLLECTION_SIZES, gone, &["its stored size differs", "2 item collections, but 1 stored sizes"]);
+    assert_found(COLLECTION_SIZES, garbled, &["its stored size differs"]);
+    assert_found(EXPIRIES, gone, &["its row in the expiry index is missing or wrong"]);
+    assert_found(EXPIRIES, garbled, &["its row in the expiry index is missing or wrong", "index has 4 rows"]);
+    assert_found(EXPIRIES, one_more, &["4 items are indexed by expiry, but the expiry index has 5 rows"]);
 }
 
 #[test]
-fn an_item_is_held_against_both_parts_of_its_key_and_the_check_goes_on() {
+fn check_reports_mismatch_in_either_key_attribute_and_continues() {
     let of = |text| Bytes::from(row::encode_row(&RowHeader::default(), &item(text)));
     for (stored, expected) in [(of("a=9 r=0"), "attribute a"), (of("a=0 r=9"), "attribute r"), ("?".into(), "item at")]
     {
-        let mut replica = rich();
+        let mut replica = populated_replica();
         rows(&mut replica).insert(row_key_of("a=0 r=0").to_vec(), stored);
-        let checked = checked(&replica);
+        let checked = run_check(&replica);
         assert!(checked.findings.iter().any(|finding| finding.contains(expected)), "{expected}: {checked:?}");
         assert_eq!((checked.items, checked.changes), (4, 4));
     }
 }
 
 #[test]
-fn each_counter_is_held_against_the_items() {
+fn check_reports_each_counter_that_differs_from_the_items() {
     for index in [0, 1, 2, 3].map(IndexNumber) {
-        let (mut bytes, mut items) = (rich(), rich());
+        let (mut bytes, mut items) = (populated_replica(), populated_replica());
         bytes.state.counts.get_mut(&index).unwrap().bytes += 1;
-        assert_says(&bytes, &["the counters say"]);
+        assert_findings(&bytes, &["the counters say"]);
         items.state.counts.get_mut(&index).unwrap().items += 1;
-        assert_says(&items, &["its counter says 5", "the counters say 5"][usize::from(index == IndexNumber::ITEMS)..]);
+        assert_findings(
+            &items,
+            &["its counter says 5", "the counters say 5"][usize::from(index == IndexNumber::ITEMS)..],
+        );
     }
 }
 
 #[test]
-fn an_item_needs_its_place_in_the_order_of_expiry_once_the_backfill_has_come_to_it() {
+fn check_reports_a_missing_ttl_index_row_only_after_the_backfill_reached_the_item() {
     let mut leader = Leader::of(table(true, true));
-    story(&mut leader);
-    tell(&mut leader, expiring(2));
-    assert_says(&leader.replica, &[]);
+    write_four_items(&mut leader);
+    send_write(&mut leader, expiring(2));
+    assert_findings(&leader.replica, &[]);
     let backfill = Backfill::UpTo(own_rows(&leader.replica, IndexNumber::ITEMS).remove(1));
-    tell(&mut leader, IndexExpiries(Unindexed { attribute: "n".to_owned(), row_keys: Vec::new(), backfill }));
-    assert_says(&leader.replica, &["it has no place"; 2]);
+    send_write(
+        &mut leader,
+        IndexExpiries(ExpiryBackfillPage { attribute: "n".to_owned(), row_keys: Vec::new(), backfill }),
+    );
+    assert_findings(&leader.replica, &["its row in the expiry index is missing"; 2]);
 }
 
 #[test]
-fn rows_of_neighbours_are_not_looked_at() {
+fn check_ignores_rows_of_adjacent_partitions() {
     let leader =
-        among_neighbours(&expiring(1), |leader| write_all(leader, (0..20).map(|a| format!("put a={a} r=1 n=5"))));
-    let (found, items) = (checked(&leader.replica), leader.replica.state.counts()[0].items);
-    let expected =
-        crate::check::Checked { items, index_entries: items, expiries: items, changes: items, ..Default::default() };
+        middle_of_three(&expiring(1), |leader| write_all(leader, (0..20).map(|a| format!("put a={a} r=1 n=5"))));
+    let (found, items) = (run_check(&leader.replica), leader.replica.state.counts()[0].items);
+    let expected = crate::check::CheckReport {
+        items,
+        index_entries: items,
+        expiries: items,
+        changes: items,
+        ..Default::default()
+    };
     assert_eq!(found, expected);
 }
 
 #[test]
-fn a_partition_without_a_table_has_no_rows_of_any_kind() {
+fn check_reports_any_row_in_a_partition_without_a_table() {
     let mut closed = Leader::of(expiring(1));
-    story(&mut closed);
-    tell(&mut closed, Close);
-    for sound in [Replica::new(), closed.replica] {
-        assert_says(&sound, &[]);
+    write_four_items(&mut closed);
+    send_write(&mut closed, Close);
+    for intact in [Replica::new(), closed.replica] {
+        assert_findings(&intact, &[]);
         for index in [IndexNumber::ITEMS, IndexNumber(5), COLLECTION_SIZES, EXPIRIES, TOMBSTONES] {
-            let mut replica = sound.clone();
+            let mut replica = intact.clone();
             rows(&mut replica).insert(key::token_bounds(TABLE, index, Token(7), Token(7)).0, "?".into());
-            assert_says(&replica, &["the partition has no table"]);
+            assert_findings(&replica, &["the partition has no table"]);
         }
     }
 }
 
 #[test]
-fn the_change_log_is_held_against_both_its_ends() {
+fn check_reports_missing_surplus_and_corrupt_change_records() {
     let mut leader = Leader::of(table(false, true));
     write_all(&mut leader, ["put a=1"]);
-    tell(&mut leader, KeepStreams { roll_before_ms: u64::MAX, drop_before_ms: u64::MAX });
+    send_write(&mut leader, KeepStreams { roll_before_ms: u64::MAX, drop_before_ms: u64::MAX });
     write_all(&mut leader, ["put a=2", "put a=3", "put a=4"]);
     let record = leader.replica.store.family(FamilyKind::Changes).next().unwrap().1.clone();
     for (sequence, stored, expected) in [
         (2, Some(record.clone()), &[][..]),
-        (2, None, &["number 2 is due", "has 2 records"]),
-        (3, None, &["number 3 is due", "has 2 records"]),
+        (2, None, &["expected sequence number 2", "has 2 records"]),
+        (3, None, &["expected sequence number 3", "has 2 records"]),
         (4, None, &["has 2 records"]),
-        (1, Some(record.clone()), &["number 2 is due", "has 4 records"]),
+        (1, Some(record.clone()), &["expected sequence number 2", "has 4 records"]),
         (5, Some(record), &["has 4 records"]),
         (3, Some("?".into()), &["change record 3: "]),
     ] {
@@ -153,9 +165,9 @@ fn the_change_log_is_held_against_both_its_ends() {
         let records = replica.store.rows.entry(FamilyKind::Changes).or_default();
         records.remove(&row_key);
         records.extend(stored.map(|stored| (row_key, stored)));
-        assert_says(&replica, expected);
+        assert_findings(&replica, expected);
     }
     let no_number = [&change_key(PARTITION, SequenceNumber(4))[..], &[1]].concat();
     leader.replica.store.rows.entry(FamilyKind::Changes).or_default().insert(no_number, "?".into());
-    assert_says(&leader.replica, &["number 5 is due", "has 4 records"]);
+    assert_findings(&leader.replica, &["expected sequence number 5", "has 4 records"]);
 }

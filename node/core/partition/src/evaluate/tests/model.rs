@@ -1,4 +1,4 @@
-//! Random commands, in entries that may be lost, against an ordered map.
+//! Model test: runs random commands, in Raft entries that may be lost, and compares the partition with an ordered map.
 
 use crate::{
     Attempt, Call, Command, CommandId, FamilyKind, Outcome, Refusal, Reply,
@@ -20,11 +20,12 @@ type Model = BTreeMap<(KeyPart, KeyPart), Item>;
 #[derive(Clone, Debug)]
 enum Step {
     Command(Box<Command>),
-    /// Sends the command before the last so many again.
+    /// Resends an earlier command. The number counts back from the most recently sent command, which is 0.
     Repeat(usize),
     Propose,
     Commit,
-    /// The oldest proposal is lost, or only seems to be: then it is committed before everything proposed later.
+    /// The oldest proposal is lost. With `comes_late` it only appears lost, and is committed before all later
+    /// proposals.
     Lose {
         comes_late: bool,
     },
@@ -81,19 +82,19 @@ fn key_of(command: &Command) -> (&Key, &WriteOptions) {
         Command::Put(put) => (&put.key, &put.options),
         Command::Update(update) => (&update.key, &update.options),
         Command::Delete(delete) => (&delete.key, &delete.options),
-        other => panic!("{other:?} is no write"),
+        other => panic!("{other:?} is not a write"),
     }
 }
 
-/// What the command answers, and leaves in the model.
+/// Applies a write to the model. Returns the old item, or `Err` if the write must be refused.
 fn model_write(model: &mut Model, command: &Command) -> Result<Option<Bytes>, ()> {
     let (key, options) = key_of(command);
-    let place = (key.hash.clone(), key.range.clone().expect("the table has a range key"));
-    let old = model.get(&place).cloned();
+    let item_key = (key.hash.clone(), key.range.clone().expect("the table has a range key"));
+    let old = model.get(&item_key).cloned();
     if options.condition.as_ref().is_some_and(|condition| !condition.evaluate(&old.clone().unwrap_or_default())) {
         return Err(());
     }
-    let key_item: Item = [("a".to_owned(), place.0.to_value()), ("r".to_owned(), place.1.to_value())].into();
+    let key_item: Item = [("a".to_owned(), item_key.0.to_value()), ("r".to_owned(), item_key.1.to_value())].into();
     let new = match command {
         Command::Put(Put { item, .. }) => Some(row::decode_item(item).expect("a put has an item")),
         Command::Update(UpdateItem { update: None, .. }) => Some(old.clone().unwrap_or(key_item)),
@@ -105,14 +106,14 @@ fn model_write(model: &mut Model, command: &Command) -> Result<Option<Bytes>, ()
         _ => None,
     };
     match new {
-        Some(item) => model.insert(place, item),
-        None => model.remove(&place),
+        Some(item) => model.insert(item_key, item),
+        None => model.remove(&item_key),
     };
     Ok(old.map(|item| row::item_encoding(&item).into()))
 }
 
-/// Commands evaluated for one entry, with their replies. No entry: nothing had effects.
-struct Proposed {
+/// The commands evaluated for one Raft entry, with their replies. `entry` is `None` if no command had effects.
+struct Proposal {
     entry: Option<Entry>,
     calls: Vec<Evaluation>,
 }
@@ -130,8 +131,8 @@ struct Run {
     model: Model,
     evaluated: Vec<Evaluation>,
     sent: Vec<(CommandId, Command)>,
-    in_flight: VecDeque<Proposed>,
-    /// Commands that had their effect.
+    in_flight: VecDeque<Proposal>,
+    /// The replies of the committed commands whose ids the partition remembers.
     done: BTreeMap<CommandId, Result<Reply, Refusal>>,
 }
 
@@ -151,9 +152,9 @@ impl Run {
     }
 
     fn send(&mut self, id: CommandId, command: Command, attempt: Attempt) {
-        let birth = Timestamp { wall_ms: 500, counter: 0, node: 2 };
-        let evaluated = self.leader.evaluate_as(&Call { id, birth, attempt, command: &command });
-        let is_remembered = evaluated.effects.is_some_and(|effects| effects.remembered.is_some());
+        let start_ts = Timestamp { wall_ms: 500, counter: 0, node: 2 };
+        let evaluated = self.leader.evaluate_as(&Call { id, start_ts, attempt, command: &command });
+        let is_remembered = evaluated.effects.is_some_and(|effects| effects.dedup_record.is_some());
         self.evaluated.push(Evaluation { id, command: command.clone(), reply: evaluated.reply, is_remembered });
         self.sent.push((id, command));
     }
@@ -177,19 +178,19 @@ impl Run {
 
     fn propose(&mut self) {
         let entry = self.leader.propose();
-        self.in_flight.push_back(Proposed { entry, calls: std::mem::take(&mut self.evaluated) });
+        self.in_flight.push_back(Proposal { entry, calls: std::mem::take(&mut self.evaluated) });
     }
 
     fn commit(&mut self) {
-        let Some(Proposed { entry, calls }) = self.in_flight.pop_front() else { return };
+        let Some(Proposal { entry, calls }) = self.in_flight.pop_front() else { return };
         if let Some(entry) = entry {
             assert_eq!(self.leader.commit(&entry), Outcome::HadEffect);
             assert_eq!(self.follower.apply(&entry, TERM), Outcome::HadEffect);
-            assert_eq!(self.follower, self.leader.replica, "replicas are the same");
+            assert_eq!(self.follower, self.leader.replica, "the follower must match the leader");
         }
         for Evaluation { id, command, reply, is_remembered } in calls {
             if let Some(first) = self.done.get(&id) {
-                assert_eq!(first, &reply, "a repeat is answered as the first attempt");
+                assert_eq!(first, &reply, "a retry must get the reply of the first attempt");
                 continue;
             }
             let expected = model_write(&mut self.model, &command);
@@ -203,31 +204,33 @@ impl Run {
         }
     }
 
-    /// All that is in flight becomes void, but for an entry that comes late.
+    /// Discards all in-flight entries. With `comes_late`, the oldest one is committed anyway.
     fn lose(&mut self, comes_late: bool) {
         self.propose();
         let Some(first) = self.in_flight.iter().position(|proposed| proposed.entry.is_some()) else { return };
-        // What had no effects was answered without an entry, or waits for one that is lost.
-        let lost = self.in_flight.drain(..=first).next_back().expect("the range has an end");
-        let void = std::mem::take(&mut self.in_flight);
+        // Also drop earlier proposals that changed nothing: their commands were answered without a Raft entry, or wait
+        // for an entry that is lost.
+        let lost = self.in_flight.drain(..=first).next_back().expect("the range is not empty");
+        let discarded = std::mem::take(&mut self.in_flight);
         if comes_late {
             self.in_flight.push_back(lost);
             self.commit();
         }
-        for entry in void.into_iter().filter_map(|proposed| proposed.entry) {
-            // On top of an entry that came late it would have effect, as its evaluation was right.
+        for entry in discarded.into_iter().filter_map(|proposed| proposed.entry) {
+            // Apply the later entries only if their predecessor was really lost. After a predecessor that was committed
+            // late, they would be valid and take effect.
             if !comes_late {
                 let before = self.leader.replica.clone();
-                assert_eq!(self.leader.replica.apply(&entry, TERM), Outcome::Nothing);
+                assert_eq!(self.leader.replica.apply(&entry, TERM), Outcome::NoEffect);
                 assert_eq!(self.leader.replica, before);
             }
         }
-        self.leader.begin_anew();
+        self.leader.discard_in_flight();
     }
 
     fn check(&self) {
-        let rows: Model = self.rows(IndexNumber::ITEMS).into_iter().map(|item| (place(&item), item)).collect();
-        assert_eq!(rows, self.model, "rows are the items");
+        let rows: Model = self.rows(IndexNumber::ITEMS).into_iter().map(|item| (primary_key(&item), item)).collect();
+        assert_eq!(rows, self.model, "the stored items must match the model");
         let mut collections: BTreeMap<KeyPart, usize> = BTreeMap::new();
         let mut counts = vec![self.count(IndexNumber::ITEMS, self.model.values(), &mut collections)];
         for index in table(true, true).local_indexes {
@@ -244,12 +247,12 @@ impl Run {
             let mut expected: Vec<Item> = indexed.map(project).collect();
             let mut entries = self.rows(index.number);
             counts.push(self.count(index.number, entries.iter(), &mut collections));
-            let order = |item: &Item| (Timestamp::MIN, place(item));
+            let order = |item: &Item| (Timestamp::MIN, primary_key(item));
             expected.sort_by_key(order);
             entries.sort_by_key(order);
-            assert_eq!(entries, expected, "entries of {} are the items", index.name);
+            assert_eq!(entries, expected, "the entries of {} must match the items", index.name);
         }
-        assert_eq!(self.leader.read(&Command::Count(Count)), Ok(Reply::Counted(counts)));
+        assert_eq!(self.leader.read(&Command::Count(Count)), Ok(Reply::Counts(counts)));
         for (hash, bytes) in collections {
             let stored = key::hash_prefix(TABLE, COLLECTION_SIZES, &hash);
             let expected = crate::items::encode_collection_size(bytes as u64);
@@ -264,29 +267,31 @@ impl Run {
     fn check_change_log(&self) {
         let (mut replayed, mut expected_sequence, mut last) = (Model::new(), 1, Timestamp::MIN);
         for (key, stored) in self.leader.replica.store.family(FamilyKind::Changes) {
-            let sequence = change_sequence(key).expect("a change's key ends with its number");
+            let sequence = change_sequence(key).expect("a change record's key ends with its sequence number");
             assert_eq!(sequence.0, expected_sequence, "sequence numbers have no gaps");
             expected_sequence += 1;
-            let record = decode_record(sequence, stored).expect("a record is stored");
-            assert!(record.timestamp > last, "timestamps rise");
+            let record = decode_record(sequence, stored).expect("the stored change record should be valid");
+            assert!(record.timestamp > last, "timestamps must increase");
             last = record.timestamp;
-            let image = |image: &Option<Bytes>| image.as_ref().map(|image| row::decode_item(image).expect("an item"));
-            let (old, new) = (image(&record.old_image), image(&record.new_image));
-            let place = place(old.as_ref().or(new.as_ref()).expect("a change has an image"));
-            let replaced = match new {
-                Some(item) => replayed.insert(place, item),
-                None => replayed.remove(&place),
+            let image = |image: &Option<Bytes>| {
+                image.as_ref().map(|image| row::decode_item(image).expect("the image should be a valid item"))
             };
-            assert_eq!(replaced, old, "the old image is what was there");
+            let (old, new) = (image(&record.old_image), image(&record.new_image));
+            let item_key = primary_key(old.as_ref().or(new.as_ref()).expect("a change has an image"));
+            let replaced = match new {
+                Some(item) => replayed.insert(item_key, item),
+                None => replayed.remove(&item_key),
+            };
+            assert_eq!(replaced, old, "the old image must equal the previous item");
         }
-        assert_eq!(replayed, self.model, "the change log replays to the table");
+        assert_eq!(replayed, self.model, "replaying the change log must reproduce the table");
     }
 
     fn rows(&self, index: IndexNumber) -> Vec<Item> {
         let (start, end) = key::token_bounds(TABLE, index, stator_item::Token::MIN, stator_item::Token::MAX);
         let rows = self.leader.replica.store.family(FamilyKind::Items);
         let inside = rows.filter(|(key, _)| **key >= start && end.as_ref().is_none_or(|end| *key < end));
-        inside.map(|(_, stored)| row::decode_row(stored).expect("a row is stored").1).collect()
+        inside.map(|(_, stored)| row::decode_row(stored).expect("the stored row should be valid").1).collect()
     }
 
     fn count<'i>(
@@ -299,13 +304,13 @@ impl Run {
         for item in items {
             count.items += 1;
             count.bytes += size::item_size(item) as u64;
-            *collections.entry(place(item).0).or_default() += size::item_size(item);
+            *collections.entry(primary_key(item).0).or_default() += size::item_size(item);
         }
         count
     }
 }
 
-fn place(item: &Item) -> (KeyPart, KeyPart) {
+fn primary_key(item: &Item) -> (KeyPart, KeyPart) {
     let part = |name: &str| item.get(name).and_then(KeyPart::from_value).expect("an item has its key");
     (part("a"), part("r"))
 }
@@ -314,7 +319,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_partition_is_an_ordered_map(steps in steps()) {
+    fn partition_matches_ordered_map_model_despite_retries_and_lost_entries(steps in steps()) {
         let mut run = Run::new();
         for step in steps {
             run.step(step);

@@ -1,30 +1,38 @@
-//! An index held against its table, entry by entry: what [`compare_index`] finds, and what it leaves alone.
+//! Tests of comparing a global index with its table: the differences that [`compare_index`] reports, and those that it
+//! tolerates.
 
 use super::*;
 
-/// Rows of a family, by their keys.
+/// The rows of one column family, by key.
 type StoredRows = BTreeMap<Vec<u8>, Bytes>;
 
-/// A table with an index that has everything, for [`compare_index`].
+/// Returns a cluster with eight items and a fully caught-up index, for testing [`compare_index`].
 fn indexed() -> Cluster {
     let mut cluster = Cluster::new();
-    cluster.switch(BY_N);
+    cluster.add_index(BY_N);
     for number in 0..8 {
         cluster.write(&format!("put a={number} n={number} x=1"));
     }
-    cluster.settle();
+    cluster.catch_up();
     assert_eq!(cluster.compare(), (8, 8));
     cluster
 }
 
 #[test]
-fn an_entry_that_is_gone_invented_or_another_is_found() {
-    let findings = |cluster: &Cluster| cluster.compared(BY_N).checked.findings;
-    // Of the first receiver that has an entry, the first one.
+fn compare_index_reports_missing_wrong_and_orphaned_entries() {
+    let findings = |cluster: &Cluster| cluster.compared(BY_N).report.findings;
+    // Applies a change to the first entry of the first non-empty index partition.
     let change = |cluster: &mut Cluster, change: &dyn Fn(&mut StoredRows, Vec<u8>)| {
         let filled = cluster.receivers.values_mut().find(|(_, leader)| stored_rows(leader) > 0);
-        let rows = filled.expect("there are entries").1.replica.store.rows.entry(FamilyKind::Items).or_default();
-        let row_key = rows.keys().next().expect("there is one").clone();
+        let rows = filled
+            .expect("an index partition should have entries")
+            .1
+            .replica
+            .store
+            .rows
+            .entry(FamilyKind::Items)
+            .or_default();
+        let row_key = rows.keys().next().expect("the partition should have an entry").clone();
         change(rows, row_key);
     };
     let mut cluster = indexed();
@@ -36,16 +44,16 @@ fn an_entry_that_is_gone_invented_or_another_is_found() {
 
     let mut cluster = indexed();
     change(&mut cluster, &|rows, row_key| {
-        let stored = rows.get_mut(&row_key).expect("it was just found");
-        let (header, mut item) = row::decode_row(stored).expect("a row");
+        let stored = rows.get_mut(&row_key).expect("the row was just found");
+        let (header, mut item) = row::decode_row(stored).expect("the row is valid");
         item.insert("x".to_owned(), Value::Bool(true));
         let encoded = row::item_encoding(&item);
         *stored = row::encode_row_of(&header, size::item_size(&item), &encoded).into();
     });
     let found = findings(&cluster);
-    assert!(found.len() == 1 && found[0].ends_with("its entry in the index by_n is not what it projects"), "{found:?}");
+    assert!(found.len() == 1 && found[0].ends_with("its entry in the index by_n does not match the item"), "{found:?}");
 
-    // The entry of an item that was never written, or of one that is gone from the table's side.
+    // Remove an item from the table only, so that its index entry is orphaned.
     let mut cluster = indexed();
     for source in &mut cluster.sources {
         let rows = source.replica.store.rows.entry(FamilyKind::Items).or_default();
@@ -55,124 +63,133 @@ fn an_entry_that_is_gone_invented_or_another_is_found() {
         }
     }
     let found = findings(&cluster);
-    assert!(found.len() == 1 && found[0].ends_with("is that of no item"), "{found:?}");
+    assert!(found.len() == 1 && found[0].ends_with("belongs to no item"), "{found:?}");
 }
 
 #[test]
-fn what_is_on_its_way_is_no_finding_and_a_replica_that_is_behind_says_nothing() {
+fn compare_index_tolerates_pending_changes_and_lagging_replicas() {
     let mut cluster = indexed();
     cluster.write("delete a=1");
     cluster.write("put a=2 n=7");
     let found = cluster.compared(BY_N);
-    assert_eq!((found.checked.findings.len(), found.checked.items, found.left_out), (0, 6, 0), "{found:?}");
-    // The index has what these replicas of the table lack.
+    assert_eq!((found.report.findings.len(), found.report.items, found.skipped_pairs), (0, 6, 0), "{found:?}");
+    // Keep old copies of the table's replicas, and compare them with the index after it has caught up.
     let behind: Vec<Replica> = cluster.sources.iter().map(|source| source.replica.clone()).collect();
-    cluster.settle();
-    let sources: Vec<Stored<'_>> =
-        behind.iter().map(|replica| Stored { state: &replica.state, rows: &replica.store }).collect();
-    let receivers: Vec<Stored<'_>> = cluster.receivers.values().map(|(_, leader)| stored(leader)).collect();
+    cluster.catch_up();
+    let sources: Vec<StoredPartition<'_>> =
+        behind.iter().map(|replica| StoredPartition { state: &replica.state, rows: &replica.store }).collect();
+    let receivers: Vec<StoredPartition<'_>> = cluster.receivers.values().map(|(_, leader)| stored(leader)).collect();
     let found = compare_index(BY_N, &sources, &receivers).expect("rows can be read");
-    assert_eq!(found.checked.findings, Vec::<String>::new());
+    assert_eq!(found.report.findings, Vec::<String>::new());
 }
 
 #[test]
-fn a_source_with_too_much_on_its_way_is_left_out() {
+fn compare_index_skips_a_table_partition_with_too_many_undelivered_changes() {
     let mut cluster = indexed();
     (0..200).for_each(|a| cluster.write(&format!("put a={a} n=9")));
     let found = cluster.compared(BY_N);
-    assert_eq!((found.checked.findings, found.left_out), (Vec::new(), SOURCES * RECEIVERS));
+    assert_eq!((found.report.findings, found.skipped_pairs), (Vec::new(), SOURCES * RECEIVERS));
 }
 
-/// Of a table with a range key.
+/// Returns the description of a table with a range key and the given global indexes.
 fn ranged(version: u64, indexes: &[TableId]) -> TableDescription {
     TableDescription { key: table(true, false).key, ..described(version, indexes) }
 }
 
-/// Two items and their entries in `BY_SI`. The source still has their records.
+/// Returns a table partition with two items, and a partition of `BY_SI` with their entries. The table partition still
+/// has their change records.
 fn pair() -> (Leader, Leader) {
     let (mut source, mut receiver) = (Leader::of(ranged(1, &[BY_SI])), index_of(&ranged(1, &[BY_SI]), BY_SI));
     write_all(&mut source, ["put a=1 r=1 s=p i=1 x=1", "put a=1 r=2 s=p i=1 x=1"]);
-    bring(&source, &mut receiver);
+    deliver_all(&source, &mut receiver);
     (source, receiver)
 }
 
-/// Items and entries that were compared, findings, and pairs that were left out.
-fn figures(source: &Leader, receiver: &Leader) -> [u64; 4] {
-    let Compared { checked, left_out } = compare_index(BY_SI, &[stored(source)], &[stored(receiver)]).unwrap();
-    [checked.items, checked.index_entries, checked.findings_count, left_out]
+/// Compares the partitions. Returns the numbers of compared items, compared entries, findings and skipped pairs.
+fn compare_stats(source: &Leader, receiver: &Leader) -> [u64; 4] {
+    let IndexComparison { report, skipped_pairs } =
+        compare_index(BY_SI, &[stored(source)], &[stored(receiver)]).unwrap();
+    [report.items, report.index_entries, report.findings_count, skipped_pairs]
 }
 
 #[test]
-fn an_item_is_compared_from_when_its_last_record_has_arrived() {
+fn item_is_compared_once_its_last_change_has_reached_the_index() {
     let (mut source, mut receiver) = pair();
     let before = rows(&mut receiver.replica).clone();
-    assert_eq!(figures(&source, &receiver), [2, 2, 0, 0]);
+    assert_eq!(compare_stats(&source, &receiver), [2, 2, 0, 0]);
     write_all(&mut source, ["put a=1 r=2 s=p i=1 x=2"]);
-    assert_eq!(figures(&source, &receiver), [1, 1, 0, 0]);
-    bring(&source, &mut receiver);
-    assert_eq!(figures(&source, &receiver), [2, 2, 0, 0]);
+    assert_eq!(compare_stats(&source, &receiver), [1, 1, 0, 0]);
+    deliver_all(&source, &mut receiver);
+    assert_eq!(compare_stats(&source, &receiver), [2, 2, 0, 0]);
 
-    // Beside a partition of the index that has nothing of the source yet.
+    // Repeat the comparison with a second index partition that has received nothing from the source yet.
     let mut other = Leader::with(Replica::of(PartitionId(8), BY_SI, range(0, 0)), ranged(1, &[BY_SI]));
     rows(&mut receiver.replica).extend(before);
     let beside = |source: &Leader, other: &Leader| {
-        let found = compare_index(BY_SI, &[stored(source)], &[stored(other), stored(&receiver)]).unwrap().checked;
+        let found = compare_index(BY_SI, &[stored(source)], &[stored(other), stored(&receiver)]).unwrap().report;
         [found.items, found.index_entries, found.findings_count]
     };
-    assert_eq!(beside(&source, &other), [2, 3, 1], "the former entry is of no item");
+    assert_eq!(beside(&source, &other), [2, 3, 1], "the outdated entry belongs to no item");
     write_all(&mut source, ["put a=1 r=2 s=p i=1 x=3"]);
     assert_eq!(beside(&source, &other), [1, 1, 0]);
-    // And beside one that has more.
-    let (begun, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(4), Vec::new(), Vec::new());
-    tell(&mut other, Delivery { index: BY_SI, source: TokenRange::ALL, begun, after: begun, up_to, changes, page });
+    // Repeat the comparison after the second index partition has moved ahead of the first.
+    let (start_sequence, up_to, changes, page) = (SequenceNumber(0), SequenceNumber(4), Vec::new(), Vec::new());
+    send_write(
+        &mut other,
+        Delivery { index: BY_SI, source: TokenRange::ALL, start_sequence, after: start_sequence, up_to, changes, page },
+    );
     assert_eq!(beside(&source, &other), [1, 1, 0]);
 }
 
 #[test]
-fn replicas_that_cannot_be_compared_are_left_out_and_closed_ones_say_nothing() {
+fn compare_index_skips_replicas_that_are_too_far_apart_and_ignores_closed_partitions() {
     let ((mut source, mut receiver), (old_source, old_receiver)) = (pair(), pair());
     write_all(&mut source, ["delete a=1 r=2"]);
-    bring(&source, &mut receiver);
-    assert_eq!(figures(&old_source, &receiver), [0, 0, 0, 1]);
+    deliver_all(&source, &mut receiver);
+    assert_eq!(compare_stats(&old_source, &receiver), [0, 0, 0, 1]);
     for (to, expected) in [(2, [1, 1, 0, 0]), (3, [0, 0, 0, 1])] {
-        tell(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(to), backfill: Backfill::Done });
-        assert_eq!(figures(&source, &old_receiver), expected);
+        send_write(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(to), backfill: Backfill::Done });
+        assert_eq!(compare_stats(&source, &old_receiver), expected);
     }
-    assert_eq!(figures(&source, &index_of(&ranged(1, &[BY_SI]), BY_SI)), [0, 0, 0, 1], "it has nothing yet");
-    tell(&mut receiver, Close);
-    assert_eq!(figures(&source, &receiver), [0; 4]);
-    tell(&mut source, Close);
-    assert_eq!(figures(&source, &old_receiver), [0; 4]);
+    assert_eq!(
+        compare_stats(&source, &index_of(&ranged(1, &[BY_SI]), BY_SI)),
+        [0, 0, 0, 1],
+        "an empty index partition lacks trimmed records, so the pair is skipped"
+    );
+    send_write(&mut receiver, Close);
+    assert_eq!(compare_stats(&source, &receiver), [0; 4]);
+    send_write(&mut source, Close);
+    assert_eq!(compare_stats(&source, &old_receiver), [0; 4]);
 
     let (mut source, receiver) = pair();
     for (items, expected) in [(0..64, [2, 2, 0, 0]), (64..65, [0, 0, 0, 1])] {
         write_all(&mut source, items.map(|r| format!("put a=2 r={r}")));
-        assert_eq!(figures(&source, &receiver), expected);
+        assert_eq!(compare_stats(&source, &receiver), expected);
     }
 }
 
 #[test]
-fn an_older_item_needs_its_entry_once_the_backfill_has_come_to_it() {
+fn existing_item_needs_index_entry_once_backfill_has_reached_it() {
     let mut source = Leader::of(ranged(1, &[BY_N]));
     write_all(&mut source, (0..3).map(|r| format!("put a=1 r={r} s=p i=1 x=1")));
-    tell(&mut source, ranged(2, &[BY_SI]));
+    send_write(&mut source, ranged(2, &[BY_SI]));
     let receiver = index_of(&ranged(2, &[BY_SI]), BY_SI);
-    assert_eq!(figures(&source, &receiver), [0; 4]);
+    assert_eq!(compare_stats(&source, &receiver), [0; 4]);
     let backfill = Backfill::UpTo(row_key_of("a=1 r=1"));
-    tell(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(3), backfill });
-    assert_eq!(figures(&source, &receiver), [2, 0, 2, 0]);
+    send_write(&mut source, MoveFeed { index: BY_SI, to: SequenceNumber(3), backfill });
+    assert_eq!(compare_stats(&source, &receiver), [2, 0, 2, 0]);
 }
 
 #[test]
-fn partitions_of_one_node_are_compared_each_by_its_own_rows_and_as_far_as_they_are_given() {
+fn compare_index_reads_only_rows_of_the_given_partitions() {
     let mut cluster = indexed();
     cluster.share_rows();
     assert_eq!(cluster.compare(), (8, 8));
     let mut sums = (0, 0);
     for (_, receiver) in cluster.receivers.values() {
-        assert_eq!(checked(&receiver.replica).findings, [""; 0]);
+        assert_eq!(run_check(&receiver.replica).findings, [""; 0]);
         for source in &cluster.sources {
-            let found = compare_index(BY_N, &[stored(source)], &[stored(receiver)]).unwrap().checked;
+            let found = compare_index(BY_N, &[stored(source)], &[stored(receiver)]).unwrap().report;
             assert_eq!(found.findings, [""; 0]);
             sums = (sums.0 + found.items, sums.1 + found.index_entries);
         }
@@ -181,28 +198,28 @@ fn partitions_of_one_node_are_compared_each_by_its_own_rows_and_as_far_as_they_a
 }
 
 #[test]
-fn a_partition_of_an_index_is_held_against_its_keys_and_counters() {
+fn check_of_index_partition_verifies_keys_and_counters() {
     let (source, mut receiver) = pair();
-    let sound = receiver.replica.clone();
-    let first_finding = |replica: &Replica| checked(replica).findings.into_iter().next().unwrap_or_default();
-    assert_eq!(first_finding(&sound), "");
+    let intact = receiver.replica.clone();
+    let first_finding = |replica: &Replica| run_check(replica).findings.into_iter().next().unwrap_or_default();
+    assert_eq!(first_finding(&intact), "");
     for (items, bytes) in [(1, 0), (0, 1)] {
-        let mut replica = sound.clone();
+        let mut replica = intact.clone();
         let count = replica.state.counts.get_mut(&IndexNumber::ITEMS).unwrap();
         (count.items, count.bytes) = (count.items + items, count.bytes + bytes);
         assert!(first_finding(&replica).contains("the counters say"), "{items} {bytes}");
     }
     for name in ["s", "i", "x", "a", "r"] {
-        let mut replica = sound.clone();
+        let mut replica = intact.clone();
         let stored = rows(&mut replica).values_mut().next_back().unwrap();
         let (header, mut entry) = row::decode_row(stored).unwrap();
         entry.extend(item(&format!("{name}=9")));
         *stored = row::encode_row(&header, &entry).into();
         assert!(first_finding(&replica).contains(&format!("its attribute {name} ")), "{name}");
         receiver.replica = replica;
-        assert_eq!(figures(&source, &receiver), [2, 2, 1, 0], "{name}");
+        assert_eq!(compare_stats(&source, &receiver), [2, 2, 1, 0], "{name}");
     }
-    tell(&mut receiver, Close);
-    receiver.replica.store = sound.store;
+    send_write(&mut receiver, Close);
+    receiver.replica.store = intact.store;
     assert!(first_finding(&receiver.replica).contains("has no table"));
 }

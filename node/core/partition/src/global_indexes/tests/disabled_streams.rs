@@ -1,4 +1,4 @@
-//! A disabled stream keeps its own records, but not those that an index adds later.
+//! Tests that a disabled stream retains its own change records, but not those written later for a global index.
 
 use super::*;
 use crate::{
@@ -9,8 +9,8 @@ use crate::{
 };
 use stator_catalog::{StreamDescription, StreamLabel, StreamStatus, StreamView};
 
-/// With `BY_N`, and a stream for each element: enabled or not.
-fn streamed(version: u64, enabled: &[bool]) -> TableDescription {
+/// Returns a table with the index `BY_N` and one stream per element of `enabled`, which gives the stream's status.
+fn table_with_streams(version: u64, enabled: &[bool]) -> TableDescription {
     let stream = |(label, is_enabled): (u64, &bool)| StreamDescription {
         label: StreamLabel(label),
         view: StreamView::KeysOnly,
@@ -23,20 +23,20 @@ fn write_items(source: &mut Leader, keys: std::ops::RangeInclusive<u64>) {
     write_all(source, keys.map(|a| format!("put a={a} n=1")));
 }
 
-/// Moves the index's cursor and trims. Returns the records that are left.
+/// Moves the index's cursor and trims the change log. Returns the sequence numbers of the remaining records.
 fn trim_at(source: &mut Leader, cursor: u64) -> Vec<u64> {
-    tell(source, MoveFeed { index: BY_N, to: SequenceNumber(cursor), backfill: Backfill::Done });
-    tell(source, TrimGaps);
+    send_write(source, MoveFeed { index: BY_N, to: SequenceNumber(cursor), backfill: Backfill::Done });
+    send_write(source, TrimGaps);
     assert!(changes_nothing(source, TrimGaps));
-    assert_eq!(checked(&source.replica).findings, [""; 0]);
+    assert_eq!(run_check(&source.replica).findings, [""; 0]);
     source.replica.store.family(FamilyKind::Changes).map(|(key, _)| change_sequence(key).unwrap().0).collect()
 }
 
 #[test]
-fn records_outside_all_streams_are_dropped_once_the_index_has_them() {
-    let mut source = Leader::of(streamed(1, &[true]));
+fn records_outside_all_streams_are_dropped_once_delivered_to_the_index() {
+    let mut source = Leader::of(table_with_streams(1, &[true]));
     write_items(&mut source, 1..=2);
-    tell(&mut source, streamed(2, &[false]));
+    send_write(&mut source, table_with_streams(2, &[false]));
     write_items(&mut source, 3..=6);
     assert_eq!(trim_at(&mut source, 1), [1, 2, 3, 4, 5, 6]);
     assert_eq!(trim_at(&mut source, 4), [1, 2, 5, 6]);
@@ -45,31 +45,31 @@ fn records_outside_all_streams_are_dropped_once_the_index_has_them() {
     assert_eq!(refusal(&mut source, stale), Some(Refusal::Trimmed));
 
     source.now_ms = 2_000;
-    tell(&mut source, streamed(3, &[false, true]));
+    send_write(&mut source, table_with_streams(3, &[false, true]));
     write_items(&mut source, 7..=8);
     assert_eq!(trim_at(&mut source, 8), [1, 2, 7, 8]);
-    tell(&mut source, streamed(4, &[false, false]));
+    send_write(&mut source, table_with_streams(4, &[false, false]));
     write_items(&mut source, 9..=10);
     assert_eq!(trim_at(&mut source, 9), [1, 2, 7, 8, 10]);
     for (drop_before_ms, left) in [(2_000, &[7, 8, 10][..]), (u64::MAX, &[10])] {
-        tell(&mut source, KeepStreams { roll_before_ms: 0, drop_before_ms });
+        send_write(&mut source, KeepStreams { roll_before_ms: 0, drop_before_ms });
         assert_eq!(trim_at(&mut source, 9), left);
     }
 }
 
 #[test]
-fn a_stream_disabled_before_its_first_record_keeps_nothing() {
-    let mut source = Leader::of(streamed(1, &[true]));
-    tell(&mut source, streamed(2, &[false]));
+fn stream_disabled_before_its_first_record_retains_no_records() {
+    let mut source = Leader::of(table_with_streams(1, &[true]));
+    send_write(&mut source, table_with_streams(2, &[false]));
     write_items(&mut source, 1..=3);
     assert_eq!((trim_at(&mut source, 3), stream_bytes(&source.replica.state)), (Vec::new(), 0));
 }
 
 #[test]
-fn later_records_do_not_count_as_a_disabled_streams() {
-    let mut source = Leader::of(streamed(1, &[true]));
+fn records_written_after_disabling_a_stream_do_not_count_toward_its_size() {
+    let mut source = Leader::of(table_with_streams(1, &[true]));
     write_items(&mut source, 1..=1);
-    tell(&mut source, streamed(2, &[false]));
+    send_write(&mut source, table_with_streams(2, &[false]));
     for a in 2..=9 {
         source.replica.state.progress.change_bytes += 1 << 20;
         write_items(&mut source, a..=a);
@@ -80,16 +80,16 @@ fn later_records_do_not_count_as_a_disabled_streams() {
 }
 
 #[test]
-fn disabling_a_stream_at_its_quota_lets_writes_through() {
-    let mut source = Leader::of(streamed(1, &[true]));
+fn disabling_a_stream_at_its_quota_unblocks_writes() {
+    let mut source = Leader::of(table_with_streams(1, &[true]));
     write_items(&mut source, 1..=1);
-    // The second record is evaluated below the quota, and applied above it.
+    // The second write is evaluated while the stream is below its quota, and applied once the quota is reached.
     source.evaluate(&command("put a=3"));
     source.replica.state.progress.change_bytes = STREAM_BYTES_MAX;
     let entry = source.propose().unwrap();
     source.commit(&entry);
     assert_eq!(trim_at(&mut source, 2), [1, 2]);
     assert_eq!(refusal(&mut source, command("put a=2")), Some(Refusal::StreamFull));
-    tell(&mut source, streamed(2, &[false]));
+    send_write(&mut source, table_with_streams(2, &[false]));
     assert_eq!(refusal(&mut source, command("put a=2")), None);
 }

@@ -1,26 +1,27 @@
-//! What a partition of an index makes of deliveries: rows, counters, and where each source stands.
+//! Tests how an index partition applies batches of changes: its rows, its counters and its position in each table
+//! partition's change log.
 
 use super::*;
 use crate::expiry::{Expire, Window};
 use stator_catalog::{TimeToLive, TimeToLiveStatus};
 
-/// It has the tokens up to 99.
+/// Returns the leader of an index partition that owns the tokens 0 to 99.
 fn receiver() -> Leader {
     Leader::with(Replica::of(PartitionId(9), BY_N, range(0, 99)), described(1, &[BY_N, BY_SI]))
 }
 
-/// Of a source that knows the index since its record 2.
+/// Returns an empty delivery from a table partition that learned of the index at change record 2.
 fn delivery(source: TokenRange, after: u64, up_to: u64) -> Delivery {
-    let (begun, after, up_to) = (SequenceNumber(2), SequenceNumber(after), SequenceNumber(up_to));
-    Delivery { index: BY_N, source, begun, after, up_to, changes: Vec::new(), page: Vec::new() }
+    let (start_sequence, after, up_to) = (SequenceNumber(2), SequenceNumber(after), SequenceNumber(up_to));
+    Delivery { index: BY_N, source, start_sequence, after, up_to, changes: Vec::new(), page: Vec::new() }
 }
 
 #[test]
-fn rows_and_counters_are_what_the_last_word_on_each_entry_says() {
+fn index_rows_and_counters_reflect_the_latest_change_to_each_entry() {
     let mut receiver = receiver();
     let (put, delete) = (|at, token, bytes| index_row(at, token, Some(bytes)), |at, token| index_row(at, token, None));
-    // What comes; where the source stands then, the units, and the sizes of the entries.
-    for ((after, up_to), changes, page, (stands, units), sizes) in [
+    // Each case is a delivery, followed by the expected change log position, write units and index entry sizes.
+    for ((after, up_to), changes, page, (position, units), sizes) in [
         ((2, 4), vec![put(3, 1, 3_000), put(4, 1, 10)], vec![put(4, 2, 2_000)], (4, 6), &[10, 2_000][..]),
         ((4, 4), vec![], vec![put(4, 3, 30)], (4, 0), &[10, 2_000, 30]),
         ((2, 3), vec![], vec![put(3, 4, 99)], (4, 0), &[10, 2_000, 30]),
@@ -28,10 +29,11 @@ fn rows_and_counters_are_what_the_last_word_on_each_entry_says() {
         ((3, 6), vec![delete(4, 1), delete(5, 2), delete(6, 9)], vec![], (6, 3), &[10, 30]),
         ((6, 7), vec![delete(7, 1), put(7, 3, 40)], vec![put(7, 1, 11), put(7, 3, 41)], (7, 2), &[11, 41]),
     ] {
-        let delivered = tell(&mut receiver, Delivery { changes, page, ..delivery(TokenRange::ALL, after, up_to) });
+        let delivered =
+            send_write(&mut receiver, Delivery { changes, page, ..delivery(TokenRange::ALL, after, up_to) });
         assert_eq!(
             (delivered.up_to, delivered.units),
-            (SequenceNumber(stands), Units::whole(units)),
+            (SequenceNumber(position), Units::whole(units)),
             "{after} {up_to}"
         );
         let stored =
@@ -65,20 +67,21 @@ fn rows_of_another_index_or_partition_are_refused() {
 }
 
 #[test]
-fn each_source_stands_where_its_newest_delivery_has_left_it_applied_or_not() {
+fn index_partition_counts_a_batch_of_changes_as_received_even_before_it_is_applied() {
     let mut receiver = receiver();
-    let brought = [(range(10, 19), 2, 4), (range(11, 18), 4, 6), (range(11, 18), 6, 7), (range(20, 29), 2, 3)];
-    let entries = brought.map(|(source, after, up_to)| {
+    let deliveries = [(range(10, 19), 2, 4), (range(11, 18), 4, 6), (range(11, 18), 6, 7), (range(20, 29), 2, 3)];
+    let entries = deliveries.map(|(source, after, up_to)| {
         receiver.evaluate(&delivery(source, after, up_to).into());
-        receiver.propose().expect("it joins on")
+        receiver.propose().expect("a contiguous delivery should produce a log entry")
     });
     for (before, applied) in [(0, 0), (0, 1), (1, 3), (3, 4)] {
         for entry in &entries[before..applied] {
             receiver.replica.apply(entry, entry.term);
         }
         receiver.overlay.release(receiver.replica.state.last_entry());
-        // Where a source stands, and by which of the entries.
-        for (source, stands, by) in [
+        // Each case is a table partition's token range, the expected position in its change log, and the index of the
+        // Raft entry that set the position.
+        for (source, position, by) in [
             (range(0, 9), 2, None),
             (range(10, 10), 4, Some(0)),
             (range(11, 18), 7, Some(2)),
@@ -87,16 +90,16 @@ fn each_source_stands_where_its_newest_delivery_has_left_it_applied_or_not() {
             (range(30, 39), 2, None),
         ] {
             let evaluated = receiver.evaluate(&delivery(source, 99, 99).into());
-            let up_to = <Delivery as crate::Ask>::answered(evaluated.reply).unwrap().up_to;
+            let up_to = <Delivery as crate::Ask>::parse_outcome(evaluated.reply).unwrap().up_to;
             let waits_for = by.filter(|by| *by >= applied).map(|by: usize| entries[by].number);
-            assert_eq!((up_to, evaluated.based_on), (SequenceNumber(stands), waits_for), "{source:?} at {applied}");
+            assert_eq!((up_to, evaluated.based_on), (SequenceNumber(position), waits_for), "{source:?} at {applied}");
         }
     }
     assert!(halves(&receiver, Token(50)).iter().all(|half| half.received == receiver.replica.state.parts.received));
 }
 
 #[test]
-fn a_partition_of_an_index_has_none_of_its_tables_features() {
+fn index_partition_ignores_the_streams_and_ttl_of_its_table() {
     let time_to_live = TimeToLive { attribute: "n".to_owned(), status: TimeToLiveStatus::Enabled, changed_ms: 0 };
     let streams = table(false, true).streams;
     let mut receiver =

@@ -1,17 +1,17 @@
-//! A session by itself: what it sends to whom, what it makes of answers, and when it lets the cursor move.
+//! Tests an index `Session` in isolation: routing of deliveries, handling of confirmations, and advancing the cursor.
 
 use super::*;
 use crate::global_indexes::SessionError;
 
 const LEFT: PartitionId = PartitionId(1);
 const RIGHT: PartitionId = PartitionId(2);
-const BEGUN: SequenceNumber = SequenceNumber(1);
+const START_SEQUENCE: SequenceNumber = SequenceNumber(1);
 
 fn receivers() -> [Receiver; 2] {
     [Receiver { partition: LEFT, tokens: range(0, 99) }, Receiver { partition: RIGHT, tokens: range(100, 199) }]
 }
 
-/// At the record 3.
+/// Returns a session whose cursor is at sequence number 3.
 fn session(backfill: Backfill) -> Session {
     Session::new(range(5, 6), FeedStatus { index: BY_N, cursor: SequenceNumber(3), backfill })
 }
@@ -20,15 +20,25 @@ fn rows_at(tokens: &[u64]) -> Vec<IndexRow> {
     tokens.iter().map(|token| index_row(0, *token, None)).collect()
 }
 
-/// With changes at these tokens.
+/// Returns a batch of index changes with one change for each of `tokens`.
 fn feed(after: u64, up_to: u64, tokens: &[u64]) -> Feed {
     let (after, up_to, changes) = (SequenceNumber(after), SequenceNumber(up_to), rows_at(tokens));
-    Feed { begun: BEGUN, after, up_to, changes, last_change: up_to, page: None, unfit: 0, oldest: None, more: false }
+    Feed {
+        start_sequence: START_SEQUENCE,
+        after,
+        up_to,
+        changes,
+        last_change: up_to,
+        page: None,
+        key_violations: 0,
+        oldest: None,
+        more: false,
+    }
 }
 
 fn sent(after: u64, up_to: u64, tokens: &[u64]) -> Delivery {
-    let Feed { begun, after, up_to, changes, .. } = feed(after, up_to, tokens);
-    Delivery { index: BY_N, source: range(5, 6), begun, after, up_to, changes, page: Vec::new() }
+    let Feed { start_sequence, after, up_to, changes, .. } = feed(after, up_to, tokens);
+    Delivery { index: BY_N, source: range(5, 6), start_sequence, after, up_to, changes, page: Vec::new() }
 }
 
 fn confirm(session: &mut Session, receiver: PartitionId, up_to: u64) -> Result<(), SessionError> {
@@ -40,13 +50,13 @@ fn moved(to: u64, backfill: Backfill) -> Option<MoveFeed> {
 }
 
 #[test]
-fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
+fn index_batches_leave_no_gaps_and_the_cursor_waits_for_all_index_partitions() {
     let (mut session, all) = (session(Backfill::Done), receivers());
     assert_eq!((session.is_ahead(), session.save(&all)), (false, None));
     let deliveries = session.deliver(feed(3, 5, &[20, 110, 10]), &all);
     assert_eq!(deliveries, Ok(vec![(LEFT, sent(3, 5, &[20, 10])), (RIGHT, sent(3, 5, &[110]))]));
     confirm(&mut session, LEFT, 5).unwrap();
-    confirm(&mut session, LEFT, 0).expect("an answer that nobody waits for says nothing");
+    confirm(&mut session, LEFT, 0).expect("an unexpected confirmation should be ignored");
     assert_eq!((session.is_waiting(), session.position()), (true, SequenceNumber(3)));
     confirm(&mut session, RIGHT, 5).unwrap();
     assert_eq!((session.is_waiting(), session.is_done_unsaved()), (false, false));
@@ -57,11 +67,11 @@ fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
     );
 
     assert_eq!(session.deliver(feed(5, 7, &[10]), &all), Ok(vec![(LEFT, sent(5, 7, &[10]))]));
-    assert_eq!(session.save(&all), None, "a batch is on its way");
+    assert_eq!(session.save(&all), None, "the cursor must not move while a batch is in flight");
     confirm(&mut session, LEFT, 7).unwrap();
-    assert_eq!(session.save(&all), None, "the other one does not know that there was nothing for it");
-    assert_eq!(session.tell_others(&all), [(RIGHT, sent(5, 7, &[]))]);
-    // A former leader has brought it further.
+    assert_eq!(session.save(&all), None, "the cursor must not move before the idle receiver is advanced");
+    assert_eq!(session.advance_idle_receivers(&all), [(RIGHT, sent(5, 7, &[]))]);
+    // A previous leader has already delivered later records to this receiver.
     confirm(&mut session, RIGHT, 9).unwrap();
     assert_eq!(session.save(&all), moved(7, Backfill::Done));
     session.saved();
@@ -69,26 +79,27 @@ fn deliveries_join_on_and_the_cursor_follows_the_last_receiver() {
 
     let deliveries = session.deliver(feed(7, 8, &[10, 110]), &all);
     assert_eq!(deliveries, Ok(vec![(LEFT, sent(7, 8, &[10])), (RIGHT, sent(9, 8, &[110]))]));
-    assert_eq!(confirm(&mut session, RIGHT, 8), Err(SessionError::Gap), "it has lost what it had");
+    assert_eq!(confirm(&mut session, RIGHT, 8), Err(SessionError::Gap), "the receiver's position moved backward");
 }
 
 #[test]
-fn a_page_counts_only_if_all_its_receivers_took_it() {
+fn backfill_advances_only_if_all_affected_index_partitions_applied_the_page() {
     let (mut session, all) = (session(Backfill::UpTo(Bytes::new())), receivers());
     let further = Backfill::UpTo("further".into());
     let paged = Feed { page: Some((rows_at(&[10]), further.clone())), ..feed(3, 4, &[20, 110]) };
     let of_left = Delivery { page: rows_at(&[10]), ..sent(3, 4, &[20]) };
     assert_eq!(session.deliver(paged, &all), Ok(vec![(LEFT, of_left), (RIGHT, sent(3, 4, &[110]))]));
-    confirm(&mut session, RIGHT, 5).expect("it was sent nothing of the page");
+    confirm(&mut session, RIGHT, 5).expect("a receiver that got no backfill rows may be ahead");
     let mut overtaken = session.clone();
-    confirm(&mut overtaken, LEFT, 5).expect("the records still count");
+    confirm(&mut overtaken, LEFT, 5).expect("the change records should count even though the page was ignored");
     assert_eq!((overtaken.position().0, overtaken.pages_delivered()), (4, Backfill::UpTo(Bytes::new())));
     assert_eq!(confirm(&mut session.clone(), LEFT, 3), Err(SessionError::Gap));
     confirm(&mut session, LEFT, 4).unwrap();
 
-    // Neither a feed without a page nor telling the others takes it back.
+    // The backfill progress is reset neither by a batch without a backfill page nor by empty deliveries to idle index
+    // partitions.
     assert_eq!(session.deliver(feed(4, 4, &[]), &all), Ok(Vec::new()));
-    assert_eq!(session.tell_others(&all), []);
+    assert_eq!(session.advance_idle_receivers(&all), []);
     assert_eq!((session.read(1).backfill, session.save(&all)), (Some(further.clone()), moved(4, further)));
     session.saved();
     assert_eq!((session.is_done_unsaved(), session.is_ahead()), (false, false));
@@ -97,7 +108,7 @@ fn a_page_counts_only_if_all_its_receivers_took_it() {
 }
 
 #[test]
-fn a_backfill_is_done_only_when_the_records_have_reached_its_last_page() {
+fn backfill_is_done_only_when_all_changes_made_before_its_last_page_are_delivered() {
     let (mut session, all) = (session(Backfill::UpTo(Bytes::new())), receivers());
     let last = Feed { page: Some((Vec::new(), Backfill::Done)), last_change: SequenceNumber(6), ..feed(3, 4, &[]) };
     for (feed, is_done) in [(last, false), (feed(4, 5, &[]), false), (feed(5, 6, &[]), true)] {
@@ -107,13 +118,13 @@ fn a_backfill_is_done_only_when_the_records_have_reached_its_last_page() {
 }
 
 #[test]
-fn a_backfill_finishes_while_writes_come_faster_than_the_index_takes_them() {
+fn backfill_finishes_even_if_writes_outpace_index_delivery() {
     let mut cluster = Cluster::new();
     let text = "x".repeat(100_000);
     (0..20).for_each(|a| cluster.write(&format!("put a={a} n=1 z={text}")));
-    cluster.switch(BY_N);
+    cluster.add_index(BY_N);
     for round in 0..8 {
-        // Each round writes more records than its batch carries.
+        // Each round writes more change records than one batch can deliver.
         (0..20).for_each(|a| cluster.write(&format!("update a={a} SET n = :{}", 2 + round % 2)));
         for source in 0..cluster.sources.len() {
             cluster.feed(source, BY_N, 1);
@@ -126,7 +137,7 @@ fn a_backfill_finishes_while_writes_come_faster_than_the_index_takes_them() {
         }
         cluster.compare();
         if cluster.sessions.values().all(|(_, session)| session.pages_delivered() == Backfill::Done) {
-            cluster.settle();
+            cluster.catch_up();
             return cluster.check();
         }
     }
@@ -134,7 +145,7 @@ fn a_backfill_finishes_while_writes_come_faster_than_the_index_takes_them() {
 }
 
 #[test]
-fn a_row_without_a_receiver_ends_the_session() {
+fn index_delivery_fails_if_no_index_partition_owns_a_row() {
     let no_token = IndexRow { key: "short".into(), ..index_row(0, 0, None) };
     for feed in [feed(3, 4, &[10, 200]), Feed { changes: vec![no_token], ..feed(3, 4, &[]) }] {
         assert_eq!(session(Backfill::Done).deliver(feed, &receivers()), Err(SessionError::NoReceiver));

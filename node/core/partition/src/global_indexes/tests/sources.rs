@@ -1,8 +1,8 @@
-//! What a partition of the table has for its indexes: entries, pages of a backfill, and a cursor for each.
+//! Tests what a table partition provides to its global indexes: index entries, backfill pages and one cursor per index.
 
 use super::*;
 use crate::{
-    archive::ShowArchive, global_indexes::entry::parse_row_key, insights::AskedKey, items::item_row_key,
+    archive::ShowArchive, global_indexes::entry::parse_row_key, insights::AccessedKey, items::item_row_key,
     testing::show_item,
 };
 
@@ -14,18 +14,19 @@ fn moved(index: TableId, to: u64, backfill: &Backfill) -> MoveFeed {
     MoveFeed { index, to: SequenceNumber(to), backfill: backfill.clone() }
 }
 
-/// Its record, and the entry with the millisecond of its version.
-fn shown(row: &IndexRow) -> String {
+/// Formats an index row as its sequence number, the entry's attributes and the wall time of its version.
+fn format_row(row: &IndexRow) -> String {
     let entry = row.value.as_ref().map(|stored| row::split_row(stored).unwrap());
     let entry = entry.map(|entry| format!("{} at {}", show_item(entry.encoded_item), entry.header.written.wall_ms));
     format!("{}: {}", row.sequence.0, entry.as_deref().unwrap_or("gone"))
 }
 
-/// `BY_SI` has been there from the beginning, `BY_N` since the record 1 of 4.
+/// Returns a table partition with four change records. Index `BY_SI` existed from the start, and `BY_N` was added after
+/// record 1.
 fn with_two_indexes() -> Leader {
     let mut source = Leader::of(described(1, &[BY_SI]));
     write_at(&mut source, 2_000, "put a=1 n=1");
-    tell(&mut source, described(2, &[BY_SI, BY_N]));
+    send_write(&mut source, described(2, &[BY_SI, BY_N]));
     for (ms, line) in [(3_000, "put a=2 n=1"), (4_000, "put a=2 n=2"), (5_000, "delete a=2")] {
         write_at(&mut source, ms, line);
     }
@@ -33,60 +34,60 @@ fn with_two_indexes() -> Leader {
 }
 
 #[test]
-fn a_feed_has_the_records_behind_its_place_and_a_page_even_if_more_records_wait() {
+fn index_batch_has_the_changes_after_the_cursor_and_during_backfill_also_a_page_of_items() {
     let mut source = with_two_indexes();
     let all = ["2: a=2 n=1 at 3000", "3: gone", "3: a=2 n=2 at 4000", "4: gone"];
-    for (asked, (after, up_to), changes, oldest_ms) in [
+    for (request, (after, up_to), changes, oldest_ms) in [
         (read(BY_N, None, 1), (1, 2), &all[..1], Some(3_000)),
         (read(BY_N, Some(2), 1), (2, 3), &all[1..3], Some(4_000)),
         (read(BY_N, Some(1), u64::MAX), (1, 4), &all, Some(3_000)),
         (read(BY_N, Some(4), 1), (4, 4), &[], None),
     ] {
-        let feed = ask(&source, asked);
-        assert_eq!((feed.begun.0, feed.after.0, feed.up_to.0, feed.more), (1, after, up_to, up_to < 4));
-        assert_eq!(feed.changes.iter().map(shown).collect::<Vec<_>>(), changes);
+        let feed = ask(&source, request);
+        assert_eq!((feed.start_sequence.0, feed.after.0, feed.up_to.0, feed.more), (1, after, up_to, up_to < 4));
+        assert_eq!(feed.changes.iter().map(format_row).collect::<Vec<_>>(), changes);
         assert_eq!(feed.oldest.map(|oldest| oldest.wall_ms), oldest_ms);
-        let page = feed.page.map(|(rows, backfill)| (rows.iter().map(shown).collect(), backfill));
+        let page = feed.page.map(|(rows, backfill)| (rows.iter().map(format_row).collect(), backfill));
         assert_eq!(page, Some((vec!["4: a=1 n=1 at 2000".to_owned()], Backfill::Done)));
     }
     assert_eq!(ask(&source, ReadFeed { backfill: Some(Backfill::Done), ..read(BY_N, None, 1) }).page, None);
-    tell_all(&mut source, [2, 3].map(|to| moved(BY_N, to, &Backfill::Done)));
+    send_writes(&mut source, [2, 3].map(|to| moved(BY_N, to, &Backfill::Done)));
     let feed = ask(&source, read(BY_N, None, 1));
-    assert_eq!((feed.begun.0, feed.after.0, feed.more, feed.page), (1, 3, false, None));
-    assert!(is_invalid(&mut source, read(BY_N, Some(2), 1)), "that is the place of an earlier leader");
+    assert_eq!((feed.start_sequence.0, feed.after.0, feed.more, feed.page), (1, 3, false, None));
+    assert!(is_invalid(&mut source, read(BY_N, Some(2), 1)), "a stale position before the cursor should be refused");
     assert!(is_invalid(&mut source, read(NEAR, None, 1)));
     assert_needs_table(read(BY_N, None, 1));
 }
 
 #[test]
-fn a_backfill_comes_to_each_item_of_its_partition_once() {
+fn backfill_visits_each_item_of_its_partition_once() {
     let puts = (0..30).map(|a| padded(&format!("put a={a} n=1"), 100_000));
-    let mut source = among_neighbours(&described(1, &[]), |source| tell_all(source, puts.clone()));
+    let mut source = middle_of_three(&described(1, &[]), |source| send_writes(source, puts.clone()));
     let table = described(2, &[BY_N]);
-    tell(&mut source, table.clone());
+    send_write(&mut source, table.clone());
     let own = own_rows(&source.replica, IndexNumber::ITEMS);
     assert!(own.len() > 6);
     let item = |row: &IndexRow| item_row_key(&table, &parse_row_key(&table, &global_index(BY_N), &row.key).unwrap().1);
-    // Three fill a page, and the last page is not full.
+    // Three items fill a backfill page, and the last page is not full.
     for first in (0..=own.len()).step_by(3) {
         let (feed, items) = (ask(&source, read(BY_N, None, 1)), &own[first..own.len().min(first + 3)]);
-        let (rows, backfill) = feed.page.expect("the backfill is not done");
+        let (rows, backfill) = feed.page.expect("an unfinished backfill should return a page");
         assert_eq!(rows.iter().map(item).collect::<Vec<_>>(), items);
         assert_eq!(backfill, items.get(2).cloned().map_or(Backfill::Done, Backfill::UpTo));
         assert_eq!(feed.more, backfill != Backfill::Done);
-        tell(&mut source, moved(BY_N, 0, &backfill));
+        send_write(&mut source, moved(BY_N, 0, &backfill));
     }
 }
 
 #[test]
-fn an_older_item_is_left_out_exactly_if_no_write_could_leave_it_now() {
+fn backfill_skips_exactly_the_items_whose_index_key_a_write_would_reject() {
     let mut ranged = global_index(BY_SI);
     ranged.range[0].key_type = KeyType::String;
     let text = |bytes| "x".repeat(bytes);
-    // The number in the hash key takes two bytes.
+    // The number attribute in the compound hash key takes two bytes.
     let (hash_max, range_max) = (size::HASH_KEY_BYTES_MAX - 2, size::RANGE_KEY_BYTES_MAX);
     let near = global_index(NEAR);
-    for (index, attributes, entries, unfit) in [
+    for (index, attributes, entries, key_violations) in [
         (&ranged, format!("s={} i=1 x={}", text(hash_max), text(range_max)), 2, 0),
         (&ranged, format!("s={} i=1 x=p", text(hash_max + 1)), 0, 2),
         (&ranged, format!("s=p i=1 x={}", text(range_max + 1)), 0, 2),
@@ -99,14 +100,14 @@ fn an_older_item_is_left_out_exactly_if_no_write_could_leave_it_now() {
     ] {
         let mut source = Leader::of(described(1, &[]));
         write_all(&mut source, [1, 2].map(|a| format!("put a={a} {attributes}")));
-        tell(&mut source, TableDescription { global_indexes: vec![index.clone()], ..described(2, &[]) });
+        send_write(&mut source, TableDescription { global_indexes: vec![index.clone()], ..described(2, &[]) });
         let feed = ask(&source, read(index.id, None, 1));
-        assert_eq!((feed.page.unwrap().0.len(), feed.unfit), (entries, unfit), "{attributes:.40}");
+        assert_eq!((feed.page.unwrap().0.len(), feed.key_violations), (entries, key_violations), "{attributes:.40}");
     }
 }
 
 #[test]
-fn an_entry_has_both_keys_and_what_is_projected_and_is_overwritten_in_its_place() {
+fn index_entry_has_both_keys_and_projected_attributes_and_is_updated_in_place() {
     for (projection, expected) in [
         (IndexProjection::KeysOnly, &["1: a=1 i=3 r=2 s=p x=4 at 1000"][..]),
         (
@@ -120,18 +121,18 @@ fn an_entry_has_both_keys_and_what_is_projected_and_is_overwritten_in_its_place(
         let mut source = Leader::of(table.clone());
         write_all(&mut source, ["put a=1 r=2 s=p i=3 x=4 z=6", "update a=1 r=2 SET y = :5"]);
         let changes = ask(&source, read(BY_SI, None, u64::MAX)).changes;
-        assert_eq!(changes.iter().map(shown).collect::<Vec<_>>(), expected);
+        assert_eq!(changes.iter().map(format_row).collect::<Vec<_>>(), expected);
 
         let (key, part) = (&changes[0].key, |name: &str| KeyPart::from_value(&item("s=p i=3 x=4")[name]).unwrap());
         let hash = vec![part("s"), part("i")];
         assert_eq!(stator_item::key::row_key_token(key), Ok((BY_SI, Token::of_all(&hash))));
-        assert_eq!(AskedKey::of_entry(&table, BY_SI, key), Some(AskedKey { hash, range: vec![part("x")] }));
+        assert_eq!(AccessedKey::of_entry(&table, BY_SI, key), Some(AccessedKey { hash, range: vec![part("x")] }));
         assert_eq!(parse_row_key(&table, &table.global_indexes[0], key).unwrap().1, put("put a=1 r=2").key);
     }
 }
 
 #[test]
-fn each_cursor_only_rises_and_the_log_is_kept_for_the_slowest() {
+fn index_cursors_only_advance_and_the_log_is_retained_for_the_slowest() {
     let mut source = with_two_indexes();
     let (none, some) = (Backfill::UpTo(Bytes::new()), Backfill::UpTo(row_key_of("a=1")));
     let status = |index, cursor, backfill: &Backfill| FeedStatus {
@@ -146,39 +147,43 @@ fn each_cursor_only_rises_and_the_log_is_kept_for_the_slowest() {
         (vec![moved(BY_SI, 4, &none)], [status(BY_N, 1, &some), status(BY_SI, 4, done)], 2),
         (vec![moved(BY_N, 3, &none), moved(BY_N, 2, &none)], [status(BY_N, 3, &some), status(BY_SI, 4, done)], 4),
     ] {
-        tell_all(&mut source, moves);
+        send_writes(&mut source, moves);
         assert_eq!(ask(&source, ShowFeeds), expected);
         assert_eq!(source.replica.state.changes(), Some((SequenceNumber(first_kept), SequenceNumber(4))));
-        assert!(source.replica.state.owes_consumers() && !ask(&source, ShowArchive).are_indexes_whole);
+        assert!(source.replica.state.has_unconsumed_changes() && !ask(&source, ShowArchive).are_indexes_caught_up);
     }
     assert!(changes_nothing(&mut source, moved(BY_N, 3, &some)));
     assert!(is_invalid(&mut source, moved(BY_N, 5, done)) && is_invalid(&mut source, moved(NEAR, 1, done)));
     let of_halves = halves(&source, Token::MIN).map(|half| half.feeds.get(BY_N).cloned().unwrap());
     assert_eq!(
-        of_halves.map(|feed| (feed.begun.0, feed.cursor.0, feed.backfill)),
+        of_halves.map(|feed| (feed.start_sequence.0, feed.cursor.0, feed.backfill)),
         [(4, 4, done.clone()), (4, 4, some)]
     );
 
-    tell_all(&mut source, [Command::from(described(3, &[BY_SI])), moved(BY_N, 4, done).into()]);
-    assert_eq!(source.replica.state.feeds().collect::<Vec<_>>(), [BY_SI], "a late move brings no feed back");
-    assert!(ask(&source, ShowArchive).are_indexes_whole);
+    send_writes(&mut source, [Command::from(described(3, &[BY_SI])), moved(BY_N, 4, done).into()]);
+    assert_eq!(
+        source.replica.state.feeds().collect::<Vec<_>>(),
+        [BY_SI],
+        "a late cursor move must not recreate a removed feed"
+    );
+    assert!(ask(&source, ShowArchive).are_indexes_caught_up);
 }
 
 #[test]
-fn the_slowest_index_throttles_and_none_outlives_the_table() {
+fn slowest_index_throttles_writes_and_table_deletion_removes_all_index_cursors() {
     let mut source = with_two_indexes();
-    tell(&mut source, moved(BY_N, 4, &Backfill::Done));
+    send_write(&mut source, moved(BY_N, 4, &Backfill::Done));
     source.replica.state.progress.change_bytes = CHANGE_LOG_BYTES_MAX - 1;
     write_all(&mut source, ["put a=5"]);
     assert_eq!(refusal(&mut source, command("put a=6")), Some(Refusal::ChangeLogFull));
-    tell(&mut source, Close);
+    send_write(&mut source, Close);
     assert_eq!((source.replica.state.is_feeding(), source.replica.state.changes()), (false, None));
 
-    // What is kept for a stream does not count.
+    // Change records retained only for a stream do not count toward the limit on index lag.
     let mut source = Leader::of(TableDescription { streams: table(false, true).streams, ..described(1, &[BY_N]) });
     write_all(&mut source, ["put a=1"]);
     source.replica.state.progress.change_bytes = CHANGE_LOG_BYTES_MAX - 1;
     write_all(&mut source, ["put a=2"]);
-    tell(&mut source, moved(BY_N, 1, &Backfill::Done));
+    send_write(&mut source, moved(BY_N, 1, &Backfill::Done));
     assert_eq!(refusal(&mut source, command("put a=3")), None);
 }

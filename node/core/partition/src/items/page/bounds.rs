@@ -1,4 +1,4 @@
-//! The row keys among which a page lies.
+//! Computes the range of row keys that a Query or Scan page reads.
 
 use crate::{
     items::{Page, PageRange, Position},
@@ -9,7 +9,8 @@ use stator_catalog::TableDescription;
 use stator_expression::RangeCondition;
 use stator_item::{Bounds, IndexNumber, Key, KeyPart, TableId, Token, Value, key};
 
-/// The page's range, within this partition, without what lies before its starting place. May be empty: start behind end.
+/// Returns the page's row key range, clipped to this partition and to the resume position. The range is empty if its
+/// start is not before its end.
 pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Result<Bounds, Refusal> {
     let stale = Refusal::StaleEpoch { current: state.progress.epoch };
     let (mut start, mut end) = match &page.range {
@@ -37,33 +38,33 @@ pub(super) fn of(page: &Page, table: &TableDescription, state: &ReadState) -> Re
         }
     };
     if let Some(after) = &page.after {
-        let place = position_row_key(page.index, table, state.progress.table, after)?;
+        let resume_key = position_row_key(page.index, table, state.progress.table, after)?;
         if page.backward {
-            end = Some(end.map_or(place.clone(), |end| end.min(place)));
+            end = Some(end.map_or(resume_key.clone(), |end| end.min(resume_key)));
         } else {
-            start = start.max(key::successor(&place));
+            start = start.max(key::successor(&resume_key));
         }
     }
     Ok((start, end))
 }
 
-/// Row keys that begin with `prefix` and go on with a range key that fulfils the condition.
+/// Returns the range of row keys that consist of `prefix` followed by a range key that satisfies `condition`.
 fn range_bounds(prefix: Vec<u8>, condition: &RangeCondition) -> Result<Bounds, Refusal> {
-    // No encoded key part begins another one, so all row keys of one range key are those that begin with it.
+    // No encoded key part is a prefix of another, so a prefix match finds exactly the rows with a given range key.
     let with = |value: &Value| -> Result<Vec<u8>, Refusal> {
         let mut with = prefix.clone();
         key_part(value)?.encode_into(&mut with);
         Ok(with)
     };
-    let behind = |value: &Value| -> Result<Vec<u8>, Refusal> { Ok(behind_all(with(value)?)) };
+    let past = |value: &Value| -> Result<Vec<u8>, Refusal> { Ok(past_prefix(with(value)?)) };
     let end = key::prefix_end(&prefix);
     Ok(match condition {
         RangeCondition::Equal(value) => key::prefix_bounds(with(value)?),
         RangeCondition::Less(value) => (prefix.clone(), Some(with(value)?)),
-        RangeCondition::LessOrEqual(value) => (prefix.clone(), Some(behind(value)?)),
-        RangeCondition::Greater(value) => (behind(value)?, end),
+        RangeCondition::LessOrEqual(value) => (prefix.clone(), Some(past(value)?)),
+        RangeCondition::Greater(value) => (past(value)?, end),
         RangeCondition::GreaterOrEqual(value) => (with(value)?, end),
-        RangeCondition::Between(lower, upper) => (with(lower)?, Some(behind(upper)?)),
+        RangeCondition::Between(lower, upper) => (with(lower)?, Some(past(upper)?)),
         RangeCondition::BeginsWith(value) => {
             let mut with = prefix.clone();
             key_part(value)?.encode_prefix_into(&mut with);
@@ -81,9 +82,9 @@ fn key_part(value: &Value) -> Result<KeyPart, Refusal> {
     KeyPart::from_value(value).ok_or_else(refusal)
 }
 
-/// The first row key behind all that begin with `prefix`.
-fn behind_all(prefix: Vec<u8>) -> Vec<u8> {
-    key::prefix_end(&prefix).expect("a table's id is not all ones, so something lies behind")
+/// Returns the smallest row key that is greater than all keys starting with `prefix`.
+fn past_prefix(prefix: Vec<u8>) -> Vec<u8> {
+    key::prefix_end(&prefix).expect("a table id is never all ones, so a greater key exists")
 }
 
 fn position_row_key(

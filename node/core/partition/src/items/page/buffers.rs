@@ -1,44 +1,45 @@
-//! Buffers that their thread fills again: what it wrote last is still in its processor's cache.
+//! A thread-local pool of buffers. A recently used buffer is likely to still be in the CPU cache.
 //!
-//! An allocator hands out one block after the other instead. A Query of 100 KB then waits for memory wherever it writes.
+//! The allocator would hand out a different block each time, so a Query of 100 KB would miss the cache on every write.
 
 use bytes::Bytes;
 use std::cell::RefCell;
 
-/// Bytes of each buffer.
+/// Capacity of each pooled buffer, in bytes.
 pub(super) const BUFFER_BYTES: usize = 16 * 1024;
-/// What a thread keeps at most: half of a small second-level cache.
-const KEPT_MAX: usize = 16;
+/// Maximum number of buffers pooled per thread. Together they fill half of a small L2 cache.
+const POOLED_MAX: usize = 16;
 
-thread_local!(static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) });
+thread_local!(static POOL: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) });
 
-/// An empty buffer, the one that came back last.
+/// Returns the most recently recycled buffer, or a new one if the pool is empty. The buffer is empty.
 pub(super) fn buffer() -> Vec<u8> {
-    KEPT.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
+    POOL.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES))
 }
 
-/// What was written. A buffer of [`BUFFER_BYTES`] comes back when the last clone is dropped, to the thread that drops it.
-pub(super) fn written(buffer: Vec<u8>) -> Bytes {
-    if buffer.capacity() == BUFFER_BYTES { Bytes::from_owner(Lent(buffer)) } else { buffer.into() }
+/// Converts a filled buffer to `Bytes`. If its capacity is [`BUFFER_BYTES`], it is recycled into the pool of the thread
+/// that drops the last clone.
+pub(super) fn freeze(buffer: Vec<u8>) -> Bytes {
+    if buffer.capacity() == BUFFER_BYTES { Bytes::from_owner(PooledBuffer(buffer)) } else { buffer.into() }
 }
 
-struct Lent(Vec<u8>);
+struct PooledBuffer(Vec<u8>);
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut buffer = std::mem::take(&mut self.0);
         buffer.clear();
-        // A thread that ends has nothing left to keep it in.
-        let _ = KEPT.try_with(|kept| {
-            let mut kept = kept.borrow_mut();
-            if kept.len() < KEPT_MAX {
-                kept.push(buffer);
+        // Ignore the error: the pool is already destroyed if the thread is exiting.
+        let _ = POOL.try_with(|pool| {
+            let mut pool = pool.borrow_mut();
+            if pool.len() < POOLED_MAX {
+                pool.push(buffer);
             }
         });
     }
@@ -48,37 +49,37 @@ impl Drop for Lent {
 mod tests {
     use super::*;
 
-    /// In a thread of its own, which keeps nothing yet.
+    /// Runs `test` in a new thread, so that it starts with an empty buffer pool.
     fn in_new_thread(test: impl FnOnce() + Send + 'static) {
-        std::thread::spawn(test).join().expect("the test passes");
+        std::thread::spawn(test).join().expect("the test thread panicked");
     }
 
     #[test]
-    fn the_last_buffer_is_used_again() {
+    fn buffer_is_reused_after_its_last_clone_is_dropped() {
         in_new_thread(|| {
             let mut filled = buffer();
             filled.extend_from_slice(b"text");
-            let (place, bytes) = (filled.as_ptr(), written(filled));
+            let (address, bytes) = (filled.as_ptr(), freeze(filled));
             let clone = bytes.clone();
             drop(bytes);
             let other = buffer();
-            assert_ne!(other.as_ptr(), place, "somebody still reads the first");
+            assert_ne!(other.as_ptr(), address, "a buffer must not be reused while a clone of it is alive");
             assert_eq!(&clone[..], b"text");
             drop(clone);
             let again = buffer();
-            assert_eq!((again.as_ptr(), again.len(), again.capacity()), (place, 0, BUFFER_BYTES));
+            assert_eq!((again.as_ptr(), again.len(), again.capacity()), (address, 0, BUFFER_BYTES));
         });
     }
 
     #[test]
-    fn a_thread_keeps_a_bounded_number_of_one_size() {
+    fn pool_keeps_a_bounded_number_of_standard_size_buffers() {
         in_new_thread(|| {
-            let lent: Vec<Bytes> = (0..2 * KEPT_MAX).map(|_| written(Vec::with_capacity(BUFFER_BYTES))).collect();
-            let larger = written(Vec::with_capacity(BUFFER_BYTES + 1));
-            drop((lent, larger));
-            KEPT.with_borrow(|kept| {
-                assert_eq!(kept.len(), KEPT_MAX);
-                assert!(kept.iter().all(|buffer| buffer.capacity() == BUFFER_BYTES));
+            let pooled: Vec<Bytes> = (0..2 * POOLED_MAX).map(|_| freeze(Vec::with_capacity(BUFFER_BYTES))).collect();
+            let larger = freeze(Vec::with_capacity(BUFFER_BYTES + 1));
+            drop((pooled, larger));
+            POOL.with_borrow(|pool| {
+                assert_eq!(pool.len(), POOLED_MAX);
+                assert!(pool.iter().all(|buffer| buffer.capacity() == BUFFER_BYTES));
             });
         });
     }

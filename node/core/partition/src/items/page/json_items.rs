@@ -1,20 +1,21 @@
-//! Items of a page, written as JSON straight from their rows.
+//! Serializes the items of a page to JSON directly from their stored rows.
 
-use super::buffers::{BUFFER_BYTES, buffer, written};
+use super::buffers::{BUFFER_BYTES, buffer, freeze};
 use bytes::Bytes;
 use stator_item::{RowError, json::write_row_item_json};
 
-/// Elements of a JSON list, each behind a comma.
+/// Accumulates items as elements of a JSON array, each preceded by a comma.
 #[derive(Default)]
 pub(super) struct JsonItems {
     buffer: Vec<u8>,
-    /// Bytes of the longest item yet. Items of a page are alike as a rule.
+    /// JSON size in bytes of the largest item so far. It predicts the next size, because the items of a page are
+    /// usually similar.
     longest: usize,
 }
 
 impl JsonItems {
-    /// Appends an item. A buffer in which it has no room goes to the `full` ones; an item that is larger than a buffer gets one of
-    /// its own, as one that grew would be copied each time.
+    /// Appends an item. If the item might not fit, the current buffer is first moved to `full`. An item larger than a
+    /// pooled buffer gets its own allocation, because growing a buffer would copy the data repeatedly.
     pub fn add(&mut self, encoded: &[u8], full: &mut Vec<Bytes>) -> Result<(), RowError> {
         let bytes = self.longest.max(encoded.len() * 5 / 4);
         if self.buffer.capacity() - self.buffer.len() < bytes {
@@ -30,7 +31,7 @@ impl JsonItems {
 
     pub fn end(&mut self, full: &mut Vec<Bytes>) {
         if !self.buffer.is_empty() {
-            full.push(written(std::mem::take(&mut self.buffer)));
+            full.push(freeze(std::mem::take(&mut self.buffer)));
         }
     }
 }
@@ -41,12 +42,12 @@ mod tests {
     use stator_item::{Item, Value, json::write_item_json, row::item_encoding};
 
     #[test]
-    fn buffers_together_are_a_list_of_all_items() {
+    fn concatenated_buffers_contain_all_items_as_json() {
         let (mut items, mut written, mut expected) = (JsonItems::default(), Vec::new(), Vec::new());
-        // Some share a buffer, some have one of their own, and quotes take twice their place.
+        // Small items share a buffer and large ones get their own. Escaping doubles the size of each quote.
         for length in [0, 10, 9_000, 9_000, 40_000, 5, 16_000, 7] {
             let item = Item::from([("text".into(), Value::String("\"".repeat(length)))]);
-            items.add(&item_encoding(&item), &mut written).expect("an item");
+            items.add(&item_encoding(&item), &mut written).expect("the item should serialize");
             expected.push(b',');
             write_item_json(&item, &mut expected);
         }
@@ -54,14 +55,14 @@ mod tests {
         assert!(written.len() > 1 && written.iter().all(|buffer| !buffer.is_empty()));
         assert_eq!(written.concat(), expected);
         items.end(&mut written);
-        assert!(written.last().is_some_and(|last| !last.is_empty()), "nothing was left");
+        assert!(written.last().is_some_and(|last| !last.is_empty()), "a second flush must not add an empty buffer");
     }
 
     #[test]
-    fn buffers_do_not_grow_where_json_is_much_longer_than_rows() {
+    fn buffers_do_not_grow_when_json_is_much_larger_than_the_stored_rows() {
         let item = item_encoding(&(0..9).map(|name| (format!("{name}"), Value::Null)).collect());
         let (mut items, mut written) = (JsonItems::default(), Vec::new());
-        (0..1_000).for_each(|_| items.add(&item, &mut written).expect("an item"));
+        (0..1_000).for_each(|_| items.add(&item, &mut written).expect("the item should serialize"));
         assert!(!written.is_empty() && written.iter().all(|buffer| buffer.len() <= BUFFER_BYTES));
     }
 }

@@ -1,4 +1,4 @@
-//! Pages against sorted lists: every range, direction, limit and filter, cut into pages and joined again.
+//! Compares paginated Query and Scan results with a sorted list, for all kinds of range, direction, limit and filter.
 
 mod edges;
 
@@ -16,30 +16,35 @@ fn number(number: i64) -> KeyPart {
     KeyPart::Number(Number::from_i64(number))
 }
 
-fn place(item: &Item) -> Key {
+fn primary_key(item: &Item) -> Key {
     let part = |name: &str| item.get(name).and_then(KeyPart::from_value);
-    Key { hash: part("a").expect("an item has its key"), range: part("r") }
+    Key { hash: part("a").expect("the item should have a hash key"), range: part("r") }
 }
 
-/// Three collections of numbers; each fifth item is not in index 1 (`n`), each third not in index 2 (`s`).
+/// Returns a partition with three item collections, and their items. Every fifth item is missing from index 1 (`n`),
+/// and every third from index 2 (`s`).
 fn filled() -> (Leader, Vec<Item>) {
     let mut leader = Leader::of(table(true, false));
     let mut items = Vec::new();
     for a in 0..3 {
         for r in -6..6i64 {
-            let mut made = item(&format!("a={a} r={r} i={}", r * r % 5));
+            let mut new_item = item(&format!("a={a} r={r} i={}", r * r % 5));
             if r % 5 != 0 {
-                made.insert("n".to_owned(), Value::Number(Number::from_i64(r * r - 7 * r)));
+                new_item.insert("n".to_owned(), Value::Number(Number::from_i64(r * r - 7 * r)));
             }
             if r % 3 != 0 {
-                made.insert(
+                new_item.insert(
                     "s".to_owned(),
                     Value::String("xy\0zz".chars().cycle().skip(r.unsigned_abs() as usize).take(3).collect()),
                 );
             }
-            let put = Put { key: place(&made), item: row::item_encoding(&made).into(), options: Default::default() };
-            leader.write(&Command::Put(put)).expect("it is put");
-            items.push(made);
+            let put = Put {
+                key: primary_key(&new_item),
+                item: row::item_encoding(&new_item).into(),
+                options: Default::default(),
+            };
+            leader.write(&Command::Put(put)).expect("the put should succeed");
+            items.push(new_item);
         }
     }
     (leader, items)
@@ -52,7 +57,7 @@ fn read(leader: &Leader, page: &Page) -> PageReply {
     }
 }
 
-/// All pages, each begun where the one before stopped.
+/// Reads all pages, resuming each one where the previous page stopped.
 fn pages(leader: &Leader, first: &Page) -> Vec<PageReply> {
     let (mut page, mut pages) = (first.clone(), Vec::new());
     loop {
@@ -62,15 +67,19 @@ fn pages(leader: &Leader, first: &Page) -> Vec<PageReply> {
         if page.after.is_none() {
             return pages;
         }
-        assert!(pages.len() < 1_000, "pages come to an end");
+        assert!(pages.len() < 1_000, "pagination does not terminate");
     }
 }
 
 fn decoded(replies: &[PageReply]) -> Vec<Item> {
-    replies.iter().flat_map(|reply| &reply.items).map(|item| row::decode_item(item).expect("an item")).collect()
+    replies
+        .iter()
+        .flat_map(|reply| &reply.items)
+        .map(|item| row::decode_item(item).expect("the item should decode"))
+        .collect()
 }
 
-fn fulfils(condition: &RangeCondition, value: &Value) -> bool {
+fn satisfies(condition: &RangeCondition, value: &Value) -> bool {
     match condition {
         RangeCondition::Equal(other) => value == other,
         RangeCondition::Less(other) => value < other,
@@ -132,18 +141,18 @@ fn queries() -> impl Strategy<Value = Query> {
     })
 }
 
-/// The items that a query finds, in its order, before the filter.
+/// Returns the items that a query should evaluate, in order and before filtering.
 fn expected<'i>(query: &Query, items: &'i [Item]) -> Vec<&'i Item> {
     let attribute = ["r", "n", "s"][usize::from(query.index)];
-    let asked = |item: &&Item| {
-        let hash = query.hash.is_none_or(|hash| place(item).hash == number(hash));
+    let is_in_range = |item: &&Item| {
+        let hash = query.hash.is_none_or(|hash| primary_key(item).hash == number(hash));
         let range = query.range.as_ref().filter(|_| query.hash.is_some());
         let value = item.get(attribute);
-        hash && value.is_some_and(|value| range.is_none_or(|range| fulfils(range, value)))
+        hash && value.is_some_and(|value| range.is_none_or(|range| satisfies(range, value)))
     };
-    let mut found: Vec<&Item> = items.iter().filter(asked).collect();
+    let mut found: Vec<&Item> = items.iter().filter(is_in_range).collect();
     found.sort_by_key(|item| {
-        let Key { hash, range } = place(item);
+        let Key { hash, range } = primary_key(item);
         (Token::of(&hash), item.get(attribute).cloned(), range)
     });
     if query.backward {
@@ -156,7 +165,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn pages_joined_are_the_range(query in queries()) {
+    fn concatenated_pages_contain_exactly_the_requested_range(query in queries()) {
         let (leader, items) = filled();
         let hash_range = |hash| PageRange::Hash { hash: number(hash), range: query.range.clone() };
         let mut first = page(query.index, query.hash.map_or(PageRange::Tokens(TokenRange::ALL), hash_range));
@@ -168,7 +177,7 @@ proptest! {
         let replies = pages(&leader, &first);
 
         let found = expected(&query, &items);
-        let shown = |item: &&Item| {
+        let returned = |item: &&Item| {
             let mut item = (*item).clone();
             if query.index == 1 && !query.fetch_items {
                 item.retain(|name, _| ["a", "r", "n"].contains(&name.as_str()));
@@ -176,7 +185,7 @@ proptest! {
             item
         };
         let passing = found.iter().filter(|item| !query.filtered || condition("r < :0").evaluate(item));
-        let passing: Vec<Item> = passing.map(shown).collect();
+        let passing: Vec<Item> = passing.map(returned).collect();
         prop_assert_eq!(decoded(&replies), passing);
 
         let scanned: u64 = replies.iter().map(|reply| reply.scanned_count).sum();
@@ -198,13 +207,13 @@ proptest! {
         }
         for reply in &replies[..replies.len() - 1] {
             let filled = reply.read_bytes + reply.fetched_bytes.iter().sum::<u64>() >= query.bytes_max;
-            prop_assert!(filled || Some(reply.scanned_count) == query.items_max, "a page is cut only when it is full");
+            prop_assert!(filled || Some(reply.scanned_count) == query.items_max, "only a full page may end before the range does");
         }
     }
 }
 
 #[test]
-fn a_full_page_stops_even_where_nothing_follows() {
+fn full_page_returns_a_resume_position_even_if_no_items_follow() {
     let (leader, _) = filled();
     let mut query = page(0, PageRange::Hash { hash: number(1), range: None });
     query.items_max = Some(12);
@@ -222,10 +231,13 @@ fn a_full_page_stops_even_where_nothing_follows() {
 }
 
 #[test]
-fn the_item_that_fills_the_page_belongs_to_it() {
+fn page_includes_the_item_that_reaches_the_byte_limit() {
     let (leader, items) = filled();
-    let first: Vec<u64> =
-        items.iter().filter(|item| place(item).hash == number(1)).map(|item| size::item_size(item) as u64).collect();
+    let first: Vec<u64> = items
+        .iter()
+        .filter(|item| primary_key(item).hash == number(1))
+        .map(|item| size::item_size(item) as u64)
+        .collect();
     for (bytes_max, scanned) in [(0, 1), (1, 1), (first[0], 1), (first[0] + 1, 2), (first[0] + first[1], 2)] {
         let mut query = page(0, PageRange::Hash { hash: number(1), range: None });
         query.bytes_max = bytes_max;
@@ -234,10 +246,10 @@ fn the_item_that_fills_the_page_belongs_to_it() {
 }
 
 #[test]
-fn places_need_not_exist_and_counts_need_no_items() {
+fn page_resumes_from_a_missing_key_in_every_item_format() {
     let (leader, _) = filled();
     let mut query = page(0, PageRange::Hash { hash: number(1), range: None });
-    let half = KeyPart::Number("2.5".parse().expect("a number"));
+    let half = KeyPart::Number("2.5".parse().expect("the literal should be a valid number"));
     query.after =
         Some(Position { key: Key { hash: number(1), range: Some(half) }, index_range: None, index_key: Vec::new() });
     query.items_as = ItemsAs::Count;
@@ -249,12 +261,12 @@ fn places_need_not_exist_and_counts_need_no_items() {
     assert_eq!(read(&leader, &query).items, [r#",{"r":{"N":"3"}},{"r":{"N":"4"}}"#]);
     (query.items_as, query.items_max) = (ItemsAs::Encoded, None);
     query.backward = true;
-    let shown = decoded(&[read(&leader, &query)]);
-    assert_eq!(shown, (-6..3).rev().map(|r| item(&format!("r={r}"))).collect::<Vec<_>>());
+    let returned = decoded(&[read(&leader, &query)]);
+    assert_eq!(returned, (-6..3).rev().map(|r| item(&format!("r={r}"))).collect::<Vec<_>>());
 }
 
 #[test]
-fn segments_cover_the_table_and_stay_in_the_partition() {
+fn scan_segments_cover_the_table_and_stay_within_the_partition() {
     let (mut leader, items) = filled();
     let segment =
         |leader: &Leader, number| read(leader, &page(0, PageRange::Tokens(TokenRange::slice(number, 4)))).scanned_count;
@@ -262,16 +274,16 @@ fn segments_cover_the_table_and_stay_in_the_partition() {
     leader.replica.state.progress.tokens = TokenRange::slice(1, 4);
     let here = segment(&leader, 1);
     let all = read(&leader, &page(0, PageRange::Tokens(TokenRange::ALL)));
-    assert_eq!(all.scanned_count, here, "rows of other partitions stand beside and are not answered");
+    assert_eq!(all.scanned_count, here, "rows of other partitions in the same store must not be returned");
     let elsewhere = Command::Page(page(0, PageRange::Tokens(TokenRange::slice(2, 4))));
     assert_eq!(leader.read(&elsewhere), Err(Refusal::StaleEpoch { current: 1 }));
 }
 
 #[test]
-fn an_entry_without_its_item_is_damage() {
+fn index_entry_without_its_item_causes_a_read_error() {
     let (mut leader, items) = filled();
-    let gone = items.iter().find(|item| item.contains_key("n")).expect("some are indexed");
-    let key = stator_item::key::row_key(crate::testing::TABLE, IndexNumber::ITEMS, &place(gone));
+    let gone = items.iter().find(|item| item.contains_key("n")).expect("at least one item should be indexed");
+    let key = stator_item::key::row_key(crate::testing::TABLE, IndexNumber::ITEMS, &primary_key(gone));
     leader.replica.store.rows.get_mut(&crate::FamilyKind::Items).unwrap().remove(&key);
     let mut query = page(1, PageRange::Tokens(TokenRange::ALL));
     query.fetch_items = true;

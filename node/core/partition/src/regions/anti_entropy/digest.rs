@@ -5,7 +5,7 @@
 
 use super::not_replicated;
 use crate::{
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     items::key_of_row,
     regions::{tombstones, version_of},
     reply::{Refusal, Reply},
@@ -22,20 +22,20 @@ use stator_item::{
 use std::{collections::BTreeSet, ops::ControlFlow};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The items of a range are spread over this many sums by key, so that a mismatch leads to few keys.
+/// Number of hash buckets per digest. Items are assigned to buckets by key, so a mismatch narrows down to a few keys.
 pub const BUCKETS: usize = 64;
-/// A row counts for its bytes and this many more, so that a byte limit also bounds the number of rows.
+/// Bytes added to each row's size, so that a byte limit also bounds the number of rows.
 const ROW_OVERHEAD_BYTES: u64 = 64;
-/// The table and the index number come before a position in a row key.
+/// Byte offset in a row key of the part that is the same in all regions, after the table id and the index number.
 const POSITION_AT: usize = TOKEN_PREFIX_BYTES - size_of::<u64>();
 
 /// A range of positions. A position is a row key without table and index number, so it is the same in all regions,
 /// however they partition the table.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// Inclusive. Empty: from the beginning.
+    /// The inclusive start key. Empty means the start of the table.
     pub start: Bytes,
-    /// Exclusive. `None`: to the end of the table.
+    /// The exclusive end key. `None` means the end of the table.
     pub end: Option<Bytes>,
 }
 
@@ -47,7 +47,7 @@ impl KeyRange {
         Token(u64::from_be_bytes(token))
     }
 
-    /// Moves the end to `end` if that is earlier.
+    /// Moves the end of the range to `end`, if `end` is earlier than the current end.
     pub fn shorten(&mut self, end: Option<Bytes>) {
         self.end = self.end.take().into_iter().chain(end).min();
     }
@@ -59,50 +59,61 @@ impl KeyRange {
     }
 }
 
-/// Reads the beginning of a range, up to the end of the partition or the byte limit.
+/// Computes the digest of a key range, stopping early at the end of the partition or at the byte limit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadDigest {
+    /// The range to read. It must start within this partition.
     pub range: KeyRange,
-    /// Versions from this time on are left out, in milliseconds since 1970.
+    /// Items with a version at or after this time are excluded, in milliseconds since 1970.
     pub watermark_ms: u64,
-    /// Bytes of rows to read. At least one row is read.
+    /// Limit on the bytes of rows to read. At least one row is always read.
     pub bytes_max: u64,
+    /// The information to include in the digest.
     pub detail: Detail,
 }
 
+/// Selects the information that a digest contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Detail {
+    /// Only the hash sum of each bucket.
     Sums,
-    /// The sums, and the tombstones that only wait for a pass. These have a byte limit of their own.
+    /// The bucket sums, plus the tombstones that can be dropped once an anti-entropy pass verifies them. The byte limit
+    /// applies to the tombstones separately.
     SumsAndTombstones,
-    /// The keys in some buckets, given as one bit for each.
+    /// The keys and item hashes in the buckets selected by this bit mask.
     Keys(u64),
 }
 
+/// A summary of the items in a key range, for comparison between regions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Digest {
-    /// The end of the range that was read.
+    /// The exclusive end of the range that was read. `None` means the end of the table.
     pub end: Option<Bytes>,
     /// The wrapping sum of the item hashes in each bucket. Sums of adjacent ranges add up. Empty with `Detail::Keys`.
     pub sums: Vec<u64>,
-    /// Keys with their item hashes.
+    /// The keys in the requested buckets, with their item hashes. Only filled with `Detail::Keys`.
     pub keys: Vec<(Key, u64)>,
+    /// Tombstones that are waiting for verification. Only filled with `Detail::SumsAndTombstones`.
     pub tombstones: Vec<Tombstone>,
-    /// Items below the watermark, and the other items.
+    /// Number of items whose version is below the watermark.
     pub compared: u64,
+    /// Number of items that were skipped because their version is at or above the watermark.
     pub too_new: u64,
+    /// Bytes of rows read, including a fixed overhead per row.
     pub bytes_read: u64,
 }
 
+/// A tombstone that was found while reading a digest.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Tombstone {
+    /// The key of the tombstone's row.
     pub row_key: Bytes,
-    /// As stored.
+    /// The version of the delete, exactly as it is stored in the row.
     pub version: Timestamp,
 }
 
 impl Digest {
-    /// Adds the digest of the range that follows.
+    /// Extends this digest with the digest of the next adjacent range.
     pub fn append(&mut self, next: Digest) {
         self.sums.resize(next.sums.len(), 0);
         self.sums.iter_mut().zip(next.sums).for_each(|(sum, more)| *sum = sum.wrapping_add(more));
@@ -114,19 +125,19 @@ impl Digest {
         self.end = next.end;
     }
 
-    /// The tombstones, without those of `keys`.
+    /// Returns the digest's tombstones, except those of the items in `keys`.
     pub fn tombstones_except(&self, table: TableId, keys: &[Key]) -> Vec<Tombstone> {
         let kept: BTreeSet<Vec<u8>> = keys.iter().map(|key| key::row_key(table, TOMBSTONES, key)).collect();
         self.tombstones.iter().filter(|tombstone| !kept.contains(&tombstone.row_key[..])).cloned().collect()
     }
 
-    /// The buckets whose sums differ, as for [`Detail::Keys`].
+    /// Returns a bit mask of the buckets whose sums differ, for use with [`Detail::Keys`].
     pub fn differing_buckets(&self, other: &Digest) -> u64 {
         (0..BUCKETS).filter(|at| self.sums.get(*at) != other.sums.get(*at)).map(|at| 1_u64 << at).sum()
     }
 }
 
-answered!(ReadDigest, Digest(Box<Digest>));
+impl_ask!(ReadDigest, Digest(Box<Digest>));
 
 impl Read for ReadDigest {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -201,7 +212,7 @@ impl ReadDigest {
                         let key = state.description.as_deref().and_then(|table| key_of_row(table, row_key));
                         digest
                             .keys
-                            .push((key.ok_or_else(|| ReadError::damaged("row key", "it is no item's"))?, hash()));
+                            .push((key.ok_or_else(|| ReadError::damaged("row key", "not a valid item key"))?, hash()));
                     }
                     Detail::Sums | Detail::SumsAndTombstones => {
                         digest.sums[bucket] = digest.sums[bucket].wrapping_add(hash());
@@ -212,7 +223,7 @@ impl ReadDigest {
         Ok(())
     }
 
-    /// Visits rows up to the byte limit, ends the range before the first row that was left, and returns the bytes.
+    /// Visits rows up to the byte limit, truncates `range` at the first unvisited row, and returns the bytes read.
     fn scan(
         &self,
         rows: &dyn ReadRows,
@@ -245,8 +256,8 @@ pub(super) fn item_hash(key_hash: u64, version: Timestamp, encoded_item: &[u8]) 
     xxh3_64_with_seed(encoded_item, xxh3_64_with_seed(&version.to_bytes(), key_hash))
 }
 
-/// The hash of a sample item. Builds that differ in token function, key encoding or hash function get different
-/// numbers. They must refuse to compare digests, because every range would mismatch.
+/// Returns the hash of a sample item, which identifies this build's token function, key encoding and hash function.
+/// Builds with different values must refuse to compare digests, because every range would mismatch.
 pub fn digest_scheme() -> u64 {
     let key =
         Key { hash: KeyPart::String("sample".to_owned()), range: Some(KeyPart::Binary(Bytes::from_static(b"1"))) };

@@ -1,11 +1,12 @@
-//! The writes of anti-entropy. A repair replaces only an older version. Resolutions and drops apply only to the version
-//! that the pass saw. So a delayed or repeated command cannot undo a client's write in this region.
+//! The write commands of anti-entropy. A repair only replaces an older version. An operator's resolution of a conflict,
+//! and the drop of a tombstone, only apply to the version that the anti-entropy pass saw. A delayed or repeated command
+//! therefore cannot undo a client's write in this region.
 
 use super::{digest::Tombstone, not_replicated, versions::KEYS_MAX};
 use crate::{
-    command::{Write, answered},
+    command::{Write, impl_ask},
     effects::Effects,
-    evaluate::{Outcome, Reading, Turn},
+    evaluate::{EvalContext, EvalReader, Outcome},
     items::{
         WriteOptions,
         image::Image,
@@ -23,62 +24,72 @@ use serde::{Deserialize, Serialize};
 use stator_catalog::{TableDescription, anti_entropy::Resolution};
 use stator_item::{Key, Timestamp, size};
 
-/// Raises the floor of versions to the present and returns it, in milliseconds since 1970. Without this, the floor of
-/// an idle partition would stay below its last writes, and no pass would compare them.
+/// Raises the lower bound for new item versions (the floor) to the current time and returns it, in milliseconds
+/// since 1970. Otherwise an idle partition's floor would stay below its last writes, and anti-entropy would never compare
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RaiseFloor;
 
-/// Changes at most [`KEYS_MAX`] items.
+/// Repairs up to [`KEYS_MAX`] items that differ between regions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Repair {
+    /// The repairs, one per item.
     pub items: Vec<ItemRepair>,
 }
 
+/// The repair of a single item.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ItemRepair {
+    /// The item's primary key.
     pub key: Key,
-    /// The version that the pass saw. For [`RepairAction::Resolve`], the item or its tombstone must still have it.
+    /// The version that the anti-entropy pass saw. [`RepairAction::Resolve`] applies only if the item or its tombstone
+    /// still has this version.
     pub expected: Timestamp,
+    /// The change to make to the item.
     pub action: RepairAction,
 }
 
+/// The change that a repair makes to an item.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RepairAction {
-    /// Takes another region's greater version. `item` is encoded; `None`: a tombstone.
+    /// Replaces the item with a greater version from another region. `item` is the encoded item, or `None` for a
+    /// tombstone.
     Replace { version: Timestamp, item: Option<Bytes> },
-    /// Writes the item again or deletes it, with a new version, so that replication brings it to all regions.
+    /// Rewrites or deletes the item with a new version, so that replication propagates it to all regions.
     Resolve(Resolution),
 }
 
+/// The reply to a [`Repair`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Repaired {
-    /// Indexes of the items to send again: a transaction holds them, or the log entry was full.
+pub struct RepairReply {
+    /// Indexes of the items to retry, because they have a transaction intent or the log entry was full.
     pub busy: Vec<u32>,
 }
 
-/// Drops at most [`KEYS_MAX`] tombstones whose range a pass has found equal, and returns how many were dropped. The
-/// rule of [`DropTombstones`] applies as well.
+/// Drops up to [`KEYS_MAX`] tombstones from a range that anti-entropy found equal in all regions, and returns the
+/// number dropped. The watermark condition of [`DropTombstones`] must also hold.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DropVerifiedTombstones {
+    /// The tombstones to drop. Each is dropped only if its version is unchanged.
     pub tombstones: Vec<Tombstone>,
 }
 
-answered!(RaiseFloor, Floor(u64));
-answered!(Repair, Repaired(Repaired));
-answered!(DropVerifiedTombstones, TombstonesDropped(u64));
+impl_ask!(RaiseFloor, Floor(u64));
+impl_ask!(Repair, Repaired(RepairReply));
+impl_ask!(DropVerifiedTombstones, TombstonesDropped(u64));
 
 impl Write for RaiseFloor {
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        if reading.is_closed() {
-            return Ok(turn.refused(Refusal::NoSuchTable));
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        if reader.is_closed() {
+            return Ok(ctx.refused(Refusal::NoSuchTable));
         }
-        // The local clock alone may be ahead, and would then push all later versions ahead too.
-        let Some(agreed_ms) = turn.now.regions_ms.filter(|_| reading.region().is_some()) else {
-            return Ok(turn.refused(not_replicated()));
+        // Do not rely on the local clock alone: if it is ahead, it would push all later versions ahead too.
+        let Some(agreed_ms) = ctx.now.regions_ms.filter(|_| reader.region().is_some()) else {
+            return Ok(ctx.refused(not_replicated()));
         };
-        let floor_ms = agreed_ms.min(turn.timestamp.wall_ms).max(reading.state().parts.regions.floor_ms());
+        let floor_ms = agreed_ms.min(ctx.timestamp.wall_ms).max(reader.state().parts.regions.floor_ms());
         let parts = vec![PartChange::Regions(RegionsChange::RaiseFloor(floor_ms))];
-        Ok((Some(Effects { parts, ..Effects::default() }), turn.timestamp, Ok(Reply::Floor(floor_ms))))
+        Ok((Some(Effects { parts, ..Effects::default() }), ctx.timestamp, Ok(Reply::Floor(floor_ms))))
     }
 }
 
@@ -87,53 +98,55 @@ impl Write for Repair {
         written_rows(self.items.iter().map(|item| &item.key), table)
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
-        write::ended(turn, repair(turn, reading, &self.items))
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
+        write::into_outcome(ctx, repair(ctx, reader, &self.items))
     }
 }
 
-fn repair(turn: &Turn<'_>, reading: &mut Reading<'_>, items: &[ItemRepair]) -> Result<Outcome, WriteError> {
+fn repair(ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>, items: &[ItemRepair]) -> Result<Outcome, WriteError> {
     if items.len() > KEYS_MAX {
-        return Err(Refusal::Invalid(format!("a command repairs at most {KEYS_MAX} items")).into());
+        return Err(Refusal::Invalid(format!("a repair command may contain at most {KEYS_MAX} items")).into());
     }
-    let (mut effects, mut repaired, mut bytes) = (Effects::default(), Repaired::default(), 0);
+    let (mut effects, mut repaired, mut bytes) = (Effects::default(), RepairReply::default(), 0);
     for (index, ItemRepair { key, expected, action }) in (0..).zip(items) {
-        let table = reading.table_for(key.token())?;
-        let own = reading.region().ok_or_else(not_replicated)?;
+        let table = reader.table_for(key.token())?;
+        let own = reader.region().ok_or_else(not_replicated)?;
         let row_key = item_row_key(table, key);
-        if bytes >= MERGE_BYTES_MAX || reading.intent(&row_key).is_some() {
+        if bytes >= MERGE_BYTES_MAX || reader.intent(&row_key).is_some() {
             repaired.busy.push(index);
             continue;
         }
-        let (replaced, old) = write::old_image(reading, &row_key)?;
+        let (replaced, old) = write::old_image(reader, &row_key)?;
         let stored = version_of(own, replaced);
         let (version, new) = match action {
-            // Any older version is replaced, because the stale item may have expired since the pass saw it. If nothing
-            // is stored, a later delete may have come and its tombstone been dropped.
+            // Replace any older version, because the stale item may have expired since anti-entropy compared it. Skip
+            // the repair if nothing is stored, because a later delete may have arrived and had its tombstone dropped.
             RepairAction::Replace { version, .. } if replaced == Timestamp::MIN || stored >= *version => continue,
             RepairAction::Replace { version, item } => (*version, item.clone()),
             RepairAction::Resolve(_) if stored != *expected => continue,
-            // Like an expiry, this loses to any client's write that is still in flight from another region.
+            // Like an expiry, this delete loses to any client write that is still in flight from another region.
             RepairAction::Resolve(Resolution::Delete) => (expiry_version(replaced, own), None),
-            // An item must not have a version below the watermarks: it could arrive after the tombstone of a later
-            // delete was dropped, and a copy that replaces change records would skip it.
+            // Give the item a current version. With a version below the replication watermarks, the item could reach
+            // another region after the tombstone of a later delete was dropped. A table copy for a lagging region would
+            // also skip the item.
             RepairAction::Resolve(Resolution::Keep) => {
-                (reading.version(turn.timestamp, replaced), old.as_ref().map(|image| image.encoded().clone()))
+                (reader.version(ctx.timestamp, replaced), old.as_ref().map(|image| image.encoded().clone()))
             }
         };
-        // A `ReadError` would stop this replica, but the damage is in another region's bytes.
+        // Refuse a corrupt item instead of returning a `ReadError`, which would stop this replica for damage in another
+        // region's data.
         if new.as_ref().is_some_and(|item| size::item_size_encoded(item).is_err()) {
-            return Err(Refusal::Invalid("the item of a repair is not a valid encoding".to_owned()).into());
+            return Err(Refusal::Invalid("the repair contains an item with an invalid encoding".to_owned()).into());
         }
         let (new, options) = (new.map(Image::of_encoded).transpose()?, &WriteOptions::default());
         let target = Target { table, key, row_key, replaced, version, options, is_accepted: true };
-        let of_item = (Images { old, new }).effects_of(target, reading)?.effects.backdated();
-        reading.wrote(&of_item.rows);
-        bytes += of_item.bytes();
-        effects.items.push(of_item.into());
+        let item_effects = (Images { old, new }).effects_of(target, reader)?.effects.backdated();
+        reader.record_writes(&item_effects.rows);
+        bytes += item_effects.bytes();
+        effects.items.push(item_effects.into());
     }
     let has_effects = !effects.items.is_empty();
-    Ok((has_effects.then_some(effects), turn.timestamp, Ok(Reply::Repaired(repaired))))
+    Ok((has_effects.then_some(effects), ctx.timestamp, Ok(Reply::Repaired(repaired))))
 }
 
 impl Write for DropVerifiedTombstones {
@@ -141,15 +154,15 @@ impl Write for DropVerifiedTombstones {
         self.tombstones.iter().map(|tombstone| tombstone.row_key.to_vec()).collect()
     }
 
-    fn evaluate(&self, turn: &Turn<'_>, reading: &mut Reading<'_>) -> Result<Outcome, ReadError> {
+    fn evaluate(&self, ctx: &EvalContext<'_>, reader: &mut EvalReader<'_>) -> Result<Outcome, ReadError> {
         let mut row_keys = Vec::new();
         for Tombstone { row_key, version } in &self.tombstones {
-            let stored = if tombstones::is_tombstone(row_key) { reading.row(row_key)? } else { None };
+            let stored = if tombstones::is_tombstone(row_key) { reader.row(row_key)? } else { None };
             if stored.map(|stored| tombstones::version(&stored)).transpose()? == Some(*version) {
                 row_keys.push(row_key.clone());
             }
         }
-        let (effects, timestamp, reply) = DropTombstones { row_keys }.evaluate(turn, reading)?;
+        let (effects, timestamp, reply) = DropTombstones { row_keys }.evaluate(ctx, reader)?;
         let dropped = effects.as_ref().map_or(0, |effects| effects.rows.len() as u64);
         Ok((effects, timestamp, reply.map(|_| Reply::TombstonesDropped(dropped))))
     }

@@ -1,11 +1,11 @@
 use super::*;
 use crate::{
-    asking::*,
     global_indexes::Backfill,
     regions::{ItemVersion, Merge, MoveRegionFeed, Replicate, Watermark},
     rows::TOMBSTONES,
+    test_helpers::*,
     testing::{Leader, PARTITION, Replica, TABLE, table},
-    transactions::{Place, Prepare, TransactionId, TransactionWrite},
+    transactions::{ItemLocation, Prepare, TransactionId, TransactionWrite},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ const OWN: RegionId = RegionId(1 << 31 | 1);
 const OTHER: RegionId = RegionId(1 << 31 | 2);
 
 fn replicated(mut leader: Leader, region: RegionId, to: RegionId) -> Leader {
-    tell(&mut leader, Replicate { version: 1, region, to: [to].into(), lost: Default::default() });
+    send_write(&mut leader, Replicate { version: 1, region, to: [to].into(), lost: Default::default() });
     leader
 }
 
@@ -36,7 +36,7 @@ fn version(wall_ms: u64) -> Timestamp {
 fn merge(leader: &mut Leader, number: u64, wall_ms: u64, value: Option<u64>) {
     let item = value.map(|value| put(&format!("put a={number} x={value}")).item);
     let item = ItemVersion { key: key(number), version: version(wall_ms), item, by: ChangedBy::Client };
-    tell_all(leader, [Merge { items: vec![item] }]);
+    send_writes(leader, [Merge { items: vec![item] }]);
 }
 
 fn read(watermark_ms: u64, detail: Detail) -> ReadDigest {
@@ -47,19 +47,19 @@ fn stored(leader: &Leader, number: u64) -> Option<StoredVersion> {
     ask(leader, ReadVersions { keys: vec![key(number)], item_bytes_max: u64::MAX }).remove(0)
 }
 
-/// Satisfies the watermark rule for tombstones below `ms`.
+/// Advances the sent and received watermarks to `ms`, so that older tombstones become eligible for dropping.
 fn deliver(leader: &mut Leader, ms: u64) {
-    let copy = leader.replica.state.regions().next().expect("it is replicated").1;
+    let copy = leader.replica.state.regions().next().expect("the table should be replicated").1;
     let to = SequenceNumber(0);
-    tell(leader, MoveRegionFeed { region: OTHER, to, watermark_ms: Some(ms), copy, copied: Backfill::Done });
-    tell(leader, Watermark { region: OTHER, tokens: TokenRange::ALL, up_to_ms: ms });
+    send_write(leader, MoveRegionFeed { region: OTHER, to, watermark_ms: Some(ms), copy, copied: Backfill::Done });
+    send_write(leader, Watermark { region: OTHER, tokens: TokenRange::ALL, up_to_ms: ms });
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
 
     #[test]
-    fn digests_add_up_alike_whatever_the_partitions_pages_and_table_id(
+    fn digest_is_independent_of_partitioning_paging_and_table_id(
         numbers in proptest::collection::btree_set(0..200_u64, 0..30),
         partitions in 1..5_u64,
         bytes_max in 0..600_u64,
@@ -99,19 +99,19 @@ fn digest_covers_key_version_and_contents_but_no_tombstones_or_new_items() {
 }
 
 #[test]
-fn item_written_before_the_table_was_global_has_the_same_digest_as_its_copy() {
+fn item_written_before_the_table_was_global_has_the_same_digest_in_both_regions() {
     let mut home = Leader::of(table(false, false));
     write_all(&mut home, ["put a=1"]);
     let (home, mut away) = (replicated(home, OWN, OTHER), replicated(Leader::of(table(false, false)), OTHER, OWN));
-    let StoredVersion { version, content } = stored(&home, 1).expect("it was written");
+    let StoredVersion { version, content } = stored(&home, 1).expect("the item should exist");
     let item = content.and_then(|content| content.item);
-    tell(&mut away, Merge { items: vec![ItemVersion { key: key(1), version, item, by: ChangedBy::Client }] });
+    send_write(&mut away, Merge { items: vec![ItemVersion { key: key(1), version, item, by: ChangedBy::Client }] });
     assert_eq!(ask(&home, read(2_000, Detail::Sums)), ask(&away, read(2_000, Detail::Sums)));
     assert_eq!(stored(&home, 1), stored(&away, 1));
 }
 
 #[test]
-fn differing_buckets_lead_to_the_differing_key_and_few_others() {
+fn digest_mismatch_is_narrowed_down_to_the_differing_key_and_few_others() {
     let (mut one, mut other) = (partition(), partition());
     for number in 0..100 {
         merge(&mut one, number, 500, Some(1));
@@ -131,17 +131,17 @@ fn digest_of_an_empty_range_or_of_another_partition_is_refused() {
     assert!(is_invalid(&mut leader, ReadDigest { range, ..read(1, Detail::Sums) }));
     assert_needs_table(read(1, Detail::Sums));
     assert_needs_table(ReadVersions { keys: Vec::new(), item_bytes_max: 0 });
-    assert_ends_with_table(RaiseFloor);
+    assert_refused_after_close(RaiseFloor);
 }
 
 #[test]
 fn digest_scheme_does_not_change_by_accident() {
-    // Regions with different numbers refuse to compare their tables.
+    // Regions with different digest schemes refuse to compare their tables, so this value must stay stable.
     assert_eq!(digest_scheme(), 6_163_983_192_321_912_454);
 }
 
 #[test]
-fn verdict_follows_the_version_rule_and_leaves_the_rest_to_the_operator() {
+fn comparing_a_key_across_regions_picks_the_newest_version_or_reports_it_as_undecided() {
     let with = |wall_ms, hash| {
         Some(StoredVersion { version: version(wall_ms), content: Some(Content { hash, bytes: 1, item: None }) })
     };
@@ -153,11 +153,11 @@ fn verdict_follows_the_version_rule_and_leaves_the_rest_to_the_operator() {
     for (stored, expected) in [
         (vec![None, None], Verdict::Equal),
         (vec![item(1), item(1)], Verdict::Equal),
-        // Overwritten, deleted or inserted above the watermark in one region only.
+        // The item was overwritten, deleted or inserted above the watermark in only one region.
         (vec![item(1), item(10)], Verdict::Equal),
         (vec![item(1), tombstone(10)], Verdict::Equal),
         (vec![None, item(10), item(1)], Verdict::Equal),
-        // Dropped in one region only, or expired in each region by itself.
+        // The tombstone was dropped in only one region, or the item expired independently in each region.
         (vec![tombstone(1), None], Verdict::Equal),
         (vec![tombstone(1), tombstone(2)], Verdict::Equal),
         (vec![item(1), item(9)], repair(1, &[0])),
@@ -173,7 +173,7 @@ fn verdict_follows_the_version_rule_and_leaves_the_rest_to_the_operator() {
 }
 
 #[test]
-fn versions_come_with_items_only_within_the_byte_limit() {
+fn read_versions_includes_items_only_within_the_byte_limit() {
     let mut leader = partition();
     (1..=2).for_each(|number| merge(&mut leader, number, 500, Some(1)));
     let item_bytes_max = put("put a=1 x=1").item.len() as u64;
@@ -188,44 +188,47 @@ fn repair(number: u64, expected_ms: u64, action: RepairAction) -> Repair {
 }
 
 #[test]
-fn repair_applies_only_to_a_stored_older_version() {
+fn repair_takes_effect_only_if_an_older_version_is_stored() {
     let replace = |wall_ms| RepairAction::Replace { version: version(wall_ms), item: Some(put("put a=1 x=2").item) };
     let mut leader = partition();
-    assert!(changes_nothing(&mut leader, repair(1, 500, replace(600))), "deleted since, and its tombstone dropped");
+    assert!(
+        changes_nothing(&mut leader, repair(1, 500, replace(600))),
+        "a missing item must not be repaired, because it may have been deleted since"
+    );
     merge(&mut leader, 1, 500, Some(1));
     assert!(changes_nothing(&mut leader, repair(1, 499, replace(500))));
     assert!(changes_nothing(&mut leader, repair(1, 500, replace(400))));
     let garbage = RepairAction::Replace { version: version(600), item: Some(Bytes::from_static(&[0xff; 3])) };
     assert!(is_invalid(&mut leader, repair(1, 500, garbage)));
-    tell(&mut leader, repair(1, 500, replace(600)));
+    send_write(&mut leader, repair(1, 500, replace(600)));
     let mut source = partition();
     merge(&mut source, 1, 600, Some(2));
     assert_eq!(stored(&leader, 1), stored(&source, 1));
-    tell(&mut leader, repair(1, 600, RepairAction::Replace { version: version(700), item: None }));
+    send_write(&mut leader, repair(1, 600, RepairAction::Replace { version: version(700), item: None }));
     assert_eq!(stored(&leader, 1), Some(StoredVersion { version: version(700), content: None }));
-    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
+    assert_eq!(run_check(&leader.replica).findings, Vec::<String>::new());
 }
 
 #[test]
-fn repair_replaces_an_item_that_expired_after_the_pass_saw_it() {
+fn repair_replaces_an_item_that_expired_after_anti_entropy_compared_it() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, Some(1));
     merge(&mut leader, 1, 501, None);
     let renewal = RepairAction::Replace { version: version(600), item: Some(put("put a=1 x=2").item) };
-    tell(&mut leader, repair(1, 500, renewal));
+    send_write(&mut leader, repair(1, 500, renewal));
     let mut source = partition();
     merge(&mut source, 1, 600, Some(2));
     assert_eq!(stored(&leader, 1), stored(&source, 1));
 }
 
 #[test]
-fn resolution_is_a_new_write_of_this_region_and_happens_once() {
+fn manual_conflict_resolution_writes_a_new_local_version_and_is_idempotent() {
     for (resolution, is_kept) in [(Resolution::Keep, true), (Resolution::Delete, false)] {
         let mut leader = partition();
         let wall_ms = if is_kept { leader.now_ms } else { 500 };
         merge(&mut leader, 1, 500, Some(1));
-        tell(&mut leader, repair(1, 500, RepairAction::Resolve(resolution)));
-        let StoredVersion { version, content } = stored(&leader, 1).expect("there is an item or a tombstone");
+        send_write(&mut leader, repair(1, 500, RepairAction::Resolve(resolution)));
+        let StoredVersion { version, content } = stored(&leader, 1).expect("an item or a tombstone should be stored");
         assert_eq!((version.wall_ms, version.node), (wall_ms, OWN.0));
         assert_eq!(content.and_then(|content| content.item), is_kept.then(|| put("put a=1 x=1").item));
         assert!(changes_nothing(&mut leader, repair(1, 500, RepairAction::Resolve(resolution))));
@@ -233,10 +236,10 @@ fn resolution_is_a_new_write_of_this_region_and_happens_once() {
 }
 
 #[test]
-fn resolution_to_delete_loses_to_an_earlier_write_that_was_still_in_flight() {
+fn resolving_a_conflict_by_deletion_loses_to_a_write_still_in_transit_from_another_region() {
     let (mut leader, mut writer) = (partition(), partition());
     merge(&mut leader, 1, 500, Some(1));
-    tell(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete)));
+    send_write(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete)));
     for region in [&mut leader, &mut writer] {
         merge(region, 1, 501, Some(2));
     }
@@ -244,30 +247,31 @@ fn resolution_to_delete_loses_to_an_earlier_write_that_was_still_in_flight() {
 }
 
 #[test]
-fn repair_of_an_item_in_a_transaction_is_busy() {
+fn repair_reports_an_item_locked_by_a_transaction_as_busy() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, Some(1));
-    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
-    let transaction = TransactionId { birth: version(1_000), number: 1 };
-    tell(&mut leader, Prepare { transaction, home, writes, request: None });
-    assert_eq!(tell(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete))).busy, [0]);
+    let (home, writes) =
+        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    let transaction = TransactionId { start_ts: version(1_000), number: 1 };
+    send_write(&mut leader, Prepare { transaction, home, writes, request: None });
+    assert_eq!(send_write(&mut leader, repair(1, 500, RepairAction::Resolve(Resolution::Delete))).busy, [0]);
 }
 
 #[test]
-fn raised_floor_follows_the_earlier_clock_and_bounds_later_versions() {
+fn minimum_version_for_new_writes_is_raised_to_the_earlier_of_local_and_cross_region_time() {
     let mut leader = partition();
     (leader.now_ms, leader.ahead_ms) = (9_000, None);
     assert!(matches!(refusal(&mut leader, RaiseFloor), Some(Refusal::Unavailable(_))));
     for (ahead_ms, floor_ms) in [(2_000, 7_000), (5_000, 7_000)] {
         leader.ahead_ms = Some(ahead_ms);
-        assert_eq!(tell(&mut leader, RaiseFloor), floor_ms);
+        assert_eq!(send_write(&mut leader, RaiseFloor), floor_ms);
     }
     write_all(&mut leader, ["put a=1"]);
     assert_eq!(stored(&leader, 1).map(|stored| stored.version.wall_ms), Some(7_000));
 }
 
 #[test]
-fn tombstone_is_offered_only_below_both_watermarks_and_within_the_page() {
+fn digest_lists_only_tombstones_in_its_page_below_the_replication_and_comparison_watermarks() {
     let mut leader = partition();
     (0..20).for_each(|number| merge(&mut leader, number, 500, (number % 2 == 0).then_some(1)));
     let offered = |leader: &Leader, watermark_ms| ask(leader, read(watermark_ms, Detail::SumsAndTombstones)).tombstones;
@@ -281,18 +285,18 @@ fn tombstone_is_offered_only_below_both_watermarks_and_within_the_page() {
         paged.extend(page.tombstones_except(TABLE, &[key(1)]));
         next = page.end;
     }
-    assert_eq!(tell(&mut leader, DropVerifiedTombstones { tombstones: paged }), 9);
+    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones: paged }), 9);
     assert!(stored(&leader, 1).is_some());
 }
 
 #[test]
-fn tombstone_that_the_pass_has_not_seen_stays_even_if_its_version_is_old() {
+fn tombstone_rewritten_after_the_digest_was_read_is_not_dropped_even_if_its_version_is_old() {
     let mut leader = partition();
     merge(&mut leader, 1, 500, None);
     deliver(&mut leader, 900);
     let tombstones = ask(&leader, read(900, Detail::SumsAndTombstones)).tombstones;
-    // As an expiry that happens after the digest was read.
+    // Simulates an expiry that happens after the digest was read.
     merge(&mut leader, 1, 501, None);
-    assert_eq!(tell(&mut leader, DropVerifiedTombstones { tombstones }), 0);
+    assert_eq!(send_write(&mut leader, DropVerifiedTombstones { tombstones }), 0);
     assert_eq!(own_rows(&leader.replica, TOMBSTONES).len(), 1);
 }

@@ -1,11 +1,11 @@
-//! The stored versions of single items, and the rule that says whether regions differ in them.
+//! Reads the stored versions of single items, and decides whether they differ between regions.
 
 use super::{
     digest::{item_hash, key_hash},
     not_replicated,
 };
 use crate::{
-    command::{Answer, Read, answered},
+    command::{Answer, Read, impl_ask},
     items::item_row_key,
     regions::{tombstones, version_of},
     reply::{Refusal, Reply},
@@ -16,34 +16,39 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stator_item::{IndexNumber, Key, TableId, Timestamp, key, row};
 
-/// Most keys of one command. A key has at most 3 KB, so they fit in one message to another region.
+/// Maximum number of keys per command. A key takes at most 3 KB, so this many fit in one message to another region.
 pub const KEYS_MAX: usize = 256;
 
-/// Reads the version of each key: that of its item or its tombstone, or `None`.
+/// Reads the version of each key's item or tombstone. The result is `None` for a key that has neither.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReadVersions {
+    /// The primary keys to look up, at most [`KEYS_MAX`].
     pub keys: Vec<Key>,
-    /// Items are returned too, as long as they fit in this many bytes.
+    /// Byte budget for the reply: encoded items are included as long as they fit in it.
     pub item_bytes_max: u64,
 }
 
+/// The stored version of an item or of its tombstone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredVersion {
+    /// The version, in the form that is identical in all regions.
     pub version: Timestamp,
-    /// `None`: a tombstone.
+    /// The item's content, or `None` for a tombstone.
     pub content: Option<Content>,
 }
 
+/// The content of one version of an item.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Content {
+    /// Hash of the item's key, version and attributes.
     pub hash: u64,
-    /// Length of the encoded item.
+    /// Length of the encoded item, in bytes.
     pub bytes: u64,
     /// The encoded item, if it fitted in the reply.
     pub item: Option<Bytes>,
 }
 
-answered!(ReadVersions, Versions(Vec<Option<StoredVersion>>));
+impl_ask!(ReadVersions, Versions(Vec<Option<StoredVersion>>));
 
 impl Read for ReadVersions {
     fn read(&self, state: &ReadState, rows: &dyn ReadRows) -> Answer {
@@ -53,9 +58,9 @@ impl Read for ReadVersions {
         };
         let Some(own) = state.parts.regions.region() else { return Ok(Err(not_replicated())) };
         if self.keys.len() > KEYS_MAX {
-            return Ok(Err(Refusal::Invalid(format!("a command reads the versions of at most {KEYS_MAX} keys"))));
+            return Ok(Err(Refusal::Invalid(format!("a command may read the versions of at most {KEYS_MAX} keys"))));
         }
-        let (mut versions, mut room) = (Vec::new(), self.item_bytes_max);
+        let (mut versions, mut bytes_left) = (Vec::new(), self.item_bytes_max);
         for key in &self.keys {
             let row_key = item_row_key(table, key);
             let Some(stored) = rows.get(&row_key)? else {
@@ -67,8 +72,8 @@ impl Read for ReadVersions {
             };
             let row = row::split_row(&stored)?;
             let (version, bytes) = (version_of(own, row.header.written), row.encoded_item.len() as u64);
-            let item = (bytes <= room).then(|| stored.slice_ref(row.encoded_item));
-            room -= if item.is_some() { bytes } else { 0 };
+            let item = (bytes <= bytes_left).then(|| stored.slice_ref(row.encoded_item));
+            bytes_left -= if item.is_some() { bytes } else { 0 };
             let hash = item_hash(key_hash(&row_key), version, row.encoded_item);
             versions.push(Some(StoredVersion { version, content: Some(Content { hash, bytes, item }) }));
         }
@@ -83,8 +88,9 @@ pub enum Verdict {
     Equal,
     /// `source` has the greatest version, which may be a tombstone, and the `stale` regions need it.
     Repair { source: usize, stale: Vec<usize> },
-    /// The `holders` have the greatest version. Either another region has neither item nor tombstone, so that it may
-    /// have missed the write or the holders a delete, or the holders' contents differ.
+    /// The `holders` have the greatest version, but it cannot be propagated safely. Either the contents stored under
+    /// that version differ, or another region has neither item nor tombstone: that region may have missed the write, or
+    /// the holders may have missed a delete.
     Undecided { holders: Vec<usize>, contents_differ: bool },
 }
 
@@ -103,13 +109,14 @@ impl Verdict {
             let holders = present().filter(is_newest).filter(|(_, one)| one.content.is_some());
             return Verdict::Undecided { holders: holders.map(|(region, _)| region).collect(), contents_differ };
         }
-        // An older tombstone is as good as a newer one.
+        // A region with an older tombstone is not stale, because the item is deleted either way.
         let stale: Vec<usize> = present().filter(|(_, one)| hash(one) != hash(newest)).map(|(at, _)| at).collect();
         if stale.is_empty() { Verdict::Equal } else { Verdict::Repair { source, stale } }
     }
 }
 
-/// Names an undecided item for the operator, alike in all regions. A new write gives the item another id.
+/// Returns the id by which the operator refers to an item that anti-entropy cannot repair automatically. The id is the
+/// same in all regions, and changes when the item is written again.
 pub fn undecided_id(key: &Key, version: Timestamp) -> u64 {
     item_hash(key_hash(&key::row_key(TableId(0), IndexNumber::ITEMS, key)), version, &[])
 }

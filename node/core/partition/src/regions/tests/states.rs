@@ -1,49 +1,52 @@
-//! What a partition in several regions says of itself, and what bounds its work for them.
+//! Tests a global table partition's replication status, its limits and its write fences.
 
 use super::*;
 use crate::Close;
 
 #[test]
-fn a_partition_stays_awake_exactly_while_a_region_lacks_something() {
-    let mut world = World::of(&table(false, false));
-    let owes = |world: &World| world.0[0].replica.state.owes_consumers();
-    assert!(owes(&world), "nothing is copied yet");
-    world.exchange_all();
-    assert!(!owes(&world));
-    world.write(0, "put a=1");
-    world.send_all(0, 1);
-    assert!(owes(&world), "one of two has it");
-    world.send_all(0, 2);
-    assert!(!owes(&world));
-    world.write(0, "put a=2");
-    world.0[0].write(&Close.into()).expect("nothing is in the way");
-    assert!(!owes(&world) && world.0[0].replica.state.regions().next().is_none(), "its table is gone");
+fn partition_has_pending_work_only_while_a_region_is_behind() {
+    let mut fixture = Fixture::of(&table(false, false));
+    let owes = |fixture: &Fixture| fixture.0[0].replica.state.has_unconsumed_changes();
+    assert!(owes(&fixture), "the initial table copy is still pending");
+    fixture.exchange_all();
+    assert!(!owes(&fixture));
+    fixture.write(0, "put a=1");
+    fixture.send_all(0, 1);
+    assert!(owes(&fixture), "one of the two regions is still behind");
+    fixture.send_all(0, 2);
+    assert!(!owes(&fixture));
+    fixture.write(0, "put a=2");
+    fixture.0[0].write(&Close.into()).expect("closing the partition should succeed");
+    assert!(
+        !owes(&fixture) && fixture.0[0].replica.state.regions().next().is_none(),
+        "a closed partition should have no replication work"
+    );
 }
 
 #[test]
-fn no_watermark_is_given_while_older_writes_may_follow() {
-    let mut world = World::of(&table(false, false));
-    world.exchange_all();
-    (0..9).for_each(|a| world.write(0, &format!("put a={a} s={}", "x".repeat(100))));
-    let feed = world.feed(0, 1);
+fn replication_batch_has_no_watermark_while_older_writes_may_follow() {
+    let mut fixture = Fixture::of(&table(false, false));
+    fixture.exchange_all();
+    (0..9).for_each(|a| fixture.write(0, &format!("put a={a} s={}", "x".repeat(100))));
+    let feed = fixture.feed(0, 1);
     assert_eq!((feed.more, feed.watermark_ms), (true, None));
-    world.send_all(0, 1);
-    assert!(world.feed(0, 1).watermark_ms.is_some());
-    let Command::Put(put) = command("put a=1") else { panic!("it is a put") };
-    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
-    let home = Place { table: TABLE, token: Token::MIN };
+    fixture.send_all(0, 1);
+    assert!(fixture.feed(0, 1).watermark_ms.is_some());
+    let Command::Put(put) = command("put a=1") else { panic!("expected a put command") };
+    let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let home = ItemLocation { table: TABLE, token: Token::MIN };
     let prepare = Prepare { transaction, home, writes: vec![TransactionWrite::Put(put)], request: None };
-    world.0[0].write(&prepare.into()).expect("nothing is in the way");
-    assert_eq!(world.feed(0, 1).watermark_ms, None, "the transaction may be decided already");
+    fixture.0[0].write(&prepare.into()).expect("the prepare should succeed");
+    assert_eq!(fixture.feed(0, 1).watermark_ms, None, "an open intent should hold back the watermark");
 }
 
 #[test]
-fn regions_that_are_in_flight_count_until_they_are_applied() {
+fn reply_to_replicated_writes_waits_until_the_entry_that_enables_replication_is_applied() {
     let mut leader = Leader::of(table(false, false));
     leader.evaluate(&command("put a=1"));
-    let first = leader.propose().expect("a write waits");
+    let first = leader.propose().expect("the put should produce an entry");
     leader.evaluate(&replicate(0, 1));
-    let second = leader.propose().expect("the regions wait");
+    let second = leader.propose().expect("the region list should produce an entry");
     leader.commit(&first);
     let merged = leader.evaluate(&Merge { items: Vec::new() }.into());
     assert_eq!((merged.reply.is_ok(), merged.based_on), (true, Some(second.number)));
@@ -53,119 +56,123 @@ fn regions_that_are_in_flight_count_until_they_are_applied() {
 }
 
 #[test]
-fn one_merge_is_bounded_by_bytes_and_never_by_a_full_stream() {
-    let mut world = World::of(&table(false, true));
-    world.exchange_all();
+fn batch_of_replicated_writes_is_limited_by_size_but_not_by_the_stream_quota() {
+    let mut fixture = Fixture::of(&table(false, true));
+    fixture.exchange_all();
     let text = "x".repeat(MERGE_BYTES_MAX / 4);
-    (0..5).for_each(|a| world.write(0, &format!("put a={a} s={text}")));
-    world.write(1, "put a=9");
-    world.0[1].replica.state.progress.change_bytes += crate::streams::STREAM_BYTES_MAX;
-    assert_eq!(world.0[1].evaluate(&command("put a=8")).reply, Err(Refusal::StreamFull));
-    let asked = ReadRegionFeed { region: REGIONS[1], after: None, copied: None, bytes_max: u64::MAX };
-    let Ok(Reply::RegionFeed(feed)) = world.0[0].read(&asked.into()) else { panic!("the region is known") };
-    let reply = world.0[1].evaluate(&Merge { items: feed.items }.into()).reply;
-    let Ok(Reply::Merged(merged)) = reply else { panic!("what another region has accepted is taken: {reply:?}") };
-    // Each item is in its row and in its record.
+    (0..5).for_each(|a| fixture.write(0, &format!("put a={a} s={text}")));
+    fixture.write(1, "put a=9");
+    fixture.0[1].replica.state.progress.change_bytes += crate::streams::STREAM_BYTES_MAX;
+    assert_eq!(fixture.0[1].evaluate(&command("put a=8")).reply, Err(Refusal::StreamFull));
+    let request = ReadRegionFeed { region: REGIONS[1], after: None, copied: None, bytes_max: u64::MAX };
+    let Ok(Reply::RegionFeed(feed)) = fixture.0[0].read(&request.into()) else {
+        panic!("reading the region feed failed")
+    };
+    let reply = fixture.0[1].evaluate(&Merge { items: feed.items }.into()).reply;
+    let Ok(Reply::Merged(merged)) = reply else { panic!("a merge must not be refused: {reply:?}") };
+    // Each item counts twice toward the size limit: once in its row and once in its change record.
     assert_eq!(merged.busy, [2, 3, 4]);
 }
 
 #[test]
-fn a_region_that_is_a_moment_behind_keeps_its_records() {
-    let mut world = World::of(&table(false, false));
-    world.exchange_all();
-    world.write(0, &format!("put a=1 s={}", "x".repeat(100_000)));
-    assert_eq!(world.0[0].evaluate(&ReleaseLog { region: REGIONS[1] }.into()).effects, None);
+fn change_records_are_retained_for_a_slightly_lagging_region() {
+    let mut fixture = Fixture::of(&table(false, false));
+    fixture.exchange_all();
+    fixture.write(0, &format!("put a=1 s={}", "x".repeat(100_000)));
+    assert_eq!(fixture.0[0].evaluate(&ReleaseLog { region: REGIONS[1] }.into()).effects, None);
 }
 
 #[test]
-fn late_news_of_a_former_copy_skips_nothing_of_the_next() {
-    let mut world = World::of(&table(false, false));
-    world.write(1, "put a=1");
-    world.send_all(1, 0);
-    world.send_all(0, 2);
-    world.write(0, "put a=2");
-    // It moves the cursor, so it is not passed over as a whole.
-    let RegionFeed { up_to, copy, copied, watermark_ms, .. } = world.feed(0, 2);
+fn late_progress_of_an_earlier_table_copy_does_not_affect_the_next() {
+    let mut fixture = Fixture::of(&table(false, false));
+    fixture.write(1, "put a=1");
+    fixture.send_all(1, 0);
+    fixture.send_all(0, 2);
+    fixture.write(0, "put a=2");
+    // The late command also moves the cursor, so it is not ignored as a no-op.
+    let RegionFeed { up_to, copy, copied, watermark_ms, .. } = fixture.feed(0, 2);
     let late = MoveRegionFeed { region: REGIONS[2], to: up_to, watermark_ms, copy, copied };
     let left = Replicate { version: 2, region: REGIONS[0], to: [REGIONS[2]].into(), lost: [REGIONS[1]].into() };
     for command in [left.into(), late.into()] {
-        world.0[0].write(&command).expect("nothing is in the way");
+        fixture.0[0].write(&command).expect("the command should succeed");
     }
-    world.send_all(0, 2);
-    assert_eq!(world.items(2), world.items(0), "what the lost region wrote has come, too");
+    fixture.send_all(0, 2);
+    assert_eq!(fixture.items(2), fixture.items(0), "the lost region's write should have been copied too");
 }
 
 #[test]
-fn a_late_list_of_regions_does_not_undo_a_newer_one_that_is_in_flight() {
-    let mut leader = hand::joined();
+fn delayed_region_list_does_not_undo_a_newer_one_that_is_not_applied_yet() {
+    let mut leader = helpers::joined();
     leader.evaluate(&replicate(0, 3));
-    let newer = leader.propose().expect("the regions wait");
-    let late = leader.evaluate(&hand::lies_in(2, &[], &[]).into());
+    let newer = leader.propose().expect("the region list should produce an entry");
+    let late = leader.evaluate(&helpers::replicate_to(2, &[], &[]).into());
     assert_eq!((late.effects, late.based_on), (None, Some(newer.number)));
     leader.commit(&newer);
     assert_eq!(leader.evaluate(&replicate(0, 3)).based_on, None);
-    assert!(!changes_nothing(&mut leader, hand::lies_in(4, &[], &[])));
+    assert!(!changes_nothing(&mut leader, helpers::replicate_to(4, &[], &[])));
 }
 
 #[test]
-fn a_fence_refuses_only_clients_writes_and_ends_with_the_next_list_of_regions() {
+fn write_fence_blocks_only_client_writes_and_is_lifted_when_the_region_list_is_updated() {
     let is_unavailable = |reply: Result<Reply, Refusal>| matches!(reply, Err(Refusal::Unavailable(_)));
-    let mut leader = hand::joined();
+    let mut leader = helpers::joined();
     leader.evaluate(&FenceWrites::UntilReplicate { version: 1 }.into());
-    assert!(is_unavailable(leader.write(&command("put a=1"))), "the fence is in flight");
-    assert!(is_unavailable(leader.write(&command("delete a=1"))), "the fence is applied");
+    assert!(is_unavailable(leader.write(&command("put a=1"))), "an in-flight fence should block writes");
+    assert!(is_unavailable(leader.write(&command("delete a=1"))), "an applied fence should block writes");
     assert!(changes_nothing(&mut leader, FenceWrites::UntilReplicate { version: 1 }));
-    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
-    tell(&mut leader, Merge { items: vec![hand::written("put a=2", 500, hand::ONE)] });
-    tell(&mut leader, hand::lies_in(2, &[hand::ONE], &[]));
+    assert_eq!(run_check(&leader.replica).findings, Vec::<String>::new());
+    send_write(&mut leader, Merge { items: vec![helpers::written("put a=2", 500, helpers::ONE)] });
+    send_write(&mut leader, helpers::replicate_to(2, &[helpers::ONE], &[]));
     assert!(
         is_unavailable(leader.write(&FenceWrites::UntilReplicate { version: 1 }.into())),
-        "a late fence is refused"
+        "a fence for an outdated region list should be refused"
     );
-    leader.write(&command("put a=1")).expect("the deletion was taken back");
-    assert_ends_with_table(FenceWrites::UntilReplicate { version: 1 });
+    leader.write(&command("put a=1")).expect("the new region list should lift the fence");
+    assert_refused_after_close(FenceWrites::UntilReplicate { version: 1 });
 }
 
 #[test]
 fn a_fenced_partition_is_drained_only_when_its_transactions_are_finished() {
-    let (mut leader, fence) = (hand::joined(), FenceWrites::UntilReplicate { version: 1 });
-    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
-    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    let (mut leader, fence) = (helpers::joined(), FenceWrites::UntilReplicate { version: 1 });
+    let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let (home, writes) =
+        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
     leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
-    assert!(!tell(&mut leader, fence), "the intent is in flight");
-    assert!(!tell(&mut leader, fence), "the intent is applied");
+    assert!(!send_write(&mut leader, fence), "an in-flight intent should prevent draining");
+    assert!(!send_write(&mut leader, fence), "an applied intent should prevent draining");
     let committed = Some(leader.replica.state.last_timestamp());
-    leader.write(&Finish { transaction, committed }.into()).expect("a fence lets transactions finish");
-    assert!(tell(&mut leader, fence));
-    assert_eq!(ask(&leader, hand::next_for(hand::ONE)).items.len(), 1);
+    leader.write(&Finish { transaction, committed }.into()).expect("a fence should let transactions finish");
+    assert!(send_write(&mut leader, fence));
+    assert_eq!(ask(&leader, helpers::next_for(helpers::ONE)).items.len(), 1);
 }
 
 #[test]
-fn a_permanent_fence_refuses_writes_and_drains_a_table_without_replicas() {
+fn permanent_write_fence_refuses_writes_and_drains_a_single_region_table() {
     let (mut leader, fence) = (Leader::of(table(false, false)), FenceWrites::Permanently);
-    let transaction = TransactionId { birth: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
-    let (home, writes) = (Place { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
+    let transaction = TransactionId { start_ts: Timestamp { wall_ms: 1_000, counter: 0, node: 1 }, number: 1 };
+    let (home, writes) =
+        (ItemLocation { table: TABLE, token: Token::MIN }, vec![TransactionWrite::Put(put("put a=1"))]);
     leader.evaluate(&Prepare { transaction, home, writes, request: None }.into());
     leader.evaluate(&fence.into());
-    for stage in ["in flight", "applied"] {
-        assert!(matches!(leader.write(&command("put a=2")), Err(Refusal::Unavailable(_))), "the fence is {stage}");
-        assert!(!tell(&mut leader, fence), "the transaction is not finished");
+    for ctx in ["in flight", "applied"] {
+        assert!(matches!(leader.write(&command("put a=2")), Err(Refusal::Unavailable(_))), "the fence is {ctx}");
+        assert!(!send_write(&mut leader, fence), "an open transaction should prevent draining");
     }
     let committed = Some(leader.replica.state.last_timestamp());
-    leader.write(&Finish { transaction, committed }.into()).expect("a fence lets transactions finish");
-    assert!(tell(&mut leader, fence));
+    leader.write(&Finish { transaction, committed }.into()).expect("a fence should let transactions finish");
+    assert!(send_write(&mut leader, fence));
     assert!(changes_nothing(&mut leader, fence));
-    assert_eq!(checked(&leader.replica).findings, Vec::<String>::new());
-    assert_ends_with_table(fence);
+    assert_eq!(run_check(&leader.replica).findings, Vec::<String>::new());
+    assert_refused_after_close(fence);
 }
 
 #[test]
 fn a_late_list_of_regions_does_not_lift_a_permanent_fence() {
-    let mut leader = hand::joined();
-    tell(&mut leader, FenceWrites::UntilReplicate { version: 1 });
+    let mut leader = helpers::joined();
+    send_write(&mut leader, FenceWrites::UntilReplicate { version: 1 });
     leader.evaluate(&FenceWrites::Permanently.into());
-    for stage in ["in flight", "applied"] {
-        tell(&mut leader, hand::lies_in(2, &[hand::ONE], &[]));
-        assert!(matches!(leader.write(&command("put a=1")), Err(Refusal::Unavailable(_))), "the fence is {stage}");
+    for ctx in ["in flight", "applied"] {
+        send_write(&mut leader, helpers::replicate_to(2, &[helpers::ONE], &[]));
+        assert!(matches!(leader.write(&command("put a=1")), Err(Refusal::Unavailable(_))), "the fence is {ctx}");
     }
 }

@@ -1,4 +1,4 @@
-//! Which rows are a partition's: all of them go into a snapshot, and go with its table.
+//! Tests of the key ranges that a partition owns. Snapshots copy these ranges, and deleting the table clears them.
 
 use super::*;
 use crate::{
@@ -10,16 +10,17 @@ use stator_catalog::LocalIndex;
 use stator_item::key;
 use std::collections::BTreeSet;
 
-/// One half of a table with five local indexes, with rows of every kind.
+/// Returns the leader of one of the two partitions of a table with five local indexes. The partition has rows of every
+/// kind.
 fn half(number: u64) -> Leader {
     let mut table = rich_table();
     let more = |number| LocalIndex { number: IndexNumber(number), ..table.local_indexes[0].clone() };
     let more = [4, 5].map(more);
     table.local_indexes.extend(more);
     let tokens = TokenRange::slice(number, 2);
-    // It begins within a slice of the order of expiry.
+    // The TTL expiry index is divided into slices by token. Start the partition's token range in the middle of a slice.
     let first = (0..20).map(|a| key_of(&format!("a={a}")).token()).filter(|token| tokens.contains(*token)).min();
-    let tokens = TokenRange { first: first.expect("items lie in both"), ..tokens };
+    let tokens = TokenRange { first: first.expect("both halves contain items"), ..tokens };
     let mut leader = Leader::with(Replica::of(PartitionId(number), TABLE, tokens), table);
     leader.write(&replicate()).unwrap();
     for a in (0..20).filter(|a| tokens.contains(key_of(&format!("a={a}")).token())) {
@@ -34,7 +35,7 @@ fn row_keys(leader: &Leader) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_bounds_of_a_partition_hold_all_its_rows_and_no_others() {
+fn partition_key_ranges_contain_all_its_rows_and_no_others() {
     let halves = [half(0), half(1)];
     let all = halves.each_ref().map(row_keys).concat();
     let indexes: BTreeSet<IndexNumber> = all.iter().filter_map(|row_key| key::row_key_index(row_key)).collect();
@@ -49,7 +50,7 @@ fn the_bounds_of_a_partition_hold_all_its_rows_and_no_others() {
 }
 
 #[test]
-fn a_closed_partition_has_dropped_its_own_rows_only() {
+fn closing_a_partition_deletes_only_its_own_rows() {
     let (mut closing, other) = (half(0), half(1));
     let others = other.replica.store.rows[&FamilyKind::Items].clone();
     closing.replica.store.rows.entry(FamilyKind::Items).or_default().extend(others);
@@ -60,7 +61,7 @@ fn a_closed_partition_has_dropped_its_own_rows_only() {
 }
 
 #[test]
-fn a_global_index_has_nothing_of_its_tables_local_ones() {
+fn global_index_partition_has_no_counts_or_key_ranges_for_local_indexes() {
     let state = index_leader(rich_table()).replica.state;
     assert_eq!(state.counts(), [IndexCount::default()]);
     assert_eq!(
@@ -70,7 +71,7 @@ fn a_global_index_has_nothing_of_its_tables_local_ones() {
 }
 
 #[test]
-fn the_rows_of_an_entry_tell_the_soonest_expiry_that_they_bring() {
+fn applying_a_log_entry_returns_the_earliest_ttl_expiry_of_the_written_items() {
     let mut leader = Leader::of(rich_table());
     for (lines, soonest) in [
         (&["put a=1 r=1 t=70", "put a=1 r=2 t=50", "put a=1 r=3 t=90"][..], Some(50)),

@@ -1,4 +1,5 @@
-//! The bounds of what a partition keeps of transactions. What is kept is made here, as commands would take too long.
+//! Tests of the limits on a partition's transaction state. They fill the state directly, because using commands would
+//! take too long.
 
 use super::*;
 use crate::{
@@ -16,21 +17,24 @@ fn put(request: Option<RequestToken>) -> Command {
 }
 
 #[test]
-fn nothing_is_prepared_while_intents_are_too_large() {
+fn prepare_is_rejected_while_intents_are_at_their_size_limit() {
     let mut leader = Leader::of(table(false, false));
     let (change, key) = (IntendedChange::Put(vec![0; INTENTS_BYTES_MAX / 64].into()), key_of("a=2"));
     let intent = Arc::new(Intent { transaction: id(2), home: HOME, key, change, request: None, by: ChangedBy::Client });
-    (0..64).for_each(|number| leader.replica.state.parts.transactions.intend(vec![number].into(), intent.clone()));
+    (0..64).for_each(|number| leader.replica.state.parts.transactions.add_intent(vec![number].into(), intent.clone()));
     assert_eq!(leader.evaluate(&put(None)).reply, Err(Refusal::Overloaded));
     let request = Some(RequestToken { token: "token".to_owned(), payload: 1 });
-    leader.evaluate(&commit(3, id(3).birth, request.clone()));
-    assert!(matches!(leader.evaluate(&put(request)).reply, Ok(Reply::Repeated(_))), "a repeat needs no room");
-    leader.replica.state.parts.transactions.settle(&vec![0].into());
+    leader.evaluate(&commit(3, id(3).start_ts, request.clone()));
+    assert!(
+        matches!(leader.evaluate(&put(request)).reply, Ok(Reply::Repeated(_))),
+        "a retry of a committed request succeeds despite the limit"
+    );
+    leader.replica.state.parts.transactions.remove_intent(&vec![0].into());
     assert!(leader.evaluate(&put(None)).reply.is_ok());
 }
 
 #[test]
-fn no_new_token_is_taken_while_there_are_too_many() {
+fn new_request_token_is_rejected_at_the_token_limit() {
     let mut leader = Leader::of(table(false, false));
     let remembered = RememberedRequest { payload: 1, transaction: None, decided_ms: leader.now_ms };
     let tokens = (0..REQUESTS_MAX).map(|number| format!("{number:06}"));
@@ -43,37 +47,41 @@ fn no_new_token_is_taken_while_there_are_too_many() {
 }
 
 #[test]
-fn the_oldest_aborts_go_when_there_are_too_many() {
+fn low_water_mark_advances_past_the_oldest_abort_records_when_there_are_too_many() {
     let count = REMEMBERED_COUNT_MAX as u64;
     let mut transactions =
         Transactions { aborted: (0..count).map(TransactionId::first_of).collect(), ..Transactions::default() };
-    assert_eq!(transactions.mark_due(count), None);
+    assert_eq!(transactions.low_water_mark_due(count), None);
     transactions.aborted.insert(TransactionId::first_of(count));
-    assert_eq!(transactions.mark_due(count), Some(count / 4 + 1), "three quarters stay");
+    assert_eq!(
+        transactions.low_water_mark_due(count),
+        Some(count / 4 + 1),
+        "three quarters of the abort records are kept"
+    );
 
     let mut leader = Leader::of(table(false, false));
     leader.write(&put(None)).unwrap();
     leader.replica.state.parts.transactions = transactions;
     let id_is_old_ms = leader.now_ms + 2 * REMEMBERED_AGE_MS_MAX;
     assert_eq!(
-        leader.replica.state.mark_due(id_is_old_ms),
+        leader.replica.state.low_water_mark_due(id_is_old_ms),
         Some(id_is_old_ms - REMEMBERED_AGE_MS_MAX),
-        "the higher mark"
+        "the higher of the marks for command ids and abort records is used"
     );
-    let late = (0..=count).map(|birth_ms| TransactionId::first_of(200_000 + birth_ms));
+    let late = (0..=count).map(|start_ms| TransactionId::first_of(200_000 + start_ms));
     leader.replica.state.parts.transactions.aborted = late.collect();
-    assert_eq!(leader.replica.state.mark_due(id_is_old_ms), Some(200_000 + count / 4 + 1));
+    assert_eq!(leader.replica.state.low_water_mark_due(id_is_old_ms), Some(200_000 + count / 4 + 1));
 }
 
 #[test]
-fn the_mark_is_due_at_twice_the_age_of_the_oldest_abort() {
+fn low_water_mark_is_due_to_advance_when_oldest_abort_record_reaches_twice_the_retention() {
     let mut leader = Leader::of(table(false, false));
     leader.write(&abort(1)).unwrap();
     let state = &mut leader.replica.state;
     state.parts.transactions.aborted.insert(TransactionId::first_of(9_000));
-    let due_ms = id(1).birth.wall_ms + 2 * REMEMBERED_AGE_MS_MAX;
-    assert_eq!(state.mark_due(due_ms - 1), None);
-    assert_eq!(state.mark_due(due_ms), Some(due_ms - REMEMBERED_AGE_MS_MAX));
-    state.progress.mark_ms = due_ms - REMEMBERED_AGE_MS_MAX;
-    assert_eq!(state.mark_due(due_ms), None, "it stands there already");
+    let due_ms = id(1).start_ts.wall_ms + 2 * REMEMBERED_AGE_MS_MAX;
+    assert_eq!(state.low_water_mark_due(due_ms - 1), None);
+    assert_eq!(state.low_water_mark_due(due_ms), Some(due_ms - REMEMBERED_AGE_MS_MAX));
+    state.progress.low_water_mark_ms = due_ms - REMEMBERED_AGE_MS_MAX;
+    assert_eq!(state.low_water_mark_due(due_ms), None, "the low-water mark has already advanced that far");
 }

@@ -1,8 +1,8 @@
-//! A command is answered alike whether those before it are applied, or only evaluated.
+//! Tests that a command gets the same reply whether earlier commands are already applied or only evaluated.
 
 use super::*;
 use crate::{
-    Evaluated,
+    EvalResult,
     testing::{
         Replica,
         features::{GLOBAL, global_index, leader_on},
@@ -31,7 +31,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn replies_do_not_depend_on_what_is_applied(steps in proptest::collection::vec((any_command(), 0..4), 1..12)) {
+    fn replies_do_not_depend_on_whether_earlier_entries_are_applied(steps in proptest::collection::vec((any_command(), 0..4), 1..12)) {
         let (mut prompt, mut late) = (Leader::of(table(false, false)), Leader::of(table(false, false)));
         let mut proposed = std::collections::VecDeque::new();
         for (command, pace) in steps {
@@ -45,8 +45,8 @@ proptest! {
     }
 }
 
-/// Commands that get in each other's way.
-fn rivals() -> Vec<Command> {
+/// Returns commands that conflict with each other.
+fn conflicting_commands() -> Vec<Command> {
     let global_indexes = vec![global_index(GLOBAL, "n", "")];
     vec![
         command("put a=1 n=1 if attribute_not_exists(a)"),
@@ -57,45 +57,51 @@ fn rivals() -> Vec<Command> {
         commit(1, Timestamp::MIN, request("token", 2)),
         decide_with(2, &["put a=4"], Timestamp::MIN, None),
         abort(1),
-        finish(1, Some(id(1).birth)),
+        finish(1, Some(id(1).start_ts)),
         finish(2, None),
         forget(1),
-        RaiseMark { birth_ms: 1_001 }.into(),
-        RaiseMark { birth_ms: 1_002 }.into(),
+        AdvanceLowWaterMark { start_ms: 1_001 }.into(),
+        AdvanceLowWaterMark { start_ms: 1_002 }.into(),
         TableDescription { version: 2, global_indexes, ..table(false, false) }.into(),
         TableDescription { version: 3, ..table(false, true) }.into(),
         Close.into(),
     ]
 }
 
-/// A leader whose last entry is always in flight, and its replica as that entry will leave it.
-struct Lagging {
+/// A test leader that always leaves its latest log entry unapplied, and a copy of its replica that has applied all
+/// entries.
+struct LaggingLeader {
     leader: Leader,
     newest: Replica,
-    /// All its entries stay in flight.
+    /// Whether the leader applies none of its entries, instead of lagging by one.
     is_stuck: bool,
 }
 
-impl Lagging {
-    /// What comes of the next command on a leader that has nothing in flight.
-    fn on(&self, replica: &Replica, command: &Command) -> Evaluated {
+impl LaggingLeader {
+    /// Evaluates `command` on a new leader of `replica` that has nothing in flight.
+    fn evaluate_on(&self, replica: &Replica, command: &Command) -> EvalResult {
         let commands_count = self.leader.commands_count;
         Leader { commands_count, ..leader_on(replica.clone(), self.leader.now_ms) }.evaluate(command)
     }
 
-    fn step(&mut self, command: &Command, story: &str) {
+    fn step(&mut self, command: &Command, case: &str) {
         if self.newest.state.is_closed() && command.has_request_token() {
-            // Tokens are known until the closing is applied.
+            // Skip this case, because request tokens stay visible until the command that closes the partition is
+            // applied.
             return;
         }
         self.leader.now_ms += 1;
-        let (prompt, applied) = (self.on(&self.newest, command), self.on(&self.leader.replica, command));
+        let (prompt, applied) =
+            (self.evaluate_on(&self.newest, command), self.evaluate_on(&self.leader.replica, command));
         let late = self.leader.evaluate(command);
-        assert_eq!(Evaluated { based_on: None, ..late.clone() }, prompt, "{story}");
-        assert!(late.based_on.is_none_or(|entry| entry > self.leader.replica.state.last_entry()), "{story}");
+        assert_eq!(EvalResult { based_on: None, ..late.clone() }, prompt, "{case}");
+        assert!(late.based_on.is_none_or(|entry| entry > self.leader.replica.state.last_entry()), "{case}");
         let Some(entry) = self.leader.propose() else {
-            let is_so_already = applied.effects.is_none() && applied.reply == late.reply;
-            assert!(is_so_already || late.based_on.is_some(), "{story}: the reply waits for what it was read from");
+            let is_same_as_applied = applied.effects.is_none() && applied.reply == late.reply;
+            assert!(
+                is_same_as_applied || late.based_on.is_some(),
+                "{case}: the reply must wait for the unapplied entry that it depends on"
+            );
             return;
         };
         if !self.is_stuck {
@@ -107,29 +113,32 @@ impl Lagging {
 }
 
 #[test]
-fn each_command_sees_each_other_in_flight_and_waits_for_it() {
-    let rivals = rivals();
-    let pairs = (0..rivals.len()).flat_map(|first| (0..rivals.len()).map(move |second| (first, second)));
+fn every_command_sees_unapplied_conflicting_commands_and_waits_for_them() {
+    let conflicting_commands = conflicting_commands();
+    let pairs = (0..conflicting_commands.len())
+        .flat_map(|first| (0..conflicting_commands.len()).map(move |second| (first, second)));
     let pairs: Vec<_> = pairs.collect();
     let (put, first_prepare, second_prepare, first_commit, second_commit) = (0, 3, 4, 5, 6);
     for applied in
         [&[][..], &[put, first_prepare], &[put, second_prepare, first_commit], &[first_commit, second_commit]]
     {
         let mut leader = Leader::of(table(false, false));
-        applied.iter().for_each(|number| drop(leader.write(&rivals[*number]).unwrap()));
+        applied.iter().for_each(|number| drop(leader.write(&conflicting_commands[*number]).unwrap()));
         for is_stuck in [false, true] {
             for &(first, second) in &pairs {
                 let newest = leader.replica.clone();
-                let mut lagging = Lagging { leader: leader_on(newest.clone(), 2_000), newest, is_stuck };
-                let story = format!("{first} and {second} in turns after {applied:?}, stuck: {is_stuck}");
-                [first, second, first, second].iter().for_each(|number| lagging.step(&rivals[*number], &story));
+                let mut lagging = LaggingLeader { leader: leader_on(newest.clone(), 2_000), newest, is_stuck };
+                let case = format!("commands {first} and {second} alternating after {applied:?}, stuck: {is_stuck}");
+                [first, second, first, second]
+                    .iter()
+                    .for_each(|number| lagging.step(&conflicting_commands[*number], &case));
             }
         }
     }
 }
 
 #[test]
-fn a_reply_waits_for_the_newest_entry_that_it_was_read_from() {
+fn reply_is_held_until_the_newest_log_entry_it_depends_on_is_applied() {
     let mut leader = Leader::of(table(false, false));
     for line in ["put a=1", "put a=2"] {
         leader.evaluate(&command(line));
@@ -141,10 +150,14 @@ fn a_reply_waits_for_the_newest_entry_that_it_was_read_from() {
 }
 
 #[test]
-fn one_command_forgets_so_many_and_no_more() {
+fn dropping_too_many_commit_records_in_one_command_is_rejected() {
     let mut leader = Leader::of(table(false, false));
-    for (more, is_taken) in [(0, true), (1, false), (100, false)] {
+    for (more, is_accepted) in [(0, true), (1, false), (100, false)] {
         let transactions = (0..FORGET_AT_ONCE_MAX + more).map(|number| id(number as u128)).collect();
-        assert_eq!(leader.write(&Forget { transactions }.into()).is_ok(), is_taken, "{more} beyond the most");
+        assert_eq!(
+            leader.write(&Forget { transactions }.into()).is_ok(),
+            is_accepted,
+            "{more} transactions above the limit"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Random transactions and single writes, in entries that may be lost, against counters.
+//! Model test: runs random transactions and single writes, loses some log entries, and compares the items with a model
+//! of counters.
 
 use super::{HOME, abort, commit, finish, id, prepare, write};
 use crate::{
@@ -18,7 +19,7 @@ enum Step {
     Add(u8),
     Delete(u8),
     Prepare(BTreeSet<u8>),
-    /// Of the transactions that were ever prepared, one.
+    /// Commits one of the transactions prepared so far, selected by the index.
     Commit(prop::sample::Index),
     Abort(prop::sample::Index),
     Finish(prop::sample::Index),
@@ -45,14 +46,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 #[derive(Clone, PartialEq, Debug)]
 struct Transaction {
-    /// Intents that stand.
+    /// The keys on which the transaction still has intents.
     keys: BTreeSet<u8>,
     prepared: Timestamp,
-    /// `Some(None)`: aborted.
+    /// `None` if undecided, `Some(None)` if aborted, otherwise the commit timestamp.
     decided: Option<Option<Timestamp>>,
 }
 
-/// What is so once everything in flight is applied.
+/// The expected counters and transactions after a given sequence of commands is applied.
 #[derive(Clone, PartialEq, Debug, Default)]
 struct Model {
     counters: BTreeMap<u8, i64>,
@@ -130,7 +131,7 @@ impl Run {
             other => panic!("{other:?}"),
         };
         let first = *transaction.decided.get_or_insert(decided);
-        assert_eq!(first, decided, "the first decision stands");
+        assert_eq!(first, decided, "the first decision is final");
         assert!(transaction.decided.is_some() && (wants_commit || first == decided));
     }
 
@@ -153,7 +154,7 @@ impl Run {
         if let Some(entry) = entry {
             assert_eq!(self.leader.commit(&entry), Outcome::HadEffect);
             assert_eq!(self.follower.apply(&entry, TERM), Outcome::HadEffect);
-            assert_eq!(self.follower, self.leader.replica, "replicas are the same");
+            assert_eq!(self.follower, self.leader.replica, "the follower must match the leader's replica");
         }
         self.applied = model;
         self.check();
@@ -162,7 +163,7 @@ impl Run {
     fn check(&self) {
         for key in 0..KEYS {
             let (new, old) = match self.leader.read(&command(&format!("get a={key}"))) {
-                Ok(Reply::Got(got)) => (got.item.clone(), got.item),
+                Ok(Reply::Get(got)) => (got.item.clone(), got.item),
                 Ok(Reply::Intended(intended)) => {
                     assert_eq!(intended.home, HOME);
                     let holds = |number: &u128| self.applied.transactions[number].keys.contains(&key);
@@ -173,8 +174,8 @@ impl Run {
                 other => panic!("{other:?}"),
             };
             let count = |item: Option<bytes::Bytes>| {
-                let item = stator_item::row::decode_item(&item?).expect("an item");
-                let stator_item::Value::Number(number) = item.get("n")? else { panic!("n is a number") };
+                let item = stator_item::row::decode_item(&item?).expect("the item decodes");
+                let stator_item::Value::Number(number) = item.get("n")? else { panic!("n must be a number") };
                 number.to_i64()
             };
             let expected = self.applied.counters.get(&key).copied();
@@ -199,7 +200,7 @@ impl Run {
             Step::Lose => {
                 self.in_flight.clear();
                 self.newest = self.applied.clone();
-                self.leader.begin_anew();
+                self.leader.discard_in_flight();
             }
         }
     }
@@ -209,7 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn transactions_add_once_or_not_at_all(steps in steps()) {
+    fn committed_increments_apply_exactly_once_and_aborted_ones_never(steps in steps()) {
         let mut run = Run::new();
         for step in steps {
             run.step(step);
@@ -225,6 +226,6 @@ proptest! {
         }
         run.propose();
         run.apply();
-        prop_assert!(!(0..KEYS).any(|key| run.applied.is_locked(key)), "nothing stays locked");
+        prop_assert!(!(0..KEYS).any(|key| run.applied.is_locked(key)), "no item may stay locked");
     }
 }

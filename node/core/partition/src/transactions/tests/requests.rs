@@ -1,4 +1,4 @@
-//! Request tokens, and what a coordinator reckons with before it asks.
+//! Tests of request tokens, and of the size estimates that a coordinator computes before it sends commands.
 
 use super::*;
 use crate::{
@@ -6,28 +6,33 @@ use crate::{
     capacity::CapacityKind,
     testing::features::bytes_of,
     throttle::Limit,
-    transactions::{PlacedWrite, REQUEST_AGE_MS_MAX},
+    transactions::{LocatedWrite, REQUEST_AGE_MS_MAX},
 };
 use stator_item::{TableId, size::ITEM_BYTES_MAX};
 
-const REPEATED: Result<Reply, Refusal> = Ok(Reply::Repeated(Repeated { unfinished: None }));
+const REPEATED: Result<Reply, Refusal> = Ok(Reply::Repeated(DuplicateRequest { unfinished: None }));
 
 #[test]
-fn a_request_is_the_same_if_it_asks_the_same_of_tables_of_the_same_names() {
-    let payload = |table: u64, asked: &[(&str, &str)]| {
-        let placed = |line: &str| PlacedWrite { place: Place { table: TableId(table), ..HOME }, write: write(line) };
-        let placed: Vec<_> = asked.iter().map(|(name, line)| (*name, placed(line))).collect();
-        RequestToken::of("token", placed.iter().map(|(name, placed)| (*name, placed))).payload
+fn request_hash_depends_on_writes_and_table_names_but_not_table_ids() {
+    let payload = |table: u64, lines: &[(&str, &str)]| {
+        let located =
+            |line: &str| LocatedWrite { location: ItemLocation { table: TableId(table), ..HOME }, write: write(line) };
+        let located: Vec<_> = lines.iter().map(|(name, line)| (*name, located(line))).collect();
+        RequestToken::of("token", located.iter().map(|(name, located)| (*name, located))).payload
     };
     let (first, second) = (("t", "put a=1"), ("t", "put a=2"));
-    assert_eq!(payload(1, &[first, second]), payload(2, &[first, second]), "the table was made anew");
+    assert_eq!(
+        payload(1, &[first, second]),
+        payload(2, &[first, second]),
+        "recreating the table must not change the hash"
+    );
     for other in [&[first][..], &[second, first], &[first, ("u", "put a=2")], &[first, ("t", "put a=2 n=1")]] {
         assert_ne!(payload(1, &[first, second]), payload(1, other), "{other:?}");
     }
 }
 
 #[test]
-fn a_write_says_how_large_it_is_and_how_large_its_outcome_may_be() {
+fn transaction_write_reports_its_request_size_and_a_bound_on_the_resulting_item_size() {
     let (item, key) = (bytes_of("a=1 r=2 x=word") as usize, 4);
     for (line, request_bytes, outcome_bytes) in [
         ("put a=1 r=2 x=word", item, item),
@@ -40,13 +45,13 @@ fn a_write_says_how_large_it_is_and_how_large_its_outcome_may_be() {
         let write = write(line);
         assert_eq!((write.request_bytes(), write.outcome_bytes_max()), (request_bytes, outcome_bytes), "{line}");
     }
-    let TransactionWrite::Check(mut check) = write("check a=1 if n = :1") else { panic!("it is a check") };
+    let TransactionWrite::Check(mut check) = write("check a=1 if n = :1") else { panic!("expected a check") };
     check.options.old_item_on_failure = true;
     assert_eq!(TransactionWrite::Check(check).outcome_bytes_max(), ITEM_BYTES_MAX);
 }
 
 #[test]
-fn who_is_throttled_is_told_so_by_the_billing_mode() {
+fn cancellation_reason_for_throttling_depends_on_the_billing_mode() {
     let throttled = |is_on_demand| {
         let (table, kind, limit) = (String::new(), CapacityKind::Write, Limit::Partition);
         Refusal::Throttled(Box::new(Throttled { table, index: None, kind, limit, is_on_demand, entry: None }))
@@ -61,16 +66,16 @@ fn who_is_throttled_is_told_so_by_the_billing_mode() {
 }
 
 #[test]
-fn only_the_same_request_is_told_that_it_is_under_way() {
-    for standing in [None, request("token", 1)] {
+fn conflict_is_reported_as_in_progress_only_to_a_retry_of_the_same_request() {
+    for existing in [None, request("token", 1)] {
         let mut leader = Leader::of(table(false, false));
-        leader.write(&prepare(1, writes(&["put a=1"]), standing.clone())).unwrap();
-        for coming in [None, request("token", 1), request("token", 2), request("other", 1)] {
-            let is_same = coming.is_some() && coming == standing;
+        leader.write(&prepare(1, writes(&["put a=1"]), existing.clone())).unwrap();
+        for incoming in [None, request("token", 1), request("token", 2), request("other", 1)] {
+            let is_same = incoming.is_some() && incoming == existing;
             let refusal =
                 if is_same { Refusal::TransactionInProgress } else { Refusal::Cancelled(vec![None, CONFLICT]) };
             let lines = ["put a=2", "put a=1"];
-            for command in [one(&lines, coming.clone()), prepare(2, writes(&lines), coming)] {
+            for command in [one(&lines, incoming.clone()), prepare(2, writes(&lines), incoming)] {
                 assert_eq!(leader.write(&command), Err(refusal.clone()), "{command:?}");
             }
         }
@@ -78,7 +83,7 @@ fn only_the_same_request_is_told_that_it_is_under_way() {
 }
 
 #[test]
-fn of_two_transactions_of_one_request_only_the_first_commits() {
+fn only_the_first_of_two_transactions_with_the_same_token_commits() {
     let mut leader = Leader::of(table(false, false));
     let commit = |number| commit(number, Timestamp::MIN, request("token", 1));
     committed(leader.write(&commit(1)));
@@ -88,7 +93,7 @@ fn of_two_transactions_of_one_request_only_the_first_commits() {
 }
 
 #[test]
-fn a_token_is_taken_by_what_changes_nothing_and_not_by_what_is_cancelled() {
+fn request_token_is_recorded_for_a_no_op_transaction_but_not_for_a_cancelled_one() {
     let mut leader = Leader::of(table(false, false));
     assert_eq!(leader.evaluate(&one(&["delete a=1"], None)).effects, None);
     assert!(leader.write(&one(&["check a=1 if n = :1"], request("token", 1))).is_err());
@@ -98,7 +103,7 @@ fn a_token_is_taken_by_what_changes_nothing_and_not_by_what_is_cancelled() {
 }
 
 #[test]
-fn tokens_are_forgotten_by_when_they_were_decided() {
+fn request_tokens_are_dropped_by_commit_time() {
     let mut leader = Leader::of(table(false, false));
     let put = |token| one(&["put a=1"], request(token, 1));
     let late_ms = 2_000 + REQUEST_AGE_MS_MAX;
@@ -107,8 +112,8 @@ fn tokens_are_forgotten_by_when_they_were_decided() {
         assert!(matches!(leader.write(&put(token)), Ok(Reply::Transacted(_))));
     }
     let state = &leader.replica.state;
-    assert_eq!(state.requests_due(late_ms + 1_000), None, "not for each by itself");
-    assert_eq!(state.requests_due(late_ms + 60_000), Some(62_000), "none that is younger than ten minutes");
+    assert_eq!(state.requests_due(late_ms + 1_000), None, "tokens are dropped in batches");
+    assert_eq!(state.requests_due(late_ms + 60_000), Some(62_000), "tokens younger than ten minutes must be kept");
     for (before_ms, count) in [(2_000, 3), (2_001, 2), (late_ms, 1)] {
         leader.write(&ForgetRequests { before_ms }.into()).unwrap();
         assert_eq!(leader.replica.state.requests_count(), count, "before {before_ms}");
@@ -117,7 +122,7 @@ fn tokens_are_forgotten_by_when_they_were_decided() {
 }
 
 #[test]
-fn token_in_flight_is_not_forgotten_after_a_clock_jump() {
+fn request_token_of_an_unapplied_transaction_survives_cleanup_after_a_clock_jump() {
     let (mut leader, put) = (Leader::of(table(false, false)), one(&["put a=1"], request("token", 1)));
     leader.evaluate(&put);
     leader.now_ms += 2 * REQUEST_AGE_MS_MAX;
@@ -126,17 +131,18 @@ fn token_in_flight_is_not_forgotten_after_a_clock_jump() {
 }
 
 #[test]
-fn a_command_that_was_long_on_its_way_counts_from_its_turn() {
+fn request_token_of_a_delayed_transaction_is_retained_from_the_time_it_executes() {
     let (mut leader, command) = (Leader::of(table(false, false)), &one(&["put a=1"], request("token", 1)));
     leader.now_ms = 50_000;
-    let late = leader.evaluate_as(&Call { id: CommandId(99), birth: id(1).birth, attempt: Attempt::First, command });
+    let late =
+        leader.evaluate_as(&Call { id: CommandId(99), start_ts: id(1).start_ts, attempt: Attempt::First, command });
     assert_eq!(late.timestamp.wall_ms, leader.now_ms);
     leader.now_ms += REQUEST_AGE_MS_MAX - 1;
     assert_eq!(leader.write(command), REPEATED);
 }
 
 #[test]
-fn the_read_of_a_write_asks_for_the_whole_item_at_its_place() {
-    let read = PlacedWrite { place: HOME, write: write("put a=1 n=5") }.read();
-    assert_eq!((read.place, read.get.into()), (HOME, command("get a=1")));
+fn converting_a_transaction_write_to_a_read_gives_an_unprojected_get_of_the_same_item() {
+    let read = LocatedWrite { location: HOME, write: write("put a=1 n=5") }.read();
+    assert_eq!((read.location, read.get.into()), (HOME, command("get a=1")));
 }

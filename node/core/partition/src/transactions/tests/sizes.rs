@@ -1,4 +1,5 @@
-//! Items whose encoding is far larger than their counted size, in a table that copies them as often as any can.
+//! Tests that writes fit in a log entry in the worst case: items whose encoding is far larger than their DynamoDB size,
+//! in a table that stores the most copies of each item.
 
 use super::{commit, committed, finish, prepare, write};
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
         features::{key_of, rich_table},
         item, table,
     },
-    transactions::{Finished, TransactionWrite},
+    transactions::{FinishResult, TransactionWrite},
 };
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -22,7 +23,7 @@ use stator_item::{
     size::{ITEM_BYTES_MAX, encoded_bytes_max, item_size, value_size},
 };
 
-/// The value with the largest encoding for its counted size.
+/// Returns the value with the largest encoding relative to its DynamoDB size.
 fn worst_value() -> Value {
     Value::StringSet([String::new()].into())
 }
@@ -45,7 +46,8 @@ fn tiny_values() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Five local indexes and a global one that hold whole items, and a stream with both images.
+/// Returns a table with five local indexes and a global index that project all attributes, and a stream with both
+/// images.
 fn table_with_most_copies() -> TableDescription {
     let table = rich_table();
     let index = |number: u16| LocalIndex {
@@ -58,7 +60,7 @@ fn table_with_most_copies() -> TableDescription {
     TableDescription { local_indexes, ..table }
 }
 
-/// A put of an item of nearly `bytes`, filled up with a list of `element`.
+/// Returns a put of an item that is padded to almost `bytes` with a list of copies of `element`.
 fn put_of_list(key: &str, element: &Value, bytes: usize) -> Put {
     let mut item = item(&format!("{key} n=1 g=x"));
     let count = (bytes - item_size(&item) - 16) / (1 + value_size(element));
@@ -66,19 +68,20 @@ fn put_of_list(key: &str, element: &Value, bytes: usize) -> Put {
     Put { key: key_of(key), item: item_encoding(&item).into(), options: WriteOptions::default() }
 }
 
-/// Carries out a command, and checks that it would fit an entry that is almost full.
+/// Executes a command and asserts that its changes would fit in a log entry that is already almost full.
 #[track_caller]
 fn write_within_limit(leader: &mut Leader, command: &Command) -> Result<Reply, Refusal> {
     let reply = leader.evaluate(command).reply;
     if let Some(entry) = leader.propose() {
         let bytes = encode_entry(&entry).len();
-        assert!(ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX, "an entry of {bytes} bytes");
+        assert!(ENTRY_BYTES_FULL + bytes <= ENTRY_BYTES_MAX, "an entry of {bytes} bytes is too large");
         leader.commit(&entry);
     }
     reply
 }
 
-/// Writes an ordinary item of `ordinary_bytes` and one of tiny values, and updates them singly and in a transaction.
+/// Writes an ordinary item of `ordinary_bytes` and a maximum-size item filled with `element`, then updates them singly
+/// and in a transaction. Asserts that all entries fit the size limit.
 fn check_writes_fit(element: &Value, ordinary_bytes: usize) {
     let mut leader = Leader::of(table_with_most_copies());
     let ordinary = put_of_list("a=1 r=1", &Value::String("x".repeat(1_000)), ordinary_bytes);
@@ -91,21 +94,22 @@ fn check_writes_fit(element: &Value, ordinary_bytes: usize) {
     let prepared = leader.replica.state.last_timestamp();
     let decided = committed(leader.write(&commit(1, prepared, None)));
     let is_finished = (0..2).any(|_| {
-        write_within_limit(&mut leader, &finish(1, Some(decided))) == Ok(Reply::Finished(Finished { is_more: false }))
+        write_within_limit(&mut leader, &finish(1, Some(decided)))
+            == Ok(Reply::Finished(FinishResult { has_more: false }))
     });
     assert!(is_finished);
 }
 
 #[test]
-fn writes_of_the_worst_item_fit_an_entry() {
+fn writes_of_an_item_with_worst_case_encoded_size_fit_in_a_log_entry() {
     check_writes_fit(&worst_value(), 350_000);
 }
 
 #[test]
-fn prepare_of_the_worst_items_fits_an_entry() {
+fn prepare_of_items_with_worst_case_encoded_size_fits_in_a_log_entry() {
     let mut leader = Leader::of(table(false, false));
     let put = put_of_list("a=1", &worst_value(), ITEM_BYTES_MAX);
-    // The partition does not compare a put's key with its item, so one encoding serves for all.
+    // The partition does not compare a put's key with its item, so all puts can share one encoded item.
     let puts = (0..10).map(|a| TransactionWrite::Put(Put { key: key_of(&format!("a={a}")), ..put.clone() }));
     assert!(matches!(write_within_limit(&mut leader, &prepare(1, puts.collect(), None)), Ok(Reply::Prepared(_))));
 }
@@ -123,7 +127,7 @@ fn failed_conditions_return_their_items_however_large_the_encodings_are() {
 
 proptest! {
     #[test]
-    fn encoding_of_tiny_values_stays_within_its_bound(value in tiny_values(), count in 0..2_000_usize) {
+    fn encoded_size_of_tiny_values_stays_within_the_assumed_upper_bound(value in tiny_values(), count in 0..2_000_usize) {
         let mut item: Item = (1..128_u8).map(|name| (char::from(name).to_string(), value.clone())).collect();
         item.insert("list".to_owned(), Value::List(vec![value; count]));
         prop_assert!(item_encoding(&item).len() <= encoded_bytes_max(item_size(&item)));
@@ -131,11 +135,11 @@ proptest! {
 }
 
 proptest! {
-    // Each case moves tens of megabytes.
+    // Run few cases, because each processes tens of megabytes.
     #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 8, ..ProptestConfig::default() })]
 
     #[test]
-    fn writes_of_tiny_values_fit_an_entry(element in tiny_values(), ordinary_bytes in 2_000..ITEM_BYTES_MAX) {
+    fn writes_of_items_filled_with_tiny_values_fit_in_a_log_entry(element in tiny_values(), ordinary_bytes in 2_000..ITEM_BYTES_MAX) {
         check_writes_fit(&element, ordinary_bytes);
     }
 }

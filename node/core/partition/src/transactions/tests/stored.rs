@@ -1,59 +1,62 @@
-//! What is stored of transactions: rows that go when they are over, and damage that is named.
+//! Tests of stored transaction state: rows are deleted when transactions end, and corrupt rows are reported.
 
 use super::*;
 
 #[test]
-fn a_request_token_under_a_time_that_is_not_its_own_is_damage() {
+fn load_fails_if_key_and_value_of_a_request_token_row_have_different_timestamps() {
     let mut leader = Leader::of(table(false, false));
-    leader.write(&one(&["put a=1"], request("token", 1))).expect("written");
+    leader.write(&one(&["put a=1"], request("token", 1))).expect("the transaction commits");
     let (start, _) = keys::tag_bounds(PARTITION, keys::tag::REQUEST);
-    let rows = leader.replica.store.rows.get_mut(&FamilyKind::State).expect("there is a state");
-    let mut key = rows.keys().find(|key| key.starts_with(&start)).expect("a row").clone();
-    let row = rows.remove(&key).expect("it was found");
+    let rows = leader.replica.store.rows.get_mut(&FamilyKind::State).expect("the partition has state rows");
+    let mut key = rows.keys().find(|key| key.starts_with(&start)).expect("the token has a row").clone();
+    let row = rows.remove(&key).expect("the row exists");
     key[start.len()] ^= 1;
     rows.insert(key, row);
     let loaded = PartitionState::load(PARTITION, &leader.replica.store).map_err(|error| error.to_string());
-    assert!(loaded.as_ref().is_err_and(|error| error.contains("than its own")), "{loaded:?}");
+    assert!(loaded.as_ref().is_err_and(|error| error.contains("does not match its value")), "{loaded:?}");
 }
 
-/// Rows with intents and commits. That they are the state is checked after every entry.
+/// Returns the number of stored journal rows. The harness checks their contents against the state after every entry.
 fn journal_rows(leader: &Leader) -> usize {
     let (start, _) = keys::tag_bounds(PARTITION, keys::tag::JOURNAL);
     leader.replica.store.family(FamilyKind::State).filter(|(key, _)| key.starts_with(&start)).count()
 }
 
 #[test]
-fn an_intent_that_is_stored_twice_is_damage() {
+fn load_fails_if_an_intent_is_stored_twice() {
     let mut leader = Leader::of(table(false, false));
     prepared(&mut leader, 1, &["put a=1"]);
-    let rows = leader.replica.store.rows.get_mut(&FamilyKind::State).expect("there is a state");
+    let rows = leader.replica.store.rows.get_mut(&FamilyKind::State).expect("the partition has state rows");
     let (start, _) = keys::tag_bounds(PARTITION, keys::tag::JOURNAL);
-    let (mut key, row) =
-        rows.iter().find(|(key, _)| key.starts_with(&start)).map(|(k, r)| (k.clone(), r.clone())).expect("a row");
-    *key.last_mut().expect("it has a number") += 1;
+    let (mut key, row) = rows
+        .iter()
+        .find(|(key, _)| key.starts_with(&start))
+        .map(|(k, r)| (k.clone(), r.clone()))
+        .expect("a journal row exists");
+    *key.last_mut().expect("the key ends with an entry number") += 1;
     rows.insert(key, row);
     let loaded = PartitionState::load(PARTITION, &leader.replica.store).map_err(|error| error.to_string());
     assert!(loaded.as_ref().is_err_and(|error| error.contains("two intents")), "{loaded:?}");
 }
 
 #[test]
-fn a_transaction_that_does_not_end_keeps_few_rows() {
+fn transaction_journal_stays_bounded_while_one_transaction_stays_open() {
     let mut leader = Leader::of(table(false, false));
     let stuck = prepared(&mut leader, 1, &["put a=1 n=1"]);
     committed(leader.write(&commit(2, stuck, None)));
     for number in 3..3 + JOURNAL_ROWS_MAX as u128 {
         prepared(&mut leader, number, &["put a=2"]);
-        leader.write(&finish(number, None)).expect("aborted");
+        leader.write(&finish(number, None)).expect("the intent is discarded");
         assert!((1..=JOURNAL_ROWS_MAX).contains(&journal_rows(&leader)), "after transaction {number}");
     }
-    leader.write(&finish(1, Some(stuck))).expect("finished");
+    leader.write(&finish(1, Some(stuck))).expect("the finish succeeds");
     assert_eq!(applied(&leader, "a=1"), "a=1 n=1");
-    leader.write(&forget(2)).expect("forgotten");
-    assert_eq!(journal_rows(&leader), 0, "nothing is open");
+    leader.write(&forget(2)).expect("the commit record is dropped");
+    assert_eq!(journal_rows(&leader), 0, "no journal row may remain after all transactions have ended");
 }
 
 #[test]
-fn no_row_is_left_however_entries_begin_and_end_transactions() {
+fn finished_transactions_leave_no_journal_rows_however_commands_are_batched() {
     let begins = [
         commit(1, Timestamp::MIN, None),
         prepare(2, writes(&["put a=1", "put a=2"]), None),
@@ -61,20 +64,21 @@ fn no_row_is_left_however_entries_begin_and_end_transactions() {
     ];
     let ends = [forget(1), finish(2, None), forget(3)];
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-        // Each bit says whether a command ends its entry.
-        for cuts in 32..64 {
+        // Each bit determines whether the corresponding command is the last one in its log entry.
+        for boundaries in 32..64 {
             let mut leader = Leader::of(table(false, false));
-            for (place, command) in begins.iter().chain(order.map(|end| &ends[end])).enumerate() {
-                let reply = if cuts >> place & 1 == 1 { leader.write(command) } else { leader.evaluate(command).reply };
+            for (index, command) in begins.iter().chain(order.map(|end| &ends[end])).enumerate() {
+                let reply =
+                    if boundaries >> index & 1 == 1 { leader.write(command) } else { leader.evaluate(command).reply };
                 assert!(reply.is_ok());
             }
-            assert_eq!(journal_rows(&leader), 0, "{order:?} {cuts:b}");
+            assert_eq!(journal_rows(&leader), 0, "{order:?} {boundaries:b}");
         }
     }
 }
 
 #[test]
-fn a_row_does_not_stand_for_the_next_intent_on_its_item() {
+fn stored_row_of_an_aborted_intent_is_deleted_even_if_the_item_gets_a_new_intent() {
     for is_one_entry in [false, true] {
         let mut leader = Leader::of(table(false, false));
         let first = prepare(1, writes(&["put a=1"]), None);
@@ -86,10 +90,10 @@ fn a_row_does_not_stand_for_the_next_intent_on_its_item() {
 }
 
 #[test]
-fn an_old_row_that_is_written_anew_takes_those_behind_it_along() {
+fn full_transaction_journal_rewrites_its_oldest_intent_and_deletes_obsolete_rows() {
     let mut leader = Leader::of(table(false, false));
     prepared(&mut leader, 0, &["put a=1"]);
-    // Rows that begin and end nothing that stays, without the harness's look at all rows after each entry.
+    // Add rows without live records. Apply them directly, to skip the harness's reload of all rows after each entry.
     for number in 1..=JOURNAL_ROWS_MAX as u128 {
         leader.evaluate(&commit(number, Timestamp::MIN, None));
         leader.evaluate(&forget(number));

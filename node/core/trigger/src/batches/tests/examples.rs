@@ -1,4 +1,4 @@
-//! What each setting does, one at a time.
+//! Tests the effect of each setting of an event source mapping, one at a time.
 
 use super::super::*;
 use serde_json::{Value, json};
@@ -15,35 +15,35 @@ pub(super) fn source() -> Source {
     Source::new(owner, (TableId(3), "orders"), StreamLabel(1_700_000_000_123), StreamView::NewAndOldImages)
 }
 
-/// A record that holds no more than the machine looks at.
-pub(super) fn record(sequence: u64, item: u64, name: &str, created_ms: u64) -> TakenRecord {
+/// Returns a minimal record, with only the fields that batching uses.
+pub(super) fn record(sequence: u64, item: u64, name: &str, created_ms: u64) -> BufferedRecord {
     let json = format!(r#"{{"eventName":"{name}","sequence":{sequence}}}"#).into();
-    TakenRecord { sequence: SequenceNumber(sequence), created_ms, key_hash: item, hops: 0, is_shown: true, json }
+    BufferedRecord { sequence: SequenceNumber(sequence), created_ms, key_hash: item, hops: 0, is_visible: true, json }
 }
 
-pub(super) struct Bench {
+pub(super) struct Fixture {
     pub batches: Batches,
     pub now: Now,
 }
 
-impl Bench {
-    pub fn new(settings: MappingSettings) -> Bench {
-        Bench::from(settings, TriggerPosition::at(Some(SHARD), SequenceNumber(0)))
+impl Fixture {
+    pub fn new(settings: MappingSettings) -> Fixture {
+        Fixture::from(settings, TriggerPosition::at(Some(SHARD), SequenceNumber(0)))
     }
 
-    pub fn from(settings: MappingSettings, position: TriggerPosition) -> Bench {
+    pub fn from(settings: MappingSettings, position: TriggerPosition) -> Fixture {
         let filter = Filter::parse(settings.filters.iter().map(String::as_str)).expect("patterns");
         let batches = Batches::new(Arc::new(settings), Arc::new(filter), Arc::new(source()), (SHARD, position));
-        let now = Now { elapsed: Duration::ZERO, wall_ms: 100_000, last_change: SequenceNumber(0), dice: 0 };
-        Bench { batches, now }
+        let now = Now { elapsed: Duration::ZERO, wall_ms: 100_000, last_change: SequenceNumber(0), random: 0 };
+        Fixture { batches, now }
     }
 
-    /// Records of one item each, made now.
-    pub fn take(&mut self, sequences: std::ops::RangeInclusive<u64>) {
+    /// Adds records with the current time, each for a different item.
+    pub fn add_records(&mut self, sequences: std::ops::RangeInclusive<u64>) {
         let wall_ms = self.now.wall_ms;
         self.now.last_change = SequenceNumber(*sequences.end());
         let records = sequences.map(|sequence| record(sequence, sequence, "INSERT", wall_ms)).collect();
-        self.batches.take(records, false, &self.now);
+        self.batches.add_records(records, false, &self.now);
     }
 
     pub fn wait(&mut self, seconds: u64) {
@@ -51,35 +51,35 @@ impl Bench {
         self.now.wall_ms += seconds * 1_000;
     }
 
-    /// What the function is called with next, by sequence numbers; what is told to the destination is an error.
-    pub fn called(&mut self) -> Option<Vec<u64>> {
+    /// Polls, and returns the sequence numbers of the next function call. Panics if a discard is reported instead.
+    pub fn next_call(&mut self) -> Option<Vec<u64>> {
         let mut actions = self.batches.poll(&self.now);
         assert!(actions.len() <= 1);
         match actions.pop()? {
             Action::Call { event, .. } => Some(sequences(&event)),
-            Action::Tell { discard, .. } => panic!("{discard:?}"),
+            Action::Report { discard, .. } => panic!("{discard:?}"),
         }
     }
 
-    pub fn told(&mut self) -> Discard {
+    pub fn next_discard(&mut self) -> Discard {
         match self.batches.poll(&self.now).pop() {
-            Some(Action::Tell { discard, .. }) => discard,
+            Some(Action::Report { discard, .. }) => discard,
             other => panic!("{other:?}"),
         }
     }
 
-    pub fn answer(&mut self, answer: Answer) {
-        self.batches.answered(0, answer, &self.now);
+    pub fn answer(&mut self, answer: CallResult) {
+        self.batches.call_finished(0, answer, &self.now);
     }
 
     pub fn succeed(&mut self) {
-        self.answer(Answer::Answered(Bytes::from_static(b"null")));
+        self.answer(CallResult::Returned(Bytes::from_static(b"null")));
     }
 
-    /// Fails, and waits until it is tried again.
+    /// Fails the current call, and advances the clock until its retry is due.
     pub fn fail(&mut self) {
-        self.answer(Answer::Failed);
-        assert!(self.batches.poll(&self.now).is_empty(), "not at once");
+        self.answer(CallResult::Failed);
+        assert!(self.batches.poll(&self.now).is_empty(), "a failed call must not be retried immediately");
         self.wait(60);
     }
 
@@ -90,251 +90,262 @@ impl Bench {
 
 fn sequences(event: &[u8]) -> Vec<u64> {
     let event: Value = serde_json::from_slice(event).expect("an event is JSON");
-    let records = event["Records"].as_array().expect("it has records");
+    let records = event["Records"].as_array().expect("the event has a Records array");
     records.iter().map(|record| record["sequence"].as_u64().expect("a number")).collect()
 }
 
-pub(super) fn plain() -> MappingSettings {
+pub(super) fn defaults() -> MappingSettings {
     MappingSettings::new("function".to_owned())
 }
 
-fn failing(sequence: u64) -> Answer {
+fn failing(sequence: u64) -> CallResult {
     let identifier = SequenceNumber(sequence);
-    Answer::Answered(format!(r#"{{"batchItemFailures": [{{"itemIdentifier": "{identifier}"}}]}}"#).into())
+    CallResult::Returned(format!(r#"{{"batchItemFailures": [{{"itemIdentifier": "{identifier}"}}]}}"#).into())
 }
 
 #[test]
-fn a_batch_has_its_size_and_its_time() {
-    let mut bench = Bench::new(MappingSettings { batch_size: 3, batching_window_s: 5, ..plain() });
-    bench.take(1..=2);
-    assert_eq!(bench.called(), None);
-    assert_eq!(bench.batches.wake_at(&bench.now), Some(Duration::from_secs(5)));
-    bench.take(3..=7);
-    assert_eq!(bench.called(), Some(vec![1, 2, 3]));
-    bench.succeed();
-    assert_eq!(bench.called(), Some(vec![4, 5, 6]));
-    bench.succeed();
-    assert_eq!((bench.called(), bench.done()), (None, 6));
-    bench.wait(5);
-    assert_eq!(bench.called(), Some(vec![7]));
+fn batch_is_sent_when_full_or_when_batching_window_expires() {
+    let mut fixture = Fixture::new(MappingSettings { batch_size: 3, batching_window_s: 5, ..defaults() });
+    fixture.add_records(1..=2);
+    assert_eq!(fixture.next_call(), None);
+    assert_eq!(fixture.batches.wake_at(&fixture.now), Some(Duration::from_secs(5)));
+    fixture.add_records(3..=7);
+    assert_eq!(fixture.next_call(), Some(vec![1, 2, 3]));
+    fixture.succeed();
+    assert_eq!(fixture.next_call(), Some(vec![4, 5, 6]));
+    fixture.succeed();
+    assert_eq!((fixture.next_call(), fixture.done()), (None, 6));
+    fixture.wait(5);
+    assert_eq!(fixture.next_call(), Some(vec![7]));
 }
 
 #[test]
-fn an_event_is_no_larger_than_lambda_takes() {
-    let mut bench = Bench::new(MappingSettings { batch_size: 10_000, ..plain() });
-    let large = |sequence| TakenRecord {
+fn batch_is_limited_by_lambda_payload_size() {
+    let mut fixture = Fixture::new(MappingSettings { batch_size: 10_000, ..defaults() });
+    let large = |sequence| BufferedRecord {
         json: format!(r#"{{"sequence":{sequence},"x":"{}"}}"#, "x".repeat(1_000_000)).into(),
         ..record(sequence, 1, "INSERT", 0)
     };
-    bench.now.wall_ms = 0;
-    bench.batches.take((1..=8).map(large).collect(), false, &bench.now);
-    assert_eq!(bench.called(), Some((1..=6).collect()));
-    bench.succeed();
-    assert_eq!(bench.called(), Some(vec![7, 8]));
+    fixture.now.wall_ms = 0;
+    fixture.batches.add_records((1..=8).map(large).collect(), false, &fixture.now);
+    assert_eq!(fixture.next_call(), Some((1..=6).collect()));
+    fixture.succeed();
+    assert_eq!(fixture.next_call(), Some(vec![7, 8]));
 }
 
 #[test]
-fn halves_find_the_poison() {
-    let mut bench = Bench::new(MappingSettings { bisects: true, retries_max: Some(1), ..plain() });
-    bench.take(1..=4);
+fn bisection_isolates_and_discards_the_failing_record() {
+    let mut fixture = Fixture::new(MappingSettings { bisects: true, retries_max: Some(1), ..defaults() });
+    fixture.add_records(1..=4);
     let mut calls = Vec::new();
     let discard = loop {
-        let action = bench.batches.poll(&bench.now).pop().expect("something is done");
+        let action = fixture.batches.poll(&fixture.now).pop().expect("an action is due");
         match action {
             Action::Call { event, .. } => {
                 let called = sequences(&event);
                 calls.push(called.clone());
-                if called.contains(&3) { bench.fail() } else { bench.succeed() }
+                if called.contains(&3) { fixture.fail() } else { fixture.succeed() }
             }
-            Action::Tell { discard, .. } => break discard,
+            Action::Report { discard, .. } => break discard,
         }
     };
     assert_eq!(calls, [vec![1, 2, 3, 4], vec![1, 2], vec![3, 4], vec![3], vec![3]]);
     assert_eq!((discard.records[0].sequence, discard.records.len()), (SequenceNumber(3), 1));
     assert_eq!((discard.condition, discard.attempts), (Condition::RetryAttemptsExhausted, 2));
-    assert!(!bench.batches.told(0, true, &bench.now));
-    assert_eq!(bench.called(), Some(vec![4]));
-    bench.succeed();
-    assert_eq!(bench.done(), 4);
+    assert!(!fixture.batches.report_finished(0, true, &fixture.now));
+    assert_eq!(fixture.next_call(), Some(vec![4]));
+    fixture.succeed();
+    assert_eq!(fixture.done(), 4);
 }
 
 #[test]
-fn an_answer_that_names_a_record_is_a_checkpoint() {
-    let mut bench = Bench::new(MappingSettings { reports_failures: true, retries_max: Some(1), ..plain() });
-    bench.take(1..=4);
-    assert_eq!(bench.called(), Some(vec![1, 2, 3, 4]));
-    bench.answer(failing(3));
-    assert_eq!((bench.called(), bench.done()), (None, 2));
-    bench.wait(60);
-    assert_eq!(bench.called(), Some(vec![3, 4]));
-    bench.answer(failing(3));
+fn partial_batch_failure_checkpoints_before_the_failed_record() {
+    let mut fixture = Fixture::new(MappingSettings { reports_failures: true, retries_max: Some(1), ..defaults() });
+    fixture.add_records(1..=4);
+    assert_eq!(fixture.next_call(), Some(vec![1, 2, 3, 4]));
+    fixture.answer(failing(3));
+    assert_eq!((fixture.next_call(), fixture.done()), (None, 2));
+    fixture.wait(60);
+    assert_eq!(fixture.next_call(), Some(vec![3, 4]));
+    fixture.answer(failing(3));
     let discard = {
-        bench.wait(60);
-        bench.told()
+        fixture.wait(60);
+        fixture.next_discard()
     };
     assert_eq!((discard.records.len(), discard.attempts, discard.is_function_error), (2, 2, false));
 }
 
 #[test]
-fn old_records_are_given_up() {
-    let mut bench = Bench::new(MappingSettings { age_max_s: Some(60), ..plain() });
-    bench.take(1..=2);
-    bench.wait(50);
-    bench.take(3..=3);
-    assert_eq!(bench.called(), Some(vec![1, 2, 3]));
-    bench.answer(Answer::NotCalled);
-    bench.wait(20);
-    let discard = bench.told();
+fn records_older_than_maximum_age_are_discarded() {
+    let mut fixture = Fixture::new(MappingSettings { age_max_s: Some(60), ..defaults() });
+    fixture.add_records(1..=2);
+    fixture.wait(50);
+    fixture.add_records(3..=3);
+    assert_eq!(fixture.next_call(), Some(vec![1, 2, 3]));
+    fixture.answer(CallResult::NotCalled);
+    fixture.wait(20);
+    let discard = fixture.next_discard();
     assert_eq!((discard.records.len(), discard.condition), (2, Condition::RecordAgeExceeded));
-    bench.batches.told(0, true, &bench.now);
-    assert_eq!(bench.called(), Some(vec![3]));
+    fixture.batches.report_finished(0, true, &fixture.now);
+    assert_eq!(fixture.next_call(), Some(vec![3]));
 }
 
 #[test]
-fn attempts_are_counted_on_by_the_next_leader() {
-    let settings = MappingSettings { retries_max: Some(2), batch_size: 2, ..plain() };
-    let mut bench = Bench::new(settings.clone());
-    bench.take(1..=3);
-    bench.called();
-    bench.fail();
-    bench.called();
-    bench.fail();
-    let position = bench.batches.position();
-    let mut next = Bench::from(MappingSettings { batch_size: 3, ..settings }, position);
-    next.take(1..=1);
-    assert_eq!(next.called(), None, "the batch is waited for");
-    next.take(2..=3);
-    assert_eq!(next.called(), Some(vec![1, 2]), "the same records, although the batch size has grown");
+fn retry_count_survives_a_leader_change() {
+    let settings = MappingSettings { retries_max: Some(2), batch_size: 2, ..defaults() };
+    let mut fixture = Fixture::new(settings.clone());
+    fixture.add_records(1..=3);
+    fixture.next_call();
+    fixture.fail();
+    fixture.next_call();
+    fixture.fail();
+    let position = fixture.batches.position();
+    let mut next = Fixture::from(MappingSettings { batch_size: 3, ..settings }, position);
+    next.add_records(1..=1);
+    assert_eq!(next.next_call(), None, "the retry must wait until the whole failed batch has been read");
+    next.add_records(2..=3);
+    assert_eq!(
+        next.next_call(),
+        Some(vec![1, 2]),
+        "the retry must have the same records, although the batch size has grown"
+    );
     next.fail();
-    assert_eq!(next.told().attempts, 3);
+    assert_eq!(next.next_discard().attempts, 3);
 }
 
 #[test]
-fn a_destination_that_takes_nothing_does_not_block_for_ever() {
-    let mut bench = Bench::new(MappingSettings { retries_max: Some(0), ..plain() });
-    bench.take(1..=1);
-    bench.called();
-    bench.fail();
+fn failing_destination_does_not_block_the_shard_forever() {
+    let mut fixture = Fixture::new(MappingSettings { retries_max: Some(0), ..defaults() });
+    fixture.add_records(1..=1);
+    fixture.next_call();
+    fixture.fail();
     let mut tries = 1;
-    bench.told();
-    while !bench.batches.told(0, false, &bench.now) {
-        assert_eq!(bench.done(), 0);
-        bench.wait(60);
-        bench.told();
+    fixture.next_discard();
+    while !fixture.batches.report_finished(0, false, &fixture.now) {
+        assert_eq!(fixture.done(), 0);
+        fixture.wait(60);
+        fixture.next_discard();
         tries += 1;
     }
-    assert_eq!((tries, bench.done()), (TELLING_TRIES_MAX, 1));
+    assert_eq!((tries, fixture.done()), (REPORT_ATTEMPTS_MAX, 1));
 }
 
-/// A client's records that came together with them are brought.
+/// The other records of the same read, which are below the recursion limit, still reach the function.
 #[test]
-fn records_of_a_loop_are_given_up_and_told() {
-    let mut bench = Bench::new(plain());
-    let of = |sequence: u64, hops| TakenRecord { hops, ..record(sequence, sequence, "INSERT", 100_000) };
-    bench.batches.take(vec![of(1, 0), of(2, 15), of(3, 16), of(4, 16), of(5, 3)], false, &bench.now);
+fn records_from_a_recursive_loop_are_discarded_and_reported() {
+    let mut fixture = Fixture::new(defaults());
+    let of = |sequence: u64, hops| BufferedRecord { hops, ..record(sequence, sequence, "INSERT", 100_000) };
+    fixture.batches.add_records(vec![of(1, 0), of(2, 15), of(3, 16), of(4, 16), of(5, 3)], false, &fixture.now);
     let mut calls = Vec::new();
     for _ in 0..3 {
-        let Some(Action::Call { event, hops, .. }) = bench.batches.poll(&bench.now).pop() else { panic!("no call") };
+        let Some(Action::Call { event, hops, .. }) = fixture.batches.poll(&fixture.now).pop() else {
+            panic!("expected a function call")
+        };
         calls.push((sequences(&event), hops));
         if hops <= HOPS_MAX {
-            bench.succeed();
+            fixture.succeed();
             continue;
         }
-        bench.answer(Answer::Looped);
-        let discard = bench.told();
+        fixture.answer(CallResult::Recursive);
+        let discard = fixture.next_discard();
         assert_eq!((discard.condition.name(), discard.hops(), discard.attempts), ("RecursiveInvocation", 16, 0));
-        assert!(!bench.batches.told(0, true, &bench.now));
+        assert!(!fixture.batches.report_finished(0, true, &fixture.now));
     }
     assert_eq!(calls, [(vec![1, 2], 1), (vec![3, 4], 17), (vec![5], 4)]);
-    assert_eq!(bench.done(), 5);
+    assert_eq!(fixture.done(), 5);
 }
 
 #[test]
-fn what_is_filtered_out_is_passed_without_a_call() {
-    let mut bench = Bench::new(MappingSettings { filters: vec![r#"{"eventName": ["REMOVE"]}"#.to_owned()], ..plain() });
-    bench.take(1..=5);
-    assert_eq!((bench.called(), bench.done()), (None, 5));
+fn filtered_records_advance_the_checkpoint_without_a_call() {
+    let mut fixture =
+        Fixture::new(MappingSettings { filters: vec![r#"{"eventName": ["REMOVE"]}"#.to_owned()], ..defaults() });
+    fixture.add_records(1..=5);
+    assert_eq!((fixture.next_call(), fixture.done()), (None, 5));
 }
 
 #[test]
-fn items_of_different_lanes_do_not_wait_for_one_another() {
-    let mut bench = Bench::new(MappingSettings { parallelization: 2, ..plain() });
-    bench.take(1..=4);
-    let lanes: Vec<(usize, Vec<u64>)> = bench
+fn parallel_lanes_complete_batches_independently() {
+    let mut fixture = Fixture::new(MappingSettings { parallelization: 2, ..defaults() });
+    fixture.add_records(1..=4);
+    let lanes: Vec<(usize, Vec<u64>)> = fixture
         .batches
-        .poll(&bench.now)
+        .poll(&fixture.now)
         .into_iter()
         .map(|action| match action {
             Action::Call { lane, event, .. } => (lane, sequences(&event)),
-            Action::Tell { .. } => panic!("nothing failed"),
+            Action::Report { .. } => panic!("unexpected discard: no call has failed"),
         })
         .collect();
     assert_eq!(lanes, [(0, vec![2, 4]), (1, vec![1, 3])]);
-    bench.batches.answered(0, Answer::Answered(Bytes::new()), &bench.now);
-    let position = bench.batches.position();
+    fixture.batches.call_finished(0, CallResult::Returned(Bytes::new()), &fixture.now);
+    let position = fixture.batches.position();
     assert_eq!(position.done, SequenceNumber(0));
-    assert!(position.has(SequenceNumber(2)) && position.has(SequenceNumber(4)) && !position.has(SequenceNumber(3)));
-    let mut next = Bench::from(MappingSettings { parallelization: 1, ..plain() }, position);
-    next.take(1..=4);
-    assert_eq!(next.called(), Some(vec![1, 3]), "the next leader leaves out what is done");
+    assert!(
+        position.is_processed(SequenceNumber(2))
+            && position.is_processed(SequenceNumber(4))
+            && !position.is_processed(SequenceNumber(3))
+    );
+    let mut next = Fixture::from(MappingSettings { parallelization: 1, ..defaults() }, position);
+    next.add_records(1..=4);
+    assert_eq!(next.next_call(), Some(vec![1, 3]), "the next leader must skip the processed records");
 }
 
 #[test]
-fn a_window_has_a_state_and_an_end() {
-    let mut bench = Bench::new(MappingSettings { tumbling_window_s: 10, batch_size: 2, ..plain() });
-    bench.take(1..=3);
-    let window = |bench: &mut Bench| -> Value {
-        match bench.batches.poll(&bench.now).pop() {
+fn tumbling_window_carries_state_between_calls_and_ends_with_final_call() {
+    let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, batch_size: 2, ..defaults() });
+    fixture.add_records(1..=3);
+    let window = |fixture: &mut Fixture| -> Value {
+        match fixture.batches.poll(&fixture.now).pop() {
             Some(Action::Call { event, .. }) => serde_json::from_slice(&event).expect("JSON"),
             other => panic!("{other:?}"),
         }
     };
-    let stated = |n: u64| Answer::Answered(format!(r#"{{"state": {{"n": {n}}}}}"#).into());
-    let first = window(&mut bench);
+    let with_state = |n: u64| CallResult::Returned(format!(r#"{{"state": {{"n": {n}}}}}"#).into());
+    let first = window(&mut fixture);
     assert_eq!(first["window"], json!({"start": "1970-01-01T00:01:40Z", "end": "1970-01-01T00:01:50Z"}));
     assert_eq!((&first["state"], &first["isFinalInvokeForWindow"]), (&json!({}), &json!(false)));
     assert_eq!(first["shardId"], json!(SHARD.to_string()));
     assert_eq!(first["eventSourceARN"], json!(source().arn()));
-    bench.answer(stated(2));
-    assert_eq!(window(&mut bench)["state"], json!({"n": 2}));
-    bench.answer(Answer::Answered(Bytes::from_static(b"{}")));
-    bench.wait(1);
-    assert_eq!(window(&mut bench)["state"], json!({"n": 2}), "without a state the call has failed");
-    bench.answer(stated(3));
-    assert!(bench.batches.poll(&bench.now).is_empty());
-    bench.wait(11);
-    let last = window(&mut bench);
+    fixture.answer(with_state(2));
+    assert_eq!(window(&mut fixture)["state"], json!({"n": 2}));
+    fixture.answer(CallResult::Returned(Bytes::from_static(b"{}")));
+    fixture.wait(1);
+    assert_eq!(window(&mut fixture)["state"], json!({"n": 2}), "a response without state is retried");
+    fixture.answer(with_state(3));
+    assert!(fixture.batches.poll(&fixture.now).is_empty());
+    fixture.wait(11);
+    let last = window(&mut fixture);
     assert_eq!((&last["Records"], &last["isFinalInvokeForWindow"]), (&json!([]), &json!(true)));
     assert_eq!(last["state"], json!({"n": 3}));
-    bench.succeed();
-    assert_eq!(bench.batches.position().window, None);
+    fixture.succeed();
+    assert_eq!(fixture.batches.position().window, None);
 }
 
 #[test]
-fn a_window_whose_state_is_too_large_ends_early() {
-    let mut bench = Bench::new(MappingSettings { tumbling_window_s: 10, ..plain() });
-    bench.take(1..=2);
-    bench.called();
-    bench.answer(Answer::Answered(format!(r#"{{"state": {{"x": "{}"}}}}"#, "x".repeat(1 << 20)).into()));
-    assert_eq!(bench.done(), 0, "the state is nowhere else yet");
-    let Some(Action::Call { event, records: 0, .. }) = bench.batches.poll(&bench.now).pop() else {
-        panic!("the window ends")
+fn window_with_oversized_state_ends_early() {
+    let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, ..defaults() });
+    fixture.add_records(1..=2);
+    fixture.next_call();
+    fixture.answer(CallResult::Returned(format!(r#"{{"state": {{"x": "{}"}}}}"#, "x".repeat(1 << 20)).into()));
+    assert_eq!(fixture.done(), 0, "the checkpoint must not advance before the final call delivers the state");
+    let Some(Action::Call { event, records: 0, .. }) = fixture.batches.poll(&fixture.now).pop() else {
+        panic!("expected the window's final call")
     };
     let event: Value = serde_json::from_slice(&event).expect("JSON");
     assert_eq!((&event["isWindowTerminatedEarly"], &event["isFinalInvokeForWindow"]), (&json!(true), &json!(true)));
-    bench.succeed();
-    assert_eq!((bench.done(), bench.batches.position().window), (2, None));
+    fixture.succeed();
+    assert_eq!((fixture.done(), fixture.batches.position().window), (2, None));
 }
 
 #[test]
-fn a_stopped_machine_begins_nothing() {
-    let mut bench = Bench::new(MappingSettings { batch_size: 1, ..plain() });
-    bench.take(1..=2);
-    bench.called();
-    bench.batches.stop();
-    assert!(bench.batches.is_waiting() && bench.batches.wants().is_none());
-    bench.succeed();
-    assert_eq!((bench.called(), bench.done(), bench.batches.is_waiting()), (None, 1, false));
+fn no_new_reads_or_calls_start_after_stop() {
+    let mut fixture = Fixture::new(MappingSettings { batch_size: 1, ..defaults() });
+    fixture.add_records(1..=2);
+    fixture.next_call();
+    fixture.batches.stop();
+    assert!(fixture.batches.is_waiting() && fixture.batches.next_read().is_none());
+    fixture.succeed();
+    assert_eq!((fixture.next_call(), fixture.done(), fixture.batches.is_waiting()), (None, 1, false));
 }
 
 fn item(pairs: &[(&str, &str)]) -> Bytes {
@@ -344,7 +355,7 @@ fn item(pairs: &[(&str, &str)]) -> Bytes {
 }
 
 #[test]
-fn functions_are_told_as_lambda_tells_them() {
+fn events_and_discard_reports_match_the_lambda_format() {
     let stream_record = StreamRecord {
         sequence: SequenceNumber(7),
         kind: ChangeKind::Modify,
@@ -355,8 +366,8 @@ fn functions_are_told_as_lambda_tells_them() {
         new_image: Some(item(&[("pk", "a"), ("v", "2")])),
         size_bytes: 11,
     };
-    let taken = source().take(&stream_record, SHARD).expect("it can be read");
-    let mut event: Value = serde_json::from_slice(&event::event([&taken], None)).expect("JSON");
+    let buffered = source().convert_record(&stream_record, SHARD).expect("the stream record is valid");
+    let mut event: Value = serde_json::from_slice(&event::event([&buffered], None)).expect("JSON");
     let id = event["Records"][0]["eventID"].take();
     assert_eq!(id.as_str().map(str::len), Some(32));
     let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/orders/stream/2023-11-14T22:13:20.123";
@@ -376,25 +387,25 @@ fn functions_are_told_as_lambda_tells_them() {
 
     let discard = Discard {
         shard: SHARD,
-        records: vec![taken.clone()],
+        records: vec![buffered.clone()],
         window: None,
         condition: Condition::RetryAttemptsExhausted,
         attempts: 3,
         is_function_error: true,
     };
     let source = source();
-    let telling = crate::discard::Telling {
+    let context = crate::discard::ReportContext {
         source: &source,
         mapping: MappingId::of_random(0),
         function: "f",
         request_id: "r",
         now_ms: 1_700_000_001_005,
     };
-    let mut told: Value = serde_json::from_slice(&discard.event(telling)).expect("JSON");
-    assert_eq!(told["payload"]["Records"][0]["eventSourceARN"], json!(arn));
-    told["payload"].take();
+    let mut report: Value = serde_json::from_slice(&discard.event(context)).expect("JSON");
+    assert_eq!(report["payload"]["Records"][0]["eventSourceARN"], json!(arn));
+    report["payload"].take();
     assert_eq!(
-        told,
+        report,
         json!({
             "requestContext": {"requestId": "r", "functionArn": "f", "condition": "RetryAttemptsExhausted",
                 "approximateInvokeCount": 3},
@@ -410,60 +421,63 @@ fn functions_are_told_as_lambda_tells_them() {
         })
     );
 
-    let items = discard.items("id", telling);
+    let items = discard.items("id", context);
     assert_eq!(items.len(), 1);
     let uuid = "00000000-0000-4000-8000-000000000000";
     let id = format!("{uuid}/{SHARD}/100000000000000000007");
     assert_eq!(items[0]["id"], stator_item::Value::String(id));
-    let large = TakenRecord {
+    let large = BufferedRecord {
         json: format!(r#"{{"eventID":"e","dynamodb":{{"NewImage":"{}","SizeBytes":5}}}}"#, "x".repeat(400_000)).into(),
-        ..taken
+        ..buffered
     };
-    let item = &Discard { records: vec![large], ..discard }.items("id", telling)[0];
+    let item = &Discard { records: vec![large], ..discard }.items("id", context)[0];
     assert_eq!(item["imagesLeftOut"], stator_item::Value::Bool(true));
     let payload = json!({"eventID": "e", "dynamodb": {"SizeBytes": 5}}).to_string();
     assert_eq!(item["payload"], stator_item::Value::String(payload));
 }
 
 #[test]
-fn what_is_read_ahead_is_bounded_by_records_and_by_bytes() {
-    for (count, bytes) in [(KEPT_RECORDS.0, 0), (16, KEPT_BYTES_MAX / 16)] {
-        let mut bench = Bench::new(MappingSettings { batch_size: 1, ..plain() });
+fn read_ahead_is_bounded_by_record_count_and_bytes() {
+    for (count, bytes) in [(BUFFER_RECORDS.0, 0), (16, BUFFER_BYTES_MAX / 16)] {
+        let mut fixture = Fixture::new(MappingSettings { batch_size: 1, ..defaults() });
         for sequence in 1..=count as u64 {
-            assert!(bench.batches.wants().is_some(), "before record {sequence} of {count}");
-            let taken = TakenRecord { json: vec![b' '; bytes].into(), ..record(sequence, 1, "INSERT", 100_000) };
-            bench.batches.take(vec![taken], false, &bench.now);
+            assert!(
+                fixture.batches.next_read().is_some(),
+                "reading paused too early, before record {sequence} of {count}"
+            );
+            let buffered = BufferedRecord { json: vec![b' '; bytes].into(), ..record(sequence, 1, "INSERT", 100_000) };
+            fixture.batches.add_records(vec![buffered], false, &fixture.now);
         }
-        assert!(bench.batches.wants().is_none(), "after {count} records");
+        assert!(fixture.batches.next_read().is_none(), "reading must pause after {count} records");
     }
 }
 
 #[test]
-fn the_end_of_a_window_is_tried_as_often_as_a_batch() {
-    let mut bench = Bench::new(MappingSettings { tumbling_window_s: 10, retries_max: Some(2), ..plain() });
-    bench.take(1..=1);
-    bench.called();
-    bench.answer(Answer::Answered(Bytes::from_static(br#"{"state": {}}"#)));
-    bench.wait(12);
+fn final_window_call_has_the_same_retry_limit_as_a_batch() {
+    let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, retries_max: Some(2), ..defaults() });
+    fixture.add_records(1..=1);
+    fixture.next_call();
+    fixture.answer(CallResult::Returned(Bytes::from_static(br#"{"state": {}}"#)));
+    fixture.wait(12);
     for _ in 0..3 {
-        assert_eq!(bench.called(), Some(Vec::new()));
-        bench.fail();
+        assert_eq!(fixture.next_call(), Some(Vec::new()));
+        fixture.fail();
     }
-    assert_eq!(bench.told().attempts, 3);
-    bench.batches.told(0, true, &bench.now);
-    assert_eq!((bench.called(), bench.batches.position().window), (None, None));
+    assert_eq!(fixture.next_discard().attempts, 3);
+    fixture.batches.report_finished(0, true, &fixture.now);
+    assert_eq!((fixture.next_call(), fixture.batches.position().window), (None, None));
 }
 
 #[test]
-fn halves_are_remembered_while_a_window_ends_early() {
-    let mut bench = Bench::new(MappingSettings { tumbling_window_s: 10, bisects: true, ..plain() });
-    bench.take(1..=8);
+fn pending_retries_of_a_bisected_batch_stay_checkpointed_when_tumbling_window_ends_early() {
+    let mut fixture = Fixture::new(MappingSettings { tumbling_window_s: 10, bisects: true, ..defaults() });
+    fixture.add_records(1..=8);
     for _ in 0..2 {
-        bench.called();
-        bench.fail();
+        fixture.next_call();
+        fixture.fail();
     }
-    assert_eq!(bench.called(), Some(vec![1, 2]));
-    let before = bench.batches.position().retries;
-    bench.answer(Answer::Answered(format!(r#"{{"state": {{"x": "{}"}}}}"#, "x".repeat(1 << 20)).into()));
-    assert_eq!((before.len(), &bench.batches.position().retries[..]), (3, &before[1..]));
+    assert_eq!(fixture.next_call(), Some(vec![1, 2]));
+    let before = fixture.batches.position().retries;
+    fixture.answer(CallResult::Returned(format!(r#"{{"state": {{"x": "{}"}}}}"#, "x".repeat(1 << 20)).into()));
+    assert_eq!((before.len(), &fixture.batches.position().retries[..]), (3, &before[1..]));
 }

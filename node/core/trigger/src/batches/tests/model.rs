@@ -1,22 +1,22 @@
-//! Whatever the function and the leaders do: every record is taken by the function or told to the destination, in order for each
-//! item, and a position says no more than what was done.
+//! A model test with random function failures and leader changes. Every record must be processed by the function or
+//! reported to the on-failure destination, in order for each item. A checkpoint must never cover an unfinished record.
 
 use super::super::*;
 use super::examples::{SHARD, record, source};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What the function does with a call, and whoever leads.
+/// A random step of the test: a reaction of the function or the destination, or an action of the leader.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
     Succeed,
     Fail,
     NotCalled,
-    /// Names the record at that place, or what comes close.
-    Name(usize),
-    RefuseTelling,
+    /// The function reports the record at this index, modulo the batch size, as failed.
+    FailRecord(usize),
+    RejectReport,
     Save,
-    /// Another leader goes on from what was saved last.
+    /// A new leader resumes from the last saved checkpoint.
     Crash,
     Wait(u64),
     Read(usize),
@@ -27,8 +27,8 @@ fn turns() -> impl Strategy<Value = Turn> {
         4 => Just(Turn::Succeed),
         2 => Just(Turn::Fail),
         2 => Just(Turn::NotCalled),
-        2 => (0..8_usize).prop_map(Turn::Name),
-        1 => Just(Turn::RefuseTelling),
+        2 => (0..8_usize).prop_map(Turn::FailRecord),
+        1 => Just(Turn::RejectReport),
         2 => Just(Turn::Save),
         1 => Just(Turn::Crash),
         2 => (0..40_000_u64).prop_map(Turn::Wait),
@@ -55,35 +55,35 @@ fn settings() -> impl Strategy<Value = MappingSettings> {
     )
 }
 
-/// The records' items, and whether they are of the kind that is filtered out where there are filters.
+/// For each record of the shard, its item and whether it passes the filter if the mapping has one.
 type Records = Vec<(u64, bool)>;
 
-struct World {
+struct Harness {
     settings: Arc<MappingSettings>,
     filter: Arc<Filter>,
     records: Records,
     batches: Batches,
     saved: TriggerPosition,
     now: Now,
-    /// By lane.
+    /// The records of the function calls in flight, by lane.
     calls: BTreeMap<usize, Vec<SequenceNumber>>,
-    tellings: BTreeMap<usize, Vec<SequenceNumber>>,
-    dealt_with: BTreeSet<SequenceNumber>,
-    /// The first time that each was dealt with, in order, by item.
+    reports: BTreeMap<usize, Vec<SequenceNumber>>,
+    completed: BTreeSet<SequenceNumber>,
+    /// For each item, its records in the order in which they were first completed.
     by_item: BTreeMap<u64, Vec<SequenceNumber>>,
-    /// Final calls of windows.
+    /// The number of final calls of tumbling windows.
     windows_ended: usize,
 }
 
-impl World {
-    fn new(settings: MappingSettings, records: Records) -> World {
+impl Harness {
+    fn new(settings: MappingSettings, records: Records) -> Harness {
         let saved = TriggerPosition::at(Some(SHARD), SequenceNumber(0));
         let filter = Arc::new(Filter::parse(settings.filters.iter().map(String::as_str)).expect("patterns"));
         let settings = Arc::new(settings);
         let batches = Batches::new(settings.clone(), filter.clone(), Arc::new(source()), (SHARD, saved.clone()));
         let last_change = SequenceNumber(records.len() as u64);
-        let now = Now { elapsed: Duration::ZERO, wall_ms: 10_000, last_change, dice: 7 };
-        World {
+        let now = Now { elapsed: Duration::ZERO, wall_ms: 10_000, last_change, random: 7 };
+        Harness {
             settings,
             filter,
             records,
@@ -91,8 +91,8 @@ impl World {
             saved,
             now,
             calls: BTreeMap::new(),
-            tellings: BTreeMap::new(),
-            dealt_with: BTreeSet::new(),
+            reports: BTreeMap::new(),
+            completed: BTreeSet::new(),
             by_item: BTreeMap::new(),
             windows_ended: 0,
         }
@@ -102,27 +102,27 @@ impl World {
         self.records[sequence.0 as usize - 1].0
     }
 
-    fn is_wanted(&self, sequence: SequenceNumber) -> bool {
-        self.filter.is_open() || self.records[sequence.0 as usize - 1].1
+    fn passes_filter(&self, sequence: SequenceNumber) -> bool {
+        self.filter.accepts_all() || self.records[sequence.0 as usize - 1].1
     }
 
     fn read(&mut self, count: usize) {
-        let Some((from, _)) = self.batches.wants() else { return };
+        let Some((from, _)) = self.batches.next_read() else { return };
         let to = (from.0 as usize - 1 + count).min(self.records.len());
-        let taken = (from.0..=to as u64).map(|sequence| {
-            let (item, is_wanted) = self.records[sequence as usize - 1];
-            // A second for five records, so that windows have several.
-            record(sequence, item, if is_wanted { "MODIFY" } else { "INSERT" }, 10_000 + 200 * sequence)
+        let batch = (from.0..=to as u64).map(|sequence| {
+            let (item, passes_filter) = self.records[sequence as usize - 1];
+            // Create five records per second, so that each window has several.
+            record(sequence, item, if passes_filter { "MODIFY" } else { "INSERT" }, 10_000 + 200 * sequence)
         });
-        let taken: Vec<TakenRecord> = taken.collect();
-        self.batches.take(taken, to == self.records.len(), &self.now);
+        let batch: Vec<BufferedRecord> = batch.collect();
+        self.batches.add_records(batch, to == self.records.len(), &self.now);
     }
 
     fn poll(&mut self) {
         for action in self.batches.poll(&self.now) {
             match action {
                 Action::Call { lane, records, .. } => {
-                    assert!(!self.calls.contains_key(&lane) && !self.tellings.contains_key(&lane));
+                    assert!(!self.calls.contains_key(&lane) && !self.reports.contains_key(&lane));
                     assert!(records <= self.settings.batch_size as usize);
                     let called: Vec<SequenceNumber> =
                         self.batches.lanes[lane].calling().map(|record| record.sequence).collect();
@@ -131,78 +131,81 @@ impl World {
                     for sequence in &called {
                         let item = self.item(*sequence);
                         let is_alone = self.calls.values().flatten().all(|other| self.item(*other) != item);
-                        assert!(is_alone, "an item is in one call at a time");
+                        assert!(is_alone, "an item must not be in two concurrent calls");
                     }
                     self.calls.insert(lane, called);
                 }
-                Action::Tell { lane, discard } => {
+                Action::Report { lane, discard } => {
                     assert!(self.settings.retries_max.is_some_and(|most| discard.attempts > most));
-                    let told = discard.records.iter().map(|record| record.sequence).collect();
-                    self.tellings.insert(lane, told);
+                    let discarded = discard.records.iter().map(|record| record.sequence).collect();
+                    self.reports.insert(lane, discarded);
                 }
             }
         }
     }
 
-    fn deal_with(&mut self, records: &[SequenceNumber]) {
+    fn complete(&mut self, records: &[SequenceNumber]) {
         for sequence in records {
-            assert!(self.is_wanted(*sequence), "what is filtered out is not brought");
-            if self.dealt_with.insert(*sequence) {
+            assert!(self.passes_filter(*sequence), "a filtered-out record must not be delivered");
+            if self.completed.insert(*sequence) {
                 self.by_item.entry(self.item(*sequence)).or_default().push(*sequence);
             }
         }
     }
 
-    /// The function answers its first call, and the destination what it was told first.
-    fn turn(&mut self, turn: Turn) {
+    /// Completes the first function call and the first discard report that are in flight, as `turn` specifies.
+    fn turn(&mut self, ctx: Turn) {
         if let Some((lane, records)) = self.calls.pop_first() {
             let state = if self.settings.tumbling_window_s > 0 { r#""state": {}"# } else { r#""none": 0"# };
-            let (answer, done) = match turn {
-                Turn::Fail => (Answer::Failed, 0),
-                Turn::NotCalled => (Answer::NotCalled, 0),
-                Turn::Name(place) if !records.is_empty() => {
-                    let place = place % records.len();
+            let (answer, done) = match ctx {
+                Turn::Fail => (CallResult::Failed, 0),
+                Turn::NotCalled => (CallResult::NotCalled, 0),
+                Turn::FailRecord(index) if !records.is_empty() => {
+                    let index = index % records.len();
                     let answer =
-                        format!(r#"{{{state}, "batchItemFailures": [{{"itemIdentifier": "{}"}}]}}"#, records[place]);
-                    let done = if self.settings.reports_failures { place } else { records.len() };
-                    (Answer::Answered(answer.into()), done)
+                        format!(r#"{{{state}, "batchItemFailures": [{{"itemIdentifier": "{}"}}]}}"#, records[index]);
+                    let done = if self.settings.reports_failures { index } else { records.len() };
+                    (CallResult::Returned(answer.into()), done)
                 }
-                _ => (Answer::Answered(format!("{{{state}}}").into()), records.len()),
+                _ => (CallResult::Returned(format!("{{{state}}}").into()), records.len()),
             };
-            self.deal_with(&records[..done]);
-            self.batches.answered(lane, answer, &self.now);
+            self.complete(&records[..done]);
+            self.batches.call_finished(lane, answer, &self.now);
         }
-        if let Some((lane, records)) = self.tellings.pop_first() {
-            let is_taken = !matches!(turn, Turn::RefuseTelling);
-            if is_taken {
-                self.deal_with(&records);
+        if let Some((lane, records)) = self.reports.pop_first() {
+            let is_accepted = !matches!(ctx, Turn::RejectReport);
+            if is_accepted {
+                self.complete(&records);
             }
-            let is_lost = self.batches.told(lane, is_taken, &self.now);
+            let is_lost = self.batches.report_finished(lane, is_accepted, &self.now);
             if is_lost {
-                self.deal_with(&records);
+                self.complete(&records);
             }
         }
     }
 
     fn save(&mut self) {
         let position = self.batches.position();
-        assert!(position.done >= self.saved.done, "a position does not move back");
+        assert!(position.done >= self.saved.done, "the checkpoint must not move backwards");
         for sequence in (1..=self.records.len() as u64).map(SequenceNumber) {
-            let is_dealt_with = self.dealt_with.contains(&sequence) || !self.is_wanted(sequence);
-            assert!(is_dealt_with || !position.has(sequence), "{sequence} is not dealt with: {position:?}");
+            let is_completed = self.completed.contains(&sequence) || !self.passes_filter(sequence);
+            assert!(
+                is_completed || !position.is_processed(sequence),
+                "the checkpoint covers the unfinished record {sequence}: {position:?}"
+            );
         }
         self.saved = position;
     }
 
     fn crash(&mut self) {
         self.calls.clear();
-        self.tellings.clear();
+        self.reports.clear();
         let position = (SHARD, self.saved.clone());
         self.batches = Batches::new(self.settings.clone(), self.filter.clone(), Arc::new(source()), position);
     }
 
-    fn act(&mut self, turn: Turn) {
-        match turn {
+    fn act(&mut self, ctx: Turn) {
+        match ctx {
             Turn::Save => self.save(),
             Turn::Crash => self.crash(),
             Turn::Wait(ms) => {
@@ -210,25 +213,25 @@ impl World {
                 self.now.wall_ms += ms;
             }
             Turn::Read(count) => self.read(count),
-            _ => self.turn(turn),
+            _ => self.turn(ctx),
         }
         self.poll();
     }
 
-    /// From now on nothing fails.
+    /// Runs without further failures until the shard is done, and saves the checkpoint.
     fn finish(&mut self) {
         let mut turns: VecDeque<Turn> = VecDeque::new();
         for _ in 0..20_000 {
             if self.batches.is_done() {
                 break;
             }
-            let turn = turns.pop_front().unwrap_or_else(|| {
+            let ctx = turns.pop_front().unwrap_or_else(|| {
                 turns.extend([Turn::Succeed, Turn::Wait(500), Turn::Succeed]);
                 Turn::Read(30)
             });
-            self.act(turn);
+            self.act(ctx);
         }
-        assert!(self.batches.is_done(), "it comes to an end");
+        assert!(self.batches.is_done(), "the shard must be finished once failures stop");
         self.save();
     }
 }
@@ -237,24 +240,24 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_record_is_dealt_with_in_order(
+    fn every_record_is_processed_or_discarded_in_order_per_item(
         settings in settings(),
         records in proptest::collection::vec((0..6_u64, proptest::bool::weighted(0.7)), 1..80),
         turns in proptest::collection::vec(turns(), 0..150),
     ) {
-        let mut world = World::new(settings, records);
-        for turn in turns {
-            world.act(turn);
+        let mut harness = Harness::new(settings, records);
+        for ctx in turns {
+            harness.act(ctx);
         }
-        world.finish();
-        for sequence in (1..=world.records.len() as u64).map(SequenceNumber) {
-            prop_assert_eq!(world.dealt_with.contains(&sequence), world.is_wanted(sequence), "{}", sequence);
+        harness.finish();
+        for sequence in (1..=harness.records.len() as u64).map(SequenceNumber) {
+            prop_assert_eq!(harness.completed.contains(&sequence), harness.passes_filter(sequence), "{}", sequence);
         }
-        for (item, order) in &world.by_item {
-            prop_assert!(order.is_sorted(), "item {} was brought in the order {:?}", item, order);
+        for (item, order) in &harness.by_item {
+            prop_assert!(order.is_sorted(), "the records of item {} were delivered out of order: {:?}", item, order);
         }
-        prop_assert_eq!(world.saved.done, SequenceNumber(world.records.len() as u64));
-        let has_windows = world.settings.tumbling_window_s > 0 && !world.dealt_with.is_empty();
-        prop_assert!(!has_windows || world.windows_ended > 0 || world.settings.retries_max.is_some());
+        prop_assert_eq!(harness.saved.done, SequenceNumber(harness.records.len() as u64));
+        let has_windows = harness.settings.tumbling_window_s > 0 && !harness.completed.is_empty();
+        prop_assert!(!has_windows || harness.windows_ended > 0 || harness.settings.retries_max.is_some());
     }
 }

@@ -1,9 +1,9 @@
-//! The limits of attribute lists, and clearing them.
+//! Tests of DAX attribute list quotas, and of clearing the lists.
 
 use super::*;
 use stator_catalog::{AcceleratorChange, Secret, SystemTable};
 
-/// Defines the list of one name. The error is the refusal as text.
+/// Defines an attribute list with a single name. On failure, returns the error reply as text.
 async fn define(client: &mut Client, name: &str) -> Result<(), String> {
     let mut request = b"\x01\x3a\x49\x59\x27\xbb\x81".to_vec();
     write_text(name, &mut request);
@@ -23,8 +23,8 @@ fn assert_refused(outcome: Result<(), String>, expected: &str) {
     assert!(outcome.as_ref().is_err_and(|text| text.contains(expected)), "{outcome:?}");
 }
 
-/// A connection of a new access key that is not the root key.
-async fn user(accelerator: &Accelerator, id: &str) -> Client {
+/// Creates a non-root access key and connects with it.
+async fn user(accelerator: &DaxServer, id: &str) -> Client {
     let secret = Secret(SECRET.into());
     let key = Change::CreateAccessKey { id: id.into(), secret, description: String::new(), is_root: false };
     change(&accelerator.edge, key).await;
@@ -34,8 +34,8 @@ async fn user(accelerator: &Accelerator, id: &str) -> Client {
 }
 
 #[tokio::test]
-async fn a_list_over_64_kib_is_refused_and_not_stored() {
-    let accelerator = Accelerator::start(open()).await;
+async fn list_over_64_kib_is_rejected_and_not_stored() {
+    let accelerator = DaxServer::start(no_auth()).await;
     let mut client = accelerator.connect().await;
     let name = "a".repeat(65_530);
     assert_refused(define(&mut client, &name).await, "the accelerator allows 65536");
@@ -44,10 +44,10 @@ async fn a_list_over_64_kib_is_refused_and_not_stored() {
 }
 
 #[tokio::test]
-async fn a_new_list_is_refused_when_the_cluster_has_too_many_lists_or_bytes() {
-    let few_lists = Settings { attribute_lists_max: 2, ..open() };
-    for settings in [few_lists, Settings { attribute_lists_bytes_max: 2_500, ..open() }] {
-        let accelerator = Accelerator::start(settings).await;
+async fn new_list_is_rejected_when_the_cluster_quota_is_exhausted() {
+    let few_lists = Settings { attribute_lists_max: 2, ..no_auth() };
+    for settings in [few_lists, Settings { attribute_lists_bytes_max: 2_500, ..no_auth() }] {
+        let accelerator = DaxServer::start(settings).await;
         let mut client = accelerator.connect().await;
         let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(1_000));
         assert_eq!([define(&mut client, &a).await, define(&mut client, &b).await], [Ok(()), Ok(())]);
@@ -57,31 +57,37 @@ async fn a_new_list_is_refused_when_the_cluster_has_too_many_lists_or_bytes() {
 }
 
 #[tokio::test]
-async fn a_key_that_has_used_its_share_is_refused_and_other_keys_are_not() {
+async fn exhausted_quota_of_one_access_key_does_not_affect_other_keys() {
     let few_lists = Settings { attribute_lists_max: 11, ..Settings::default() };
     for settings in [few_lists, Settings { attribute_lists_bytes_max: 10_000, ..Settings::default() }] {
-        let accelerator = Accelerator::start(settings).await;
+        let accelerator = DaxServer::start(settings).await;
         let (mut first, mut second) = (user(&accelerator, "AKIDFIRST").await, user(&accelerator, "AKIDSECOND").await);
         let [a, b, c, d, e, f] = ["a", "b", "c", "d", "e", "f"].map(|letter| letter.repeat(1_000));
         assert_eq!([define(&mut first, &a).await, define(&mut first, &b).await], [Ok(()), Ok(())]);
         assert_refused(define(&mut first, &c).await, "user/AKIDFIRST has reached its limit");
         assert_eq!(define(&mut second, &c).await, Ok(()));
-        assert_eq!(define(&mut first, &c).await, Ok(()), "a list that exists is free");
+        assert_eq!(define(&mut first, &c).await, Ok(()), "an existing list should not count towards the quota");
         let mut root = accelerator.connect().await;
         root.send(&signed()).await;
         for name in [d, e, f] {
-            assert_eq!(define(&mut root, &name).await, Ok(()), "the root key has no share");
+            assert_eq!(define(&mut root, &name).await, Ok(()), "the root key should have no per-caller quota");
         }
     }
 }
 
 #[tokio::test]
-async fn clearing_forgets_all_lists_and_restores_the_shares() {
-    let accelerator = Accelerator::start(Settings { attribute_lists_max: 4, ..Settings::default() }).await;
+async fn clearing_deletes_all_lists_and_resets_the_quotas() {
+    let accelerator = DaxServer::start(Settings { attribute_lists_max: 4, ..Settings::default() }).await;
     let mut client = user(&accelerator, "AKIDFIRST").await;
     assert_eq!(define(&mut client, "a").await, Ok(()));
     assert_refused(define(&mut client, "b").await, "clear-attribute-lists");
-    let table = accelerator.edge.world.catalog().system_table(SystemTable::AttributeLists).expect("it has a list").id;
+    let table = accelerator
+        .edge
+        .cluster
+        .catalog()
+        .system_table(SystemTable::AttributeLists)
+        .expect("the attribute list table should exist")
+        .id;
     change(&accelerator.edge, Change::Accelerator(AcceleratorChange::ClearAttributeLists(table))).await;
     assert!(!is_stored(&mut client, "a").await);
     assert_eq!(define(&mut client, "b").await, Ok(()));

@@ -1,4 +1,4 @@
-//! What requests consume, and which of them are throttled.
+//! Tests of consumed capacity and throttling.
 
 use super::*;
 use crate::Throttling;
@@ -6,7 +6,7 @@ use stator_catalog::{Billing, CapacityKind, SystemTable, Throughput};
 use stator_environment::Clock;
 use stator_partition::throttle::Pool;
 
-/// An item of so many bytes costs ten units to write, and three to read.
+/// Size in bytes of an item that costs ten capacity units to write and three to read.
 const TEN_UNITS: usize = 10_000;
 
 fn one_unit() -> Billing {
@@ -14,7 +14,7 @@ fn one_unit() -> Billing {
     Billing::Provisioned { throughput, last_increase_ms: None, last_decrease_ms: None, decreases_today: 0 }
 }
 
-fn poor() -> TableDescription {
+fn one_unit_table() -> TableDescription {
     TableDescription { billing: one_unit(), ..table() }
 }
 
@@ -22,7 +22,7 @@ fn throttling(throttling: Throttling, table: TableDescription) -> Setup {
     Setup { table, ..Setup::with(Settings { throttling, ..Settings::default() }) }
 }
 
-/// Which capacity refused it: of what kind, and of which index.
+/// Returns the capacity kind and the index that throttled the request, or `None` if it succeeded.
 fn throttled(outcome: Outcome) -> Option<(CapacityKind, Option<String>)> {
     match outcome {
         Ok(_) => None,
@@ -31,21 +31,21 @@ fn throttled(outcome: Outcome) -> Option<(CapacityKind, Option<String>)> {
     }
 }
 
-/// Halves that were read and written of the table, and written of each index.
+/// Returns the consumed half units: table reads, table writes, and the writes of each of the two indexes.
 fn consumed(host: &Host) -> [u64; 4] {
-    let consumed = host.node.parts.meters.consumed();
+    let consumed = host.node.deps.meters.consumed();
     let of = |rows| consumed.get(&rows).copied().unwrap_or_default();
     [of(TABLE).read, of(TABLE).write, of(INDEXES[0]).write, of(INDEXES[1]).write]
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_request_is_counted_once() {
-    let host = Setup::of(indexed(2)).sole().await;
+async fn each_request_is_charged_capacity_once() {
+    let host = Setup::of(indexed(2)).single_voter().await;
     let (node, first) = (&host.node, host.node.request(large("a", 1, TEN_UNITS)));
     for (request, halves) in [
         (first.clone(), [0, 20, 20, 20]),
-        (node.again(&first), [0, 0, 0, 0]),
-        (node.again(&node.request(put("b", 1))), [0, 2, 2, 2]),
+        (node.retry(&first), [0, 0, 0, 0]),
+        (node.retry(&node.request(put("b", 1))), [0, 2, 2, 2]),
         (node.request(insert("b", 2)), [0, 2, 0, 0]),
         (node.request(get("a")), [6, 0, 0, 0]),
         (node.eventual(get("a")), [3, 0, 0, 0]),
@@ -58,9 +58,9 @@ async fn each_request_is_counted_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn beyond_its_capacity_a_table_takes_only_repeats_and_commands_of_the_cluster() {
-    let host = throttling(Throttling::Enforce, poor()).sole().await;
-    let (node, refused) = (&host.node, host.node.parts.meters.refused());
+async fn table_over_capacity_admits_only_retries_and_internal_commands() {
+    let host = throttling(Throttling::Enforce, one_unit_table()).single_voter().await;
+    let (node, refused) = (&host.node, host.node.deps.meters.refused());
     host.send(large("a", 1, TEN_UNITS)).await.unwrap();
     host.send(get("a")).await.unwrap();
     assert!(!refused.has_changed().unwrap());
@@ -77,21 +77,21 @@ async fn beyond_its_capacity_a_table_takes_only_repeats_and_commands_of_the_clus
     assert!(matches!(host.replica.ask(put("b", 1)).await, Err(Refusal::Throttled(_))));
     assert_eq!((consumed(&host), node.request_tokens()), ([6, 20, 0, 0], 0));
     for command in [Command::from(insert("b", 2)), get("a").into()] {
-        host.submit(node.again(&node.request(command))).await.unwrap();
+        host.submit(node.retry(&node.request(command))).await.unwrap();
     }
-    host.send(TableDescription { version: 2, ..poor() }).await.unwrap();
+    host.send(TableDescription { version: 2, ..one_unit_table() }).await.unwrap();
     host.send(Count).await.unwrap();
     sleep(9 * SECOND).await;
-    assert!(throttled(host.send(put("c", 1)).await).is_some(), "the repeat was paid for, too");
+    assert!(throttled(host.send(put("c", 1)).await).is_some(), "the retried write must also have been charged");
     sleep(SECOND).await;
     host.send(put("c", 1)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_throttled_where_capacity_is_only_counted_or_in_system_tables() {
-    let system = TableDescription { name: SystemTable::RequestTokens.name().to_owned(), ..poor() };
-    for setup in [throttling(Throttling::Count, poor()), throttling(Throttling::Enforce, system)] {
-        let host = setup.sole().await;
+async fn requests_are_not_throttled_if_capacity_is_only_counted_or_on_system_tables() {
+    let system = TableDescription { name: SystemTable::RequestTokens.name().to_owned(), ..one_unit_table() };
+    for setup in [throttling(Throttling::Count, one_unit_table()), throttling(Throttling::Enforce, system)] {
+        let host = setup.single_voter().await;
         for number in 0..2 {
             host.send(large("a", number, TEN_UNITS)).await.unwrap();
             host.send(get("a")).await.unwrap();
@@ -100,8 +100,8 @@ async fn nothing_is_throttled_where_capacity_is_only_counted_or_in_system_tables
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_came_before_is_never_told_that_nothing_was_done() {
-    let host = throttling(Throttling::Enforce, poor()).sole().await;
+async fn request_with_an_already_used_request_token_is_never_throttled() {
+    let host = throttling(Throttling::Enforce, one_unit_table()).single_voter().await;
     sleep(SECOND).await;
     host.send(prepare(put("a", 1), token("open", 1))).await.unwrap();
     sleep(2 * SECOND).await;
@@ -113,31 +113,32 @@ async fn a_request_that_came_before_is_never_told_that_nothing_was_done() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_any_index_has_no_room_for_has_no_effect_and_costs_nothing() {
+async fn write_throttled_by_an_index_has_no_effect_and_is_not_charged() {
     let mut table = indexed(2);
     table.global_indexes[1].billing = one_unit();
-    let host = throttling(Throttling::Enforce, table).sole().await;
+    let host = throttling(Throttling::Enforce, table).single_voter().await;
     host.send(large("a", 1, TEN_UNITS)).await.unwrap();
     let request = host.node.request(insert("b", 1));
     assert_eq!(throttled(host.submit(request.clone()).await), Some((CapacityKind::Write, Some("index11".to_owned()))));
     assert_eq!(consumed(&host), [0, 20, 20, 20]);
     assert_eq!(host.number("b").await, None);
-    host.submit(host.node.again(&request)).await.unwrap();
+    host.submit(host.node.retry(&request)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_partition_of_an_index_says_for_how_long_it_is_full_and_its_table_waits_so_long() {
-    let source = Node::alone(2).machine(&partition());
+async fn table_writes_are_throttled_while_an_index_partition_is_out_of_capacity() {
+    let source = Node::standalone(2).machine(&partition());
     apply(&source, indexed(1));
     (0..4).for_each(|number| apply(&source, large("a", number, 390_000)));
     let receiver = partition_of(INDEXES[0], 20, TokenRange::ALL);
-    let index = Setup { partition: receiver.clone(), ..throttling(Throttling::Enforce, indexed(1)) }.sole().await;
+    let index =
+        Setup { partition: receiver.clone(), ..throttling(Throttling::Enforce, indexed(1)) }.single_voter().await;
     let full_for = index.replica.ask(deliver(&source, &receiver)).await.unwrap().full_for;
-    assert_eq!(full_for.as_millis(), 524, "4 times 381 units, of which it has 1,000 a second");
+    assert_eq!(full_for.as_millis(), 524, "4 writes of 381 units exceed the 1,000 units per second by 524");
 
-    let host = throttling(Throttling::Enforce, indexed(1)).sole().await;
+    let host = throttling(Throttling::Enforce, indexed(1)).single_voter().await;
     for time in [full_for, Duration::ZERO] {
-        host.node.parts.meters.note_full((TABLE, INDEXES[0]), receiver.tokens, time, host.node.clock.elapsed());
+        host.node.deps.meters.record_index_full((TABLE, INDEXES[0]), receiver.tokens, time, host.node.clock.elapsed());
     }
     sleep(500 * MS).await;
     assert_eq!(throttled(host.send(put("a", 1)).await), Some((CapacityKind::Write, Some("index10".to_owned()))));
@@ -146,39 +147,41 @@ async fn a_partition_of_an_index_says_for_how_long_it_is_full_and_its_table_wait
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_capacity_is_enforced_followers_leave_first_attempts_to_the_leader() {
+async fn follower_redirects_first_read_attempts_to_leader_if_capacity_is_enforced() {
     for mode in [Throttling::Count, Throttling::Enforce] {
         let [leader, follower, _] = throttling(mode, table()).voters().await;
         let read = follower.node.eventual(get("a"));
-        let elsewhere = (mode == Throttling::Enforce).then_some(Refusal::NotLeader { leader: Some(leader.node.id) });
-        assert_eq!(follower.submit(read.clone()).await.err(), elsewhere);
-        follower.submit(follower.node.again(&read)).await.unwrap();
+        let redirect = (mode == Throttling::Enforce).then_some(Refusal::NotLeader { leader: Some(leader.node.id) });
+        assert_eq!(follower.submit(read.clone()).await.err(), redirect);
+        follower.submit(follower.node.retry(&read)).await.unwrap();
         follower.submit(follower.node.eventual(Count)).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn capacity_goes_with_the_leadership() {
-    let [first, second, _] = throttling(Throttling::Enforce, poor()).voters().await;
+async fn throughput_capacity_moves_to_the_new_leader_after_a_leadership_transfer() {
+    let [first, second, _] = throttling(Throttling::Enforce, one_unit_table()).voters().await;
     first.send(large("a", 1, TEN_UNITS)).await.unwrap();
     assert!(throttled(first.send(put("b", 1)).await).is_some());
-    let wanted = first.node.parts.meters.take_requests(9);
+    let wanted = first.node.deps.meters.take_requests(9);
     assert_eq!(wanted.iter().map(|request| (request.rows, request.pool)).collect::<Vec<_>>(), [(TABLE, Pool::Write)]);
     first.transfer(&second).await;
     second.send(put("b", 1)).await.unwrap();
     sleep(20 * SECOND).await;
-    let lends = |host: &Host| !host.node.parts.meters.lend(&poor(), wanted[0], host.node.clock.elapsed()).is_empty();
-    assert_eq!((lends(&first), lends(&second)), (false, true));
+    let grants_capacity = |host: &Host| {
+        !host.node.deps.meters.grant_capacity(&one_unit_table(), wanted[0], host.node.clock.elapsed()).is_empty()
+    };
+    assert_eq!((grants_capacity(&first), grants_capacity(&second)), (false, true));
     second.replica.close().await;
     sleep(20 * SECOND).await;
-    assert!(!lends(&second));
+    assert!(!grants_capacity(&second));
 }
 
 #[tokio::test(start_paused = true)]
-async fn half_of_the_tokens_earn_half_of_the_capacity() {
+async fn partition_with_half_the_token_range_gets_half_the_capacity() {
     let tokens = [0, 1].map(|half| TokenRange::slice(half, 2)).into_iter().find(|half| half.contains(key("a").token()));
     let partition = partition_of(TABLE, 8, tokens.unwrap());
-    let host = Setup { partition, ..throttling(Throttling::Enforce, poor()) }.sole().await;
+    let host = Setup { partition, ..throttling(Throttling::Enforce, one_unit_table()) }.single_voter().await;
     host.send(large("a", 1, TEN_UNITS)).await.unwrap();
     for (seconds, is_throttled) in [(18, true), (2, false)] {
         sleep(seconds * SECOND).await;
@@ -187,8 +190,8 @@ async fn half_of_the_tokens_earn_half_of_the_capacity() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_table_and_a_raised_capacity_save_units_without_any_request() {
-    let host = throttling(Throttling::Enforce, poor()).sole().await;
+async fn idle_table_accumulates_burst_capacity_after_creation_and_after_an_increase() {
+    let host = throttling(Throttling::Enforce, one_unit_table()).single_voter().await;
     let passing_puts = async || {
         let mut count = 0;
         while throttled(host.send(large("a", 1, TEN_UNITS)).await).is_none() {
@@ -197,12 +200,12 @@ async fn a_new_table_and_a_raised_capacity_save_units_without_any_request() {
         count
     };
     sleep(30 * SECOND).await;
-    assert_eq!(passing_puts().await, 4, "31 units were saved");
-    let mut raised = TableDescription { version: 2, ..poor() };
+    assert_eq!(passing_puts().await, 4, "31 units of burst capacity should have accumulated");
+    let mut raised = TableDescription { version: 2, ..one_unit_table() };
     if let Billing::Provisioned { throughput, .. } = &mut raised.billing {
         throughput.write_units = 2;
     }
     host.send(raised).await.unwrap();
     sleep(30 * SECOND).await;
-    assert_eq!(passing_puts().await, 6, "60 units were saved, less a debt of 9");
+    assert_eq!(passing_puts().await, 6, "60 units of burst capacity should have accumulated, minus a debt of 9");
 }

@@ -1,4 +1,4 @@
-//! Reads: who answers them, what they see, and how those of streams wait.
+//! Tests of reads: which replicas serve them, which data they see, and how stream reads wait for records.
 
 use super::*;
 use futures::future::join_all;
@@ -8,7 +8,7 @@ use stator_environment::{Clock, Family};
 use stator_item::IndexNumber;
 use stator_partition::{
     Close,
-    archive::Cut,
+    archive::ArchiveBarrier,
     caches::Load,
     items::{ItemsAs, Page, PageRange},
     streams::{ReadShard, ShowShards},
@@ -29,15 +29,15 @@ fn scan(backward: bool) -> Page {
     }
 }
 
-/// Every way to the item `a`.
+/// Returns one command for each way to read the item `a`.
 fn reads() -> [Command; 4] {
     [get("a").into(), scan(false).into(), Load::Item(get("a")).into(), Load::Page(Box::new(scan(false))).into()]
 }
 
-/// The `n` of the items in a reply.
+/// Returns the attribute `n` of each item in a reply.
 fn numbers(reply: Reply) -> Vec<i64> {
     match reply {
-        Reply::Got(got) => got.item.iter().map(|item| number_of(item)).collect(),
+        Reply::Get(got) => got.item.iter().map(|item| number_of(item)).collect(),
         Reply::Page(page) => page.items.iter().map(|item| number_of(item)).collect(),
         Reply::Loaded(loaded) => numbers(loaded.reply),
         other => panic!("{other:?}"),
@@ -45,13 +45,13 @@ fn numbers(reply: Reply) -> Vec<i64> {
 }
 
 async fn with_item() -> Host {
-    let host = Setup::default().sole().await;
+    let host = Setup::default().single_voter().await;
     host.send(put("a", 1)).await.unwrap();
     host
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_are_read_from_memory_and_from_the_disk_in_both_directions() {
+async fn reads_return_cached_and_uncached_rows_and_scans_run_forward_and_backward() {
     let host = with_item().await;
     for read in reads() {
         host.node.disk.flush().unwrap();
@@ -67,7 +67,7 @@ async fn rows_are_read_from_memory_and_from_the_disk_in_both_directions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_strong_reads_meet_intents() {
+async fn transaction_intents_are_seen_by_strong_reads_but_not_by_eventual_reads() {
     let host = with_item().await;
     host.send(prepare(put("a", 2), None)).await.unwrap();
     assert!(matches!(host.send(get("a")).await, Ok(Reply::Intended(_))));
@@ -75,21 +75,22 @@ async fn only_strong_reads_meet_intents() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_without_a_quorum_tells_what_it_has_only_under_its_lease() {
-    for (lease_reads, cut_for, answers) in [(true, MS, true), (true, 700 * MS, false), (false, MS, false)] {
+async fn isolated_leader_serves_strong_reads_only_during_its_lease() {
+    for (lease_reads, isolated_for, answers) in [(true, MS, true), (true, 700 * MS, false), (false, MS, false)] {
         let [leader, ..] = Setup::with(Settings { lease_reads, ..Settings::default() }).voters::<3>().await;
         leader.send(put("a", 1)).await.unwrap();
         assert_eq!((leader.number("a").await, leader.send(insert("a", 2)).await), (Some(1), EXISTS));
-        leader.node.cut_off();
-        sleep(cut_for).await;
+        leader.node.isolate();
+        sleep(isolated_for).await;
         let (read, refused) = (leader.send(get("a")), leader.send(insert("a", 2)));
         if answers {
             assert_eq!((read.await.map(numbers), refused.await), (Ok(vec![1]), EXISTS));
         } else {
             assert_eq!(read.await, Err(Refusal::DeadlinePassed));
             assert_unavailable(refused.await);
-            let hasty = Request { deadline: leader.node.clock.elapsed() + 20 * MS, ..leader.node.request(get("a")) };
-            assert_eq!(timed(leader.submit(hasty)).await, (Err(Refusal::DeadlinePassed), 20 * MS));
+            let short_deadline =
+                Request { deadline: leader.node.clock.elapsed() + 20 * MS, ..leader.node.request(get("a")) };
+            assert_eq!(timed(leader.submit(short_deadline)).await, (Err(Refusal::DeadlinePassed), 20 * MS));
         }
     }
 }
@@ -119,17 +120,17 @@ async fn a_follower_answers_eventual_reads_once_it_has_caught_up() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_has_lost_its_leader_answers_no_eventual_reads() {
     let [leader, follower, _] = Setup::quiescing().voters().await;
-    follower.quiescent().await;
+    follower.wait_until_quiescent().await;
     follower.submit(follower.node.eventual(get("a"))).await.unwrap();
-    follower.node.cut_off();
-    follower.node.parts.groups.node_is_dead(leader.node.id);
+    follower.node.isolate();
+    follower.node.deps.groups.node_is_dead(leader.node.id);
     assert_unavailable(follower.submit(follower.node.eventual(get("a"))).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_is_cut_off_from_an_active_group_answers_only_for_some_seconds() {
+async fn isolated_follower_stops_serving_eventual_reads_after_a_few_seconds() {
     let [_leader, follower, _third] = Setup::default().voters().await;
-    follower.node.cut_off();
+    follower.node.isolate();
     sleep(2 * SECOND).await;
     follower.submit(follower.node.eventual(get("a"))).await.unwrap();
     sleep(4 * SECOND).await;
@@ -137,24 +138,24 @@ async fn a_follower_that_is_cut_off_from_an_active_group_answers_only_for_some_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn eventual_read_on_a_long_quiescent_follower_needs_an_answer_of_its_leader() {
+async fn eventual_read_on_a_long_quiescent_follower_requires_leader_contact() {
     let [leader, follower, _third] = Setup::quiescing().voters().await;
-    follower.quiescent().await;
+    follower.wait_until_quiescent().await;
     sleep(100 * SECOND).await;
     follower.submit(follower.node.eventual(get("a"))).await.unwrap();
     assert_ne!(leader.replica.group().activity(), stator_consensus::Activity::Active);
-    follower.node.cut_off();
+    follower.node.isolate();
     sleep(6 * SECOND).await;
     assert_unavailable(follower.submit(follower.node.eventual(get("a"))).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn eventual_read_on_a_cut_off_leader_fails_after_five_seconds() {
+async fn eventual_read_on_an_isolated_leader_fails_after_five_seconds() {
     for (setup, idle) in [(Setup::default(), SECOND), (Setup::quiescing(), 30 * SECOND)] {
         let [leader, _second, _third] = setup.voters().await;
         sleep(idle).await;
         leader.submit(leader.node.eventual(get("a"))).await.unwrap();
-        leader.node.cut_off();
+        leader.node.isolate();
         sleep(2 * SECOND).await;
         leader.submit(leader.node.eventual(get("a"))).await.unwrap();
         sleep(4 * SECOND).await;
@@ -165,8 +166,8 @@ async fn eventual_read_on_a_cut_off_leader_fails_after_five_seconds() {
 #[tokio::test(start_paused = true)]
 async fn eventual_read_on_a_quiescent_leader_with_a_majority_leaves_the_group_quiescent() {
     let [leader, follower, third] = Setup::quiescing().voters().await;
-    leader.quiescent().await;
-    third.node.cut_off();
+    leader.wait_until_quiescent().await;
+    third.node.isolate();
     for _ in 0..3 {
         sleep(100 * SECOND).await;
         leader.submit(leader.node.eventual(get("a"))).await.unwrap();
@@ -177,8 +178,8 @@ async fn eventual_read_on_a_quiescent_leader_with_a_majority_leaves_the_group_qu
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_that_are_dropped_under_a_read_are_not_told_as_missing_or_damaged() {
-    let drops: [fn(&Node, &Machine); 3] = [
+async fn rows_dropped_during_a_read_are_not_reported_as_missing_or_corrupt() {
+    let drops: [fn(&Node, &PartitionStateMachine); 3] = [
         |_, machine| drop(machine.install()),
         |node, machine| {
             machine.shared.set_closed();
@@ -199,7 +200,7 @@ async fn rows_that_are_dropped_under_a_read_are_not_told_as_missing_or_damaged()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_table_that_is_deleted_under_a_read_is_not_told_as_empty() {
+async fn table_deleted_during_a_read_is_not_reported_as_empty() {
     for read in [Command::from(get("a")), Load::Item(get("a")).into()] {
         let host = with_item().await;
         let machine = machine(&host);
@@ -220,14 +221,14 @@ async fn a_row_that_cannot_be_read_stops_the_replica_and_its_node() {
     }
 }
 
-/// A replica with a stream, and a read of its first record that waits for three seconds.
+/// Returns a replica with a stream, and a command that waits up to three seconds for the stream's first record.
 async fn with_stream() -> (Host, ReadShard) {
-    let host = Setup::of(streamed(table())).sole().await;
+    let host = Setup::of(streamed(table())).single_voter().await;
     let shard = host.replica.ask(ShowShards { stream: STREAM, after: None, shards_max: 1 }).await.unwrap()[0].id;
     (host, ReadShard { stream: STREAM, shard, from: SequenceNumber(1), records_max: 9, wait_ms: 3_000 })
 }
 
-/// How many records come, and after how long.
+/// Awaits a stream read, and returns the number of records and the time taken.
 async fn records(read: impl Future<Output = Outcome>) -> (usize, Duration) {
     match timed(read).await {
         (Ok(Reply::ShardRecords(read)), time) => (read.records.len(), time),
@@ -236,14 +237,18 @@ async fn records(read: impl Future<Output = Outcome>) -> (usize, Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_of_a_stream_waits_for_a_record_but_not_for_longer_than_it_may() {
+async fn stream_read_waits_for_a_record_until_its_wait_time_or_deadline() {
     let (host, read) = with_stream().await;
     assert_eq!(records(host.send(ReadShard { wait_ms: 0, ..read.clone() })).await, (0, Duration::ZERO));
     assert_eq!(records(host.send(ReadShard { wait_ms: 9_000, ..read.clone() })).await, (0, 5 * SECOND));
     let waiting = host.send(read.clone());
     sleep(SECOND).await;
-    host.send(Cut { at_ms: 1 }).await.unwrap();
-    assert_eq!(records(waiting).await, (0, 2 * SECOND), "other news neither end the wait nor begin it anew");
+    host.send(ArchiveBarrier { at_ms: 1 }).await.unwrap();
+    assert_eq!(
+        records(waiting).await,
+        (0, 2 * SECOND),
+        "an update without a record must neither end nor restart the wait"
+    );
     let waiting = host.send(read.clone());
     sleep(SECOND).await;
     host.send(put("a", 1)).await.unwrap();
@@ -252,7 +257,7 @@ async fn a_read_of_a_stream_waits_for_a_record_but_not_for_longer_than_it_may() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_at_the_end_of_a_shard_or_at_a_closed_replica() {
+async fn stream_read_does_not_wait_at_shard_end_or_on_a_closed_replica() {
     let (host, read) = with_stream().await;
     let mut disabled = TableDescription { version: 2, ..streamed(table()) };
     disabled.streams[0].status = StreamStatus::Disabling;
@@ -267,7 +272,7 @@ async fn nobody_waits_at_the_end_of_a_shard_or_at_a_closed_replica() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_so_many_reads_wait_at_once() {
+async fn number_of_waiting_stream_reads_is_limited() {
     let (host, read) = with_stream().await;
     for _ in 0..2 {
         let sent: Vec<_> = (0..1_026).map(|_| records(host.send(read.clone()))).collect();

@@ -1,7 +1,7 @@
-//! Writes: when they are answered, and what becomes of them when proposals or leaders are lost.
+//! Tests of writes: when they are acknowledged, and how they fail when a proposal or the leadership is lost.
 
 use super::*;
-use crate::Holds;
+use crate::WaitPolicy;
 use futures::{FutureExt, future::join_all};
 use stator_environment::{Clock, Family};
 use stator_item::row::split_row;
@@ -9,9 +9,9 @@ use stator_partition::{codec::encode_entry, transactions::Forget};
 use std::pin::pin;
 
 #[tokio::test(start_paused = true)]
-async fn commands_that_come_together_are_carried_out_in_order_and_soon() {
+async fn concurrent_commands_are_executed_in_order_with_low_latency() {
     let [leader, ..] = Setup::default().voters::<3>().await;
-    // After a large batch a small one waits for company, which does not come.
+    // After a large batch, a small batch waits for more commands, which never arrive.
     for count in [5, 5, 5, 5, 5, 5, 5, 5, 300, 2, 1] {
         let sent: Vec<_> = (1..=count).map(|number| leader.send(put("a", number))).collect();
         let (outcomes, time) = timed(join_all(sent)).await;
@@ -22,13 +22,14 @@ async fn commands_that_come_together_are_carried_out_in_order_and_soon() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn large_commands_are_spread_over_entries() {
-    let host = Setup::default().sole().await;
+async fn large_commands_are_spread_over_several_log_entries() {
+    let host = Setup::default().single_voter().await;
     let sent: Vec<_> = (0..7).map(|number| host.send(large("a", number, 390_000))).collect();
     assert!(join_all(sent).await.iter().all(Result::is_ok));
 }
 
-/// A group whose batches use up their time slice with the first command, and which has the large item "a".
+/// Returns the leader of a Raft group that stores the large item "a". Its time budget for evaluating a batch is zero,
+/// so it defers writes to large items.
 async fn without_time_slice() -> Host {
     let [leader, ..] =
         Setup::with(Settings { batch_time_slice: Duration::ZERO, ..Settings::default() }).voters::<3>().await;
@@ -37,7 +38,7 @@ async fn without_time_slice() -> Host {
 }
 
 #[tokio::test(start_paused = true)]
-async fn small_write_overtakes_writes_to_a_large_item_after_the_time_slice() {
+async fn small_write_overtakes_writes_to_a_large_item_once_the_batch_time_budget_is_used_up() {
     let leader = without_time_slice().await;
     let large_writes: Vec<_> = (1..=5).map(|number| leader.send(large("a", number, 100_000))).collect();
     leader.send(put("b", 1)).await.unwrap();
@@ -47,16 +48,16 @@ async fn small_write_overtakes_writes_to_a_large_item_after_the_time_slice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deferred_writes_are_answered_if_their_batch_proposed_nothing() {
+async fn writes_deferred_to_the_next_batch_get_replies_even_if_no_log_entry_was_proposed() {
     let leader = without_time_slice().await;
     let refused: Vec<_> = (1..=5).map(|number| leader.send(insert("a", number))).collect();
     assert_eq!(join_all(refused).await, [EXISTS; 5]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_reply_tells_of_what_is_not_committed() {
+async fn replies_do_not_reveal_uncommitted_writes() {
     let [leader, ..] = Setup::default().voters::<3>().await;
-    leader.node.cut_off();
+    leader.node.isolate();
     let (mut written, mut refused) = (pin!(leader.send(put("a", 1))), pin!(leader.send(insert("a", 2))));
     sleep(100 * MS).await;
     assert_eq!(((&mut written).now_or_never(), (&mut refused).now_or_never()), (None, None));
@@ -67,12 +68,12 @@ async fn no_reply_tells_of_what_is_not_committed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_so_many_entries_are_in_flight() {
+async fn number_of_entries_in_flight_is_limited() {
     let settings = Settings { entries_in_flight_max: 2, commands_ahead_min: 1, ..Settings::default() };
     let [leader, ..] = Setup::with(settings).voters::<3>().await;
     let last = || leader.replica.group().status().unwrap().last.unwrap();
     let (before, mut sent) = (last(), Vec::new());
-    leader.node.cut_off();
+    leader.node.isolate();
     for number in 1..=4 {
         sent.push(leader.send(put("a", number)));
         sleep(10 * MS).await;
@@ -84,20 +85,20 @@ async fn only_so_many_entries_are_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_mailbox_keeps_room_for_the_ends_of_transactions() {
-    let host = Setup::with(Settings { mailbox_commands_max: 3, ..Settings::default() }).sole().await;
+async fn full_command_queue_still_accepts_commands_that_end_transactions() {
+    let host = Setup::with(Settings { mailbox_commands_max: 3, ..Settings::default() }).single_voter().await;
     let writes = (0..4).map(|number| Command::from(put("a", number)));
-    let ends = (0..=ENDS_RESERVED).map(|_| Forget { transactions: Vec::new() }.into());
+    let ends = (0..=TRANSACTION_END_SLOTS).map(|_| Forget { transactions: Vec::new() }.into());
     let sent: Vec<_> = writes.chain(ends).map(|command| host.send(command)).collect();
     let outcomes = join_all(sent).await.into_iter().enumerate();
     let refused: Vec<_> = outcomes.filter_map(|(at, outcome)| Some((at, outcome.err()?))).collect();
-    assert_eq!(refused, [(3, Refusal::Overloaded), (4 + ENDS_RESERVED, Refusal::Overloaded)]);
+    assert_eq!(refused, [(3, Refusal::Overloaded), (4 + TRANSACTION_END_SLOTS, Refusal::Overloaded)]);
     assert_eq!(host.number("a").await, Some(2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_of_an_older_epoch_or_past_its_deadline_is_refused() {
-    let host = Setup::default().sole().await;
+    let host = Setup::default().single_voter().await;
     for command in [Command::from(get("a")), Count.into(), insert("a", 1).into()] {
         let request = host.node.request(command);
         assert_eq!(host.submit(Request { epoch: 0, ..request.clone() }).await, Err(Refusal::StaleEpoch { current: 1 }));
@@ -110,12 +111,12 @@ async fn a_request_of_an_older_epoch_or_past_its_deadline_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_leader_takes_writes_and_strong_reads() {
+async fn only_the_leader_accepts_writes_and_strong_reads() {
     let [first, second, _] = Setup::default().voters().await;
     for (number, leader, follower) in [(1, &first, &second), (2, &second, &first), (3, &first, &second)] {
-        let elsewhere = Refusal::NotLeader { leader: Some(leader.node.id) };
-        assert_eq!(follower.replica.ask(put("a", 0)).await, Err(elsewhere.clone()));
-        assert_eq!(follower.replica.ask(Count).await, Err(elsewhere));
+        let redirect = Refusal::NotLeader { leader: Some(leader.node.id) };
+        assert_eq!(follower.replica.ask(put("a", 0)).await, Err(redirect.clone()));
+        assert_eq!(follower.replica.ask(Count).await, Err(redirect));
         leader.replica.ask(put("a", 0)).await.unwrap();
         leader.replica.ask(put("a", number)).await.unwrap();
         assert_eq!(leader.number("a").await, Some(number as i64));
@@ -124,13 +125,14 @@ async fn only_the_leader_takes_writes_and_strong_reads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deposed_leader_gives_up_what_it_has_evaluated() {
+async fn deposed_leader_discards_its_uncommitted_writes() {
     let [deposed, second, third] = Setup::default().voters().await;
-    deposed.node.cut_off();
-    let patient = Request { deadline: deposed.node.clock.elapsed() + 50 * SECOND, ..deposed.node.request(put("a", 1)) };
-    let lost = deposed.submit(patient);
+    deposed.node.isolate();
+    let long_deadline =
+        Request { deadline: deposed.node.clock.elapsed() + 50 * SECOND, ..deposed.node.request(put("a", 1)) };
+    let lost = deposed.submit(long_deadline);
     assert_eq!(timed(deposed.send(put("b", 1))).await, (Err(Refusal::DeadlinePassed), 5 * SECOND));
-    assert_eq!(timed(deposed.replica.ask(put("b", 1))).await, (Err(Refusal::DeadlinePassed), ASK_MAX));
+    assert_eq!(timed(deposed.replica.ask(put("b", 1))).await, (Err(Refusal::DeadlinePassed), ASK_TIMEOUT));
     let leader = if second.replica.leadership().leads { second } else { third };
     leader.send(put("c", 1)).await.unwrap();
     deposed.node.heal();
@@ -142,12 +144,12 @@ async fn a_deposed_leader_gives_up_what_it_has_evaluated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_evaluated_on_a_lost_proposal_is_void() {
+async fn commands_that_follow_a_lost_raft_proposal_fail_and_write_nothing() {
     for lease_reads in [true, false] {
         let mut setup = refusing_above(1 << 20);
         setup.replicas.lease_reads = lease_reads;
         let [leader, ..] = setup.voters::<3>().await;
-        // The first three fill an entry that is refused. The entry of the last one is committed.
+        // The first three puts fill an entry that is rejected as too large. The last put's entry is committed.
         let puts =
             [large("a", 1, 390_000), large("b", 1, 390_000), large("c", 1, 390_000), insert("a", 2), put("d", 1)];
         let sent = puts.map(|put| leader.send(put));
@@ -155,18 +157,18 @@ async fn what_was_evaluated_on_a_lost_proposal_is_void() {
         for name in ["d", "a"] {
             assert!(leader.send(insert(name, 3)).await.is_ok());
         }
-        // Here the next evaluation begins before the quorum has answered.
+        // In this case the next evaluation starts before the quorum has responded.
         let puts = [large("e", 1, 390_000), large("f", 1, 390_000), insert("e", 2), large("g", 1, 390_000)];
         join_all(puts.map(|put| leader.send(put))).await.into_iter().for_each(assert_unavailable);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_evaluation_waits_for_the_entries_of_the_last_one() {
+async fn write_after_a_lost_raft_proposal_waits_for_earlier_in_flight_entries() {
     let mut setup = refusing_above(10_000);
     setup.replicas.commands_ahead_min = 1;
     let [leader, ..] = setup.voters::<3>().await;
-    leader.node.cut_off();
+    leader.node.isolate();
     let in_flight = leader.send(put("a", 1));
     sleep(10 * MS).await;
     assert_unavailable(leader.send(large("b", 1, 20_000)).await);
@@ -178,22 +180,22 @@ async fn a_new_evaluation_waits_for_the_entries_of_the_last_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_was_given_up_and_is_committed_is_not_taken_for_a_later_one() {
-    let host = refusing_above(10_000).sole().await;
-    let given_up = next_entry(&machine(&host), host.replica.leadership().term, put("a", 1));
+async fn proposal_that_commits_after_being_reported_lost_is_not_mistaken_for_a_later_write() {
+    let host = refusing_above(10_000).single_voter().await;
+    let abandoned = next_entry(&machine(&host), host.replica.leadership().term, put("a", 1));
     assert_unavailable(host.send(large("a", 1, 20_000)).await);
     sleep(10 * MS).await;
-    let from = host.replica.watch(&Arc::default(), Holds::Nothing).await;
-    assert_eq!(from, Some(given_up.number), "a cache must not keep what was read before it");
-    host.replica.group().propose(encode_entry(&given_up).into()).await.unwrap();
+    let from = host.replica.watch(&Arc::default(), WaitPolicy::Never).await;
+    assert_eq!(from, Some(abandoned.number), "reads from before the abandoned entry must not be cached");
+    host.replica.group().propose(encode_entry(&abandoned).into()).await.unwrap();
     assert_unavailable(host.send(put("b", 1)).await);
     assert_eq!((host.number("a").await, host.number("b").await), (Some(1), None));
     assert!(host.send(insert("b", 2)).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_on_the_disk_hold_up_only_the_commands_that_need_them() {
-    let host = Setup::default().sole().await;
+async fn disk_reads_delay_only_the_commands_that_need_them() {
+    let host = Setup::default().single_voter().await;
     host.send(put("a", 1)).await.unwrap();
     host.node.disk.flush().unwrap();
     let cold = host.send(insert("a", 2));
@@ -207,25 +209,25 @@ async fn rows_on_the_disk_hold_up_only_the_commands_that_need_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_wakes_its_group_or_is_refused_without_effect() {
+async fn write_wakes_a_quiescent_group_or_fails_without_effect() {
     let [leader, ..] = Setup::quiescing().voters::<3>().await;
-    leader.quiescent().await;
+    leader.wait_until_quiescent().await;
     let first = leader.send(insert("a", 1));
     sleep(MS).await;
     assert_eq!(leader.send(insert("a", 2)).await, EXISTS);
     assert!(first.await.is_ok());
-    leader.quiescent().await;
-    leader.node.cut_off();
+    leader.wait_until_quiescent().await;
+    leader.node.isolate();
     assert_unavailable(leader.send(put("a", 3)).await);
     leader.node.heal();
-    leader.leading().await;
+    leader.wait_for_lease().await;
     sleep(SECOND).await;
     assert_eq!(leader.number("a").await, Some(1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn versions_have_the_time_of_the_node_or_that_of_the_regions() {
-    let host = Setup::default().sole().await;
+async fn item_versions_use_the_node_clock_or_for_global_tables_the_region_clocks() {
+    let host = Setup::default().single_voter().await;
     let version = async |name| {
         let now_ms = host.node.clock.wall_ms();
         host.send(put(name, 1)).await.unwrap();
@@ -234,7 +236,7 @@ async fn versions_have_the_time_of_the_node_or_that_of_the_regions() {
         (now_ms - written.wall_ms, written.node)
     };
     let clock = &host.node.clock;
-    host.node.parts.region_clocks.note(region(1), clock.wall_ms() - 60_000, clock.elapsed());
+    host.node.deps.region_clocks.record(region(1), clock.wall_ms() - 60_000, clock.elapsed());
     assert_eq!(version("a").await, (0, host.replica.group().replica().0 as u32));
     host.send(replicate(1)).await.unwrap();
     assert_eq!(version("b").await, (60_000, region(0).0));

@@ -1,4 +1,4 @@
-//! Files that are not what the log has left, and what it does when it stops.
+//! Tests the Raft log with modified or missing files, and its behavior on failure and shutdown.
 
 use super::*;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 const FIRST: &str = "00000001.log";
 
-/// A log of three segments with three batches each.
+/// Creates a log of three segments with three batches each.
 fn three_segments() -> TempDir {
     let directory = directory();
     let log = open(directory.path());
@@ -14,9 +14,9 @@ fn three_segments() -> TempDir {
     directory
 }
 
-/// The segment with another reserved length in its header.
+/// Returns the segment's bytes with `reserved_bytes` replaced in the header.
 pub(super) fn with_reserved_bytes(mut bytes: Vec<u8>, reserved_bytes: u64) -> Vec<u8> {
-    let mut header = frame::SegmentHeader::decode(&bytes, "sample").expect("a header");
+    let mut header = frame::SegmentHeader::decode(&bytes, "sample").expect("decode the header");
     header.reserved_bytes = reserved_bytes;
     bytes[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
     bytes
@@ -26,8 +26,8 @@ pub(super) fn with_reserved_bytes(mut bytes: Vec<u8>, reserved_bytes: u64) -> Ve
 fn a_new_segment_records_its_preallocated_length() {
     let directory = directory();
     drop(open(directory.path()));
-    let bytes = fs::read(directory.path().join(FIRST)).expect("the segment");
-    let header = frame::SegmentHeader::decode(&bytes, FIRST).expect("a header");
+    let bytes = fs::read(directory.path().join(FIRST)).expect("read the segment");
+    let header = frame::SegmentHeader::decode(&bytes, FIRST).expect("decode the header");
     let is_preallocated = bytes.len() > SEGMENT_HEADER_BYTES;
     assert_eq!(header.reserved_bytes, if is_preallocated { small().segment_bytes } else { 0 });
 }
@@ -40,15 +40,19 @@ fn opening_a_preallocated_segment_that_is_truncated_inside_a_frame_fails() {
         let directory = directory_with(&whole[..cut]);
         let found = recovered(directory.path());
         if let Some((_, expected)) = batches.iter().find(|(end, _)| *end == cut) {
-            assert_eq!(&found.expect("a closed segment ends between frames"), expected);
+            assert_eq!(&found.expect("a segment that ends between frames should be recovered"), expected);
         } else {
-            assert!(matches!(found, Err(DiskError::Damaged(reason)) if reason.contains("truncated")), "cut at {cut}");
-            assert_eq!(fs::read(directory.path().join(FIRST)).expect("the segment"), &whole[..cut]);
+            assert!(
+                matches!(found, Err(DiskError::Damaged(reason)) if reason.contains("truncated")),
+                "truncated at {cut}"
+            );
+            assert_eq!(fs::read(directory.path().join(FIRST)).expect("read the segment"), &whole[..cut]);
         }
     }
 }
 
-/// The second length is that of a power cut during `segment::close`: the new length is durable, the last frame is not.
+/// The second file length simulates a power cut during `segment::close`: the new length is durable, but the last frame
+/// is not.
 #[test]
 fn opening_a_preallocated_segment_with_a_torn_last_frame_succeeds() {
     let (whole, batches) = sample();
@@ -57,13 +61,16 @@ fn opening_a_preallocated_segment_with_a_torn_last_frame_succeeds() {
         for written in [0, 8, frame::FRAME_HEADER_BYTES] {
             let mut torn = whole[..batches[6].0 + written].to_vec();
             torn.resize(length, 0);
-            assert_eq!(recovered(directory_with(&torn).path()).expect("an interrupted write"), batches[6].1);
+            assert_eq!(
+                recovered(directory_with(&torn).path()).expect("a torn write should be tolerated"),
+                batches[6].1
+            );
         }
     }
 }
 
 #[test]
-fn a_segment_of_another_log_or_under_another_name_is_damage() {
+fn renamed_segment_or_segment_of_another_log_is_reported_as_damaged() {
     let (own, other) = (three_segments(), three_segments());
     let last = own.path().join("00000003.log");
     let renamed = own.path().join("00000004.log");
@@ -80,18 +87,18 @@ fn opening_without_the_oldest_or_newest_segment_fails_until_it_is_put_back() {
     for name in [FIRST, "00000003.log"] {
         let directory = three_segments();
         let (path, aside) = (directory.path().join(name), directory.path().join("aside"));
-        fs::rename(&path, &aside).expect("moved away");
+        fs::rename(&path, &aside).expect("move the segment away");
         for _ in 0..2 {
             let opened = FileLog::open(directory.path(), &small(), LogMetrics::default());
             assert!(matches!(opened, Err(DiskError::Damaged(reason)) if reason.contains(name)), "{name}");
         }
-        fs::rename(&aside, &path).expect("moved back");
+        fs::rename(&aside, &path).expect("move the segment back");
         assert_eq!(open(directory.path()).read(QUIET, 1, 10, usize::MAX).expect("readable"), entries(1, 9, 1100));
     }
 }
 
 #[test]
-fn removing_a_segment_moves_the_oldest_marker_to_the_next_one() {
+fn deleting_the_oldest_segment_records_the_next_one_as_oldest() {
     let directory = three_segments();
     segment::remove(directory.path(), &directory.path().join(FIRST)).expect("removed");
     assert!(recover::recover(directory.path()).is_ok());
@@ -99,9 +106,9 @@ fn removing_a_segment_moves_the_oldest_marker_to_the_next_one() {
     assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
 }
 
-/// An earlier release begins and removes segments, but neither creates nor moves the markers.
+/// Earlier releases create and delete segments without creating or updating the marker files.
 #[test]
-fn opening_with_outdated_or_absent_markers_succeeds_and_updates_them() {
+fn opening_with_outdated_or_absent_segment_marker_files_succeeds_and_updates_them() {
     for outdated in ["newest-00000002", "no-marker"] {
         let directory = three_segments();
         let path = directory.path();
@@ -113,55 +120,56 @@ fn opening_with_outdated_or_absent_markers_succeeds_and_updates_them() {
 }
 
 #[test]
-fn an_old_batch_behind_the_last_one_is_not_replayed() {
+fn stale_frame_after_last_batch_is_not_replayed() {
     let (segment, batches) = sample();
     let first_vote = &segment[SEGMENT_HEADER_BYTES..batches[0].0];
     let directory = directory_with(&[&segment, first_vote].concat());
-    assert_eq!(recovered(directory.path()).expect("it is an unfinished write"), batches[7].1);
+    assert_eq!(recovered(directory.path()).expect("the stale frame should count as a torn write"), batches[7].1);
 }
 
 #[test]
-fn a_damaged_batch_of_a_later_start_is_not_taken_for_the_end() {
+fn corrupt_batch_written_after_restart_is_not_mistaken_for_torn_write() {
     let directory = three_segments();
     let log = open(directory.path());
     (10..12).for_each(|index| append(&log, QUIET, index, 1, 100).expect("durable"));
     drop(log);
-    let file = fs::OpenOptions::new().write(true).open(directory.path().join("00000004.log")).expect("the segment");
+    let file =
+        fs::OpenOptions::new().write(true).open(directory.path().join("00000004.log")).expect("open the segment");
     file.write_all_at(b"x", 150).expect("written");
     assert!(matches!(recovered(directory.path()), Err(DiskError::Damaged(_))));
 }
 
 #[test]
-fn what_follows_a_hole_is_read() {
+fn entries_after_a_sparse_hole_are_recovered() {
     let directory = directory();
-    let log = FileLog::open(directory.path(), &Settings::default(), LogMetrics::default()).expect("the log opens");
-    // The bytes of entry 256 are zeros.
+    let log = FileLog::open(directory.path(), &Settings::default(), LogMetrics::default()).expect("open the log");
+    // Entry 256 consists of zeros, because each entry is filled with the low byte of its index.
     append(&log, QUIET, 256, 2, 300_000).expect("durable");
     drop(log);
-    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
-    // Where there are no holes, the zeros stay.
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
+    // Ignore errors: on a file system without sparse files, the zeros simply stay.
     let _ = fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 1 << 17, 1 << 17);
     assert!(open(directory.path()).read(QUIET, 256, 258, usize::MAX).expect("readable") == entries(256, 2, 300_000));
 }
 
 #[test]
-fn all_batches_that_a_relaxed_log_has_not_synced_are_written_again() {
+fn recovery_rewrites_all_unsynced_batches_under_relaxed_durability() {
     let directory = directory();
     let settings = Settings { durability: Durability::Relaxed, ..small() };
-    let log = FileLog::open(directory.path(), &settings, LogMetrics::default()).expect("the log opens");
+    let log = FileLog::open(directory.path(), &settings, LogMetrics::default()).expect("open the log");
     vote(&log, QUIET, "mine").expect("durable");
     let synced = log.size();
     (1..=3).for_each(|index| append(&log, QUIET, index, 1, 10).expect("written"));
     drop(log);
-    let found = recover::recover(directory.path()).expect("it recovers");
-    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
+    let found = recover::recover(directory.path()).expect("recover the log");
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
     file.write_all_at(&[0; 1000], synced).expect("written");
-    found.make_durable().expect("it is written");
+    found.make_durable().expect("rewrite the tail");
     assert_eq!(open(directory.path()).read(QUIET, 1, 9, usize::MAX).expect("readable"), entries(1, 3, 10));
 }
 
 #[test]
-fn a_log_that_is_dropped_writes_what_waits() {
+fn dropping_the_log_writes_all_queued_records() {
     let directory = directory();
     let log = open(directory.path());
     (1..=200).for_each(|index| log.append(QUIET, entries(index, 1, 10), waiter().0));
@@ -171,14 +179,15 @@ fn a_log_that_is_dropped_writes_what_waits() {
 }
 
 #[test]
-fn a_call_that_waits_behind_a_failed_batch_fails_too() {
+fn log_write_queued_behind_a_failed_batch_also_fails() {
     let directory = directory();
     let settings = Settings { durability: Durability::Relaxed, ..Settings::default() };
     let shared = Arc::new(Shared { state: Mutex::default(), wake: Condvar::new(), metrics: LogMetrics::default() });
-    let recovered = recover::recover(directory.path()).expect("it recovers");
-    let mut writer = Writer::start(Arc::clone(&shared), directory.path(), &settings, recovered).expect("it starts");
-    // The sync of the vote fails. The second batch needs none.
-    writer.active.file = Arc::new(fs::OpenOptions::new().write(true).open("/dev/null").expect("the device"));
+    let recovered = recover::recover(directory.path()).expect("recover the log");
+    let mut writer =
+        Writer::start(Arc::clone(&shared), directory.path(), &settings, recovered).expect("start the writer");
+    // The first batch fails when its vote is synced. The second batch needs no sync, but must fail too.
+    writer.active.file = Arc::new(fs::OpenOptions::new().write(true).open("/dev/null").expect("open /dev/null"));
     let log = FileLog { shared: Arc::clone(&shared), thread: None };
     let (done, result) = waiter();
     log.save_vote(QUIET, Bytes::new(), waiter().0);
@@ -191,13 +200,13 @@ fn a_call_that_waits_behind_a_failed_batch_fails_too() {
 }
 
 #[test]
-fn an_entry_that_cannot_be_moved_fails_the_log() {
+fn corrupt_entry_found_while_reclaiming_fails_the_log() {
     let directory = directory();
     append(&open(directory.path()), QUIET, 1, 1, 500).expect("durable");
     let log = open(directory.path());
     let (sender, failed) = channel();
     log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
-    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("the segment");
+    let file = fs::OpenOptions::new().write(true).open(directory.path().join(FIRST)).expect("open the segment");
     file.write_all_at(b"x", 300).expect("written");
     let failure = (1..20).find_map(|index| {
         log.purge(BUSY, index - 1, Bytes::new());
@@ -205,23 +214,23 @@ fn an_entry_that_cannot_be_moved_fails_the_log() {
     });
     assert!(matches!(failure, Some(DiskError::Damaged(_))), "{failure:?}");
     assert!(matches!(failed.recv_timeout(Duration::from_secs(60)), Ok(DiskError::Damaged(_))));
-    let (sender, told) = channel();
+    let (sender, late_failure) = channel();
     log.on_failure(Box::new(move |failure| drop(sender.send(failure))));
-    assert!(told.try_recv().is_ok(), "who asks late is told at once");
+    assert!(late_failure.try_recv().is_ok(), "a hook set after the failure should run immediately");
 }
 
 #[test]
-fn a_relaxed_log_syncs_before_it_begins_or_drops_a_segment_and_after_a_removal() {
+fn relaxed_durability_still_syncs_on_segment_rollover_deletion_and_replica_removal() {
     let directory = directory();
     let mut registry = Registry::default();
     let settings = Settings { durability: Durability::Relaxed, ..small() };
-    let log = FileLog::open(directory.path(), &settings, LogMetrics::new(&mut registry)).expect("the log opens");
+    let log = FileLog::open(directory.path(), &settings, LogMetrics::new(&mut registry)).expect("open the log");
     (1..=2).for_each(|index| append(&log, QUIET, index, 1, 3000).expect("written"));
-    assert_eq!(syncs(&registry), 1, "the second segment proves the first");
+    assert_eq!(syncs(&registry), 1, "a segment should be synced before the next one is started");
     log.purge(QUIET, 1, Bytes::new());
-    // The second of these is in a batch behind that of the purge.
+    // The second append lands in a later batch than the purge, so the purge is fully processed by then.
     (3..=4).for_each(|index| append(&log, QUIET, index, 1, 1).expect("written"));
-    assert_eq!(syncs(&registry), 2, "the first segment goes");
+    assert_eq!(syncs(&registry), 2, "the log should sync before it deletes the first segment");
     let (done, result) = waiter();
     log.remove(QUIET, done);
     assert!(result.recv().is_ok_and(|result| result.is_ok()));

@@ -1,4 +1,5 @@
-//! One test for both kinds of rows: random writes, flushes and crashes, and the same answers from both.
+//! Property test: the RocksDB and in-memory row stores return the same results after random writes, flushes and
+//! crashes.
 
 use super::*;
 use crate::memory::MemoryRows;
@@ -64,13 +65,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn both_kinds_of_rows_answer_alike(steps in proptest::collection::vec(rows_step(), 1..60)) {
-        let mut directory = tempfile::tempdir().expect("a directory");
+    fn rocksdb_and_memory_rows_return_same_results(steps in proptest::collection::vec(rows_step(), 1..60)) {
+        let mut directory = tempfile::tempdir().expect("create a temp directory");
         let mut real = Some(open(directory.path()));
         let model = MemoryRows::new();
         let mut views: Option<(Arc<dyn RowsView>, Arc<dyn RowsView>)> = None;
         for step in steps {
-            let rows = real.as_ref().expect("it is open");
+            let rows = real.as_ref().expect("the database should be open");
             match step {
                 RowsStep::Write(batch) => {
                     rows.write(batch.clone()).expect("written");
@@ -83,7 +84,7 @@ proptest! {
                 RowsStep::View => views = Some((rows.view().expect("a view"), model.view().expect("a view"))),
                 RowsStep::Crash => {
                     views = None;
-                    // Closing RocksDB would flush, so the files are taken as they are before.
+                    // Copy the files before closing RocksDB, because closing would flush.
                     let files = kill(directory.path());
                     drop(real.take());
                     directory = files;
@@ -91,13 +92,13 @@ proptest! {
                     model.crash(|_| 0);
                 }
             }
-            let rows = real.as_ref().expect("it is open");
+            let rows = real.as_ref().expect("the database should be open");
             for family in [Family::Items, Family::Changes, Family::State] {
                 for key in 0..KEYS {
                     let key = [key];
                     for rows in [rows as &dyn Rows, &model] {
-                        // What is said without the disk is what is there.
-                        match rows.get_within(Reach::Memory, family, &key) {
+                        // A memory-only read may fail with `NotInMemory`, but must never return a wrong value.
+                        match rows.get_within(MaxReadTier::Memory, family, &key) {
                             Err(DiskError::NotInMemory) => {}
                             found => assert_eq!(found.expect("read"), model.get(family, &key).expect("read")),
                         }

@@ -1,10 +1,10 @@
-//! What all functions together may take.
+//! Tests the limits that apply to all functions together.
 
 use super::*;
 use FunctionChangeKind as Kind;
 
 #[test]
-fn the_code_of_all_versions_counts_and_what_adds_none_is_never_refused() {
+fn code_storage_limit_counts_all_function_versions_and_rejects_only_changes_that_add_code() {
     let mut catalog = cluster(1);
     done(&mut catalog, create_with("g", code(1, 20), true));
     done(&mut catalog, create_with("f", code(1, 30), false));
@@ -26,7 +26,7 @@ fn the_code_of_all_versions_counts_and_what_adds_none_is_never_refused() {
 }
 
 #[test]
-fn configurations_that_are_full_may_only_shrink() {
+fn configuration_size_limit_rejects_growth_but_allows_shrinking() {
     let mut catalog = cluster(1);
     let describe = |name, bytes| {
         let update = FunctionUpdate { description: Some("x".repeat(bytes)), ..FunctionUpdate::default() };
@@ -35,21 +35,21 @@ fn configurations_that_are_full_may_only_shrink() {
     for name in ["f", "g"] {
         done(&mut catalog, create_with(name, code(1, 10), false));
     }
-    let room = FUNCTIONS_BYTES_MAX - 2 * crate::step::functions::configuration_bytes(function(&catalog));
-    done(&mut catalog, describe("g", room - 10));
+    let free_bytes = FUNCTIONS_BYTES_MAX - 2 * crate::step::functions::configuration_bytes(function(&catalog));
+    done(&mut catalog, describe("g", free_bytes - 10));
     done(&mut catalog, describe("f", 10));
     for more in [describe("f", 11), publish(3), create_with("h", code(1, 10), false)] {
-        assert!(matches!(why(&mut catalog, more), FunctionRefusal::ConfigurationsFull { .. }));
+        assert!(matches!(function_refusal(&mut catalog, more), FunctionRefusal::ConfigurationsFull { .. }));
     }
-    // As if an earlier release had allowed more.
-    let larger = catalog.functions.0.get_mut("g").expect("it is there");
+    // Put the catalog above the limit, as if an earlier release had allowed more.
+    let larger = catalog.functions.0.get_mut("g").expect("the function exists");
     std::sync::Arc::make_mut(larger).tags = samples::numbered_tags(0..9, "");
     done(&mut catalog, change("f", 4, Kind::SetRecursion { allows_recursion: true }));
     done(&mut catalog, describe("f", 9));
 }
 
 #[test]
-fn a_reservation_replaces_its_own_and_counts_with_all_others() {
+fn concurrency_reservation_replaces_the_old_one_and_counts_toward_the_total() {
     let mut catalog = cluster(1);
     let reserve = |name, reserved| change(name, 2, Kind::ReserveConcurrency(Some(reserved)));
     for name in ["f", "g", "h"] {
@@ -57,5 +57,5 @@ fn a_reservation_replaces_its_own_and_counts_with_all_others() {
         done(&mut catalog, reserve(name, 299));
     }
     done(&mut catalog, reserve("f", 302));
-    assert!(matches!(why(&mut catalog, reserve("f", 303)), FunctionRefusal::Invalid(_)));
+    assert!(matches!(function_refusal(&mut catalog, reserve("f", 303)), FunctionRefusal::Invalid(_)));
 }

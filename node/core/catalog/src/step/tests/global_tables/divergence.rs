@@ -1,4 +1,4 @@
-//! The catalog notices when a table differs from its replicas, or from its former replicas.
+//! Tests that the catalog detects when a table diverges from its current or former replicas.
 
 use super::*;
 use crate::{
@@ -11,52 +11,52 @@ use std::sync::Arc;
 fn set_time_to_live(catalog: &mut Catalog, enabled: bool) {
     let table = table_id(catalog);
     done(catalog, Change::ChangeTimeToLive { table: "t".into(), attribute: "at".into(), enabled, at_any_time: true });
-    let changed_ms = catalog.tables[&table].time_to_live.as_ref().expect("it was just set").changed_ms;
+    let changed_ms = catalog.tables[&table].time_to_live.as_ref().expect("time to live was just set").changed_ms;
     done(catalog, Change::TimeToLiveReady { table, changed_ms });
 }
 
 #[test]
-fn items_stop_expiring_as_soon_as_a_region_hears_that_time_to_live_is_disabled() {
+fn items_stop_expiring_as_soon_as_a_region_learns_that_ttl_is_disabled() {
     let (mut home, mut away) = two_regions();
     let table = table_id(&away);
     set_time_to_live(&mut home, true);
     share(&mut home, &mut away);
-    let follow = GlobalTableChange::Follow { table, partitions: None, avoid: Vec::new() };
+    let follow = GlobalTableChange::SyncSettings { table, partitions: None, avoid: Vec::new() };
     done(&mut away, Change::GlobalTable(Box::new(follow)));
     assert!(expires_by(&away, table, "at") && !expires_by(&away, table, "other"));
 
     set_time_to_live(&mut home, false);
     share(&mut home, &mut away);
-    assert_eq!(away.tables[&table].expiry_attribute(), Some("at"), "the table has not followed yet");
+    assert_eq!(away.tables[&table].expiry_attribute(), Some("at"), "the table has not adopted the setting yet");
     assert!(!expires_by(&away, table, "at"));
 }
 
 #[test]
-fn a_table_created_in_place_of_a_deleted_replica_is_split_from_its_group() {
+fn table_recreated_after_replica_deletion_is_flagged_as_diverged_from_the_old_global_table() {
     let (mut home, away) = two_regions();
     let (id, group) = (table_id(&home), (own(&away), GROUP));
     assert!(!is_split_from(&home, id, group));
     done(&mut home, Change::DeleteTable { name: "t".into() });
     leave(&mut home);
     done(&mut home, Change::TableDeleted { id });
-    let id = make(&mut home, spec("t"));
+    let id = create_table(&mut home, spec("t"));
     assert!(is_split_from(&home, id, group));
     assert!(!is_split_from(&home, id, (own(&away), GROUP + 1)), "this region never had a replica of that group");
 }
 
 #[test]
-fn a_disassociated_table_is_not_split_from_its_group() {
+fn disassociated_table_is_not_flagged_as_diverged_from_its_former_global_table() {
     let (home, mut away) = two_regions();
     let unprotect = GlobalTableChange::ProtectReplica { table: "t".into(), enabled: false };
     done(&mut away, Change::GlobalTable(Box::new(unprotect)));
-    done(&mut away, asked(ReplicaAction::Disassociate, "away"));
-    settle(&mut away);
+    done(&mut away, replica_request(ReplicaAction::Disassociate, "away"));
+    mark_ready(&mut away);
     leave(&mut away);
     assert!(!is_split_from(&away, table_id(&away), (own(&home), GROUP)));
 }
 
 #[test]
-fn a_departure_is_refused_if_it_would_spread_undecided_items_that_can_be_resolved() {
+fn removing_a_replica_is_rejected_if_an_item_that_regions_disagree_on_would_then_be_replicated() {
     let (mut home, away) = two_regions();
     let (table, east) = (table_id(&home), own(&region("east", &[])));
     let key = Key { hash: KeyPart::String("k".to_owned()), range: None };
@@ -75,46 +75,49 @@ fn a_departure_is_refused_if_it_would_spread_undecided_items_that_can_be_resolve
     global.replicas.insert(east, TableReplica::new("east".to_owned(), ReplicaStatus::Active));
     home.disassociable.insert(table);
     assert!(is_refused(&home, Change::DeleteTable { name: "t".into() }));
-    assert!(is_refused(&home, asked(ReplicaAction::Disassociate, "home")));
-    assert!(is_refused(&home, asked(ReplicaAction::Delete, "east")));
-    assert!(!is_refused(&home, asked(ReplicaAction::Delete, "away")), "the item goes with its only holder");
+    assert!(is_refused(&home, replica_request(ReplicaAction::Disassociate, "home")));
+    assert!(is_refused(&home, replica_request(ReplicaAction::Delete, "east")));
+    assert!(
+        !is_refused(&home, replica_request(ReplicaAction::Delete, "away")),
+        "the item is deleted with the only replica that has it"
+    );
 
-    let passes = Arc::make_mut(home.anti_entropy.tables.get_mut(&table).expect("it has passes"));
+    let passes = Arc::make_mut(home.anti_entropy.tables.get_mut(&table).expect("the table has anti-entropy passes"));
     passes.running = Some(Pass { problem: Some("region east is unreachable".to_owned()), ..Pass::default() });
-    assert!(!is_refused(&home, asked(ReplicaAction::Delete, "east")), "a dead region can be removed");
+    assert!(!is_refused(&home, replica_request(ReplicaAction::Delete, "east")), "a dead region can be removed");
 }
 
 #[test]
-fn the_refusal_of_a_second_cluster_with_a_linked_name_mentions_regions_remove() {
+fn duplicate_region_name_error_suggests_the_regions_remove_command() {
     let refusal = RegionRefusal::SameName("away".into()).to_string();
     assert!(refusal.contains("`stator regions remove away`"), "{refusal}");
 }
 
-/// Two regions. The first has deleted the replica in the second while that was being filled.
+/// Returns two regions. The first has requested the deletion of the second's replica during its initial copy.
 fn cancelled_replica(format: u32) -> (Catalog, Catalog) {
     let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
     away.format = format;
-    make(&mut home, spec("t"));
-    settle(&mut home);
-    done(&mut home, asked(create_it(), "away"));
-    settle(&mut home);
+    create_table(&mut home, spec("t"));
+    mark_ready(&mut home);
+    done(&mut home, replica_request(create_action(), "away"));
+    mark_ready(&mut home);
     share(&mut home, &mut away);
-    settle(&mut away);
-    done(&mut home, asked(ReplicaAction::Delete, "away"));
-    settle(&mut home);
+    mark_ready(&mut away);
+    done(&mut home, replica_request(ReplicaAction::Delete, "away"));
+    mark_ready(&mut home);
     (home, away)
 }
 
 #[test]
-fn a_replica_that_never_was_active_is_deleted_although_it_is_the_last_or_was_given_up() {
-    for (is_given_up, hears_deletion_first) in [(false, false), (false, true), (true, false), (true, true)] {
+fn replica_that_never_became_active_is_deleted_even_if_it_is_the_last_or_its_region_is_unlinked() {
+    for (is_unlinked, receives_deletion_first) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT);
-        if hears_deletion_first {
-            tell(&home, &mut away);
+        if receives_deletion_first {
+            send_state(&home, &mut away);
         }
         let unlink = Change::Region(Box::new(RegionChange::Unlink { id: own(&away) }));
-        done(&mut home, if is_given_up { unlink } else { Change::DeleteTable { name: "t".into() } });
-        tell(&home, &mut away);
+        done(&mut home, if is_unlinked { unlink } else { Change::DeleteTable { name: "t".into() } });
+        send_state(&home, &mut away);
         assert_eq!(served_table(&away, "t").map(|table| table.status), Some(TableStatus::Deleting));
         assert_eq!(Catalog::decode(&away.encode()).expect("just encoded"), away);
         let id = table_id(&away);
@@ -125,20 +128,20 @@ fn a_replica_that_never_was_active_is_deleted_although_it_is_the_last_or_was_giv
 }
 
 #[test]
-fn a_cancelled_replica_is_not_recorded_while_old_nodes_could_not_read_that() {
+fn older_cluster_formats_do_not_record_that_a_replica_was_deleted_before_becoming_active() {
     let (home, mut away) = cancelled_replica(REPLICA_DELETION_FORMAT - 1);
-    tell(&home, &mut away);
+    send_state(&home, &mut away);
     assert!(away.cancelled_replicas.is_empty());
 }
 
 #[test]
-fn the_last_replica_stays_if_it_was_active() {
+fn last_replica_survives_deletion_if_it_was_active() {
     let (mut home, mut away) = two_regions();
     away.format = REPLICA_DELETION_FORMAT;
-    done(&mut home, asked(ReplicaAction::Delete, "away"));
-    settle(&mut home);
-    tell(&home, &mut away);
+    done(&mut home, replica_request(ReplicaAction::Delete, "away"));
+    mark_ready(&mut home);
+    send_state(&home, &mut away);
     done(&mut home, Change::DeleteTable { name: "t".into() });
-    tell(&home, &mut away);
+    send_state(&home, &mut away);
     assert_eq!(status(&away, own(&away)), Some(ReplicaStatus::Active));
 }

@@ -1,13 +1,21 @@
-//! What the status of a replica means, which of two is further on, and what may be asked meanwhile.
+//! Tests the meaning and ordering of replica statuses, and which requests each status allows.
 
 use super::*;
 use crate::ReplicaStatus::{Active, Creating, Deleting, Disassociating, Failed, Gone};
 use std::sync::Arc;
 
-/// In the order in which they follow each other.
+/// Returns all replica statuses in ascending order.
 fn statuses() -> [ReplicaStatus; 7] {
     let failed = Failed("why".into());
-    [Creating, failed, Active, Deleting { here: false }, Deleting { here: true }, Disassociating, Gone]
+    [
+        Creating,
+        failed,
+        Active,
+        Deleting { is_local_request: false },
+        Deleting { is_local_request: true },
+        Disassociating,
+        Gone,
+    ]
 }
 
 fn id(name: &str) -> RegionId {
@@ -18,7 +26,7 @@ fn known(catalog: &Catalog) -> GlobalTable {
     GlobalTable::clone(&catalog.global_tables[&table_id(catalog)])
 }
 
-/// What the catalog knows, after a request has given that region's replica that status.
+/// Returns the catalog's global table state, with the replica in region `name` set to `status` at the next version.
 fn known_with(catalog: &Catalog, name: &str, status: ReplicaStatus) -> GlobalTable {
     let mut known = known(catalog);
     let version = known.replicas.get(&id(name)).map_or(1, |replica| replica.version + 1);
@@ -26,9 +34,9 @@ fn known_with(catalog: &Catalog, name: &str, status: ReplicaStatus) -> GlobalTab
     known
 }
 
-fn hear(catalog: &mut Catalog, name: &str, status: ReplicaStatus) {
-    let news = told(known_with(catalog, name, status), &described(catalog));
-    done(catalog, news);
+fn receive_status(catalog: &mut Catalog, name: &str, status: ReplicaStatus) {
+    let remote_update = merge_change(known_with(catalog, name, status), &description_of_t(catalog));
+    done(catalog, remote_update);
 }
 
 fn protect(enabled: bool) -> Change {
@@ -36,7 +44,7 @@ fn protect(enabled: bool) -> Change {
 }
 
 #[test]
-fn the_status_says_who_gets_writes_and_who_may_still_send_some() {
+fn replica_status_determines_which_regions_receive_and_send_writes() {
     let (home, _) = two_regions();
     let expected = [[1, 1, 1], [0, 0, 1], [1, 1, 1], [0, 1, 1], [0, 1, 1], [1, 1, 1], [0, 0, 0]];
     for (status, expected) in statuses().into_iter().zip(expected) {
@@ -48,7 +56,7 @@ fn the_status_says_who_gets_writes_and_who_may_still_send_some() {
 }
 
 #[test]
-fn a_higher_version_wins_and_within_one_the_later_status() {
+fn conflicting_replica_records_resolve_to_the_higher_version_and_then_the_later_status() {
     let replica = |version| statuses().map(|status| TableReplica { version, status, region: "r".into() });
     let all = [1, 2].into_iter().flat_map(replica).map(|replica| {
         let (settings, lost) = Default::default();
@@ -62,170 +70,177 @@ fn a_higher_version_wins_and_within_one_the_later_status() {
 }
 
 #[test]
-fn a_region_that_is_given_up_is_noted_as_lost_and_others_hear_of_it() {
-    for (status, is_lost) in [(Deleting { here: false }, true), (Failed("why".into()), true), (Gone, false)] {
+fn unlinked_region_is_recorded_as_lost_and_other_regions_learn_of_it() {
+    for (status, is_lost) in [(Deleting { is_local_request: false }, true), (Failed("why".into()), true), (Gone, false)]
+    {
         let (mut home, mut away) = two_regions();
-        hear(&mut home, "east", status);
-        let (other, copy) = (make(&mut home, spec("u")), GlobalTable { group: 1, ..known(&home) });
+        receive_status(&mut home, "east", status);
+        let (other, copy) = (create_table(&mut home, spec("u")), GlobalTable { group: 1, ..known(&home) });
         home.global_tables.insert(other, Arc::new(copy));
         done(&mut home, Change::Region(Box::new(RegionChange::Unlink { id: id("east") })));
-        // Then only the loss is news.
+        // Merge the rest of the global table state first, so that the lost region is the only new information in the
+        // next update.
         let without_loss = GlobalTable { lost: BTreeSet::new(), ..known(&home) };
-        done(&mut away, told(without_loss, &described(&home)));
+        done(&mut away, merge_change(without_loss, &description_of_t(&home)));
         share(&mut home, &mut away);
         for global in [&known(&home), &known(&away), &home.global_tables[&other]] {
-            assert!(global.is(id("east"), &Gone) && global.is(id("away"), &Active));
+            assert!(global.has_status(id("east"), &Gone) && global.has_status(id("away"), &Active));
             assert_eq!(global.lost, is_lost.then(|| id("east")).into_iter().collect());
         }
     }
 }
 
 #[test]
-fn a_new_replica_is_its_source_without_what_is_each_regions_own() {
+fn new_replica_copies_the_source_table_except_per_region_settings() {
     let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
     let dropped = global_indexes::index("dropped", "d", KeyType::String);
-    make(&mut home, edited(descriptions::rich(), |table| table.global_indexes.push(dropped)));
-    for change in [global_indexes::drop("dropped"), asked(create_it(), "away")] {
-        settle(&mut home);
+    create_table(&mut home, edited(descriptions::non_default_spec(), |table| table.global_indexes.push(dropped)));
+    for change in [global_indexes::drop("dropped"), replica_request(create_action(), "away")] {
+        mark_ready(&mut home);
         done(&mut home, change);
     }
     for number in 2..=4 {
         done(&mut away, Change::AddNode { node: NodeInfo { format: 4, ..node(number, 1) }, token: None });
     }
-    let (description, partitions, avoid) = (Box::new(described(&home)), Some(2), vec![NodeId(2)]);
+    let (description, partitions, avoid) = (Box::new(description_of_t(&home)), Some(2), vec![NodeId(2)]);
     let merge = GlobalTableChange::MergeReplicas { known: known(&home), description, partitions, avoid };
     done(&mut away, Change::GlobalTable(Box::new(merge)));
-    settle(&mut away);
-    let expected = edited(described(&home), |table| {
+    mark_ready(&mut away);
+    let expected = edited(description_of_t(&home), |table| {
         (table.status, table.version) = (TableStatus::Active, 1);
         (table.tags, table.streams, table.deletion_protection, table.settings_replication) = Default::default();
         table.global_indexes.pop();
     });
-    assert_eq!((described(&away), known(&away)), (expected, known(&home)));
-    assert_eq!(placed(&away, table_id(&away)), vec![BTreeSet::from([1, 3, 4]); 2]);
-    fill(&mut home, &mut away);
+    assert_eq!((description_of_t(&away), known(&away)), (expected, known(&home)));
+    assert_eq!(partition_nodes(&away, table_id(&away)), vec![BTreeSet::from([1, 3, 4]); 2]);
+    complete_initial_copy(&mut home, &mut away);
     for catalog in [&home, &away] {
-        assert!(described(catalog).streams.iter().map(|stream| stream.view).eq([StreamView::OldImage]));
+        assert!(description_of_t(catalog).streams.iter().map(|stream| stream.view).eq([StreamView::OldImage]));
     }
 }
 
 #[test]
-fn a_region_without_the_table_answers_only_what_is_asked_of_it() {
+fn region_without_the_table_reacts_only_to_replica_creation_and_deletion() {
     let (home, _) = two_regions();
     let answers = [Some(Creating), None, None, Some(Gone), Some(Gone), None, None];
     for (status, answer) in statuses().into_iter().zip(answers) {
-        let (mut east, news) = (region("east", &["home"]), known_with(&home, "east", status));
-        assert!(!is_news(&east, &known(&home)), "it is not named");
-        done(&mut east, told(news.clone(), &described(&home)));
-        assert!(!is_news(&east, &news));
+        let (mut east, remote_update) = (region("east", &["home"]), known_with(&home, "east", status));
+        assert!(!needs_merge(&east, &known(&home)), "the update does not mention this region");
+        done(&mut east, merge_change(remote_update.clone(), &description_of_t(&home)));
+        assert!(!needs_merge(&east, &remote_update));
         assert_eq!(known_group(&east, GROUP).map(|known| known.replicas[&own(&east)].status.clone()), answer);
     }
 }
 
 #[test]
-fn a_region_that_cannot_make_the_table_says_why() {
+fn region_that_cannot_create_the_table_reports_the_reason() {
     let ((home, _), mut east) = (two_regions(), region("east", &["home"]));
-    let too_warm = TableDescription { warm_throughput: units(TABLE_UNITS_MAX + 1, 1), ..described(&home) };
-    done(&mut east, told(known_with(&home, "east", Creating), &too_warm));
-    let answer = known_group(&east, GROUP).expect("it was asked");
-    assert!(matches!(&answer.replicas[&own(&east)].status, Failed(why) if why.contains("WarmThroughput")));
+    let too_warm = TableDescription { warm_throughput: units(TABLE_UNITS_MAX + 1, 1), ..description_of_t(&home) };
+    done(&mut east, merge_change(known_with(&home, "east", Creating), &too_warm));
+    let answer = known_group(&east, GROUP).expect("the region received the request");
+    assert!(matches!(&answer.replicas[&own(&east)].status, Failed(reason) if reason.contains("WarmThroughput")));
 }
 
 #[test]
-fn the_latest_answer_is_remembered_of_each_of_the_latest_groups() {
+fn catalog_keeps_the_latest_record_of_only_the_1000_most_recent_deleted_table_replicas() {
     let ((home, _), mut east) = (two_regions(), region("east", &["home"]));
-    let (news, description, own) = (known_with(&home, "east", Deleting { here: false }), described(&home), own(&east));
-    let about = |group, version| {
-        let mut news = GlobalTable { group, ..news.clone() };
-        news.replicas.entry(own).and_modify(|replica| replica.version = version);
-        told(news, &description)
+    let (remote_update, description, own) =
+        (known_with(&home, "east", Deleting { is_local_request: false }), description_of_t(&home), own(&east));
+    let update_for = |group, version| {
+        let mut remote_update = GlobalTable { group, ..remote_update.clone() };
+        remote_update.replicas.entry(own).and_modify(|replica| replica.version = version);
+        merge_change(remote_update, &description)
     };
-    fill_up(&mut east, (0..=1_000).map(|group| about(group, 1)).chain([about(5, 2)]));
+    fill_up(&mut east, (0..=1_000).map(|group| update_for(group, 1)).chain([update_for(5, 2)]));
     let version = |group| known_group(&east, group).map(|known| known.replicas[&own].version);
     assert_eq!([0, 1, 5, 1_000].map(version), [None, Some(1), Some(2), Some(1)]);
 }
 
 #[test]
-fn what_may_be_asked_depends_on_the_other_replicas() {
+fn global_table_requests_are_accepted_or_rejected_by_the_status_of_the_other_replicas() {
     let (home, _) = two_regions();
     let requests = [
-        asked(ReplicaAction::Update(ReplicaSettings::default()), "away"),
-        asked(ReplicaAction::Delete, "away"),
-        asked(ReplicaAction::Delete, "east"),
-        asked(create_it(), "east"),
+        replica_request(ReplicaAction::Update(ReplicaSettings::default()), "away"),
+        replica_request(ReplicaAction::Delete, "away"),
+        replica_request(ReplicaAction::Delete, "east"),
+        replica_request(create_action(), "east"),
         update_with(|update| update.sse = Some(true)),
         Change::DeleteTable { name: "t".into() },
     ];
-    let taken = ["-xx--x", "xxx-xx", "xxx-xx", "xx--xx", "xx--xx", "xx--xx", "xx-xxx"];
-    for (status, expected) in statuses().into_iter().zip(taken) {
-        let home = edited(home.clone(), |home| hear(home, "east", status.clone()));
-        let taken =
+    let accepted = ["-xx--x", "xxx-xx", "xxx-xx", "xx--xx", "xx--xx", "xx--xx", "xx-xxx"];
+    for (status, expected) in statuses().into_iter().zip(accepted) {
+        let home = edited(home.clone(), |home| receive_status(home, "east", status.clone()));
+        let accepted =
             requests.clone().map(|change| if step(&mut home.clone(), 1_000, change).is_ok() { "x" } else { "-" });
-        assert_eq!(taken.concat(), expected, "while east is {status:?}");
+        assert_eq!(accepted.concat(), expected, "while east is {status:?}");
     }
 }
 
 #[test]
-fn a_replica_goes_at_anothers_request_only_while_another_one_is_active() {
+fn replica_deletion_requested_by_another_region_requires_another_active_replica() {
     for status in statuses() {
         let (mut home, _) = two_regions();
-        hear(&mut home, "away", status.clone());
-        hear(&mut home, "home", Deleting { here: false });
+        receive_status(&mut home, "away", status.clone());
+        receive_status(&mut home, "home", Deleting { is_local_request: false });
         assert_eq!(known(&home).is_deleting(own(&home)), status == Active, "{status:?}");
     }
     let (mut home, _) = two_regions();
-    assert_eq!(leave(&mut home), Outcome::Unchanged, "nobody has asked");
-    hear(&mut home, "home", Deleting { here: false });
+    assert_eq!(leave(&mut home), Outcome::Unchanged, "no deletion was requested");
+    receive_status(&mut home, "home", Deleting { is_local_request: false });
     leave(&mut home);
-    hear(&mut home, "away", Deleting { here: true });
-    assert!(known(&home).is_deleting(own(&home)), "its partitions are being closed");
+    receive_status(&mut home, "away", Deleting { is_local_request: true });
+    assert!(known(&home).is_deleting(own(&home)), "the deletion continues once the partitions are being closed");
 }
 
 #[test]
-fn a_client_deletes_a_replica_once_and_it_goes_when_its_indexes_rest() {
+fn delete_table_on_a_replica_is_idempotent_and_waits_for_index_backfill() {
     let ((mut home, _), delete) = (two_regions(), || Change::DeleteTable { name: "t".into() });
     let table = table_id(&home);
     done(&mut home, protect(false));
-    let Outcome::Table(answer) = done(&mut home, delete()) else { panic!("a table") };
-    assert_eq!((answer.status, described(&home).status), (TableStatus::Deleting, TableStatus::Active));
+    let Outcome::Table(answer) = done(&mut home, delete()) else { panic!("expected a table") };
+    assert_eq!((answer.status, description_of_t(&home).status), (TableStatus::Deleting, TableStatus::Active));
     let first = known(&home);
     done(&mut home, delete());
     assert_eq!(known(&home), first);
     done(&mut home, global_indexes::add("i"));
-    settle(&mut home);
+    mark_ready(&mut home);
     assert_eq!(leave(&mut home), Outcome::Unchanged);
     done(&mut home, Change::IndexBackfilled { table, index: TableId(table.0 + 1) });
     leave(&mut home);
     done(&mut home, Change::TableDeleted { id: table });
-    assert!(known_group(&home, GROUP).is_some_and(|known| known.is(own(&home), &Gone)));
+    assert!(known_group(&home, GROUP).is_some_and(|known| known.has_status(own(&home), &Gone)));
 }
 
 #[test]
-fn a_replica_is_disassociated_only_while_it_is_unprotected_and_has_others() {
-    let ((mut home, _), disassociate) = (two_regions(), || asked(ReplicaAction::Disassociate, "home"));
+fn disassociating_a_replica_is_rejected_if_it_is_protected_or_the_only_replica() {
+    let ((mut home, _), disassociate) = (two_regions(), || replica_request(ReplicaAction::Disassociate, "home"));
     done(&mut home, protect(false));
     refused(&mut edited(home.clone(), |home| drop(done(home, protect(true)))), disassociate());
-    refused(&mut edited(home.clone(), |home| hear(home, "away", Gone)), disassociate());
+    refused(&mut edited(home.clone(), |home| receive_status(home, "away", Gone)), disassociate());
     done(&mut home, disassociate());
-    settle(&mut home);
+    mark_ready(&mut home);
     for change in [disassociate(), update_with(|update| update.sse = Some(true))] {
         assert_eq!(refused(&mut home, change), CatalogRefusal::ReplicasBusy);
     }
     let late = known_with(&home, "east", Active);
     leave(&mut home);
-    let description = described(&home);
-    assert_eq!(done(&mut home, told(late, &description)), Outcome::Unchanged, "that group is not its own any more");
+    let description = description_of_t(&home);
+    assert_eq!(
+        done(&mut home, merge_change(late, &description)),
+        Outcome::Unchanged,
+        "the table no longer belongs to that group"
+    );
 }
 
 #[test]
-fn a_table_keeps_its_group_until_it_is_alone() {
-    let update = ReplicaUpdate { region: "east".into(), action: create_it() };
+fn table_gets_a_new_replication_group_only_if_it_has_no_other_replicas() {
+    let update = ReplicaUpdate { region: "east".into(), action: create_action() };
     let create = GlobalTableChange::UpdateReplicas { table: "t".into(), update, group: 5 };
     for (status, group) in [(Active, GROUP), (Gone, 5)] {
         let (mut home, _) = two_regions();
-        let news = GlobalTable { lost: [RegionId(1)].into(), ..known_with(&home, "away", status) };
-        let news = told(news, &described(&home));
-        done(&mut home, news);
+        let remote_update = GlobalTable { lost: [RegionId(1)].into(), ..known_with(&home, "away", status) };
+        let remote_update = merge_change(remote_update, &description_of_t(&home));
+        done(&mut home, remote_update);
         done(&mut home, Change::GlobalTable(Box::new(create.clone())));
         assert_eq!((known(&home).group, known(&home).lost.is_empty()), (group, group != GROUP));
     }
@@ -235,7 +250,7 @@ fn global_tables() -> impl Strategy<Value = GlobalTable> {
     let status = prop_oneof![
         Just(ReplicaStatus::Creating),
         Just(ReplicaStatus::Active),
-        any::<bool>().prop_map(|here| ReplicaStatus::Deleting { here }),
+        any::<bool>().prop_map(|is_local_request| ReplicaStatus::Deleting { is_local_request }),
         Just(ReplicaStatus::Gone),
         "[ab]".prop_map(ReplicaStatus::Failed),
     ];
@@ -258,7 +273,7 @@ fn merged(one: &GlobalTable, other: &GlobalTable) -> GlobalTable {
 
 proptest! {
     #[test]
-    fn regions_agree_in_whatever_order_they_hear_of_each_other(
+    fn merging_global_table_states_of_regions_is_commutative_associative_and_idempotent(
         a in global_tables(),
         b in global_tables(),
         c in global_tables(),
@@ -275,25 +290,25 @@ proptest! {
 }
 
 #[test]
-fn a_new_replica_that_is_called_active_in_an_answer_waits_for_its_stream() {
+fn new_replica_stays_creating_until_it_has_a_stream_even_if_another_region_reports_it_active() {
     for (format, expected) in [(4, Active), (5, Creating)] {
         let (mut home, mut away) = (region("home", &["away"]), region("away", &["home"]));
         away.format = format;
-        make(&mut home, spec("t"));
-        settle(&mut home);
-        done(&mut home, asked(create_it(), "away"));
-        settle(&mut home);
+        create_table(&mut home, spec("t"));
+        mark_ready(&mut home);
+        done(&mut home, replica_request(create_action(), "away"));
+        mark_ready(&mut home);
         share(&mut home, &mut away);
         let mut answer = known(&home);
-        answer.replicas.get_mut(&own(&away)).expect("it has a replica").status = Active;
-        let news = told(answer, &described(&away));
-        done(&mut away, news.clone());
-        assert_eq!(status(&away, own(&away)), Some(expected.clone()), "its table is being created");
-        settle(&mut away);
-        done(&mut away, news);
-        assert_eq!(status(&away, own(&away)), Some(expected), "its table has no stream");
+        answer.replicas.get_mut(&own(&away)).expect("the region has a replica").status = Active;
+        let remote_update = merge_change(answer, &description_of_t(&away));
+        done(&mut away, remote_update.clone());
+        assert_eq!(status(&away, own(&away)), Some(expected.clone()), "the replica's table is still being created");
+        mark_ready(&mut away);
+        done(&mut away, remote_update);
+        assert_eq!(status(&away, own(&away)), Some(expected), "the replica's table has no stream");
         if format == 5 {
-            fill(&mut home, &mut away);
+            complete_initial_copy(&mut home, &mut away);
             assert_eq!(status(&away, own(&away)), Some(Active));
         }
     }

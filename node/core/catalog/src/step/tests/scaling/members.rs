@@ -1,12 +1,13 @@
-//! Each member of a target is changed alone, each capacity is scaled alone, and other regions get what is theirs.
+//! Tests that the fields of a scalable target change independently, that each capacity scales independently, and that
+//! scalable targets for write capacity are replicated to other regions.
 
 use super::*;
 use crate::{
     global_table::settings::{SettingName, SettingValue, SharedTarget},
-    step::scaling::{take, write_targets},
+    step::scaling::{adopt_shared_target, write_targets},
 };
 use CapacityKind::{Read, Write};
-use samples::{active, described, make_global, numbered_tags, plain_index, step_at};
+use samples::{active, description_mut, make_global, numbered_tags, plain_index, step_at};
 
 const CAPACITIES: [(Option<&str>, CapacityKind); 4] =
     [(None, Read), (None, Write), (Some("i"), Read), (Some("i"), Write)];
@@ -17,7 +18,8 @@ fn register_for(resource: ScalingResource) -> Change {
     Change::Scaling(ScalingChange::Register { resource, min, max, role_arn, suspended, tags })
 }
 
-/// A table with an index. Their capacities have 10, 20, 30 and 40 units, and each has a target.
+/// Returns a table with 10 read and 20 write units whose index `i` has 30 read and 40 write units. Each of the four
+/// capacities has a scalable target.
 fn registered() -> (Catalog, TableId) {
     let mut catalog = cluster(1);
     let billing = BillingSpec::Provisioned { throughput: units(10, 20) };
@@ -30,7 +32,7 @@ fn registered() -> (Catalog, TableId) {
 }
 
 fn dimensions(catalog: &Catalog) -> [ScalableDimension; 4] {
-    CAPACITIES.map(|(index, kind)| catalog.dimension(&resource(index, kind)).expect("it is there"))
+    CAPACITIES.map(|(index, kind)| catalog.dimension(&resource(index, kind)).expect("the table or index exists"))
 }
 
 fn tracking(target_percent: f64) -> TargetTracking {
@@ -43,13 +45,14 @@ fn put_policy(name: &str, target_percent: f64) -> Change {
 }
 
 #[test]
-fn a_target_keeps_what_a_registration_does_not_name_and_tries_again_at_once() {
+fn reregistering_a_target_keeps_unspecified_fields_and_clears_the_retry_delay() {
     let mut catalog = table();
-    let asked = |min, max, role: Option<&str>, suspended, tags| {
+    let registration = |min, max, role: Option<&str>, suspended, tags| {
         let (resource, role_arn) = (resource(None, Write), role.map(str::to_owned));
         Change::Scaling(ScalingChange::Register { resource, min, max, role_arn, suspended, tags })
     };
-    step_at(&mut catalog, asked(Some(5), Some(5), Some("r"), Some(SUSPENDED), numbered_tags(0..2, "a")), 500).unwrap();
+    step_at(&mut catalog, registration(Some(5), Some(5), Some("r"), Some(SUSPENDED), numbered_tags(0..2, "a")), 500)
+        .unwrap();
     done(&mut catalog, policy(70.0));
     scale(&mut catalog, 10, 9, 1_000);
     let mut expected = target(&catalog).clone();
@@ -59,24 +62,26 @@ fn a_target_keeps_what_a_registration_does_not_name_and_tries_again_at_once() {
     done(&mut catalog, register(Some(2), None));
     expected.min = 2;
     assert_eq!(*target(&catalog), expected);
-    done(&mut catalog, asked(None, None, Some("s"), Some(SuspendedState::default()), BTreeMap::new()));
+    done(&mut catalog, registration(None, None, Some("s"), Some(SuspendedState::default()), BTreeMap::new()));
     (expected.role_arn, expected.suspended) = (Some("s".into()), SuspendedState::default());
     assert_eq!(*target(&catalog), expected);
-    for unfit in
-        [register(Some(6), None), register(None, Some(1)), asked(None, None, None, None, numbered_tags(0..1, ""))]
-    {
-        assert!(matches!(refused(&mut catalog, unfit), CatalogRefusal::Invalid(_)));
+    for invalid in [
+        register(Some(6), None),
+        register(None, Some(1)),
+        registration(None, None, None, None, numbered_tags(0..1, "")),
+    ] {
+        assert!(matches!(refused(&mut catalog, invalid), CatalogRefusal::Invalid(_)));
     }
-    let nothing = resource(Some("i"), Read);
-    assert_eq!(refused(&mut catalog, register_for(nothing.clone())), CatalogRefusal::NothingToScale(nothing));
+    let unknown = resource(Some("i"), Read);
+    assert_eq!(refused(&mut catalog, register_for(unknown.clone())), CatalogRefusal::NothingToScale(unknown));
 }
 
 #[test]
-fn policies_and_tags_belong_to_one_target_and_no_number_comes_twice() {
+fn each_scalable_target_has_its_own_policies_and_tags_and_ids_are_never_reused() {
     let (mut catalog, _) = registered();
     (0..SCALING_POLICIES_MAX).for_each(|number| drop(done(&mut catalog, put_policy(&number.to_string(), 70.0))));
     assert!(matches!(refused(&mut catalog, put_policy("more", 70.0)), CatalogRefusal::LimitExceeded(_)));
-    step_at(&mut catalog, put_policy("0", 50.0), 2_000).expect("it is no new one");
+    step_at(&mut catalog, put_policy("0", 50.0), 2_000).expect("updating a policy does not count against the limit");
     assert_eq!(
         target(&catalog).policies["0"],
         ScalingPolicy { number: 5, created_ms: 1_000, tracking: tracking(50.0) }
@@ -100,12 +105,12 @@ fn policies_and_tags_belong_to_one_target_and_no_number_comes_twice() {
 }
 
 #[test]
-fn each_capacity_is_scaled_alone_and_remembers_the_direction() {
+fn each_read_and_write_capacity_scales_independently_and_records_its_last_scale_in_or_out() {
     let (mut catalog, table) = registered();
     let (all, mut expected, policy) = (dimensions(&catalog), [10, 20, 30, 40], || "p".to_owned());
     let index = catalog.tables[&table].global_indexes[1].id;
     assert_eq!(all.map(|dimension| dimension.table_id()), [table, table, index, index]);
-    for (place, (cause, to, is_out)) in [
+    for (position, (cause, to, is_out)) in [
         (ScalingCause::Minimum, 11, true),
         (ScalingCause::Maximum, 19, false),
         (ScalingCause::High { policy: policy() }, 31, true),
@@ -114,23 +119,23 @@ fn each_capacity_is_scaled_alone_and_remembers_the_direction() {
     .into_iter()
     .enumerate()
     {
-        let (dimension, from) = (all[place], std::mem::replace(&mut expected[place], to));
+        let (dimension, from) = (all[position], std::mem::replace(&mut expected[position], to));
         let change = Change::Scaling(ScalingChange::Scale { dimension, from, to, cause: cause.clone() });
         assert_eq!(step_at(&mut catalog, change, 2_000), Ok(Outcome::Done));
         ready(&mut catalog, table);
         assert_eq!(all.map(|dimension| catalog.provisioned(&dimension)), expected.map(Some));
-        let (target, number) = (&catalog.scalable_targets[&dimension], 5 + place as u64);
+        let (target, number) = (&catalog.scalable_targets[&dimension], 5 + position as u64);
         assert_eq!(target.activities, [ScalingActivity { number, cause, from, to, at_ms: 2_000, failure: None }]);
         let times = [target.last_out_ms, target.last_in_ms, target.last_failed_ms];
-        assert_eq!(times, [is_out, !is_out, false].map(|is_it| is_it.then_some(2_000)));
+        assert_eq!(times, [is_out, !is_out, false].map(|is_set| is_set.then_some(2_000)));
     }
 }
 
 #[test]
-fn nothing_is_scaled_that_is_busy_or_has_no_target_any_more() {
+fn scaling_is_skipped_for_a_busy_table_or_index_or_a_removed_target() {
     let edits: [fn(&mut Catalog, TableId); 3] = [
-        |catalog, table| described(catalog, table).status = TableStatus::Updating,
-        |catalog, table| described(catalog, table).global_indexes[1].status = IndexStatus::Backfilling,
+        |catalog, table| description_mut(catalog, table).status = TableStatus::Updating,
+        |catalog, table| description_mut(catalog, table).global_indexes[1].status = IndexStatus::Backfilling,
         |catalog, _| catalog.scalable_targets.clear(),
     ];
     for edit in edits {
@@ -143,7 +148,7 @@ fn nothing_is_scaled_that_is_busy_or_has_no_target_any_more() {
 }
 
 #[test]
-fn the_targets_of_an_index_go_with_it() {
+fn scalable_targets_of_an_index_are_removed_with_it() {
     let (mut catalog, table) = registered();
     let all = dimensions(&catalog);
     done(&mut catalog, global_indexes::drop("i"));
@@ -153,10 +158,10 @@ fn the_targets_of_an_index_go_with_it() {
 }
 
 #[test]
-fn each_change_of_how_writes_are_scaled_is_noted_for_other_regions_once_all_nodes_know_how() {
+fn write_auto_scaling_settings_are_replicated_to_other_regions_since_cluster_format_3() {
     let (mut catalog, table) = registered();
     make_global(&mut catalog, table, ReplicaStatus::Active);
-    let noted = |catalog: &Catalog| -> Vec<_> {
+    let recorded = |catalog: &Catalog| -> Vec<_> {
         let policies = |value: &SettingValue| match value {
             SettingValue::WriteScaling(target) => target.as_ref().map(|target| target.policies.len()),
             other => panic!("{other:?}"),
@@ -168,7 +173,7 @@ fn each_change_of_how_writes_are_scaled_is_noted_for_other_regions_once_all_node
     };
     catalog.format = 2;
     done(&mut catalog, register_for(resource(None, Write)));
-    assert_eq!((noted(&catalog), shared(&catalog, table)), (vec![], vec![]));
+    assert_eq!((recorded(&catalog), shared(&catalog, table)), (vec![], vec![]));
     catalog.format = 3;
     assert_eq!(
         (shared(&catalog, table), shared(&catalog, TableId(99))),
@@ -183,12 +188,12 @@ fn each_change_of_how_writes_are_scaled_is_noted_for_other_regions_once_all_node
     ] {
         done(&mut catalog, change);
         let of_index = (SettingName::WriteScaling(Some("i".into())), Some(0));
-        assert_eq!(noted(&catalog), [(SettingName::WriteScaling(None), policies), of_index]);
+        assert_eq!(recorded(&catalog), [(SettingName::WriteScaling(None), policies), of_index]);
     }
 }
 
 #[test]
-fn a_target_becomes_as_another_region_has_it() {
+fn scalable_target_from_another_region_creates_updates_or_removes_the_local_target() {
     let (mut catalog, _) = registered();
     let (dimension, at) = (dimensions(&catalog)[1], Stamp { now_ms: 2_000 });
     for name in ["changed", "gone"] {
@@ -196,18 +201,18 @@ fn a_target_becomes_as_another_region_has_it() {
     }
     let policies = BTreeMap::from([("changed".to_owned(), tracking(50.0)), ("new".to_owned(), tracking(60.0))]);
     let shared = SharedTarget { min: 3, max: 7, role_arn: Some("r".into()), suspended: SUSPENDED, policies };
-    for _ in ["a target that is there", "a new one"] {
-        take(&mut catalog, dimension, Some(shared.clone()), &at);
+    for _ in ["an existing target", "a new target"] {
+        adopt_shared_target(&mut catalog, dimension, Some(shared.clone()), &at);
         let ScalableTarget { min, max, role_arn, suspended, policies, .. } = target(&catalog).clone();
         let policies = policies.into_iter().map(|(name, policy)| (name, policy.tracking)).collect();
         assert_eq!(SharedTarget { min, max, role_arn, suspended, policies }, shared);
-        take(&mut catalog, dimension, None, &at);
+        adopt_shared_target(&mut catalog, dimension, None, &at);
         assert_eq!(catalog.scalable_targets().count(), 3);
     }
 }
 
 #[test]
-fn what_updatetable_calls_invalid_is_a_failed_activity() {
+fn capacity_change_rejected_by_update_table_is_recorded_as_a_failed_scaling_activity() {
     let (mut catalog, _) = registered();
     assert_eq!(scale(&mut catalog, 20, 20, 2_000), Outcome::Done);
     assert_eq!((target(&catalog).last_failed_ms, target(&catalog).last_in_ms), (Some(2_000), None));

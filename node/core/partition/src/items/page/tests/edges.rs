@@ -1,4 +1,4 @@
-//! Pages at the edges of their ranges, of global indexes, and those that are refused.
+//! Tests Query and Scan pages at range boundaries and on global indexes, and the refusal of invalid requests.
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ fn text(text: &str) -> KeyPart {
     KeyPart::String(text.to_owned())
 }
 
-/// One condition of each kind that ends at these values.
+/// Returns one range condition per comparison operator, bounded by `lower` and `upper`.
 fn conditions(lower: &Value, upper: &Value) -> [RangeCondition; 6] {
     [
         RangeCondition::Equal(lower.clone()),
@@ -25,7 +25,7 @@ fn conditions(lower: &Value, upper: &Value) -> [RangeCondition; 6] {
     ]
 }
 
-/// Holds a range against what is in it: in both directions, item by item and at once.
+/// Asserts that a range returns exactly `expected`, in both directions, both one item per page and in a single page.
 #[track_caller]
 fn check_range(leader: &Leader, first: &Page, mut expected: Vec<Item>) {
     for backward in [false, true] {
@@ -38,7 +38,7 @@ fn check_range(leader: &Leader, first: &Page, mut expected: Vec<Item>) {
 }
 
 #[test]
-fn conditions_end_exactly_at_values_that_items_have() {
+fn range_conditions_handle_items_exactly_on_their_bounds() {
     let (leader, items) = filled();
     let of_table = conditions(&number(-1).to_value(), &number(2).to_value()).map(|range| (0, range));
     let of_index = conditions(&text("y\0z").to_value(), &text("zxy").to_value()).map(|range| (2, range));
@@ -47,16 +47,16 @@ fn conditions_end_exactly_at_values_that_items_have() {
         let first = page(index, PageRange::Hash { hash: number(1), range: Some(range.clone()) });
         let attribute = ["r", "n", "s"][usize::from(index)];
         let is_in = |item: &&Item| {
-            place(item).hash == number(1) && item.get(attribute).is_some_and(|value| fulfils(&range, value))
+            primary_key(item).hash == number(1) && item.get(attribute).is_some_and(|value| satisfies(&range, value))
         };
         let mut expected: Vec<Item> = items.iter().filter(is_in).cloned().collect();
-        expected.sort_by_key(|item| (item[attribute].clone(), place(item).range));
+        expected.sort_by_key(|item| (item[attribute].clone(), primary_key(item).range));
         check_range(&leader, &first, expected);
     }
 }
 
 #[test]
-fn a_place_outside_of_the_range_does_not_widen_it() {
+fn start_key_outside_the_range_does_not_widen_the_range() {
     let (leader, _) = filled();
     let range = Some(RangeCondition::Between(number(0).to_value(), number(2).to_value()));
     for (r, backward, count) in [(-5, false, 3), (5, false, 0), (5, true, 3), (-5, true, 0)] {
@@ -72,12 +72,12 @@ fn a_table_without_a_range_key_is_read_in_pages() {
     let mut items: Vec<Item> = (0..5).map(|a| item(&format!("a={a}"))).collect();
     (0..5).for_each(|a| drop(written(&mut leader, &format!("put a={a}"))));
     check_range(&leader, &page(0, PageRange::Hash { hash: number(2), range: None }), vec![item("a=2")]);
-    items.sort_by_key(|item| place(item).token());
+    items.sort_by_key(|item| primary_key(item).token());
     check_range(&leader, &page(0, PageRange::Tokens(TokenRange::ALL)), items);
 }
 
 #[test]
-fn fetched_items_are_filtered_whole_and_fill_the_page() {
+fn items_fetched_for_an_index_query_are_filtered_on_all_attributes_and_count_toward_page_size() {
     let mut leader = Leader::of(table(true, false));
     let items = ["a=1 r=1 n=1 x=word", "a=1 r=2 n=2 x=other", "a=1 r=3 n=3 x=word"];
     items.iter().for_each(|item| drop(written(&mut leader, &format!("put {item}"))));
@@ -101,7 +101,8 @@ fn indexed_table() -> TableDescription {
     TableDescription { global_indexes: vec![global_index(GLOBAL, "gh", "kl")], ..table(true, false) }
 }
 
-/// An index by `g`, `h` and then `k`, `l`, with two items under each key; those of one hash key in their order.
+/// Returns a global index partition with hash key (`g`, `h`) and range key (`k`, `l`), and its items. Each index key
+/// has two items, and the items are sorted within each hash key.
 fn filled_index() -> (Leader, Vec<Item>) {
     let (table, mut items) = (indexed_table(), Vec::new());
     let mut leader = index_leader(table.clone());
@@ -114,13 +115,13 @@ fn filled_index() -> (Leader, Vec<Item>) {
         let entry = entry(&table, &table.global_indexes[0], item, &row::item_encoding(item).into());
         let stored = row::encode_row(&RowHeader { written: Timestamp::MIN, origin: 0 }, item);
         let rows = leader.replica.store.rows.entry(FamilyKind::Items).or_default();
-        rows.insert(entry.unwrap().expect("it has the key").row_key, stored.into());
+        rows.insert(entry.unwrap().expect("the item should have the index key").row_key, stored.into());
     }
     (leader, items)
 }
 
 #[test]
-fn a_global_index_is_read_by_all_parts_of_its_key() {
+fn global_index_query_matches_on_all_parts_of_a_compound_key() {
     let (leader, mut items) = filled_index();
     let q = text("q").to_value();
     let ranges = conditions(&q, &q).into_iter().chain([RangeCondition::BeginsWith(q.clone())]).map(Some);
@@ -128,11 +129,11 @@ fn a_global_index_is_read_by_all_parts_of_its_key() {
         for (equal, next) in [(vec![], "k"), (vec![text("q")], "l")] {
             let is_in = |item: &&Item| {
                 let is_equal = item["h"] == q && (equal.is_empty() || item["k"] == q);
-                is_equal && range.as_ref().is_none_or(|range| fulfils(range, &item[next]))
+                is_equal && range.as_ref().is_none_or(|range| satisfies(range, &item[next]))
             };
             let expected = items.iter().filter(is_in).cloned().collect();
-            let asked = PageRange::Compound { hash: vec![text("p"), text("q")], equal, range: range.clone() };
-            check_range(&leader, &page(0, asked), expected);
+            let page_range = PageRange::Compound { hash: vec![text("p"), text("q")], equal, range: range.clone() };
+            check_range(&leader, &page(0, page_range), expected);
         }
     }
     items.sort_by_key(|item| Token::of_all(&[text("p"), KeyPart::from_value(&item["h"]).unwrap()]));
@@ -140,7 +141,7 @@ fn a_global_index_is_read_by_all_parts_of_its_key() {
 }
 
 #[test]
-fn a_query_is_answered_only_where_its_hash_key_lies() {
+fn query_is_served_only_by_the_partition_that_owns_its_hash_key() {
     let compound = vec![text("p"), text("q")];
     let of_index = (Token::of_all(&compound), PageRange::Compound { hash: compound, equal: Vec::new(), range: None });
     let of_table = (Token::of(&number(1)), PageRange::Hash { hash: number(1), range: None });
@@ -156,7 +157,7 @@ fn a_query_is_answered_only_where_its_hash_key_lies() {
 }
 
 #[test]
-fn what_is_no_index_or_no_place_in_it_is_refused() {
+fn page_with_invalid_index_or_start_key_is_refused() {
     let scan = |index| page(index, PageRange::Tokens(TokenRange::ALL));
     let after = Some(Position { key: key_of("a=1 r=1"), index_range: None, index_key: vec![text("p")] });
     let mut of_vectors = indexed_table();
@@ -177,11 +178,11 @@ fn what_is_no_index_or_no_place_in_it_is_refused() {
 #[test]
 fn a_scan_stays_within_its_segment_and_its_partition() {
     let (mut leader, mut items) = filled();
-    items.sort_by_key(|item| place(item).token());
-    let token = place(&items[12]).token();
+    items.sort_by_key(|item| primary_key(item).token());
+    let token = primary_key(&items[12]).token();
     let middle = TokenRange { first: token, last: token };
-    for (own, asked) in [(middle, TokenRange::ALL), (TokenRange::ALL, middle)] {
+    for (own, segment) in [(middle, TokenRange::ALL), (TokenRange::ALL, middle)] {
         leader.replica.state.progress.tokens = own;
-        check_range(&leader, &page(0, PageRange::Tokens(asked)), items[12..24].to_vec());
+        check_range(&leader, &page(0, PageRange::Tokens(segment)), items[12..24].to_vec());
     }
 }

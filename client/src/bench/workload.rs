@@ -1,0 +1,427 @@
+//! Benchmark workloads: their operations, operation mix and key distribution. This module does no I/O.
+
+use super::zipf::Zipf;
+use clap::ValueEnum;
+use fastrand::Rng;
+use serde::Serialize;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+/// Number of items in an item collection. The `query` workload reads a whole collection per request.
+pub const COLLECTION_ITEMS: u64 = 100;
+/// Number of items in a batch, which is the maximum that BatchWriteItem accepts.
+pub const BATCH_ITEMS: u64 = 25;
+/// Number of items per page in the `scan` workload.
+pub const SCAN_ITEMS: u32 = 100;
+/// Number of stream records per request in the `get-records` workload.
+pub const RECORDS: u64 = 100;
+/// Number of nearest neighbors that the `search` workload requests.
+pub const NEAREST: u64 = 10;
+/// Number of items in a transaction.
+pub const TRANSACTION_ITEMS: usize = 3;
+
+/// A benchmark workload. `get`, `query`, `scan` and `batch-get` use eventually consistent reads. The YCSB workloads use
+/// strongly consistent reads.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Workload {
+    /// PutItem of a random item
+    Put,
+    /// GetItem, eventually consistent
+    Get,
+    /// GetItem, strongly consistent
+    StrongGet,
+    /// Query of a collection of 100 items
+    Query,
+    /// Scan of 100 items, starting at a random item
+    Scan,
+    /// Scan of a 1 MB page, starting at a random item
+    ScanPage,
+    /// BatchWriteItem of 25 items
+    BatchWrite,
+    /// BatchGetItem of 25 items
+    BatchGet,
+    /// SearchVectors for the 10 nearest items, with 256-dimensional vectors
+    Search,
+    /// PutItem into a table with five global indexes that project all attributes
+    PutIndexed,
+    /// PutItem into a table with a stream of new and old images
+    PutStreamed,
+    /// GetRecords of 100 records, restarting from the beginning at the end of the shard
+    GetRecords,
+    /// Stream latency: time from the PutItem reply until a long-polling GetRecords returns the record; one reader per
+    /// shard
+    StreamLatency,
+    /// Replication latency: time from the PutItem reply until the replica (--replica) has the item
+    ReplicationLatency,
+    /// TransactWriteItems with three puts into three tables, and therefore three partitions
+    Transact,
+    /// TransactWriteItems with three puts into one item collection, and therefore one partition
+    TransactSinglePartition,
+    /// 50 % reads, 50 % updates, with Zipf-distributed keys
+    YcsbA,
+    /// 95 % reads, 5 % updates
+    YcsbB,
+    /// Reads only
+    YcsbC,
+    /// 95 % reads of the newest items, 5 % inserts
+    YcsbD,
+    /// 95 % queries of 1 to 100 items, 5 % inserts
+    YcsbE,
+    /// 50 % reads, 50 % read-modify-write (a read and then a write of the same item)
+    YcsbF,
+}
+
+/// The tables that the benchmark creates.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Table {
+    /// A table with only a partition key.
+    Items,
+    /// `Second` and `Third` have the same schema as `Items`. They are used for cross-table transactions.
+    Second,
+    Third,
+    /// A table with a partition key and a sort key, holding collections of 100 items.
+    Collections,
+    /// A table with only a partition key, plus global indexes.
+    Indexed,
+    /// A table with a partition key, a vector attribute and a vector index over all items.
+    Vectors,
+    /// A table with only a partition key, plus a stream.
+    Streamed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ReadConsistency {
+    Eventual,
+    Strong,
+}
+
+/// Whether a read must find its item.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Presence {
+    /// The item was loaded beforehand, so a reply without it is an error.
+    Always,
+    /// The item may be missing, because its insert may still be in flight.
+    Maybe,
+}
+
+/// One request, described by key numbers, independent of the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Call {
+    Put {
+        table: Table,
+        key: u64,
+    },
+    Update {
+        key: u64,
+    },
+    Get {
+        key: u64,
+        read: ReadConsistency,
+        found: Presence,
+    },
+    /// A Scan of `limit` items. Without a limit, the page ends at 1 MB.
+    Scan {
+        from: u64,
+        limit: Option<u32>,
+    },
+    /// A vector search for the items nearest to a random vector.
+    Search,
+    /// Writes `count` items with consecutive keys, starting at `first`.
+    BatchWrite {
+        table: Table,
+        first: u64,
+        count: u64,
+    },
+    BatchGet {
+        first: u64,
+        count: u64,
+    },
+    Query {
+        collection: u64,
+        limit: u64,
+        read: ReadConsistency,
+    },
+    PutInCollection {
+        collection: u64,
+        sort: u64,
+    },
+    /// A transaction that puts one item into each of the three plain tables.
+    Transact {
+        keys: [u64; TRANSACTION_ITEMS],
+    },
+    TransactInCollection {
+        collection: u64,
+        sorts: [u64; TRANSACTION_ITEMS],
+    },
+    /// Loads `count` items into a collection, with consecutive sort keys starting at `first`.
+    FillCollection {
+        collection: u64,
+        first: u64,
+        count: u64,
+    },
+}
+
+/// The unit of measurement: one call, or two consecutive calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Operation {
+    pub first: Call,
+    pub then: Option<Call>,
+}
+
+impl Workload {
+    pub fn name(self) -> &'static str {
+        match self {
+            Workload::Put => "put",
+            Workload::Get => "get",
+            Workload::StrongGet => "strong-get",
+            Workload::Query => "query",
+            Workload::Scan => "scan",
+            Workload::ScanPage => "scan-page",
+            Workload::BatchWrite => "batch-write",
+            Workload::BatchGet => "batch-get",
+            Workload::Search => "search",
+            Workload::PutIndexed => "put-indexed",
+            Workload::PutStreamed => "put-streamed",
+            Workload::GetRecords => "get-records",
+            Workload::StreamLatency => "stream-latency",
+            Workload::ReplicationLatency => "replication-latency",
+            Workload::Transact => "transact",
+            Workload::TransactSinglePartition => "transact-single-partition",
+            Workload::YcsbA => "ycsb-a",
+            Workload::YcsbB => "ycsb-b",
+            Workload::YcsbC => "ycsb-c",
+            Workload::YcsbD => "ycsb-d",
+            Workload::YcsbE => "ycsb-e",
+            Workload::YcsbF => "ycsb-f",
+        }
+    }
+
+    pub fn tables(self) -> &'static [Table] {
+        match self {
+            Workload::Query | Workload::YcsbE | Workload::TransactSinglePartition => &[Table::Collections],
+            Workload::Transact => &[Table::Items, Table::Second, Table::Third],
+            Workload::PutIndexed => &[Table::Indexed],
+            Workload::Search => &[Table::Vectors],
+            Workload::PutStreamed | Workload::GetRecords | Workload::StreamLatency => &[Table::Streamed],
+            _ => &[Table::Items],
+        }
+    }
+
+    /// Returns whether a plain key-value store such as etcd can run this workload.
+    pub fn needs_only_keys_and_values(self) -> bool {
+        use Workload::{
+            BatchGet, BatchWrite, GetRecords, PutIndexed, PutStreamed, Query, ReplicationLatency, Scan, ScanPage,
+            Search, StreamLatency, YcsbE,
+        };
+        let streams = matches!(self, PutStreamed | GetRecords | StreamLatency);
+        let queries = matches!(self, Query | Scan | ScanPage | Search | YcsbE);
+        !streams && !queries && !matches!(self, BatchWrite | BatchGet | PutIndexed | ReplicationLatency)
+    }
+}
+
+/// Generates the operations of one worker.
+#[derive(Clone, Debug)]
+pub struct OperationGenerator {
+    workload: Workload,
+    items: u64,
+    zipf: Arc<Zipf>,
+    random: Rng,
+    /// The key (or sort key) of the next insert. Shared by all workers.
+    next_insert: Arc<AtomicU64>,
+}
+
+impl OperationGenerator {
+    /// Creates a generator for a table that was loaded with the keys `0..items`. `items` must be at least 100.
+    pub fn new(
+        workload: Workload,
+        items: u64,
+        zipf: Arc<Zipf>,
+        next_insert: Arc<AtomicU64>,
+        seed: u64,
+    ) -> OperationGenerator {
+        OperationGenerator { workload, items, zipf, random: Rng::with_seed(seed), next_insert }
+    }
+
+    /// Returns the Zipf distribution from which the workload draws its keys.
+    pub fn zipf(workload: Workload, items: u64) -> Zipf {
+        match workload {
+            Workload::YcsbE => Zipf::new(items / COLLECTION_ITEMS),
+            _ => Zipf::new(items),
+        }
+    }
+
+    pub fn next(&mut self) -> Operation {
+        let any = self.random.u64(..self.items);
+        let batch = self.random.u64(..self.items - BATCH_ITEMS + 1);
+        let get = |key, read| Call::Get { key, read, found: Presence::Always };
+        let first = match self.workload {
+            // A placeholder for `ReplicationLatency`, whose workers build their own requests.
+            Workload::Put | Workload::ReplicationLatency => Call::Put { table: Table::Items, key: any },
+            Workload::PutIndexed => Call::Put { table: Table::Indexed, key: any },
+            Workload::Search => Call::Search,
+            // A placeholder for `GetRecords` and `StreamLatency`, whose workers build their own requests.
+            Workload::PutStreamed | Workload::GetRecords | Workload::StreamLatency => {
+                Call::Put { table: Table::Streamed, key: any }
+            }
+            Workload::Transact => {
+                // Use three distinct keys, because etcd stores all three tables in one key space.
+                let third = self.items / TRANSACTION_ITEMS as u64;
+                Call::Transact { keys: [0, 1, 2].map(|number| (any + number * third) % self.items) }
+            }
+            Workload::TransactSinglePartition => {
+                let first = self.random.u64(..COLLECTION_ITEMS - TRANSACTION_ITEMS as u64 + 1);
+                Call::TransactInCollection { collection: self.collection(), sorts: [first, first + 1, first + 2] }
+            }
+            Workload::Get => get(any, ReadConsistency::Eventual),
+            Workload::StrongGet => get(any, ReadConsistency::Strong),
+            Workload::Scan => Call::Scan { from: any, limit: Some(SCAN_ITEMS) },
+            Workload::ScanPage => Call::Scan { from: any, limit: None },
+            Workload::BatchWrite => Call::BatchWrite { table: Table::Items, first: batch, count: BATCH_ITEMS },
+            Workload::BatchGet => Call::BatchGet { first: batch, count: BATCH_ITEMS },
+            Workload::Query => {
+                Call::Query { collection: self.collection(), limit: COLLECTION_ITEMS, read: ReadConsistency::Eventual }
+            }
+            Workload::YcsbA => self.read_or_update(50),
+            Workload::YcsbB => self.read_or_update(95),
+            Workload::YcsbC => get(self.popular(), ReadConsistency::Strong),
+            Workload::YcsbD => self.read_latest_or_insert(),
+            Workload::YcsbE => self.short_scan_or_insert(),
+            Workload::YcsbF => {
+                let key = self.popular();
+                let then = (self.random.u64(..100) < 50).then_some(Call::Put { table: Table::Items, key });
+                return Operation { first: get(key, ReadConsistency::Strong), then };
+            }
+        };
+        Operation { first, then: None }
+    }
+
+    fn collection(&mut self) -> u64 {
+        self.random.u64(..self.items / COLLECTION_ITEMS)
+    }
+
+    fn popular(&mut self) -> u64 {
+        self.zipf.draw(&mut self.random)
+    }
+
+    fn read_or_update(&mut self, read_percent: u64) -> Call {
+        let key = self.popular();
+        match self.random.u64(..100) < read_percent {
+            true => Call::Get { key, read: ReadConsistency::Strong, found: Presence::Always },
+            false => Call::Update { key },
+        }
+    }
+
+    fn read_latest_or_insert(&mut self) -> Call {
+        if self.random.u64(..100) >= 95 {
+            return Call::Put { table: Table::Items, key: self.next_insert.fetch_add(1, Ordering::Relaxed) };
+        }
+        let newest = self.next_insert.load(Ordering::Relaxed).saturating_sub(1);
+        Call::Get { key: newest.saturating_sub(self.popular()), read: ReadConsistency::Strong, found: Presence::Maybe }
+    }
+
+    fn short_scan_or_insert(&mut self) -> Call {
+        let collection = self.popular();
+        if self.random.u64(..100) >= 95 {
+            return Call::PutInCollection { collection, sort: self.next_insert.fetch_add(1, Ordering::Relaxed) };
+        }
+        Call::Query { collection, limit: 1 + self.random.u64(..COLLECTION_ITEMS), read: ReadConsistency::Strong }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    const ITEMS: u64 = 1_000;
+
+    /// Generates operations and returns the percentage of each kind, keyed by the names of its calls.
+    fn mix(workload: Workload) -> BTreeMap<String, u64> {
+        let zipf = Arc::new(OperationGenerator::zipf(workload, ITEMS));
+        let mut generator = OperationGenerator::new(workload, ITEMS, zipf, Arc::new(AtomicU64::new(ITEMS)), 3);
+        let mut counts = BTreeMap::new();
+        for _ in 0..20_000 {
+            let operation = generator.next();
+            let mut name = String::new();
+            for call in std::iter::once(operation.first).chain(operation.then) {
+                check_bounds(call);
+                name.push_str(format!("{call:?}").split(' ').next().unwrap_or_default());
+            }
+            *counts.entry(name).or_default() += 1;
+        }
+        counts.into_iter().map(|(name, count): (_, u64)| (name, (count + 100) / 200)).collect()
+    }
+
+    fn check_bounds(call: Call) {
+        let inserts_max = ITEMS + 20_000;
+        match call {
+            Call::Put { key, .. } | Call::Get { key, found: Presence::Maybe, .. } => assert!(key < inserts_max),
+            Call::Update { key } | Call::Get { key, .. } | Call::Scan { from: key, .. } => assert!(key < ITEMS),
+            Call::BatchWrite { first, count, .. } | Call::BatchGet { first, count } => assert!(first + count <= ITEMS),
+            Call::Transact { keys: [one, two, three] } => {
+                assert!(
+                    one != two && one != three && two != three,
+                    "etcd does not allow duplicate keys in a transaction"
+                );
+                assert!(one.max(two).max(three) < ITEMS);
+            }
+            Call::TransactInCollection { collection, sorts } => {
+                assert!(collection < 10 && sorts.iter().all(|sort| *sort < COLLECTION_ITEMS));
+            }
+            Call::Query { collection, limit, .. } => assert!(collection < 10 && (1..=100).contains(&limit)),
+            Call::PutInCollection { collection, sort } => assert!(collection < 10 && sort >= COLLECTION_ITEMS),
+            Call::Search => {}
+            Call::FillCollection { .. } => panic!("FillCollection is only used for loading"),
+        }
+    }
+
+    #[test]
+    fn workloads_have_the_specified_mix_and_use_keys_in_range() {
+        let all = |name: &str| vec![(name.to_owned(), 100)];
+        for (workload, name) in [
+            (Workload::Put, "Put"),
+            (Workload::Get, "Get"),
+            (Workload::StrongGet, "Get"),
+            (Workload::Query, "Query"),
+            (Workload::Scan, "Scan"),
+            (Workload::ScanPage, "Scan"),
+            (Workload::PutIndexed, "Put"),
+            (Workload::Search, "Search"),
+            (Workload::PutStreamed, "Put"),
+            (Workload::Transact, "Transact"),
+            (Workload::TransactSinglePartition, "TransactInCollection"),
+            (Workload::BatchWrite, "BatchWrite"),
+            (Workload::BatchGet, "BatchGet"),
+            (Workload::YcsbC, "Get"),
+        ] {
+            assert_eq!(mix(workload).into_iter().collect::<Vec<_>>(), all(name), "{workload:?}");
+        }
+        for (workload, often, percent, seldom) in [
+            (Workload::YcsbA, "Get", 50, "Update"),
+            (Workload::YcsbB, "Get", 95, "Update"),
+            (Workload::YcsbD, "Get", 95, "Put"),
+            (Workload::YcsbE, "Query", 95, "PutInCollection"),
+            (Workload::YcsbF, "Get", 50, "GetPut"),
+        ] {
+            let mix = mix(workload);
+            assert_eq!(mix.len(), 2, "{mix:?}");
+            assert!(
+                mix[often].abs_diff(percent) <= 1 && mix[seldom].abs_diff(100 - percent) <= 1,
+                "{workload:?}: {mix:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn workload_names_match_between_command_line_and_report() {
+        for workload in Workload::value_variants() {
+            assert_eq!(
+                workload.to_possible_value().map(|value| value.get_name().to_owned()),
+                Some(workload.name().to_owned())
+            );
+        }
+    }
+}

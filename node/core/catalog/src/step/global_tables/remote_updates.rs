@@ -1,0 +1,138 @@
+//! Applies the state of a global table that another region has reported: merges it into the local replica, or creates
+//! that replica.
+
+use super::{detach_from_group, record_former_replica, replica_exists_message};
+use crate::{
+    Catalog, CatalogRefusal, GlobalTable, Outcome, ReplicaStatus, Stamp, TableDescription, TableStatus,
+    global_table::{REPLICA_DELETION_FORMAT, is_backfilling, settings::spec},
+    step::done_if,
+};
+use stator_item::{NodeId, RegionId, TableId};
+use std::sync::Arc;
+
+/// First cluster format in which a new replica cannot become ACTIVE while its table is still CREATING. The rule is
+/// gated by format because all catalog replicas must apply a change identically.
+const ACTIVE_AFTER_CREATION_FORMAT: u32 = 4;
+/// First cluster format in which a new replica without a stream does not become ACTIVE until it receives a table
+/// description that has a stream.
+const STREAM_REQUIRED_FORMAT: u32 = 5;
+
+/// Merges another region's state of a global table into the table that this region already has.
+pub(super) fn merge(
+    catalog: &mut Catalog,
+    table: TableId,
+    known: &GlobalTable,
+    theirs: &TableDescription,
+    at: &Stamp,
+) -> Outcome {
+    let (Some(own), Some(before)) = (catalog.regions().own(), catalog.global_tables.get(&table)) else {
+        return Outcome::Unchanged;
+    };
+    let previous_description = catalog.tables.get(&table).cloned();
+    let mut global = GlobalTable::clone(before);
+    global.merge(known);
+    let creating = before.replicas.get(&own).filter(|replica| replica.status == ReplicaStatus::Creating).cloned();
+    if let Some(creating) = creating.filter(|_| global.has_status(own, &ReplicaStatus::Active))
+        && !ensure_stream(catalog, table, theirs, at)
+    {
+        global.replicas.insert(own, creating);
+    }
+    let is_cancelled = record_cancellation(catalog, table, &global, own);
+    let description = catalog.tables.get(&table);
+    let is_protected = description.is_some_and(|table| table.deletion_protection);
+    // If regions concurrently delete each other's replicas, the last ACTIVE replica must survive.
+    let is_last = !global.others(own).any(|(_, other)| other.status == ReplicaStatus::Active);
+    let is_table_deleting = description.is_some_and(|table| table.status == TableStatus::Deleting);
+    if (is_protected || is_last)
+        && !is_table_deleting
+        && !is_cancelled
+        && let Some(replica) = global
+            .replicas
+            .get_mut(&own)
+            .filter(|own| own.status == ReplicaStatus::Deleting { is_local_request: false })
+    {
+        *replica = replica.with_status(ReplicaStatus::Active);
+    }
+    if global.has_status(own, &ReplicaStatus::Gone) {
+        detach_from_group(catalog, &mut global, own);
+        if is_cancelled && let Some(replica) = global.replicas.get_mut(&own) {
+            *replica = replica.with_status(ReplicaStatus::Deleting { is_local_request: true });
+        }
+    }
+    let is_changed = catalog.global_tables.get(&table).is_none_or(|before| **before != global);
+    catalog.global_tables.insert(table, Arc::new(global));
+    done_if(is_changed || catalog.tables.get(&table) != previous_description.as_ref())
+}
+
+/// Records and returns whether the merged global table state deletes this region's replica before that replica was ever
+/// ACTIVE. Such a table must never serve requests, because it may lack items and the resource policy. It has accepted
+/// no client writes, so deleting it loses none.
+fn record_cancellation(catalog: &mut Catalog, table: TableId, merged: &GlobalTable, own: RegionId) -> bool {
+    let never_served = catalog.cancelled_replicas.remove(&table) || is_backfilling(catalog, table);
+    let is_deleted = merged.is_deleting(own) || merged.has_status(own, &ReplicaStatus::Gone);
+    never_served && is_deleted && catalog.format >= REPLICA_DELETION_FORMAT && catalog.cancelled_replicas.insert(table)
+}
+
+/// Enables the stream of a new replica, and returns whether the replica may become ACTIVE. The stream is off during the
+/// initial copy, because the copied items are not new writes.
+fn ensure_stream(catalog: &mut Catalog, table: TableId, theirs: &TableDescription, at: &Stamp) -> bool {
+    let Some(description) = catalog.tables.get(&table) else { return true };
+    let view = theirs.stream().map(|stream| stream.view);
+    if view.is_none() && catalog.format < STREAM_REQUIRED_FORMAT {
+        return true;
+    }
+    let mut description = TableDescription::clone(description);
+    if description.status == TableStatus::Active && description.stream().is_none() {
+        // `theirs` has no stream if it is this replica's own description (when the update came in a response) or that
+        // of another new replica. The stream view type is then unknown, so wait until the source region resends the
+        // update with the source table's description.
+        let Some(view) = view else { return false };
+        // This should not fail: a table that never had a stream cannot exceed the stream limit.
+        if catalog.enable_stream(&mut description, view, at).is_err() {
+            return true;
+        }
+        description.status = TableStatus::Updating;
+        description.version += 1;
+        catalog.put_table(description);
+        return false;
+    }
+    // Copying an empty table can finish before any local partition has reported that it is ready.
+    let is_still_creating =
+        description.status == TableStatus::Creating && catalog.format >= ACTIVE_AFTER_CREATION_FORMAT;
+    description.status != TableStatus::Updating && !is_still_creating
+}
+
+/// Handles another region's update for a global table that has no table in this region. Creates the table if the update
+/// lists this region's replica as CREATING. Otherwise, or if creation fails, only remembers the replica's state.
+pub(super) fn create_local_replica(
+    catalog: &mut Catalog,
+    mut known: GlobalTable,
+    description: TableDescription,
+    (partitions, avoid): (Option<u64>, Vec<NodeId>),
+    at: &Stamp,
+) -> Outcome {
+    let Some((own, mut replica)) =
+        catalog.regions().own().and_then(|own| Some((own, known.replicas.get(&own)?.clone())))
+    else {
+        return Outcome::Unchanged;
+    };
+    if replica.status == ReplicaStatus::Creating {
+        let name = description.name.clone();
+        match catalog.create_table(spec(description), partitions, None, &avoid, at) {
+            Ok(table) => {
+                known.replicas.insert(own, replica);
+                catalog.former_replicas.retain(|(group, _)| *group != known.group);
+                catalog.global_tables.insert(table.id, Arc::new(known));
+                return Outcome::Done;
+            }
+            Err(CatalogRefusal::TableExists(_)) => {
+                replica.status = ReplicaStatus::Failed(replica_exists_message(&name))
+            }
+            Err(refusal) => replica.status = ReplicaStatus::Failed(refusal.to_string()),
+        }
+    } else {
+        replica.status = ReplicaStatus::Gone;
+    }
+    record_former_replica(catalog, known.group, replica);
+    Outcome::Done
+}

@@ -1,0 +1,156 @@
+//! Reads the applied state and rows through the overlay during one evaluation, and tracks the newest in-flight entry
+//! that was read.
+
+use super::Base;
+use crate::{
+    codec,
+    command::CommandId,
+    effects::{EntryNumber, RowWrite},
+    parts::PartsInFlight,
+    reply::{Refusal, Reply},
+    rows::ReadError,
+    state::PartitionState,
+    streams::stream_quota_used,
+};
+use bytes::Bytes;
+use stator_catalog::TableDescription;
+use stator_item::{Timestamp, Token};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// One command's view of the partition: the applied state and rows, plus the effects of in-flight entries.
+pub struct EvalReader<'a> {
+    base: &'a Base<'a>,
+    based_on: Option<EntryNumber>,
+    /// The time on which the regions of a global table agree, copied from [`Now`](super::Now).
+    pub(crate) regions_ms: Option<u64>,
+    /// Rows that this command has already written for earlier items. `None` marks a deleted row.
+    written: BTreeMap<Bytes, Option<Bytes>>,
+}
+
+impl<'a> EvalReader<'a> {
+    /// Creates a reader for one command. `regions_ms` is the time on which a global table's regions agree.
+    pub fn new(base: &'a Base<'a>, regions_ms: Option<u64>) -> EvalReader<'a> {
+        EvalReader { base, based_on: None, regions_ms, written: BTreeMap::new() }
+    }
+
+    /// Returns the newest in-flight entry that this command has read from, if any.
+    pub fn based_on(&self) -> Option<EntryNumber> {
+        self.based_on
+    }
+
+    /// Returns the applied state, without in-flight changes. Use it only for values that only increase, or where
+    /// missing an in-flight change is harmless.
+    pub fn state(&self) -> &'a PartitionState {
+        self.base.state
+    }
+
+    /// Reads an `Items` row, including in-flight writes and this command's own. Fails if the row exceeds the size
+    /// limit.
+    pub fn row(&mut self, key: &[u8]) -> Result<Option<Bytes>, ReadError> {
+        if let Some(written) = self.written.get(key) {
+            return Ok(written.clone());
+        }
+        let row = match self.base.overlay.row(key) {
+            Some((value, entry)) => {
+                self.depend_on(entry);
+                value
+            }
+            None => self.base.rows.get(key)?,
+        };
+        if row.as_ref().is_some_and(|row| row.len() > self.base.row_bytes_max) {
+            return Err(ReadError::AboveLimit);
+        }
+        Ok(row)
+    }
+
+    /// Records rows that this command has written, so that the evaluation of its next item sees them.
+    pub fn record_writes(&mut self, rows: &[RowWrite]) {
+        self.written.extend(rows.iter().map(|row| (row.key.clone(), row.value.clone())));
+    }
+
+    /// Returns the recorded outcome of an earlier attempt of this command, if any.
+    pub fn earlier_outcome(
+        &mut self,
+        start_ts: Timestamp,
+        id: CommandId,
+    ) -> Result<Option<Result<Reply, Refusal>>, ReadError> {
+        let outcome = match self.base.overlay.outcome(start_ts, id) {
+            Some((outcome, entry)) => {
+                self.depend_on(entry);
+                Some(outcome)
+            }
+            None => self.base.state.outcome(start_ts, id),
+        };
+        let decoded = outcome.map(|outcome| codec::decode_outcome(outcome)).transpose();
+        decoded.map_err(|error| ReadError::damaged("reply", error))
+    }
+
+    /// Returns the low-water mark, including in-flight advances, in milliseconds since the Unix epoch.
+    pub fn low_water_mark_ms(&mut self) -> u64 {
+        match self.base.overlay.low_water_mark_ms() {
+            Some((low_water_mark_ms, entry)) if low_water_mark_ms > self.base.state.progress.low_water_mark_ms => {
+                self.depend_on(entry);
+                low_water_mark_ms
+            }
+            _ => self.base.state.progress.low_water_mark_ms,
+        }
+    }
+
+    /// Returns whether the partition is closed, or an in-flight entry closes it.
+    pub fn is_closed(&mut self) -> bool {
+        if let Some(entry) = self.base.overlay.closed() {
+            self.depend_on(entry);
+            return true;
+        }
+        self.base.state.is_closed()
+    }
+
+    /// Returns the current table description, including in-flight changes.
+    pub fn description(&mut self) -> Option<&'a Arc<TableDescription>> {
+        match self.base.overlay.description() {
+            Some((description, entry)) => {
+                self.depend_on(entry);
+                Some(description)
+            }
+            None => self.base.state.description(),
+        }
+    }
+
+    /// Returns the table description, or a refusal if items with this token cannot be written to this partition.
+    pub fn table_for(&mut self, token: Token) -> Result<&'a TableDescription, Refusal> {
+        if self.is_closed() {
+            return Err(Refusal::NoSuchTable);
+        }
+        if self.base.state.global_index().is_some() {
+            return Err(Refusal::Invalid("items cannot be written directly to an index".to_owned()));
+        }
+        if !self.base.state.tokens().contains(token) {
+            return Err(Refusal::StaleEpoch { current: self.base.state.epoch() });
+        }
+        let table = self.description().ok_or_else(|| Refusal::Unavailable("the table is being created".to_owned()))?;
+        Ok(table)
+    }
+
+    /// Returns a refusal if the change log has reached one of its size limits, so that items must not be written.
+    pub fn check_change_log_quota(&self) -> Result<(), Refusal> {
+        let state = self.base.state;
+        state.parts.check_change_log_quota(&state.change_log())?;
+        if stream_quota_used(state) >= self.base.stream_quota_bytes { Err(Refusal::StreamFull) } else { Ok(()) }
+    }
+
+    /// Returns the partition's latest timestamp, including in-flight entries.
+    pub fn last_timestamp(&self) -> Timestamp {
+        self.base.overlay.last_timestamp().max(self.base.state.last_timestamp())
+    }
+
+    /// Returns the in-flight changes to per-feature state. A caller that uses one must pass its entry to
+    /// [`EvalReader::depend_on`].
+    pub fn in_flight(&self) -> &'a PartsInFlight {
+        &self.base.overlay.parts
+    }
+
+    /// Records that the command's outcome depends on an in-flight entry.
+    pub fn depend_on(&mut self, entry: EntryNumber) {
+        self.based_on = self.based_on.max(Some(entry));
+    }
+}

@@ -1,0 +1,152 @@
+//! Finds the restorable backups and times from the archive's files alone, for disaster recovery without a cluster.
+
+use crate::{ArchiveError, Store};
+use stator_archive::{FileError, Folder, Manifest, layout::MANIFESTS};
+use stator_catalog::archive::ChainId;
+use std::collections::BTreeSet;
+
+/// A manifest and the range of times that its files can restore.
+pub struct Restorable {
+    pub key: String,
+    /// The manifest, with all segments needed to restore `until_ms`.
+    pub manifest: Manifest,
+    /// The earliest restorable time in milliseconds since 1970. For a backup, it equals `until_ms`.
+    pub from_ms: u64,
+    pub until_ms: u64,
+    /// Set if a missing segment makes the later segments unusable, so that `until_ms` is earlier than it should be.
+    pub gap: Option<ArchiveError>,
+}
+
+/// Selects the backup or point in time to restore.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RestoreTarget {
+    Latest,
+    /// The backup with this id.
+    Backup(String),
+    /// The point in time, in milliseconds since 1970.
+    At(u64),
+}
+
+impl Store {
+    /// Lists the manifest keys of one table or of all tables, sorted by table and then by time.
+    pub async fn manifests(&self, table: Option<&str>) -> Result<Vec<String>, ArchiveError> {
+        let prefix = table.map_or(MANIFESTS.to_owned(), |table| format!("{MANIFESTS}{table}/"));
+        Ok(self.list(&prefix).await?.into_iter().map(|object| object.key).collect())
+    }
+
+    /// Returns the times that the manifest at `key` can restore, or `None` for a backup chain that serves only
+    /// on-demand backups. Needs no encryption key.
+    pub async fn restorable(&self, key: &str) -> Result<Option<Restorable>, ArchiveError> {
+        let (mut manifest, key) = (self.manifest(key).await?, key.to_owned());
+        if let Some(at_ms) = manifest.backup.as_ref().map(|backup| backup.at_ms) {
+            return Ok(Some(Restorable { key, manifest, from_ms: at_ms, until_ms: at_ms, gap: None }));
+        }
+        if !manifest.is_continuous {
+            return Ok(None);
+        }
+        let (until_ms, gap) = self.add_segments(&mut manifest, u64::MAX).await?;
+        Ok(Some(Restorable { key, from_ms: manifest.from_ms, until_ms, manifest, gap }))
+    }
+
+    /// Adds to a backup chain's manifest the log segments up to `at_ms`, or up to the latest earlier time that all
+    /// partitions have archived. Returns the time reached, and an error if a missing segment limited it.
+    pub(crate) async fn add_segments(
+        &self,
+        manifest: &mut Manifest,
+        at_ms: u64,
+    ) -> Result<(u64, Option<ArchiveError>), ArchiveError> {
+        let folder = manifest.folder();
+        let at_ms = self.forked_ms(&folder).await?.map_or(at_ms, |forked_ms| forked_ms.min(at_ms));
+        let (mut reached_ms, mut gap) = (at_ms, None);
+        for part in &mut manifest.parts {
+            let (log, partition) = (folder.log_prefix(part.partition), part.partition);
+            let incomplete = || ArchiveError::File { key: log.clone(), error: FileError::Incomplete { partition } };
+            let listed = self.segments(&folder, partition, None).await?;
+            let last_ms = listed.iter().map(|segment| segment.resolved_ms).max().unwrap_or(0);
+            let resolved_ms =
+                part.select_segments(listed, at_ms).filter(|resolved_ms| *resolved_ms >= manifest.from_ms);
+            let resolved_ms = resolved_ms.ok_or_else(incomplete)?;
+            reached_ms = reached_ms.min(resolved_ms);
+            if resolved_ms < last_ms.min(at_ms) {
+                gap = Some(incomplete());
+            }
+        }
+        Ok((reached_ms, gap))
+    }
+
+    /// Finds the manifest and the time that match `target`. Never silently falls back to an older time because newer
+    /// files are damaged. If `chain` is given, considers only that chain and its backups.
+    ///
+    /// # Errors
+    /// [`ArchiveError::Ambiguous`] if the table has more than one history and several chains match.
+    pub async fn find(
+        &self,
+        table: &str,
+        target: &RestoreTarget,
+        chain: Option<ChainId>,
+    ) -> Result<(Restorable, u64), ArchiveError> {
+        let mut keys = self.manifests(Some(table)).await?;
+        let is_known = !keys.is_empty();
+        if let RestoreTarget::Backup(id) = target {
+            keys.retain(|key| key.ends_with(&format!("/backup-{id}.json")));
+        }
+        if let Some(chain) = chain {
+            let prefix = Folder::new(table, chain).manifests();
+            keys.retain(|key| key.starts_with(&prefix));
+        }
+        let mut histories = self.histories(Some(table)).await?.remove(table).unwrap_or_default();
+        let (mut best, mut damage, mut matching) = (None::<Restorable>, None, BTreeSet::new());
+        for key in keys {
+            let found = match self.restorable(&key).await {
+                Err(error) if error.is_permanent() => {
+                    damage = Some(error);
+                    continue;
+                }
+                found => found?,
+            };
+            // On a case-insensitive file system, the folder also contains tables whose names differ only in case.
+            let Some(found) = found.filter(|found| found.manifest.table.name == table) else { continue };
+            damage = found.gap.clone().or(damage);
+            let is_better = match target {
+                RestoreTarget::At(at_ms) => (found.from_ms..=found.until_ms).contains(at_ms),
+                // Compare table ids first. An earlier table of the same name can have later times if a clock was ahead,
+                // but never a higher id.
+                RestoreTarget::Latest | RestoreTarget::Backup(_) => best.as_ref().is_none_or(|best| {
+                    (best.manifest.table.id, best.until_ms) <= (found.manifest.table.id, found.until_ms)
+                }),
+            };
+            histories.add(&found);
+            if is_better || !matches!(target, RestoreTarget::At(_)) {
+                matching.insert(found.manifest.chain);
+            }
+            best = if is_better { Some(found) } else { best };
+        }
+        let is_ambiguous = histories.is_ambiguous();
+        if is_ambiguous && matching.len() > 1 {
+            let candidates = histories.chains().into_iter().filter(|span| matching.contains(&span.chain)).collect();
+            return Err(ArchiveError::Ambiguous { table: table.to_owned(), candidates });
+        }
+        // The damaged files may belong to a diverged history of the table that also covers the requested time.
+        let is_in_doubt = damage.is_some() && chain.is_none() && (is_ambiguous || histories.has_marker());
+        let location = self.objects.location();
+        match (best, target, damage) {
+            (Some(best), RestoreTarget::At(at_ms), _) if !is_in_doubt => Ok((best, *at_ms)),
+            (Some(best @ Restorable { until_ms, .. }), _, None) => Ok((best, until_ms)),
+            (_, _, Some(damage)) => Err(ArchiveError::Lost(format!(
+                "{damage}. Run `stator archive list` to see what can still be restored, and select it with --backup, --time or --chain"
+            ))),
+            (None, _, None) => {
+                let missing = match target {
+                    _ if !is_known => "no data for",
+                    _ if chain.is_some() => "no such chain, or no such time in that chain, for",
+                    RestoreTarget::Latest => "no complete backup of",
+                    RestoreTarget::Backup(_) => "no such backup of",
+                    RestoreTarget::At(_) => "no restore point at that time for",
+                };
+                Err(ArchiveError::Lost(format!(
+                    "{location} has {missing} table {table}: run `stator archive list` to see its contents"
+                )))
+            }
+        }
+    }
+}

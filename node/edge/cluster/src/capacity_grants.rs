@@ -1,0 +1,67 @@
+//! Adaptive capacity across nodes. When a table's capacity pool on this node is empty, the node requests unused
+//! capacity from the other nodes that host the table's partitions.
+//!
+//! The granting node deducts the capacity from its pool before it responds, and the requester adds it only once. So
+//! lost, late or duplicated messages never let the nodes together exceed the table's capacity. The granting node keeps
+//! one second's worth of capacity, so that its own partitions can serve a sudden request.
+
+use crate::{
+    catalog::{Answer, Message, decode, encode},
+    router::Router,
+};
+use futures::future::join_all;
+use stator_environment::Service;
+use stator_item::NodeId;
+use stator_partition::throttle::CapacityGrant;
+use stator_replica::CapacityRequest;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+/// Pause between two rounds of capacity requests.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of one capacity request. Capacity granted in a late response is lost.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum number of pools for which one round requests capacity.
+const POOLS_MAX: usize = 64;
+
+pub(crate) struct CapacityRequester {
+    pub router: Arc<Router>,
+}
+
+impl CapacityRequester {
+    /// Requests capacity from other nodes whenever a request is throttled, until the node stops.
+    pub async fn run(self) {
+        let meters = &self.router.host.deps.meters;
+        let mut refused = meters.refused();
+        while refused.changed().await.is_ok() {
+            let requests = meters.take_requests(POOLS_MAX);
+            join_all(requests.into_iter().map(|request| self.request_grants(request))).await;
+            self.router.client.environment.sleep(REQUEST_INTERVAL).await;
+        }
+    }
+
+    async fn request_grants(&self, CapacityRequest { rows: table_id, pool, wanted }: CapacityRequest) {
+        let client = &self.router.client;
+        let catalog = client.copy.catalog();
+        let others: BTreeSet<NodeId> = catalog
+            .routing()
+            .partitions(table_id)
+            .flat_map(|partition| partition.members.iter().map(|member| member.node))
+            .filter(|node| *node != client.node)
+            .collect();
+        let mut wanted = wanted;
+        for node in others {
+            if wanted.is_empty() {
+                return;
+            }
+            let request = encode(&Message::GrantCapacity { table_id, pool, wanted });
+            let reply = client.network.call(node, Service::Catalog, request, REQUEST_TIMEOUT).await;
+            if let Some(Answer::CapacityGranted(grant)) = reply.ok().and_then(|bytes| decode::<Answer>(&bytes)) {
+                self.router.host.deps.meters.receive_grant(table_id, pool, grant);
+                wanted = CapacityGrant::remaining(wanted, grant);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,208 @@
+//! The server side of a link. It authenticates the caller, passes each request to its handler, and sends the responses
+//! back.
+//!
+//! Guarantees:
+//!
+//! - No message from an unauthenticated node reaches a handler.
+//! - A request whose deadline has passed is not started.
+//! - At most `handlers_max` handlers run per link. Further requests wait at the caller.
+//! - A started handler runs to completion, even if the link closes.
+
+use crate::{
+    hello::{Caller, HandshakeError, PROBE_LANE},
+    join::{Admission, unauthenticated_address},
+    lane::{CONNECT_TIMEOUT, Lane, service_from_number},
+    link::detach_small_bodies,
+    network::LocalNode,
+    probe::IN_USE,
+    processes::Session,
+    queue::{Queue, QueueBounds, queue},
+};
+use bytes::Bytes;
+use futures::{Stream, StreamExt, future, stream};
+use stator_item::NodeId;
+use stator_proto::link::{Batch, Frame, frame::Kind, link_server};
+use std::{
+    pin::Pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tonic::{Request, Response, Status, Streaming};
+
+/// Implements the gRPC `Link` service, which serves calls from other nodes of the cluster.
+pub(crate) struct LinkService {
+    pub local: Arc<LocalNode>,
+    pub admission: Arc<dyn Admission>,
+}
+
+#[tonic::async_trait]
+impl link_server::Link for LinkService {
+    type OpenStream = Pin<Box<dyn Stream<Item = Result<Batch, Status>> + Send>>;
+
+    async fn open(&self, request: Request<Streaming<Batch>>) -> Result<Response<Self::OpenStream>, Status> {
+        let local = &self.local;
+        let caller = request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Unauthenticated(None));
+        if !matches!(caller, Caller::ClusterNode(..)) {
+            // Reject the caller before reading any of its messages.
+            local.metrics.refused_peers.inc();
+            let reason = "the caller must present a certificate of this cluster";
+            self.admission.on_refused(reason, unauthenticated_address(&request));
+            return Err(Status::permission_denied(reason));
+        }
+        let mut incoming = request.into_inner();
+        let first = local.environment.timeout(CONNECT_TIMEOUT, incoming.message()).await;
+        let first = first.ok_or_else(|| Status::deadline_exceeded("timed out waiting for the hello message"))??;
+        let hello = first.and_then(|batch| batch.hello);
+        let hello = hello.ok_or_else(|| Status::failed_precondition("the first message on a link must be a hello"))?;
+        if hello.lane == PROBE_LANE {
+            // `--join` may name the node itself, as when all nodes share one configuration.
+            if hello.process_id == local.identity.process {
+                return Err(Status::failed_precondition("the node sent a probe to itself"));
+            }
+            let verified = !local.links_are_suspended.load(Ordering::SeqCst);
+            local.would_trust(&hello, &caller).map_err(|error| match error {
+                // Two processes use this node's id. This one is still starting and may be the one on a copied data
+                // directory, so it must not block the other.
+                HandshakeError::InUse(node) if node == local.identity.node && !verified => {
+                    Status::unavailable("the node is starting")
+                }
+                error => self.refuse(&hello.cluster_id, error),
+            })?;
+            let (hello, peer_addresses) = (Some(local.handshake().probe()), local.addresses.addresses());
+            let answer = Batch { hello, peer_addresses, verified, ..Batch::default() };
+            return Ok(Response::new(Box::pin(stream::iter([Ok(answer)]))));
+        }
+        if local.links_are_suspended.load(Ordering::SeqCst) {
+            return Err(Status::unavailable("the node is starting"));
+        }
+        let lane = Lane::from_number(hello.lane)
+            .ok_or_else(|| Status::failed_precondition("the hello message names an unknown lane"))?;
+        let session = local.trust(&hello, &caller).map_err(|error| self.refuse(&hello.cluster_id, error))?;
+        local.learn_address(&hello);
+
+        let from = NodeId(hello.node_id);
+        let handlers_max = local.limits.handlers_max_of(lane);
+        let bounds = QueueBounds {
+            frames_max: handlers_max,
+            bytes_max: usize::MAX,
+            batch_bytes_max: local.limits.batch_bytes_max,
+        };
+        let clock = local.environment.clock.clone();
+        let (answers, batches) = queue(bounds, clock, local.metrics.lane(lane).clone());
+        let permits = Arc::new(Semaphore::new(handlers_max));
+        let receive = ReceiveTask { local: local.clone(), from, lane, answers, permits, session };
+        local.environment.tasks.spawn("answer link", Box::pin(receive.run(incoming)));
+
+        let own = local.handshake().hello(from, lane);
+        let own = Batch { hello: Some(own), ..Batch::default() };
+        let local = local.clone();
+        let batches = batches.map(move |batch| local.stamp(batch));
+        Ok(Response::new(Box::pin(stream::once(future::ready(own)).chain(batches).map(Ok))))
+    }
+}
+
+impl LinkService {
+    /// Converts a handshake error into a gRPC status. The codes for [`HandshakeError::Stale`] and
+    /// [`HandshakeError::Removed`] mean that the calling node must stop.
+    fn refuse(&self, cluster: &str, error: HandshakeError) -> Status {
+        let text = error.to_string();
+        // Do not report `InUse`, which is normal for a moment after a machine has lost power. The caller logs it.
+        if !matches!(error, HandshakeError::InUse(_)) {
+            self.local.metrics.refused_peers.inc();
+            tracing::warn!(cluster, "a node was refused: {error}");
+            self.admission.on_refused(&text, None);
+        }
+        match error {
+            HandshakeError::Unauthenticated(_) => Status::permission_denied(text),
+            HandshakeError::Mismatch(_) => Status::failed_precondition(text),
+            HandshakeError::InUse(_) => Status::new(IN_USE, text),
+            HandshakeError::Stale { .. } => Status::already_exists(text),
+            HandshakeError::Removed(_) => Status::not_found(text),
+        }
+    }
+}
+
+/// The task that reads the incoming requests of one link.
+struct ReceiveTask {
+    local: Arc<LocalNode>,
+    from: NodeId,
+    lane: Lane,
+    answers: Queue,
+    permits: Arc<Semaphore>,
+    session: Session,
+}
+
+impl ReceiveTask {
+    async fn run(self, mut incoming: Streaming<Batch>) {
+        let closed = || async {
+            tokio::select! {
+                biased;
+                () = self.session.revoked.cancelled() => {}
+                () = self.local.stop.cancelled() => {}
+            }
+        };
+        let metrics = self.local.metrics.lane(self.lane);
+        loop {
+            let received = tokio::select! {
+                biased;
+                () = closed() => return,
+                received = incoming.message() => received,
+            };
+            // Stop reading when the caller closes the link for any reason. Requests already received are still handled,
+            // even if their responses cannot be delivered.
+            let Ok(Some(mut batch)) = received else { return };
+            let arrived = self.local.environment.clock.elapsed();
+            self.session.record_batch(batch.generation, arrived);
+            let bytes = detach_small_bodies(&mut batch.frames);
+            metrics.received_bytes.inc_by(bytes as u64);
+            metrics.received_frames.inc_by(batch.frames.len() as u64);
+            for frame in batch.frames {
+                let permit = tokio::select! {
+                    biased;
+                    () = closed() => return,
+                    permit = self.permits.clone().acquire_owned() => permit.expect("the semaphore is never closed"),
+                };
+                self.spawn_handler(frame, arrived, permit);
+            }
+        }
+    }
+
+    /// Spawns the task that handles one request.
+    fn spawn_handler(&self, frame: Frame, arrived: Duration, permit: OwnedSemaphorePermit) {
+        let (local, answers, from) = (self.local.clone(), self.answers.clone(), self.from);
+        let work = async move {
+            let call = frame.call;
+            // Skip a request whose deadline passed while it was queued, because the caller is no longer waiting.
+            if local.environment.clock.elapsed() < arrived.saturating_add(Duration::from_millis(frame.deadline_ms)) {
+                let answer = answer(&local, from, frame).await;
+                answers.push(response_frame(call, answer)).await;
+            }
+            drop(permit);
+        };
+        self.local.environment.tasks.spawn("answer", Box::pin(work));
+    }
+}
+
+async fn answer(local: &LocalNode, from: NodeId, frame: Frame) -> Result<Bytes, String> {
+    if frame.kind() != Kind::Request {
+        return Err("the frame is not a request".to_owned());
+    }
+    let service = service_from_number(frame.service).ok_or_else(|| format!("service {} is unknown", frame.service))?;
+    let handler =
+        local.handler(service).ok_or_else(|| format!("no handler is registered for the {service:?} service yet"))?;
+    let answer = handler.handle(from, frame.body).await?;
+    let bytes_max = local.limits.body_bytes_max;
+    if answer.len() > bytes_max {
+        return Err(format!("the response has {} bytes, which exceeds the limit of {bytes_max}", answer.len()));
+    }
+    Ok(answer)
+}
+
+fn response_frame(call: u64, answer: Result<Bytes, String>) -> Frame {
+    let (kind, body) = match answer {
+        Ok(body) => (Kind::Answer, body),
+        Err(reason) => (Kind::Refusal, Bytes::from(reason)),
+    };
+    Frame { call, kind: kind as i32, service: 0, deadline_ms: 0, body }
+}

@@ -1,0 +1,163 @@
+//! Local discovery: lets nodes run by the same user on one machine join each other without a manually supplied secret.
+//!
+//! Each node creates a symlink to its data directory, named after its peer port, in a directory that only its user can
+//! access. A joining node follows the link to the admin socket, which is also restricted to that user, and requests a
+//! join secret. The directory therefore holds no secrets, and a stale link is harmless.
+
+use crate::{commands::connection::connect, error::ServerError, settings::Target};
+use rustix::process::geteuid;
+use stator_proto::admin::JoinSecretRequest;
+use stator_transport::{JoinSecret, TransportError};
+use std::{
+    env,
+    fs::{self, DirBuilder},
+    io,
+    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
+    path::{self, Path, PathBuf},
+    time::Duration,
+};
+use tokio::net::TcpStream;
+
+/// Interval at which the discovery symlink is recreated, so that temporary file cleanup never removes it as unused.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// Lifetime of a locally requested join secret. It is longer than the join timeout.
+const SECRET_LIFETIME: Duration = Duration::from_secs(10 * 60);
+
+/// The symlink through which other local nodes find this node. It is removed on drop.
+pub struct DiscoveryLink {
+    link: PathBuf,
+    data: PathBuf,
+}
+
+impl DiscoveryLink {
+    /// Creates the link. `address` is the node's advertised peer address, as HOST:PORT.
+    pub fn create(address: &str, data: &Path) -> io::Result<DiscoveryLink> {
+        let discovery_link = DiscoveryLink { link: link(&folder(), address)?, data: path::absolute(data)? };
+        discovery_link.refresh()?;
+        Ok(discovery_link)
+    }
+
+    /// Recreates the link periodically, until the future is dropped.
+    pub async fn refresh_periodically(self) {
+        loop {
+            tokio::time::sleep(REFRESH_INTERVAL).await;
+            if let Err(error) = self.refresh() {
+                tracing::warn!(
+                    "cannot refresh the local discovery link, so other local nodes may not find this node: {}: {error}",
+                    self.link.display()
+                );
+            }
+        }
+    }
+
+    fn refresh(&self) -> io::Result<()> {
+        let folder = folder();
+        match DirBuilder::new().mode(0o700).create(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => check_private(&folder)?,
+        }
+        let new = self.link.with_extension("new");
+        // Remove any temporary link left behind by a killed process.
+        let _ = fs::remove_file(&new);
+        symlink(&self.data, &new)?;
+        fs::rename(&new, &self.link)
+    }
+}
+
+impl Drop for DiscoveryLink {
+    fn drop(&mut self) {
+        // Ignore errors, because a stale link is harmless.
+        let _ = fs::remove_file(&self.link);
+    }
+}
+
+/// Requests a join secret from the node at `address` (HOST:PORT), if the same user runs it on this machine. `own_data`
+/// is the joining node's data directory.
+pub async fn join_secret(address: &str, own_data: &Path) -> Result<JoinSecret, ServerError> {
+    let unreachable =
+        |reason: &str| TransportError::JoinUnreachable { address: address.to_owned(), reason: reason.to_owned() };
+    // A node creates its discovery link before it listens, so once the connection succeeds there is no need to wait for
+    // the link.
+    TcpStream::connect(address).await.map_err(|error| unreachable(&error.to_string()))?;
+    let folder = folder();
+    let link = check_private(&folder).and_then(|()| link(&folder, address));
+    // Ignore the joining node's own symlink. Symlinks are named by port, and a target on another machine often uses the
+    // same port.
+    let is_other_node =
+        |link: &PathBuf| fs::read_link(link).is_ok_and(|data| Some(data) != path::absolute(own_data).ok());
+    let data = link.ok().filter(is_other_node).ok_or_else(|| secret_needed(address))?;
+    let mut admin =
+        connect(&Target { data: data.into() }).await.map_err(|_| unreachable("the node has not started yet"))?;
+    let request = JoinSecretRequest { lifetime_ms: SECRET_LIFETIME.as_millis() as u64, nodes_max: Some(1) };
+    let reply = admin.join_secret(request).await.map_err(|status| unreachable(status.message()))?;
+    Ok(reply.into_inner().secret.parse()?)
+}
+
+/// Returns the error for failed local discovery: the target node runs on another machine or as another user, or the
+/// address is not its peer port.
+pub fn secret_needed(address: &str) -> ServerError {
+    ServerError::Usage(format!(
+        "no node run by this user on this machine accepts joins at {address}. Check that --join is the node's peer address, not its client address. If the node runs on another machine or as another user, run `stator join-secret --data DIR` there, save the output to a file, and pass it with --join-secret-file"
+    ))
+}
+
+/// Returns the discovery directory, which is per user and per temporary directory. Nodes with a different `TMPDIR` or a
+/// private `/tmp` (containers, systemd's `PrivateTmp`) are therefore not found.
+fn folder() -> PathBuf {
+    env::temp_dir().join(format!("stator-{}", geteuid().as_raw()))
+}
+
+fn link(folder: &Path, address: &str) -> io::Result<PathBuf> {
+    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    let port =
+        port.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected an address of the form HOST:PORT"))?;
+    Ok(folder.join(port.to_string()))
+}
+
+/// Checks that the directory is owned by and private to this user, because any user could have created it in the shared
+/// temporary directory.
+fn check_private(folder: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(folder)?;
+    if found.is_dir() && found.uid() == geteuid().as_raw() && found.mode() & 0o077 == 0 {
+        return Ok(());
+    }
+    let reason = format!("{} is not a directory that only this user can access", folder.display());
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::{
+        fs::Permissions,
+        os::unix::fs::{PermissionsExt, chown},
+    };
+
+    #[test]
+    fn discovery_directory_is_accepted_only_if_private_to_the_current_user() {
+        let directory = tempfile::tempdir().expect("create a temporary directory");
+        let (folder, other) = (directory.path().join("own"), directory.path().join("other"));
+        assert!(check_private(&folder).is_err(), "missing");
+        DirBuilder::new().mode(0o700).create(&folder).expect("create the path");
+        check_private(&folder).expect("private");
+        symlink(&folder, &other).expect("create the path");
+        assert!(check_private(&other).is_err(), "a symlink must be rejected, even if its target is private");
+        fs::set_permissions(&folder, Permissions::from_mode(0o750)).expect("set permissions");
+        assert!(check_private(&folder).is_err(), "a group-readable directory must be rejected");
+        fs::set_permissions(&folder, Permissions::from_mode(0o700)).expect("set permissions");
+        // Only root can change a directory's owner, so other users skip this case.
+        if chown(&folder, Some(65_534), None).is_ok() {
+            assert!(check_private(&folder).is_err(), "a directory owned by another user must be rejected");
+        }
+    }
+
+    #[test]
+    fn discovery_symlink_is_named_after_the_peer_port() {
+        let named = |address: &str| link(Path::new("/f"), address).ok();
+        assert_eq!(named("127.0.0.1:8101"), Some("/f/8101".into()));
+        assert_eq!(named("[::1]:8101"), Some("/f/8101".into()));
+        for wrong in ["", "host", "host:", "host:../8101", "host:65536"] {
+            assert_eq!(named(wrong), None, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Scenarios in which point-in-time recovery moves from one backup chain to the next.
+
+use super::fixture::{ArchiveFixture, Items, KEYS, StepResult, ensure, small_settings, with_fixture};
+use crate::{
+    archive::FELL_BEHIND,
+    scenarios::{
+        ScenarioResult,
+        context::{LONG_TIMEOUT, ScenarioContext, TABLE_NODES},
+    },
+    stores::StoreFault,
+};
+use serde_json::json;
+use stator_api::Operation as Api;
+use stator_archive::Folder;
+use stator_backups::Settings;
+use stator_catalog::archive::{ArchiveChange, BackupState, ChainState, DAY_MS};
+use stator_workloads::{
+    Answer,
+    backup_wire::{BackupAnswer, BackupCall, RestoreSource},
+};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Milliseconds by which a write's timestamp may be ahead of the clock, because each backup barrier moves later writes
+/// to the next millisecond.
+const AHEAD_MS: u64 = 5;
+
+/// The object store is unavailable until the partitions exceed their quota of changes waiting for upload. Writes must
+/// continue, and the recovery window must restart without ever being reported as disabled. An earlier backup must
+/// survive, and a restore that waited for the lost changes must report why it failed.
+pub(in crate::scenarios) fn quota(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { unstored_bytes_max: 2_000, ..small_settings() }, async |fixture| {
+        fixture.enable_pitr().await?;
+        let (arn, _) = fixture.backup(BackupCall::Create).await?;
+        let (backup, (before, expected)) = (fixture.wait_available(&arn).await?, fixture.point_in_time().await);
+        let (earliest_ms, _) = fixture.window().await?;
+        sleep(Duration::from_secs(1)).await;
+        fixture.stores.inject_faults(|call| call.key.contains("/log-").then_some(StoreFault::Unavailable));
+        fixture.write(1).await?;
+        let waiting = fixture.start_restore(&fixture.point_in_time().await.0).await?;
+        fixture
+            .stores
+            .inject_faults(move |_| Some([StoreFault::Unavailable, StoreFault::Stalled][(seed % 2) as usize]));
+        let deadline = fixture.ctx.now() + Duration::from_secs(5);
+        while fixture.window().await?.0 == earliest_ms {
+            ensure(fixture.ctx.now() < deadline, || "unstored changes are kept far beyond their quota".to_owned())?;
+            fixture.write(1).await?;
+        }
+        fixture.write(KEYS).await?;
+        fixture.stores.heal();
+        fixture.enable_pitr().await?;
+        fixture
+            .wait_until("the deletion of the failed restore's table", |fixture| {
+                fixture.catalog().table(&waiting).is_none()
+            })
+            .await?;
+        let why = fixture.catalog().archive.restores.values().find_map(|restore| restore.failure.clone());
+        ensure(why.as_ref().is_some_and(|why| why.contains(FELL_BEHIND)), || {
+            format!("unexpected restore failure: {why:?}")
+        })?;
+        fixture.check_outside_window(&before).await?;
+        fixture.check_restore(&backup, &expected).await?;
+        let (after, expected) = fixture.point_in_time().await;
+        fixture.write(KEYS / 2).await?;
+        fixture.check_restore(&after, &expected).await
+    })
+}
+
+/// Backup chains reach their size limit after a few segments, while the table is written. Restores must work for the
+/// times just before and after each chain's start and end.
+pub(in crate::scenarios) fn roll_over(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+        fixture.enable_pitr().await?;
+        // Each state of the table, with the approximate start and end of the period in which it was current.
+        let mut states: Vec<(u64, u64, Items)> = vec![(0, u64::MAX, fixture.items.clone())];
+        while fixture.chains().iter().filter(|chain| chain.until_ms().is_some()).count() < 2 {
+            ensure(states.len() < 1_000, || format!("the backup chains never rolled over: {:?}", fixture.chains()))?;
+            let started_ms = fixture.now_ms();
+            fixture.write(1).await?;
+            states.last_mut().expect("the list starts with one entry").1 = fixture.now_ms() + AHEAD_MS;
+            states.push((started_ms, u64::MAX, fixture.items.clone()));
+            sleep(Duration::from_millis(30)).await;
+        }
+        let chains = fixture.chains();
+        let begins = chains[1..3].iter().flat_map(|chain| [chain.from_ms - 1, chain.from_ms]);
+        let ends =
+            chains[..2].iter().filter_map(|chain| chain.until_ms()).flat_map(|until_ms| [until_ms, until_ms + 1]);
+        for at_ms in begins.chain(ends).chain([chains[0].from_ms]) {
+            let then = states.iter().filter(|(from_ms, until_ms, _)| (*from_ms..=*until_ms).contains(&at_ms));
+            let name = fixture.start_restore(&RestoreSource::Time(at_ms)).await?;
+            fixture.check_contents(&name, &then.map(|(.., items)| items).collect::<Vec<_>>()).await?;
+        }
+        Ok(())
+    })
+}
+
+/// A node whose clock is slightly ahead assigns a restore to a backup chain whose successor has no base snapshot yet.
+/// The restore is queued behind others, so the chain's end time is chosen before the restore starts.
+pub(in crate::scenarios) fn restore_at_roll_over(seed: u64) -> ScenarioResult {
+    /// The number of restores that run concurrently, so that one more has to wait.
+    const OTHERS: usize = 4;
+    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+        fixture.enable_pitr().await?;
+        // Stall the uploads of backup chain manifests, so that both the restores and the next chain have to wait.
+        fixture.stores.inject_faults(|call| call.key.ends_with("/chain.json").then_some(StoreFault::Stalled));
+        let mut names = Vec::new();
+        while fixture.chains().len() < 2 {
+            fixture.write(1).await?;
+        }
+        for _ in 0..OTHERS {
+            names.push(fixture.start_restore(&RestoreSource::Latest).await?);
+        }
+        let controller = fixture.controller().await?;
+        let ahead = fixture.ctx.others(controller)[0];
+        sleep(Duration::from_secs(2)).await;
+        let (source, target) = (RestoreSource::Time(fixture.now_ms() + 390), fixture.target());
+        fixture.ctx.cluster.jump(ahead, 400);
+        let restore = super::backup_operation(BackupCall::Restore { source, target: target.clone() });
+        let answer = fixture.ask_through(ahead, &restore).await;
+        ensure(matches!(answer, Ok(Answer::Backups(BackupAnswer::Restoring { .. }))), || format!("{answer:?}"))?;
+        fixture.ctx.cluster.reset_clocks();
+        fixture.stores.heal();
+        for name in names.iter().chain([&target]) {
+            fixture.check_contents(name, &[&fixture.items]).await?;
+        }
+        Ok(())
+    })
+}
+
+/// Several days pass, with a recovery period of one day. A backup chain must be kept exactly as long as the period or a
+/// backup needs it.
+pub(in crate::scenarios) fn retention(seed: u64) -> ScenarioResult {
+    const LATER_MS: u64 = DAY_MS * 3 / 4;
+    let (chain_age_max, clock_jump_wait_max) = (Duration::from_secs(3_600), Duration::from_secs(2));
+    with_fixture(seed, Settings { chain_age_max, clock_jump_wait_max, ..small_settings() }, async |fixture| {
+        let specification = json!({"PointInTimeRecoveryEnabled": true, "RecoveryPeriodInDays": 1});
+        let body = json!({"TableName": ScenarioContext::TABLE, "PointInTimeRecoverySpecification": specification});
+        fixture.ctx.ask(TABLE_NODES[0], Api::UpdateContinuousBackups, body, Duration::from_secs(10)).await;
+        let (arn, _) = fixture.backup(BackupCall::Create).await?;
+        let (backup, mut states) = (fixture.wait_available(&arn).await?, vec![fixture.items.clone()]);
+        let first = fixture.chains()[0].id;
+        for _ in 0..4 {
+            fixture.restart_all(LATER_MS as i64).await?;
+            fixture.write(KEYS / 2).await?;
+            states.push(fixture.items.clone());
+            // After a restart, the nodes first wait for the archive lease of their previous processes to expire.
+            sleep(Duration::from_secs(12)).await;
+            fixture.wait_until_idle().await?;
+        }
+        let chains = fixture.chains();
+        let is_kept = chains.len() == 4 && chains[0].id == first && chains[3].state == ChainState::Open;
+        ensure(is_kept, || format!("expected all of the five chains except the second to be kept: {chains:?}"))?;
+        // At the start of the recovery period, the table has the contents written after the second restart.
+        let (earliest_ms, _) = fixture.window().await?;
+        fixture.check_outside_window(&RestoreSource::Time(earliest_ms - 1)).await?;
+        fixture.check_restore(&RestoreSource::Time(earliest_ms + 2_000), &states[2]).await?;
+        fixture.check_restore(&RestoreSource::Time(earliest_ms + LATER_MS), &states[3]).await?;
+        fixture.check_restore(&backup, &states[0]).await?;
+        fixture.call(BackupCall::Delete { arn }).await?;
+        fixture.wait_until("the end of the first chain", |fixture| fixture.chains()[0].id != first).await
+    })
+}
+
+/// A backup schedule creates a backup every four seconds and keeps each for ten seconds. Meanwhile the object store has
+/// an outage, and the node that runs the schedule crashes.
+pub(in crate::scenarios) fn scheduled_backups(seed: u64) -> ScenarioResult {
+    with_fixture(seed, small_settings(), async |fixture| {
+        let schedule = async |fixture: &ArchiveFixture<'_>, interval_and_retention_ms| -> StepResult {
+            let node = fixture.ctx.cluster.node(fixture.controller().await?).ok_or("the catalog leader is down")?;
+            let change =
+                ArchiveChange::Schedule { table: ScenarioContext::TABLE.to_owned(), interval_and_retention_ms };
+            node.change(change.into(), node.deadline(LONG_TIMEOUT)).await.map(drop).map_err(|error| error.to_string())
+        };
+        let available = |fixture: &ArchiveFixture<'_>| {
+            let catalog = fixture.catalog();
+            Vec::from_iter(
+                catalog
+                    .archive
+                    .backups
+                    .iter()
+                    .filter(|(_, one)| one.state == BackupState::Available)
+                    .map(|(id, _)| *id),
+            )
+        };
+        fixture.stores.inject_faults(|_| Some(StoreFault::Unavailable));
+        schedule(fixture, Some((4_000, 10_000))).await?;
+        sleep(Duration::from_secs(10)).await;
+        ensure(fixture.catalog().archive.overdue_ms(ScenarioContext::TABLE, fixture.now_ms()) > 0, || {
+            "no backup is reported as overdue".to_owned()
+        })?;
+        fixture.stores.heal();
+        fixture.wait_until("a backup", |fixture| !available(fixture).is_empty()).await?;
+        let (first, controller) = (available(fixture)[0], fixture.controller().await?);
+        fixture.ctx.cluster.crash(controller);
+        fixture.ctx.cluster.start(controller).await?;
+        fixture.wait_until("the expiry of the first backup", |fixture| !available(fixture).contains(&first)).await?;
+        ensure((1..=3).contains(&available(fixture).len()), || {
+            format!("expected 1 to 3 backups, found {:?}", available(fixture))
+        })?;
+        schedule(fixture, None).await?;
+        fixture.wait_until("the expiry of all backups", |fixture| fixture.catalog().archive.backups.is_empty()).await
+    })
+}
+
+/// A backup chain is about to end while its segments cannot be uploaded. It must not end before its last changes are
+/// stored.
+pub(in crate::scenarios) fn chain_end_during_outage(seed: u64) -> ScenarioResult {
+    with_fixture(seed, Settings { chain_segments_max: 12, ..small_settings() }, async |fixture| {
+        fixture.enable_pitr().await?;
+        // Stall the upload of the next backup chain's manifest, so that the first chain stays active for now.
+        fixture.stores.inject_faults(|call| call.key.ends_with("/chain.json").then_some(StoreFault::Stalled));
+        let deadline = fixture.ctx.now() + LONG_TIMEOUT;
+        while fixture.chains().len() < 2 {
+            ensure(fixture.ctx.now() < deadline, || "a second backup chain never started".to_owned())?;
+            fixture.write(1).await?;
+        }
+        let folder = Folder::from(&*fixture.chains()[0]).data();
+        fixture.stores.heal();
+        fixture.stores.inject_faults(move |call| {
+            (call.is_write && call.key.starts_with(&folder)).then_some(StoreFault::Unavailable)
+        });
+        sleep(Duration::from_secs(10)).await;
+        let first = fixture.chains()[0].clone();
+        ensure(first.until_ms().is_none(), || {
+            format!("a backup chain ended before its last changes were stored: {first:?}")
+        })?;
+        fixture.stores.heal();
+        fixture.wait_until("the end of the first chain", |fixture| fixture.chains()[0].until_ms().is_some()).await
+    })
+}

@@ -1,0 +1,110 @@
+//! Scenarios that check that a node's cache never returns an overwritten item, however late the invalidation arrives.
+
+use super::{
+    ScenarioResult,
+    context::{
+        READ_TIMEOUT, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, never_quiescent, run_scenario, run_scenario_on,
+    },
+};
+use crate::{network::RequestPhase, run::accelerate};
+use stator_catalog::ConsistencyLevel;
+use stator_environment::Service;
+use stator_item::NodeId;
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::Notify, time::sleep};
+
+const PK: &str = "key 0";
+/// Restarts per cluster. Several are needed, because not every restart is fast enough to hit the race.
+const ROUNDS: usize = 6;
+
+/// Warms the cache of a node that does not lead the partition of `PK`. Returns the leader and the caching node.
+async fn warm(ctx: &ScenarioContext) -> (NodeId, NodeId) {
+    accelerate(&ctx.cluster, ScenarioContext::TABLE.to_owned(), ConsistencyLevel::Strong)
+        .await
+        .expect("the table exists");
+    for _ in 0..20 {
+        for node in ctx.cluster.nodes() {
+            ctx.read(node, PK, WRITE_TIMEOUT).await;
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+    let leader = ctx
+        .leadership(ctx.partition_of(PK))
+        .await
+        .expect("the partition has a leader, because it just responded")
+        .leader;
+    (leader, ctx.others(leader)[0])
+}
+
+/// Reads the item through the caching node, and reports a failure if it is older than the last acknowledged write.
+async fn check_cached_read(ctx: &ScenarioContext, cacher: NodeId) -> ScenarioResult {
+    let written = ctx.last();
+    let stale = ctx.read(cacher, PK, READ_TIMEOUT).await.filter(|read| *read < written);
+    let mut result = ScenarioResult::default();
+    result.record(
+        stale.map(|read| format!("stale read: node {cacher} returned {read} after {written} was acknowledged")),
+    );
+    result
+}
+
+pub(super) fn late_cache_lease(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        ctx.wait_stable(PK).await;
+        let (leader, cacher) = warm(ctx).await;
+        let (cluster, paused) = (ctx.cluster.clone(), Arc::new(Notify::new()));
+        let notify = paused.clone();
+        ctx.cluster.network.observe(Some(Arc::new(move |from, to, service, moment| {
+            if (from, to, service, moment) == (cacher, leader, Service::Caches, RequestPhase::Handled) {
+                cluster.pause(cacher);
+                notify.notify_one();
+            }
+        })));
+        let is_paused = tokio::time::timeout(WRITE_TIMEOUT, paused.notified()).await.is_ok();
+        ctx.cluster.network.observe(None);
+        // The response in flight still arrives, but the cache's next poll of the leader, which would fetch the
+        // invalidation, is lost.
+        ctx.cluster.network.cut(cacher, leader);
+        if !is_paused || !ctx.put_next(leader, PK, WRITE_TIMEOUT).await {
+            return ScenarioResult::default();
+        }
+        ctx.cluster.resume(cacher);
+        sleep(Duration::from_millis(10)).await;
+        check_cached_read(ctx, cacher).await
+    })
+}
+
+/// Restarts the leader that granted a cache lease. The cluster has two nodes, so that one node is the only voter.
+pub(super) fn restart_during_cache_lease(seed: u64) -> ScenarioResult {
+    run_scenario_on(&TABLE_NODES[..2], seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for _ in 0..ROUNDS {
+            let (leader, cacher) = warm(ctx).await;
+            // Slow down the caching node's clock, so that its cache lease lasts as long as possible.
+            ctx.cluster.set_clock_rate(cacher, 0.5);
+            sleep(Duration::from_secs(1)).await;
+            ctx.isolate(cacher);
+            // Let the cache's pending poll for invalidations finish. Otherwise the poll would fail and reveal to the
+            // caching node that the leader has died.
+            sleep(Duration::from_millis(55)).await;
+            ctx.cluster.kill(leader);
+            // Heal the network, because a starting node waits for the other nodes' clocks and the cache lease would
+            // expire meanwhile. The caching node's lost poll stays lost.
+            ctx.cluster.network.heal_all();
+            if ctx.restart(leader, &mut result).await && ctx.put_next(leader, PK, 5 * WRITE_TIMEOUT).await {
+                result.record(check_cached_read(ctx, cacher).await.violations.pop());
+            }
+        }
+        result
+    })
+}
+
+pub(super) fn missing_item(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let (leader, cacher) = warm(ctx).await;
+        if ctx.put_next(leader, PK, WRITE_TIMEOUT).await {
+            check_cached_read(ctx, cacher).await
+        } else {
+            ScenarioResult::default()
+        }
+    })
+}

@@ -1,0 +1,120 @@
+//! Scenarios with a single kind of node or network failure.
+
+use super::{
+    ScenarioResult,
+    context::{
+        ELECTED_WITHIN, ScenarioContext, TABLE_NODES, WRITE_TIMEOUT, is_condition_refused, never_quiescent,
+        run_scenario,
+    },
+};
+use crate::client::NODE_TIMEOUT;
+use stator_item::NodeId;
+use std::time::Duration;
+
+const PK: &str = "key 0";
+
+/// Time after the start of a network partition within which the nodes other than the leader must serve requests again.
+const SERVED_WITHIN: Duration = Duration::from_secs(3);
+
+/// Like `SERVED_WITHIN`, for the case that the leader first has to notice that it gets no responses.
+const SERVED_AFTER_SILENCE_WITHIN: Duration = Duration::from_secs(4);
+
+/// Duration of a disk sync. It is so long that data acknowledged without a sync is almost never synced by accident.
+const SLOW_SYNC: Duration = Duration::from_millis(400);
+
+pub(super) fn lost_power(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for _ in 0..6 {
+            let leadership = ctx.wait_stable(PK).await;
+            TABLE_NODES.into_iter().for_each(|node| ctx.cluster.set_disk_speed(node, SLOW_SYNC));
+            let is_acknowledged = ctx.put_next(leadership.leader, PK, WRITE_TIMEOUT).await;
+            let written = ctx.last();
+            TABLE_NODES.into_iter().for_each(|node| ctx.cluster.crash(node));
+            for node in TABLE_NODES {
+                ctx.cluster.set_disk_speed(node, Duration::from_millis(5));
+                let _starts_in_background = ctx.cluster.launch(node);
+            }
+            if !is_acknowledged {
+                continue;
+            }
+            let read = read_again(ctx).await;
+            let is_lost = read.is_none_or(|read| read < written);
+            result.record(is_lost.then(|| {
+                format!("the write of {written} was acknowledged, but after a power loss a read returned {read:?}")
+            }));
+        }
+        result
+    })
+}
+
+/// Retries a strong read for up to a minute until the nodes serve again, and returns the value read.
+async fn read_again(ctx: &ScenarioContext) -> Option<u32> {
+    for attempt in 0..120 {
+        let node = TABLE_NODES[attempt % TABLE_NODES.len()];
+        if let Some(read) = ctx.read(node, PK, Duration::from_millis(400)).await {
+            return Some(read);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    None
+}
+
+/// Kills the leader right after a write. The new leader has the write in its log but does not yet know that it is
+/// committed.
+pub(super) fn new_leader(seed: u64) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for number in 1..=6 {
+            let leadership = ctx.wait_stable(PK).await;
+            let pk = ctx.pk(number, true);
+            let is_acknowledged = ctx.put_next(leadership.leader, &pk, WRITE_TIMEOUT).await;
+            ctx.cluster.kill(leadership.leader);
+            if is_acknowledged
+                && let Some(next) = ctx.successor(PK, leadership, ELECTED_WITHIN).await
+                && let Some(answer) = ctx.put_if_exists(next.leader, &pk).await
+            {
+                let is_refused = is_condition_refused(&answer);
+                result.record(
+                    is_refused.then(|| format!("{pk} exists, but the new leader failed the condition: {answer:?}")),
+                );
+            }
+            if !ctx.restart(leadership.leader, &mut result).await {
+                return result;
+            }
+        }
+        result
+    })
+}
+
+pub(super) fn leader_cannot_receive(seed: u64) -> ScenarioResult {
+    one_way(seed, SERVED_AFTER_SILENCE_WITHIN, |ctx, leader, other| ctx.cluster.network.cut(other, leader))
+}
+
+pub(super) fn leader_cannot_send(seed: u64) -> ScenarioResult {
+    one_way(seed, SERVED_WITHIN, |ctx, leader, other| ctx.cluster.network.cut(leader, other))
+}
+
+/// Blocks one direction of traffic between the leader and all other nodes, and measures how soon a write through
+/// another node succeeds.
+fn one_way(seed: u64, served_within: Duration, cut: impl Fn(&ScenarioContext, NodeId, NodeId)) -> ScenarioResult {
+    run_scenario(seed, never_quiescent(), async |ctx| {
+        let mut result = ScenarioResult::default();
+        for _ in 0..3 {
+            let leadership = ctx.wait_stable(PK).await;
+            let others = ctx.others(leadership.leader);
+            others.iter().for_each(|other| cut(ctx, leadership.leader, *other));
+            let started = ctx.now();
+            // Wait for each request until its node gives up, and only then send the next one.
+            let mut is_served = false;
+            while !is_served && ctx.now() - started < Duration::from_secs(20) {
+                is_served = ctx.put_next(others[0], PK, NODE_TIMEOUT).await;
+            }
+            let took = ctx.now() - started;
+            let is_late = took > served_within;
+            result.record(is_late.then(|| format!("no write succeeded for {took:?}")));
+            ctx.cluster.network.heal_all();
+        }
+        result
+    })
+}

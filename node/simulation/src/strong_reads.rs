@@ -1,0 +1,66 @@
+//! Strongly consistent reads of global indexes, which the API does not offer. An eventually consistent read may hit a
+//! lagging replica, so it cannot show whether an index was complete when it was reported as complete.
+
+use crate::cluster::gateway_of;
+use stator_catalog::{TableDescription, TokenRange};
+use stator_cluster::{Consistency, Deadline, Node, PartitionClient};
+use stator_environment::BoxFuture;
+use stator_gateway::Gateway;
+use stator_item::{TableId, Timestamp, Token};
+use stator_partition::{Command, Refusal, Reply};
+use stator_workloads::{Operation, PageSource};
+use std::sync::Arc;
+
+/// Returns a special gateway if the operation is a strong read of a global index, and otherwise `None`.
+pub fn gateway_for(node: &Arc<Node>, operation: &Operation) -> Option<Arc<Gateway>> {
+    let Operation::Page { of: PageSource::Index { .. }, consistency, .. } = operation else { return None };
+    (*consistency == stator_workloads::Consistency::Strong).then(|| strong_gateway(node))
+}
+
+/// Returns a gateway that makes all reads strongly consistent.
+pub fn strong_gateway(node: &Arc<Node>) -> Arc<Gateway> {
+    gateway_of(node, Arc::new(StrongReadClient(node.partition_client())), None)
+}
+
+/// A partition client that makes every read strongly consistent.
+struct StrongReadClient(Arc<dyn PartitionClient>);
+
+impl PartitionClient for StrongReadClient {
+    fn table<'a>(
+        &'a self,
+        name: &'a str,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<Option<Arc<TableDescription>>, Refusal>> {
+        self.0.table(name, deadline)
+    }
+
+    fn submit(
+        &self,
+        table: TableId,
+        token: Token,
+        command: Command,
+        _: Consistency,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        self.0.submit(table, token, command, Consistency::Strong, deadline)
+    }
+
+    fn new_start_ts(&self) -> Timestamp {
+        self.0.new_start_ts()
+    }
+
+    fn submit_with_start_ts(
+        &self,
+        table: TableId,
+        token: Token,
+        command: Command,
+        start_ts: Timestamp,
+        deadline: Deadline,
+    ) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        self.0.submit_with_start_ts(table, token, command, start_ts, deadline)
+    }
+
+    fn partition_tokens(&self, table: TableId, token: Token) -> Option<TokenRange> {
+        self.0.partition_tokens(table, token)
+    }
+}
